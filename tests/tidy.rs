@@ -5,13 +5,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 const LINES_MAX: usize = 500;
-const FOLDERS: [&str; 13] = [
+const FOLDERS: [&str; 14] = [
     "src",
     "sync",
     "rpc",
     "labrpc",
     "storage",
     "raft",
+    "lua",
     "kvserver",
     "linearizability",
     "mapreduce",
@@ -85,10 +86,10 @@ fn one_file_names_the_codec() {
 }
 
 #[test]
-fn two_files_are_unsafe() {
-    let files = ["storage/src/fs/mmap.rs", "mapreduce/src/engine/processor.rs"];
+fn few_files_are_unsafe() {
+    let files = ["storage/src/fs/mmap.rs", "mapreduce/src/engine/processor.rs", "lua/src/vm"];
     let block = ["unsafe", " {"].concat();
     check("only these have it", |path, text| {
-        text.contains(&block) && !files.iter().any(|file| path.ends_with(file))
+        text.contains(&block) && !files.iter().any(|file| path.starts_with(file))
     });
 }

@@ -1,0 +1,62 @@
+//! What scripts answer.
+
+use oarlock_lua::Script;
+
+use crate::{answer, run_for};
+
+/// `answers.txt` has a script in one line, and what Redis 7.0.15 answered in the next.
+#[test]
+fn scripts_answer_as_in_redis() {
+    let lines: Vec<_> = include_str!("answers.txt").lines().collect();
+    let differs = |pair: &[&str]| {
+        let ours = answer(pair[0]);
+        (ours != pair[1].trim_start()).then(|| format!("{}\n{}\n  {ours}", pair[0], pair[1]))
+    };
+    let wrong: Vec<_> = lines.chunks(2).filter_map(differs).collect();
+    assert!(wrong.is_empty(), "script, Redis's answer, ours:\n{}", wrong.join("\n"));
+}
+
+#[test]
+fn tables_can_stand_for_the_types_of_resp3() {
+    assert_eq!(
+        answer("redis.setresp(3) return {false, {double = 0.5}, {set = {[1] = 1}}, {map = {2}}}"),
+        "[Boolean(false) Double(\"0.5\") Set([Integer(1)]) Map([(Integer(1), Integer(2))])]"
+    );
+}
+
+#[test]
+fn the_shebang_declares_whether_a_script_writes() {
+    let writes =
+        |source: &str| Script::new(source.as_bytes()).map(|script| script.declares_writes());
+    assert_eq!(writes("return"), Ok(None));
+    assert_eq!(writes("#!lua flags=\nreturn"), Ok(Some(true)));
+    assert_eq!(writes("#!lua flags=allow-oom,no-writes\nreturn"), Ok(Some(false)));
+    assert_eq!(writes("#!lua flags=x\n"), Err("ERR Unexpected flag in script shebang: x".into()));
+    assert!(answer("#!lua\nerror('x')").starts_with("-ERR user_script:2: x"));
+}
+
+#[test]
+fn files_bytecode_and_finalizers_are_out_of_reach() {
+    for name in ["io", "os", "debug", "require", "dofile", "loadfile", "print", "newproxy"] {
+        assert_eq!(answer(&format!("return type(rawget(_G, '{name}'))")), "<nil>");
+    }
+    assert_eq!(answer("return type(string.dump)"), "<nil>");
+    assert_eq!(answer("return select(2, loadstring('\\27Lua'))"), "<bytecode is not accepted>");
+    assert!(answer("\x1bLua").ends_with("bytecode is not accepted"));
+    assert!(
+        answer("return function(a, b, c, d, e, f, ...) end").ends_with("parameters before '...'")
+    );
+}
+
+#[test]
+fn no_library_function_panics_on_odd_arguments() {
+    let seed =
+        std::env::var("OARLOCK_SEED").map_or(fastrand::u32(..1 << 30), |s| s.parse().unwrap());
+    println!("OARLOCK_SEED={seed}");
+    for seed in seed..seed + 100 {
+        let source = format!("math.randomseed({seed}) {}", include_str!("odd_arguments.lua"));
+        let first = run_for(200_000, &source);
+        assert!(first.0.reply.is_err(), "it runs up to a limit: {first:?}");
+        assert_eq!(first, run_for(200_000, &source));
+    }
+}

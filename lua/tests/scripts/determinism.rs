@@ -1,0 +1,65 @@
+//! A run depends on its script and its input alone.
+
+use std::thread;
+
+use oarlock_lua::{Call, Script, sha1_hex};
+
+use crate::{Commands, answer, run, run_for, show};
+
+/// Returns all that could tell one Lua state from another.
+const PROBE: &str = "
+    local seen, by_object, weak = {}, {}, setmetatable({}, {__mode = 'k'})
+    for i = 1, 3000 do
+        local key = ({{}, function() end, coroutine.create(function() end)})[i % 3 + 1]
+        weak[key] = i
+        if i % 50 == 0 then by_object[key] = i by_object[i / 50] = i by_object[next(by_object)] = nil end
+    end
+    for key, i in pairs(by_object) do seen[#seen + 1] = tostring(key) .. i end
+    for _, i in pairs(weak) do seen[#seen + 1] = i end
+    for name, value in pairs(_G) do seen[#seen + 1] = name .. tostring(value) end
+    return {seen, #by_object, gcinfo(), collectgarbage('count') * 1024, math.random(1e9), cjson.encode(1 / 3),
+        type(redis.call('get', 'k')), struct.pack('ddd', ARGV[2] ^ 0.3, math.exp(0.7), math.sin(1e9))}";
+
+#[test]
+fn a_used_state_answers_as_a_new_one() {
+    let new = run(PROBE);
+    let used = thread::spawn(|| {
+        for source in [
+            PROBE,
+            "math.randomseed(1) redis.setresp(3) cjson.encode_number_precision(2)",
+            "KEYS.left = 1 ARGV[2] = 5 setfenv(0, {}) setfenv(1, {})",
+            "local t = {} for i = 1, 1e9 do t[i] = ('\\255'):rep(i) end",
+            "local function f() return 1 + f() end f()",
+            "coroutine.wrap(function() while true do local x = 2 ^ #KEYS end end)()",
+        ] {
+            run_for(1_000_000, source);
+        }
+        run(PROBE)
+    });
+    assert_eq!(used.join().unwrap(), new);
+}
+
+/// If this fails, nodes of this build and of the last one can get different results from the same log.
+#[test]
+fn addresses_and_prices_are_the_same_in_every_build() {
+    let probe = run(PROBE);
+    let sources = include_str!("answers.txt").lines().step_by(2);
+    let compiled = sources.filter(|source| Script::new(source.as_bytes()).is_ok());
+    let steps = compiled.map(|source| run(source).steps).sum::<u64>() + probe.steps;
+    let hash = sha1_hex(show(&probe.reply.unwrap()).as_bytes());
+    assert_eq!((&hash[..16], steps), ("622aa9abb384a76e", 701_050));
+}
+
+#[test]
+fn random_numbers_follow_from_the_seed() {
+    let script = Script::new(b"return math.random(1e9)").unwrap();
+    let draw = |seed| script.run(Call::<&str>::new(&[], &[], seed), &mut Commands::default());
+    assert_eq!(draw(1), draw(1));
+    assert_ne!(draw(1), draw(2));
+}
+
+#[test]
+fn the_power_operator_does_not_use_the_c_library() {
+    let source = "for i = 1, 2000 do assert((i / 7) ^ '0.3' == math.pow(i / 7, 0.3)) end";
+    assert_eq!(answer(source), "nil");
+}
