@@ -101,6 +101,8 @@ impl Rules {
         let Some(follower) = progress.get_mut(&peer) else { return };
         if let Some(reply) = reply {
             follower.room = Some(reply.has_room);
+            // A change of members waits until a majority of the future voters has answered.
+            self.wake.members |= !follower.has_answered;
         }
         match reply.map(|reply| reply.outcome) {
             None => follower.on_lost(sent, RETRY_AFTER, &at),

@@ -239,3 +239,19 @@ fn a_peer_that_joins_knows_nobody_and_waits() {
     assert!(matches!(rules.election_due(later), Due::WhenWoken));
     assert!(!rules.is_removed());
 }
+
+#[test]
+fn a_change_that_waits_for_a_voter_is_woken_by_its_first_answer() {
+    let (mut rules, now) = leader();
+    write(&mut rules, now);
+    acknowledge(&mut rules, 2, now);
+    acknowledge(&mut rules, 3, now);
+    let change = Change::default().removing(PeerId(2)).removing(PeerId(3));
+    rules.advance_membership_change(&change, now).unwrap();
+    assert!(!rules.configuration().is_joint(), "S4 has not answered");
+    rules.take_wake();
+    acknowledge(&mut rules, 4, now);
+    assert!(rules.take_wake().members);
+    rules.advance_membership_change(&change, now).unwrap();
+    assert!(rules.configuration().is_joint());
+}
