@@ -21,6 +21,8 @@ pub(crate) struct Card {
     pub(crate) voters: VoterSet,
     /// What the receiver has told the sender that it has.
     pub(crate) receiver: Known,
+    /// Whether the sender met the receiver's directory before its own first term.
+    pub(crate) met_early: bool,
 }
 
 /// What a peer is known to have had on disk, since it said so.
@@ -68,7 +70,7 @@ impl Wire for Card {}
 
 impl Card {
     /// How long it is, encoded.
-    pub(crate) const BYTES: usize = 51;
+    pub(crate) const BYTES: usize = 52;
 
     /// Puts the card behind a message.
     pub(crate) fn put_behind(&self, message: &mut Vec<u8>) {

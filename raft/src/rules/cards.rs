@@ -20,6 +20,7 @@ impl Rules {
             founding: self.configuration().founding(),
             voters: VoterSet::of(self.configuration()),
             receiver: self.memory.known.get(&peer).copied().unwrap_or_default(),
+            met_early: self.memory.met_early.contains_key(&peer),
         }
     }
 
@@ -94,6 +95,9 @@ impl Rules {
             self.memory.apart = Some((from, card.voters));
             self.wake.members = true;
             return false;
+        }
+        if !card.met_early {
+            self.memory.met_early.remove(&from);
         }
         let before = self.memory.heard.insert(from, card.directory);
         if before != Some(card.directory) {

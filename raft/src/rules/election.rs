@@ -185,6 +185,7 @@ impl Rules {
     }
 
     fn become_pre_candidate(&mut self, now: Instant) {
+        self.note_missing_founders();
         self.become_follower(None, now);
         self.role = Role::PreCandidate { votes: BTreeSet::new() };
         self.draw_election_timeout(now);
@@ -243,7 +244,8 @@ impl Rules {
             _ => return,
         };
         votes.insert(from);
-        if !self.configurations.latest().has_majority(|peer| votes.contains(&peer)) {
+        let votes = votes.clone();
+        if !self.is_elected_by(&votes) {
             return;
         }
         if args.pre_vote {

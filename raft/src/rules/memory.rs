@@ -24,6 +24,11 @@
 //! cluster is founded may hold clients' writes: its peer ignores messages of a cluster with another number. A peer with
 //! an empty log that hears of a founded cluster founds none.
 //!
+//! **A founder with a seat and an empty log** has answered the leader and missed the first entry. It must not found
+//! another cluster with a peer that has lost its directory since. That directory is younger than the founder's first
+//! term. So step 1 takes a majority of directories that met the candidate while both were in term 0, or else all voters.
+//! A peer that starts with a term and an empty log has met none.
+//!
 //! **A founder that has not answered** has no seat until it comes. Of three founders, the first two then need each other.
 //! No rule can spare them that. Say that node 2 is cut off after the first entry, which names nodes 1 and 2. Node 3
 //! comes, gets its seat, and takes clients' writes with node 1. Then node 3 loses its directory, node 1 is down, and
@@ -36,7 +41,7 @@
 //! another number, which is in no seat.
 //!
 //! **Not noticed** is a directory that is set back while all processes that it had acknowledged something to are down, or
-//! have been started again since; nor that one was lost while a founder still has an empty log and all others are down,
+//! have been started again since; nor that one was lost while a founder still has no seat and all others are down,
 //! for then two empty directories are a majority that may found a cluster. That one and the old one ignore each other.
 //!
 //! **Clusters of Oarlock 0.1** have no seats. The first leader fills those of the voters whose directories are from
@@ -44,7 +49,7 @@
 //!
 //! State without a number, and the labs, whose logs hold nothing but the tests' entries, do without all this.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use oarlock_storage::DirectoryId;
@@ -99,6 +104,11 @@ impl Rules {
         if !self.keeps_seats() || mistake!(LostMemoryCounts) {
             return;
         }
+        if self.current_term == 0 {
+            self.memory.met_early.insert(from, card.directory);
+        } else if self.memory.met_early.get(&from) != Some(&card.directory) {
+            self.memory.met_early.remove(&from);
+        }
         let Known { directory, term, index, has_voted } = card.receiver;
         let has_less = term > self.current_term
             || term == self.current_term
@@ -141,6 +151,25 @@ impl Rules {
             || mistake!(LostMemoryCounts)
             || self.configuration().is_seated(peer, directory)
             || (!self.configuration().has_seats() && self.may_take_seat(peer, directory))
+    }
+
+    /// Whether these votes, which all count, elect this peer.
+    pub(super) fn is_elected_by(&self, votes: &BTreeSet<PeerId>) -> bool {
+        let configuration = self.configuration();
+        let founds = self.keeps_seats() && self.log.last().index == 0;
+        let is_any_enough =
+            !founds || configuration.voters().is_subset(votes) || mistake!(LostMemoryCounts);
+        let met_early = |peer| peer == self.me || self.memory.met_early.contains_key(&peer);
+        configuration
+            .has_majority(|peer| votes.contains(&peer) && (is_any_enough || met_early(peer)))
+    }
+
+    /// A round of pre-votes has run out. If it had a majority, the operator is told why that was not enough.
+    pub(super) fn note_missing_founders(&mut self) {
+        let Role::PreCandidate { votes } = &self.role else { return };
+        let had_majority = self.configuration().has_majority(|peer| votes.contains(&peer));
+        self.memory.needs_all_founders |= had_majority;
+        self.wake.members |= had_majority;
     }
 
     /// Whether `peer` may get a seat with this directory. Where nothing is in the log, any founder may.
@@ -278,6 +307,9 @@ impl Rules {
             && self.log.last().index == 0
         {
             return Some(Trouble::WaitsForCluster { founded_by, voters: voters.ids() });
+        }
+        if self.memory.needs_all_founders && self.log.last().index == 0 {
+            return Some(Trouble::WaitsForFounders);
         }
         self.memory.apart.map(|(from, voters)| Trouble::FoundedApart { from, voters: voters.ids() })
     }

@@ -12,8 +12,8 @@ use crate::configuration::Configuration;
 use crate::mutation::AfterDurable;
 use crate::options::Options;
 use crate::rules::elected::write;
-use crate::rules::{Due, Rules, Send};
-use crate::types::{Index, PeerId};
+use crate::rules::{Due, Rules, Send, Trouble};
+use crate::types::{Index, PeerId, Term};
 
 /// How long the others may take to go on without the leader: two elections, and two waits for the founder that is gone.
 const GOES_ON_WITHIN: Duration = Duration::from_secs(4);
@@ -35,17 +35,21 @@ struct Founders {
 impl Founders {
     fn start(count: u64, seed: u64) -> Self {
         let now = crate::peer::Shared::now();
-        let voters = of_voters(count);
-        let start = |id| {
-            let options = Options { seed, ..Options::default() };
-            let recovered = Recovered::default();
-            let mut rules =
-                Rules::recovered(PeerId(id), voters.clone(), recovered, options, now).unwrap();
-            rules.sits_in(DirectoryId(2 * id + 1), now);
-            (PeerId(id), rules)
-        };
+        let start = |id| (PeerId(id), empty_peer((id, count), (2 * id + 1, 0), seed, now));
         let peers = (1..=count).map(start).collect();
         Self { now, peers, messages: VecDeque::new(), cut_off: None, delivered: 0 }
+    }
+
+    /// A peer starts again with an empty log, in this directory and term.
+    fn restart(&mut self, id: PeerId, directory: u64, term: Term) {
+        let count = self.peers.len() as u64;
+        self.messages.retain(|(from, to, _)| ![from, to].contains(&&id));
+        self.peers.insert(id, empty_peer((id.0, count), (directory, term), directory, self.now));
+    }
+
+    fn run_for(&mut self, time: Duration) {
+        let until = self.now + time;
+        self.run_until(time, |founders| (founders.now >= until).then_some(()));
     }
 
     /// Delivers the next message, or lets a millisecond pass if there is none.
@@ -153,6 +157,21 @@ impl Founders {
     }
 }
 
+fn empty_peer(
+    (id, count): (u64, u64),
+    (directory, term): (u64, Term),
+    seed: u64,
+    now: Instant,
+) -> Rules {
+    let options = Options { seed, ..Options::default() };
+    let mut recovered = Recovered::default();
+    recovered.hard_state.current_term = term;
+    let mut rules =
+        Rules::recovered(PeerId(id), of_voters(count), recovered, options, now).unwrap();
+    rules.sits_in(DirectoryId(directory), now);
+    rules
+}
+
 fn of_voters(count: u64) -> Configuration {
     Configuration::of_voters((1..=count).map(PeerId))
 }
@@ -238,4 +257,43 @@ fn a_peer_that_joins_a_founded_cluster_is_in_no_trouble() {
         assert!(rules.hears(leader, &founders.peers[&leader].card_for(PeerId(3)), now));
         assert_eq!(rules.trouble().is_some(), is_in_trouble);
     }
+}
+
+#[test]
+fn a_founder_that_missed_the_first_entry_founds_nothing_with_a_lost_directory() {
+    for (seed, restarts) in [(1, false), (2, false), (3, true), (4, true)] {
+        let mut founders = Founders::start(3, seed);
+        let leader = founders.run_until(GOES_ON_WITHIN, |f| {
+            f.peers.values().find(|rules| rules.log().last().index > 0).map(Rules::me)
+        });
+        let [empty, lost] = [0, 1].map(|nth| PeerId((leader.0 + nth) % 3 + 1));
+        founders.cut_off = Some(empty);
+        founders.run_until(GOES_ON_WITHIN, |f| f.have_a_leader(|id| id != empty));
+        let written = founders.write_at(leader, |id| id != empty);
+
+        founders.cut_off = Some(leader);
+        founders.restart(lost, 99, 0);
+        if restarts {
+            founders.restart(empty, 2 * empty.0 + 1, founders.peers[&empty].current_term());
+        }
+        founders.run_for(GOES_ON_WITHIN);
+        for rules in [empty, lost].map(|id| &founders.peers[&id]) {
+            assert_eq!(rules.log().last().index, 0, "seed {seed}: a second cluster");
+            assert_eq!(rules.trouble(), Some(Trouble::WaitsForFounders), "seed {seed}");
+        }
+
+        founders.cut_off = None;
+        let leader = founders.run_until(IS_BACK_WITHIN, |f| f.have_a_leader(|_| true));
+        assert!(founders.write_at(leader, |_| true) > written);
+        assert_eq!(founders.peers[&empty].trouble(), None);
+        assert_eq!(founders.peers[&lost].trouble(), Some(Trouble::LostMemory));
+    }
+}
+
+#[test]
+fn founders_that_were_all_interrupted_go_on_together() {
+    let mut founders = Founders::start(3, 1);
+    (1..=3).for_each(|id| founders.restart(PeerId(id), 2 * id + 1, id));
+    let leader = founders.run_until(GOES_ON_WITHIN, |f| f.have_a_leader(|_| true));
+    founders.write_at(leader, |_| true);
 }

@@ -16,6 +16,10 @@ pub(crate) struct Memory {
     pub(crate) heard: BTreeMap<PeerId, DirectoryId>,
     /// What others told this process.
     pub(crate) known: BTreeMap<PeerId, Known>,
+    /// The directories that this peer met before its first term, while it could not have a seat.
+    pub(crate) met_early: BTreeMap<PeerId, DirectoryId>,
+    /// Whether a majority voted for this peer's empty log, and that was not enough.
+    pub(crate) needs_all_founders: bool,
     pub(crate) asking: Option<Asking>,
     /// Until when this leader waits for all voters before each step of the founding.
     pub(crate) founders_until: Option<Instant>,

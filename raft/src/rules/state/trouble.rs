@@ -17,6 +17,8 @@ pub enum Trouble {
         /// The voters of that cluster.
         voters: Vec<PeerId>,
     },
+    /// The founding of its cluster was interrupted, and the voters that are away may have completed it. It waits for them.
+    WaitsForFounders,
     /// This peer has the log of another cluster, founded apart from its own. They ignore each other.
     FoundedApart {
         /// The peer.
@@ -51,6 +53,12 @@ impl Trouble {
                  its directories, go on from that of node {founded_by}: oarlock log new-cluster",
                 list(&Vec::from_iter(configuration.members())),
                 list(voters)
+            ),
+            Self::WaitsForFounders => format!(
+                "node {me} has an empty log, and the founding of its cluster was interrupted. Nodes that do not answer \
+                 may have completed it and hold data: start all of the nodes {}. If nothing was ever stored, you may \
+                 instead stop all nodes, remove their directories and start a majority again",
+                list(&Vec::from_iter(configuration.members()))
             ),
             Self::FoundedApart { from, voters } => format!(
                 "node {me} is of a cluster of the nodes {}, and node {from} of another one, of the nodes {}, with a log \
