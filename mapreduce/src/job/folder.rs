@@ -4,7 +4,7 @@
 //! at each map task wrote, whatever others write meanwhile.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Seek as _};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -75,6 +75,13 @@ pub(super) struct Unnamed {
 }
 
 impl Unnamed {
+    /// The file, to be read from its beginning. It is never published.
+    pub(super) fn read_back(self) -> io::Result<File> {
+        let mut file = self.file.try_clone()?;
+        file.rewind()?;
+        Ok(file)
+    }
+
     /// Gives the file its name: it is whole.
     pub(super) fn publish(self) -> io::Result<PathBuf> {
         fs::rename(&self.partial, &self.path)?;

@@ -7,6 +7,7 @@ use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
 
 use super::folder::FileName;
+use super::json_lines::Intermediate;
 use super::programs::Commands;
 use super::rules::{End, TaskId, WorkerId};
 use crate::engine::input::Split;
@@ -29,6 +30,7 @@ pub struct Description {
     pub(super) coordinators: Vec<(u64, String)>,
     /// How many reduce tasks there are.
     pub(super) reduces: u32,
+    pub(super) intermediate: Intermediate,
     /// What the tasks do.
     pub recipe: Recipe,
 }

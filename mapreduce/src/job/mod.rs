@@ -4,7 +4,7 @@
 //!   `log` the log.
 //! - `coordinator`: the thread that answers workers, and `collect`, which gathers the output at the end.
 //! - `worker`: the threads that do tasks, `tasks` one attempt, `coordinators` the way to the coordinator that leads.
-//! - `folder`: the names of files; `transfer`: files between processes; `message`: all that is said.
+//! - `folder`: the names of files; `json_lines`: the lab's format; `transfer`: files between processes; `message`: all that is said.
 //! - `programs`: what tasks do, in Rust or as commands.
 //! - `running`: a job as the program that begins it sees it; `bars`: what a picture of it shows.
 
@@ -13,6 +13,7 @@ mod collect;
 mod coordinator;
 mod coordinators;
 mod folder;
+mod json_lines;
 mod log;
 mod message;
 mod programs;
@@ -25,6 +26,7 @@ mod worker;
 
 pub use bars::bars;
 pub use coordinators::WorkError;
+pub use json_lines::Intermediate;
 pub use log::{JobLog, LogError};
 pub use message::{Description, Recipe};
 pub use programs::{

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::coordinator::{Coordinator, CoordinatorOptions};
 use super::coordinators::{Coordinators, WorkError};
 use super::folder::Folder;
+use super::json_lines::Intermediate;
 use super::log::{JobLog, LogError};
 use super::message::{Description, Inputs, Recipe};
 use super::programs::Program;
@@ -34,6 +35,8 @@ pub struct JobOptions {
     pub folder: PathBuf,
     /// How many reduce tasks there are, and files of output. Default: 4.
     pub reduces: u32,
+    /// The format of the files between map and reduce tasks. Default: binary.
+    pub intermediate: Intermediate,
     /// How many tasks this process does at the same time; it may leave all to others. Default: one for each processor core.
     pub workers: usize,
     /// After this time another worker that has nothing else to do gets a task, too. Default: 10 s.
@@ -50,6 +53,7 @@ impl JobOptions {
         Self {
             folder: folder.into(),
             reduces: 4,
+            intermediate: Intermediate::default(),
             workers: thread::available_parallelism().map_or(1, usize::from),
             deadline: Duration::from_secs(10),
             failures_max: 3,
@@ -120,6 +124,7 @@ pub struct RunningJob {
 struct Content {
     splits: Vec<Split>,
     reduces: u32,
+    intermediate: Intermediate,
     recipe: Recipe,
 }
 
@@ -139,8 +144,8 @@ impl RunningJob {
     ) -> Result<Self, JobError> {
         let folder = Folder::new(&options.folder)?;
         let JobLog { node_id, cluster_id, coordinators, replicated, progress } = log;
-        let reduces = options.reduces.max(1);
-        let content = Content { splits, reduces, recipe };
+        let (reduces, intermediate) = (options.reduces.max(1), options.intermediate);
+        let content = Content { splits, reduces, intermediate, recipe };
         let bytes = codec::of_state(|| codec::encode(&content)).map_err(io::Error::other)?;
         let plan = Plan {
             maps: content.splits.len() as u32,
@@ -149,8 +154,14 @@ impl RunningJob {
             failures_max: options.failures_max.max(1),
             fingerprint: u64::from(crc32fast::hash(&bytes)),
         };
-        let description =
-            Description { cluster_id, node_id, coordinators, reduces, recipe: content.recipe };
+        let description = Description {
+            cluster_id,
+            node_id,
+            coordinators,
+            reduces,
+            intermediate,
+            recipe: content.recipe,
+        };
         let own = description.coordinators.iter().find(|(id, _)| *id == node_id);
         let address = own.map(|(_, address)| address.clone());
         let coordinator = Coordinator::start(CoordinatorOptions {
@@ -185,6 +196,7 @@ impl RunningJob {
                 process: node_id,
                 links: Links::new(secret),
                 reduces,
+                intermediate,
             });
             let workers = options.workers;
             let thread = thread::Builder::new().name("job-workers".to_owned());

@@ -9,6 +9,7 @@ use tempfile::NamedTempFile;
 
 use super::coordinators::Coordinators;
 use super::folder::{FileName, Folder, Unnamed};
+use super::json_lines::{self, Intermediate};
 use super::message::{Assignment, Ended, Source, Stamp, TaskInput};
 use super::programs::{Failure, Mapped, Part, Program, Records};
 use super::rules::TaskId;
@@ -32,6 +33,7 @@ pub(super) struct Tasks {
     pub(super) process: u64,
     pub(super) links: Links,
     pub(super) reduces: u32,
+    pub(super) intermediate: Intermediate,
 }
 
 /// Why an attempt is not done.
@@ -91,7 +93,7 @@ impl Tasks {
         for (reduce, file) in (0..).zip(files) {
             let file =
                 if self.program.combines() { self.combine(file, name(reduce))? } else { file };
-            file.publish()?;
+            self.encode(file, name(reduce))?.publish()?;
         }
         Ok(())
     }
@@ -110,13 +112,35 @@ impl Tasks {
     }
 
     fn combine(&self, file: Unnamed, name: FileName) -> Result<Unnamed, Failure> {
-        let mut records = file.file.try_clone()?;
-        records.rewind()?;
-        drop(file);
+        let records = file.read_back()?;
         let mut out = RunWriter::new(self.folder.begin(name)?)?;
         let records = merge(vec![records])?;
         self.program.combine(records, &mut |key, value| out.add(key, value))?;
         Ok(out.finish()?)
+    }
+
+    /// A run in the job's intermediate format.
+    fn encode(&self, run: Unnamed, name: FileName) -> io::Result<Unnamed> {
+        if self.intermediate == Intermediate::Binary {
+            return Ok(run);
+        }
+        let run = run.read_back()?;
+        let mut lines = self.folder.begin(name)?;
+        json_lines::from_run(run, &mut lines)?;
+        // JSON lines have no end mark, so a reader would not notice that a power cut shortened them.
+        lines.file.sync_all()?;
+        Ok(lines)
+    }
+
+    /// The run in an intermediate file.
+    fn decode(&self, file: File) -> Result<File, Stopped> {
+        if self.intermediate == Intermediate::Binary {
+            return Ok(file);
+        }
+        let mut run = tempfile::tempfile_in(self.folder.path())?;
+        json_lines::to_run(file, &mut run)?;
+        run.rewind()?;
+        Ok(run)
     }
 
     fn reduce(
@@ -127,7 +151,7 @@ impl Tasks {
     ) -> Result<(), Stopped> {
         let mut files = Vec::new();
         for some in sources.chunks(MERGED_MAX) {
-            let opened = some.iter().map(|source| self.open(source, reduce));
+            let opened = some.iter().map(|source| self.decode(self.open(source, reduce)?));
             let opened = opened.collect::<Result<Vec<_>, _>>()?;
             if sources.len() <= MERGED_MAX {
                 files = opened;

@@ -94,9 +94,18 @@ pub fn work(
         format!("{host}:{port}")
     });
     let links = Links::new(options.secret.clone());
-    let reduces = description.reduces;
+    let (reduces, intermediate) = (description.reduces, description.intermediate);
     let is_job_folder = address.is_none();
-    let tasks = Tasks { program, coordinators, folder, is_job_folder, process, links, reduces };
+    let tasks = Tasks {
+        program,
+        coordinators,
+        folder,
+        is_job_folder,
+        process,
+        links,
+        reduces,
+        intermediate,
+    };
     run(&Arc::new(tasks), &machine_name(), address.as_deref(), options.workers)
 }
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use oarlock_mapreduce::engine::input::{self, Split};
 use oarlock_mapreduce::job::{
-    Application, Emit, Files, Input, JobLog, JobOptions, Recipe, RunningJob, Values, WorkerOptions,
-    program, work,
+    Application, Emit, Files, Input, Intermediate, JobLog, JobOptions, Recipe, RunningJob, Values,
+    WorkerOptions, program, work,
 };
 
 use super::{LabApplication, LabMapReduce};
@@ -29,7 +29,12 @@ impl LabMapReduce for Ours {
                 .remove(0)
                 .pieces,
         });
-        let options = JobOptions { reduces: n_reduce as u32, workers: 0, ..JobOptions::new(".") };
+        let options = JobOptions {
+            reduces: n_reduce as u32,
+            intermediate: Intermediate::JsonLines,
+            workers: 0,
+            ..JobOptions::new(".")
+        };
         let log = JobLog::alone(Some(Path::new("job-log"))).expect("a new log");
         // This process has no workers, so the program is never used.
         let idle = program(Plugin(super::applications::APPLICATIONS[0]));
