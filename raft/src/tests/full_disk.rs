@@ -173,6 +173,11 @@ fn the_reply_behind_the_entries_that_fill_a_disk_says_that_it_is_full() {
     let full = PeerId(1);
     cluster.kill(PeerId(2));
     cluster.kill(PeerId(3));
+    // A peer may apply an entry that the other two have committed before its own disk has it.
+    wait_until("its log is on its disk", || {
+        let stored = cluster.disks[&full].disk.copy().load();
+        stored.entries.len() as u64 == cluster.peers[&full].status().last_index
+    });
     cluster.disks[&full].disk.set_room(MemoryRoom::Reserve);
     let stored = cluster.disks[&full].disk.copy().load();
     let prev_log = stored.entries.last().expect("a no-op and a command").id;

@@ -166,6 +166,7 @@ fn empty_peer(
     let options = Options { seed, ..Options::default() };
     let mut recovered = Recovered::default();
     recovered.hard_state.current_term = term;
+    recovered.hard_state.voted_for = (term > 0).then_some(id);
     let mut rules =
         Rules::recovered(PeerId(id), of_voters(count), recovered, options, now).unwrap();
     rules.sits_in(DirectoryId(directory), now);
