@@ -184,9 +184,17 @@ fn csv_has_quotes_line_ends_in_them_and_any_delimiter() {
 }
 
 #[test]
+fn titles_above_the_header_and_blank_lines_are_no_rows() {
+    for title in ["sep=;\n", "Report;;\n;;\n", "# Exported today\n\n", "People;;Notes\n"] {
+        check(csv("name"), &format!("{title}id;name;note\n1;Eve;x\n  \n"), "Eve\t1");
+    }
+}
+
+#[test]
 fn csv_that_cannot_be_read_is_refused_with_the_place() {
     for (column, table, error) in [
         ("size", "id,name\n", "line 1: no column is named `size` in the first row, `id,name`"),
+        ("Eve", "id,name\n1,Eve\n2,Bob\n", "line 1: no column is named `Eve`"),
         ("3", "id,name\n", "line 1: there is no column 3"),
         ("id", "id,name\r1,a\r2,b\r", "line 1: lines end with carriage returns alone"),
         ("id", "id,name\n1,a\n2,\"b\n3,c\n", "line 3: a quote is opened here and never closed"),

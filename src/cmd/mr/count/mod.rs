@@ -35,7 +35,7 @@ pub(crate) struct Args {
     /// Count field N of each line, from 1; blanks separate fields, unless there is a --delimiter
     #[arg(long, value_name = "N", group = "keys")]
     field: Option<NonZeroUsize>,
-    /// Count a column of CSV, by its name in the first row, or by its number if there is no such row
+    /// Count a column of CSV, by its name in the header row, or by its number if there is no such row
     #[arg(long, value_name = "COLUMN", group = "keys")]
     csv: Option<String>,
     /// Count a value of JSON lines, such as `user.name` or `tags.0`; a name with a dot is written as in `/user.name/x`

@@ -12,38 +12,27 @@ use super::{Column, Wrong};
 /// What may stand between fields, beside commas.
 const DELIMITERS: [u8; 4] = [b',', b';', b'\t', b'|'];
 
-/// Finds the column in the first row of `text`, and where the rows to be counted begin.
+/// So many rows may stand above the header.
+const TITLE_ROWS_MAX: usize = 20;
+
+/// Finds the column at the top of `text`, and where the rows to be counted begin.
 pub(super) fn begin(
     text: &[u8],
     column: &Column,
     delimiter: Option<u8>,
 ) -> Result<(Layout, usize), Wrong> {
     let wrong = |why| Wrong { at: 0, why };
-    let first_row = |delimiter| {
-        let mut fields = Vec::new();
-        let mut end = text.len();
-        each_end(text, delimiter, |start, at, is_last| {
-            fields.push(String::from_utf8_lossy(&unquoted(&text[start..at])).trim().to_owned());
-            end = at + 1;
-            !is_last
-        });
-        (fields, end)
-    };
     let given = delimiter.map(|delimiter| [delimiter]);
     let delimiters = given.as_ref().map_or(&DELIMITERS[..], |given| &given[..]);
-    let (row, _) = first_row(delimiters[0]);
+    let (row, _) = row_at(text, 0, delimiters[0]);
     let shown = || row.join(&char::from(delimiters[0]).to_string());
     match column {
         Column::Name(name) => {
-            for &delimiter in delimiters {
-                let (fields, end) = first_row(delimiter);
-                let is_same = |field: &String| field.to_lowercase() == name.trim().to_lowercase();
-                let exact = fields.iter().position(|field| field == name.trim());
-                if let Some(column) = exact.or_else(|| fields.iter().position(is_same)) {
-                    return Ok((Layout { column, delimiter }, end));
-                }
-            }
-            Err(wrong(format!("no column is named `{name}` in the first row, `{}`", shown())))
+            let found =
+                delimiters.iter().filter_map(|&delimiter| header(text, name.trim(), delimiter));
+            found.min_by_key(|(_, end)| *end).ok_or_else(|| {
+                wrong(format!("no column is named `{name}` in the first row, `{}`", shown()))
+            })
         }
         Column::Number(number) if (1..=row.len()).contains(number) => {
             Ok((Layout { column: number - 1, delimiter: delimiters[0] }, 0))
@@ -54,6 +43,34 @@ pub(super) fn begin(
             char::from(delimiters[0]),
         ))),
     }
+}
+
+/// The fields of the row that begins at `begin`, and where the next row begins.
+fn row_at(text: &[u8], begin: usize, delimiter: u8) -> (Vec<String>, usize) {
+    let (mut fields, mut end, rest) = (Vec::new(), text.len(), &text[begin..]);
+    each_end(rest, delimiter, |start, at, is_last| {
+        fields.push(String::from_utf8_lossy(&unquoted(&rest[start..at])).trim().to_owned());
+        end = begin + at + 1;
+        !is_last
+    });
+    (fields, end)
+}
+
+/// Finds the column `name`, and the end of the row that names it. Titles and comments may stand above that row: they fill
+/// fewer cells than it does, which tells them from a header above a value that happens to be `name`.
+fn header(text: &[u8], name: &str, delimiter: u8) -> Option<(Layout, usize)> {
+    let (mut begin, mut filled_above) = (0, None);
+    for _ in 0..=TITLE_ROWS_MAX {
+        let (fields, end) = row_at(text, begin, delimiter);
+        let filled = Some(fields.iter().filter(|field| !field.is_empty()).count());
+        let is_same = |field: &String| field.to_lowercase() == name.to_lowercase();
+        let exact = fields.iter().position(|field| field == name);
+        if let Some(column) = exact.or_else(|| fields.iter().position(is_same)) {
+            return (filled > filled_above).then_some((Layout { column, delimiter }, end));
+        }
+        (begin, filled_above) = (end, filled.max(filled_above));
+    }
+    None
 }
 
 /// Where the last whole row of `text` ends.
@@ -71,7 +88,7 @@ pub(super) fn last_end(text: &[u8], layout: Layout) -> Option<usize> {
     last
 }
 
-/// Finds the column in each row of `block`. Empty lines are no rows.
+/// Finds the column in each row of `block`. Blank lines are no rows.
 pub(super) fn find(block: &mut Block, spans: &mut Vec<u32>) {
     let (text, delimiter) = (block.text(), block.layout.delimiter);
     let mut rows = Rows { text, wanted: block.layout.column, column: 0, spans };
@@ -104,7 +121,7 @@ impl Rows<'_> {
         if is_last {
             self.column = 0;
             let end = without_return(self.text, start, end);
-            let is_row = column > 0 || start < end;
+            let is_row = column > 0 || !self.text[start..end].trim_ascii().is_empty();
             if is_row && column <= self.wanted {
                 // A short row has an empty one.
                 let start = if column < self.wanted { end } else { start };
