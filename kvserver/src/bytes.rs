@@ -66,15 +66,6 @@ impl Bytes {
         if let Repr::InEntry { .. } = self.0 { self.to_vec().into() } else { self }
     }
 
-    /// Adds `more` to the end.
-    pub(crate) fn append(&mut self, more: &[u8]) {
-        if let Repr::Own(bytes) = &mut self.0 {
-            bytes.extend_from_slice(more);
-        } else {
-            *self = [&**self, more].concat().into();
-        }
-    }
-
     /// The same in memory of its own, copied only if it has none.
     pub fn into_vec(self) -> Vec<u8> {
         match self.0 {

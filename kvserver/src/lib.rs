@@ -1,10 +1,11 @@
 //! A linearizable key-value store on a replicated log, and the ways to talk to it.
 //!
 //! The map, from the inside out:
-//! - `store`: keys and values, and what each operation does to them.
+//! - `store`: keys and values, and what each operation does to them. `clock`: the replicated time by which they expire.
+//! - `commands`: the Redis commands on data, from their words to their `reply`.
 //! - `sessions`: which requests have been executed, so that each is executed once. [`Once`]: the same for any other
 //!   state machine.
-//! - `machine`: both together as a replicated state machine.
+//! - `machine`: all these together as a replicated state machine.
 //! - `service`: how requests travel to the leader and are tried again. [`LocalClient`]: the client inside this process.
 //!   [`Clerk`]: the client outside.
 //! - [`KvServer`]: a node, from all of these.
@@ -15,9 +16,12 @@
 use std::thread::{self, JoinHandle};
 
 mod bytes;
+mod clock;
+mod commands;
 mod deprecated;
 mod error;
 mod machine;
+mod reply;
 pub mod resp;
 mod server;
 mod service;
@@ -26,11 +30,14 @@ mod status;
 mod store;
 
 pub use bytes::Bytes;
+pub use clock::node::{ClockReport, NodeClock, Now};
+pub use clock::{Stamp, Timing};
+pub use commands::keys_of;
 #[expect(deprecated, reason = "programs that were written for earlier releases name it")]
 pub use deprecated::RequestLine;
 pub use deprecated::session;
 pub use error::{ClerkError, ExecuteError};
-pub use machine::{FrozenKv, Gauges, KvMachine, Outcome};
+pub use machine::{FrozenKv, Gauges, KeyCounts, KvMachine, Outcome};
 pub use server::{KvOptions, KvServer};
 pub use service::clerk::Clerk;
 pub use service::client::LocalClient;
@@ -38,9 +45,10 @@ pub use service::messages::{KV_REQUEST, KV_STATUS, KvCall, KvReply, REQUEST_BYTE
 pub use sessions::once::{Number, Numbered, Numbers, Once};
 pub use sessions::table::{ClientId, Limits, Refused};
 pub use status::{MemberRole, MemberStatus, NodeRole, NodeStatus};
+pub use store::key::{DATABASES, SLOTS, key_slot};
 pub use store::operation::{
-    ANSWER_BYTES_MAX, Answer, Answers, Condition, KEY_BYTES_MAX, Op, OpError, PATTERN_BYTES_MAX,
-    VALUE_BYTES_MAX,
+    ANSWER_BYTES_MAX, Answer, Answers, Condition, Expiry, KEY_BYTES_MAX, Op, OpError,
+    PATTERN_BYTES_MAX, VALUE_BYTES_MAX, Watched,
 };
 
 /// Joins a thread that is about to end; its panic, if any, goes on here.

@@ -2,7 +2,7 @@
 //! Pure: its state depends on the log alone.
 
 use std::cell::OnceCell;
-use std::fmt::Debug;
+use std::fmt;
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,19 +12,27 @@ use oarlock_raft::{
 };
 use oarlock_rpc::codec::{self, CodecError};
 use oarlock_storage::Payload;
+use parking_lot::Mutex;
 
 use crate::bytes::Entry;
+use crate::clock::{Stamp, Timing};
+use crate::commands;
 use crate::service::messages::Request;
-use crate::sessions::table::{Admission, Limits, Refused, SessionTable, Sessions};
-use crate::store::compaction::{Policy, parts_kept};
-use crate::store::execute::Budget;
-use crate::store::lsm::{Immutable, LsmTree};
-use crate::store::operation::{Answer, Answers, Op};
-use crate::store::section::Totals;
-use crate::store::snapshot;
+use crate::sessions::table::{Admission, Limits, Refused, SessionTable};
+use crate::store::database::Database;
+use crate::store::key::{DATABASES, DEADLINES};
+use crate::store::keyspace::Keyspace;
+use crate::store::operation::{Answers, Op};
+use crate::store::snapshot::{self, Head};
+use crate::store::tree::compaction::{Policy, parts_kept};
+use crate::store::tree::lsm::Immutable;
+use crate::store::tree::totals::Total;
 
 /// A state of at most so many bytes is written on the applier: that takes less time than to freeze it.
 const SMALL_BYTES: u64 = 64 << 10;
+
+/// A stamped entry removes so many expired keys, and one more for each of its operations: about a millisecond of work.
+const SWEPT_KEYS: usize = 512;
 
 /// What applying a request comes to: its answers, or why it was not executed.
 pub type Outcome = Result<Answers, Refused>;
@@ -43,13 +51,41 @@ pub struct Gauges {
     pub sessions: AtomicU64,
 }
 
+/// How many keys a peer has, for display like the [`Gauges`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KeyCounts {
+    /// The keys of each database.
+    pub keys: [u64; DATABASES as usize],
+    /// How many of them have an expiry.
+    pub expiring: [u64; DATABASES as usize],
+    /// How many expired keys this process has removed.
+    pub expired: u64,
+}
+
+/// Is told of each change of a machine's [`Timing`].
+struct Observer {
+    told: Timing,
+    tell: Box<dyn Fn(Timing) + Send + Sync>,
+}
+
+impl fmt::Debug for Observer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Observer").finish_non_exhaustive()
+    }
+}
+
 /// The key-value store as a state machine.
 #[derive(Debug)]
 pub struct KvMachine {
-    data: LsmTree,
+    data: Keyspace,
+    /// The state of a machine that is built around this one. It is part of every snapshot.
+    annex: Vec<u8>,
     sessions: SessionTable<Answers>,
     limits: Limits,
     gauges: Arc<Gauges>,
+    pub(crate) key_counts: Arc<Mutex<KeyCounts>>,
+    observer: Option<Observer>,
     policy: Policy,
     /// Whether a frozen state may become the current snapshot.
     has_frozen: bool,
@@ -64,9 +100,27 @@ impl Default for KvMachine {
 impl KvMachine {
     /// An empty store.
     pub fn new(limits: Limits) -> Self {
-        let (data, sessions) = (LsmTree::default(), SessionTable::new(limits));
-        let gauges = Arc::default();
-        Self { data, sessions, limits, gauges, policy: parts_kept, has_frozen: false }
+        Self {
+            data: Keyspace::default(),
+            annex: Vec::new(),
+            sessions: SessionTable::new(limits),
+            limits,
+            gauges: Arc::default(),
+            key_counts: Arc::default(),
+            observer: None,
+            policy: parts_kept,
+            has_frozen: false,
+        }
+    }
+
+    /// The state's time, for a [`NodeClock`](crate::NodeClock).
+    pub fn timing(&self) -> Timing {
+        self.data.timing()
+    }
+
+    /// Has `tell` called whenever an entry or a snapshot changes the [`timing`](Self::timing). It must not wait.
+    pub fn on_timing(&mut self, tell: impl Fn(Timing) + Send + Sync + 'static) {
+        self.observer = Some(Observer { told: self.timing(), tell: Box::new(tell) });
     }
 
     /// From here on `keep` says how many parts of the last snapshot the next one keeps, given their lengths, that
@@ -93,22 +147,27 @@ impl KvMachine {
         Ok(self.apply_from(index, request, Some(&Arc::new(entry.clone()))))
     }
 
-    fn apply_from<B: AsRef<[u8]> + Debug>(
+    fn apply_from<B: AsRef<[u8]>>(
         &mut self,
         index: u64,
         request: Request<B>,
         entry: Entry<'_>,
     ) -> Outcome {
         let (seq, behind) = (request.number(), request.behind());
-        let Request { client, acked_below, ops, .. } = request;
+        let Request { client, acked_below, mut ops, .. } = request;
+        if let Some(Op::Stamp(stamp)) = ops.pop_if(|op| matches!(op, Op::Stamp(_))) {
+            self.advance(&stamp, ops.len())?;
+            if seq == 0 && ops.is_empty() {
+                self.publish();
+                return Ok(Vec::new().into());
+            }
+        }
         let outcome = match self.sessions.admit(index, client, seq, behind, acked_below) {
             Admission::Remembered(answers) => Ok(answers),
             Admission::Refused(reason) => Err(reason),
             Admission::Execute => {
-                let mut budget = Budget::default();
-                let execute = |op| self.data.execute(op, entry, &mut budget);
-                let answers: Vec<Answer> = ops.into_iter().map(execute).collect();
-                let answers = Answers::from(answers);
+                let answers =
+                    commands::execute(Database::writing(&mut self.data, index, entry), &ops);
                 self.sessions.remember(client, seq, Some(answers.clone()));
                 Ok(answers)
             }
@@ -117,20 +176,33 @@ impl KvMachine {
         outcome
     }
 
+    /// Moves the clock for an entry of so many operations, and removes some keys that have expired.
+    fn advance(&mut self, stamp: &Stamp, ops: usize) -> Result<(), Refused> {
+        // A time to live that began at the state's time could end early. The request comes again, with a new stamp.
+        self.data.clock = self.data.clock.after(stamp).ok_or(Refused::TooEarly)?;
+        let swept = self.data.sweep(SWEPT_KEYS + ops);
+        self.key_counts.lock().expired += swept as u64;
+        Ok(())
+    }
+
     /// Answers operations that only read, all at this one point of the log.
     ///
     /// # Panics
     ///
     /// If one of them does not only read: that has no place outside the log.
     pub fn read(&self, ops: &[Op]) -> Answers {
-        let mut budget = Budget::default();
-        let answers: Vec<Answer> = ops.iter().map(|op| self.data.read(op, &mut budget)).collect();
-        Answers::from(answers)
+        commands::execute(Database::reading(&self.data, self.data.clock), ops)
+    }
+
+    /// [`read`](Self::read) at a leader: times to live are counted from its `stamp`, not from the last one in the log.
+    pub fn read_at(&self, ops: &[Op], stamp: &Stamp) -> Answers {
+        let clock = self.data.clock.after(stamp).unwrap_or(self.data.clock);
+        commands::execute(Database::reading(&self.data, clock), ops)
     }
 
     /// The whole state as bytes; equal states give equal bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
-        snapshot::encode(&self.sessions, &self.data)
+        snapshot::encode(&self.sessions, &self.data, &self.annex)
     }
 
     /// Replaces the state by that of `bytes`. On an error, which says what is wrong with them, the state stays as it was.
@@ -146,14 +218,14 @@ impl KvMachine {
         Ok(())
     }
 
-    fn replace(&mut self, state: (SessionTable<Answers>, LsmTree)) {
-        (self.sessions, self.data) = state;
+    fn replace(&mut self, state: snapshot::State) {
+        (self.sessions, self.data, self.annex) = state;
         self.has_frozen = false;
         self.publish();
     }
 
     /// The state as it is now, to be written while this one goes on changing. Copies a pointer for
-    /// each session, and nothing else. `current` is the last snapshot, if the state may go on from it.
+    /// each session, and the watches. `current` is the last snapshot, if the state may go on from it.
     pub fn freeze_state(&mut self, current: Option<&Snapshot>, room: Room) -> FrozenKv {
         self.has_frozen = true;
         let sessions_bytes = self.sessions.len_bytes() as u64;
@@ -161,13 +233,11 @@ impl KvMachine {
             Room::Enough => self.policy,
             Room::Short => |parts: &[u64], _, _| parts.len(),
         };
-        let data = self.data.freeze(current, sessions_bytes, policy);
-        let totals = self.data.totals();
+        let data = self.data.tree.freeze(current, sessions_bytes, policy);
+        let totals = self.data.tree.totals();
         FrozenKv {
-            horizon: self.sessions.horizon(),
-            sessions: self.sessions.sessions().clone(),
-            totals,
-            len_hint: sessions_bytes + data.len_to_write(totals),
+            head: Head::new(&self.sessions, &self.data, &self.annex),
+            len_hint: sessions_bytes + data.len_to_write(&totals),
             below: data.kept_parts(),
             data,
         }
@@ -180,13 +250,22 @@ impl KvMachine {
             return None;
         }
         let last = snapshot.parts().last().expect("a snapshot has a part");
-        Some(Box::new(self.data.rebase(snapshot::written(last))))
+        Some(Box::new(self.data.tree.rebase(snapshot::written(last))))
     }
 
-    fn publish(&self) {
-        if self.data.is_counted() {
-            let Totals { len, bytes } = self.data.totals();
-            self.gauges.keys.store(len as u64, Ordering::Relaxed);
+    fn publish(&mut self) {
+        if let Some(observer) = &mut self.observer {
+            let timing = self.data.timing();
+            if std::mem::replace(&mut observer.told, timing) != timing {
+                (observer.tell)(timing);
+            }
+        }
+        if self.data.tree.is_counted() {
+            let (totals, mut counts) = (self.data.tree.counted(), self.key_counts.lock());
+            counts.keys = std::array::from_fn(|db| totals[db as u8].len);
+            counts.expiring = std::array::from_fn(|db| totals[DEADLINES + db as u8].len);
+            let Total { len, bytes } = totals.sum(0..DATABASES);
+            self.gauges.keys.store(len, Ordering::Relaxed);
             self.gauges.data_bytes.store(bytes, Ordering::Relaxed);
         }
         self.gauges.sessions.store(self.sessions.len() as u64, Ordering::Relaxed);
@@ -214,7 +293,7 @@ impl StateMachine for KvMachine {
     }
 
     fn state_bytes(&self) -> Option<u64> {
-        self.data.is_counted().then(|| self.data.totals().record_bytes())
+        self.data.tree.is_counted().then(|| self.data.tree.counted().record_bytes())
     }
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
@@ -224,11 +303,11 @@ impl StateMachine for KvMachine {
     fn freeze(&mut self, current: Option<&Snapshot>, room: Room) -> Option<Box<dyn Frozen>> {
         // A state that was frozen before could not be written.
         self.has_frozen = false;
-        self.data.set_counting(true);
+        self.data.tree.set_counting(true);
         // A damaged state is not small: writing it tells which file is damaged.
-        if self.sessions.len_bytes() as u64 <= SMALL_BYTES && self.data.is_small(SMALL_BYTES) {
+        if self.sessions.len_bytes() as u64 <= SMALL_BYTES && self.data.tree.is_small(SMALL_BYTES) {
             // The caller drops the log up to here, but a key or value may lie in an entry that is much larger.
-            self.data.leave_entries();
+            self.data.tree.leave_entries();
             return None;
         }
         Some(Box::new(self.freeze_state(current, room)))
@@ -243,7 +322,7 @@ impl StateMachine for KvMachine {
     }
 
     fn set_replaying(&mut self, replaying: bool) {
-        self.data.set_counting(!replaying);
+        self.data.tree.set_counting(!replaying);
         self.publish();
     }
 }
@@ -251,9 +330,7 @@ impl StateMachine for KvMachine {
 /// The whole store at one moment.
 #[derive(Debug)]
 pub struct FrozenKv {
-    horizon: u64,
-    sessions: Sessions<Answers>,
-    totals: Totals,
+    head: Head,
     /// About how many bytes will be written.
     len_hint: u64,
     /// The parts of the last snapshot that the new one keeps.
@@ -268,8 +345,7 @@ impl Frozen for FrozenKv {
 
     fn write_to(&self, out: &mut dyn Write) -> io::Result<()> {
         let damage = OnceCell::new();
-        let records = self.data.to_write(&damage);
-        snapshot::write(out, (self.horizon, &self.sessions), self.totals, records)?;
+        self.head.write(out, self.data.to_write(&damage))?;
         damage.into_inner().map_or(Ok(()), Err)
     }
 

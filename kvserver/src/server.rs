@@ -14,7 +14,9 @@ use parking_lot::Mutex;
 use crate::machine::KvMachine;
 use crate::service::client::LocalClient;
 use crate::service::handler::KvService;
+use crate::service::messages::Request;
 use crate::service::node::Node;
+use crate::service::timekeeper::Timekeeper;
 use crate::sessions::table::Limits;
 use crate::status::NodeStatus;
 
@@ -78,7 +80,7 @@ struct Inner {
     node: Arc<Node>,
     service: Arc<KvService>,
     client: Arc<LocalClient>,
-    watcher: Mutex<Option<JoinHandle<()>>>,
+    threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
 impl KvServer {
@@ -104,8 +106,10 @@ impl KvServer {
         persister: Box<dyn Persister>,
         options: KvOptions,
     ) -> Result<Self, OpenError> {
-        let machine = KvMachine::new(options.limits);
-        let gauges = machine.gauges();
+        let (mut machine, time) = (KvMachine::new(options.limits), Timekeeper::new());
+        let (gauges, key_counts) = (machine.gauges(), Arc::clone(&machine.key_counts));
+        let keeper = Arc::clone(&time);
+        machine.on_timing(move |timing| keeper.observe(timing));
         let replicated_options = ReplicatedOptions {
             raft: options.raft,
             snapshot_log_bytes: options.snapshot_log_bytes,
@@ -116,7 +120,8 @@ impl KvServer {
         let raft = replicated.raft().clone();
         let end_to = Box::new(move |member| raft.end_to(member));
         let client_addrs = Mutex::new(options.client_addrs);
-        let node = Arc::new(Node { me, replicated, end_to, gauges, client_addrs });
+        let node =
+            Arc::new(Node { me, replicated, end_to, gauges, key_counts, time, client_addrs });
         let client = LocalClient::start(Arc::clone(&node), options.request_timeout)?;
         let watcher = thread::Builder::new().name(format!("kv{me}-watch"));
         let watcher = watcher.spawn(client.watcher())?;
@@ -125,8 +130,12 @@ impl KvServer {
             node,
             service: Arc::new(service),
             client: Arc::new(client),
-            watcher: Mutex::new(Some(watcher)),
+            threads: Mutex::new(vec![watcher]),
         };
+        let node = Arc::clone(&inner.node);
+        let clock = thread::Builder::new().name(format!("kv{me}-clock"));
+        let clock = clock.spawn(move || node.time.run(me, &node.replicated, Request::tick))?;
+        inner.threads.lock().push(clock);
         Ok(Self { inner: Arc::new(inner) })
     }
 
@@ -173,7 +182,7 @@ impl Inner {
         // The store is our own state machine: its panic is raised again.
         self.node.replicated.raft().kill();
         self.client.close();
-        self.watcher.lock().take().into_iter().for_each(crate::join);
+        self.threads.lock().drain(..).for_each(crate::join);
     }
 }
 

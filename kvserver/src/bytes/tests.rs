@@ -32,26 +32,6 @@ fn bytes_are_shown_as_a_program_has_them() {
 }
 
 #[test]
-fn appending_leaves_the_entry_as_it_is() {
-    let entry = Arc::new(Payload::from([b"key", LONG].concat()));
-    let mut value = Bytes::in_entry(&entry[3..], Some(&entry));
-    assert_eq!(entry.position_of(&value), Some(3), "it is no copy");
-    value.append(b"!");
-    value.append(b"!");
-    assert_eq!(&*value, [LONG, b"!!"].concat());
-    assert_eq!(&entry[3..], LONG);
-}
-
-#[test]
-fn a_short_value_grows_into_a_long_one() {
-    let mut value = Bytes::default();
-    for len in 0..LONG.len() {
-        assert_eq!(&*value, &LONG[..len]);
-        value.append(&LONG[len..=len]);
-    }
-}
-
-#[test]
 fn bytes_outside_the_entry_are_copied() {
     let entry = Arc::new(Payload::from(LONG));
     let bytes = LONG.to_vec();

@@ -7,6 +7,7 @@ use oarlock_storage::{SnapshotBytes, StorageError};
 use super::*;
 use crate::bytes::Bytes;
 use crate::sessions::table::ClientId;
+use crate::store::operation::Answer;
 
 fn append(seq: u64, acked_below: u64, text: &str) -> Request {
     let client = ClientId { born: 0, nonce: 7 };
@@ -130,11 +131,11 @@ fn dbsize_during_replay_counts_the_keys_once() {
     let mut machine = KvMachine::default();
     machine.set_replaying(true);
     machine.apply_at(1, append(1, 1, "a")).unwrap();
-    assert!(!machine.data.is_counted());
+    assert!(!machine.data.tree.is_counted());
     for index in 2..4 {
         let request = Request { ops: vec![Op::DbSize], ..append(index, 1, "") };
         assert_eq!(machine.apply_at(index, request).unwrap()[0], Answer::Integer(1));
-        assert!(machine.data.is_counted());
+        assert!(machine.data.tree.is_counted());
     }
 }
 
@@ -144,7 +145,7 @@ fn a_tiny_store_has_a_tiny_snapshot() {
     for index in 1..100 {
         machine.apply_at(index, append(index, index, "")).unwrap();
     }
-    assert!(machine.to_bytes().len() <= 140, "{} bytes", machine.to_bytes().len());
+    assert!(machine.to_bytes().len() <= 148, "{} bytes", machine.to_bytes().len());
 }
 
 #[test]

@@ -10,17 +10,17 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::commands::client::begin_or_end;
-use super::commands::data::{Planned, Rest, wrong_number};
 use super::commands::table::COMMANDS;
 use super::commands::{
-    AskedTransaction, Context, Handler, Mute, Spec, Special, State, Transaction, is_http,
+    AskedTransaction, Context, Handler, Mute, Spec, Special, State, Transaction, Watching, is_http,
 };
 use super::parse::{ParseLimits, Parsed, Parser, ProtocolError, Words, bytes_of};
 use super::pipeline::{AskedPipeline, Pipeline, StoreRequest};
 use super::refusal::Refused;
-use super::reply::{Protocol, Reply, Writer};
 use super::server_state::{Client, FrontEnd, error_reply, is_repeated};
+use crate::commands::plan::{Planned, wrong_number};
 use crate::error::ExecuteError;
+use crate::reply::{Protocol, Reply, Writer};
 use crate::service::messages::REQUEST_BYTES_MAX;
 use crate::store::operation::{Answer, OpError};
 
@@ -95,7 +95,8 @@ impl Conversation {
             authenticated,
             transaction: None,
             mute: Mute::No,
-            is_unguarded: false,
+            db: 0,
+            watching: Watching::default(),
             closing: false,
         };
         Self {
@@ -127,7 +128,7 @@ impl Conversation {
     pub(super) fn kept_bytes(&self) -> usize {
         let held = if let Some(Input::Local(_, words)) = &self.held { bytes_of(words) } else { 0 };
         let queued = self.state.transaction.as_ref().map_or(0, Transaction::bytes);
-        self.parser.kept_bytes() + self.pipeline.bytes() + held + queued
+        self.parser.kept_bytes() + self.pipeline.bytes() + held + queued + self.state.watching.bytes
     }
 
     /// Whether the client has given the password, if one is needed.
@@ -229,13 +230,13 @@ impl Conversation {
                 return Input::Rejected { spec, refusal, is_end: is_http(&words[0]) };
             }
         };
-        let Handler::Data(plan) = spec.handler else { return Input::Local(spec, words) };
+        let Handler::Data(data) = spec.handler else { return Input::Local(spec, words) };
         if self.state.transaction.is_some() {
             return Input::Local(spec, words);
         }
         self.last = Some(spec);
         let bytes = bytes_of(&words);
-        match plan(Rest::new(words)) {
+        match data.plan(words, self.state.db, self.state.protocol) {
             Ok(planned) => Input::Data(spec, planned, bytes),
             Err(refusal) => Input::Mistake(spec, refusal),
         }
@@ -350,7 +351,7 @@ impl Conversation {
     ) -> Option<StoreRequest> {
         self.front.stats.count_rejection(spec.map(|spec| spec.id), &refusal);
         let is_exec = spec.is_some_and(|spec| spec.name == "exec");
-        if is_exec && self.state.transaction.take().is_some() {
+        if is_exec && self.state.end_transaction().is_some() {
             let reason = refusal.trim_start_matches("ERR ");
             refusal = format!("EXECABORT Transaction discarded because of: {reason}");
         }
@@ -370,11 +371,13 @@ impl Conversation {
         if let Some(transaction) = &mut self.state.transaction
             && !matches!(spec.handler, Handler::Conversation(_))
         {
-            let reply = transaction.queue(spec, words);
+            let reply = transaction.queue(spec, words, self.state.protocol);
             return self.reply(&reply, out);
         }
         let reply = match spec.handler {
-            Handler::Conversation(Special::Exec) => return self.exec(spec, out),
+            Handler::Conversation(Special::Exec | Special::Watch) => {
+                return self.exec_or_watch(spec, words, out);
+            }
             Handler::Conversation(special) => {
                 let reply = begin_or_end(&mut self.context(), special);
                 self.front.stats.count_call(spec.id, Duration::ZERO, reply.error_text());
@@ -399,12 +402,13 @@ impl Conversation {
         Context { commands: &COMMANDS, front: &self.front, state: &mut self.state }
     }
 
-    fn exec(&mut self, spec: &Spec, out: &mut Vec<u8>) -> Option<StoreRequest> {
-        let asked = match self.state.transaction.take().map(Transaction::ask) {
-            Some(Some(asked)) => Ok(asked),
-            Some(None) => Err("EXECABORT Transaction discarded because of previous errors."),
-            None => Err("ERR EXEC without MULTI"),
-        };
+    fn exec_or_watch(
+        &mut self,
+        spec: &Spec,
+        words: Words,
+        out: &mut Vec<u8>,
+    ) -> Option<StoreRequest> {
+        let asked = if spec.name == "exec" { self.state.exec() } else { self.state.watch(words) };
         self.front.stats.count_call(spec.id, Duration::ZERO, asked.as_ref().err().copied());
         let (request, asked) = match asked {
             Ok(asked) => asked,
@@ -451,6 +455,7 @@ impl Conversation {
             about.is_authenticated = self.state.authenticated;
             about.query_bytes = query_bytes;
             about.queued = queued;
+            about.db = self.state.db;
         });
     }
 }

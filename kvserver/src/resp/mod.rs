@@ -10,7 +10,7 @@
 //!   not executed; after `UNKNOWNRESULT` it may have been.
 //!
 //! The files, each of which imports only from those before it:
-//! - `parse`: bytes become commands; `reply`: replies become bytes.
+//! - `parse`: bytes become commands.
 //! - `event_queue`: what an event loop waits for. `server_state`: what all connections share.
 //! - `commands`: what each command does, and the table of them. `pipeline`: commands on data that came together.
 //! - `refusal`, `conversation`: one client's commands and replies, without a socket; it never waits. `blocking`: the same
@@ -32,7 +32,6 @@ mod listener;
 mod parse;
 mod pipeline;
 mod refusal;
-mod reply;
 mod server_state;
 mod serving;
 #[cfg(test)]
@@ -40,10 +39,10 @@ mod tests;
 
 #[expect(deprecated, reason = "programs that were written for earlier releases name it")]
 pub use crate::deprecated::Line;
+pub use crate::reply::{Protocol, Reply, Writer};
 pub use blocking::{Connection, Flow};
 pub use listener::RespListener;
 pub use parse::{ParseLimits, Parser, ProtocolError, Words};
-pub use reply::{Protocol, Reply, Writer};
 pub use server_state::{FrontEnd, RespOptions};
 pub use serving::OtherProtocol;
 
@@ -55,11 +54,13 @@ use oarlock_rpc::promise;
 use crate::deprecated::RequestLine;
 pub use crate::error::Done;
 use crate::error::ExecuteError;
+use crate::machine::KeyCounts;
 use crate::service::client::LocalClient;
 use crate::status::NodeStatus;
 use crate::store::operation::{Answers, Op};
 
-/// The store, as the front end uses it.
+/// The store, as the front end uses it. One that runs a [`KvMachine`](crate::KvMachine) itself needs a
+/// [`NodeClock`](crate::NodeClock), or its time stands still.
 pub trait Store: Send + Sync + 'static {
     /// Executes `ops` together, in order, and exactly once if at all. Does not wait: `done` gets the
     /// result, once, in bounded time, perhaps on this thread. It does not wait either.
@@ -81,6 +82,13 @@ pub trait Store: Send + Sync + 'static {
 
     /// What there is to say of this node. Does not wait.
     fn status(&self) -> NodeStatus;
+
+    /// How many keys this node has. Does not wait. Default: those of the status, in database 0.
+    fn key_counts(&self) -> KeyCounts {
+        let mut counts = KeyCounts::default();
+        counts.keys[0] = self.status().keys;
+        counts
+    }
 }
 
 impl Store for LocalClient {
@@ -90,5 +98,9 @@ impl Store for LocalClient {
 
     fn status(&self) -> NodeStatus {
         LocalClient::status(self)
+    }
+
+    fn key_counts(&self) -> KeyCounts {
+        LocalClient::key_counts(self)
     }
 }

@@ -6,15 +6,10 @@
 
 use std::ops::Range;
 
-use smallvec::SmallVec;
-
-use crate::bytes::Bytes;
+pub use crate::commands::spec::Words;
 use crate::service::messages::REQUEST_BYTES_MAX;
 use crate::store::execute::parse_integer;
 use crate::store::operation::VALUE_BYTES_MAX;
-
-/// A command: its name, and its arguments. Most have no more than two, and take no memory for the list.
-pub type Words = SmallVec<[Bytes; 3]>;
 
 /// About how many bytes a command takes in memory.
 pub(super) fn bytes_of(words: &Words) -> usize {

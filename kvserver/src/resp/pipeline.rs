@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use super::commands::data::{Planned, Shape, error_of};
-use super::reply::Writer;
 use super::server_state::Stats;
+use crate::commands::plan::{Planned, Shape, error_of};
+use crate::reply::Writer;
 use crate::store::operation::{ANSWER_BYTES_MAX, Answer, Op, OpError};
 
 /// Operations of one client: one, mostly, and then not worth memory of their own.
@@ -62,7 +62,7 @@ type Shapes = SmallVec<[Expected; 8]>;
 /// What an answer is for.
 #[derive(Clone, Copy, Debug)]
 struct Expected {
-    /// The command's [`Spec::id`](super::commands::Spec::id).
+    /// The command's [`Spec::id`](crate::commands::spec::Spec::id).
     command: u8,
     shape: Shape,
     /// The client wants no reply.
@@ -79,7 +79,7 @@ impl Pipeline {
         if begins_to_write && self.ops.len() >= READS_WORTH_A_REQUEST {
             return false;
         }
-        let answer_bytes = self.answer_bytes_max.saturating_add(planned.op.answer_bytes_max());
+        let answer_bytes = self.answer_bytes_max.saturating_add(planned.answer_bytes_max);
         let answers_fit = answer_bytes <= ANSWER_BYTES_MAX;
         let only_reads = !self.writes && planned.op.is_read();
         self.ops.len() < COMMANDS_MAX
@@ -89,9 +89,9 @@ impl Pipeline {
 
     /// Adds a command.
     pub(super) fn push(&mut self, command: u8, planned: Planned, bytes: usize, muted: bool) {
-        let Planned { op, shape } = planned;
+        let Planned { op, shape, answer_bytes_max } = planned;
         self.bytes += bytes;
-        self.answer_bytes_max = self.answer_bytes_max.saturating_add(op.answer_bytes_max());
+        self.answer_bytes_max = self.answer_bytes_max.saturating_add(answer_bytes_max);
         self.writes |= !op.is_read();
         self.ops.push(op);
         self.shapes.push(Expected { command, shape, muted });

@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 
 use super::Store;
 use super::event_queue::ClientHandle;
-use super::reply::Protocol;
 use crate::error::ExecuteError;
+use crate::reply::Protocol;
 
 /// How a front end runs.
 #[derive(Clone, Debug)]
@@ -89,7 +89,10 @@ impl FrontEnd {
 }
 
 /// There are counters for so many commands.
-pub(super) const COMMANDS_MAX: usize = 128;
+pub(super) const COMMANDS_MAX: usize = 255;
+
+/// Errors of further codes are not counted.
+const ERROR_CODES_MAX: usize = 128;
 
 /// Counts since the start or the last `CONFIG RESETSTAT`, for `INFO`.
 #[derive(Debug)]
@@ -155,7 +158,11 @@ impl Stats {
 
     fn count_error(&self, error: &str) {
         let code = error.split(' ').next().unwrap_or_default();
-        *self.errors.lock().entry(code.to_owned()).or_default() += 1;
+        let mut errors = self.errors.lock();
+        // Scripts choose their own codes.
+        if (errors.len() < ERROR_CODES_MAX && code.len() <= 32) || errors.contains_key(code) {
+            *errors.entry(code.to_owned()).or_default() += 1;
+        }
     }
 
     /// Error replies, by their first word.
@@ -224,6 +231,7 @@ pub(super) struct About {
     pub(super) query_bytes: usize,
     /// How many commands are queued for a transaction, if there is one.
     pub(super) queued: Option<usize>,
+    pub(super) db: u8,
 }
 
 impl Client {
@@ -250,11 +258,12 @@ impl Client {
         let (age, idle) = (self.connected.elapsed().as_secs(), about.last_active.elapsed());
         let mut line = format!("id={} addr={} laddr={} ", self.id, self.addr, self.local_addr);
         let multi = about.queued.map_or_else(|| "-1".to_owned(), |n| n.to_string());
+        let db = about.db;
         let flags = if about.queued.is_some() { "x" } else { "N" };
         // Writing to a string cannot fail.
         let _ = write!(
             line,
-            "fd=-1 name={} age={age} idle={} flags={flags} db=0 sub=0 psub=0 ssub=0 multi={multi} qbuf={} \
+            "fd=-1 name={} age={age} idle={} flags={flags} db={db} sub=0 psub=0 ssub=0 multi={multi} qbuf={} \
              qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r cmd={} \
              user=default redir=-1 resp={} lib-name={} lib-ver={}",
             about.name,
@@ -319,6 +328,7 @@ impl Clients {
             is_authenticated: options.password.is_none(),
             query_bytes: 0,
             queued: None,
+            db: 0,
         };
         let client = Arc::new(Client {
             id: state.last_id,

@@ -252,6 +252,8 @@ pub(crate) fn client_by(
         end_to: Box::new(end_to),
         replicated: node.replicated.clone(),
         gauges: Arc::clone(&node.gauges),
+        key_counts: Arc::default(),
+        time: Arc::clone(&node.time),
         client_addrs: Mutex::default(),
     });
     let client = LocalClient::start(node, Duration::from_secs(5)).unwrap();

@@ -13,7 +13,7 @@ use crate::error::ClerkError;
 use crate::service::messages::{KV_REQUEST, KvCall, KvReply};
 use crate::sessions::table::ClientId;
 use crate::sessions::table::Refused;
-use crate::store::operation::{Answer, Answers, Op};
+use crate::store::operation::{Answer, Answers, Condition, Op};
 
 /// How long one server may take before the next is asked. A server that has lost its majority may
 /// never answer.
@@ -109,6 +109,43 @@ impl Clerk {
         match self.one(Op::Append { key: key.into(), value: value.into() }, Some(deadline))? {
             Answer::Integer(len) => Ok(u64::try_from(len).unwrap_or(0)),
             other => unreachable!("an append is answered with a length, not {other:?}"),
+        }
+    }
+
+    /// Sets `key` to `value`, which expires after `time_to_live`. Tries until `deadline`.
+    pub fn put_expiring_until(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        time_to_live: Duration,
+        deadline: Instant,
+    ) -> Result<(), ClerkError> {
+        let (key, value, expiry) = (key.into(), value.into(), time_to_live.into());
+        let op = Op::SetExpiring { key, value, condition: Condition::Always, get: false, expiry };
+        self.one(op, Some(deadline)).map(drop)
+    }
+
+    /// Lets `key` expire after `time_to_live`; whether it exists. Tries until `deadline`.
+    pub fn expire_until(
+        &mut self,
+        key: &[u8],
+        time_to_live: Duration,
+        deadline: Instant,
+    ) -> Result<bool, ClerkError> {
+        let (key, expiry) = (key.into(), time_to_live.into());
+        let op = Op::Expire { key, condition: Condition::Always, expiry };
+        Ok(self.one(op, Some(deadline))? == Answer::Integer(1))
+    }
+
+    /// How long `key` has to live, if it exists and expires. Tries until `deadline`.
+    pub fn time_to_live_until(
+        &mut self,
+        key: &[u8],
+        deadline: Instant,
+    ) -> Result<Option<Duration>, ClerkError> {
+        match self.one(Op::TimeToLive { key: key.into() }, Some(deadline))? {
+            Answer::Integer(millis) => Ok(millis.try_into().ok().map(Duration::from_millis)),
+            other => unreachable!("a time to live is a number, not {other:?}"),
         }
     }
 

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 #[expect(deprecated, reason = "`LocalClient::line` returns it")]
 use crate::deprecated::RequestLine;
 use crate::error::{Done, ExecuteError};
+use crate::machine::KeyCounts;
 use crate::service::node::{Node, Route};
 use crate::service::pending::{Attempt, Id, PAUSE, PendingRequest, PendingRequests, Work};
 use crate::sessions::request_ids::RequestIds;
@@ -63,10 +64,15 @@ impl LocalClient {
                 let leader = replicated.wait_for_leader(known, Instant::now() + LONG);
                 if leader.1.is_some() && leader != known {
                     known = leader;
+                    shared
+                        .node
+                        .time
+                        .set_leader((leader.1 == Some(shared.node.me)).then_some(leader.0));
                     shared.requests.retry_all();
                 }
             }
             shared.requests.close();
+            shared.node.time.close();
         }
     }
 
@@ -102,6 +108,11 @@ impl LocalClient {
     /// What there is to say of this node now.
     pub fn status(&self) -> NodeStatus {
         self.shared.node.status()
+    }
+
+    /// How many keys this node has now.
+    pub fn key_counts(&self) -> KeyCounts {
+        self.shared.node.key_counts.lock().clone()
     }
 
     /// Ends all requests that are open, and takes no more. Idempotent.

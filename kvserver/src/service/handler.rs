@@ -6,7 +6,7 @@ use std::sync::Arc;
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{ReplySlot, Service, UnknownMethod};
 
-use crate::service::messages::{KV_REQUEST, KV_STATUS, KvCall};
+use crate::service::messages::{KV_CLOCK, KV_REQUEST, KV_STATUS, KvCall};
 use crate::service::node::{Node, Route};
 
 /// Answers clerks, and the clients of other nodes.
@@ -26,6 +26,8 @@ impl Service for KvService {
             }
         } else if method == KV_STATUS.name {
             answer(reply, &self.node.status());
+        } else if method == KV_CLOCK.name {
+            answer(reply, &self.node.time.report());
         } else {
             return Err(UnknownMethod(method.to_owned()));
         }

@@ -7,6 +7,7 @@ use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
 
 use crate::bytes::Bytes;
+use crate::clock::Stamp;
 use crate::sessions::table::{ClientId, Refused};
 use crate::store::operation::{Answers, Op};
 
@@ -18,6 +19,9 @@ pub const KV_REQUEST: Method = Method::urgent("Kv.Request");
 
 /// The method that asks a node for its [`crate::NodeStatus`].
 pub const KV_STATUS: Method = Method::urgent("Kv.Status");
+
+/// The method that asks a member for its [`crate::ClockReport`].
+pub(crate) const KV_CLOCK: Method = Method::urgent("Kv.Clock");
 
 /// One entry of the log: operations that execute together, in order, once. Their keys and values are
 /// their own, or borrowed from where the request was decoded.
@@ -40,6 +44,17 @@ pub struct Request<B = Bytes> {
 const NUMBER_BITS: u32 = 48;
 
 impl<B> Request<B> {
+    /// An entry that only moves the state's clock. It has no session.
+    pub fn tick(stamp: Stamp) -> Self {
+        let client = ClientId { born: 0, nonce: 0 };
+        Self { client, seq: 0, acked_below: 0, ops: vec![Op::Stamp(Box::new(stamp))] }
+    }
+
+    /// Adds the leader's time, behind the operations. The clock moves before they are executed. The stamp has no answer.
+    pub fn stamp(&mut self, stamp: Stamp) {
+        self.ops.push(Op::Stamp(Box::new(stamp)));
+    }
+
     /// The client's number for it.
     pub fn number(&self) -> u64 {
         self.seq % (1 << NUMBER_BITS)

@@ -6,3 +6,4 @@ pub(crate) mod handler;
 pub(crate) mod messages;
 pub(crate) mod node;
 mod pending;
+pub(crate) mod timekeeper;

@@ -9,9 +9,13 @@ use oarlock_rpc::codec;
 use oarlock_rpc::{Completion, End};
 use parking_lot::Mutex;
 
-use crate::machine::{Gauges, KvMachine, Outcome};
+use crate::clock::Stamp;
+use crate::machine::{Gauges, KeyCounts, KvMachine, Outcome};
 use crate::service::messages::{KvCall, KvReply};
+use crate::service::timekeeper::Timekeeper;
+use crate::sessions::table::Refused;
 use crate::status::NodeStatus;
+use crate::store::operation::Op;
 
 /// Where a request goes.
 pub(crate) enum Route {
@@ -33,6 +37,8 @@ pub(crate) struct Node {
     /// The end to a member.
     pub(crate) end_to: EndTo,
     pub(crate) gauges: Arc<Gauges>,
+    pub(crate) key_counts: Arc<Mutex<KeyCounts>>,
+    pub(crate) time: Arc<Timekeeper>,
     pub(crate) client_addrs: Mutex<BTreeMap<PeerId, String>>,
 }
 
@@ -50,14 +56,30 @@ impl Node {
     /// not wait. A read is given up by dropping all other references to `call`.
     pub(crate) fn execute_here(
         &self,
-        call: Arc<KvCall>,
+        mut call: Arc<KvCall>,
         done: impl FnOnce(KvReply) + Send + 'static,
     ) {
-        if !call.is_read() {
-            return self.replicated.submit_with(&call.request, move |result| done(result.into()));
+        let (is_read, ops) = (call.is_read(), &call.request.ops);
+        let needs_time =
+            if is_read { ops.iter().any(Op::needs_time) } else { self.time.must_stamp(ops) };
+        let stamp = match needs_time.then(|| self.replicated.leader()) {
+            None => None,
+            Some((term, leader)) if leader == Some(self.me) => Some(self.time.stamp(term)),
+            Some((_, leader)) => return done(KvReply::NotLeader { leader }),
+        };
+        if is_read {
+            let call = Arc::downgrade(&call);
+            return self.replicated.read_with(move |machine| done(read(machine, &call, stamp)));
         }
-        let call = Arc::downgrade(&call);
-        self.replicated.read_with(move |machine| done(read(machine, &call)));
+        if let Some(stamp) = stamp {
+            Arc::make_mut(&mut call).request.stamp(stamp);
+        }
+        let is_in_line = call.request.behind().is_some();
+        self.replicated.submit_with(&call.request, move |result| match result {
+            // The stamp was too old. Every client sends a superseded request again.
+            Ok(Err(Refused::TooEarly)) if !is_in_line => done(KvReply::Superseded),
+            result => done(result.into()),
+        });
     }
 
     /// Asks the peer behind `end` to execute `call`; `done` gets its reply, or `None`, once. It must
@@ -83,9 +105,16 @@ impl Node {
     }
 }
 
-fn read(machine: Result<&KvMachine, ReadError>, call: &Weak<KvCall>) -> KvReply {
+fn read(
+    machine: Result<&KvMachine, ReadError>,
+    call: &Weak<KvCall>,
+    stamp: Option<Stamp>,
+) -> KvReply {
     match (machine, call.upgrade()) {
-        (Ok(machine), Some(call)) => KvReply::Answers(machine.read(&call.request.ops)),
+        (Ok(machine), Some(call)) => KvReply::Answers(match stamp {
+            Some(stamp) => machine.read_at(&call.request.ops, &stamp),
+            None => machine.read(&call.request.ops),
+        }),
         // It was given up, or another attempt has taken its place.
         (Ok(_), None) => KvReply::Superseded,
         (Err(error), _) => error.into(),

@@ -49,6 +49,15 @@ pub(crate) fn length(number: usize) -> [u8; 4] {
     u32::try_from(number).expect("every length and count here is bounded").to_le_bytes()
 }
 
+/// Adds a number in LEB128: seven bits a byte, the lowest first.
+pub(crate) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
+    while number >= 0x80 {
+        out.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    out.push(number as u8);
+}
+
 /// The bytes not yet read.
 pub(crate) struct Input<'a>(pub(crate) &'a [u8]);
 
@@ -61,6 +70,19 @@ impl<'a> Input<'a> {
 
     pub(crate) fn u64(&mut self, what: &str) -> Result<u64, String> {
         self.array(what).map(u64::from_le_bytes)
+    }
+
+    /// What [`put_varint`] wrote.
+    pub(crate) fn varint(&mut self, what: &str) -> Result<u64, String> {
+        let mut number = 0;
+        for shift in (0..u64::BITS).step_by(7) {
+            let [byte] = self.array(what)?;
+            number |= u64::from(byte & 0x7f) << shift;
+            if byte < 0x80 {
+                return Ok(number);
+            }
+        }
+        Err(format!("a {what} of more than 64 bits"))
     }
 
     fn u32(&mut self, what: &str) -> Result<u32, String> {

@@ -128,8 +128,8 @@ pub enum Refused {
     /// The request may have been executed before, and its answer is not kept.
     #[error("the request is older than what its session remembers")]
     Forgotten,
-    /// This time it was not executed, since the request that it comes behind has not been. It may be
-    /// sent again under its number.
+    /// This time it was not executed, since the request that it comes behind has not been, or since its stamp is of an
+    /// earlier leadership. It may be sent again under its number.
     #[error("the request before it has not been executed yet")]
     TooEarly,
 }

@@ -1,29 +1,65 @@
-//! Keys, in the order the store keeps them: by a hash first, then by their bytes.
+//! Records, and the order in which the store keeps them: by a number, their *position*, then by the bytes of their keys.
 //!
-//! The order by hash lets a scan's cursor be one plain number that means the same at every peer and after a restart,
-//! however many keys come and go in between; the Redis protocol has room for no more. Ordering by the bytes as well
-//! gives keys of equal hash one order at every peer.
+//! ```text
+//! a key:       6 bits database       14 bits slot       44 bits of the key's hash
+//! a deadline:  6 bits 32 + database  41 bits deadline   17 bits of the key's hash
+//! ```
+//!
+//! The records that share the first six bits are a *space*. So a database is one stretch of every table, and so is each
+//! slot of it, and so are its deadlines, earliest first. A scan's cursor is one plain number that means the same at every
+//! peer and after a restart, however many keys come and go in between; the Redis protocol has room for no more.
 
+use crc::{CRC_16_XMODEM, Crc, Table};
 use siphasher::sip::SipHasher13;
 
 use crate::bytes::{Bytes, Entry};
 
+/// How many databases clients have.
+pub const DATABASES: u8 = 16;
+
+/// How many slots there are.
+pub const SLOTS: u16 = 1 << 14;
+
+pub(crate) const SPACE_BITS: u32 = 6;
+pub(crate) const SPACES: usize = 1 << SPACE_BITS;
+const SPACE_SHIFT: u32 = u64::BITS - SPACE_BITS;
+const SLOT_SHIFT: u32 = 44;
+const DEADLINE_SHIFT: u32 = 17;
+
+/// The space with the deadlines of database 0. Databases between those of clients and this are for the store's own use.
+pub(crate) const DEADLINES: u8 = 32;
+
+/// Later deadlines share the place of this one, which the clock reaches after 69 years.
+const DEADLINE_MAX: u64 = (1 << (SPACE_SHIFT - DEADLINE_SHIFT)) - 1;
+
 /// A key with its place in the order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Key {
-    hash: u64,
+    position: u64,
     bytes: Bytes,
 }
 
 impl Key {
-    /// The key `bytes`, which stays in `entry` if it lies there and is long.
-    pub(crate) fn new(bytes: &[u8], entry: Entry<'_>) -> Self {
-        Self { hash: hash(bytes), bytes: Bytes::in_entry(bytes, entry) }
+    /// The key `bytes` of database `db`. It stays in `entry` if it lies there and is long.
+    pub(crate) fn new(db: u8, bytes: &[u8], entry: Entry<'_>) -> Self {
+        Self { position: Place::of(db, bytes).position, bytes: Bytes::in_entry(bytes, entry) }
     }
 
-    /// No key of this hash, or a higher one, comes before it.
-    pub(crate) fn first_of(hash: u64) -> Self {
-        Self { hash, bytes: Bytes::default() }
+    /// No key of this position, or a higher one, comes before it.
+    pub(crate) fn first_of(position: u64) -> Self {
+        Self { position, bytes: Bytes::default() }
+    }
+
+    /// The key of the record which says that this key is due at `deadline`.
+    pub(crate) fn due_at(&self, deadline: u64) -> Self {
+        let position = space_begin(DEADLINES + self.space())
+            | (deadline.min(DEADLINE_MAX) << DEADLINE_SHIFT)
+            | (self.position % (1 << DEADLINE_SHIFT));
+        Self { position, bytes: self.bytes.clone() }
+    }
+
+    pub(crate) fn space(&self) -> u8 {
+        space_of(self.position)
     }
 
     /// The same, in no entry of the log.
@@ -33,21 +69,42 @@ impl Key {
 
     /// The same, borrowed.
     pub(crate) fn place(&self) -> Place<'_> {
-        Place { hash: self.hash, key: &self.bytes }
+        Place { position: self.position, key: &self.bytes }
     }
 }
 
 /// A borrowed [`Key`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Place<'a> {
-    pub(crate) hash: u64,
+    pub(crate) position: u64,
     pub(crate) key: &'a [u8],
 }
 
 impl<'a> Place<'a> {
-    /// The place of `key`.
-    pub(crate) fn of(key: &'a [u8]) -> Self {
-        Self { hash: hash(key), key }
+    /// The place of `key` of database `db`.
+    pub(crate) fn of(db: u8, key: &'a [u8]) -> Self {
+        let hash = hash(key) >> (u64::BITS - SLOT_SHIFT);
+        Self { position: slot_begin(db, key_slot(key)) | hash, key }
+    }
+
+    pub(crate) fn to_key(self) -> Key {
+        Key { position: self.position, bytes: self.key.into() }
+    }
+}
+
+/// What a key holds. `B` are its own bytes, or borrowed ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Value<B = Bytes> {
+    pub(crate) bytes: B,
+    /// The key is gone once the state's clock is beyond this, in milliseconds.
+    pub(crate) deadline: Option<u64>,
+    /// The index of the entry that changed it last; 0 if that came before the first stamp.
+    pub(crate) changed: u64,
+}
+
+impl Value {
+    pub(crate) fn borrowed(&self) -> Value<&[u8]> {
+        Value { bytes: &self.bytes, deadline: self.deadline, changed: self.changed }
     }
 }
 
@@ -55,17 +112,46 @@ impl<'a> Place<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Record<'a> {
     pub(crate) place: Place<'a>,
-    pub(crate) value: Option<&'a [u8]>,
+    pub(crate) value: Option<Value<&'a [u8]>>,
 }
 
-/// SipHash-1-3 with the key 0. Part of the snapshot format and, but for its last bits, of every scan cursor: it must
-/// never change.
+pub(crate) fn space_of(position: u64) -> u8 {
+    (position >> SPACE_SHIFT) as u8
+}
+
+/// The lowest position of a space.
+pub(crate) fn space_begin(space: u8) -> u64 {
+    u64::from(space) << SPACE_SHIFT
+}
+
+/// The lowest position of a slot.
+pub(crate) fn slot_begin(db: u8, slot: u16) -> u64 {
+    space_begin(db) | (u64::from(slot) << SLOT_SHIFT)
+}
+
+/// The deadline that a position in a space of deadlines stands for.
+pub(crate) fn deadline_of(position: u64) -> u64 {
+    (position >> DEADLINE_SHIFT) & DEADLINE_MAX
+}
+
+/// The slot of a key, as in Redis Cluster: that of its `{tag}`, if it has one.
+pub fn key_slot(key: &[u8]) -> u16 {
+    static CRC: Crc<u16, Table<16>> = Crc::<u16, Table<16>>::new(&CRC_16_XMODEM);
+    let tag = key.iter().position(|byte| *byte == b'{').and_then(|open| {
+        let behind = &key[open + 1..];
+        let close = behind.iter().position(|byte| *byte == b'}')?;
+        (close > 0).then(|| &behind[..close])
+    });
+    CRC.checksum(tag.unwrap_or(key)) % SLOTS
+}
+
+/// SipHash-1-3 with the key 0. Part of the snapshot format and of every scan cursor: it must never change.
 ///
 /// Users of a program often choose the keys that it stores. Of weaker hashes they could make any number of keys with
-/// equal hash, which makes each search for one of them slow. Of this hash, two or three can be found at great expense.
+/// equal position, which makes each search for one of them slow. With this hash, a few can be found at great expense.
 pub(crate) fn hash(bytes: &[u8]) -> u64 {
     SipHasher13::new().hash(bytes)
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -1,17 +1,17 @@
 //! Keys and values: the operations on them, and where they are kept.
 //!
-//! The store is a log-structured merge tree. The newest writes are in a map in memory (`memtable`), older ones in the
-//! sections of the last snapshot (`section`, with its `index`), where they are read in place. `merge` reads all of
-//! them as one, `lsm` holds them together, and `compaction` decides how much of a snapshot is written again.
+//! From the bottom up: `key` orders the records and `tree` keeps them. `keyspace` adds the clock, the index of deadlines and
+//! the `watches`. `database` is one database as an `operation` sees it, within a `budget`, and `execute` says what each
+//! operation does. `snapshot` writes and reads all of it; `version_4` reads what 0.1.0 wrote.
 
-pub(crate) mod compaction;
+pub(crate) mod budget;
+pub(crate) mod database;
 pub(crate) mod execute;
 pub(crate) mod glob;
-pub(crate) mod index;
 pub(crate) mod key;
-pub(crate) mod lsm;
-pub(crate) mod memtable;
-pub(crate) mod merge;
+pub(crate) mod keyspace;
 pub(crate) mod operation;
-pub(crate) mod section;
 pub(crate) mod snapshot;
+pub(crate) mod tree;
+mod version_4;
+mod watches;

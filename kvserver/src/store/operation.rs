@@ -2,14 +2,17 @@
 //!
 //! Both enums are flat, so that decoding them can neither recurse nor surprise. The commands of the
 //! Redis protocol map onto these operations many to one: `SETNX`, `GETSET` and `SET … IFEQ` are all
-//! an [`Op::Set`], and the front end words the reply.
+//! an [`Op::Set`], and the front end words the reply. Commands without an operation of their own travel as their
+//! words, in an [`Op::Command`].
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use oarlock_rpc::codec::{self, Wire};
 use serde::{Deserialize, Serialize};
 
 use crate::bytes::Bytes;
+use crate::clock::Stamp;
 use crate::sessions::table::Kept;
 
 /// The longest key, in bytes.
@@ -31,7 +34,7 @@ pub const ANSWER_BYTES_MAX: usize = 48 << 20;
 pub(crate) const ANSWER_ITEM_BYTES: usize = 16;
 
 /// One operation on the store. `B` are its keys and values: its own, or borrowed from where it was
-/// decoded.
+/// decoded. An operation that names no database is on database 0.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Op<B = Bytes> {
     /// The value: [`Answer::Bytes`] or [`Answer::Nil`].
@@ -135,6 +138,116 @@ pub enum Op<B = Bytes> {
         /// Keys and values.
         pairs: Vec<(B, B)>,
     },
+    /// [`Op::Set`], for a key that expires. The other operations that set a value make it last; `Append` and `IncrBy` keep
+    /// its expiry.
+    SetExpiring {
+        /// The key.
+        key: B,
+        /// The new value.
+        value: B,
+        /// When to set it.
+        condition: Condition<B>,
+        /// Whether to answer with the value before.
+        get: bool,
+        /// When it expires.
+        expiry: Expiry,
+    },
+    /// Changes the expiry of the key if it exists and `condition` holds: [`Answer::Integer`], 1 or 0.
+    Expire {
+        /// The key.
+        key: B,
+        /// When to change it.
+        condition: Condition<B>,
+        /// When the key expires.
+        expiry: Expiry,
+    },
+    /// In how many milliseconds the key expires: [`Answer::Integer`]; -1 if never, -2 without such a key.
+    TimeToLive {
+        /// The key.
+        key: B,
+    },
+    /// The index of this request in the log: [`Answer::Integer`]. Later requests have higher ones, so it can fence a lock.
+    Index,
+    /// Begins to watch a key, which need not exist: [`Answer::Integer`], the token for [`Op::IfUnchanged`].
+    Watch {
+        /// The database.
+        db: u8,
+        /// The key.
+        key: B,
+    },
+    /// [`Answer::Ok`] if no watched key was written or has expired since. Else [`Answer::Nil`], which is also the answer to
+    /// the operations that depend on it. A watch may be forgotten after 65,536 later ones; that counts as a change.
+    IfUnchanged {
+        /// The keys.
+        watched: Vec<Watched<B>>,
+        /// So many operations behind this one are executed only if it answers `Ok`.
+        ops: u32,
+    },
+    /// Any Redis command on data: [`Answer::Reply`].
+    Command {
+        /// The database.
+        db: u8,
+        /// The version of the reply.
+        protocol: Protocol,
+        /// Whether it goes through the log. If not, a command that may write is refused.
+        writes: bool,
+        /// Its name and its arguments.
+        words: Vec<B>,
+    },
+    /// The leader's time: see [`Request::stamp`](crate::Request::stamp). From a client it has no effect.
+    Stamp(Box<Stamp>),
+}
+
+/// When a key expires. A time that has come deletes the key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Expiry {
+    /// It stays until it is deleted.
+    Never,
+    /// As before; never, if the key is new.
+    Keep,
+    /// So many milliseconds after the operation, and no sooner, whatever leaders and wall clocks do.
+    AfterMillis(u64),
+    /// At this time of the cluster, in milliseconds since the Unix epoch.
+    AtUnixMillis(u64),
+}
+
+impl From<Duration> for Expiry {
+    /// After this time, rounded up to milliseconds.
+    fn from(time: Duration) -> Self {
+        Self::AfterMillis(time.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX))
+    }
+}
+
+/// A key that is watched.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Watched<B = Bytes> {
+    /// The database.
+    pub db: u8,
+    /// The key.
+    pub key: B,
+    /// The answer to [`Op::Watch`].
+    pub token: i64,
+}
+
+/// Which version of the Redis protocol a connection speaks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Protocol {
+    /// What every connection begins with.
+    #[default]
+    Resp2,
+    /// With maps, sets and a null of its own; asked for by `HELLO 3`.
+    Resp3,
+}
+
+impl Protocol {
+    /// The number clients know it by.
+    pub fn number(self) -> i64 {
+        match self {
+            Self::Resp2 => 2,
+            Self::Resp3 => 3,
+        }
+    }
 }
 
 impl<B> Op<B> {
@@ -149,6 +262,21 @@ impl<B> Op<B> {
                 | Self::DbSize
                 | Self::Scan { .. }
                 | Self::Keys { .. }
+                | Self::TimeToLive { .. }
+                | Self::IfUnchanged { .. }
+                | Self::Command { writes: false, .. }
+        )
+    }
+
+    /// Whether the leader must give its time with this operation, even if no key has a deadline.
+    pub(crate) fn needs_time(&self) -> bool {
+        matches!(
+            self,
+            Self::SetExpiring { .. }
+                | Self::Expire { .. }
+                | Self::TimeToLive { .. }
+                | Self::Command { .. }
+                | Self::Stamp(_)
         )
     }
 
@@ -157,7 +285,11 @@ impl<B> Op<B> {
     pub(crate) fn answer_bytes_max(&self) -> usize {
         const VALUE: usize = ANSWER_ITEM_BYTES + VALUE_BYTES_MAX;
         ANSWER_ITEM_BYTES.saturating_add(match self {
-            Self::Get { .. } | Self::GetDel { .. } | Self::Set { get: true, .. } => VALUE,
+            Self::Get { .. }
+            | Self::GetDel { .. }
+            | Self::Set { get: true, .. }
+            | Self::SetExpiring { get: true, .. }
+            | Self::Command { .. } => VALUE,
             Self::MGet { keys } => keys.len().saturating_mul(VALUE),
             Self::Keys { .. } | Self::Scan { .. } => ANSWER_BYTES_MAX,
             _ => 0,
@@ -215,6 +347,8 @@ pub enum Answer {
     },
     /// The operation had no effect, for this reason. Others of the same request are not concerned.
     Error(OpError),
+    /// The reply to a command, in the Redis protocol.
+    Reply(Bytes),
 }
 
 impl Answer {
@@ -229,7 +363,7 @@ impl Answer {
         const EACH: usize = 32;
         EACH + match self {
             Self::Nil | Self::Ok | Self::Integer(_) | Self::Error(_) => 0,
-            Self::Bytes(bytes) => bytes.len(),
+            Self::Bytes(bytes) | Self::Reply(bytes) => bytes.len(),
             Self::List(items) => {
                 items.iter().map(|i| EACH + i.as_ref().map_or(0, |b| b.len())).sum()
             }
@@ -261,6 +395,16 @@ pub enum OpError {
     /// The pattern is longer than [`PATTERN_BYTES_MAX`].
     #[error("pattern exceeds maximum allowed size ({PATTERN_BYTES_MAX} bytes)")]
     PatternTooLong,
+    /// The database is not one of the [`DATABASES`](crate::DATABASES).
+    #[error("DB index is out of range")]
+    NoSuchDatabase,
+}
+
+impl From<OpError> for String {
+    /// The whole text of the error in the Redis protocol.
+    fn from(error: OpError) -> Self {
+        format!("ERR {error}")
+    }
 }
 
 /// The answers to one request, one for each of its operations. Cloning shares them.

@@ -1,14 +1,13 @@
 //! Commands about connections: how they begin and end, what clients say of themselves, and which clients are connected.
 
 use std::collections::BTreeSet;
-use std::mem::take;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use super::data::wrong_number;
-use super::{Context, Mute, Special, Transaction};
+use super::{Context, Mute, Special, Transaction, Watching};
 use crate::bytes::Bytes;
+use crate::commands::plan::{database, wrong_number};
+use crate::reply::{Protocol, Reply};
 use crate::resp::parse::Words;
-use crate::resp::reply::{Protocol, Reply};
 use crate::resp::server_state::Client;
 use crate::store::execute::parse_integer;
 
@@ -36,22 +35,11 @@ pub(crate) fn echo(_: &mut Context<'_>, mut words: Words) -> Reply {
     Reply::Bulk(words.swap_remove(1).into())
 }
 
-pub(crate) fn select(_: &mut Context<'_>, words: Words) -> Reply {
-    match parse_integer(&words[1]) {
-        Some(0) => Reply::ok(),
-        Some(_) => Reply::error(
-            "DB index is out of range: there is only database 0; use SELECT 0, or a URL that ends in /0",
-        ),
-        None => Reply::error("value is not an integer or out of range"),
-    }
-}
-
-pub(crate) fn time(_: &mut Context<'_>, _: Words) -> Reply {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    Reply::Array(vec![
-        Reply::bulk(now.as_secs().to_string()),
-        Reply::bulk(now.subsec_micros().to_string()),
-    ])
+pub(crate) fn select(context: &mut Context<'_>, words: Words) -> Reply {
+    database(&words[1]).map_or_else(Reply::Error, |db| {
+        context.state.db = db;
+        Reply::ok()
+    })
 }
 
 /// Every node takes writes, so every node is a master to its clients, also a follower.
@@ -60,9 +48,8 @@ pub(crate) fn role(context: &mut Context<'_>, _: Words) -> Reply {
     Reply::Array(vec![Reply::bulk("master"), commit_index, Reply::Array(Vec::new())])
 }
 
-/// No key is watched, but the client may have asked for it.
 pub(crate) fn unwatch(context: &mut Context<'_>, _: Words) -> Reply {
-    context.state.is_unguarded = false;
+    context.state.watching = Watching::default();
     Reply::ok()
 }
 
@@ -349,34 +336,25 @@ pub(crate) fn reply(context: &mut Context<'_>, words: Words) -> Reply {
     Reply::ok()
 }
 
-/// Answers one of them; not `EXEC`, which writes its own replies.
+/// Answers one of them; not `EXEC` and `WATCH`, which ask the store.
 pub(crate) fn begin_or_end(context: &mut Context<'_>, special: Special) -> Reply {
-    let is_unguarded = &mut context.state.is_unguarded;
     let transaction = &mut context.state.transaction;
     match special {
         Special::Multi if transaction.is_some() => Reply::error("MULTI calls can not be nested"),
         Special::Multi => {
-            let spoiled = take(is_unguarded);
-            *transaction = Some(Transaction { spoiled, ..Transaction::default() });
+            *transaction = Some(Transaction { db: context.state.db, ..Transaction::default() });
             Reply::ok()
         }
-        Special::Discard => match transaction.take() {
+        Special::Discard => match context.state.end_transaction() {
             Some(_) => Reply::ok(),
             None => Reply::error("DISCARD without MULTI"),
         },
-        Special::Watch if transaction.is_some() => {
-            Reply::error("WATCH inside MULTI is not allowed")
-        }
-        Special::Watch => {
-            *is_unguarded = true;
-            Reply::error("WATCH is not supported; use SET key value IFEQ old-value")
-        }
         Special::Quit => {
             context.state.closing = true;
             Reply::ok()
         }
         Special::Reset => {
-            (*transaction, *is_unguarded) = (None, false);
+            (*transaction, context.state.watching, context.state.db) = Default::default();
             context.state.protocol = Protocol::Resp2;
             context.state.mute = Mute::No;
             context.state.authenticated = context.front.options.password.is_none();
@@ -386,6 +364,6 @@ pub(crate) fn begin_or_end(context: &mut Context<'_>, special: Special) -> Reply
             });
             Reply::status("RESET")
         }
-        Special::Exec => unreachable!("a conversation executes it"),
+        Special::Exec | Special::Watch => unreachable!("a conversation executes it"),
     }
 }

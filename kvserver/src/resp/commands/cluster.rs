@@ -4,11 +4,10 @@
 use oarlock_raft::PeerId;
 
 use super::Context;
+use crate::reply::Reply;
 use crate::resp::parse::Words;
-use crate::resp::reply::Reply;
 use crate::status::NodeStatus;
-
-const SLOTS: u16 = 16_384;
+use crate::store::key::{SLOTS, key_slot};
 
 pub(crate) fn nodes(context: &mut Context<'_>, _: Words) -> Reply {
     // StackExchange.Redis takes a server that answers this for a cluster of many slots, and refuses commands on several
@@ -134,25 +133,3 @@ pub(crate) fn info(context: &mut Context<'_>, _: Words) -> Reply {
          cluster_my_epoch:{term}\r\n"
     ))
 }
-
-/// The slot of a key: of the part in the first `{…}` that is not empty, if there is one.
-fn key_slot(key: &[u8]) -> u16 {
-    let tag = key.iter().position(|byte| *byte == b'{').and_then(|open| {
-        let behind = &key[open + 1..];
-        let close = behind.iter().position(|byte| *byte == b'}')?;
-        (close > 0).then(|| &behind[..close])
-    });
-    crc16(tag.unwrap_or(key)) % SLOTS
-}
-
-/// CRC-16 with the polynomial 0x1021, as XMODEM has it.
-fn crc16(bytes: &[u8]) -> u16 {
-    bytes.iter().fold(0, |crc: u16, byte| {
-        (0..8).fold(crc ^ (u16::from(*byte) << 8), |crc, _| {
-            if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 }
-        })
-    })
-}
-
-#[cfg(test)]
-mod tests;

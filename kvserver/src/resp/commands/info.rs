@@ -6,8 +6,9 @@ use std::time::{Duration, SystemTime};
 
 use super::client::REDIS_VERSION;
 use super::{Commands, Context, cluster};
+use crate::machine::KeyCounts;
+use crate::reply::Reply;
 use crate::resp::parse::Words;
-use crate::resp::reply::Reply;
 use crate::resp::server_state::Stats;
 use crate::status::NodeStatus;
 
@@ -85,7 +86,7 @@ static SECTIONS: &[Section] = &[
             "total_net_input_bytes": count(&stats.bytes_in),
             "total_net_output_bytes": count(&stats.bytes_out),
             "rejected_connections": count(&stats.rejected_connections),
-            "expired_keys": 0,
+            "expired_keys": context.front.store.key_counts().expired,
             "evicted_keys": 0,
             "evicted_clients": count(&stats.evicted_clients),
             "total_error_replies": stats.errors().values().sum::<u64>(),
@@ -134,9 +135,10 @@ static SECTIONS: &[Section] = &[
             "raft_sessions": status.sessions,
         }
     }),
-    ("keyspace", true, |_, status| match status.keys {
-        0 => Lines::new(),
-        keys => lines! { "db0": format_args!("keys={keys},expires=0,avg_ttl=0") },
+    ("keyspace", true, |context, _| {
+        let KeyCounts { keys, expiring, .. } = context.front.store.key_counts();
+        let text = |db: usize| format!("keys={},expires={},avg_ttl=0", keys[db], expiring[db]);
+        (0..keys.len()).filter(|db| keys[*db] > 0).map(|db| (format!("db{db}"), text(db))).collect()
     }),
 ];
 

@@ -2,9 +2,10 @@
 
 use super::{Commands, Context, Spec};
 use crate::bytes::Bytes;
+use crate::reply::Reply;
 use crate::resp::parse::Words;
-use crate::resp::reply::Reply;
 use crate::store::glob::Pattern;
+use crate::store::key::DATABASES;
 use crate::store::operation::{OpError, PATTERN_BYTES_MAX, VALUE_BYTES_MAX};
 
 /// `CONFIG SET` and `CONFIG REWRITE`.
@@ -28,7 +29,7 @@ pub(crate) fn get(context: &mut Context<'_>, words: Words) -> Reply {
         // Every write is in the log and on a majority's disks before it is answered.
         ("appendfsync", "always".to_owned()),
         ("appendonly", "yes".to_owned()),
-        ("databases", "1".to_owned()),
+        ("databases", DATABASES.to_string()),
         ("maxclients", options.clients_max.to_string()),
         ("maxmemory", "0".to_owned()),
         ("maxmemory-clients", options.clients_bytes_max.to_string()),
@@ -161,11 +162,12 @@ pub(crate) fn help(context: &mut Context<'_>, words: Words) -> Reply {
 
 /// The access categories of a command, in Redis's order.
 fn categories(spec: &Spec) -> impl Iterator<Item = &'static str> {
-    const ALL: [&str; 11] = [
+    const ALL: [&str; 12] = [
         "@keyspace",
         "@read",
         "@write",
         "@string",
+        "@bitmap",
         "@admin",
         "@fast",
         "@slow",
@@ -181,6 +183,7 @@ fn categories(spec: &Spec) -> impl Iterator<Item = &'static str> {
         "@read" => has("readonly"),
         "@write" => has("write"),
         "@string" => group == "string",
+        "@bitmap" => group == "bitmap",
         "@admin" | "@dangerous" => has("admin"),
         "@fast" => has("fast"),
         "@slow" => !has("fast"),

@@ -1,18 +1,21 @@
-//! The table of all commands. `COMMAND` and `HELP` tell clients what it says.
+//! The table of all commands: those of the front end, and those on data. `COMMAND` and `HELP` tell clients what it says.
 
 use std::sync::LazyLock;
 
 use super::Handler::{Container, Conversation, Data, Local};
-use super::data::NO_SCRIPTS;
-use super::{Commands, Context, Spec, Special, client, cluster, data, info, server};
+use super::{Commands, Context, NO_SCRIPTS, Spec, Special, client, cluster, info, server};
+use crate::commands::spec::table;
+use crate::commands::table::DATA_COMMANDS;
+use crate::reply::Reply;
 use crate::resp::parse::Words;
-use crate::resp::reply::Reply;
 use crate::resp::server_state::COMMANDS_MAX;
 
 /// All commands.
 pub(crate) static COMMANDS: LazyLock<Commands> = LazyLock::new(|| {
-    assert!(TABLE.len() <= COMMANDS_MAX, "there are counters for {COMMANDS_MAX} commands");
-    Commands((0..).zip(TABLE).map(|(id, spec)| Spec { id, ..spec.clone() }).collect())
+    let on_data = DATA_COMMANDS.0.iter().map(|spec| spec.with(Data(spec)));
+    let all = Commands::new(TABLE.iter().cloned().chain(on_data).collect());
+    assert!(all.0.len() <= COMMANDS_MAX, "there are counters for {COMMANDS_MAX} commands");
+    all
 });
 
 /// Clients use scripts to release locks, so the error names the command that does it here.
@@ -24,28 +27,7 @@ fn no_once(_: &mut Context<'_>, _: Words) -> Reply {
     Reply::error("ONCE is not supported yet")
 }
 
-/// Name, arity, flags, keys, how the keys are used, group, first version of Redis; handler and summary.
-macro_rules! table {
-    ($($name:literal $arity:literal [$flags:literal] $keys:tt [$key_flags:literal] $group:ident $since:literal
-       $handler:expr, $summary:literal)*) => {
-        &[$(Spec {
-            id: 0,
-            name: $name,
-            arity: $arity,
-            flags: $flags,
-            keys: $keys,
-            key_flags: $key_flags,
-            group: stringify!($group),
-            since: $since,
-            summary: $summary,
-            handler: $handler,
-        }),*]
-    };
-}
-
 static TABLE: &[Spec] = table! {
-    "append" 3 ["write denyoom fast"] (1, 1, 1) ["RW insert"] string "2.0.0"
-        Data(data::append), "Adds to the end of a value, or sets it"
     "asking" 1 ["fast @connection"] (0, 0, 0) [""] cluster "3.0.0"
         Local(client::always_ok), "Accepted; every node takes every command"
     "auth" -2 ["noscript loading stale fast no_auth allow_busy"] (0, 0, 0) [""] connection "1.0.0"
@@ -120,18 +102,6 @@ static TABLE: &[Spec] = table! {
         Local(server::read_only), "Not supported"
     "config|set" -4 ["admin noscript loading stale"] (0, 0, 0) [""] server "2.0.0"
         Local(server::read_only), "Not supported"
-    "dbsize" 1 ["readonly fast @keyspace"] (0, 0, 0) [""] server "1.0.0"
-        Data(data::dbsize), "Counts the keys"
-    "decr" 2 ["write denyoom fast"] (1, 1, 1) ["RW access update"] string "1.0.0"
-        Data(data::decr), "Subtracts one from a number"
-    "decrby" 3 ["write denyoom fast"] (1, 1, 1) ["RW access update"] string "1.0.0"
-        Data(data::decrby), "Subtracts from a number"
-    "del" -2 ["write"] (1, -1, 1) ["RM delete"] generic "1.0.0"
-        Data(data::del), "Deletes keys"
-    "delex" -2 ["write fast"] (1, 1, 1) ["RW access delete"] string "8.4.0"
-        Data(data::delex), "Deletes a key if its value is, or is not, the one given"
-    "delifeq" 3 ["write fast"] (1, 1, 1) ["RW access delete"] string "9.0.0"
-        Data(data::delifeq), "Deletes a key if its value is the one given"
     "discard" 1 ["noscript loading stale fast allow_busy"] (0, 0, 0) [""] transactions "2.0.0"
         Conversation(Special::Discard), "Forgets the commands since MULTI"
     "echo" 2 ["loading stale fast"] (0, 0, 0) [""] connection "1.0.0"
@@ -146,56 +116,24 @@ static TABLE: &[Spec] = table! {
         Local(no_scripts), "Not supported"
     "exec" 1 ["noscript loading stale skip_slowlog"] (0, 0, 0) [""] transactions "1.2.0"
         Conversation(Special::Exec), "Executes the commands since MULTI as one"
-    "exists" -2 ["readonly fast"] (1, -1, 1) ["RO"] generic "1.0.0"
-        Data(data::exists), "Counts which of the keys exist"
-    "expire" -3 ["write fast"] (1, 1, 1) ["RW update"] generic "1.0.0"
-        Data(data::no_expiry), "Not supported"
-    "expireat" -3 ["write fast"] (1, 1, 1) ["RW update"] generic "1.2.0"
-        Data(data::no_expiry), "Not supported"
     "fcall" -3 ["noscript"] (0, 0, 0) [""] scripting "7.0.0"
         Local(no_scripts), "Not supported"
     "fcall_ro" -3 ["noscript"] (0, 0, 0) [""] scripting "7.0.0"
         Local(no_scripts), "Not supported"
     "function" -2 ["noscript"] (0, 0, 0) [""] scripting "7.0.0"
         Local(no_scripts), "Not supported"
-    "get" 2 ["readonly fast"] (1, 1, 1) ["RO access"] string "1.0.0"
-        Data(data::get), "Returns the value of a key"
-    "getdel" 2 ["write fast"] (1, 1, 1) ["RW access delete"] string "6.2.0"
-        Data(data::getdel), "Deletes a key and returns its value"
-    "getset" 3 ["write denyoom fast"] (1, 1, 1) ["RW access update"] string "1.0.0"
-        Data(data::getset), "Sets a value and returns the previous one"
     "hello" -1 ["noscript loading stale fast no_auth allow_busy"] (0, 0, 0) [""] connection "6.0.0"
         Local(client::hello), "Chooses the version of the protocol"
-    "incr" 2 ["write denyoom fast"] (1, 1, 1) ["RW access update"] string "1.0.0"
-        Data(data::incr), "Adds one to a number"
-    "incrby" 3 ["write denyoom fast"] (1, 1, 1) ["RW access update"] string "1.0.0"
-        Data(data::incrby), "Adds to a number"
     "info" -1 ["loading stale @dangerous"] (0, 0, 0) [""] server "1.0.0"
         Local(info::info), "Describes this node"
-    "keys" 2 ["readonly @dangerous"] (0, 0, 0) [""] generic "1.0.0"
-        Data(data::keys), "Lists all keys that match a pattern"
-    "mget" -2 ["readonly fast"] (1, -1, 1) ["RO access"] string "1.0.0"
-        Data(data::mget), "Returns several values"
-    "mset" -3 ["write denyoom"] (1, -1, 2) ["OW update"] string "1.0.1"
-        Data(data::mset), "Sets several values as one"
-    "msetnx" -3 ["write denyoom"] (1, -1, 2) ["OW insert"] string "1.0.1"
-        Data(data::msetnx), "Sets several values as one, if none of the keys exists"
     "multi" 1 ["noscript loading stale fast allow_busy"] (0, 0, 0) [""] transactions "1.2.0"
         Conversation(Special::Multi), "Begins a transaction"
+    "object|help" 2 ["loading stale"] (0, 0, 0) [""] generic "6.2.0"
+        Local(server::help), "Returns this text"
     "once" -4 ["write"] (0, 0, 0) [""] generic "0.1.0"
         Local(no_once), "Not supported"
-    "persist" 2 ["write fast"] (1, 1, 1) ["RW update"] generic "2.2.0"
-        Data(data::persist), "Makes a key stay; every key does"
-    "pexpire" -3 ["write fast"] (1, 1, 1) ["RW update"] generic "2.6.0"
-        Data(data::no_expiry), "Not supported"
-    "pexpireat" -3 ["write fast"] (1, 1, 1) ["RW update"] generic "2.6.0"
-        Data(data::no_expiry), "Not supported"
     "ping" -1 ["fast"] (0, 0, 0) [""] connection "1.0.0"
         Local(client::ping), "Answers"
-    "psetex" 4 ["write denyoom"] (1, 1, 1) ["OW update"] string "2.6.0"
-        Data(data::no_expiry), "Not supported"
-    "pttl" 2 ["readonly fast"] (1, 1, 1) ["RO access"] generic "2.6.0"
-        Data(data::ttl), "Tells when a key expires; none does"
     "quit" -1 ["noscript loading stale fast no_auth allow_busy"] (0, 0, 0) [""] connection "1.0.0"
         Conversation(Special::Quit), "Ends the connection"
     "raft" -2 [""] (0, 0, 0) [""] server "0.1.0"
@@ -212,34 +150,16 @@ static TABLE: &[Spec] = table! {
         Conversation(Special::Reset), "Makes the connection like a new one"
     "role" 1 ["noscript loading stale fast @admin @dangerous"] (0, 0, 0) [""] server "2.8.12"
         Local(client::role), "Tells what this node is for clients"
-    "scan" -2 ["readonly"] (0, 0, 0) [""] generic "2.8.0"
-        Data(data::scan), "Lists all keys, some at a time"
     "script" -2 ["noscript"] (0, 0, 0) [""] scripting "2.6.0"
         Local(no_scripts), "Not supported"
     "select" 2 ["loading stale fast"] (0, 0, 0) [""] connection "1.0.0"
-        Local(client::select), "Chooses the database; there is only 0"
-    "set" -3 ["write denyoom"] (1, 1, 1) ["RW access update variable_flags"] string "1.0.0"
-        Data(data::set), "Sets a value, perhaps on a condition"
-    "setex" 4 ["write denyoom"] (1, 1, 1) ["OW update"] string "2.0.0"
-        Data(data::no_expiry), "Not supported"
-    "setnx" 3 ["write denyoom fast"] (1, 1, 1) ["OW insert"] string "1.0.0"
-        Data(data::setnx), "Sets a value if there is none"
-    "strlen" 2 ["readonly fast"] (1, 1, 1) ["RO"] string "2.2.0"
-        Data(data::strlen), "Returns the length of a value"
-    "time" 1 ["loading stale fast"] (0, 0, 0) [""] server "2.6.0"
-        Local(client::time), "Returns the time of this node"
-    "ttl" 2 ["readonly fast"] (1, 1, 1) ["RO access"] generic "1.0.0"
-        Data(data::ttl), "Tells when a key expires; none does"
-    "type" 2 ["readonly fast"] (1, 1, 1) ["RO"] generic "1.0.0"
-        Data(data::kind), "Returns the type of a value"
-    "unlink" -2 ["write fast"] (1, -1, 1) ["RM delete"] generic "4.0.0"
-        Data(data::del), "Deletes keys"
+        Local(client::select), "Chooses the database, 0 to 15"
     "unwatch" 1 ["noscript loading stale fast allow_busy"] (0, 0, 0) [""] transactions "2.2.0"
-        Local(client::unwatch), "Accepted; nothing is watched"
+        Local(client::unwatch), "Forgets the watched keys"
     "wait" 3 ["noscript @connection"] (0, 0, 0) [""] generic "3.0.0"
         Local(client::wait), "Tells how many other nodes have every answered write"
     "watch" -2 ["noscript loading stale fast allow_busy"] (1, -1, 1) ["RO"] transactions "2.2.0"
-        Conversation(Special::Watch), "Not supported"
+        Conversation(Special::Watch), "Lets the next transaction fail if one of the keys changes"
 };
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::bytes::Bytes;
 
 fn words(text: &str) -> Words {
     text.split(' ').map(Bytes::from).collect()

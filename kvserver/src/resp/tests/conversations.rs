@@ -44,10 +44,6 @@ fn mistakes_get_the_errors_of_redis() {
     check("FLY to moon", "-ERR unknown command 'FLY', with args beginning with: 'to' 'moon' \r\n");
     check("SET k v\nINCR k", "+OK\r\n-ERR value is not an integer or out of range\r\n");
     check("SET k v WHEN", "-ERR syntax error\r\n");
-    let no_expiry = "-ERR expiry is not supported: keys stay until they are deleted\r\n";
-    for line in ["SET k v EX 5", "SETEX k 5 v", "EXPIRE k 5", "PEXPIREAT k 5"] {
-        check(line, no_expiry);
-    }
     check("EVAL x 0", "-ERR scripting is not supported; use DELEX key IFEQ value\r\n");
     let long = format!("FLY {}", "x".repeat(500));
     assert!(Talk::new().say(&long).len() < 250, "only the beginning is repeated");
@@ -71,11 +67,8 @@ fn replies_keep_the_order_of_commands() {
 
 #[test]
 fn errors_keep_the_order_of_commands() {
-    let refused = "-ERR expiry is not supported: keys stay until they are deleted\r\n";
-    check(
-        "SET k 1\nEXPIRE k 60\nINCR k\nSET k 3 EX 60",
-        &format!("+OK\r\n{refused}:2\r\n{refused}"),
-    );
+    let refused = "-ERR value is not an integer or out of range\r\n";
+    check("SET k 1\nEXPIRE k x\nINCR k\nSET k 3 EX x", &format!("+OK\r\n{refused}:2\r\n{refused}"));
     check(
         "GET k\nGET k\nINCRBY k x\nGET k",
         "$-1\r\n$-1\r\n-ERR value is not an integer or out of range\r\n$-1\r\n",
@@ -174,11 +167,11 @@ fn transactions_and_their_mistakes() {
     check(
         "WATCH k\nMULTI\nWATCH k\nUNWATCH\nEXEC",
         concat!(
-            "-ERR WATCH is not supported; use SET key value IFEQ old-value\r\n",
+            "+OK\r\n",
             "+OK\r\n",
             "-ERR WATCH inside MULTI is not allowed\r\n",
             "+QUEUED\r\n",
-            "-EXECABORT Transaction discarded because of previous errors.\r\n"
+            "*1\r\n+OK\r\n"
         ),
     );
 }
@@ -202,10 +195,12 @@ fn transaction_after_a_refused_watch_is_aborted() {
     let mut talk = Talk::new();
     let write = "MULTI\nSET k v\nEXEC";
     let (done, aborted) = ("*1\r\n+OK\r\n", "because of previous errors.\r\n");
+    talk.fail_next(ExecuteError::Busy);
     talk.say("WATCH k");
     assert!(talk.say(write).ends_with(aborted));
     assert!(talk.say(write).ends_with(done), "once");
     for forgets in ["UNWATCH", "RESET"] {
+        talk.fail_next(ExecuteError::Busy);
         talk.say(&format!("WATCH k\n{forgets}"));
         assert!(talk.say(write).ends_with(done), "{forgets}");
     }
@@ -213,7 +208,7 @@ fn transaction_after_a_refused_watch_is_aborted() {
 
 #[test]
 fn unsupported_command_aborts_its_transaction() {
-    for never in ["EXPIRE k 60", "SET k v EX 60", "EVAL x 0"] {
+    for never in ["FCALL f 0", "FCALL_RO f 0"] {
         let mut talk = Talk::new();
         let said = talk.say(&format!("MULTI\nSETNX k v\n{never}\nEXEC\nGET k"));
         assert!(said.starts_with("+OK\r\n+QUEUED\r\n-ERR "), "{said}");

@@ -64,10 +64,7 @@ fn password_is_needed_for_all_commands_but_auth() {
 #[test]
 fn commands_about_the_connection() {
     check("PING\nPING hello\nECHO you", "+PONG\r\n$5\r\nhello\r\n$3\r\nyou\r\n");
-    check(
-        "SELECT 0\nSELECT 1",
-        "+OK\r\n-ERR DB index is out of range: there is only database 0; use SELECT 0, or a URL that ends in /0\r\n",
-    );
+    check("SELECT 15\nSELECT 16", "+OK\r\n-ERR DB index is out of range\r\n");
     check("READONLY\nREADWRITE\nASKING", "+OK\r\n+OK\r\n+OK\r\n");
     check("WAIT 2 0", ":1\r\n");
     check("ROLE", "*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n");
@@ -154,7 +151,7 @@ fn info_in_sections() {
 #[test]
 fn the_table_of_commands() {
     let mut talk = Talk::new();
-    assert!(talk.say("COMMAND COUNT").starts_with(":6"));
+    assert!(talk.say("COMMAND COUNT")[1..].trim().parse::<u32>().unwrap() > 80);
     let row = talk.say("COMMAND INFO get nothing");
     let expected = "*2\r\n*10\r\n$3\r\nget\r\n:2\r\n*2\r\n+readonly\r\n+fast\r\n:1\r\n:1\r\n:1\r\n";
     assert!(row.starts_with(expected), "{row}");
@@ -229,10 +226,7 @@ fn wait_checks_its_arguments() {
 
 #[test]
 fn commands_are_listed_by_pattern_and_category() {
-    check(
-        "COMMAND LIST FILTERBY PATTERN GET*",
-        "*3\r\n$3\r\nget\r\n$6\r\ngetdel\r\n$6\r\ngetset\r\n",
-    );
+    check("COMMAND LIST FILTERBY PATTERN GET?E*", "*2\r\n$6\r\ngetdel\r\n$6\r\ngetset\r\n");
     check("COMMAND LIST FILTERBY PATTERN config|re*t", "*1\r\n$16\r\nconfig|resetstat\r\n");
     check("COMMAND LIST FILTERBY MODULE any\nCOMMAND LIST FILTERBY ACLCAT none", "*0\r\n*0\r\n");
     let strings = Talk::new().say("COMMAND LIST FILTERBY ACLCAT STRING");

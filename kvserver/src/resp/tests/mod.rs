@@ -15,6 +15,7 @@ use oarlock_raft::PeerId;
 use parking_lot::Mutex;
 
 use super::*;
+use crate::clock::node::{NodeClock, Now};
 use crate::machine::KvMachine;
 use crate::service::messages::Request;
 use crate::sessions::table::ClientId;
@@ -30,6 +31,8 @@ struct TestStore {
 struct TestState {
     machine: KvMachine,
     index: u64,
+    /// How much time has passed. Only the test lets it pass.
+    passed: Duration,
     /// How many operations each request had.
     requests: Vec<usize>,
     failures: VecDeque<ExecuteError>,
@@ -113,13 +116,19 @@ impl TestStore {
             return Err(error);
         }
         state.requests.push(ops.len());
+        let now = Now {
+            monotonic: state.passed,
+            wall: Duration::from_secs(2_000_000_000) + state.passed,
+        };
+        let stamp = NodeClock::default().stamp(1, now);
         if ops.iter().all(Op::is_read) {
-            return Ok(state.machine.read(&ops));
+            return Ok(state.machine.read_at(&ops, &stamp));
         }
         state.index += 1;
         let index = state.index;
         let client = ClientId { born: 0, nonce: 1 };
-        let request = Request { client, seq: index, acked_below: index, ops };
+        let mut request = Request { client, seq: index, acked_below: index, ops };
+        request.stamp(stamp);
         Ok(state.machine.apply_at(index, request).expect("one client, in order"))
     }
 }

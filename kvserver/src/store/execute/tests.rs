@@ -5,8 +5,11 @@ use std::sync::Arc;
 use oarlock_storage::Payload;
 
 use super::*;
-use crate::store::key::hash;
-use crate::store::operation::Condition;
+use crate::store::budget::{Budget, KEYS_SEEN_BY_ONE, KEYS_SEEN_MAX};
+use crate::store::key::Place;
+use crate::store::key::tests::TWINS;
+use crate::store::keyspace::Keyspace;
+use crate::store::operation::{ANSWER_ITEM_BYTES, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 fn b(text: &str) -> Bytes {
     Bytes::from(text.as_bytes())
@@ -20,18 +23,31 @@ fn value(text: &str) -> Answer {
     Answer::Bytes(b(text))
 }
 
-fn store(pairs: &[(&str, &str)]) -> LsmTree {
-    let mut data = LsmTree::default();
+fn db(data: &mut Keyspace) -> Database<'_> {
+    Database::writing(data, 1, None)
+}
+
+fn within(data: &mut Keyspace, op: &Op, budget: &mut Budget) -> Answer {
+    let mut data = db(data);
+    data.budget = budget.clone();
+    let answer = data.execute(op);
+    *budget = data.budget;
+    answer
+}
+
+fn store(pairs: &[(&str, &str)]) -> Keyspace {
+    let mut data = Keyspace::default();
     for (key, value) in pairs {
-        data.put(key.as_bytes(), value.as_bytes(), None).unwrap();
+        db(&mut data).put(key.as_bytes(), value.as_bytes(), None).unwrap();
     }
     data
 }
 
-fn run(data: &mut LsmTree, op: Op) -> Answer {
-    let answer = data.execute(op, None, &mut Budget::default());
-    let sum: usize = data.from(0).map(|r| r.place.key.len() + r.value.unwrap().len()).sum();
-    assert_eq!(data.totals().bytes, sum as u64, "the running sum of bytes");
+fn run(data: &mut Keyspace, op: Op) -> Answer {
+    let answer = db(data).execute(&op);
+    let sum: usize =
+        data.tree.from(0).map(|r| r.place.key.len() + r.value.unwrap().bytes.len()).sum();
+    assert_eq!(data.tree.totals()[0].bytes, sum as u64, "the running sum of bytes");
     answer
 }
 
@@ -40,7 +56,7 @@ fn run(data: &mut LsmTree, op: Op) -> Answer {
 fn check(op: Op, answer: Answer, key: &str, after: Option<&str>) {
     let mut data = store(&[("a", "1"), ("n", "10"), ("t", "text")]);
     assert_eq!(run(&mut data, op.clone()), answer, "{op:?}");
-    assert_eq!(data.get(key.as_bytes()), after.map(str::as_bytes), "{key} after {op:?}");
+    assert_eq!(db(&mut data).get(key.as_bytes()), after.map(str::as_bytes), "{key} after {op:?}");
 }
 
 #[test]
@@ -125,7 +141,7 @@ fn only_canonical_numbers_are_numbers() {
 #[test]
 fn lengths_are_bounded() {
     let long = Bytes::from(vec![b'x'; VALUE_BYTES_MAX]);
-    let mut data = LsmTree::default();
+    let mut data = Keyspace::default();
     assert_eq!(run(&mut data, Op::Put { key: b("v"), value: long.clone() }), Answer::Ok);
     assert_eq!(
         run(&mut data, Op::Append { key: b("v"), value: b("+") }),
@@ -136,60 +152,63 @@ fn lengths_are_bounded() {
         run(&mut data, Op::MSet { pairs: vec![(b("fine"), b("1")), (long_key, b("2"))] }),
         Answer::Error(OpError::KeyTooLong)
     );
-    assert_eq!(data.totals().len, 1, "a refused operation has no effect at all");
+    assert_eq!(data.tree.totals()[0].len, 1, "a refused operation has no effect at all");
 }
 
 #[test]
 fn an_answer_too_large_has_no_effect() {
     let mut data = store(&[("a", "0123456789")]);
     let enough = &mut Budget::of(2 * ANSWER_ITEM_BYTES + 10);
-    assert_eq!(data.execute(Op::GetDel { key: b("a") }, None, enough), value("0123456789"));
-    data.put(b"a", b"0123456789", None).unwrap();
+    assert_eq!(within(&mut data, &Op::GetDel { key: b("a") }, enough), value("0123456789"));
+    db(&mut data).put(b"a", b"0123456789", None).unwrap();
     let set = Op::Set { key: b("a"), value: b("new"), condition: Condition::Always, get: true };
     for op in [Op::GetDel { key: b("a") }, set, Op::Get { key: b("a") }] {
-        let answer = data.execute(op, None, &mut Budget::of(2 * ANSWER_ITEM_BYTES + 9));
+        let answer = within(&mut data, &op, &mut Budget::of(2 * ANSWER_ITEM_BYTES + 9));
         assert_eq!(answer, Answer::Error(OpError::AnswerTooLarge));
-        assert_eq!(data.get(b"a"), Some(b"0123456789".as_slice()));
+        assert_eq!(db(&mut data).get(b"a"), Some(b"0123456789".as_slice()));
     }
 }
 
 #[test]
 fn a_request_goes_through_all_keys_only_so_often() {
-    let data = store(&[("a", "1"), ("b", "2")]);
+    let mut data = store(&[("a", "1"), ("b", "2")]);
     let keys = Op::Keys { pattern: b("x*") };
     let scan = Op::Scan { cursor: 0, count: 10, pattern: None };
     let budget = &mut Budget { seen: KEYS_SEEN_MAX - 3, ..Budget::default() };
-    assert_eq!(data.read(&keys, budget), Answer::List(Vec::new()));
-    assert!(matches!(data.read(&scan, budget), Answer::Page { .. }), "the last one may go further");
+    assert_eq!(within(&mut data, &keys, budget), Answer::List(Vec::new()));
+    assert!(
+        matches!(within(&mut data, &scan, budget), Answer::Page { .. }),
+        "the last one may go further"
+    );
     for op in [keys, scan] {
-        assert_eq!(data.read(&op, budget), Answer::Error(OpError::AnswerTooLarge));
+        assert_eq!(within(&mut data, &op, budget), Answer::Error(OpError::AnswerTooLarge));
     }
-    assert_eq!(data.read(&Op::Get { key: b("a") }, budget), value("1"));
+    assert_eq!(within(&mut data, &Op::Get { key: b("a") }, budget), value("1"));
 }
 
 #[test]
 fn long_patterns_use_up_the_budget_sooner() {
     let long = "a".repeat(KEY_BYTES_MAX);
-    let data = store(&[(&long, "")]);
+    let mut data = store(&[(&long, "")]);
     let keys = |pattern: &str| Op::Keys { pattern: b(pattern) };
     let budget = &mut Budget::default();
     assert_eq!(
-        data.read(&keys(&format!("*{}b", "a".repeat(1000))), budget),
+        within(&mut data, &keys(&format!("*{}b", "a".repeat(1000))), budget),
         Answer::List(Vec::new())
     );
     assert!(budget.seen > KEY_BYTES_MAX, "{}", budget.seen);
     let budget = &mut Budget { seen: KEYS_SEEN_MAX - 1, ..Budget::default() };
-    assert!(matches!(data.read(&keys("a*"), budget), Answer::List(_)));
+    assert!(matches!(within(&mut data, &keys("a*"), budget), Answer::List(_)));
     let mut budget = Budget { seen: KEYS_SEEN_BY_ONE, ..Budget::default() };
     assert_eq!(budget.matches(None, b"a"), Err(OpError::AnswerTooLarge));
 }
 
 #[test]
 fn a_scan_sees_each_lasting_key_once_whatever_else_changes() {
-    let mut data = LsmTree::default();
+    let mut data = Keyspace::default();
     let lasting: Vec<String> = (0..300).map(|n| format!("key:{n}")).collect();
     for key in &lasting {
-        data.put(key.as_bytes(), b"v", None).unwrap();
+        db(&mut data).put(key.as_bytes(), b"v", None).unwrap();
     }
     let (mut cursor, mut seen, mut round) = (0, Vec::new(), 0);
     loop {
@@ -199,8 +218,8 @@ fn a_scan_sees_each_lasting_key_once_whatever_else_changes() {
         seen.extend(keys.into_iter().map(|k| String::from_utf8(k.into_vec()).unwrap()));
         for n in 0..7 {
             let key = format!("passing:{}", (round * 5 + n) % 50);
-            if !data.remove(key.as_bytes()) {
-                data.put(key.as_bytes(), b"v", None).unwrap();
+            if !db(&mut data).remove(key.as_bytes()) {
+                db(&mut data).put(key.as_bytes(), b"v", None).unwrap();
             }
         }
         round += 1;
@@ -226,14 +245,16 @@ fn scan_without_a_match_advances_its_cursor() {
 }
 
 #[test]
-fn keys_of_one_hash_share_a_page() {
-    // Two of one hash.
-    let twins = ["21f41136bec1a923", "29ef471458aa5a4a"];
-    assert_eq!(hash(twins[0].as_bytes()), hash(twins[1].as_bytes()));
+fn keys_of_one_position_share_a_page() {
+    let twins = TWINS;
+    assert_eq!(
+        Place::of(0, twins[0].as_bytes()).position,
+        Place::of(0, twins[1].as_bytes()).position
+    );
     let others = ["a", "b", "c", "d", "e"].map(|key| (key, ""));
     let mut data = store(&others);
-    data.put(twins[0].as_bytes(), b"1", None).unwrap();
-    data.put(twins[1].as_bytes(), b"2", None).unwrap();
+    db(&mut data).put(twins[0].as_bytes(), b"1", None).unwrap();
+    db(&mut data).put(twins[1].as_bytes(), b"2", None).unwrap();
     assert_eq!(run(&mut data, Op::Get { key: b(twins[0]) }), value("1"));
     let (mut cursor, mut pages) = (0, Vec::new());
     loop {
@@ -253,7 +274,7 @@ fn keys_of_one_hash_share_a_page() {
 #[test]
 fn no_answer_takes_more_than_its_operation_tells() {
     let mut data = store(&[("a", "1")]);
-    data.put(b"v", &vec![b'v'; VALUE_BYTES_MAX], None).unwrap();
+    db(&mut data).put(b"v", &vec![b'v'; VALUE_BYTES_MAX], None).unwrap();
     let always = Condition::Always;
     for op in [
         Op::Get { key: b("v") },
@@ -263,7 +284,7 @@ fn no_answer_takes_more_than_its_operation_tells() {
         Op::Set { key: b("v"), value: b(""), condition: always, get: true },
     ] {
         let mut budget = Budget::of(op.answer_bytes_max());
-        let answer = data.execute(op.clone(), None, &mut budget);
+        let answer = within(&mut data, &op, &mut budget);
         assert!(!matches!(answer, Answer::Error(_)), "{op:?}");
     }
 }
@@ -271,11 +292,13 @@ fn no_answer_takes_more_than_its_operation_tells() {
 #[test]
 fn a_value_stays_in_its_entry_and_an_answer_is_a_copy() {
     let entry = Arc::new(Payload::from(vec![7; 100_000]));
-    let mut data = LsmTree::default();
+    let mut data = Keyspace::default();
     let budget = &mut Budget::default();
     let put = Op::Put { key: &b"k"[..], value: &entry[..] };
-    assert_eq!(data.execute(put, Some(&entry), budget), Answer::Ok);
-    assert!(entry.position_of(data.get(b"k").unwrap()).is_some());
-    let Answer::Bytes(answer) = data.read(&Op::Get { key: b"k" }, budget) else { panic!("none") };
+    assert_eq!(Database::writing(&mut data, 1, Some(&entry)).execute(&put), Answer::Ok);
+    assert!(entry.position_of(db(&mut data).get(b"k").unwrap()).is_some());
+    let Answer::Bytes(answer) = within(&mut data, &Op::Get { key: b("k") }, budget) else {
+        panic!("none")
+    };
     assert!(answer[..] == entry[..] && entry.position_of(&answer).is_none());
 }

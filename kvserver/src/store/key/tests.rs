@@ -7,3 +7,15 @@ fn the_hash_is_part_of_a_format() {
     assert_eq!(hash(b"21f41136bec1a923"), 0xc06d_d933_2b72_4b49);
     assert_eq!(hash(b"29ef471458aa5a4a"), 0xc06d_d933_2b72_4b49);
 }
+
+#[test]
+fn key_slots_are_those_of_redis_clusters() {
+    assert_eq!(key_slot(b"123456789"), 0x31c3, "the check value of CRC-16/XMODEM");
+    assert_eq!(key_slot(b"foo"), 12182);
+    assert_eq!(key_slot(b"{foo}bar"), key_slot(b"foo"));
+    assert_eq!(key_slot(b"a{foo}{bar}"), key_slot(b"foo"));
+    assert_ne!(key_slot(b"{}foo"), key_slot(b"foo"));
+}
+
+/// Two keys of one position, in order.
+pub(crate) const TWINS: [&str; 2] = ["{t}299380", "{t}3368401"];

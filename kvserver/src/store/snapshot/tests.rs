@@ -11,6 +11,8 @@ use crate::bytes::Bytes;
 use crate::machine::KvMachine;
 use crate::service::messages::Request;
 use crate::sessions::table::ClientId;
+use crate::store::database::Database;
+use crate::store::key::Place;
 use crate::store::operation::Op;
 
 /// A machine that has seen some of everything.
@@ -27,7 +29,7 @@ fn machine(steps: &[(u64, u64, Vec<u8>, Vec<u8>)]) -> KvMachine {
     machine
 }
 
-fn decoded(bytes: &[u8]) -> Result<(SessionTable<Answers>, LsmTree), String> {
+fn decoded(bytes: &[u8]) -> Result<State, String> {
     let content = Snapshot::new(SnapshotMeta::default(), Arc::new(bytes.to_vec()));
     decode(&content, limits())
 }
@@ -74,7 +76,7 @@ proptest! {
         mut bytes in proptest::collection::vec(any::<u8>(), 0..200),
     ) {
         if let Some(first) = bytes.first_mut() {
-            *first = VERSION;
+            *first = VERSION - *first % 2;
         }
         drop(decoded(&bytes));
         let content = Snapshot::new(SnapshotMeta::default(), Arc::new(bytes));
@@ -85,12 +87,12 @@ proptest! {
 #[test]
 fn equal_states_have_equal_bytes() {
     let write = |order: &[&str]| {
-        let mut data = LsmTree::default();
+        let mut data = Keyspace::default();
         for key in order {
             let op = Op::Put { key: Bytes::from(key.as_bytes()), value: Bytes::from(b"v") };
-            data.execute(op, None, &mut crate::store::execute::Budget::default());
+            Database::writing(&mut data, 1, None).execute(&op);
         }
-        encode(&SessionTable::new(limits()), &data)
+        encode(&SessionTable::new(limits()), &data, &[])
     };
     assert_eq!(write(&["a", "b", "c"]), write(&["c", "a", "b", "a"]));
 }
@@ -98,23 +100,16 @@ fn equal_states_have_equal_bytes() {
 #[test]
 fn error_names_an_unknown_snapshot_version() {
     let Err(reason) = decoded(&[9]) else { panic!("accepted") };
-    assert_eq!(reason, "snapshot version 9, but this build reads 4");
+    assert_eq!(reason, "snapshot version 9, but this build reads 4 and 5");
 }
 
 /// Bytes of a snapshot without sessions and index: `keys`, each with an empty value.
 fn of_keys(keys: &[&str]) -> Vec<u8> {
-    let mut bytes = vec![VERSION];
-    bytes.extend([0; 16]);
-    let begin = bytes.len();
-    for key in keys {
-        bytes.extend((key.len() as u32).to_le_bytes());
-        bytes.extend(key.as_bytes());
-        bytes.extend([0; 4]);
-    }
-    let len = keys.iter().map(|key| key.len()).sum();
-    let tail = [0, begin, bytes.len() + 40, keys.len(), len];
-    bytes.extend(tail.iter().flat_map(|&n| (n as u64).to_le_bytes()));
-    bytes
+    let value = Some(Value::default());
+    let records = keys.iter().map(|key| Record { place: Place::of(0, key.as_bytes()), value });
+    let mut data = Keyspace::default();
+    data.tree = LsmTree::new(Vec::new(), totals_of(records.clone()));
+    Head::new(&SessionTable::new(limits()), &data, &[]).whole(records)
 }
 
 #[test]
@@ -134,9 +129,10 @@ fn snapshot_with_a_repeated_or_unborn_client_is_refused() {
             bytes.extend(numbers.iter().flat_map(|n| n.to_le_bytes()));
             bytes.extend([0; 4]);
         }
+        bytes.extend([0; 11]);
         let begin = bytes.len() as u64;
-        bytes.extend([0, begin, begin + 40, 0, 0].iter().flat_map(|n| n.to_le_bytes()));
-        decoded(&bytes).map(|(table, _)| table.len())
+        bytes.extend([0, begin, begin + 32, 0].iter().flat_map(|n| n.to_le_bytes()));
+        decoded(&bytes).map(|(table, ..)| table.len())
     };
     assert_eq!(of_sessions(&[[0, 1, 5, 1], [0, 2, 6, 1]]), Ok(2));
     assert!(of_sessions(&[[0, 1, 5, 1], [0, 1, 6, 1]]).unwrap_err().contains("out of order"));

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn names_are_sorted_and_found_in_any_case() {
-    let Commands(specs) = &*COMMANDS;
+    let specs = &COMMANDS.0;
     assert!(specs.windows(2).all(|pair| pair[0].name < pair[1].name));
     assert!(specs.iter().all(|spec| COMMANDS.find(spec.name.as_bytes()).is_some()));
     assert_eq!(COMMANDS.find(b"GeT").unwrap().name, "get");

@@ -14,7 +14,7 @@ type Plan = fn(Rest) -> Result<Planned, Refusal>;
 
 #[track_caller]
 fn check(plan: Plan, text: &str, op: Op, shape: Shape) {
-    assert_eq!(plan(rest(text)), Ok(Planned { op, shape }), "{text}");
+    assert_eq!(plan(rest(text)), shaped(op, shape), "{text}");
 }
 
 #[track_caller]
@@ -29,17 +29,16 @@ fn set_op(condition: Condition, get: bool) -> Op {
 #[test]
 fn set_and_its_options() {
     check(set, "SET k v", Op::Put { key: b("k"), value: b("v") }, Shape::Plain);
-    check(set, "SET k v KEEPTTL", Op::Put { key: b("k"), value: b("v") }, Shape::Plain);
     check(set, "SET k v nx", set_op(Condition::Absent, false), Shape::Plain);
     check(set, "SET k v XX get", set_op(Condition::Present, true), Shape::Plain);
     check(set, "SET k v GET", set_op(Condition::Always, true), Shape::Plain);
     check(set, "SET k v IFEQ old", set_op(Condition::Equals(b("old")), false), Shape::Plain);
     check(set, "SET k v IFNE old", set_op(Condition::Differs(b("old")), false), Shape::Plain);
-    for both in ["NX XX", "IFEQ a NX", "IFEQ", "NX NX", "SOON"] {
+    for both in ["NX XX", "IFEQ a NX", "IFEQ", "EX 1 PX 1", "KEEPTTL EX 1", "EX", "SOON"] {
         check_error(set, &format!("SET k v {both}"), SYNTAX);
     }
-    for expiry in ["EX 1", "PX 1", "EXAT 1", "pxat 1", "NX EX 1"] {
-        check_error(set, &format!("SET k v {expiry}"), NO_EXPIRY);
+    for expiry in ["EX 0", "PX -1", "EXAT 0", "PX 9223372036854775807", "EX 10000000000000000"] {
+        check_error(set, &format!("SET k v {expiry}"), &invalid_time("set"));
     }
 }
 
@@ -98,17 +97,14 @@ fn scan_and_its_options() {
 fn shapes() {
     let write = |shape: Shape, answer: Answer| {
         let mut out = Vec::new();
-        shape.write(
-            &answer,
-            &mut Writer { out: &mut out, protocol: crate::resp::reply::Protocol::Resp2 },
-        );
+        shape
+            .write(&answer, &mut Writer { out: &mut out, protocol: crate::reply::Protocol::Resp2 });
         String::from_utf8(out).unwrap()
     };
     assert_eq!(write(Shape::DoneAsInteger, Answer::Ok), ":1\r\n");
     assert_eq!(write(Shape::DoneAsInteger, Answer::Nil), ":0\r\n");
     assert_eq!(write(Shape::TypeName, Answer::Integer(1)), "+string\r\n");
     assert_eq!(write(Shape::TypeName, Answer::Integer(0)), "+none\r\n");
-    assert_eq!(write(Shape::NeverExpires, Answer::Integer(1)), ":-1\r\n");
-    assert_eq!(write(Shape::NeverExpires, Answer::Integer(0)), ":-2\r\n");
-    assert_eq!(write(Shape::Zero, Answer::Integer(1)), ":0\r\n");
+    assert_eq!(write(Shape::Seconds, Answer::Integer(1500)), ":2\r\n");
+    assert_eq!(write(Shape::Seconds, Answer::Integer(-2)), ":-2\r\n");
 }

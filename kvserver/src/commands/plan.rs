@@ -1,17 +1,20 @@
-//! The commands that read and write data: their words become an operation, and its answer becomes a reply. The store
+//! The commands that are an operation of the store: their words become an operation, and its answer becomes a reply. The store
 //! executes the operation.
 
 use crate::bytes::Bytes;
-use crate::resp::parse::Words;
-use crate::resp::reply::{Reply, Writer};
+use crate::commands::spec::Words;
+use crate::reply::{Reply, Writer};
 use crate::store::execute::parse_integer;
-use crate::store::operation::{Answer, Condition, Op};
+use crate::store::key::DATABASES;
+use crate::store::operation::{Answer, Condition, Expiry, Op, OpError};
 
 /// A command on data: its operation, and how the answer becomes a reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Planned {
     pub(crate) op: Op,
     pub(crate) shape: Shape,
+    /// The most that the answer takes of what a request may be answered.
+    pub(crate) answer_bytes_max: usize,
 }
 
 /// How an answer becomes a reply.
@@ -23,42 +26,58 @@ pub(crate) enum Shape {
     DoneAsInteger,
     /// A key that exists has a type (`TYPE`).
     TypeName,
-    /// A key that exists never expires (`TTL`).
-    NeverExpires,
-    /// A key that never expires cannot be made to (`PERSIST`).
-    Zero,
+    /// Milliseconds are rounded to seconds (`TTL`).
+    Seconds,
 }
 
 impl Shape {
-    /// Writes the reply to a command whose operation was answered.
-    pub(crate) fn write(self, answer: &Answer, writer: &mut Writer<'_>) {
+    /// The reply to a command whose operation was answered.
+    pub(crate) fn reply(self, answer: Answer) -> Reply {
         match (self, answer) {
-            (Self::Plain, _) | (_, Answer::Error(_)) => writer.answer(answer),
-            (Self::DoneAsInteger, _) => writer.integer(i64::from(*answer == Answer::Ok)),
-            (Self::TypeName, _) => {
-                let exists = *answer != Answer::Integer(0);
-                writer.reply(&Reply::status(if exists { "string" } else { "none" }));
+            (_, Answer::Error(error)) => Reply::error(error),
+            (Self::DoneAsInteger, answer) => Reply::count(answer == Answer::Ok),
+            (Self::TypeName, Answer::Integer(0)) => Reply::status("none"),
+            (Self::TypeName, _) => Reply::status("string"),
+            (Self::Seconds, Answer::Integer(n @ 0..)) => {
+                Reply::Integer(n.saturating_add(500) / 1000)
             }
-            (Self::NeverExpires, _) => {
-                writer.integer(if *answer == Answer::Integer(0) { -2 } else { -1 });
+            (_, Answer::Nil) => Reply::Null,
+            (_, Answer::Ok) => Reply::ok(),
+            (_, Answer::Integer(n)) => Reply::Integer(n),
+            (_, Answer::Bytes(bytes) | Answer::Reply(bytes)) => Reply::bulk(bytes),
+            (_, Answer::List(items)) => Reply::Array(
+                items.into_iter().map(|item| item.map_or(Reply::Null, Reply::bulk)).collect(),
+            ),
+            (_, Answer::Page { cursor, keys }) => {
+                let keys = Reply::Array(keys.into_iter().map(Reply::bulk).collect());
+                Reply::Array(vec![Reply::bulk(cursor.to_string()), keys])
             }
-            (Self::Zero, _) => writer.integer(0),
+        }
+    }
+
+    /// Writes that reply, without a copy of any value.
+    pub(crate) fn write(self, answer: &Answer, writer: &mut Writer<'_>) {
+        match self {
+            Self::Plain => writer.answer(answer),
+            _ => writer.reply(&self.reply(answer.clone())),
         }
     }
 }
 
-/// The first word of the error reply that an answer becomes, if it is an error.
-pub(crate) fn error_of(answer: &Answer) -> Option<&'static str> {
-    matches!(answer, Answer::Error(_)).then_some("ERR")
+/// The beginning of the error reply that an answer becomes, if it is an error.
+pub(crate) fn error_of(answer: &Answer) -> Option<&str> {
+    match answer {
+        Answer::Error(_) => Some("ERR"),
+        Answer::Reply(reply) => str::from_utf8(reply.strip_prefix(b"-")?.trim_ascii_end()).ok(),
+        _ => None,
+    }
 }
 
 /// Why a command is not understood: the text of an error reply.
 pub(crate) type Refusal = String;
 
-const SYNTAX: &str = "ERR syntax error";
+pub(crate) const SYNTAX: &str = "ERR syntax error";
 const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
-pub(crate) const NO_EXPIRY: &str = "ERR expiry is not supported: keys stay until they are deleted";
-pub(crate) const NO_SCRIPTS: &str = "ERR scripting is not supported; use DELEX key IFEQ value";
 const COUNT_MAX: i64 = 100_000;
 
 /// The words of a command behind its name, in order.
@@ -102,21 +121,58 @@ pub(crate) fn wrong_number(command: &str) -> Refusal {
     format!("ERR wrong number of arguments for '{command}' command")
 }
 
-/// For commands that set an expiry time.
-pub(crate) fn no_expiry(_: Rest) -> Result<Planned, Refusal> {
-    Err(NO_EXPIRY.to_owned())
+/// How a command gives the time at which a key expires.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) struct TimeForm {
+    pub(crate) is_millis: bool,
+    pub(crate) is_absolute: bool,
+}
+
+impl TimeForm {
+    /// That of an option, in capitals.
+    pub(crate) fn of(option: &[u8]) -> Option<Self> {
+        matches!(option, b"EX" | b"PX" | b"EXAT" | b"PXAT")
+            .then(|| Self { is_millis: option[0] == b'P', is_absolute: option.ends_with(b"AT") })
+    }
+
+    /// The expiry that `time` means. An error names `command`.
+    pub(crate) fn expiry(self, time: i64, command: &str) -> Result<Expiry, Refusal> {
+        // A Unix time of this century can be added to it.
+        const AFTER_MAX: i64 = i64::MAX - (1 << 42);
+        match time.checked_mul(if self.is_millis { 1 } else { 1000 }) {
+            Some(..=0) => Ok(Expiry::AfterMillis(0)),
+            Some(millis) if self.is_absolute => Ok(Expiry::AtUnixMillis(millis.unsigned_abs())),
+            Some(millis @ 1..=AFTER_MAX) => Ok(Expiry::AfterMillis(millis.unsigned_abs())),
+            _ => Err(invalid_time(command)),
+        }
+    }
+
+    /// The same, for the commands that take no time below 1.
+    pub(crate) fn positive(self, time: &[u8], command: &str) -> Result<Expiry, Refusal> {
+        let time @ 1.. = integer(time)? else { return Err(invalid_time(command)) };
+        self.expiry(time, command)
+    }
+}
+
+fn invalid_time(command: &str) -> Refusal {
+    format!("ERR invalid expire time in '{command}' command")
+}
+
+/// The number of a database.
+pub(crate) fn database(word: &[u8]) -> Result<u8, Refusal> {
+    let db = u8::try_from(integer(word)?).ok().filter(|db| *db < DATABASES);
+    Ok(db.ok_or(OpError::NoSuchDatabase)?)
 }
 
 fn plain(op: Op) -> Result<Planned, Refusal> {
     shaped(op, Shape::Plain)
 }
 
-#[expect(clippy::unnecessary_wraps, reason = "commands end in this, and some may fail")]
 fn shaped(op: Op, shape: Shape) -> Result<Planned, Refusal> {
-    Ok(Planned { op, shape })
+    Ok(Planned { answer_bytes_max: op.answer_bytes_max(), op, shape })
 }
 
-fn integer(word: &[u8]) -> Result<i64, Refusal> {
+pub(crate) fn integer(word: &[u8]) -> Result<i64, Refusal> {
     parse_integer(word).ok_or_else(|| NOT_AN_INTEGER.to_owned())
 }
 
@@ -127,7 +183,7 @@ pub(crate) fn get(mut rest: Rest) -> Result<Planned, Refusal> {
 pub(crate) fn set(mut rest: Rest) -> Result<Planned, Refusal> {
     let (key, value) = (rest.next(), rest.next());
     let mut condition = Condition::Always;
-    let mut get = false;
+    let (mut get, mut keeps, mut time) = (false, false, None);
     while let Some(option) = rest.option() {
         let wanted = match option.to_ascii_uppercase().as_slice() {
             b"NX" => Condition::Absent,
@@ -138,20 +194,45 @@ pub(crate) fn set(mut rest: Rest) -> Result<Planned, Refusal> {
                 get = true;
                 continue;
             }
-            // Nothing expires, so there is nothing to keep.
-            b"KEEPTTL" => continue,
-            b"EX" | b"PX" | b"EXAT" | b"PXAT" => return Err(NO_EXPIRY.to_owned()),
-            _ => return Err(SYNTAX.to_owned()),
+            b"KEEPTTL" => {
+                keeps = true;
+                continue;
+            }
+            option => {
+                let form = TimeForm::of(option).ok_or(SYNTAX)?;
+                if time.replace((form, rest.value_of_option()?)).is_some_and(|old| old.0 != form) {
+                    return Err(SYNTAX.to_owned());
+                }
+                continue;
+            }
         };
-        if condition != Condition::Always {
+        if condition != Condition::Always && condition != wanted {
             return Err(SYNTAX.to_owned());
         }
         condition = wanted;
     }
-    if condition == Condition::Always && !get {
-        return plain(Op::Put { key, value });
-    }
-    plain(Op::Set { key, value, condition, get })
+    let expiry = match time {
+        Some(_) if keeps => return Err(SYNTAX.to_owned()),
+        Some((form, time)) => form.positive(&time, "set")?,
+        None if keeps => Expiry::Keep,
+        None if condition == Condition::Always && !get => return plain(Op::Put { key, value }),
+        None => return plain(Op::Set { key, value, condition, get }),
+    };
+    plain(Op::SetExpiring { key, value, condition, get, expiry })
+}
+
+pub(crate) fn setex(rest: Rest) -> Result<Planned, Refusal> {
+    set_for(rest, false, "setex")
+}
+
+pub(crate) fn psetex(rest: Rest) -> Result<Planned, Refusal> {
+    set_for(rest, true, "psetex")
+}
+
+fn set_for(mut rest: Rest, is_millis: bool, command: &str) -> Result<Planned, Refusal> {
+    let (key, time, value) = (rest.next(), rest.next(), rest.next());
+    let expiry = TimeForm { is_millis, is_absolute: false }.positive(&time, command)?;
+    plain(Op::SetExpiring { key, value, condition: Condition::Always, get: false, expiry })
 }
 
 pub(crate) fn setnx(mut rest: Rest) -> Result<Planned, Refusal> {
@@ -240,11 +321,11 @@ pub(crate) fn kind(mut rest: Rest) -> Result<Planned, Refusal> {
 }
 
 pub(crate) fn ttl(mut rest: Rest) -> Result<Planned, Refusal> {
-    shaped(Op::Exists { keys: vec![rest.next()] }, Shape::NeverExpires)
+    shaped(Op::TimeToLive { key: rest.next() }, Shape::Seconds)
 }
 
-pub(crate) fn persist(mut rest: Rest) -> Result<Planned, Refusal> {
-    shaped(Op::Exists { keys: vec![rest.next()] }, Shape::Zero)
+pub(crate) fn pttl(mut rest: Rest) -> Result<Planned, Refusal> {
+    plain(Op::TimeToLive { key: rest.next() })
 }
 
 pub(crate) fn keys(mut rest: Rest) -> Result<Planned, Refusal> {

@@ -1,5 +1,5 @@
-//! The tree against a plain map, over many random histories of operations, freezes, snapshots that are published or
-//! fail, and restores; some of it while writes are not counted.
+//! The tree against a plain map, over many random histories of operations, expiries, flushes, undone writes, freezes,
+//! snapshots that are published or fail, and restores; some of it while writes are not counted.
 //!
 //! Goal: no answer depends on the table that a key is in. Method: the same operations on [`LsmTree`] and on a
 //! `BTreeMap`; after each step some answers are compared, and every frozen state is written at some
@@ -12,30 +12,32 @@ use oarlock_rpc::codec;
 use oarlock_storage::Payload;
 
 use super::*;
+use crate::bytes::Bytes;
 use crate::service::messages::Request;
 use crate::sessions::table::{ClientId, Limits, SessionTable};
-use crate::store::execute::Budget;
-use crate::store::index::IndexBuilder;
-use crate::store::key::{Place, hash};
-use crate::store::operation::{Answer, Op};
-use crate::store::snapshot;
+use crate::store::database::Database;
+use crate::store::key::tests::TWINS;
+use crate::store::key::{DEADLINES, Place};
+use crate::store::keyspace::Keyspace;
+use crate::store::operation::{Answer, Condition, Expiry, Op};
+use crate::store::snapshot::{self, Head};
 
-/// The content of an [`LsmTree`] as a plain map: by hash, then by key.
-type Model = BTreeMap<(u64, Vec<u8>), Vec<u8>>;
-
-/// Two keys of one hash, which took five billion tries to find.
-const TWINS: [&[u8]; 2] = [b"21f41136bec1a923", b"29ef471458aa5a4a"];
+/// The keys of an [`LsmTree`] as a plain map: by position, then by key; with their values and deadlines.
+type Model = BTreeMap<(u64, Vec<u8>), (Vec<u8>, Option<u64>)>;
 
 /// A state that is being written.
 struct Freezing {
     frozen: Immutable,
-    totals: Totals,
+    head: Head,
+    /// The state, written as a whole.
+    whole: Vec<u8>,
     /// Its content.
     model: Model,
 }
 
 struct World {
-    data: LsmTree,
+    data: Keyspace,
+    db: u8,
     model: Model,
     random: fastrand::Rng,
     freezing: Option<Freezing>,
@@ -45,42 +47,23 @@ struct World {
     most_sections: usize,
 }
 
-fn place(key: &[u8]) -> (u64, Vec<u8>) {
-    (hash(key), key.to_vec())
+fn bytes_of(data: &Keyspace) -> Vec<u8> {
+    snapshot::encode(&SessionTable::new(Limits::default()), data, &[])
 }
 
-fn owned(record: Record<'_>) -> ((u64, Vec<u8>), Vec<u8>) {
-    let Place { hash, key } = record.place;
-    ((hash, key.to_vec()), record.value.expect("deletions do not show").to_vec())
-}
-
-fn write_records<'a>(totals: Totals, records: impl Iterator<Item = Record<'a>>) -> Vec<u8> {
-    let mut out = Vec::new();
-    let table = SessionTable::new(Limits::default());
-    snapshot::write(&mut out, (0, table.sessions()), totals, records).unwrap();
-    out
-}
-
-/// The bytes of a model, written from nothing but itself.
-fn bytes_of(model: &Model) -> Vec<u8> {
-    let mut out = vec![4];
-    out.extend([0; 16]);
-    let begin = out.len();
-    let (mut index, mut sum) = (IndexBuilder::default(), 0);
-    for ((hash, key), value) in model {
-        for bytes in [key, value] {
-            out.extend((bytes.len() as u32).to_le_bytes());
-            out.extend(bytes);
-        }
-        index.push(*hash, 8 + key.len() + value.len());
-        sum += key.len() + value.len();
+/// Compares the keys, the index of deadlines, and the totals.
+fn compare(tree: &LsmTree, model: &Model) {
+    let (mut meant, mut totals) = (BTreeMap::new(), Totals::default());
+    for ((position, key), (bytes, deadline)) in model {
+        let key = Place { position: *position, key }.to_key();
+        meant.extend(deadline.map(|at| (key.due_at(at), Value::default())));
+        meant.insert(key, Value { bytes: &bytes[..], deadline: *deadline, changed: 0 });
     }
-    let index = index.into_bytes();
-    let end = out.len() + index.len() + 40;
-    let tail = [index.len() / 16, begin, end, model.len(), sum];
-    out.extend(index);
-    out.extend(tail.into_iter().flat_map(|number| (number as u64).to_le_bytes()));
-    out
+    let meant = meant.iter().map(|(key, value)| Record { place: key.place(), value: Some(*value) });
+    assert!(tree.all().eq(meant.clone()), "the same in the same order");
+    meant.for_each(|record| totals.count(record.place, None, record.value));
+    assert_eq!(tree.totals(), totals);
+    assert_eq!(tree.counted()[DEADLINES], totals[DEADLINES], "deadlines are always counted");
 }
 
 fn snapshot_of(bytes: Vec<u8>) -> Snapshot {
@@ -91,7 +74,8 @@ impl World {
     fn new(seed: u64) -> Self {
         let random = fastrand::Rng::with_seed(seed);
         Self {
-            data: LsmTree::default(),
+            data: Keyspace::default(),
+            db: 0,
             model: Model::new(),
             random,
             freezing: None,
@@ -103,7 +87,7 @@ impl World {
     fn key(&mut self) -> Vec<u8> {
         match self.random.u32(..40) {
             0 => Vec::new(),
-            n @ 1..=2 => TWINS[n as usize - 1].to_vec(),
+            n @ 1..=2 => TWINS[n as usize - 1].into(),
             n => format!("key:{n}").into_bytes(),
         }
     }
@@ -116,31 +100,45 @@ impl World {
 
     /// Executes it, from memory of its own or from an entry of the log.
     fn run(&mut self, op: Op) -> Answer {
-        let budget = &mut Budget::default();
         if self.random.bool() {
-            return self.data.execute(op, None, budget);
+            let mut data = Database::writing(&mut self.data, 1, None);
+            data.db = self.db;
+            return data.execute(&op);
         }
         let client = ClientId { born: 0, nonce: 0 };
         let request = Request { client, seq: 0, acked_below: 0, ops: vec![op] };
         let entry = Arc::new(Payload::from(codec::encode(&request).unwrap()));
-        let Request::<&serde_bytes::Bytes> { mut ops, .. } =
+        let Request::<&serde_bytes::Bytes> { ops, .. } =
             codec::decode_as::<Request, _>(&entry).unwrap();
-        self.data.execute(ops.remove(0), Some(&entry), budget)
+        let mut data = Database::writing(&mut self.data, 1, Some(&entry));
+        data.db = self.db;
+        data.execute(&ops[0])
     }
 
     fn operate(&mut self) {
         let (key, value) = (self.key(), self.value());
         let (k, v) = (Bytes::from(key.clone()), Bytes::from(value.clone()));
-        let at = place(&key);
+        self.db = self.random.choice([0, 0, 15]).unwrap();
+        if self.random.u32(..30) == 0 {
+            self.data.clear(self.db);
+            self.model.retain(|(position, _), _| space_of(*position) != self.db);
+        }
+        let at = (Place::of(self.db, &key).position, key);
         let int = |n: usize| Answer::Integer(i64::try_from(n).unwrap());
-        let before = self.model.get(&at).cloned();
+        let before = self.model.get(&at).map(|(value, _)| value.clone());
         let (op, meant) = match self.random.u32(..12) {
-            0..=3 => {
-                self.model.insert(at, value);
+            0 => {
+                let millis = self.random.u64(1..9);
+                self.model.insert(at, (value, Some(self.data.clock.millis() + millis)));
+                let (condition, expiry) = (Condition::Always, Expiry::AfterMillis(millis));
+                (Op::SetExpiring { key: k, value: v, condition, get: false, expiry }, Answer::Ok)
+            }
+            1..=3 => {
+                self.model.insert(at, (value, None));
                 (Op::Put { key: k, value: v }, Answer::Ok)
             }
             4..=5 => {
-                let entry = self.model.entry(at).or_default();
+                let (entry, _) = self.model.entry(at).or_default();
                 entry.extend(value);
                 (Op::Append { key: k, value: v }, int(entry.len()))
             }
@@ -163,33 +161,47 @@ impl World {
     fn scan(&mut self) {
         let cursor = match self.random.u32(..3) {
             0 => 0,
-            1 => hash(&self.key()) >> 11,
-            _ => self.random.u64(..),
+            1 => Place::of(0, &self.key()).position >> 5,
+            _ => self.random.u64(..1 << 53),
         };
-        // Larger ones are of earlier builds: whole hashes.
-        let begin = if cursor < 1 << 53 { cursor << 11 } else { cursor };
+        let range = (space_begin(self.db) + (cursor << 5), Vec::new())
+            ..(space_begin(self.db + 1), Vec::new());
         let count = self.random.u64(..8);
         let (mut keys, mut next, mut last) = (Vec::new(), 0, None);
-        for (hash, key) in self.model.range((begin, Vec::new())..).map(|(place, _)| place) {
-            if keys.len() as u64 >= count.max(1) && last != Some(hash >> 11) {
-                next = hash >> 11;
+        for (position, key) in self.model.range(range).map(|(place, _)| place) {
+            if keys.len() as u64 >= count.max(1) && last != Some(position >> 5) {
+                next = (position >> 5) % (1 << 53);
                 break;
             }
-            last = Some(hash >> 11);
+            last = Some(position >> 5);
             keys.push(Bytes::from(key.clone()));
         }
         let page = self.run(Op::Scan { cursor, count, pattern: None });
         assert_eq!(page, Answer::Page { cursor: next, keys });
     }
 
-    /// Compares everything.
-    fn check(&mut self) {
-        assert_eq!(self.data.totals().len, self.model.len());
-        let bytes: usize = self.model.iter().map(|((_, key), value)| key.len() + value.len()).sum();
-        assert_eq!(self.data.totals().bytes, bytes as u64);
-        assert!(self.data.from(0).map(owned).eq(self.model.clone()), "the same in the same order");
-        let written = write_records(self.data.totals(), self.data.from(0));
-        assert_eq!(written, bytes_of(&self.model));
+    /// A millisecond passes.
+    fn expire(&mut self) {
+        self.data.clock.micros += 1000;
+        while self.data.sweep(1) > 0 {}
+        let now = self.data.clock.millis();
+        self.model.retain(|_, (_, deadline)| deadline.is_none_or(|at| now <= at));
+        let first = self.model.values().filter_map(|(_, deadline)| *deadline).min();
+        let next = self.data.timing().next_deadline;
+        assert!(next <= first && next >= first.map(|_| now), "{next:?} for {first:?} at {now}");
+    }
+
+    /// Some operations, which may be taken back.
+    fn attempt(&mut self) {
+        let before = self.model.clone();
+        self.data.tree.begin();
+        (0..8).for_each(|_| self.operate());
+        if self.random.bool() {
+            self.data.tree.commit();
+        } else {
+            self.data.tree.roll_back();
+            self.model = before;
+        }
     }
 
     fn freeze(&mut self) {
@@ -197,30 +209,30 @@ impl World {
         let current = self.current.clone().filter(|_| self.random.u32(..8) > 0);
         // Any number of parts.
         let keep = |parts: &[u64], new: u64, whole: u64| (new ^ whole) as usize % (parts.len() + 1);
-        let frozen = self.data.freeze(current.as_ref(), 0, keep);
-        let totals = self.data.totals();
-        self.freezing = Some(Freezing { frozen, totals, model: self.model.clone() });
+        let frozen = self.data.tree.freeze(current.as_ref(), 0, keep);
+        let head = Head::new(&SessionTable::new(Limits::default()), &self.data, &[]);
+        let whole = bytes_of(&self.data);
+        self.freezing = Some(Freezing { frozen, head, whole, model: self.model.clone() });
     }
 
     /// The frozen state is written, and published in most cases.
     fn end_freezing(&mut self) {
-        let Some(Freezing { frozen, totals, model }) = self.freezing.take() else { return };
-        let bytes = write_records(totals, frozen.to_write(&OnceCell::new()));
+        let Some(Freezing { frozen, head, whole, model }) = self.freezing.take() else { return };
+        let mut bytes = Vec::new();
+        head.write(&mut bytes, frozen.to_write(&OnceCell::new())).unwrap();
         let kept = frozen.kept_parts();
         if kept.is_empty() {
-            assert!(bytes == bytes_of(&model), "a frozen state has changed");
+            assert!(bytes == whole, "a frozen state has changed");
         }
         let snapshot = Snapshot::on(&kept, SnapshotMeta::default(), Arc::new(bytes));
         // A follower gets it in one part.
         let flat = snapshot_of(snapshot.bytes().into_owned());
         let limits = Limits::default();
         for state in [snapshot::decode(&flat, limits), snapshot::open(&snapshot, limits)] {
-            let (_, data) = state.unwrap();
-            assert_eq!(data.totals(), totals);
-            assert!(data.from(0).map(owned).eq(model.clone()), "a frozen state has changed");
+            compare(&state.unwrap().1.tree, &model);
         }
         if self.random.u32(..4) > 0 {
-            drop(self.data.rebase(snapshot::written(snapshot.parts().last().unwrap())));
+            drop(self.data.tree.rebase(snapshot::written(snapshot.parts().last().unwrap())));
             self.most_sections = self.most_sections.max(snapshot.parts().len());
             self.current = Some(snapshot);
         }
@@ -230,8 +242,8 @@ impl World {
     fn restore(&mut self) {
         self.freezing = None;
         let read = self.random.choice([snapshot::open, snapshot::decode]).unwrap();
-        let content = snapshot_of(bytes_of(&self.model));
-        (_, self.data) = read(&content, Limits::default()).unwrap();
+        let content = snapshot_of(bytes_of(&self.data));
+        (_, self.data, _) = read(&content, Limits::default()).unwrap();
         self.current = Some(content);
     }
 }
@@ -240,6 +252,7 @@ impl World {
 fn no_answer_depends_on_the_table_that_a_key_is_in() {
     let mut most_sections = 0;
     for seed in 0..300 {
+        println!("seed {seed}");
         let mut world = World::new(seed);
         for _ in 0..150 {
             match world.random.u32(..30) {
@@ -247,13 +260,15 @@ fn no_answer_depends_on_the_table_that_a_key_is_in() {
                 0..=2 => world.end_freezing(),
                 3 if world.random.u32(..4) == 0 => world.restore(),
                 4..=6 => world.scan(),
-                7 => world.check(),
-                8 => world.data.set_counting(world.random.bool()),
+                7 => compare(&world.data.tree, &world.model),
+                8 => world.data.tree.set_counting(world.random.bool()),
+                9..=10 => world.expire(),
+                11 => world.attempt(),
                 _ => world.operate(),
             }
         }
         world.end_freezing();
-        world.check();
+        compare(&world.data.tree, &world.model);
         most_sections = most_sections.max(world.most_sections);
     }
     assert!(most_sections > 2, "{most_sections}");
@@ -263,18 +278,21 @@ fn no_answer_depends_on_the_table_that_a_key_is_in() {
 fn states_that_cannot_be_written_take_one_table() {
     let mut tree = LsmTree::default();
     for n in 0..100u32 {
-        tree.set(&n.to_le_bytes(), vec![0; 10].into(), None);
-        tree.remove(&(n / 2).to_le_bytes());
+        tree.put(&Key::new(0, &n.to_le_bytes(), None), Some(Value::default()));
+        tree.put(&Key::new(0, &(n / 2).to_le_bytes(), None), None);
         drop(tree.freeze(None, 0, |_, _, _| 0));
     }
     assert!(tree.newest.is_empty());
-    assert_eq!((tree.totals().len, tree.from(0).count(), tree.totals().bytes), (50, 50, 50 * 14));
+    assert_eq!(
+        (tree.totals()[0].len, tree.from(0).count(), tree.totals()[0].bytes),
+        (50, 50, 50 * 4)
+    );
 }
 
 #[test]
 fn a_key_that_was_set_and_deleted_takes_no_memory() {
     let mut tree = LsmTree::default();
-    tree.set(b"key", vec![0; 10].into(), None);
-    assert!(tree.remove(b"key"));
+    tree.put(&Key::new(0, b"key", None), Some(Value::default()));
+    tree.put(&Key::new(0, b"key", None), None);
     assert!(tree.newest.is_empty());
 }

@@ -1,26 +1,7 @@
 //! Replies into bytes, in either version of the protocol.
 
 use crate::store::operation::Answer;
-
-/// Which version a connection speaks.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Protocol {
-    /// What every connection begins with.
-    #[default]
-    Resp2,
-    /// With maps, sets and a null of its own; asked for by `HELLO 3`.
-    Resp3,
-}
-
-impl Protocol {
-    /// The number clients know it by.
-    pub fn number(self) -> i64 {
-        match self {
-            Self::Resp2 => 2,
-            Self::Resp3 => 3,
-        }
-    }
-}
+pub use crate::store::operation::Protocol;
 
 /// A reply, before it is known which version of the protocol it is for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,12 +48,12 @@ impl Reply {
     }
 
     /// A number; the largest there is, if it does not fit.
-    pub(super) fn count(n: impl TryInto<i64>) -> Self {
+    pub(crate) fn count(n: impl TryInto<i64>) -> Self {
         Self::Integer(n.try_into().unwrap_or(i64::MAX))
     }
 
     /// Names and values.
-    pub(super) fn map<'a>(fields: impl IntoIterator<Item = (&'a str, Self)>) -> Self {
+    pub(crate) fn map<'a>(fields: impl IntoIterator<Item = (&'a str, Self)>) -> Self {
         Self::Map(fields.into_iter().map(|(name, value)| (Self::bulk(name), value)).collect())
     }
 
@@ -82,7 +63,7 @@ impl Reply {
     }
 
     /// The text of a failure.
-    pub(super) fn error_text(&self) -> Option<&str> {
+    pub(crate) fn error_text(&self) -> Option<&str> {
         if let Self::Error(text) = self { Some(text) } else { None }
     }
 }
@@ -150,6 +131,7 @@ impl Writer<'_> {
                     self.bulk(key);
                 }
             }
+            Answer::Reply(bytes) => self.out.extend_from_slice(bytes),
             Answer::Error(error) => self.error(&format!("ERR {error}")),
         }
     }
@@ -177,6 +159,14 @@ impl Writer<'_> {
             Protocol::Resp2 => b"$-1\r\n",
             Protocol::Resp3 => b"_\r\n",
         });
+    }
+
+    /// Writes nothing, where an array would be.
+    pub(crate) fn null_array(&mut self) {
+        match self.protocol {
+            Protocol::Resp2 => self.head(b'*', -1),
+            Protocol::Resp3 => self.null(),
+        }
     }
 
     /// Writes an error; a line break in it would end it early, so it becomes a blank.

@@ -1,0 +1,79 @@
+//! How a command on data is run: what the front end sends for it, and what the state machine does with its words.
+
+use crate::bytes::Bytes;
+use crate::commands::plan::{Planned, Refusal, Rest, Shape, wrong_number};
+use crate::commands::spec::{Commands, Spec, Words};
+use crate::reply::{Protocol, Reply};
+use crate::store::database::Database;
+use crate::store::operation::{Op, VALUE_BYTES_MAX};
+
+/// A reply without a value has no more bytes than this, and than [`WORD_REPLY_BYTES`] for each word of its command.
+const SHORT_REPLY_BYTES: usize = 1024;
+const WORD_REPLY_BYTES: usize = 16;
+
+/// The reply to a command, or the text of an error.
+pub(crate) type Replied = Result<Reply, Refusal>;
+
+/// What runs a command. The functions get as many words as the table says, the name first.
+#[derive(Clone, Copy)]
+pub(crate) enum Run {
+    /// The store, once the function has made an operation of the words.
+    Plan(fn(Rest) -> Result<Planned, Refusal>),
+    /// A function that changes nothing.
+    Read(fn(&mut Call<'_>, &[Bytes]) -> Replied),
+    /// A function that may write.
+    Write(fn(&mut Call<'_>, &[Bytes]) -> Replied),
+    /// One of its subcommands.
+    Container,
+}
+
+/// What a command can use.
+pub(crate) struct Call<'a> {
+    pub(crate) data: Database<'a>,
+    pub(crate) commands: &'static Commands<Run>,
+    pub(crate) protocol: Protocol,
+}
+
+impl Call<'_> {
+    /// Runs a command. In a read, it must be one that does not [write](Spec::writes).
+    pub(crate) fn run(&mut self, spec: &Spec<Run>, words: &[Bytes]) -> Reply {
+        let replied = match spec.handler {
+            Run::Plan(plan) if spec.takes(words.len()) => plan(Rest::new(words.into()))
+                .map(|planned| planned.shape.reply(self.data.execute(&planned.op))),
+            Run::Read(run) | Run::Write(run) if spec.takes(words.len()) => run(self, words),
+            _ => Err(wrong_number(spec.name)),
+        };
+        replied.unwrap_or_else(Reply::Error)
+    }
+}
+
+impl Spec<Run> {
+    /// Whether the command must go through the log.
+    pub(crate) fn writes(&self) -> bool {
+        matches!(self.handler, Run::Write(_)) || self.has_flag("write")
+    }
+
+    /// The operation to send for this command.
+    pub(crate) fn plan(
+        &self,
+        words: Words,
+        db: u8,
+        protocol: Protocol,
+    ) -> Result<Planned, Refusal> {
+        let values = match self.handler {
+            // Nodes of 0.1.0 know these operations, and no peer has to parse the words again.
+            Run::Plan(plan) if db == 0 => return plan(Rest::new(words)),
+            Run::Plan(plan) => plan(Rest::new(words.clone()))?.answer_bytes_max,
+            _ if self.may_reply_with_value() => VALUE_BYTES_MAX,
+            _ => 0,
+        };
+        let answer_bytes_max =
+            values.saturating_add(SHORT_REPLY_BYTES + WORD_REPLY_BYTES * words.len());
+        let op = Op::Command { db, protocol, writes: self.writes(), words: words.into_vec() };
+        Ok(Planned { op, shape: Shape::Plain, answer_bytes_max })
+    }
+
+    fn may_reply_with_value(&self) -> bool {
+        matches!(self.group, "string" | "scripting") || matches!(self.name, "dump" | "randomkey")
+    }
+}

@@ -1,0 +1,104 @@
+//! The Redis commands on data, from their words to their replies. Pure and deterministic, like the store below them.
+//!
+//! `table` lists them, as `spec` describes a command. Those that are an operation of the store are in `plan`: for database
+//! 0 the front end sends that operation. All others travel as their words, and the state machine runs them (`call`).
+#![expect(clippy::unnecessary_wraps, reason = "all commands have one signature, and some may fail")]
+
+mod bitfield;
+mod bits;
+pub(crate) mod call;
+mod dump;
+mod expiry;
+mod float;
+mod keys;
+pub(crate) mod plan;
+pub(crate) mod spec;
+mod strings;
+pub(crate) mod table;
+
+use crate::bytes::Bytes;
+use crate::reply::{Protocol, Reply, Writer};
+use crate::store::database::Database;
+use crate::store::key::DATABASES;
+use crate::store::operation::{Answer, Answers, Op, OpError};
+use call::Call;
+use spec::Words;
+use table::DATA_COMMANDS;
+
+/// Executes the operations of one request.
+pub(crate) fn execute<B: AsRef<[u8]>>(data: Database<'_>, ops: &[Op<B>]) -> Answers {
+    let mut call = Call { data, commands: &DATA_COMMANDS, protocol: Protocol::Resp2 };
+    let mut skipped = 0;
+    let answer = |op: &Op<B>| match op {
+        _ if skipped > 0 => {
+            skipped -= 1;
+            Answer::Nil
+        }
+        Op::Command { db: DATABASES.., .. } => Answer::Error(OpError::NoSuchDatabase),
+        Op::Command { db, protocol, writes, words } => {
+            (call.data.db, call.protocol) = (*db, *protocol);
+            let word = |word: &B| Bytes::in_entry(word.as_ref(), call.data.entry);
+            let words: Words = words.iter().map(word).collect();
+            let answer = command(&mut call, &words, *writes).unwrap_or_else(Answer::Error);
+            call.data.db = 0;
+            answer
+        }
+        Op::IfUnchanged { ops, .. } => {
+            let answer = call.data.execute(op);
+            skipped = if answer == Answer::Ok { 0 } else { *ops };
+            answer
+        }
+        _ => call.data.execute(op),
+    };
+    Answers(ops.iter().map(answer).collect())
+}
+
+fn command(call: &mut Call<'_>, words: &[Bytes], writes: bool) -> Result<Answer, OpError> {
+    let (room, protocol) = (call.data.budget.bytes, call.protocol);
+    call.data.budget.spend(0)?;
+    let reply = match call.commands.resolve(words) {
+        Ok(spec) if spec.writes() && !writes => {
+            Reply::error(format_args!("'{}' may write, but was sent as a read", spec.name))
+        }
+        Ok(spec) => call.run(spec, words),
+        Err(unknown) => Reply::Error(unknown),
+    };
+    // The front end asks again for a read that did not fit beside others.
+    if reply.error_text().is_some_and(|text| text == String::from(OpError::AnswerTooLarge)) {
+        return Err(OpError::AnswerTooLarge);
+    }
+    let mut out = Vec::new();
+    Writer { out: &mut out, protocol }.reply(&reply);
+    // Only the reply counts, not the values that the command has looked at.
+    call.data.budget.bytes = room;
+    call.data.budget.spend(out.len())?;
+    Ok(Answer::Reply(out.into()))
+}
+
+/// The keys that an operation names. One that is about a whole database names none.
+pub fn keys_of(op: &Op) -> Vec<&[u8]> {
+    match op {
+        Op::Get { key }
+        | Op::StrLen { key }
+        | Op::Put { key, .. }
+        | Op::Set { key, .. }
+        | Op::Append { key, .. }
+        | Op::IncrBy { key, .. }
+        | Op::GetDel { key }
+        | Op::DelIf { key, .. }
+        | Op::SetExpiring { key, .. }
+        | Op::Expire { key, .. }
+        | Op::TimeToLive { key }
+        | Op::Watch { key, .. } => vec![key],
+        Op::MGet { keys } | Op::Exists { keys } | Op::Del { keys } => {
+            keys.iter().map(AsRef::as_ref).collect()
+        }
+        Op::MSet { pairs } | Op::MSetNx { pairs } => pairs.iter().map(|(key, _)| &**key).collect(),
+        Op::IfUnchanged { watched, .. } => watched.iter().map(|watched| &*watched.key).collect(),
+        Op::Command { words, .. } => {
+            let spec = DATA_COMMANDS.resolve(words).into_iter();
+            spec.flat_map(|spec| spec.key_positions(words.len())).map(|at| &*words[at]).collect()
+        }
+        Op::DbSize | Op::Scan { .. } | Op::Keys { .. } | Op::Index | Op::Stamp(_) => Vec::new(),
+    }
+}

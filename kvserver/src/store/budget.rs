@@ -1,0 +1,74 @@
+//! The limits of one request: how long its answers may be, and through how many keys it may go.
+
+use crate::store::glob::Pattern;
+use crate::store::operation::{ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, OpError};
+
+/// Once the operations of a request have gone through so many keys, no further operation of it may go through keys: all
+/// other requests wait while one is executed.
+pub(super) const KEYS_SEEN_MAX: usize = 1 << 20;
+
+/// One that has begun goes through so many.
+pub(super) const KEYS_SEEN_BY_ONE: usize = 16 * KEYS_SEEN_MAX;
+
+/// A key that takes so many comparisons counts as two.
+const STEPS_OF_A_KEY: usize = 512;
+
+/// To compute on so many bytes takes about as long as to go through a key.
+const BYTES_OF_A_KEY: usize = 64;
+
+/// What one request may take.
+#[derive(Clone, Debug)]
+pub(crate) struct Budget {
+    /// How much more the answers may hold.
+    pub(crate) bytes: usize,
+    /// How many keys were gone through.
+    pub(crate) seen: usize,
+}
+
+impl Default for Budget {
+    fn default() -> Self {
+        Self::of(ANSWER_BYTES_MAX)
+    }
+}
+
+impl Budget {
+    /// One of so many bytes.
+    pub(crate) const fn of(bytes: usize) -> Self {
+        Self { bytes, seen: 0 }
+    }
+
+    /// Whether one more operation may go through keys.
+    pub(crate) fn check_seen(&self) -> Result<(), OpError> {
+        if self.seen < KEYS_SEEN_MAX { Ok(()) } else { Err(OpError::AnswerTooLarge) }
+    }
+
+    /// Whether `pattern` matches `key`, which is gone through.
+    pub(crate) fn matches(
+        &mut self,
+        pattern: Option<&Pattern>,
+        key: &[u8],
+    ) -> Result<bool, OpError> {
+        self.seen += 1 + pattern.map_or(0, |pattern| pattern.steps_max(key) / STEPS_OF_A_KEY);
+        if self.seen > KEYS_SEEN_BY_ONE {
+            return Err(OpError::AnswerTooLarge);
+        }
+        Ok(pattern.is_none_or(|pattern| pattern.matches(key)))
+    }
+
+    /// An operation is about to compute on so many bytes, which count as keys that are gone through.
+    pub(crate) fn work(&mut self, bytes: usize) -> Result<(), OpError> {
+        let seen = self.seen.saturating_add(bytes / BYTES_OF_A_KEY);
+        if seen > KEYS_SEEN_BY_ONE {
+            return Err(OpError::AnswerTooLarge);
+        }
+        self.seen = seen;
+        Ok(())
+    }
+
+    /// Takes `len` bytes of it, or an error if it has not so many.
+    pub(crate) fn spend(&mut self, len: usize) -> Result<(), OpError> {
+        let cost = len.saturating_add(ANSWER_ITEM_BYTES);
+        self.bytes = self.bytes.checked_sub(cost).ok_or(OpError::AnswerTooLarge)?;
+        Ok(())
+    }
+}

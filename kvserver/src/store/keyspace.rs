@@ -1,0 +1,108 @@
+//! All databases, with the clock by which their keys expire.
+//!
+//! A key with a deadline has a second record, in the order of deadlines (`key`). That index is part of the tree, so it is in
+//! every snapshot and costs nothing at a restart. A key is gone for all operations once the clock is beyond its deadline.
+//! Its records are removed later, some with each stamped entry.
+
+use crate::clock::{Clock, Timing};
+use crate::store::key::{DEADLINES, Key, Value, deadline_of, space_begin};
+use crate::store::tree::lsm::LsmTree;
+use crate::store::watches::Watches;
+
+/// The replicated state but for the sessions.
+#[derive(Debug, Default)]
+pub(crate) struct Keyspace {
+    pub(crate) tree: LsmTree,
+    pub(crate) clock: Clock,
+    pub(crate) watches: Watches,
+    /// No deadline of each database has a lower position. Peers may differ in it: it only saves searching.
+    first_due: [u64; DEADLINES as usize],
+}
+
+impl Keyspace {
+    pub(crate) fn new(tree: LsmTree, clock: Clock, watches: Watches) -> Self {
+        Self { tree, clock, watches, first_due: Default::default() }
+    }
+
+    /// The value of `key`, unless it has expired.
+    pub(crate) fn get(&self, key: &Key) -> Option<Value<&[u8]>> {
+        self.tree.get(key).filter(|value| self.is_alive(value))
+    }
+
+    pub(crate) fn is_alive(&self, value: &Value<&[u8]>) -> bool {
+        value.deadline.is_none_or(|deadline| self.clock.millis() <= deadline)
+    }
+
+    /// Sets or deletes a key.
+    pub(crate) fn write(&mut self, key: Key, value: Option<Value>) {
+        self.watches.remove(key.place().position);
+        let new = value.as_ref().and_then(|value| value.deadline);
+        if new.is_some() || self.has_deadlines(key.space()) {
+            // Only a tree that counts looks for the value that a write replaces.
+            self.tree.set_counting(true);
+        }
+        let old = self.tree.put(&key, value);
+        if old == new {
+            return;
+        }
+        if let Some(old) = old {
+            self.tree.put(&key.due_at(old), None);
+        }
+        if let Some(new) = new {
+            let (due, first) = (key.due_at(new), &mut self.first_due[usize::from(key.space())]);
+            *first = due.place().position.min(*first);
+            self.tree.put(&due, Some(Value::default()));
+        }
+    }
+
+    /// Deletes all keys of a database, in a moment however many they are.
+    pub(crate) fn clear(&mut self, db: u8) {
+        self.tree.clear(db);
+        self.tree.clear(DEADLINES + db);
+    }
+
+    /// Removes the records of up to `limit` keys that have expired; returns of how many.
+    pub(crate) fn sweep(&mut self, limit: usize) -> usize {
+        let (now, mut swept) = (self.clock.millis(), 0);
+        for db in 0..DEADLINES {
+            let first = self.first_due[usize::from(db)].max(space_begin(DEADLINES + db));
+            if !self.has_deadlines(db) || deadline_of(first) >= now {
+                continue;
+            }
+            let (mut due, mut next) = (Vec::new(), u64::MAX);
+            // A deleted deadline ends the search, too: there may be any number of them before the next one that counts.
+            for record in self.tree.writes_from(first) {
+                if deadline_of(record.place.position) >= now || swept + due.len() == limit {
+                    next = record.place.position;
+                    break;
+                }
+                due.extend(record.value.map(|_| record.place.to_key()));
+            }
+            self.first_due[usize::from(db)] = next;
+            swept += due.len();
+            self.tree.set_counting(true);
+            for due in due {
+                self.tree.put(&Key::new(db, due.place().key, None), None);
+                self.tree.put(&due, None);
+            }
+        }
+        swept
+    }
+
+    pub(crate) fn timing(&self) -> Timing {
+        let with_deadlines = (0..DEADLINES).filter(|db| self.has_deadlines(*db));
+        let first = with_deadlines.map(|db| deadline_of(self.first_due[usize::from(db)]));
+        Timing { clock: self.clock, next_deadline: first.min() }
+    }
+
+    /// A number that stays the same until a watched key is written, expires or is flushed.
+    pub(crate) fn watch_token(&self, key: &Key) -> Option<i64> {
+        let mark = self.watches.mark(key.place().position)?;
+        Some((mark.cast_signed() << 1) | i64::from(self.get(key).is_some()))
+    }
+
+    fn has_deadlines(&self, db: u8) -> bool {
+        // The tree counts whenever a deadline is written.
+        self.tree.counted()[DEADLINES + db].len > 0
+    }
+}

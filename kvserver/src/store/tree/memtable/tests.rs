@@ -1,0 +1,44 @@
+//! What is counted, and what stays in entries of the log.
+
+use std::sync::Arc;
+
+use oarlock_storage::Payload;
+
+use super::*;
+
+fn value(bytes: &[u8]) -> Value {
+    Value { bytes: bytes.into(), ..Value::default() }
+}
+
+#[test]
+fn bytes_are_those_of_the_last_writes() {
+    let key = |text: &str| Key::new(0, text.as_bytes(), None);
+    let mut table = MemTable::default();
+    table[0].put(key("a"), Some(value(b"123")));
+    table[0].put(key("bc"), None);
+    assert_eq!(table.record_bytes(), 2 * RECORD_HEAD_BYTES + 4 + 2);
+    table[0].put(key("a"), Some(value(b"1")));
+    assert_eq!(table[0].take_bytes(&key("a")), Some(Bytes::from(b"1")));
+    assert_eq!(table[0].take_bytes(&key("bc")), None);
+    assert_eq!(table.record_bytes(), 2 * RECORD_HEAD_BYTES + 1 + 2);
+    table[0].remove(&key("a"));
+    table[0].remove(&key("a"));
+    table[0].remove(&key("bc"));
+    assert!(table.is_empty());
+    assert_eq!(table.record_bytes(), 0);
+}
+
+#[test]
+fn a_long_key_stays_in_its_entry_until_it_is_told_to_leave() {
+    let entry = Arc::new(Payload::from(&b"a key of more than twenty-two bytes"[..]));
+    let mut table = MemTable::default();
+    table[0].put(Key::new(0, &entry, Some(&entry)), Some(value(b"1")));
+    let lies_there = |table: &MemTable| {
+        let record = table[0].from(0).next().unwrap();
+        assert_eq!(record.place.key, &entry[..]);
+        entry.position_of(record.place.key).is_some()
+    };
+    assert!(lies_there(&table));
+    table.leave_entries();
+    assert!(!lies_there(&table));
+}
