@@ -1,6 +1,8 @@
 //! The replicated state machine: keys and values, and the sessions that make each request count once.
 //! Pure: its state depends on the log alone.
 
+mod sharded;
+
 use std::cell::OnceCell;
 use std::fmt;
 use std::io::{self, Write};
