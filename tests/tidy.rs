@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 const LINES_MAX: usize = 500;
-const FOLDERS: [&str; 14] = [
+const FOLDERS: [&str; 15] = [
     "src",
     "sync",
     "rpc",
@@ -14,6 +14,7 @@ const FOLDERS: [&str; 14] = [
     "raft",
     "lua",
     "kvserver",
+    "shards",
     "linearizability",
     "mapreduce",
     "chaos",

@@ -1,0 +1,185 @@
+//! A group's state machine: the store of `oarlock-kvserver`, behind a check that the group owns the key's slot.
+//!
+//! Ownership and sessions lie in the annex of the store's snapshots. So a group's snapshots are the store's: written
+//! aside, in parts, and read in place.
+
+use oarlock_kvserver::{KvMachine, Op};
+use oarlock_raft::{EntryId, Frozen, Index, RestoreError, Room, Snapshot, StateMachine};
+use oarlock_rpc::codec::{self, Wire};
+use serde::{Deserialize, Serialize};
+
+use crate::config::GroupId;
+use crate::group::messages::{Command, Output, Progress, Request, Response};
+use crate::group::ownership::Ownership;
+use crate::group::pages::Contents;
+use crate::group::versioned;
+use crate::journal::Journal;
+use crate::mistake::mistake;
+use crate::service::Served;
+use crate::sessions::{SESSIONS_MAX, Sessions};
+use crate::slots::SLOTS;
+
+/// The state of a group. All members of a group begin with the same, at every start.
+#[derive(Debug)]
+pub struct Group {
+    store: KvMachine,
+    annex: Annex,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Annex {
+    ownership: Ownership,
+    sessions: Sessions,
+}
+
+impl Wire for Annex {}
+
+impl Group {
+    /// A group that owns nothing until it has joined.
+    pub fn new(group: GroupId) -> Self {
+        Self::with_sessions_max(group, SESSIONS_MAX)
+    }
+
+    /// A group that owns all slots and needs no controller: see [`Clerk::standalone`](crate::Clerk::standalone). It may
+    /// later join a controller that has had no group yet, alone; then its keys can move.
+    pub fn standalone(group: GroupId) -> Self {
+        let mut group = Self::new(group);
+        group.annex.ownership.owned.set(&(0..SLOTS), true);
+        group
+    }
+
+    /// For tests, which have few clients.
+    #[doc(hidden)]
+    pub fn with_sessions_max(group: GroupId, sessions_max: usize) -> Self {
+        let (ownership, sessions) = (Ownership::new(group), Sessions::new(sessions_max));
+        Self { store: KvMachine::default(), annex: Annex { ownership, sessions } }
+    }
+
+    /// Whether the group serves `slot`.
+    pub fn owns(&self, slot: u16) -> bool {
+        self.annex.ownership.owned.contains(slot)
+    }
+
+    /// Its keys and values, with those that are arriving or not deleted yet.
+    pub fn store(&self) -> &KvMachine {
+        &self.store
+    }
+
+    /// The slot of a request that this group may execute.
+    fn admit(&self, request: &Request) -> Result<u16, Response> {
+        let slot = request.slot().map_err(Response::Failed)?;
+        if self.owns(slot) { Ok(slot) } else { Err(Response::NotOwner) }
+    }
+
+    fn execute(&mut self, index: Index, request: Request) -> Result<Response, Response> {
+        let slot = self.admit(&request)?;
+        if let Some(changed) = self.annex.ownership.journal_of(slot) {
+            request.keys().into_iter().flatten().for_each(|key| changed.note(key));
+        }
+        let store = &mut self.store;
+        Ok(Response::Answers(match request {
+            Request::Read(ops) => store.read(&ops),
+            Request::Write(id, ops) => {
+                let execute = || store.execute_at(index, &ops);
+                self.annex.sessions.once(id, slot, execute).map_err(Response::Refused)?
+            }
+            Request::PutVersioned { key, value, version } => {
+                let value = versioned::put(store.value(&key), &value, version);
+                let value = value.map_err(Response::Failed)?.into();
+                store.execute_at(index, &[Op::Put { key, value }])
+            }
+        }))
+    }
+
+    fn encoded_annex(&self) -> Vec<u8> {
+        codec::of_state(|| codec::encode(&self.annex)).expect("a state has no limit")
+    }
+
+    /// Replaces the state by `store` and its annex.
+    fn adopt(&mut self, store: KvMachine) -> Result<(), RestoreError> {
+        let mut annex: Annex = codec::of_state(|| codec::decode(store.annex()))
+            .map_err(|error| RestoreError(format!("it is not of a sharded group: {error}")))?;
+        let (found, expected) = (annex.ownership.group, self.annex.ownership.group);
+        if found != expected {
+            return Err(RestoreError(format!("it is of {found}, and this server of {expected}")));
+        }
+        if mistake!(ForgetsChangedKeys) {
+            for slot in 0..SLOTS {
+                if let Some(changed) = annex.ownership.journal_of(slot) {
+                    *changed = Journal::default();
+                }
+            }
+        }
+        *self = Self { store, annex };
+        Ok(())
+    }
+}
+
+impl Served for Group {
+    const METHOD: &'static str = "Group.Call";
+
+    fn is_read(command: &Command) -> bool {
+        matches!(command, Command::Request(Request::Read(_)))
+    }
+
+    fn read(&self, command: &Command) -> Output {
+        let Command::Request(request @ Request::Read(ops)) = command else {
+            unreachable!("{command:?} is no read")
+        };
+        let answers = self.admit(request).map(|_| Response::Answers(self.store.read(ops)));
+        Output::Response(answers.unwrap_or_else(|refusal| refusal))
+    }
+}
+
+impl StateMachine for Group {
+    type Command = Command;
+    type Output = Output;
+
+    fn apply(&mut self, EntryId { index, .. }: EntryId, command: Command) -> Output {
+        match command {
+            Command::Request(request) => {
+                Output::Response(self.execute(index, request).unwrap_or_else(|refusal| refusal))
+            }
+            Command::Step(of, step) => {
+                let Annex { ownership, sessions } = &mut self.annex;
+                let contents = Contents { index, store: &mut self.store, sessions };
+                Output::Progress(
+                    ownership.step(&of, step, contents).unwrap_or_else(Progress::Refused),
+                )
+            }
+        }
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        self.store.to_bytes_with(&self.encoded_annex())
+    }
+
+    fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
+        let mut store = KvMachine::default();
+        store.restore(snapshot)?;
+        self.adopt(store)
+    }
+
+    fn restore_from(&mut self, snapshot: &Snapshot) -> Result<(), RestoreError> {
+        let mut store = KvMachine::default();
+        store.restore_from(snapshot)?;
+        self.adopt(store)
+    }
+
+    fn state_bytes(&self) -> Option<u64> {
+        self.store.state_bytes()
+    }
+
+    fn freeze(&mut self, current: Option<&Snapshot>, room: Room) -> Option<Box<dyn Frozen>> {
+        self.store.set_annex(self.encoded_annex());
+        self.store.freeze(current, room)
+    }
+
+    fn published(&mut self, snapshot: &Snapshot) -> Option<Box<dyn Send>> {
+        self.store.published(snapshot)
+    }
+
+    fn set_replaying(&mut self, replaying: bool) {
+        self.store.set_replaying(replaying);
+    }
+}

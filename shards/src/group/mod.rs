@@ -1,0 +1,8 @@
+//! A group: the replicated state machine that serves some slots, and takes part in moves.
+
+pub(crate) mod machine;
+pub(crate) mod messages;
+mod ownership;
+mod pages;
+pub(crate) mod server;
+pub(crate) mod versioned;

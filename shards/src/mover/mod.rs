@@ -1,0 +1,83 @@
+//! The mover: carries out the moves of one configuration, with a thread for each pair of groups.
+
+pub(crate) mod lane;
+
+use std::collections::BTreeMap;
+use std::thread;
+use std::time::Duration;
+
+use oarlock_rpc::Lane::Bulk;
+
+use crate::error::Error;
+use crate::group::machine::Group;
+use crate::group::messages::Output;
+use crate::mover::lane::Lane;
+use crate::placement::Placement;
+use crate::remote::{Connect, Remote, Tries};
+
+/// Requests wait while the last page travels, and while any page is applied.
+const PAGE_BYTES: u32 = 256 << 10;
+
+/// A step that fails for so long is logged, and again each time the wait has doubled.
+const WARN_AFTER: Duration = Duration::from_secs(2);
+/// Each refused step is a log entry, and the cause is for an operator to remove.
+const PAUSE_AFTER_REFUSAL: Duration = Duration::from_secs(1);
+
+pub(crate) struct Mover<'a> {
+    pub(crate) placement: &'a Placement,
+    pub(crate) connect: &'a Connect,
+    /// Says when to give up.
+    pub(crate) tries: Tries,
+    /// Whether another mover has finished the moves. Asked when a group does not answer: it may have left since.
+    pub(crate) is_settled: &'a (dyn Fn() -> bool + Sync),
+}
+
+impl Mover<'_> {
+    /// Returns whether all moves are done.
+    pub(crate) fn run(&self) -> bool {
+        thread::scope(|scope| {
+            let spawn = |lane| {
+                let thread = thread::Builder::new().name("oarlock-mover".to_owned());
+                let spawned = thread.spawn_scoped(scope, || self.drive(lane));
+                spawned.inspect_err(|error| log::warn!(target: "MOVE", "no thread: {error}"))
+            };
+            let lanes: Vec<_> =
+                Lane::all(self.placement, PAGE_BYTES).into_iter().map(spawn).collect();
+            lanes.into_iter().all(|lane| lane.is_ok_and(|lane| matches!(lane.join(), Ok(Ok(())))))
+        })
+    }
+
+    fn drive(&self, mut lane: Lane) -> Result<(), Error> {
+        let mut remotes = BTreeMap::new();
+        while let Some((group, command)) = lane.call() {
+            let servers = self.placement.servers(group);
+            let connect = || Remote::of_group(self.connect, group, servers);
+            let remote = remotes.entry(group).or_insert_with(connect);
+            let (mut tries, mut warn_after) = (self.tries.afresh(), WARN_AFTER);
+            loop {
+                let refusal = match remote.ask::<Group>(&command, Bulk, &mut tries) {
+                    Ok(Some(Output::Progress(progress))) => match lane.advance(progress) {
+                        Ok(()) => break,
+                        Err(why) => Some(why),
+                    },
+                    Ok(_) => None,
+                    Err(Error::Invalid(why)) => Some(why),
+                    Err(given_up) => return Err(given_up),
+                };
+                if tries.elapsed() >= warn_after {
+                    warn_after *= 2;
+                    let why = refusal.as_deref().unwrap_or("no leader answers");
+                    log::warn!(target: "MOVE", "a move waits for {group} at {servers:?}: {why}");
+                }
+                if (self.is_settled)() {
+                    return Ok(());
+                }
+                match refusal {
+                    Some(_) => tries.pause_for(PAUSE_AFTER_REFUSAL),
+                    None => tries.pause(),
+                }
+            }
+        }
+        Ok(())
+    }
+}
