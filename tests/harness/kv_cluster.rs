@@ -17,7 +17,7 @@ use super::servers::{Origin, Peer, Servers};
 
 /// The labs' clerks try for ever. Ours give up shortly before the watchdog bites, so that a test
 /// whose servers do not answer fails with a word on what it asked.
-const PATIENCE: Duration = Duration::from_secs(100);
+pub(super) const PATIENCE: Duration = Duration::from_secs(100);
 
 /// What a test asks for.
 #[derive(Clone, Copy)]
@@ -94,31 +94,9 @@ impl KvCluster {
         });
     }
 
-    /// Connects every server with every other.
-    pub(crate) fn connect_all(&self) {
-        self.connect_each(0..self.n);
-    }
-
-    /// Connects servers within `p1` and within `p2`, and cuts the two off from each other. Clerks
-    /// are not concerned.
-    pub(crate) fn partition(&self, p1: &[usize], p2: &[usize]) {
-        log::debug!(target: "TEST", "partition({p1:?}, {p2:?})");
-        for (side, other_side) in [(p1, p2), (p2, p1)] {
-            for &i in side {
-                other_side.iter().copied().for_each(|j| self.link(i, j, false));
-                side.iter().copied().for_each(|j| self.link(i, j, true));
-            }
-        }
-    }
-
-    /// Two sides for [`partition`](Self::partition): a majority, and a minority with the leader.
+    /// Two sides for a partition: a majority, and a minority with the leader.
     pub(crate) fn make_partition(&self) -> (Vec<usize>, Vec<usize>) {
-        let leader = self.leader().expect("a leader, since something was committed");
-        let followers = (0..self.n).filter(|&i| i != leader);
-        let (majority, minority): (Vec<_>, Vec<_>) =
-            followers.enumerate().partition(|&(rank, _)| rank <= self.n / 2);
-        let servers = |side: Vec<(usize, usize)>| side.into_iter().map(|(_, i)| i);
-        (servers(majority).collect(), servers(minority).chain([leader]).collect())
+        self.sides_around(self.leader().expect("a leader, since something was committed"))
     }
 
     /// A clerk that reaches the servers `to`, for client number `client`.

@@ -9,6 +9,7 @@
 //! - [`kv_cluster`]: key-value servers and their clerks, and [`linearizable`]: whether what the
 //!   clerks saw can have happened one call at a time.
 //! - [`rsm_cluster`]: counters, replicated through the interface that most people want.
+//! - [`shards`]: groups with a controller of either form, or one group with versioned puts.
 //! - [`own_process`], [`seed`], [`watchdog`], [`threads`], [`trace`], [`report`], [`cpu`]: a process
 //!   for each test, which can be repeated, cannot hang, leaks no thread, and tells what it did and cost.
 
@@ -27,6 +28,7 @@ mod report;
 mod rsm_cluster;
 mod seed;
 mod servers;
+pub(crate) mod shards;
 mod threads;
 mod trace;
 mod traced_end;
@@ -40,3 +42,4 @@ pub(crate) use raft_checks::Retry;
 pub(crate) use raft_cluster::{RaftCluster, Setup};
 pub(crate) use random::Random;
 pub(crate) use rsm_cluster::{Op, RsmCluster};
+pub(crate) use servers::{Peer, Servers};

@@ -42,14 +42,16 @@ pub(crate) struct Origin {
 /// The servers of one test, which has the process for itself.
 pub(crate) struct Servers<P: Peer> {
     pub(super) n: usize,
+    /// The network knows server `i` as this plus `i`.
+    first: usize,
     /// The source of the test's random choices.
     pub(crate) random: Random,
     pub(super) network: Network,
     pub(super) seed: u64,
     places: Arc<Mutex<Vec<Place<P>>>>,
     ended: AtomicBool,
-    // Dropped last: the other fields' ends are watched, too.
-    _watchdog: Watchdog,
+    // Dropped last: the other fields' ends are watched, too. Only the test's first servers have it, and end the network.
+    watchdog: Option<Watchdog>,
 }
 
 struct Place<P> {
@@ -71,24 +73,34 @@ impl<P: Peer> Servers<P> {
         assert!(is_own_process(), "a lab test begins with own_process!()");
         trace::begin();
         let seed = seed::of_this_test();
-        let place =
-            |i| Place { running: None, connected: false, durable: Durable::new(i), incarnation: 0 };
-        let places: Arc<Mutex<Vec<Place<P>>>> = Arc::new(Mutex::new((0..n).map(place).collect()));
-        let watched = Arc::clone(&places);
+        let mut servers = Self::on(Network::new(seed), seed, 0, n);
+        let watched = Arc::clone(&servers.places);
         let watchdog = Watchdog::new(name.to_owned(), seed, n, move |i| {
             let peer = watched.lock()[i].running.as_ref().map(|running| running.peer.clone());
             peer.map_or_else(|| "down".to_owned(), |peer| peer.describe())
         });
-        let network = Network::new(seed);
-        network.set_reliable(reliable);
+        servers.watchdog = Some(watchdog);
+        servers.network.set_reliable(reliable);
+        servers
+    }
+
+    /// `n` servers of another cluster on the same network, which knows them as `first` and so on.
+    pub(super) fn beside(&self, first: usize, n: usize) -> Self {
+        Self::on(self.network.clone(), self.seed, first, n)
+    }
+
+    fn on(network: Network, seed: u64, first: usize, n: usize) -> Self {
+        let place =
+            |i| Place { running: None, connected: false, durable: Durable::new(i), incarnation: 0 };
         Self {
             n,
+            first,
             random: Random::new(seed.wrapping_add(1)),
             network,
             seed,
-            places,
+            places: Arc::new(Mutex::new((first..first + n).map(place).collect())),
             ended: AtomicBool::new(false),
-            _watchdog: watchdog,
+            watchdog: None,
         }
     }
 
@@ -96,7 +108,8 @@ impl<P: Peer> Servers<P> {
     /// its predecessor had persisted. It is not connected yet.
     pub(super) fn start_with(&self, i: usize, make: impl FnOnce(Origin) -> (P, Arc<dyn Service>)) {
         self.crash1(i);
-        log::debug!(target: "TEST", "start1({i})");
+        let name = self.first + i;
+        log::debug!(target: "TEST", "start1({name})");
         let (persister, snapshot, incarnation) = {
             let place = &mut self.places.lock()[i];
             place.incarnation += 1;
@@ -104,26 +117,26 @@ impl<P: Peer> Servers<P> {
             (persister, snapshot, place.incarnation)
         };
         let names: Vec<String> =
-            (0..self.n).map(|j| format!("S{i}.{incarnation} to S{j}")).collect();
+            (0..self.n).map(|j| format!("S{name}.{incarnation} to S{j}")).collect();
         let ends = names.iter().enumerate().map(|(j, name)| self.make_end(name, j)).collect();
-        let seed = seed::of_server(self.seed, i, incarnation);
+        let seed = seed::of_server(self.seed, name, incarnation);
         let (peer, service) = make(Origin { ends, persister, snapshot, seed });
         self.places.lock()[i].running = Some(Running { peer, ends: names });
-        self.network.add_server(i, service);
+        self.network.add_server(name, service);
     }
 
     /// Crashes server `i`: no message to it or from it arrives any more, and what it has not
     /// persisted is lost.
     pub(crate) fn crash1(&self, i: usize) {
         self.disconnect(i);
-        self.network.delete_server(i);
+        self.network.delete_server(self.first + i);
         let running = {
             let place = &mut self.places.lock()[i];
             place.durable.cut();
             place.running.take()
         };
         let Some(Running { peer, ends }) = running else { return };
-        log::debug!(target: "TEST", "crash1({i})");
+        log::debug!(target: "TEST", "crash1({})", self.first + i);
         peer.kill();
         for end in ends {
             self.network.delete_end(end);
@@ -132,14 +145,14 @@ impl<P: Peer> Servers<P> {
 
     /// Connects server `i` with itself and with every server that is connected.
     pub(crate) fn connect(&self, i: usize) {
-        log::debug!(target: "TEST", "connect({i})");
+        log::debug!(target: "TEST", "connect({})", self.first + i);
         self.places.lock()[i].connected = true;
         (0..self.n).filter(|&j| self.is_connected(j)).for_each(|j| self.link(i, j, true));
     }
 
     /// Cuts server `i` off: no call to it or from it arrives.
     pub(crate) fn disconnect(&self, i: usize) {
-        log::debug!(target: "TEST", "disconnect({i})");
+        log::debug!(target: "TEST", "disconnect({})", self.first + i);
         self.places.lock()[i].connected = false;
         (0..self.n).for_each(|j| self.link(i, j, false));
     }
@@ -152,6 +165,32 @@ impl<P: Peer> Servers<P> {
     /// [`disconnect`](Self::disconnect)s several servers.
     pub(crate) fn disconnect_each(&self, servers: impl IntoIterator<Item = usize>) {
         servers.into_iter().for_each(|i| self.disconnect(i));
+    }
+
+    /// Connects every server with every other.
+    pub(crate) fn connect_all(&self) {
+        self.connect_each(0..self.n);
+    }
+
+    /// Connects servers within `p1` and within `p2`, and cuts the two off from each other. Clerks
+    /// are not concerned.
+    pub(crate) fn partition(&self, p1: &[usize], p2: &[usize]) {
+        log::debug!(target: "TEST", "partition({p1:?}, {p2:?})");
+        for (side, other_side) in [(p1, p2), (p2, p1)] {
+            for &i in side {
+                other_side.iter().copied().for_each(|j| self.link(i, j, false));
+                side.iter().copied().for_each(|j| self.link(i, j, true));
+            }
+        }
+    }
+
+    /// Two sides for [`partition`](Self::partition): a majority, and a minority with `leader`.
+    pub(crate) fn sides_around(&self, leader: usize) -> (Vec<usize>, Vec<usize>) {
+        let followers = (0..self.n).filter(|&i| i != leader);
+        let (majority, minority): (Vec<_>, Vec<_>) =
+            followers.enumerate().partition(|&(rank, _)| rank <= self.n / 2);
+        let servers = |side: Vec<(usize, usize)>| side.into_iter().map(|(_, i)| i);
+        (servers(majority).collect(), servers(minority).chain([leader]).collect())
     }
 
     /// Connects servers `i` and `j` with each other, or cuts them off from each other.
@@ -167,7 +206,7 @@ impl<P: Peer> Servers<P> {
     /// A client end to server `i`, disabled.
     pub(super) fn make_end(&self, name: &str, i: usize) -> Arc<dyn End> {
         let end = self.network.make_end(name);
-        self.network.connect(name, i);
+        self.network.connect(name, self.first + i);
         end
     }
 
@@ -195,7 +234,7 @@ impl<P: Peer> Servers<P> {
 
     /// Requests that arrived at server `i` since its start.
     pub(crate) fn rpc_count(&self, i: usize) -> u64 {
-        self.network.count(i).expect("counted servers are up")
+        self.network.count(self.first + i).expect("counted servers are up")
     }
 
     /// The largest persisted Raft state of all servers, crashed ones included, without snapshots,
@@ -207,6 +246,12 @@ impl<P: Peer> Servers<P> {
     /// The largest persisted snapshot of all servers, in bytes; 0 if there is none.
     pub(crate) fn snapshot_size(&self) -> u64 {
         self.places.lock().iter().map(|place| place.durable.snapshot_bytes()).max().unwrap_or(0)
+    }
+
+    /// All that the servers have persisted, Raft states and snapshots, in bytes.
+    pub(crate) fn total_size(&self) -> u64 {
+        let size = |durable: &Durable| durable.raft_state_bytes() + durable.snapshot_bytes();
+        self.places.lock().iter().map(|place| size(&place.durable)).sum()
     }
 
     /// The peer at server `i`, if one runs there.
@@ -223,13 +268,17 @@ impl<P: Peer> Servers<P> {
     fn stop(&self) {
         self.ended.store(true, Ordering::SeqCst);
         (0..self.n).for_each(|i| self.crash1(i));
-        self.network.shutdown();
+        if self.watchdog.is_some() {
+            self.network.shutdown();
+        }
     }
 }
 
 impl<P: Peer> Drop for Servers<P> {
     fn drop(&mut self) {
-        if thread::panicking() {
+        if self.watchdog.is_none() {
+            self.stop();
+        } else if thread::panicking() {
             eprintln!("The last events of the failed test:\n{}", trace::recent());
             eprintln!("Repeat its random choices with {}={}", seed::VARIABLE, self.seed);
             self.stop();

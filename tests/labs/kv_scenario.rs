@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::harness::{KvClient, KvCluster, KvSetup};
+use crate::harness::{KvClient, KvCluster, KvSetup, Peer, Servers};
 use crate::{ELECTION_TIMEOUT, StopOnDrop, sleep};
 
 const ITERATIONS: usize = 3;
@@ -25,22 +25,22 @@ const PUT_PERCENT: u64 = 10;
 const RAFT_STATE_FACTOR: u64 = 8;
 
 const SPEED_SERVERS: usize = 3;
-const SPEED_CALLS: usize = 1000;
+pub(crate) const SPEED_CALLS: usize = 1000;
 /// Three calls in the time of a heartbeat.
-const SPEED_CALL_MAX: Duration = Duration::from_micros(100_000 / 3);
+pub(crate) const SPEED_CALL_MAX: Duration = Duration::from_micros(100_000 / 3);
 
 /// A generic test.
 #[expect(clippy::struct_excessive_bools, reason = "independent troubles, not a state")]
 #[derive(Clone, Copy)]
 pub(crate) struct Scenario {
-    name: &'static str,
-    clients: usize,
-    servers: usize,
-    reliable: bool,
-    crash: bool,
-    partitions: bool,
-    maxraftstate: Option<u64>,
-    random_keys: bool,
+    pub(crate) name: &'static str,
+    pub(crate) clients: usize,
+    pub(crate) servers: usize,
+    pub(crate) reliable: bool,
+    pub(crate) crash: bool,
+    pub(crate) partitions: bool,
+    pub(crate) maxraftstate: Option<u64>,
+    pub(crate) random_keys: bool,
 }
 
 impl Scenario {
@@ -126,7 +126,7 @@ impl Scenario {
                 }
             }
         });
-        self.check_sizes(cluster);
+        check_sizes(cluster, self.maxraftstate);
     }
 
     /// One client's calls; returns how many of them wrote.
@@ -158,19 +158,21 @@ impl Scenario {
         }
         writes
     }
+}
 
-    fn check_sizes(&self, cluster: &KvCluster) {
-        if let Some(maxraftstate) = self.maxraftstate {
-            let (bytes, bytes_max) = (cluster.log_size(), RAFT_STATE_FACTOR * maxraftstate);
-            assert!(bytes <= bytes_max, "{bytes} bytes of Raft state, more than {bytes_max}");
-        } else {
-            let bytes = cluster.snapshot_size();
-            assert_eq!(bytes, 0, "a snapshot of {bytes} bytes, though they are forbidden");
-        }
+/// Checks that logs are short if there may be snapshots, and that there are none if not.
+pub(crate) fn check_sizes(cluster: &Servers<impl Peer>, maxraftstate: Option<u64>) {
+    if let Some(maxraftstate) = maxraftstate {
+        let (bytes, bytes_max) = (cluster.log_size(), RAFT_STATE_FACTOR * maxraftstate);
+        assert!(bytes <= bytes_max, "{bytes} bytes of Raft state, more than {bytes_max}");
+    } else {
+        let bytes = cluster.snapshot_size();
+        assert_eq!(bytes, 0, "a snapshot of {bytes} bytes, though they are forbidden");
     }
 }
 
-fn partition_at_random(cluster: &KvCluster, servers: usize, done: &AtomicBool) {
+/// Divides the servers in two, again and again, until `done`.
+pub(crate) fn partition_at_random(cluster: &Servers<impl Peer>, servers: usize, done: &AtomicBool) {
     while !done.load(Ordering::SeqCst) {
         let (p1, p2): (Vec<usize>, Vec<usize>) =
             (0..servers).partition(|_| cluster.random.percent(50));

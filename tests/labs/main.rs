@@ -28,6 +28,8 @@ mod raft_2c;
 mod raft_2d;
 mod rafts;
 mod rsm_4a;
+mod shards;
+mod versioned;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;

@@ -1,0 +1,46 @@
+//! Lab 5B of 2025: a change goes on after a group or the controller has failed.
+
+use std::thread;
+
+use crossbeam_channel::bounded;
+
+use super::lab_2025::{FIRST, Lab, SECOND};
+use crate::harness::own_process;
+
+/// Checks that `change` waits while `group` is down, and ends soon after it is back.
+fn check_waits_for(lab: &Lab, group: u64, change: impl FnOnce() + Send) {
+    let before = lab.query().num();
+    lab.shut_group(group);
+    let (done, is_done) = bounded(1);
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            change();
+            done.send(())
+        });
+        assert!(is_done.recv_timeout(2 * SECOND).is_err(), "done while group {group} is down");
+        lab.start_group(group);
+        is_done.recv_timeout(2 * SECOND).expect("the change did not complete");
+    });
+    assert_eq!(lab.query().num(), before + 1);
+}
+
+/// `TestJoinLeave5B`: a move waits for its old group, and for its new one.
+#[test]
+fn join_leave_5b() {
+    own_process!();
+    let lab = Lab::new("(5B): join and leave while a group is down", true);
+    let second = lab.new_group();
+    check_waits_for(&lab, FIRST, || lab.join(second));
+    check_waits_for(&lab, second, || lab.leave(FIRST));
+    lab.check_all();
+    lab.end();
+}
+
+/// `TestRecoverCtrler5B`: a new controller finishes the change of one that is gone.
+#[test]
+fn recover_ctrler_5b() {
+    own_process!();
+    let lab = Lab::new("(5B): recover controller", true);
+    lab.partition_controllers(5, false);
+    lab.end();
+}
