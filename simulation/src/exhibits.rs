@@ -56,4 +56,13 @@ const STAND_FOR: &[(&str, &str)] = &[
     ("SnapshotWithoutSessions", "dissertation, 6.3: sessions are part of the state"),
     ("RetriesUnderNewNumber", "dissertation, 6.3"),
     ("ReadsFromAnybody", "section 8: reads of a follower are stale"),
+    ("ServesAfterRelease", "kvrocks-controller#210: two nodes served a slot"),
+    ("InstallsTwice", "yugabyte-db#32163: a repeated apply hid newer values"),
+    ("ObeysOldSteps", "rethinkdb#5289: a late message revived an empty member"),
+    ("DeletesTooEarly", "Valkey 9: a fail-over at a move's last step may lose data"),
+    ("SettlesAnyConfig", "lab 5C: an old controller comes back"),
+    ("LeavesSessions", "lab 4B: a retry at the new group counts again"),
+    ("LeavesHorizon", "dissertation, 6.3: sessions expire"),
+    ("SkipsDeletions", "a deleted key comes back after a copy"),
+    ("ForgetsChangedKeys", "lab 4B: a restart in the middle of a move"),
 ];

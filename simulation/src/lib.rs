@@ -30,6 +30,7 @@ mod oracle;
 mod random;
 mod run;
 mod schedule;
+pub mod shards;
 mod step_check;
 mod store;
 mod term_check;

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::{Parser, Subcommand};
-use oarlock_simulation::{Invariant, Mistake, run_campaign, run_seed};
+use oarlock_simulation::{Invariant, Mistake, run_campaign, run_seed, shards};
 
 /// Whole clusters in one thread and virtual time, from a seed.
 #[derive(Parser)]
@@ -54,6 +54,18 @@ enum Command {
         #[arg(long)]
         into: Option<PathBuf>,
     },
+    /// Run seeds of a sharded store, whose groups come and go, up to the first that fails.
+    Shards {
+        /// How many.
+        #[arg(long, default_value_t = 1000)]
+        seeds: u64,
+        /// The first.
+        #[arg(long, default_value_t = 1)]
+        from: u64,
+        /// Show everything that happens.
+        #[arg(long)]
+        show: bool,
+    },
     /// Run one seed and show everything that happens.
     Replay {
         /// Which.
@@ -75,7 +87,22 @@ fn main() -> ExitCode {
                 ExitCode::FAILURE
             })
         }
+        Command::Shards { seeds, from, show } => run_shards(from..from.saturating_add(seeds), show),
         Command::Replay { seed, mistake } => replay(seed, mistake),
+    }
+}
+
+fn run_shards(seeds: std::ops::Range<u64>, show: bool) -> ExitCode {
+    let began = Instant::now();
+    match shards::run_seeds(seeds, show) {
+        Ok(counts) => {
+            println!("{counts}no failure, in {:.1?}", began.elapsed());
+            ExitCode::SUCCESS
+        }
+        Err((seed, what)) => {
+            println!("seed {seed}: {what}");
+            ExitCode::FAILURE
+        }
     }
 }
 

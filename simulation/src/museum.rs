@@ -10,7 +10,7 @@ use std::thread;
 use std::time::Instant;
 
 use anyhow::{Context, ensure};
-use oarlock_simulation::{Mistake, run_seed};
+use oarlock_simulation::{Mistake, run_seed, shards};
 
 use crate::exhibits::stands_for;
 
@@ -67,8 +67,13 @@ pub(crate) fn run(
     let began = Instant::now();
     let is_tried = |exhibit: &Exhibit| !quick || !RARE.contains(&exhibit.name.as_str());
     let exhibits = of_the_rules().into_iter().chain(of_disk_and_service());
-    let exhibits: Vec<Exhibit> = exhibits.filter(is_tried).collect();
-    let findings = visit_all(&exhibits, seeds, jobs);
+    let mut exhibits: Vec<Exhibit> = exhibits.filter(is_tried).collect();
+    let mut findings = visit_all(&exhibits, seeds, jobs);
+    // Mistakes of moves are made by this thread, and need no process.
+    for (name, finding) in shards::museum(seeds) {
+        exhibits.push(Exhibit { name, environment: None, arguments: Vec::new() });
+        findings.push(finding.map(|(seed, what)| (seed, shortened(&what))));
+    }
     let table = table(&exhibits, &findings, seeds)?;
     print!("{table}");
     if let Some(path) = into {
@@ -109,8 +114,7 @@ fn visit_all(exhibits: &[Exhibit], seeds: u64, jobs: usize) -> Vec<Finding> {
 }
 
 fn table(exhibits: &[Exhibit], findings: &[Finding], seeds: u64) -> anyhow::Result<String> {
-    let mut table =
-        "| mistake | stands for | seed | what it says |\n|---|---|---|---|\n".to_owned();
+    let mut table = "| mistake | stands for | seed | invariant |\n|---|---|---|---|\n".to_owned();
     for (Exhibit { name, .. }, finding) in exhibits.iter().zip(findings) {
         let of = stands_for(name).with_context(|| format!("what does {name} stand for?"))?;
         match finding {
@@ -165,16 +169,10 @@ fn first_failure(exhibit: &Exhibit, from: u64, count: u64) -> Finding {
     })
 }
 
-/// The message without the place, cut to a line of a table.
+/// The number of the invariant that a message names; without one, an assertion of the code under test failed.
 fn shortened(what: &str) -> String {
-    const SHOWN_MAX: usize = 120;
-    let said = what.strip_prefix("panicked at ").and_then(|rest| rest.split_once(": "));
-    let said = said.map_or(what, |(_, said)| said).trim();
-    let mut text: String = said.chars().take(SHOWN_MAX).collect();
-    if text.len() < said.len() {
-        text.push('…');
-    }
-    text.replace('|', "\\|")
+    let number = what.split_once("invariant ").and_then(|(_, rest)| rest.split(' ').next());
+    number.unwrap_or("`assert!`").to_owned()
 }
 
 #[cfg(test)]
