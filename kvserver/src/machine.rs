@@ -22,7 +22,7 @@ use crate::commands;
 use crate::service::messages::Request;
 use crate::sessions::table::{Admission, Limits, Refused, SessionTable};
 use crate::store::database::Database;
-use crate::store::key::{DATABASES, DEADLINES};
+use crate::store::key::{DATABASES, DEADLINES, SCRIPTS};
 use crate::store::keyspace::Keyspace;
 use crate::store::operation::{Answers, Op};
 use crate::store::snapshot::{self, Head};
@@ -63,6 +63,8 @@ pub struct KeyCounts {
     pub expiring: [u64; DATABASES as usize],
     /// How many expired keys this process has removed.
     pub expired: u64,
+    /// How many scripts are kept.
+    pub scripts: u64,
 }
 
 /// Is told of each change of a machine's [`Timing`].
@@ -145,7 +147,7 @@ impl KvMachine {
     /// [`apply_at`](Self::apply_at), for the request that is encoded as `entry`. Long keys and values are not copied, but
     /// stay in the entry.
     pub fn apply_entry_at(&mut self, index: u64, entry: &Payload) -> Result<Outcome, CodecError> {
-        let request: Request<&serde_bytes::Bytes> = codec::decode_as::<Request, _>(entry)?;
+        let request = decode(entry)?;
         Ok(self.apply_from(index, request, Some(&Arc::new(entry.clone()))))
     }
 
@@ -266,12 +268,25 @@ impl KvMachine {
             let (totals, mut counts) = (self.data.tree.counted(), self.key_counts.lock());
             counts.keys = std::array::from_fn(|db| totals[db as u8].len);
             counts.expiring = std::array::from_fn(|db| totals[DEADLINES + db as u8].len);
+            counts.scripts = totals[SCRIPTS].len;
             let Total { len, bytes } = totals.sum(0..DATABASES);
             self.gauges.keys.store(len, Ordering::Relaxed);
             self.gauges.data_bytes.store(bytes, Ordering::Relaxed);
         }
         self.gauges.sessions.store(self.sessions.len() as u64, Ordering::Relaxed);
     }
+}
+
+/// The request of an entry, if this build can apply it.
+fn decode(entry: &[u8]) -> Result<Request<&serde_bytes::Bytes>, CodecError> {
+    let request: Request<_> = codec::decode_as::<Request, _>(entry)?;
+    if !commands::is_executable(&request.ops) {
+        return Err(CodecError::Malformed {
+            type_name: "a script",
+            reason: commands::NEEDS_SCRIPTS.to_owned(),
+        });
+    }
+    Ok(request)
 }
 
 impl StateMachine for KvMachine {
@@ -287,7 +302,7 @@ impl StateMachine for KvMachine {
     }
 
     fn check_encoded(bytes: &[u8]) -> Result<(), CodecError> {
-        codec::decode_as::<Request, Request<&serde_bytes::Bytes>>(bytes).map(drop)
+        decode(bytes).map(drop)
     }
 
     fn snapshot(&self) -> Vec<u8> {

@@ -187,11 +187,11 @@ impl Writer<'_> {
         self.out.extend_from_slice(b"\r\n");
     }
 
-    fn head(&mut self, kind: u8, n: impl itoa::Integer) {
+    pub(crate) fn head(&mut self, kind: u8, n: impl itoa::Integer) {
         self.line(kind, itoa::Buffer::new().format(n).as_bytes());
     }
 
-    fn line(&mut self, kind: u8, text: &[u8]) {
+    pub(crate) fn line(&mut self, kind: u8, text: &[u8]) {
         self.out.push(kind);
         self.out.extend_from_slice(text);
         self.out.extend_from_slice(b"\r\n");

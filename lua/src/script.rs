@@ -134,6 +134,11 @@ impl Script {
         2000 + compile_steps(source) as u64
     }
 
+    /// [`compile_steps`](Self::compile_steps) of this script.
+    pub fn steps(&self) -> u64 {
+        self.0.steps
+    }
+
     /// The name for `EVALSHA`.
     pub fn hash(&self) -> &str {
         &self.0.hash

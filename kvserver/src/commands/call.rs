@@ -11,8 +11,11 @@ use crate::store::operation::{Op, VALUE_BYTES_MAX};
 const SHORT_REPLY_BYTES: usize = 1024;
 const WORD_REPLY_BYTES: usize = 16;
 
+/// The room that a request keeps for the reply of a script. Most replies are far shorter, so a longer one finds room too.
+const SCRIPT_REPLY_BYTES: usize = 128 << 10;
+
 /// The reply to a command, or the text of an error.
-pub(crate) type Replied = Result<Reply, Refusal>;
+pub(crate) type Replied<T = Reply> = Result<T, Refusal>;
 
 /// What runs a command. The functions get as many words as the table says, the name first.
 #[derive(Clone, Copy)]
@@ -23,6 +26,9 @@ pub(crate) enum Run {
     Read(fn(&mut Call<'_>, &[Bytes]) -> Replied),
     /// A function that may write.
     Write(fn(&mut Call<'_>, &[Bytes]) -> Replied),
+    /// A function that runs a script, and is told whether that may write. It encodes the reply itself.
+    #[cfg(feature = "scripts")]
+    Eval(fn(&mut Call<'_>, &[Bytes], bool) -> Replied<Vec<u8>>),
     /// One of its subcommands.
     Container,
 }
@@ -32,6 +38,9 @@ pub(crate) struct Call<'a> {
     pub(crate) data: Database<'a>,
     pub(crate) commands: &'static Commands<Run>,
     pub(crate) protocol: Protocol,
+    /// The steps that the scripts of this request have taken.
+    #[cfg(feature = "scripts")]
+    pub(crate) script_steps: u64,
 }
 
 impl Call<'_> {
@@ -50,7 +59,9 @@ impl Call<'_> {
 impl Spec<Run> {
     /// Whether the command must go through the log.
     pub(crate) fn writes(&self) -> bool {
-        matches!(self.handler, Run::Write(_)) || self.has_flag("write")
+        matches!(self.handler, Run::Write(_))
+            || self.has_flag("write")
+            || matches!(self.name, "eval" | "evalsha")
     }
 
     /// The operation to send for this command.
@@ -64,6 +75,7 @@ impl Spec<Run> {
             // Nodes of 0.1.0 know these operations, and no peer has to parse the words again.
             Run::Plan(plan) if db == 0 => return plan(Rest::new(words)),
             Run::Plan(plan) => plan(Rest::new(words.clone()))?.answer_bytes_max,
+            _ if self.group == "scripting" => SCRIPT_REPLY_BYTES,
             _ if self.may_reply_with_value() => VALUE_BYTES_MAX,
             _ => 0,
         };
@@ -74,6 +86,6 @@ impl Spec<Run> {
     }
 
     fn may_reply_with_value(&self) -> bool {
-        matches!(self.group, "string" | "scripting") || matches!(self.name, "dump" | "randomkey")
+        self.group == "string" || matches!(self.name, "dump" | "randomkey")
     }
 }

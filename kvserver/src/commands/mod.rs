@@ -12,6 +12,8 @@ mod expiry;
 mod float;
 mod keys;
 pub(crate) mod plan;
+#[cfg(feature = "scripts")]
+mod scripts;
 pub(crate) mod spec;
 mod strings;
 pub(crate) mod table;
@@ -25,9 +27,30 @@ use call::Call;
 use spec::Words;
 use table::DATA_COMMANDS;
 
+pub(crate) const NEEDS_SCRIPTS: &str = "this build lacks the feature `scripts`";
+
+/// Whether this build can apply `ops` as every other build does. If not, the peer must stop: an error for an answer would let
+/// its state differ from that of the others.
+pub(crate) fn is_executable<B: AsRef<[u8]>>(ops: &[Op<B>]) -> bool {
+    let names = ["eval", "eval_ro", "evalsha", "evalsha_ro", "script"];
+    let is_script =
+        |word: &B| names.iter().any(|name| name.as_bytes().eq_ignore_ascii_case(word.as_ref()));
+    cfg!(feature = "scripts")
+        || !ops.iter().any(
+            |op| matches!(op, Op::Command { words, .. } if words.first().is_some_and(is_script)),
+        )
+}
+
 /// Executes the operations of one request.
 pub(crate) fn execute<B: AsRef<[u8]>>(data: Database<'_>, ops: &[Op<B>]) -> Answers {
-    let mut call = Call { data, commands: &DATA_COMMANDS, protocol: Protocol::Resp2 };
+    assert!(data.index == 0 || is_executable(ops), "entry {}: {NEEDS_SCRIPTS}", data.index);
+    let mut call = Call {
+        data,
+        commands: &DATA_COMMANDS,
+        protocol: Protocol::Resp2,
+        #[cfg(feature = "scripts")]
+        script_steps: 0,
+    };
     let mut skipped = 0;
     let answer = |op: &Op<B>| match op {
         _ if skipped > 0 => {
@@ -59,6 +82,15 @@ fn command(call: &mut Call<'_>, words: &[Bytes], writes: bool) -> Result<Answer,
     let reply = match call.commands.resolve(words) {
         Ok(spec) if spec.writes() && !writes => {
             Reply::error(format_args!("'{}' may write, but was sent as a read", spec.name))
+        }
+        #[cfg(feature = "scripts")]
+        Ok(spec @ spec::Spec { handler: call::Run::Eval(eval), .. }) if spec.takes(words.len()) => {
+            match eval(call, words, spec.writes()) {
+                Ok(out) => {
+                    return call.data.budget.spend(out.len()).map(|()| Answer::Reply(out.into()));
+                }
+                Err(refusal) => Reply::Error(refusal),
+            }
         }
         Ok(spec) => call.run(spec, words),
         Err(unknown) => Reply::Error(unknown),
@@ -97,7 +129,7 @@ pub fn keys_of(op: &Op) -> Vec<&[u8]> {
         Op::IfUnchanged { watched, .. } => watched.iter().map(|watched| &*watched.key).collect(),
         Op::Command { words, .. } => {
             let spec = DATA_COMMANDS.resolve(words).into_iter();
-            spec.flat_map(|spec| spec.key_positions(words.len())).map(|at| &*words[at]).collect()
+            spec.flat_map(|spec| spec.keys_in(words)).map(AsRef::as_ref).collect()
         }
         Op::DbSize | Op::Scan { .. } | Op::Keys { .. } | Op::Index | Op::Stamp(_) => Vec::new(),
     }

@@ -56,6 +56,18 @@ impl<H> Spec<H> {
         self.name.contains('|')
     }
 
+    /// The keys among the words of this command.
+    pub(crate) fn keys_in<'a>(
+        &self,
+        words: &'a [Bytes],
+    ) -> impl Iterator<Item = &'a Bytes> + use<'a, H> {
+        // A script says in its third word how many keys follow.
+        let count = words.get(2).filter(|_| self.has_flag("movablekeys"));
+        let count = count.and_then(|count| str::from_utf8(count).ok()?.parse().ok());
+        let declared = words.iter().skip(3).take(count.unwrap_or(0));
+        self.key_positions(words.len()).map(|at| &words[at]).chain(declared)
+    }
+
     /// The positions of the keys in a command of `count` words; empty if it has none.
     pub(crate) fn key_positions(&self, count: usize) -> impl Iterator<Item = usize> + use<H> {
         let (first, last, step) = self.keys;

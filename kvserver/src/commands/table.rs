@@ -7,8 +7,14 @@ use crate::commands::spec::{Commands, Spec, table};
 use crate::commands::{bitfield, bits, dump, expiry, float, keys, plan, strings};
 
 /// The commands that the state machine runs.
-pub(crate) static DATA_COMMANDS: LazyLock<Commands<Run>> =
-    LazyLock::new(|| Commands::new(TABLE.to_vec()));
+pub(crate) static DATA_COMMANDS: LazyLock<Commands<Run>> = LazyLock::new(|| {
+    let tables = [
+        TABLE,
+        #[cfg(feature = "scripts")]
+        crate::commands::scripts::TABLE,
+    ];
+    Commands::new(tables.concat())
+});
 
 static TABLE: &[Spec<Run>] = table! {
     "append" 3 ["write denyoom fast"] (1, 1, 1) ["RW insert"] string "2.0.0"

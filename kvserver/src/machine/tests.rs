@@ -200,3 +200,15 @@ fn a_damaged_snapshot_is_not_copied_into_the_next() {
         }
     }
 }
+
+#[test]
+fn only_a_build_with_scripts_applies_an_entry_with_a_script() {
+    let words = ["Eval", "return", "0"].map(Into::into).into();
+    let ops =
+        vec![Op::Command { db: 0, protocol: crate::reply::Protocol::Resp2, writes: true, words }];
+    let request: Request =
+        Request { client: crate::ClientId::random(0), seq: 1, acked_below: 1, ops };
+    let entry = Payload::from(codec::encode(&request).unwrap());
+    assert_eq!(KvMachine::check_encoded(&entry).is_ok(), cfg!(feature = "scripts"));
+    assert_eq!(KvMachine::default().apply_entry_at(1, &entry).is_ok(), cfg!(feature = "scripts"));
+}

@@ -26,6 +26,9 @@ const SPACE_SHIFT: u32 = u64::BITS - SPACE_BITS;
 const SLOT_SHIFT: u32 = 44;
 const DEADLINE_SHIFT: u32 = 17;
 
+/// The database that holds the scripts.
+pub(crate) const SCRIPTS: u8 = DATABASES;
+
 /// The space with the deadlines of database 0. Databases between those of clients and this are for the store's own use.
 pub(crate) const DEADLINES: u8 = 32;
 

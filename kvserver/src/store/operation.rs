@@ -250,6 +250,27 @@ impl Protocol {
     }
 }
 
+#[cfg(feature = "scripts")]
+impl Op {
+    /// Runs a Lua script as `EVAL` does: [`Answer::Reply`], in RESP2.
+    pub fn eval<W: AsRef<[u8]>>(script: &str, keys: &[W], arguments: &[W]) -> Self {
+        Self::script(true, script, keys, arguments)
+    }
+
+    /// [`eval`](Self::eval) for a script that only reads, and so needs no entry of the log.
+    pub fn eval_read_only<W: AsRef<[u8]>>(script: &str, keys: &[W], arguments: &[W]) -> Self {
+        Self::script(false, script, keys, arguments)
+    }
+
+    fn script<W: AsRef<[u8]>>(writes: bool, script: &str, keys: &[W], arguments: &[W]) -> Self {
+        let head = [if writes { "eval" } else { "eval_ro" }, script, &keys.len().to_string()]
+            .map(Bytes::from);
+        let words =
+            head.into_iter().chain(keys.iter().chain(arguments).map(|word| word.as_ref().into()));
+        Self::Command { db: 0, protocol: Protocol::Resp2, writes, words: words.collect() }
+    }
+}
+
 impl<B> Op<B> {
     /// Whether this operation changes nothing, so that it need not go through the log.
     pub fn is_read(&self) -> bool {

@@ -38,8 +38,8 @@ pub(super) const CONSTANTS: &[(&str, Item<'_>)] = &[
     ("REPL_SLAVE", Item::Number(2.0)),
     ("REPL_REPLICA", Item::Number(2.0)),
     ("REPL_ALL", Item::Number(3.0)),
-    ("REDIS_VERSION", Item::String(b"7.0.0")),
-    ("REDIS_VERSION_NUM", Item::Number(0x07_00_00 as f64)),
+    ("REDIS_VERSION", Item::String(b"7.4.0")),
+    ("REDIS_VERSION_NUM", Item::Number(0x07_04_00 as f64)),
 ];
 
 /// The SHA-1 of `bytes` in hexadecimal digits: for a script, its name in `EVALSHA`.

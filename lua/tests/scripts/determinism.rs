@@ -47,7 +47,7 @@ fn addresses_and_prices_are_the_same_in_every_build() {
     let compiled = sources.filter(|source| Script::new(source.as_bytes()).is_ok());
     let steps = compiled.map(|source| run(source).steps).sum::<u64>() + probe.steps;
     let hash = sha1_hex(show(&probe.reply.unwrap()).as_bytes());
-    assert_eq!((&hash[..16], steps), ("622aa9abb384a76e", 701_050));
+    assert_eq!((&hash[..16], steps), ("622aa9abb384a76e", 701_051));
 }
 
 #[test]

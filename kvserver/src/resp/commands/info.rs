@@ -54,11 +54,12 @@ static SECTIONS: &[Section] = &[
             "blocked_clients": 0,
         }
     }),
-    ("memory", true, |_, status| {
+    ("memory", true, |context, status| {
         lines! {
             "used_memory": status.data_bytes,
             "used_memory_human": human(status.data_bytes),
             "used_memory_rss": resident_bytes(),
+            "number_of_cached_scripts": context.front.store.key_counts().scripts,
             "maxmemory": 0,
             "maxmemory_policy": "noeviction",
         }

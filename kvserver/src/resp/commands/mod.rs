@@ -159,7 +159,12 @@ impl Spec {
     }
 }
 
-pub(crate) const NO_SCRIPTS: &str = "ERR scripting is not supported; use DELEX key IFEQ value";
+/// Clients use scripts to release locks, so the error names the command that does it here.
+pub(crate) const NO_SCRIPTS: &str = if cfg!(feature = "scripts") {
+    "ERR functions are not supported; use EVAL"
+} else {
+    "ERR scripting is not supported; use DELEX key IFEQ value"
+};
 
 /// So many bytes may be replied to those commands of a transaction that ask no store.
 const LOCAL_BYTES_MAX: usize = 4 << 20;

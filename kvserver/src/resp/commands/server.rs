@@ -138,14 +138,13 @@ fn keys_of(context: &Context<'_>, words: &[Bytes], show: fn(&Spec, &Bytes) -> Re
     let Ok(spec) = context.commands.resolve(words) else {
         return Reply::error("Invalid command specified");
     };
-    let positions = spec.key_positions(words.len());
-    if spec.keys.0 == 0 {
+    if spec.keys.0 == 0 && !spec.has_flag("movablekeys") {
         return Reply::error("The command has no key arguments");
     }
     if !spec.takes(words.len()) {
         return Reply::error("Invalid number of arguments specified for command");
     }
-    Reply::Array(positions.map(|at| show(spec, &words[at])).collect())
+    Reply::Array(spec.keys_in(words).map(|key| show(spec, key)).collect())
 }
 
 /// `… HELP`, for each command that has subcommands.

@@ -13,12 +13,11 @@ use crate::resp::server_state::COMMANDS_MAX;
 /// All commands.
 pub(crate) static COMMANDS: LazyLock<Commands> = LazyLock::new(|| {
     let on_data = DATA_COMMANDS.0.iter().map(|spec| spec.with(Data(spec)));
-    let all = Commands::new(TABLE.iter().cloned().chain(on_data).collect());
+    let all = Commands::new(TABLE.iter().chain(SCRIPTS).cloned().chain(on_data).collect());
     assert!(all.0.len() <= COMMANDS_MAX, "there are counters for {COMMANDS_MAX} commands");
     all
 });
 
-/// Clients use scripts to release locks, so the error names the command that does it here.
 fn no_scripts(_: &mut Context<'_>, _: Words) -> Reply {
     Reply::Error(NO_SCRIPTS.to_owned())
 }
@@ -26,6 +25,26 @@ fn no_scripts(_: &mut Context<'_>, _: Words) -> Reply {
 fn no_once(_: &mut Context<'_>, _: Words) -> Reply {
     Reply::error("ONCE is not supported yet")
 }
+
+#[cfg(feature = "scripts")]
+static SCRIPTS: &[Spec] = table! {
+    "script|help" 2 ["loading stale"] (0, 0, 0) [""] server "5.0.0"
+        Local(server::help), "Returns this text"
+};
+
+#[cfg(not(feature = "scripts"))]
+static SCRIPTS: &[Spec] = table! {
+    "eval" -3 ["noscript"] (0, 0, 0) [""] scripting "2.6.0"
+        Local(no_scripts), "Not supported"
+    "eval_ro" -3 ["noscript"] (0, 0, 0) [""] scripting "7.0.0"
+        Local(no_scripts), "Not supported"
+    "evalsha" -3 ["noscript"] (0, 0, 0) [""] scripting "2.6.0"
+        Local(no_scripts), "Not supported"
+    "evalsha_ro" -3 ["noscript"] (0, 0, 0) [""] scripting "7.0.0"
+        Local(no_scripts), "Not supported"
+    "script" -2 ["noscript"] (0, 0, 0) [""] scripting "2.6.0"
+        Local(no_scripts), "Not supported"
+};
 
 static TABLE: &[Spec] = table! {
     "asking" 1 ["fast @connection"] (0, 0, 0) [""] cluster "3.0.0"
@@ -106,14 +125,6 @@ static TABLE: &[Spec] = table! {
         Conversation(Special::Discard), "Forgets the commands since MULTI"
     "echo" 2 ["loading stale fast"] (0, 0, 0) [""] connection "1.0.0"
         Local(client::echo), "Returns its argument"
-    "eval" -3 ["noscript"] (0, 0, 0) [""] scripting "2.6.0"
-        Local(no_scripts), "Not supported"
-    "eval_ro" -3 ["noscript"] (0, 0, 0) [""] scripting "7.0.0"
-        Local(no_scripts), "Not supported"
-    "evalsha" -3 ["noscript"] (0, 0, 0) [""] scripting "2.6.0"
-        Local(no_scripts), "Not supported"
-    "evalsha_ro" -3 ["noscript"] (0, 0, 0) [""] scripting "7.0.0"
-        Local(no_scripts), "Not supported"
     "exec" 1 ["noscript loading stale skip_slowlog"] (0, 0, 0) [""] transactions "1.2.0"
         Conversation(Special::Exec), "Executes the commands since MULTI as one"
     "fcall" -3 ["noscript"] (0, 0, 0) [""] scripting "7.0.0"
@@ -150,8 +161,6 @@ static TABLE: &[Spec] = table! {
         Conversation(Special::Reset), "Makes the connection like a new one"
     "role" 1 ["noscript loading stale fast @admin @dangerous"] (0, 0, 0) [""] server "2.8.12"
         Local(client::role), "Tells what this node is for clients"
-    "script" -2 ["noscript"] (0, 0, 0) [""] scripting "2.6.0"
-        Local(no_scripts), "Not supported"
     "select" 2 ["loading stale fast"] (0, 0, 0) [""] connection "1.0.0"
         Local(client::select), "Chooses the database, 0 to 15"
     "unwatch" 1 ["noscript loading stale fast allow_busy"] (0, 0, 0) [""] transactions "2.2.0"

@@ -44,6 +44,7 @@ fn mistakes_get_the_errors_of_redis() {
     check("FLY to moon", "-ERR unknown command 'FLY', with args beginning with: 'to' 'moon' \r\n");
     check("SET k v\nINCR k", "+OK\r\n-ERR value is not an integer or out of range\r\n");
     check("SET k v WHEN", "-ERR syntax error\r\n");
+    #[cfg(not(feature = "scripts"))]
     check("EVAL x 0", "-ERR scripting is not supported; use DELEX key IFEQ value\r\n");
     let long = format!("FLY {}", "x".repeat(500));
     assert!(Talk::new().say(&long).len() < 250, "only the beginning is repeated");

@@ -325,7 +325,7 @@ impl LsmTree {
 }
 
 /// Writes that can be taken back, within one entry of the log.
-#[allow(dead_code, reason = "only scripts take writes back")]
+#[cfg_attr(not(feature = "scripts"), allow(dead_code, reason = "only scripts take writes back"))]
 impl LsmTree {
     /// Notes from now on what each write replaces.
     pub(crate) fn begin(&mut self) {
