@@ -27,6 +27,7 @@ enum Command {
     Get(cmd::kv::GetArgs),
     Put(cmd::kv::PutArgs),
     Append(cmd::kv::AppendArgs),
+    Lock(cmd::lock::Args),
     Backup(cmd::backup::Args),
     Bench(cmd::bench::Args),
     Lab(cmd::lab::Args),
@@ -45,6 +46,10 @@ fn main() -> ExitCode {
         Command::Get(args) => cmd::kv::get(&args),
         Command::Put(args) => cmd::kv::put(&args),
         Command::Append(args) => cmd::kv::append(&args),
+        Command::Lock(args) => match cmd::lock::run(&args) {
+            Ok(code) => return code,
+            Err(error) => Err(error),
+        },
         Command::Backup(args) => cmd::backup::run(&args),
         Command::Bench(args) => cmd::bench::run(&args),
         Command::Lab(args) => cmd::lab::run(&args),

@@ -41,6 +41,7 @@ pub use machine::{FrozenKv, Gauges, KeyCounts, KvMachine, Outcome};
 pub use server::{KvOptions, KvServer};
 pub use service::clerk::Clerk;
 pub use service::client::LocalClient;
+pub use service::lock::Lock;
 pub use service::messages::{KV_REQUEST, KV_STATUS, KvCall, KvReply, REQUEST_BYTES_MAX, Request};
 pub use sessions::once::{Number, Numbered, Numbers, Once};
 pub use sessions::table::{ClientId, Limits, Refused};

@@ -16,10 +16,10 @@ use super::process::exit::{NoAnswer, UnknownResult};
 use super::process::output;
 
 /// How long a command looks for a cluster that answers.
-const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 
-#[derive(clap::Args)]
-struct Servers {
+#[derive(Clone, clap::Args)]
+pub(super) struct Servers {
     /// The client addresses of some nodes; the others are not needed as long as these answer.
     #[arg(
         long,
@@ -111,18 +111,24 @@ impl Servers {
         &self,
         call: impl FnOnce(&mut Clerk, Instant) -> Result<T, ClerkError>,
     ) -> anyhow::Result<T> {
+        call(&mut self.clerk()?, Instant::now() + PATIENCE).map_err(|error| self.explain(&error))
+    }
+
+    pub(super) fn clerk(&self) -> std::io::Result<Clerk> {
         let ends = self.addr.iter().map(|address| {
             Ok(Arc::new(TcpEnd::connect(EndOptions::client(address))?) as Arc<dyn End>)
         });
-        let mut clerk = Clerk::new(ends.collect::<std::io::Result<_>>()?);
-        call(&mut clerk, Instant::now() + PATIENCE).map_err(|error| {
-            let words = format!("asked {}: {error}", self.addr.join(", "));
-            match error {
-                ClerkError::NotExecuted => NoAnswer(words).into(),
-                ClerkError::UnknownResult => UnknownResult(words).into(),
-                _ => anyhow::Error::msg(words),
-            }
-        })
+        ends.collect::<std::io::Result<_>>().map(Clerk::new)
+    }
+
+    /// The error with the addresses that were asked, and with its exit code.
+    pub(super) fn explain(&self, error: &ClerkError) -> anyhow::Error {
+        let words = format!("asked {}: {error}", self.addr.join(", "));
+        match error {
+            ClerkError::NotExecuted => NoAnswer(words).into(),
+            ClerkError::UnknownResult => UnknownResult(words).into(),
+            _ => anyhow::Error::msg(words),
+        }
     }
 }
 

@@ -7,6 +7,7 @@ mod cluster_file;
 mod joining;
 pub(crate) mod kv;
 pub(crate) mod lab;
+pub(crate) mod lock;
 pub(crate) mod log;
 mod lost;
 pub(crate) mod member;

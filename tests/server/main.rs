@@ -16,6 +16,7 @@
 //! - `bench`: `oarlock bench`, on a cluster, and on a store that forgets.
 //! - `garbage`: whatever comes in on a node's ports.
 //! - `lost_directories`: nodes that come back without what they had.
+//! - `locks`: `oarlock lock`, and locks that Redis clients make of scripts.
 //! - `logs`: a standard error that is not read.
 //! - `lab`: `oarlock lab run`, on a test binary that is none.
 
@@ -31,6 +32,7 @@ mod full_disks;
 mod garbage;
 mod injected_errors;
 mod lab;
+mod locks;
 mod logs;
 mod lost_directories;
 mod members;

@@ -158,7 +158,7 @@ impl Clerk {
         self.execute(ops, Some(deadline))
     }
 
-    fn one(&mut self, op: Op, deadline: Option<Instant>) -> Result<Answer, ClerkError> {
+    pub(super) fn one(&mut self, op: Op, deadline: Option<Instant>) -> Result<Answer, ClerkError> {
         match self.execute(vec![op], deadline)?.first() {
             Some(Answer::Error(error)) => Err((*error).into()),
             Some(answer) => Ok(answer.clone()),
@@ -260,7 +260,7 @@ fn earlier(at: Instant, deadline: Option<Instant>) -> Instant {
 }
 
 /// Waits for a call that is never answered.
-fn pause_until(deadline: Instant) {
+pub(super) fn pause_until(deadline: Instant) {
     let (call, unanswered) = Call::pair();
     assert!(call.wait_until(deadline).is_err(), "only the deadline ends the wait");
     drop(unanswered);

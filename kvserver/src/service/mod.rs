@@ -3,6 +3,7 @@
 pub(crate) mod clerk;
 pub(crate) mod client;
 pub(crate) mod handler;
+pub(crate) mod lock;
 pub(crate) mod messages;
 pub(crate) mod node;
 mod pending;

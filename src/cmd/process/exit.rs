@@ -2,6 +2,9 @@
 //!
 //! 0 is success and 2 a wrong command line, which clap ends the program with.
 
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::ExitStatus;
+
 use oarlock::StartError;
 use oarlock_raft::{OpenError, Stopped};
 use oarlock_storage::StorageError;
@@ -14,6 +17,18 @@ const USELESS_TO_RESTART: u8 = 3;
 const NO_ANSWER: u8 = 4;
 /// A write was sent and not answered: it may have been done, or may still be.
 const UNKNOWN_RESULT: u8 = 5;
+/// `lock`: the lock was lost while the command ran.
+pub(crate) const LOCK_LOST: u8 = 6;
+/// `lock`: the lock was not free in time.
+pub(crate) const LOCK_TAKEN: u8 = 7;
+/// `lock`: the codes of a shell for a command that it cannot run.
+pub(crate) const NOT_EXECUTABLE: u8 = 126;
+pub(crate) const NOT_FOUND: u8 = 127;
+
+/// An error with the code for it.
+#[derive(Debug, thiserror::Error)]
+#[error("{1}")]
+pub(crate) struct Failure(pub(crate) u8, pub(crate) String);
 
 /// Nothing was done, because no node answered.
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +47,9 @@ pub(crate) struct UnknownResult(pub(crate) String);
 
 /// The code that the program ends with after `error`.
 pub(crate) fn code_of(error: &anyhow::Error) -> u8 {
-    if error.is::<NoAnswer>() {
+    if let Some(Failure(code, _)) = error.downcast_ref() {
+        *code
+    } else if error.is::<NoAnswer>() {
         NO_ANSWER
     } else if error.is::<UnknownResult>() {
         UNKNOWN_RESULT
@@ -41,6 +58,16 @@ pub(crate) fn code_of(error: &anyhow::Error) -> u8 {
     } else {
         FAILED
     }
+}
+
+/// The code that a shell shows for a process that has ended so.
+pub(crate) fn code_of_child(status: ExitStatus) -> u8 {
+    let code = status.code().and_then(|code| code.try_into().ok());
+    code.or(status.signal().map(code_of_signal)).unwrap_or(FAILED)
+}
+
+pub(crate) fn code_of_signal(signal: i32) -> u8 {
+    (128 + signal).try_into().unwrap_or(FAILED)
 }
 
 /// Whether the node was removed from its cluster, or its directory is damaged, another node's, a backup, or of a newer

@@ -11,8 +11,7 @@ pub(crate) fn stop_requests() -> io::Result<Receiver<()>> {
     let (sender, receiver) = bounded(8);
     let mut signals = Signals::new([SIGINT, SIGTERM])?;
     // `nohup` starts a program that shall outlive its terminal with SIGHUP ignored: so it stays.
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    if !is_ignored(&status, SIGHUP) {
+    if !ignores(SIGHUP) {
         signals.add_signal(SIGHUP)?;
     }
     std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
@@ -22,6 +21,11 @@ pub(crate) fn stop_requests() -> io::Result<Receiver<()>> {
         }
     })?;
     Ok(receiver)
+}
+
+/// Whether this process ignores `signal`.
+pub(crate) fn ignores(signal: i32) -> bool {
+    is_ignored(&std::fs::read_to_string("/proc/self/status").unwrap_or_default(), signal)
 }
 
 /// Whether a process with this `/proc/PID/status` ignores `signal`.

@@ -176,3 +176,21 @@ fn refused_operation_is_not_tried_again() {
     let large = vec![b'x'; KvCall::MAX_BYTES];
     assert_eq!(clerk.put_until(b"k", &large, soon()), Err(ClerkError::TooLarge));
 }
+
+#[test]
+fn a_lock_has_one_holder_and_each_holder_a_greater_number() {
+    let (server, minute) = (Server::new(&[]), Duration::from_secs(60));
+    let (mut clerk, mut other) = (server.known_clerk(&[Fate::LoseReply]), server.clerk());
+    let mut first = clerk.try_lock(b"lock", minute, soon()).unwrap().expect("it is free");
+    assert!(first.valid_until() < Instant::now() + minute);
+    assert!(other.try_lock(b"lock", minute, soon()).unwrap().is_none());
+    assert_eq!(clerk.renew_lock(&mut first, soon()), Ok(true));
+
+    other.execute_until(vec![Op::Del { keys: vec!["lock".into()] }], soon()).unwrap();
+    let second = other.lock_until(b"lock", Duration::MAX, soon()).unwrap().expect("it is free");
+    assert!(second.fencing_number() > first.fencing_number());
+    assert_eq!(clerk.renew_lock(&mut first, soon()), Ok(false));
+    assert!(first.valid_until() <= Instant::now());
+    assert_eq!(clerk.unlock(first, soon()), Ok(false));
+    assert_eq!(other.unlock(second, soon()), Ok(true));
+}

@@ -1,0 +1,43 @@
+//! The processes that descend from this one, whatever their process group or session.
+
+use std::{fs, io};
+
+use rustix::io::Errno;
+use rustix::process::{self, Pid, Signal, WaitOptions};
+
+/// Descendants whose parent ends become children of this process, so that none gets out of sight.
+pub(super) fn adopt_orphans() -> io::Result<()> {
+    Ok(process::set_child_subreaper(Some(process::getpid()))?)
+}
+
+/// Signals parents before their children, so that a shell does not go on to its next command.
+pub(super) fn signal_all(signal: Signal) {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let pids = entries.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?));
+    let mut others: Vec<(Pid, Pid)> = pids.filter_map(|pid| Some((pid, parent_of(pid)?))).collect();
+    let mut parents = vec![process::getpid()];
+    while let Some(parent) = parents.pop() {
+        for (child, _) in others.extract_if(.., |(_, its_parent)| *its_parent == parent) {
+            // It may have ended meanwhile.
+            let _ = process::kill_process(child, signal);
+            parents.push(child);
+        }
+    }
+}
+
+/// Returns when no descendant is left.
+pub(super) fn kill_all() {
+    loop {
+        signal_all(Signal::KILL);
+        if matches!(process::wait(WaitOptions::empty()), Err(Errno::CHILD)) {
+            return;
+        }
+    }
+}
+
+fn parent_of(pid: Pid) -> Option<Pid> {
+    let stat = fs::read(format!("/proc/{}/stat", pid.as_raw_pid())).ok()?;
+    // "pid (name) state parent …", where the name may hold any byte.
+    let behind_name = str::from_utf8(stat.rsplit(|byte| *byte == b')').next()?).ok()?;
+    Pid::from_raw(behind_name.split_whitespace().nth(1)?.parse().ok()?)
+}

@@ -1,0 +1,91 @@
+//! The keeper's thread that talks to the cluster: it takes the lock, renews it and releases it.
+
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
+use oarlock_kvserver::{Clerk, Lock};
+
+use super::args::Args;
+use crate::cmd::kv::PATIENCE;
+use crate::cmd::process::exit::{self, Failure};
+use crate::cmd::process::logging;
+
+/// The lock is renewed so often within its time to live.
+const RENEWALS: u32 = 5;
+
+/// How long one renewal or the release may take. The program ends no sooner than these calls.
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What the keeper's threads tell its main thread.
+pub(super) enum Event {
+    Signal(i32),
+    Taken { fencing_number: u64, valid_until: Instant },
+    Renewed { valid_until: Instant },
+    Failed(anyhow::Error),
+}
+
+/// Holds the lock until the sender of `release` is dropped.
+pub(super) fn hold(
+    args: &Args,
+    events: &Sender<Event>,
+    release: &Receiver<()>,
+) -> anyhow::Result<()> {
+    let mut clerk = args.servers.clerk()?;
+    let mut lock = take(args, &mut clerk)?;
+    let _ = events.send(Event::Taken {
+        fencing_number: lock.fencing_number(),
+        valid_until: lock.valid_until(),
+    });
+    while release.recv_timeout(until_renewal(args, &lock)) == Err(RecvTimeoutError::Timeout) {
+        if clerk.renew_lock(&mut lock, Instant::now() + CALL_TIMEOUT) == Ok(false) {
+            return Err(lost(args, "its key has expired, or a client has changed it"));
+        }
+        let _ = events.send(Event::Renewed { valid_until: lock.valid_until() });
+    }
+    if clerk.unlock(lock, Instant::now() + CALL_TIMEOUT) == Ok(false) {
+        return Err(lost(args, "its key has expired, or a client has changed it"));
+    }
+    // Without an answer the lock expires by itself.
+    Ok(())
+}
+
+pub(super) fn lost(args: &Args, why: &str) -> anyhow::Error {
+    Failure(
+        exit::LOCK_LOST,
+        format!("lost the lock \"{}\": {why}; the command has ended", args.name),
+    )
+    .into()
+}
+
+fn until_renewal(args: &Args, lock: &Lock) -> Duration {
+    let left = lock.valid_until().saturating_duration_since(Instant::now());
+    left.saturating_sub(args.ttl / RENEWALS * (RENEWALS - 1))
+}
+
+/// Returns a lock that has at least half of its time left. Once a node has answered, an outage does not end the wait.
+fn take(args: &Args, clerk: &mut Clerk) -> anyhow::Result<Lock> {
+    let (key, began) = (format!("lock:{}", args.name).into_bytes(), Instant::now());
+    let left = || args.wait.map_or(Duration::MAX, |wait| wait.saturating_sub(began.elapsed()));
+    let first = clerk.try_lock(&key, args.ttl, began + PATIENCE);
+    let mut taken = first.map_err(|error| args.servers.explain(&error))?;
+    if taken.is_none() && !left().is_zero() {
+        logging::last_words(format!("oarlock: waiting for the lock \"{}\"", args.name));
+    }
+    loop {
+        taken = match taken {
+            Some(lock) if lock.valid_until() > Instant::now() + args.ttl / 2 => return Ok(lock),
+            Some(mut lock) => {
+                let renewed = clerk.renew_lock(&mut lock, Instant::now() + PATIENCE);
+                (renewed == Ok(true)).then_some(lock)
+            }
+            None if left().is_zero() => {
+                let words = format!("the lock \"{}\" is taken; the command was not run", args.name);
+                return Err(Failure(exit::LOCK_TAKEN, words).into());
+            }
+            None => {
+                let deadline = Instant::now() + left().min(Duration::from_secs(3600));
+                clerk.lock_until(&key, args.ttl, deadline).unwrap_or(None)
+            }
+        };
+    }
+}

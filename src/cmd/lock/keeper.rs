@@ -1,0 +1,150 @@
+//! The process that holds the lock, starts the command, and ends the command before the lock can expire.
+//!
+//! Its main thread never waits for the network and writes nothing while the command runs, so nothing delays these signals.
+
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::process::ExitStatus;
+use std::thread;
+use std::time::Instant;
+
+use anyhow::Context as _;
+use crossbeam_channel::{Receiver, unbounded};
+use rustix::process::{Pid, Signal, WaitOptions, getpgid, getppid, kill_process, wait};
+use signal_hook::consts::{SIGALRM, SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
+use signal_hook::iterator::Signals;
+
+use super::args::{self, Args};
+use super::descendants;
+use super::holder::{self, Event};
+use crate::cmd::process::{exit, signals};
+
+/// Tells the keeper of a Ctrl-C, which the command has got from the terminal already.
+pub(super) const INTERRUPTED: Signal = Signal::ALARM;
+
+/// SIGCHLD, and the signals that are passed on. A signal that is ignored, as under `nohup`, stays so for the command.
+pub(super) fn signals() -> impl Iterator<Item = i32> {
+    let passed_on = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2].into_iter();
+    passed_on.filter(|signal| !signals::ignores(*signal)).chain([SIGCHLD])
+}
+
+pub(super) fn run(args: &Args, parent: i32) -> anyhow::Result<u8> {
+    let mut signals = Signals::new(signals().chain([INTERRUPTED.as_raw()]))?;
+    let parent = args::follow(parent, Signal::CHILD)?;
+    descendants::adopt_orphans()?;
+    let ((sender, events), (release, released)) = (unbounded(), unbounded());
+    let (holder_args, holder_sender) = (args.clone(), sender.clone());
+    thread::Builder::new().name("signals".to_owned()).spawn(move || {
+        signals.forever().try_for_each(|signal| sender.send(Event::Signal(signal)))
+    })?;
+    let holder = thread::Builder::new().name("holder".to_owned()).spawn(move || {
+        if let Err(error) = holder::hold(&holder_args, &holder_sender, &released) {
+            let _ = holder_sender.send(Event::Failed(error));
+        }
+    })?;
+    let code = match events.recv()? {
+        Event::Taken { fencing_number, valid_until } => {
+            start(parent, fencing_number).and_then(|command| {
+                Running { args, events: &events, parent, command, valid_until, status: None }
+                    .supervise()
+            })
+        }
+        Event::Signal(SIGALRM) => return Ok(exit::code_of_signal(SIGINT)),
+        Event::Signal(signal) => return Ok(exit::code_of_signal(signal)),
+        Event::Failed(error) => return Err(error),
+        Event::Renewed { .. } => unreachable!("a lock is taken first"),
+    };
+    drop(release);
+    holder.join().expect("the holder does not panic");
+    let late = events
+        .try_iter()
+        .find_map(|event| if let Event::Failed(error) = event { Some(error) } else { None });
+    code.and_then(|code| late.map_or(Ok(code), Err))
+}
+
+fn start(parent: Pid, fencing_number: u64) -> anyhow::Result<Pid> {
+    let mut command = args::child_with("--command-of");
+    command.env("OARLOCK_FENCING_NUMBER", fencing_number.to_string());
+    command.process_group(getpgid(Some(parent))?.as_raw_pid());
+    Ok(Pid::from_child(&command.spawn().context("cannot start the command")?))
+}
+
+struct Running<'a> {
+    args: &'a Args,
+    events: &'a Receiver<Event>,
+    parent: Pid,
+    command: Pid,
+    valid_until: Instant,
+    /// How the command has ended.
+    status: Option<ExitStatus>,
+}
+
+impl Running<'_> {
+    /// Returns when the command has ended. Only a command that ends of its own accord may leave processes behind.
+    fn supervise(mut self) -> anyhow::Result<u8> {
+        let mut was_told_to_end = false;
+        let result = loop {
+            self.reap();
+            match self.status {
+                Some(status) if was_told_to_end || status.signal().is_some() => {
+                    break Ok(exit::code_of_child(status));
+                }
+                Some(status) => return Ok(exit::code_of_child(status)),
+                None if getppid() != Some(self.parent) => {
+                    break Err(holder::lost(self.args, "`oarlock lock` was killed"));
+                }
+                None => {}
+            }
+            match self.events.recv_deadline(self.tenths_before_expiry(3)) {
+                Ok(Event::Taken { valid_until, .. } | Event::Renewed { valid_until }) => {
+                    self.valid_until = valid_until;
+                }
+                Ok(Event::Signal(SIGCHLD)) => {}
+                Ok(Event::Signal(signal)) => {
+                    was_told_to_end |= !matches!(signal, SIGUSR1 | SIGUSR2);
+                    if let Some(signal) =
+                        Signal::from_named_raw(signal).filter(|signal| *signal != INTERRUPTED)
+                    {
+                        let _ = kill_process(self.command, signal);
+                    }
+                }
+                Ok(Event::Failed(error)) => {
+                    descendants::kill_all();
+                    return Err(error);
+                }
+                Err(_) => {
+                    break Err(holder::lost(self.args, "the cluster did not renew it in time"));
+                }
+            }
+        };
+        self.end_descendants();
+        result
+    }
+
+    /// The time at which the lock has so many tenths of its time to live left.
+    fn tenths_before_expiry(&self, tenths: u32) -> Instant {
+        self.valid_until.checked_sub(self.args.ttl / 10 * tenths).unwrap_or_else(Instant::now)
+    }
+
+    /// Collects the children that have ended. Returns whether any child is left.
+    fn reap(&mut self) -> bool {
+        loop {
+            match wait(WaitOptions::NOHANG) {
+                Ok(Some((pid, status))) if pid == self.command => {
+                    self.status = Some(ExitStatus::from_raw(status.as_raw()));
+                }
+                Ok(Some(_)) => {}
+                other => return other.is_ok(),
+            }
+        }
+    }
+
+    fn end_descendants(&mut self) {
+        descendants::signal_all(Signal::TERM);
+        let deadline = self.tenths_before_expiry(1).min(Instant::now() + self.args.ttl / 5);
+        while self.reap()
+            && !matches!(self.events.recv_deadline(deadline), Err(_) | Ok(Event::Failed(_)))
+        {
+        }
+        descendants::kill_all();
+    }
+}
