@@ -211,7 +211,7 @@ fn a_page_of_results_is_written() {
         &page,
         &[
             "oarlock lab run good undecided --table",
-            "| `good_2a` | 1 of 1 / – | 3.1 / – / – | 0.25 / – |",
+            "| 2A | disk | 1 | 1 of 1 | 3.1 |",
             "- `undecided_3a` on disk: 1 of 1 runs",
         ],
     );

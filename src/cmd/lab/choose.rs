@@ -6,9 +6,7 @@ use std::str::FromStr;
 
 use anyhow::bail;
 
-use super::course;
-
-/// A part of the labs, such as 2C. Lab 1 is one part, without a letter.
+/// A part of the labs, such as 2C. Lab 1 is one part, without a letter, and so is lab 2 of 2025.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Part {
     lab: u8,
@@ -23,7 +21,7 @@ impl FromStr for Part {
             [lab, letter] if lab.is_ascii_digit() && letter.is_ascii_alphabetic() => {
                 Ok(Self { lab: lab - b'0', letter: Some(letter.to_ascii_uppercase()) })
             }
-            [b'1'] => Ok(Self { lab: 1, letter: None }),
+            [lab @ (b'1' | b'2')] => Ok(Self { lab: lab - b'0', letter: None }),
             _ => Err(()),
         }
     }
@@ -67,9 +65,8 @@ impl Test {
             return self.part() == Some(part);
         }
         let wanted = wanted.to_ascii_lowercase();
-        let original = course::test(self.short()).map(|test| test.original.to_ascii_lowercase());
-        self.name.to_ascii_lowercase().contains(&wanted)
-            || original.is_some_and(|original| original.contains(&wanted))
+        let original = format!("test{}", self.short().replace('_', ""));
+        self.name.to_ascii_lowercase().contains(&wanted) || original.contains(&wanted)
     }
 }
 

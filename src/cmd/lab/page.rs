@@ -1,14 +1,11 @@
 //! The results as a page of Markdown: ours beside the course's, test by test and part by part.
 
-use super::choose::{Part, Test};
-use super::course::{self, CourseParts, Sample};
+use super::course::{self, CourseParts, CourseTest, Sample};
 use super::job::Persister;
 use super::output::Work;
 use super::progress::clock;
-use super::stats::Measurements;
 use super::tally::{CaseTally, PartTally, Tally};
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -42,30 +39,13 @@ pub(crate) struct Made {
     pub(crate) elapsed: Duration,
 }
 
-/// A test on each of the persisters, if it ran there.
-#[derive(Clone, Copy, Default)]
-struct Pair<'a> {
-    disk: Option<&'a CaseTally>,
-    memory: Option<&'a CaseTally>,
-}
-
 /// The whole page.
 pub(crate) fn page(tally: &Tally, made: &Made) -> String {
-    let mut by_part: BTreeMap<Part, Vec<(&Test, Pair<'_>)>> = BTreeMap::new();
-    for (case, of_case) in tally.cases.iter().zip(&tally.of_case) {
-        let Some(part) = case.test.part() else { continue };
-        let tests = by_part.entry(part).or_default();
-        if tests.last().is_none_or(|(test, _)| **test != case.test) {
-            tests.push((&case.test, Pair::default()));
-        }
-        let (_, pair) = tests.last_mut().expect("one was there or has been put there");
-        match case.persister {
-            Persister::Disk => pair.disk = Some(of_case),
-            Persister::Memory => pair.memory = Some(of_case),
-        }
-    }
-    let sections: String = by_part.iter().map(|(&part, tests)| section(part, tests)).collect();
-    format!("{}{}{}{sections}", introduction(tally, made), totals(tally), undecided(tally))
+    let failed = listed(tally, "Runs that failed", |case| case.failed).unwrap_or_default();
+    let ran_out = "Runs that passed with a check for linearizability that ran out of time";
+    let undecided = listed(tally, ran_out, |case| case.undecided)
+        .unwrap_or_else(|| "\nEvery check for linearizability came to an end.\n".to_owned());
+    [introduction(tally, made), totals(tally), failed, undecided, beside_the_course(tally)].concat()
 }
 
 fn introduction(tally: &Tally, made: &Made) -> String {
@@ -83,11 +63,6 @@ Made by
 
 in {}, {} of a machine with {cores} processor cores: {} runs of tests, of which {} passed and {}
 failed.
-
-Each test has the name of its original in the course's Go suites, in Rust's spelling: `figure_8_2c` is
-`TestFigure82C`. Figures of ours are medians of the runs that passed. Those of the course are from the
-sample output on its pages of 2022 (3A and 3B with Go's race detector on); `*` marks the mean of 50 runs
-of a student's solution, for tests that are not in the sample.
 ",
         clock(*elapsed),
         count(*jobs as u64, "test at a time", "tests at a time"),
@@ -101,7 +76,7 @@ fn totals(tally: &Tally) -> String {
     let mut text = "
 ## Parts
 
-Sums of the medians of the tests, in seconds.
+Sums of the medians of the tests, in seconds. 4A and 4B hold those of 2022 and of 2025.
 
 | part | on | tests | whole runs passed | real | CPU | course's real | course's guidance |
 |---|---|---|---|---|---|---|---|
@@ -152,86 +127,62 @@ fn total(part: &PartTally) -> String {
     row(&cells)
 }
 
-fn undecided(tally: &Tally) -> String {
+/// The cases that have such `runs`, under a heading; none if no case has.
+fn listed(tally: &Tally, heading: &str, runs: fn(&CaseTally) -> u32) -> Option<String> {
     let cases = tally.cases.iter().zip(&tally.of_case);
     let lines: Vec<String> = cases
-        .filter(|(_, of_case)| of_case.undecided > 0)
+        .filter(|(_, of_case)| runs(of_case) > 0)
         .map(|(case, of_case)| {
             let (name, persister) = (case.test.short(), case.persister.name());
-            format!("- `{name}` on {persister}: {} of {} runs", of_case.undecided, of_case.runs())
+            format!("- `{name}` on {persister}: {} of {} runs", runs(of_case), of_case.runs())
         })
         .collect();
-    if lines.is_empty() {
-        return "\nEvery check for linearizability came to an end.\n".to_owned();
-    }
-    let lines = lines.join("\n");
+    (!lines.is_empty()).then(|| format!("\n{heading}:\n\n{}\n", lines.join("\n")))
+}
+
+/// The tests of which the course has figures, on the first persister. The command prints the figures of all.
+fn beside_the_course(tally: &Tally) -> String {
+    let Some(persister) = tally.cases.first().map(|case| case.persister) else {
+        return String::new();
+    };
+    let mut cases: Vec<_> = tally.cases.iter().zip(&tally.of_case).collect();
+    cases.retain(|(case, _)| case.persister == persister);
+    cases.sort_by_key(|(case, _)| case.test.part());
+    let rows = cases
+        .iter()
+        .filter_map(|(case, ours)| Some(row(&cells(course::test(case.test.short())?, ours))));
     format!(
-        "\nRuns that passed with a check for linearizability that ran out of time:\n\n{lines}\n"
+        "
+## Tests of which the course has figures
+
+Our median on {} / the course's sample of 2022 (3A and 3B with Go's race detector on); `*` is the mean of a student's
+solution.
+
+| test | seconds | RPCs | bytes (2A to 2D), or calls |
+|---|---|---|---|
+{}",
+        persister.name(),
+        rows.collect::<String>()
     )
 }
 
-fn section(part: Part, tests: &[(&Test, Pair<'_>)]) -> String {
-    let of_raft = |tally: &CaseTally| tally.bytes.median().is_some();
-    let each = || tests.iter().flat_map(|(_, pair)| [pair.disk, pair.memory]).flatten();
-    let raft = each().any(of_raft);
-    let head = format!(
-        "\n## {part}\n\nIn each cell: on disk / in memory / the course's.\n\n\
-         | test | passed | seconds | CPU s (ours) | RPCs | {} | limits |\n{}\n",
-        if raft { "bytes | commits" } else { "calls" },
-        if raft { "|---|---|---|---|---|---|---|---|" } else { "|---|---|---|---|---|---|---|" }
-    );
-    let rows = tests.iter().map(|(test, pair)| row(&cells(test.short(), *pair, raft)));
-    head + &rows.collect::<String>()
-}
-
-fn cells(name: &str, pair: Pair<'_>, raft: bool) -> Vec<String> {
-    let sample = course::test(name).map(|test| test.sample);
-    let (rpcs, work) = match sample {
-        Some(Sample::Course { rpcs, work, .. }) => (Some(rpcs), work),
-        Some(Sample::Student { .. }) | None => (None, None),
+fn cells(test: &CourseTest, ours: &CaseTally) -> [String; 4] {
+    let (mark, rpcs, work) = match test.sample {
+        Sample::Course { rpcs, work, .. } => ("", Some(rpcs), work),
+        Sample::Student { .. } => ("\\*", None, None),
     };
-    let (bytes, commits, ops) = match work {
-        Some(Work::Raft { bytes, commits }) => (Some(bytes), Some(commits), None),
-        Some(Work::KeyValue { ops }) => (None, None, Some(ops)),
-        None => (None, None, None),
+    let work = work.map(|(Work::Raft { bytes: count, .. } | Work::KeyValue { ops: count })| count);
+    let both = |ours: Option<f64>, course: Option<u64>| {
+        [ours.map(whole), course.map(grouped)]
+            .map(|cell| cell.unwrap_or_else(|| NONE.to_owned()))
+            .join(" / ")
     };
-    let seconds = sample.map_or_else(
-        || NONE.to_owned(),
-        |sample| {
-            let mark = if matches!(sample, Sample::Student { .. }) { "\\*" } else { "" };
-            format!("{:.1}{mark}", sample.seconds())
-        },
-    );
-    let mut cells = vec![
-        format!("`{name}`"),
-        pair.map(|case| format!("{} of {}", case.passed, case.runs())).join(" / "),
-        format!("{} / {seconds}", pair.map(|case| decimal(case.seconds.median(), 1)).join(" / ")),
-        pair.map(|case| decimal(case.cpu_seconds.median(), 2)).join(" / "),
-        pair.counts(|case| &case.rpcs, rpcs),
-    ];
-    if raft {
-        cells.push(pair.counts(|case| &case.bytes, bytes));
-        cells.push(pair.counts(|case| &case.commits, commits));
-    } else {
-        cells.push(pair.counts(|case| &case.ops, ops));
-    }
-    cells.push(course::limit(name).unwrap_or_default().to_owned());
-    cells
-}
-
-impl Pair<'_> {
-    fn map(self, told: impl Fn(&CaseTally) -> String) -> [String; 2] {
-        [self.disk, self.memory].map(|case| match case {
-            Some(case) if case.runs() > 0 => told(case),
-            _ => NONE.to_owned(),
-        })
-    }
-
-    fn counts(self, of: impl Fn(&CaseTally) -> &Measurements, course: Option<u64>) -> String {
-        let ours = self.map(|case| of(case).median().map_or_else(|| NONE.to_owned(), whole));
-        let course = course.map_or_else(|| NONE.to_owned(), grouped);
-        format!("{} / {course}", ours.join(" / "))
-    }
+    [
+        format!("`{}`", test.name),
+        format!("{} / {:.1}{mark}", decimal(ours.seconds.median(), 1), test.sample.seconds()),
+        both(ours.rpcs.median(), rpcs),
+        both(ours.bytes.median().or(ours.ops.median()), work),
+    ]
 }
 
 /// A row of a table.
@@ -317,21 +268,14 @@ mod tests {
     }
 
     #[test]
-    fn a_raft_test_stands_beside_the_course() {
-        check(
-            "| `rpc_bytes_2b` | 1 of 2 / 1 of 1 | 1.7 / 1.5 / 1.7 | 0.17 / 0.15 | 48 / 50 / 48 | \
-             114,000 / 1,200,000 / 114,536 | 11 / 11 / 11 | at most 200,000 bytes",
-        );
-        check("| `leader_failure_2b` | – / – | – / – / 5.8\\* | – / – | – / – / – |");
+    fn a_test_stands_beside_the_course() {
+        check("| `rpc_bytes_2b` | 1.7 / 1.7 | 48 / 48 | 114,000 / 114,536 |");
+        check("| `speed_3b` | 2.0 / 3.2 | 3,010 / 3,025 | 1,001 / – |");
     }
 
     #[test]
-    fn a_key_value_test_has_calls() {
-        check("| test | passed | seconds | CPU s (ours) | RPCs | calls | limits |");
-        check(
-            "| `speed_3b` | 1 of 1 / – | 2.0 / – / 3.2 | 0.20 / – | 3,010 / – / 3,025 | \
-             1,001 / – / – |",
-        );
+    fn tests_that_failed_are_named() {
+        check("failed:\n\n- `rpc_bytes_2b` on disk: 1 of 2 runs\n");
     }
 
     #[test]

@@ -130,7 +130,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     ensure!(ended == Ended::Done, "interrupted after {} of {total} runs", tally.runs());
     if let Some(file) = &args.table {
         let cores = thread::available_parallelism()?.get();
-        let page = introduction(&tally, jobs, cores, progress.elapsed()) + &table;
+        let page = introduction(&tally, jobs, cores, progress.elapsed()) + &digest(&cases, &found);
         write_part(file, "lab mistakes", &page)?;
     }
     Ok(())
@@ -208,6 +208,25 @@ fn table(planted: &[&'static Planted], cases: &[Case], found: &[Found]) -> Strin
     )
 }
 
+/// The [`table`] for the page: without descriptions and messages.
+fn digest(cases: &[Case], found: &[Found]) -> String {
+    let all: Tried<'_> = cases.iter().zip(found).collect();
+    let rows = all.chunk_by(|(a, _), (b, _)| a.mistake == b.mistake).map(|tried| {
+        let tests = tried.iter().map(|(case, found)| {
+            format!("`{}` {} of {}", case.test.short(), found.times, found.runs)
+        });
+        format!(
+            "| {} | {} |",
+            tried[0].0.mistake.unwrap_or_default(),
+            tests.collect::<Vec<_>>().join(", ")
+        )
+    });
+    format!(
+        "| mistake | runs that found it |\n|---|---|\n{}\n",
+        rows.collect::<Vec<_>>().join("\n")
+    )
+}
+
 /// The tests that were tried on a mistake.
 type Tried<'a> = Vec<(&'a Case, &'a Found)>;
 
@@ -279,6 +298,8 @@ mod tests {
         };
         assert_eq!(lines[2], format!("| {name} | {what} | `{first}` | 3 of 4 | index N / SN |"));
         assert_eq!(lines[3], format!("|  |  | `{second}` | 0 of 1 |  |"));
+        let row = format!("| {name} | `{first}` 3 of 4, `{second}` 0 of 1");
+        assert!(digest(&cases, &found).contains(&row));
     }
 
     #[test]
