@@ -119,6 +119,18 @@ impl Config {
         Ok(Self { num: self.num + 1, shards: self.shards, runs, groups })
     }
 
+    /// Whether both have the same groups and owners, whatever their addresses.
+    pub(crate) fn assigns_like(&self, other: &Self) -> bool {
+        self.runs == other.runs && self.groups.keys().eq(other.groups.keys())
+    }
+
+    /// The same, but groups that `other` names have their addresses from there.
+    pub(crate) fn with_servers_of(&self, other: &Self) -> Self {
+        let groups =
+            self.groups.iter().map(|(id, own)| (*id, other.groups.get(id).unwrap_or(own).clone()));
+        Self { groups: groups.collect(), ..self.clone() }
+    }
+
     fn check(&self, change: &Change) -> Result<(), String> {
         let is_member = |group: &GroupId| match self.groups.get(group) {
             Some(_) => Ok(()),
@@ -129,16 +141,10 @@ impl Config {
                 Err(format!("there may be at most {GROUPS_MAX} groups"))
             }
             Change::Join(joining) => joining.iter().try_for_each(|(group, servers)| {
-                let fits = |address: &String| (1..=ADDRESS_BYTES_MAX).contains(&address.len());
                 if self.groups.contains_key(group) {
-                    Err(format!("{group} is in configuration {} already", self.num))
-                } else if (1..=SERVERS_MAX).contains(&servers.len()) && servers.iter().all(fits) {
-                    Ok(())
-                } else {
-                    Err(format!(
-                        "{group} needs 1 to {SERVERS_MAX} addresses of 1 to {ADDRESS_BYTES_MAX} bytes"
-                    ))
+                    return Err(format!("{group} is in configuration {} already", self.num));
                 }
+                check_servers(*group, servers)
             }),
             Change::Leave(leaving) => leaving.iter().try_for_each(is_member),
             Change::Move { shard, .. } if *shard >= self.shards => {
@@ -147,6 +153,30 @@ impl Config {
             Change::Move { to, .. } => is_member(to),
         }
     }
+}
+
+fn check_servers(group: GroupId, servers: &[String]) -> Result<(), String> {
+    let fits = |address: &String| (1..=ADDRESS_BYTES_MAX).contains(&address.len());
+    if (1..=SERVERS_MAX).contains(&servers.len()) && servers.iter().all(fits) {
+        return Ok(());
+    }
+    Err(format!("{group} needs 1 to {SERVERS_MAX} addresses of 1 to {ADDRESS_BYTES_MAX} bytes"))
+}
+
+/// Replaces the addresses of `group` in all of `configs` that name it. A [`Change`] would not do: it waits behind the
+/// moves that need the right addresses.
+pub(crate) fn set_servers<'a>(
+    configs: impl Iterator<Item = &'a mut Config>,
+    group: GroupId,
+    servers: &[String],
+) -> Result<(), Error> {
+    check_servers(group, servers).map_err(Error::Invalid)?;
+    let mut outcome = Err(Error::Invalid(format!("{group} has not joined, or has left")));
+    for known in configs.filter_map(|config| config.groups.get_mut(&group)) {
+        *known = servers.to_vec();
+        outcome = Ok(());
+    }
+    outcome
 }
 
 /// Gives all of `groups` the same number of shards, or one more. The groups that have most get the larger shares, and

@@ -1,15 +1,23 @@
 //! Answers calls to a replicated state machine, a group's or the controller's. Nothing here waits: the applier replies.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use crossbeam_channel::Sender;
 use oarlock_raft::{Replicated, StateMachine, SubmitError};
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{ReplySlot, Service, UnknownMethod};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 /// A state machine whose commands come as calls.
-pub trait Served: StateMachine<Output: Wire> {
+pub trait Served: StateMachine<Command: Clone + Sync, Output: Wire> {
     /// The name of the method.
     const METHOD: &'static str;
+
+    /// The command that, as the first entry of a log, makes any new machine like this new one. Later it has no effect. So
+    /// the state depends on the log alone, whatever a member is started with.
+    fn founding(&self) -> Self::Command;
 
     /// Whether `command` changes nothing, so that it need not go through the log.
     fn is_read(command: &Self::Command) -> bool;
@@ -34,8 +42,11 @@ impl<T: Wire> Wire for Reply<T> {
 
 pub(crate) struct Handler<M: Served> {
     pub(crate) replicated: Replicated<M>,
+    /// Goes before each command, until one has been applied.
+    founding: M::Command,
+    is_founded: Arc<AtomicBool>,
     /// Gets a notice, if it has room, when a command that came as a call has been applied.
-    pub(crate) applied: Option<Sender<()>>,
+    applied: Option<Sender<()>>,
 }
 
 impl<M: Served> Service for Handler<M> {
@@ -47,7 +58,7 @@ impl<M: Served> Service for Handler<M> {
             Ok(command) if M::is_read(&command) => self.replicated.read_with(move |machine| {
                 send::<M>(slot, machine.map_or(Reply::NotTaken, |m| Reply::Done(m.read(&command))));
             }),
-            Ok(command) => self.submit(&command, slot),
+            Ok(command) => self.submit(command, slot),
             Err(error) => send::<M>(slot, Reply::Invalid(format!("{method}: {error}"))),
         }
         Ok(())
@@ -59,20 +70,35 @@ impl<M: Served> Service for Handler<M> {
 }
 
 impl<M: Served> Handler<M> {
-    fn submit(&self, command: &M::Command, slot: ReplySlot) {
-        let applied = self.applied.clone();
-        self.replicated.submit_with(command, move |outcome| match outcome {
-            Ok(output) => {
-                if let Some(applied) = applied {
-                    _ = applied.try_send(());
+    pub(crate) fn new(
+        replicated: Replicated<M>,
+        founding: M::Command,
+        applied: Option<Sender<()>>,
+    ) -> Arc<Self> {
+        Arc::new(Self { replicated, founding, is_founded: Arc::default(), applied })
+    }
+
+    fn submit(&self, command: M::Command, slot: ReplySlot) {
+        let (is_founded, applied) = (Arc::clone(&self.is_founded), self.applied.clone());
+        let founding = (!is_founded.load(Ordering::SeqCst)).then(|| self.founding.clone());
+        let commands: Vec<_> = founding.into_iter().chain([command]).collect();
+        let (last, slot) = (commands.len() - 1, Mutex::new(Some(slot)));
+        self.replicated.submit_all_with(&commands, move |nth, outcome| {
+            let Some(slot) = slot.lock().take_if(|_| nth == last) else { return };
+            match outcome {
+                Ok(output) => {
+                    is_founded.store(true, Ordering::SeqCst);
+                    if let Some(applied) = &applied {
+                        _ = applied.try_send(());
+                    }
+                    send::<M>(slot, Reply::Done(output));
                 }
-                send::<M>(slot, Reply::Done(output));
+                Err(error) if error.may_have_taken_effect() => drop(slot),
+                Err(error @ (SubmitError::TooLarge { .. } | SubmitError::Encode(_))) => {
+                    send::<M>(slot, Reply::Invalid(error.to_string()));
+                }
+                Err(_) => send::<M>(slot, Reply::NotTaken),
             }
-            Err(error) if error.may_have_taken_effect() => drop(slot),
-            Err(error @ (SubmitError::TooLarge { .. } | SubmitError::Encode(_))) => {
-                send::<M>(slot, Reply::Invalid(error.to_string()));
-            }
-            Err(_) => send::<M>(slot, Reply::NotTaken),
         });
     }
 }

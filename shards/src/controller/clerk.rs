@@ -6,12 +6,12 @@ use std::time::Instant;
 use oarlock_rpc::{End, Lane};
 
 use crate::clerk::Directory;
-use crate::config::{Change, Config};
+use crate::config::{Change, Config, GroupId};
 use crate::controller::machine::{Controller, ControllerCommand, ControllerOutput};
 use crate::error::Error;
 use crate::placement::Placement;
 use crate::remote::{Remote, Tries, new_identity, now_micros};
-use crate::sessions::Numbering;
+use crate::sessions::{Numbering, RequestId};
 
 /// A client of a [`ControllerServer`](crate::ControllerServer). Each call tries until its deadline.
 pub struct ControllerClerk {
@@ -28,9 +28,29 @@ impl ControllerClerk {
     /// Makes the next configuration, once, and returns its number. The shards move afterwards:
     /// [`placement`](Directory::placement) tells when they have.
     pub fn change(&mut self, change: Change, deadline: Instant) -> Result<u64, Error> {
+        self.once(|id| ControllerCommand::Change(id, change.clone()), deadline)
+    }
+
+    /// Says where the servers of `group` are, after it has joined with wrong addresses or has changed its members. Takes
+    /// effect at once, in the settled configuration and all later ones.
+    pub fn set_servers(
+        &mut self,
+        group: GroupId,
+        servers: &[String],
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        self.once(|id| ControllerCommand::SetServers(id, group, servers.to_vec()), deadline)
+            .map(drop)
+    }
+
+    fn once(
+        &mut self,
+        command: impl Fn(RequestId) -> ControllerCommand,
+        deadline: Instant,
+    ) -> Result<u64, Error> {
         let (mut id, mut tries) = (self.numbering.next(now_micros()), Tries::until(deadline));
         loop {
-            match self.call(&ControllerCommand::Change(id, change.clone()), &mut tries)? {
+            match self.call(&command(id), &mut tries)? {
                 ControllerOutput::Changed(num) => return num,
                 ControllerOutput::Refused(refusal) => {
                     id = self.numbering.renew(refusal, tries.may_have_taken_effect)?;

@@ -4,7 +4,7 @@ use oarlock_raft::{EntryId, RestoreError, StateMachine};
 use oarlock_rpc::codec::{self, Wire};
 use serde::{Deserialize, Serialize};
 
-use crate::config::{Change, Config};
+use crate::config::{Change, Config, GroupId, set_servers};
 use crate::error::Error;
 use crate::mistake::mistake;
 use crate::placement::Placement;
@@ -22,6 +22,10 @@ pub enum ControllerCommand {
     Query(u64),
     /// Asks where the shards are.
     Placement,
+    /// Corrects the addresses of a group.
+    SetServers(RequestId, GroupId, Vec<String>),
+    /// The first entry: how many shards there are.
+    Found(u16),
 }
 
 impl Wire for ControllerCommand {
@@ -31,7 +35,7 @@ impl Wire for ControllerCommand {
 /// The answer to a [`ControllerCommand`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ControllerOutput {
-    /// The number of the new configuration.
+    /// The number of the newest configuration.
     Changed(Result<u64, Error>),
     /// The client's session does not let the change through.
     Refused(Refusal),
@@ -45,7 +49,7 @@ impl Wire for ControllerOutput {
     const MAX_BYTES: usize = Placement::MAX_BYTES;
 }
 
-/// The state of the controller. All its members begin with the same, at every start.
+/// The state of the controller. Its number of shards is fixed with its first change.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Controller {
     /// By number.
@@ -82,6 +86,10 @@ impl Controller {
 impl Served for Controller {
     const METHOD: &'static str = "Controller.Call";
 
+    fn founding(&self) -> ControllerCommand {
+        ControllerCommand::Found(self.configs[0].shards())
+    }
+
     fn is_read(command: &ControllerCommand) -> bool {
         matches!(command, ControllerCommand::Query(_) | ControllerCommand::Placement)
     }
@@ -116,6 +124,22 @@ impl StateMachine for Controller {
                 }
                 ControllerOutput::Placement(self.placement())
             }
+            ControllerCommand::SetServers(id, group, servers) => {
+                let newest = self.query(u64::MAX).num();
+                let configs = self.configs[self.settled..].iter_mut();
+                let execute = || {
+                    ControllerOutput::Changed(
+                        set_servers(configs, group, &servers).map(|()| newest),
+                    )
+                };
+                self.sessions.once(id, 0, execute).unwrap_or_else(ControllerOutput::Refused)
+            }
+            ControllerCommand::Found(shards) => {
+                if let ([only], Ok(empty)) = (&mut self.configs[..], Config::new(shards)) {
+                    *only = empty;
+                }
+                ControllerOutput::Placement(self.placement())
+            }
             read => self.read(&read),
         }
     }
@@ -127,12 +151,8 @@ impl StateMachine for Controller {
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
         let found: Self = codec::of_state(|| codec::decode(snapshot))
             .map_err(|error| RestoreError(format!("it is not of a controller: {error}")))?;
-        let shards = found.configs.get(found.settled).map_or(0, Config::shards);
-        let expected = self.configs[0].shards();
-        if shards != expected {
-            return Err(RestoreError(format!(
-                "it has {shards} shards, and this server {expected}"
-            )));
+        if found.settled >= found.configs.len() {
+            return Err(RestoreError(format!("it lacks configuration {}", found.settled)));
         }
         *self = found;
         Ok(())

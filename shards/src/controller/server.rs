@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
-use crossbeam_channel::{Receiver, Sender, bounded, select};
+use crossbeam_channel::{Receiver, bounded, select};
 use oarlock_raft::{Cluster, OpenError, PeerId, Replicated, ReplicatedOptions};
 use oarlock_rpc::Router;
 use oarlock_storage::Persister;
@@ -12,16 +12,14 @@ use parking_lot::Mutex;
 use crate::controller::machine::{Controller, ControllerCommand};
 use crate::mover::Mover;
 use crate::remote::{Connect, Tries};
-use crate::service::Handler;
+use crate::service::{Handler, Served};
 
 /// A handle on a running member of the controller. The member is killed with its last handle.
 #[derive(Clone)]
 pub struct ControllerServer(Arc<Inner>);
 
 struct Inner {
-    replicated: Replicated<Controller>,
-    /// Wakes the thread that settles configurations.
-    changed: Sender<()>,
+    handler: Arc<Handler<Controller>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -35,9 +33,11 @@ impl ControllerServer {
         options: ReplicatedOptions,
         connect: Connect,
     ) -> Result<Self, OpenError> {
+        let founding = controller.founding();
         let replicated = Replicated::open_in(me, cluster, persister, controller, options)?;
         let (changed, notices) = bounded(1);
-        let inner = Inner { replicated: replicated.clone(), changed, threads: Mutex::default() };
+        let handler = Handler::new(replicated.clone(), founding, Some(changed));
+        let inner = Inner { handler, threads: Mutex::default() };
         // For each term in which this member leads, a channel that is closed when it ceases to.
         let (elected, terms) = bounded(0);
         let leadership = replicated.leadership();
@@ -60,14 +60,14 @@ impl ControllerServer {
 
     /// Everything this member answers: `Raft.…` for its peers, `Controller.…` for clerks.
     pub fn services(&self) -> Router {
-        let Inner { replicated, changed, .. } = &*self.0;
-        let handler = Handler { replicated: replicated.clone(), applied: Some(changed.clone()) };
-        Router::new().with("Raft", replicated.service()).with("Controller", Arc::new(handler))
+        Router::new()
+            .with("Raft", self.replicated().service())
+            .with("Controller", self.0.handler.clone())
     }
 
     /// The state machine underneath, and through it the peer.
     pub fn replicated(&self) -> &Replicated<Controller> {
-        &self.0.replicated
+        &self.0.handler.replicated
     }
 
     /// Stops the member and waits for its threads. Must not be called from one of them.
@@ -93,8 +93,9 @@ fn settle(
             select! { recv(notices) -> _ => {}, recv(stop) -> _ => {} }
             continue;
         };
-        // Only a later leader can settle the configuration meanwhile, and then `stop` is closed.
-        let mover = Mover { placement, connect, tries: tries.afresh(), is_settled: &|| false };
+        let is_outdated =
+            &|| replicated.read(Controller::placement).is_ok_and(|now| now != *placement);
+        let mover = Mover { placement, connect, tries: tries.afresh(), is_outdated };
         if mover.run() && replicated.submit(&ControllerCommand::Settle(next.num())).is_ok() {
             log::info!(target: "MOVE", "the moves of configuration {} are done", next.num());
         } else {
@@ -111,7 +112,7 @@ impl Inner {
     }
 
     fn kill(&self) {
-        self.replicated.raft().kill();
+        self.handler.replicated.raft().kill();
         let threads = std::mem::take(&mut *self.threads.lock());
         for thread in threads {
             if let Err(panic) = thread.join()

@@ -10,7 +10,7 @@ use std::time::Instant;
 use oarlock_rpc::{End, codec};
 
 use crate::clerk::{Clerk, Directory};
-use crate::config::Config;
+use crate::config::{Config, GroupId, set_servers};
 use crate::error::Error;
 use crate::mover::Mover;
 use crate::placement::Placement;
@@ -59,7 +59,7 @@ impl StoredController {
         }
         let mut may_have_won = false;
         if placement.next.is_none() && next.num() == placement.settled.num() + 1 {
-            placement.next = Some(next.clone());
+            placement.next = Some(next.with_servers_of(&placement.settled));
             match self.save(&placement, version, deadline) {
                 Ok(()) => return self.finish(&placement, version + 1, deadline),
                 Err(Error::UnknownResult) => may_have_won = true,
@@ -71,33 +71,55 @@ impl StoredController {
         }
         self.finish(&placement, version, deadline)?;
         match placement.next.iter().chain([&placement.settled]).find(|c| c.num() == next.num()) {
-            Some(chosen) if chosen == next => Ok(()),
+            Some(chosen) if chosen.assigns_like(next) => Ok(()),
             None if may_have_won => Err(Error::UnknownResult),
             _ => Err(Error::Superseded),
         }
     }
 
-    /// Carries out the moves of the placement that the store holds at `version`.
-    fn finish(
+    /// See [`ControllerClerk::set_servers`](crate::ControllerClerk::set_servers).
+    pub fn set_servers(
         &mut self,
-        placement: &Placement,
-        version: u64,
+        group: GroupId,
+        servers: &[String],
         deadline: Instant,
     ) -> Result<(), Error> {
-        let Some(next) = placement.next.clone() else { return Ok(()) };
-        // The only write that can follow this version settles the configuration.
-        let ends = self.ends.clone();
-        let is_settled = &|| {
-            let stored = Clerk::standalone(ends.clone()).get_versioned(KEY, deadline);
-            matches!(stored, Ok(Some((_, now))) if now > version)
-        };
-        let tries = Tries::until(deadline);
-        let is_moved = Mover { placement, connect: &self.connect, tries, is_settled }.run();
-        let settled = Placement { settled: next, next: None };
-        if is_moved && (self.save(&settled, version, deadline).is_ok() || is_settled()) {
-            return Ok(());
+        loop {
+            let (mut placement, version) = self.load(deadline)?;
+            set_servers(placement.next.iter_mut().chain([&mut placement.settled]), group, servers)?;
+            match self.save(&placement, version, deadline) {
+                Err(Error::WrongVersion) => {}
+                outcome => return outcome,
+            }
         }
-        Err(Error::UnknownResult)
+    }
+
+    /// Returns when the next configuration of `begun`, which the store holds at `version`, is settled by any controller.
+    fn finish(
+        &mut self,
+        begun: &Placement,
+        mut version: u64,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let mut placement = begun.clone();
+        while let Some(next) = placement.next.clone()
+            && placement.settled.num() == begun.settled.num()
+        {
+            let ends = &self.ends;
+            let is_outdated = &|| {
+                let stored = Clerk::standalone(ends.clone()).get_versioned(KEY, deadline);
+                matches!(stored, Ok(Some((_, now))) if now != version)
+            };
+            let (connect, tries) = (&self.connect, Tries::until(deadline));
+            let is_moved = Mover { placement: &placement, connect, tries, is_outdated }.run();
+            if is_moved
+                && self.save(&Placement { settled: next, next: None }, version, deadline).is_ok()
+            {
+                break;
+            }
+            (placement, version) = self.load(deadline).map_err(|_| Error::UnknownResult)?;
+        }
+        Ok(())
     }
 
     fn load(&mut self, deadline: Instant) -> Result<(Placement, u64), Error> {

@@ -19,7 +19,7 @@ use crate::service::Served;
 use crate::sessions::{SESSIONS_MAX, Sessions};
 use crate::slots::SLOTS;
 
-/// The state of a group. All members of a group begin with the same, at every start.
+/// The state of a group. How it was made counts until the group has written its first entry; then its log says.
 #[derive(Debug)]
 pub struct Group {
     store: KvMachine,
@@ -30,6 +30,7 @@ pub struct Group {
 struct Annex {
     ownership: Ownership,
     sessions: Sessions,
+    is_founded: bool,
 }
 
 impl Wire for Annex {}
@@ -52,7 +53,10 @@ impl Group {
     #[doc(hidden)]
     pub fn with_sessions_max(group: GroupId, sessions_max: usize) -> Self {
         let (ownership, sessions) = (Ownership::new(group), Sessions::new(sessions_max));
-        Self { store: KvMachine::default(), annex: Annex { ownership, sessions } }
+        Self {
+            store: KvMachine::default(),
+            annex: Annex { ownership, sessions, is_founded: false },
+        }
     }
 
     /// Whether the group serves `slot`.
@@ -99,10 +103,6 @@ impl Group {
     fn adopt(&mut self, store: KvMachine) -> Result<(), RestoreError> {
         let mut annex: Annex = codec::of_state(|| codec::decode(store.annex()))
             .map_err(|error| RestoreError(format!("it is not of a sharded group: {error}")))?;
-        let (found, expected) = (annex.ownership.group, self.annex.ownership.group);
-        if found != expected {
-            return Err(RestoreError(format!("it is of {found}, and this server of {expected}")));
-        }
         if mistake!(ForgetsChangedKeys) {
             for slot in 0..SLOTS {
                 if let Some(changed) = annex.ownership.journal_of(slot) {
@@ -117,6 +117,10 @@ impl Group {
 
 impl Served for Group {
     const METHOD: &'static str = "Group.Call";
+
+    fn founding(&self) -> Command {
+        Command::Found(self.annex.ownership.group, self.owns(0))
+    }
 
     fn is_read(command: &Command) -> bool {
         matches!(command, Command::Request(Request::Read(_)))
@@ -136,12 +140,20 @@ impl StateMachine for Group {
     type Output = Output;
 
     fn apply(&mut self, EntryId { index, .. }: EntryId, command: Command) -> Output {
+        let is_first = !std::mem::replace(&mut self.annex.is_founded, true);
         match command {
+            Command::Found(group, is_standalone) => {
+                if is_first {
+                    self.annex.ownership.group = group;
+                    self.annex.ownership.owned.set(&(0..SLOTS), is_standalone);
+                }
+                Output::Progress(Progress::Done)
+            }
             Command::Request(request) => {
                 Output::Response(self.execute(index, request).unwrap_or_else(|refusal| refusal))
             }
             Command::Step(of, step) => {
-                let Annex { ownership, sessions } = &mut self.annex;
+                let Annex { ownership, sessions, .. } = &mut self.annex;
                 let contents = Contents { index, store: &mut self.store, sessions };
                 Output::Progress(
                     ownership.step(&of, step, contents).unwrap_or_else(Progress::Refused),

@@ -4,6 +4,7 @@ use oarlock_kvserver::{Answers, Bytes, Op, REQUEST_BYTES_MAX, key_slot};
 use oarlock_rpc::codec::{self, Wire};
 use serde::{Deserialize, Serialize};
 
+use crate::config::GroupId;
 use crate::error::Error;
 use crate::placement::Move;
 use crate::sessions::{Refusal, RequestId, SessionPage};
@@ -15,6 +16,8 @@ pub enum Command {
     Request(Request),
     /// Of a mover.
     Step(Move, Step),
+    /// The first entry: which group this is, and whether it is standalone.
+    Found(GroupId, bool),
 }
 
 impl Wire for Command {

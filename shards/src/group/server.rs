@@ -7,11 +7,11 @@ use oarlock_rpc::Router;
 use oarlock_storage::Persister;
 
 use crate::group::machine::Group;
-use crate::service::Handler;
+use crate::service::{Handler, Served};
 
 /// A handle on a running member of a group.
-#[derive(Clone, Debug)]
-pub struct GroupServer(Replicated<Group>);
+#[derive(Clone)]
+pub struct GroupServer(Arc<Handler<Group>>);
 
 impl GroupServer {
     /// Starts the member `me` of `cluster`, from what `persister` holds. A page of a move may need the default of
@@ -23,22 +23,23 @@ impl GroupServer {
         group: Group,
         options: ReplicatedOptions,
     ) -> Result<Self, OpenError> {
-        Replicated::open_in(me, cluster, persister, group, options).map(Self)
+        let founding = group.founding();
+        let replicated = Replicated::open_in(me, cluster, persister, group, options)?;
+        Ok(Self(Handler::new(replicated, founding, None)))
     }
 
     /// Everything this member answers: `Raft.…` for its peers, `Group.…` for clerks and movers.
     pub fn services(&self) -> Router {
-        let handler = Handler { replicated: self.0.clone(), applied: None };
-        Router::new().with("Raft", self.0.service()).with("Group", Arc::new(handler))
+        Router::new().with("Raft", self.replicated().service()).with("Group", self.0.clone())
     }
 
     /// The state machine underneath, and through it the peer.
     pub fn replicated(&self) -> &Replicated<Group> {
-        &self.0
+        &self.0.replicated
     }
 
     /// Stops the member and waits for its threads. Must not be called from one of them.
     pub fn kill(&self) {
-        self.0.raft().kill();
+        self.replicated().raft().kill();
     }
 }

@@ -28,8 +28,9 @@ pub(crate) struct Mover<'a> {
     pub(crate) connect: &'a Connect,
     /// Says when to give up.
     pub(crate) tries: Tries,
-    /// Whether another mover has finished the moves. Asked when a group does not answer: it may have left since.
-    pub(crate) is_settled: &'a (dyn Fn() -> bool + Sync),
+    /// Whether the controller has another placement by now. Asked when a step fails: the group may have other addresses,
+    /// or have left after another mover finished.
+    pub(crate) is_outdated: &'a (dyn Fn() -> bool + Sync),
 }
 
 impl Mover<'_> {
@@ -69,8 +70,8 @@ impl Mover<'_> {
                     let why = refusal.as_deref().unwrap_or("no leader answers");
                     log::warn!(target: "MOVE", "a move waits for {group} at {servers:?}: {why}");
                 }
-                if (self.is_settled)() {
-                    return Ok(());
+                if (self.is_outdated)() {
+                    return Err(Error::Superseded);
                 }
                 match refusal {
                     Some(_) => tries.pause_for(PAUSE_AFTER_REFUSAL),

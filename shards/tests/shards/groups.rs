@@ -3,7 +3,9 @@
 use oarlock_kvserver::{KvMachine, Op, VALUE_BYTES_MAX};
 use oarlock_raft::{EntryId, StateMachine};
 use oarlock_rpc::codec;
-use oarlock_shards::rules::{Command, Lane, Numbering, Output, Progress, Request, Response, Step};
+use oarlock_shards::rules::{
+    Command, ControllerCommand, Lane, Numbering, Output, Progress, Request, Response, Served, Step,
+};
 use oarlock_shards::{Change, Config, Controller, Group, GroupId, Move, Placement, SLOTS};
 
 const OLD: GroupId = GroupId(0);
@@ -103,8 +105,17 @@ fn slots_that_are_not_released_are_not_deleted() {
 #[test]
 fn the_snapshot_of_another_machine_is_refused() {
     let (mut group, mut controller) = (Group::new(OLD), Controller::new(10).unwrap());
-    let other = Controller::new(12).unwrap().snapshot();
-    for snapshot in [Group::new(NEW).snapshot(), KvMachine::default().snapshot(), other] {
-        assert!(group.restore(&snapshot).is_err() && controller.restore(&snapshot).is_err());
+    assert!(group.restore(&controller.snapshot()).is_err());
+    assert!(group.restore(&KvMachine::default().snapshot()).is_err());
+    assert!(controller.restore(&group.snapshot()).is_err());
+}
+
+#[test]
+fn the_log_says_how_many_shards_there_are() {
+    let [mut controller, first, later] = [1, 2, 3].map(|shards| Controller::new(shards).unwrap());
+    let join = ControllerCommand::Change(Numbering::new(1).next(1), Change::join(OLD, ["server"]));
+    for command in [first.founding(), join, later.founding()] {
+        controller.apply(EntryId::new(1, 1), command);
     }
+    assert_eq!([0, 1].map(|num| controller.query(num).shards()), [2, 2]);
 }

@@ -12,7 +12,7 @@ use oarlock_rpc::tcp::{EndOptions, Identity, Listener, ServerOptions, TcpEnd, Tc
 use oarlock_rpc::{End, Router};
 use oarlock_shards::{
     Change, Clerk, Connect, Controller, ControllerClerk, ControllerServer, Directory, Error, Group,
-    GroupId, GroupServer, SLOTS,
+    GroupId, GroupServer, SLOTS, StoredController,
 };
 use oarlock_storage::{DiskOptions, DiskPersister, Persister};
 
@@ -214,8 +214,9 @@ fn a_standalone_group_refuses_wrong_requests_and_hands_its_keys_over_though_the_
     let controller = controller(dir.path(), &connect);
     let mut admin = ControllerClerk::new(controller.ends());
     admin.change(Change::join(GroupId(1), &groups[0].addresses), deadline()).unwrap();
-    admin.change(Change::join(GroupId(2), &groups[1].addresses), deadline()).unwrap();
+    admin.change(Change::join(GroupId(2), ["mistyped"]), deadline()).unwrap();
     admin.change(Change::Leave(vec![GroupId(1)]), deadline()).unwrap();
+    admin.set_servers(GroupId(2), &groups[1].addresses, deadline()).unwrap();
     let deadline_of_move = deadline();
     while holdings(&groups[1]).1 == 0 {
         assert!(Instant::now() < deadline_of_move, "no slot arrives");
@@ -229,4 +230,40 @@ fn a_standalone_group_refuses_wrong_requests_and_hands_its_keys_over_though_the_
         alone.get(b"k", Instant::now() + Duration::from_millis(100)),
         Err(Error::NotExecuted)
     );
+}
+
+#[test]
+fn a_group_stays_what_it_was_at_its_first_entry() {
+    let dir = tempfile::tempdir().unwrap();
+    for (count, make) in (1..).zip([Group::standalone, Group::new]) {
+        let group = group(dir.path(), 1, make);
+        count_up(&mut Clerk::standalone(group.ends()), "k", count);
+    }
+}
+
+#[test]
+fn a_change_that_waits_for_wrong_addresses_goes_on_once_they_are_corrected() {
+    let dir = tempfile::tempdir().unwrap();
+    let groups = [group(dir.path(), 1, Group::standalone), group(dir.path(), 2, Group::new)];
+    let (dialled, has_dialled) = std::sync::mpsc::channel();
+    let known = connect_to(&groups);
+    let connect: Connect = Arc::new(move |group, address| {
+        _ = dialled.send(());
+        known(group, address)
+    });
+    let [mut first, mut second] =
+        [(); 2].map(|()| StoredController::new(4, groups[0].ends(), connect.clone()).unwrap());
+    let next =
+        first.query(deadline()).unwrap().changed(&Change::join(GroupId(2), ["mistyped"])).unwrap();
+    thread::scope(|scope| {
+        scope.spawn(|| first.change_to(&next, deadline()).unwrap());
+        has_dialled.recv_timeout(PATIENCE).unwrap();
+        let set = second.set_servers(GroupId(2), &groups[1].addresses, deadline());
+        assert!(matches!(set, Ok(()) | Err(Error::UnknownResult)), "{set:?}");
+    });
+    assert!(matches!(
+        second.set_servers(GroupId(9), &groups[1].addresses, deadline()),
+        Err(Error::Invalid(_))
+    ));
+    count_up(&mut Clerk::new(second, connect), "k", 1);
 }
