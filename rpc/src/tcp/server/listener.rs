@@ -88,7 +88,7 @@ impl Listener {
             let (ended, serve) = (ended.clone(), Arc::clone(&serve));
             let accepted = Arc::clone(&socket);
             let thread = thread::Builder::new().name(thread_name.to_owned());
-            let thread = thread.spawn(move || accept_all(&accepted, &ended, &*serve))?;
+            let thread = thread.spawn(move || accept_all(|| accepted.accept(), &ended, &*serve))?;
             accepting.threads.push((socket, thread));
         }
         Ok(accepting)
@@ -129,13 +129,13 @@ impl Drop for Accepting {
 }
 
 fn accept_all(
-    listener: &TcpListener,
+    mut accept: impl FnMut() -> io::Result<(TcpStream, SocketAddr)>,
     ended: &Receiver<Infallible>,
     serve: &(impl Fn(TcpStream) + ?Sized),
 ) {
     let mut failures = 0;
     loop {
-        let accepted = listener.accept();
+        let accepted = accept();
         if ended.try_recv() == Err(TryRecvError::Disconnected) {
             return;
         }
@@ -164,6 +164,44 @@ mod tests {
     use std::io::Read as _;
 
     use super::*;
+
+    #[test]
+    fn hundreds_of_connections_can_wait_to_be_accepted() {
+        let allowed = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap();
+        let listener = Listener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let (go_on, held) = bounded::<()>(0);
+        let _accepting = listener.accept("test-accept", move |_| _ = held.recv()).unwrap();
+        // Dropped before the thread is joined.
+        let _go_on = go_on;
+        for nth in 0..allowed.trim().parse::<u32>().unwrap().min(500) {
+            let stream = TcpStream::connect_timeout(&address, Duration::from_secs(10));
+            assert!(stream.is_ok(), "connection {nth}: {stream:?}");
+        }
+    }
+
+    #[test]
+    fn an_error_of_one_connection_delays_no_other() {
+        const FAILURES: u32 = 200;
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let stream = TcpStream::connect(address).unwrap();
+        let (until, ended) = bounded(0);
+        let (mut until, mut calls, served) = (Some(until), 0, std::cell::Cell::new(0));
+        let accept = || {
+            calls += 1;
+            until.take_if(|_| calls > 2 * FAILURES);
+            if calls % 2 == 1 {
+                Err(Errno::CONNABORTED.into())
+            } else {
+                Ok((stream.try_clone()?, address))
+            }
+        };
+        let began = std::time::Instant::now();
+        accept_all(accept, &ended, &|_| served.set(served.get() + 1));
+        assert_eq!(served.get(), FAILURES);
+        assert!(began.elapsed() < ACCEPT_PAUSE * FAILURES / 2, "it pauses after each");
+    }
 
     #[test]
     fn a_listener_has_a_socket_for_each_address_that_the_machine_has() {
