@@ -59,6 +59,8 @@ pub(crate) struct Character {
     pub(crate) strikes: u64,
     /// Out of a thousand times a clerk thinks of something, so many it thinks of a read at once.
     pub(crate) mostly_reads: u64,
+    /// Whether there are keys that expire, and scripts.
+    pub(crate) has_locks: bool,
 }
 
 impl Character {
@@ -104,10 +106,12 @@ impl Character {
             eager: random.pick(&[0, 400, 900]),
             strikes: random.pick(&[0, 300, 800]),
             mostly_reads: 0,
+            has_locks: false,
         };
         if character.no_op_on_election {
             character.mostly_reads = random.pick(&[0, 0, 0, 900]);
         }
+        character.has_locks = !tiny_sessions && random.chance(700);
         character
     }
 

@@ -200,7 +200,7 @@ impl World {
         asked: &Rc<Request>,
         by: Option<PassedOn>,
     ) {
-        let request = Request::clone(asked);
+        let mut request = Request::clone(asked);
         let now = self.now;
         let said = Arc::clone(&self.said);
         let any_peer_reads = self.mistake == Some(Mistake::ReadsFromAnybody);
@@ -229,8 +229,9 @@ impl World {
                 }
             }
         } else {
+            self.stamp(node, &mut request);
             let bytes = oarlock_rpc::codec::encode(&request).expect("a small request");
-            peer.submit_with(bytes.into(), now, move |result| {
+            self.running(node).peer.submit_with(bytes.into(), now, move |result| {
                 said.lock().push((node, number, attempt, result.into()));
             });
         }

@@ -46,6 +46,12 @@ pub struct Counts {
     pub writes: u64,
     /// Requests that were in the log more than once.
     pub duplicates: u64,
+    /// Locks that expired.
+    pub expired: u64,
+    /// Locks that a script released.
+    pub released: u64,
+    /// Times a wall clock was set.
+    pub clock_jumps: u64,
     /// Entries committed.
     pub commits: u64,
     /// Changes of the members that were done.
@@ -94,6 +100,9 @@ impl Counts {
         self.follower_reads += other.follower_reads;
         self.writes += other.writes;
         self.duplicates += other.duplicates;
+        self.expired += other.expired;
+        self.released += other.released;
+        self.clock_jumps += other.clock_jumps;
         self.commits += other.commits;
         self.changes += other.changes;
         self.changes_refused += other.changes_refused;
@@ -149,6 +158,11 @@ impl fmt::Display for Counts {
             self.changes_given_up,
             self.configurations,
             self.removed
+        )?;
+        writeln!(
+            f,
+            "{} locks expired, {} released by a script, {} jumps of wall clocks",
+            self.expired, self.released, self.clock_jumps
         )?;
         writeln!(
             f,

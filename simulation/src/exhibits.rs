@@ -52,6 +52,7 @@ const STAND_FOR: &[(&str, &str)] = &[
     ("NoDirectorySync", "ClickHouse#111339"),
     ("NoLogSync", "etcd#14143: unsynced writes were counted on"),
     ("NoSnapshotSync", "etcd#14098, etcd#14140"),
+    ("ExpiresByWallClock", "a clock that is set forward ends a lock that is still held"),
     ("AppliesDuplicates", "section 8"),
     ("SnapshotWithoutSessions", "dissertation, 6.3: sessions are part of the state"),
     ("RetriesUnderNewNumber", "dissertation, 6.3"),

@@ -8,6 +8,7 @@ use oarlock_linearizability::{Verdict, check};
 use oarlock_raft::{Index, PeerId, Term};
 
 use crate::clerk::keys;
+use crate::expiry::TTL_MAX;
 use crate::invariant::Invariant;
 use crate::node::Node;
 use crate::world::World;
@@ -20,6 +21,8 @@ const LEADER_WITHIN: Duration = Duration::from_secs(5);
 const CHANGED_WITHIN: Duration = Duration::from_secs(6);
 /// How long it may take until every request is answered and everything is applied everywhere.
 const SETTLED_WITHIN: Duration = Duration::from_secs(6);
+/// How late a key may expire.
+const EXPIRED_WITHIN: Duration = Duration::from_secs(1);
 /// How long the last messages of the time before are on their way, at most.
 const OLD_MESSAGES: Duration = Duration::from_millis(3_500);
 /// How long the clerks ask as fast as they can.
@@ -48,6 +51,9 @@ impl World {
             clerk.rests = true;
         }
         self.counts.settled_after = self.settle();
+        self.wait(Invariant::KeysExpire, TTL_MAX + EXPIRED_WITHIN, |world| {
+            world.locks.are_all_free()
+        });
         self.run_until(self.now + OLD_MESSAGES);
         self.settle();
         let leader = self.agreed_leader();
@@ -252,6 +258,8 @@ impl World {
         self.counts.commits = self.book.committed_through();
         self.counts.configurations = self.book.configurations.committed_count();
         self.counts.duplicates = self.oracle.duplicates;
+        self.counts.expired = self.locks.expired;
+        self.counts.released = self.locks.released_by_script;
         self.counts.checks = self.checks.clone();
         let end = [self.counts.commits, self.counts.events, self.checks.total()];
         self.note("END", &end, format_args!("{end:?}"));

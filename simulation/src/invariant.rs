@@ -66,6 +66,8 @@ invariants! {
     41 ChangesAreDone "a change that is answered as done is committed and stays, and the last one is done, or refused for a reason",
     42 LostDirectoriesAreNoticed "a peer whose directory was lost says so, and counts for nothing",
     43 ForeignDirectoriesRefused "a node does not start from another node's directory",
+    44 NeverEarlyNeverBack "a key lives as long as it was given, whatever wall clocks do; it expires at one entry on all peers, and neither it nor the clock comes back",
+    45 KeysExpire "once faults are over, every key is gone within a second behind the longest time to live",
 }
 
 impl Invariant {

@@ -14,6 +14,8 @@ mod clerk;
 mod configurations;
 mod counts;
 mod disk;
+mod expiry;
+mod expiry_check;
 mod faults;
 mod fingerprint;
 mod healing;

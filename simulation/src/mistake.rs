@@ -42,6 +42,8 @@ mistakes! {
     RetriesUnderNewNumber,
     /// A read is served by any peer, leader or not.
     ReadsFromAnybody,
+    /// A leader measures times to live by its wall clock.
+    ExpiresByWallClock,
 }
 
 impl Mistake {

@@ -11,6 +11,7 @@ use oarlock_storage::{DiskOptions, DiskPersister, SimFs, StorageError};
 use parking_lot::Mutex;
 
 use crate::character::Character;
+use crate::expiry::Clocks;
 use crate::log_check::LogMirror;
 use crate::lost::Image;
 use crate::random::Random;
@@ -55,6 +56,7 @@ pub(crate) struct Running {
     /// The next moment an event wakes it.
     pub(crate) timer: Option<Instant>,
     pub(crate) paused_until: Option<Instant>,
+    pub(crate) clocks: Clocks,
 }
 
 impl Running {
@@ -72,6 +74,7 @@ impl Running {
             leads: None,
             timer: None,
             paused_until: None,
+            clocks: Clocks::default(),
         }
     }
 }

@@ -7,6 +7,7 @@ use oarlock_kvserver::{Answer, Answers, ClientId, Op, Outcome, Request};
 use oarlock_raft::{Index, PeerId};
 use oarlock_rpc::codec;
 
+use crate::expiry::LOCKER;
 use crate::fingerprint::mix_bytes;
 use crate::invariant::{Checks, Invariant};
 use crate::store::Applied;
@@ -65,6 +66,10 @@ impl Oracle {
         let Request { client, seq, ops, .. } = &applied.request;
         let index = applied.id.index;
         let Ok(answers) = &applied.outcome else { return };
+        // Ticks and requests about locks have a check of their own.
+        if *seq == 0 || *client == LOCKER {
+            return;
+        }
         if let Some((first, before)) = self.executed.get(&(*client, *seq)) {
             self.duplicates += 1;
             return checks.require(Invariant::ExactlyOnce, before == answers, || {
@@ -74,7 +79,8 @@ impl Oracle {
                 )
             });
         }
-        let expected: Vec<Answer> = ops.iter().map(|op| self.perform(index, op)).collect();
+        let ops = ops.iter().filter(|op| !matches!(op, Op::Stamp(_)));
+        let expected: Vec<Answer> = ops.map(|op| self.perform(index, op)).collect();
         checks.require(Invariant::ExactlyOnce, expected[..] == answers[..], || {
             format!("at {index} S{peer} answers {answers:?} instead of {expected:?}")
         });

@@ -4,7 +4,7 @@ use std::collections::BinaryHeap;
 use std::rc::Rc;
 use std::time::Instant;
 
-use oarlock_kvserver::{KvReply, Request as KvRequest};
+use oarlock_kvserver::{ClockReport, KvReply, Request as KvRequest};
 use oarlock_raft::simulation::{Reply, Request};
 use oarlock_raft::{Change, EntryId, PeerId};
 
@@ -69,6 +69,10 @@ pub(crate) enum Event {
     ChangeAsked { node: PeerId, number: u64, change: Rc<Change> },
     /// A node's answer arrives.
     ChangeAnswered { number: u64, answer: Answer },
+    /// The nodes look at their clocks.
+    KeepTime,
+    /// A report of the time arrives.
+    TimeTold { from: PeerId, to: PeerId, report: ClockReport },
     /// Something goes wrong.
     Fault,
     /// Something goes wrong with a leader that has just changed the members.

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use oarlock_raft::simulation::configuration_from;
 use oarlock_raft::{EntryId, Index, PeerId};
 
+use crate::expiry::LOCKER;
 use crate::invariant::Invariant;
 use crate::majority::is_agreed;
 use crate::node::{Leadership, Running};
@@ -104,6 +105,8 @@ impl World {
                     });
                     last = applied.id;
                     self.oracle.applied(id, &applied, checks);
+                    let request = (applied.request.client == LOCKER).then_some(applied.request.seq);
+                    self.locks.applied((last.index, request), applied.locks, self.now, checks);
                 }
                 Deed::Restored => {
                     self.counts.installs += 1;

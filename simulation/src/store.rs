@@ -1,8 +1,9 @@
 //! The key-value state machine of a simulated peer, which notes what it does for the checks.
 
-use oarlock_kvserver::{Answers, ClientId, KvMachine, Limits, Op, Outcome, Request};
+use oarlock_kvserver::{Answers, ClientId, KvMachine, Limits, Op, Outcome, Request, Stamp, Timing};
 use oarlock_raft::{EntryId, Frozen, Index, RestoreError, Room, Snapshot, StateMachine};
 
+use crate::expiry_check::Locks;
 use crate::fingerprint::{mix, mix_bytes};
 use crate::mistake::Mistake;
 
@@ -17,6 +18,7 @@ pub(crate) struct Applied {
     pub(crate) outcome: Outcome,
     /// The fingerprint of the state afterwards, now and then.
     pub(crate) state: Option<u64>,
+    pub(crate) locks: Locks,
 }
 
 /// Something a peer's state machine did.
@@ -56,6 +58,14 @@ impl Store {
         self.machine.read(ops)
     }
 
+    pub(crate) fn read_at(&self, ops: &[Op], stamp: &Stamp) -> Answers {
+        self.machine.read_at(ops, stamp)
+    }
+
+    pub(crate) fn timing(&self) -> Timing {
+        self.machine.timing()
+    }
+
     /// The fingerprint of the whole state.
     pub(crate) fn fingerprint(&self) -> u64 {
         mix_bytes(0, &self.machine.to_bytes())
@@ -89,7 +99,13 @@ impl StateMachine for Store {
             if self.mistake.is_some() { self.mistaken(id, &command) } else { command.clone() };
         let outcome = self.machine.apply_at(id.index, request);
         let state = id.index.is_multiple_of(STATE_EVERY).then(|| self.fingerprint());
-        let applied = Applied { id, request: command, outcome: outcome.clone(), state };
+        let applied = Applied {
+            id,
+            request: command,
+            outcome: outcome.clone(),
+            state,
+            locks: Locks::of(&self.machine),
+        };
         self.deeds.push(Deed::Applied(applied));
         outcome
     }

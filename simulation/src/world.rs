@@ -15,6 +15,7 @@ use crate::administrator::Administrator;
 use crate::character::Character;
 use crate::clerk::{Asking, Clerk};
 use crate::counts::Counts;
+use crate::expiry_check::LockBook;
 use crate::invariant::Checks;
 use crate::log_check::LogBook;
 use crate::mistake::Mistake;
@@ -58,6 +59,7 @@ pub(crate) struct World {
     pub(crate) left: Arc<Mutex<Vec<Left>>>,
     pub(crate) history: History,
     pub(crate) oracle: Oracle,
+    pub(crate) locks: LockBook,
     pub(crate) book: LogBook,
     pub(crate) terms: TermBook,
     pub(crate) checks: Checks,
@@ -96,6 +98,7 @@ impl World {
             left: Arc::default(),
             history: History::default(),
             oracle: Oracle::default(),
+            locks: LockBook::default(),
             book: LogBook::new(founders),
             terms: TermBook::default(),
             checks: Checks::default(),
@@ -119,6 +122,9 @@ impl World {
         }
         self.after(Duration::ZERO, Event::Fault);
         self.after(Duration::ZERO, Event::AdministratorActs);
+        if self.character.has_locks {
+            self.after(Duration::ZERO, Event::KeepTime);
+        }
     }
 
     /// A node that has not started yet, with an empty disk.
@@ -194,6 +200,8 @@ impl World {
                 }
             }
             Event::ChangeAnswered { number, answer } => self.administrator_hears(number, answer),
+            Event::KeepTime => self.keep_time(),
+            Event::TimeTold { from, to, report } => self.hear_time(from, to, report),
             Event::Fault => self.fault(),
             Event::Strike { victim } => self.strike(victim),
             Event::Start { node } => self.start_node(node),
@@ -205,7 +213,7 @@ impl World {
     /// Whose process an event happens in, if that runs.
     fn concerns(&self, event: &Event) -> Option<PeerId> {
         match *event {
-            Event::Request { to, .. } => Some(to),
+            Event::Request { to, .. } | Event::TimeTold { to, .. } => Some(to),
             Event::Outcome { to, life, .. } if self.is_alive(to, life) => Some(to),
             Event::Written { node, life }
             | Event::Timer { node, life }
@@ -227,6 +235,7 @@ impl World {
     /// Does what a peer wants done after a step, and checks it.
     pub(crate) fn after_step(&mut self, node: PeerId) {
         self.check_step(node);
+        self.observe_time(node);
         for output in self.running(node).peer.take_outputs() {
             match output {
                 Output::Call { to, call, request } => self.call(node, to, call, request),
