@@ -1,7 +1,7 @@
 //! Whole clusters on this machine, beside etcd and ZooKeeper if they are installed, by the same load
 //! (`oarlock bench`).
 //!
-//! `cargo bench --bench clusters -- [puts|floors|pings|latency|shapes|failover|distance|state|stages …] [--rounds N] [--write] [--test]`
+//! `cargo bench --bench clusters -- [puts|floors|pings|latency|shapes|failover|expiry|distance|state|stages …] [--rounds N] [--write] [--test]`
 //!
 //! The systems take turns of a second, and each figure is the median of the rounds (15): a machine may be
 //! half as fast for some seconds, or for a minute, and short turns let all have their share of that. Load and
@@ -16,6 +16,8 @@ mod bare;
 mod distance;
 #[path = "document.rs"]
 mod document;
+#[path = "clusters/expiry.rs"]
+mod expiry;
 #[path = "clusters/failover.rs"]
 mod failover;
 #[path = "storage/floor.rs"]
@@ -57,6 +59,7 @@ const PARTS: &[Part] = &[
     ("latency", shapes::latency_at_half_the_peak),
     ("shapes", shapes::values_and_sizes),
     ("failover", failover::pauses),
+    ("expiry", expiry::waits),
     ("distance", distance::far_apart),
     ("state", state::tables),
     #[cfg(feature = "stages")]

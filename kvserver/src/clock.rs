@@ -123,3 +123,6 @@ impl Timing {
         self.clock.millis()
     }
 }
+
+#[cfg(test)]
+mod tests;

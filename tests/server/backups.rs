@@ -14,6 +14,7 @@ fn a_backup_has_every_write_that_was_answered_before_it_and_none_without_those_b
     let mut nodes = Nodes::start_in(dir, Start { args, ..Start::default() });
     let parent = nodes.path().to_path_buf();
     let place = |id: usize| parent.join(format!("backup-{id}")).display().to_string();
+    wait_for("a write", || nodes.redis(1).set_ex::<_, _, ()>("session", "1", 1000).ok());
     let (over, answered) = (AtomicBool::new(false), AtomicU32::new(0));
     let answered_before = std::thread::scope(|scope| {
         let mut connection = nodes.redis(1);
@@ -56,6 +57,9 @@ fn a_backup_has_every_write_that_was_answered_before_it_and_none_without_those_b
         nodes.start_node(new);
         let mut connection = nodes.redis(new);
         wait_for("it serves alone", || connection.set::<_, _, ()>("after", "1").ok());
+        assert!((500..=1000).contains(&connection.ttl::<_, i64>("session").unwrap()));
+        assert!(connection.pexpire::<_, bool>("session", 1).unwrap());
+        wait_for("it expires", || connection.exists("session").ok().filter(|is: &bool| !is));
         let keys: u32 = redis::cmd("DBSIZE").query(&mut connection).unwrap();
         assert!(keys > before, "{keys} keys, {before} were answered before");
         for number in 0..keys - 1 {

@@ -5,6 +5,7 @@
 //! - `scripts`: values, exit codes, pipes and signals, as shell scripts meet them.
 //! - `addresses`: usual and wrong spellings, names with several addresses, nodes that move.
 //! - `crashes`: `kill -9` of one and of all, with a writer that counts acknowledged writes.
+//! - `expiry`: keys and locks that expire while leaders are killed and clocks are wrong.
 //! - `crowds`: thousands of clients at once.
 //! - `members`: a broken node is replaced by a new one; what must not come back does not.
 //! - `full_disks`: file systems of 64 MiB that fill up under load, and are freed again.
@@ -28,6 +29,7 @@ mod cluster;
 mod crashes;
 mod crowds;
 mod directories;
+mod expiry;
 mod full_disks;
 mod garbage;
 mod injected_errors;

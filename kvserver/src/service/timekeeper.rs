@@ -167,3 +167,6 @@ impl Timekeeper {
         Now { monotonic: self.started.elapsed(), wall }
     }
 }
+
+#[cfg(test)]
+mod tests;

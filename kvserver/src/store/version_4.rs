@@ -59,3 +59,6 @@ pub(crate) fn read(
     }
     Ok((sessions, pairs))
 }
+
+#[cfg(test)]
+mod tests;

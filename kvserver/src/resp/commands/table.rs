@@ -22,6 +22,10 @@ fn no_scripts(_: &mut Context<'_>, _: Words) -> Reply {
     Reply::Error(NO_SCRIPTS.to_owned())
 }
 
+fn function(context: &mut Context<'_>, words: Words) -> Reply {
+    if words[1].eq_ignore_ascii_case(b"FLUSH") { Reply::ok() } else { no_scripts(context, words) }
+}
+
 fn no_once(_: &mut Context<'_>, _: Words) -> Reply {
     Reply::error("ONCE is not supported yet")
 }
@@ -132,7 +136,7 @@ static TABLE: &[Spec] = table! {
     "fcall_ro" -3 ["noscript"] (0, 0, 0) [""] scripting "7.0.0"
         Local(no_scripts), "Not supported"
     "function" -2 ["noscript"] (0, 0, 0) [""] scripting "7.0.0"
-        Local(no_scripts), "Not supported"
+        Local(function), "Accepts FLUSH; there are no functions"
     "hello" -1 ["noscript loading stale fast no_auth allow_busy"] (0, 0, 0) [""] connection "6.0.0"
         Local(client::hello), "Chooses the version of the protocol"
     "info" -1 ["loading stale @dangerous"] (0, 0, 0) [""] server "1.0.0"

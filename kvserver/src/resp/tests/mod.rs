@@ -2,6 +2,7 @@
 //! sockets.
 
 mod conversations;
+mod data;
 mod disconnects;
 mod handshakes;
 mod pipelines;

@@ -1,0 +1,201 @@
+//! Expiry, databases, `WATCH` and the commands on strings and keys, as dialogues in stated time.
+
+use super::*;
+use crate::store::operation::{Answer, OpError};
+
+impl Talk {
+    /// Each line has commands with `;` between them, and perhaps `=>` and how their replies end, with blanks for line
+    /// breaks. A number instead of a command lets so many milliseconds pass, and appends a tick.
+    #[track_caller]
+    fn hold(&mut self, dialogue: &str) {
+        for line in dialogue.lines() {
+            let (commands, meant) = line.split_once("=>").unwrap_or((line, ""));
+            let mut said = String::new();
+            for command in commands.split(';') {
+                if let Ok(millis) = command.trim().parse() {
+                    self.store.state.lock().passed += Duration::from_millis(millis);
+                    self.store.execute(vec![Op::Index]).unwrap();
+                } else {
+                    said += &self.say(command).replace("\r\n", " ");
+                }
+            }
+            assert!(said.trim().ends_with(meant.trim()), "{}, but: {said}", line.trim());
+        }
+    }
+}
+
+/// Holds a dialogue in database 0, and in one whose commands travel as words.
+#[track_caller]
+fn check(dialogue: &str) {
+    for db in [0, 9] {
+        Talk::new().hold(&format!("SELECT {db}\n{dialogue}"));
+    }
+}
+
+#[test]
+fn key_lives_for_its_time_and_no_longer() {
+    check(
+        "SET k v PX 1500; TTL k; PTTL k; PEXPIRETIME k => +OK :2 :1500 :2000000001500
+         1500; GET k; SET k w NX => $1 v $-1
+         1; GET k; TTL k; DBSIZE; SET k w NX => $-1 :-2 :0 +OK
+         EXPIREAT k 2000000010; EXPIRETIME k; PTTL k => :1 :2000000010 :8499
+         TIME => *2 $10 2000000001 $6 501000
+         PEXPIREAT k 9223372036854775807; PEXPIRETIME k => :1 :9223372036854775807
+         EXPIREAT k 2000000001; DBSIZE => :1 :0",
+    );
+}
+
+#[test]
+fn edits_keep_the_expiry_and_new_values_drop_it() {
+    for edit in [
+        "INCR k",
+        "APPEND k 1",
+        "SETRANGE k 3 x",
+        "SETBIT k 9 1",
+        "INCRBYFLOAT k 1",
+        "SET k 2 KEEPTTL",
+        "GETEX k",
+        "RENAME k j; COPY j k",
+    ] {
+        check(&format!("SETEX k 5 1; {edit}; TTL k; 5001; DBSIZE => :5 :0"));
+    }
+    for set in [
+        "SET k 2",
+        "GETSET k 2",
+        "MSET k 2",
+        "PERSIST k",
+        "GETEX k PERSIST",
+        "FLUSHDB; INCR k",
+        "BITOP NOT k k",
+    ] {
+        check(&format!("SETEX k 5 1; {set}; 5001; TTL k => :-1"));
+    }
+}
+
+#[test]
+fn expire_has_conditions() {
+    check(
+        "SET k v; EXPIRE k 9 XX; EXPIRE k 9 GT; EXPIRE k 9 LT; EXPIRE k 5 NX => :0 :0 :1 :0
+         EXPIRE k 9 GT; EXPIRE k 10 GT; EXPIRE k 11 LT; EXPIRE none 1; TTL k => :0 :1 :0 :0 :10
+         EXPIRE k 1 GT LT => not compatible
+         GETEX k PX 0 => invalid expire time in 'getex' command",
+    );
+}
+
+#[test]
+fn read_counts_down_but_only_an_entry_expires_a_key() {
+    let mut talk = Talk::new();
+    talk.hold("SET k v PX 100");
+    talk.store.state.lock().passed = Duration::from_millis(60);
+    talk.hold("PTTL k => :40");
+    talk.store.state.lock().passed = Duration::from_millis(200);
+    talk.hold("PTTL k; 0; PTTL k => :0 :-2");
+}
+
+#[test]
+fn many_keys_are_gone_at_once_and_removed_in_slices() {
+    let mut talk = Talk::new();
+    (0..2000).for_each(|n| talk.hold(&format!("SET {n} 7 PX 5")));
+    talk.hold(
+        "6; KEYS *; RANDOMKEY; EXISTS 1 2 3 4 5; DBSIZE => *0 $-1 :0 :1487
+         MULTI; INCR 1; APPEND 2 x; SETBIT 3 2 1; DEL 4 5 6; EXEC => *4 :1 :1 :0 :0
+         0; 0; DBSIZE; TTL 1; TTL 2; TTL 3 => :3 :-1 :-1 :-1",
+    );
+}
+
+#[test]
+fn databases_are_apart() {
+    check(
+        "SETEX k 9 v; COPY k k DB 1; MOVE k 1; MOVE k 2; DBSIZE => :1 :0 :1 :0
+         MULTI; SELECT 2; APPEND k w; EXEC; TTL k => *2 +OK :2 :9
+         SWAPDB 1 2; GET k; RANDOMKEY; FLUSHDB; SCAN 0 => $1 v $1 k +OK *2 $1 0 *0
+         SELECT 1; GET k; TTL k; FLUSHALL; DBSIZE => $2 vw :9 +OK :0
+         SET k v; RESET; GET k => $-1",
+    );
+}
+
+#[test]
+fn transaction_fails_exactly_if_a_watched_key_has_changed() {
+    for (before, between, fails) in [
+        ("SET k v", "SET k v", true),
+        ("SET k v", "DEL k", true),
+        ("SET k v", "EXPIRE k 9", true),
+        ("SET k v", "FLUSHALL", true),
+        ("SET k v", "SET k w; WATCH k", true),
+        ("SET k v", "SET k w; SELECT 1", true),
+        ("SET k v PX 5", "6", true),
+        ("", "SET k v; DEL k", true),
+        ("", "SET k v PX 5; 6", true),
+        ("", "SET k v; FLUSHDB", true),
+        ("", "DEL k; SET j v; DEL j; FLUSHALL; WATCH k", false),
+        ("SET k v PX 5", "5; SETNX k w; INCR k", false),
+        ("SET k v", "SELECT 1; SET k w", false),
+        ("", "SET k v; UNWATCH", false),
+        ("", "SET k v; MULTI; DISCARD", false),
+    ] {
+        let end = if fails { "*-1 :1" } else { "*1 :1 :2" };
+        check(&format!("{before}; WATCH k; {between}; MULTI; INCR n; EXEC; INCR n => {end}"));
+    }
+}
+
+#[test]
+fn watch_is_forgotten_only_after_many_others() {
+    for (rounds, end) in [(1, "*0"), (2, "*-1")] {
+        let mut talk = Talk::new();
+        talk.hold("WATCH k");
+        talk.store.execute(vec![Op::Watch { db: 0, key: "j".into() }; rounds << 16]).unwrap();
+        talk.hold(&format!("MULTI; EXEC => {end}"));
+    }
+}
+
+#[test]
+fn parts_of_strings_bits_and_fractions() {
+    check(
+        "SET k rowlock; SETRANGE k 0 oar; GETRANGE k 1 -3; GETRANGE k -1 -2 => :7 $4 arlo $0
+         SETRANGE k 4194304 x => (proto-max-bulk-len)
+         SET j warlord; LCS k j; LCS k j IDX => $4 arlo *4 $7 matches *1 *2 *2 :1 :4 *2 :1 :4 $3 len :4
+         SETBIT b 9 1; GETBIT b 9; BITPOS b 1; BITCOUNT b; BITCOUNT b 10 -1 BIT => :0 :1 :9 :1 :0
+         BITOP NOT c b; BITCOUNT c; BITOP AND c c b k; BITPOS c 1 => :2 :15 :7 :-1
+         BITFIELD f SET i5 #1 15 INCRBY i5 5 1 OVERFLOW SAT INCRBY u5 5 99 => *3 :0 :-16 :31
+         BITFIELD f OVERFLOW FAIL INCRBY u5 5 1 GET i5 5 => *2 $-1 :-1
+         INCRBYFLOAT x 0.1; INCRBYFLOAT x 0.2; INCRBYFLOAT x -1e20 => $3 0.3 $22 -100000000000000000000
+         INCRBYFLOAT x inf => NaN or Infinity
+         INCRBYFLOAT k 1 => not a valid float",
+    );
+}
+
+fn command(talk: &Talk, db: u8, writes: bool, words: &[&[u8]]) -> Answer {
+    let words = words.iter().map(|word| (*word).into()).collect();
+    let op = Op::Command { db, protocol: Protocol::Resp2, writes, words };
+    talk.store.execute(vec![op]).unwrap()[0].clone()
+}
+
+#[test]
+fn restore_takes_dumps_of_this_store_and_of_redis() {
+    let mut talk = Talk::new();
+    talk.hold(r#"RESTORE k 0 "\x00\xc3\x0b<\x03oaro\xe0-\x02\x01ar\n\x00\xaf?\x0c\xa2\x83+\xc9H""#);
+    let Answer::Reply(dump) = command(&talk, 0, false, &[b"DUMP", b"k"]) else { panic!("none") };
+    command(&talk, 0, true, &[b"RESTORE", b"j", b"70", &dump[5..dump.len() - 2]]);
+    talk.hold(&format!("GET j; PTTL j => $60 {} :70", "oar".repeat(20)));
+    talk.hold("RESTORE x 0 0123456789ab => checksum are wrong");
+}
+
+/// A panic in the state machine would stop every peer, at every start.
+#[test]
+fn no_words_make_a_command_panic() {
+    let words = "k j 0 1 -1 7 99 9223372036854775807 -9223372036854775808 1e4932 1e-4950 .e nan EX PXAT NX GT GET SET \
+                 INCRBY i64 u63 #3 BIT NOT AND DB IDX COUNT ";
+    let words: Vec<_> = words.split(' ').map(str::as_bytes).collect();
+    let (talk, mut random) = (Talk::new(), fastrand::Rng::with_seed(1));
+    for _ in 0..50_000 {
+        let spec = random.choice(&crate::commands::table::DATA_COMMANDS.0).unwrap();
+        let mut all: Vec<_> = spec.name.split('|').map(str::as_bytes).collect();
+        all.extend((0..random.usize(..6)).map(|_| *random.choice(&words).unwrap()));
+        command(&talk, 0, random.bool(), &all);
+    }
+    assert_eq!(command(&talk, 16, true, &[b"FLUSHDB"]), Answer::Error(OpError::NoSuchDatabase));
+    assert_eq!(
+        command(&talk, 0, true, &[]),
+        Answer::Reply("-ERR a command needs a name\r\n".into())
+    );
+}

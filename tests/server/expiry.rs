@@ -1,0 +1,134 @@
+//! Keys expire on time while leaders are killed, and every node's wall clock is wrong by up to an hour, anew at each start.
+//!
+//! libfaketime (the package `faketime`) sets the clocks wrong. Without it the test says so, and runs with right ones.
+//! `OARLOCK_FAILOVERS=100` kills so many leaders; `OARLOCK_SEED` repeats the clocks of a run.
+
+use std::process::Command;
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use oarlock::kvserver::{Answer, Clerk, Op};
+use oarlock::rpc::End;
+use oarlock::rpc::tcp::{EndOptions, TcpEnd};
+use redis::Commands as _;
+
+use crate::processes::{Nodes, PATIENCE, Start, wait_for};
+
+const LATE_MAX: Duration = Duration::from_secs(1);
+
+/// A write and a read that take longer than this have met an outage, which does not count as lateness.
+const OUTAGE_MIN: Duration = Duration::from_millis(100);
+
+fn number_from(variable: &str) -> Option<u64> {
+    std::env::var(variable).ok().map(|text| text.parse().expect("a number"))
+}
+
+/// What starts a node with a wrong wall clock. Not `faketime` itself: the node would outlive its end.
+fn wrong_clock(random: &mut fastrand::Rng) -> Vec<String> {
+    let Ok(library) =
+        Command::new("faketime").args(["-m", "now", "printenv", "LD_PRELOAD"]).output()
+    else {
+        eprintln!("no faketime: the wall clock is right");
+        return Vec::new();
+    };
+    // Often a majority agrees on a wrong time.
+    let seconds = [-3600, 3600, random.i32(-3600..3600)][random.usize(..3)];
+    let preload = format!("LD_PRELOAD={}", String::from_utf8_lossy(&library.stdout).trim());
+    vec!["env".into(), preload, "DONT_FAKE_MONOTONIC=1".into(), format!("FAKETIME={seconds:+}")]
+}
+
+fn clerk(nodes: &Nodes) -> Clerk {
+    let end = |id| TcpEnd::connect(EndOptions::client(nodes.client_addr(id))).unwrap();
+    Clerk::new((1..=3).map(|id| Arc::new(end(id)) as Arc<dyn End>).collect())
+}
+
+/// A key whose time ends between two moments.
+struct Expiring {
+    key: String,
+    earliest: Instant,
+    latest: Instant,
+    outages: Duration,
+    is_gone: bool,
+}
+
+/// Sets keys and watches them go. Most rounds write nothing, so that ticks are needed.
+fn watch_keys(mut clerk: Clerk, mut random: fastrand::Rng, is_over: impl Fn() -> bool) {
+    let (mut keys, mut count, mut latest) = (Vec::<Expiring>::new(), 0, Duration::ZERO);
+    while !is_over() || keys.iter().any(|key| !key.is_gone) {
+        let began = Instant::now();
+        if !is_over() && random.u32(..8) == 0 {
+            count += 1;
+            let (key, time) = (count.to_string(), Duration::from_millis(random.u64(1..3000)));
+            clerk.put_expiring_until(key.as_bytes(), b"v", time, began + PATIENCE).unwrap();
+            let (earliest, latest) = (began + time, Instant::now() + time);
+            keys.push(Expiring { key, earliest, latest, outages: Duration::ZERO, is_gone: false });
+        }
+        let gets = keys.iter().map(|key| Op::Get { key: key.key.as_str().into() }).collect();
+        let answers = clerk.execute_until(gets, began + PATIENCE).unwrap();
+        let answered = Instant::now();
+        if keys.iter().any(|key| !key.is_gone && began > key.latest + key.outages + LATE_MAX / 2) {
+            // A disk that stalls is an outage, too, but only a write notices it.
+            clerk.put("probe", "");
+        }
+        let took = began.elapsed();
+        for (key, answer) in keys.iter_mut().zip(&*answers) {
+            if *answer == Answer::Nil {
+                assert!(
+                    answered >= key.earliest,
+                    "{} is {:?} early",
+                    key.key,
+                    key.earliest - answered
+                );
+                key.is_gone = true;
+            } else {
+                assert!(!key.is_gone, "{} is back", key.key);
+                let late = began.saturating_duration_since(key.latest);
+                assert!(late <= LATE_MAX + key.outages, "{} is {late:?} late", key.key);
+                latest = latest.max(late);
+                key.outages += if took > OUTAGE_MIN { took } else { Duration::ZERO };
+            }
+        }
+        keys.retain(|key| !key.is_gone || began < key.latest + 3 * LATE_MAX);
+        thread::sleep(Duration::from_millis(5));
+    }
+    println!("{count} keys; the latest was seen {latest:?} after its time, outages included");
+}
+
+#[test]
+fn keys_expire_on_time_through_failovers_with_wrong_clocks() {
+    let seed = number_from("OARLOCK_SEED").unwrap_or_else(|| fastrand::u64(..));
+    println!("OARLOCK_SEED={seed}");
+    let mut random = fastrand::Rng::with_seed(seed);
+    let through = [(); 3].map(|()| wrong_clock(&mut random));
+    let args = ["--snapshot-log-bytes", "65536"].map(str::to_owned).to_vec();
+    let mut nodes = Nodes::start_in(tempfile::tempdir().unwrap(), Start { through, args });
+    let (watcher, times) = (clerk(&nodes), random.fork());
+    thread::scope(|scope| {
+        let killer = scope.spawn(|| {
+            for _ in 0..number_from("OARLOCK_FAILOVERS").unwrap_or(4) {
+                let leader = nodes.leader();
+                thread::sleep(Duration::from_millis(random.u64(100..700)));
+                nodes.kill(leader);
+                nodes.start_node_through(leader, &wrong_clock(&mut random));
+            }
+        });
+        watch_keys(watcher, times, || killer.is_finished());
+    });
+}
+
+#[test]
+fn restart_of_all_nodes_keeps_the_time_that_has_passed_while_idle() {
+    let mut nodes = Nodes::start();
+    let (mut connection, began) = (nodes.redis(nodes.leader()), Instant::now());
+    wait_for("a write", || connection.set_ex::<_, _, ()>("k", "v", 1000).ok());
+    let applied = || nodes.status(1)?["members"][0]["status"]["last_applied"].as_u64();
+    let first = wait_for("a status", applied);
+    wait_for("ticks", || applied().filter(|last| *last >= first + 5));
+    (1..=3).for_each(|id| nodes.kill(id));
+    let mut random = fastrand::Rng::with_seed(1);
+    (1..=3).for_each(|id| nodes.start_node_through(id, &wrong_clock(&mut random)));
+    let left = clerk(&nodes).time_to_live_until(b"k", Instant::now() + PATIENCE).unwrap().unwrap();
+    assert!(left + began.elapsed() >= Duration::from_secs(1000), "early: {left:?}");
+    assert!(left <= Duration::from_millis(999_500), "late: {left:?}");
+}
