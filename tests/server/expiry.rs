@@ -1,4 +1,5 @@
-//! Keys expire on time while leaders are killed, and every node's wall clock is wrong by up to an hour, anew at each start.
+//! Keys and locks expire on time while leaders are killed, and every node's wall clock is wrong by up to an hour, anew at
+//! each start.
 //!
 //! libfaketime (the package `faketime`) sets the clocks wrong. Without it the test says so, and runs with right ones.
 //! `OARLOCK_FAILOVERS=100` kills so many leaders; `OARLOCK_SEED` repeats the clocks of a run.
@@ -52,7 +53,7 @@ struct Expiring {
     is_gone: bool,
 }
 
-/// Sets keys and watches them go. Most rounds write nothing, so that ticks are needed.
+/// Sets keys and watches them go.
 fn watch_keys(mut clerk: Clerk, mut random: fastrand::Rng, is_over: impl Fn() -> bool) {
     let (mut keys, mut count, mut latest) = (Vec::<Expiring>::new(), 0, Duration::ZERO);
     while !is_over() || keys.iter().any(|key| !key.is_gone) {
@@ -95,8 +96,28 @@ fn watch_keys(mut clerk: Clerk, mut random: fastrand::Rng, is_over: impl Fn() ->
     println!("{count} keys; the latest was seen {latest:?} after its time, outages included");
 }
 
+/// Takes a lock again and again, and releases it or lets it expire. Returns each fencing number, and from when until when
+/// it was held.
+fn hold_lock(mut clerk: Clerk, is_over: impl Fn() -> bool) -> Vec<(u64, Instant, Instant)> {
+    let mut held = Vec::new();
+    while !is_over() {
+        let deadline = Instant::now() + PATIENCE;
+        let lock = clerk.try_lock(b"lock", Duration::from_millis(200), deadline).unwrap();
+        let taken = Instant::now();
+        thread::sleep(Duration::from_millis(10));
+        let Some(lock) = lock else { continue };
+        let (number, mut until) = (lock.fencing_number(), lock.valid_until());
+        if number % 2 == 0 {
+            until = until.min(Instant::now());
+            clerk.unlock(lock, deadline).unwrap();
+        }
+        held.push((number, taken, until));
+    }
+    held
+}
+
 #[test]
-fn keys_expire_on_time_through_failovers_with_wrong_clocks() {
+fn keys_and_locks_expire_on_time_through_failovers_with_wrong_clocks() {
     let seed = number_from("OARLOCK_SEED").unwrap_or_else(|| fastrand::u64(..));
     println!("OARLOCK_SEED={seed}");
     let mut random = fastrand::Rng::with_seed(seed);
@@ -104,7 +125,8 @@ fn keys_expire_on_time_through_failovers_with_wrong_clocks() {
     let args = ["--snapshot-log-bytes", "65536"].map(str::to_owned).to_vec();
     let mut nodes = Nodes::start_in(tempfile::tempdir().unwrap(), Start { through, args });
     let (watcher, times) = (clerk(&nodes), random.fork());
-    thread::scope(|scope| {
+    let lockers = [clerk(&nodes), clerk(&nodes)];
+    let mut held = thread::scope(|scope| {
         let killer = scope.spawn(|| {
             for _ in 0..number_from("OARLOCK_FAILOVERS").unwrap_or(4) {
                 let leader = nodes.leader();
@@ -113,8 +135,19 @@ fn keys_expire_on_time_through_failovers_with_wrong_clocks() {
                 nodes.start_node_through(leader, &wrong_clock(&mut random));
             }
         });
-        watch_keys(watcher, times, || killer.is_finished());
+        let is_over = || killer.is_finished();
+        thread::scope(|scope| {
+            let lockers = lockers.map(|clerk| scope.spawn(move || hold_lock(clerk, is_over)));
+            watch_keys(watcher, times, is_over);
+            lockers.map(|locker| locker.join().unwrap()).concat()
+        })
     });
+    held.sort_unstable();
+    println!("the lock was held {} times", held.len());
+    assert!(!held.is_empty());
+    for ((earlier, _, until), (later, taken, _)) in held.iter().zip(&held[1..]) {
+        assert!(earlier < later && until <= taken, "{earlier} and {later} held the lock at once");
+    }
 }
 
 #[test]
@@ -131,4 +164,14 @@ fn restart_of_all_nodes_keeps_the_time_that_has_passed_while_idle() {
     let left = clerk(&nodes).time_to_live_until(b"k", Instant::now() + PATIENCE).unwrap().unwrap();
     assert!(left + began.elapsed() >= Duration::from_secs(1000), "early: {left:?}");
     assert!(left <= Duration::from_millis(999_500), "late: {left:?}");
+}
+
+#[test]
+fn next_leader_expires_a_key_though_nothing_is_written() {
+    let mut nodes = Nodes::start();
+    let (mut clerk, leader, began) = (clerk(&nodes), nodes.leader(), Instant::now());
+    clerk.put_expiring_until(b"k", b"v", Duration::from_secs(1), began + PATIENCE).unwrap();
+    nodes.kill(leader);
+    wait_for("it expires", || clerk.get("k").is_empty().then_some(()));
+    assert!(began.elapsed() >= Duration::from_secs(1));
 }

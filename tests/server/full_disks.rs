@@ -225,6 +225,8 @@ fn small_disks_fill_up_and_are_freed_again() {
         eprintln!("{} writes, {} refused on the way", seen.acknowledged(), seen.refused());
         let cycles =
             std::env::var("OARLOCK_FULL_CYCLES").map_or(2, |n| n.parse().expect("a number"));
+        // With this key the leader appends ticks, which full disks refuse.
+        wait_for("a write", || nodes.redis(1).set_ex::<_, _, ()>("lease", "1", 100_000).ok());
         for cycle in 1..=cycles {
             fill_up(&disks, &nodes, &seen);
             wait_for("status tells", || {
@@ -244,6 +246,8 @@ fn small_disks_fill_up_and_are_freed_again() {
             eprintln!("cycle {cycle}: room everywhere after {:.1?}", freed.elapsed());
         }
     });
+    wait_for("a write", || nodes.redis(1).pexpire::<_, ()>("lease", 1).ok());
+    wait_for("ticks resume", || nodes.redis(1).exists("lease").ok().filter(|is: &bool| !is));
     (1..=3).for_each(|id| assert!(nodes.ended(id).is_none(), "node {id} ended"));
     (1..=3).for_each(|id| nodes.kill(id));
     for id in 1..=3 {

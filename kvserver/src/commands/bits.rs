@@ -33,22 +33,26 @@ pub(crate) fn setbit(call: &mut Call<'_>, words: &[Bytes]) -> Replied {
     let Some(bit @ 0..=1) = parse_integer(&words[3]) else {
         return Err("ERR bit is not an integer or out of range".into());
     };
-    let before = getbit(call, words);
-    call.data.edit(&words[1], at / 8 + 1, |bytes| set(bytes, at, bit == 1))?;
-    before
+    let value = call.data.get(&words[1]).unwrap_or_default();
+    let before = get(value, at);
+    // As in Redis, a bit that stays as it is disturbs no client that watches the key.
+    if i64::from(before) != bit || value.len() <= at / 8 {
+        call.data.edit(&words[1], at / 8 + 1, |bytes| set(bytes, at, bit == 1))?;
+    }
+    Ok(Reply::count(before))
 }
 
 /// The bits that `[first [last [BYTE | BIT]]]` names in `len` bytes.
 fn bit_range(words: &[Bytes], len: usize) -> Result<Range<usize>, Refusal> {
     let number = |n: usize, default| words.get(n).map_or(Ok(default), |word| integer(word));
-    let (first, last) = (number(0, 0)?, number(1, -1)?);
+    let first = number(0, 0)?;
     let unit = match words.get(2..).unwrap_or_default() {
         [] => 8,
         [unit] if unit.eq_ignore_ascii_case(b"BYTE") => 8,
         [unit] if unit.eq_ignore_ascii_case(b"BIT") => 1,
         _ => return Err(SYNTAX.into()),
     };
-    let units = range(first, last, 8 * len / unit);
+    let units = range(first, number(1, -1)?, 8 * len / unit);
     Ok(units.start * unit..units.end * unit)
 }
 

@@ -8,7 +8,7 @@ use crate::commands::plan::{SYNTAX, integer};
 use crate::reply::Reply;
 
 /// The most that the lengths of the two values of `LCS` may be when multiplied: other commands wait meanwhile.
-const LCS_CELLS_MAX: usize = 1 << 24;
+const LCS_CELLS_MAX: usize = 1 << 22;
 
 /// The items from `first` to `last` of `len`. Negative numbers count from the end.
 pub(super) fn range(first: i64, last: i64, len: usize) -> Range<usize> {
@@ -89,9 +89,9 @@ fn common(a: &[u8], b: &[u8]) -> Vec<[usize; 2]> {
     let mut lens = vec![0_u16; (a.len() + 1) * (b.len() + 1)];
     let at = |i: usize, j: usize| i * (b.len() + 1) + j;
     for (i, left) in a.iter().enumerate() {
-        for (j, right) in b.iter().enumerate() {
-            let without = lens[at(i, j + 1)].max(lens[at(i + 1, j)]);
-            lens[at(i + 1, j + 1)] = if left == right { lens[at(i, j)] + 1 } else { without };
+        let (above, row) = lens[at(i, 0)..at(i + 2, 0)].split_at_mut(b.len() + 1);
+        for j in 0..b.len() {
+            row[j + 1] = if *left == b[j] { above[j] + 1 } else { above[j + 1].max(row[j]) };
         }
     }
     let (mut i, mut j, mut pairs) = (a.len(), b.len(), Vec::new());

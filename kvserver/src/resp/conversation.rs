@@ -455,7 +455,7 @@ impl Conversation {
             about.is_authenticated = self.state.authenticated;
             about.query_bytes = query_bytes;
             about.queued = queued;
-            about.db = self.state.db;
+            (about.db, about.watched) = (self.state.db, self.state.watching.keys.len());
         });
     }
 }

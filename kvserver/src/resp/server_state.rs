@@ -232,6 +232,8 @@ pub(super) struct About {
     /// How many commands are queued for a transaction, if there is one.
     pub(super) queued: Option<usize>,
     pub(super) db: u8,
+    /// How many keys it watches.
+    pub(super) watched: usize,
 }
 
 impl Client {
@@ -258,12 +260,12 @@ impl Client {
         let (age, idle) = (self.connected.elapsed().as_secs(), about.last_active.elapsed());
         let mut line = format!("id={} addr={} laddr={} ", self.id, self.addr, self.local_addr);
         let multi = about.queued.map_or_else(|| "-1".to_owned(), |n| n.to_string());
-        let db = about.db;
+        let (db, watched) = (about.db, about.watched);
         let flags = if about.queued.is_some() { "x" } else { "N" };
         // Writing to a string cannot fail.
         let _ = write!(
             line,
-            "fd=-1 name={} age={age} idle={} flags={flags} db={db} sub=0 psub=0 ssub=0 multi={multi} qbuf={} \
+            "fd=-1 name={} age={age} idle={} flags={flags} db={db} sub=0 psub=0 ssub=0 multi={multi} watch={watched} qbuf={} \
              qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r cmd={} \
              user=default redir=-1 resp={} lib-name={} lib-ver={}",
             about.name,
@@ -329,6 +331,7 @@ impl Clients {
             query_bytes: 0,
             queued: None,
             db: 0,
+            watched: 0,
         };
         let client = Arc::new(Client {
             id: state.last_id,

@@ -120,8 +120,12 @@ impl KvCall {
     /// The method to send it by. A call with a long answer goes over a connection of its own, so that no other call waits
     /// behind it.
     pub(crate) fn method(&self) -> Method {
-        let may_be_long =
-            |op: &Op| matches!(op, Op::MGet { .. } | Op::Keys { .. } | Op::Scan { .. });
+        let may_be_long = |op: &Op| match op {
+            Op::Command { words, .. } => words.first().is_some_and(|name| {
+                [b"MGET", b"KEYS", b"SCAN"].iter().any(|long| name.eq_ignore_ascii_case(*long))
+            }),
+            _ => matches!(op, Op::MGet { .. } | Op::Keys { .. } | Op::Scan { .. }),
+        };
         if self.is_read() && self.request.ops.iter().any(may_be_long) {
             return Method::bulk(KV_REQUEST.name);
         }

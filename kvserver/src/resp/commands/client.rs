@@ -292,6 +292,8 @@ impl Filter {
                     Box::new(move |_| is_normal)
                 }
                 b"MAXAGE" => {
+                    parse_integer(value)
+                        .ok_or_else(|| Reply::error("maxage is not an integer or out of range"))?;
                     let age = Duration::from_secs(positive("maxage")?);
                     Box::new(move |client| client.connected.elapsed() >= age)
                 }

@@ -40,7 +40,7 @@ const WATCHED_BYTES_MAX: usize = 1 << 20;
 /// The keys that a client watches.
 #[derive(Default)]
 pub(crate) struct Watching {
-    keys: Vec<Watched>,
+    pub(crate) keys: Vec<Watched>,
     pub(crate) bytes: usize,
     /// A `WATCH` has failed. Some clients do not look at the reply, and would believe that their next transaction is executed
     /// only if no watched key has changed: so it is aborted.
@@ -277,7 +277,7 @@ impl AskedTransaction {
         let (mut answers, mut local_bytes) = (answers.iter(), 0);
         let expected = match self {
             Self::Watch(words) => {
-                let State { db, watching, .. } = context.state;
+                let State { client, db, watching, .. } = context.state;
                 for (key, answer) in words.into_iter().skip(1).zip(answers) {
                     match *answer {
                         Answer::Integer(token) => {
@@ -286,6 +286,7 @@ impl AskedTransaction {
                         _ => watching.has_failed = true,
                     }
                 }
+                client.update(|about| about.watched = watching.keys.len());
                 return writer.answer(&Answer::Ok);
             }
             Self::Exec { is_guarded: true, .. } if answers.next() != Some(&Answer::Ok) => {

@@ -128,7 +128,7 @@ fn transaction_fails_exactly_if_a_watched_key_has_changed() {
         ("", "SET k v PX 5; 6", true),
         ("", "SET k v; FLUSHDB", true),
         ("", "DEL k; SET j v; DEL j; FLUSHALL; WATCH k", false),
-        ("SET k v PX 5", "5; SETNX k w; INCR k", false),
+        ("SET k v PX 5", "5; SETNX k w; INCR k; SETBIT k 0 0", false),
         ("SET k v", "SELECT 1; SET k w", false),
         ("", "SET k v; UNWATCH", false),
         ("", "SET k v; MULTI; DISCARD", false),
@@ -154,6 +154,7 @@ fn parts_of_strings_bits_and_fractions() {
         "SET k rowlock; SETRANGE k 0 oar; GETRANGE k 1 -3; GETRANGE k -1 -2 => :7 $4 arlo $0
          SETRANGE k 4194304 x => (proto-max-bulk-len)
          SET j warlord; LCS k j; LCS k j IDX => $4 arlo *4 $7 matches *1 *2 *2 :1 :4 *2 :1 :4 $3 len :4
+         SETRANGE j 2047 x; LCS j j => exceeds 4194304
          SETBIT b 9 1; GETBIT b 9; BITPOS b 1; BITCOUNT b; BITCOUNT b 10 -1 BIT => :0 :1 :9 :1 :0
          BITOP NOT c b; BITCOUNT c; BITOP AND c c b k; BITPOS c 1 => :2 :15 :7 :-1
          BITFIELD f SET i5 #1 15 INCRBY i5 5 1 OVERFLOW SAT INCRBY u5 5 99 => *3 :0 :-16 :31

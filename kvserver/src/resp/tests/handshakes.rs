@@ -197,7 +197,7 @@ fn mistakes_in_client_commands_disconnect_no_client() {
         ("CLIENT KILL ID 0", "client-id should be greater than 0"),
         ("CLIENT KILL SKIPME no USER me", "No such user 'me'"),
         ("CLIENT KILL SKIPME no ID", "syntax error"),
-        ("CLIENT KILL SKIPME no MAXAGE x", "maxage should be greater than 0"),
+        ("CLIENT KILL SKIPME no MAXAGE x", "maxage is not an integer or out of range"),
         ("CLIENT LIST TYPE foo", "Unknown client type 'foo'"),
         ("CLIENT NO-EVICT foo", "syntax error"),
         ("CLIENT NO-TOUCH foo", "syntax error"),

@@ -1,10 +1,13 @@
 //! The bytes of requests in the log and between nodes: later builds must read the log, and nodes of other builds must
 //! read the messages.
 
+use std::time::Duration;
+
 use oarlock_rpc::codec::{self, assert_encoded};
 
 use super::*;
-use crate::store::operation::{Answer, Condition, OpError};
+use crate::store::operation::{Answer, Condition, Expiry, OpError, Protocol, Watched};
+use crate::{KvMachine, NodeClock, Now};
 
 fn request(ops: Vec<Op>) -> Request {
     let client = ClientId { born: 300, nonce: u64::MAX };
@@ -33,6 +36,41 @@ fn requests_that_write() {
     assert_encoded(
         &request(ops),
         "012c01(6)ffffffffffffffff05(7)04(7)0c(7)07(3)01(7)6b01(7)7608(3)01(7)6b01(7)76(4)0108(3)01(7)6b01(7)7601(4)08(3)01(7)6b01(7)7602(4)08(3)01(7)6b01(7)7603(3)01(7)770009(3)01(7)6b01(7)760a(3)01(7)6bd4feffffffffffff0b(3)01(7)6b0c(3)01(7)01(7)6b0d(3)01(7)6b04(3)01(7)770e(3)01(7)01(7)6b01(7)760f(3)01(7)01(7)6b01(7)76",
+    );
+}
+
+#[test]
+fn requests_with_time_and_the_state_that_they_leave() {
+    let key = || Bytes::from(b"k");
+    let change = |expiry| Op::Expire { key: key(), condition: Condition::Always, expiry };
+    let (condition, expiry) = (Condition::Absent, Expiry::AfterMillis(9));
+    let mut request = request(vec![
+        Op::SetExpiring { key: key(), value: b"v".into(), condition, get: false, expiry },
+        change(Expiry::Never),
+        change(Expiry::AtUnixMillis(300)),
+        change(Expiry::Keep),
+        Op::TimeToLive { key: key() },
+        Op::Index,
+        Op::Watch { db: 1, key: key() },
+        Op::IfUnchanged { watched: vec![Watched { db: 1, key: key(), token: 2 }], ops: 1 },
+        Op::Command {
+            db: 2,
+            protocol: Protocol::Resp3,
+            writes: true,
+            words: vec!["INCR".into(), key()],
+        },
+    ]);
+    let now = Now { monotonic: Duration::from_micros(7), wall: Duration::from_micros(8) };
+    request.stamp(NodeClock::default().stamp(3, now));
+    assert_encoded(
+        &request,
+        "012c01(6)ffffffffffffffff05(7)04(7)0a(7)10(3)01(7)6b01(7)7601(4)02(3)09(7)11(3)01(7)6b(8)11(3)01(7)6b(4)03(3)2c01(6)11(3)01(7)6b(4)01(3)12(3)01(7)6b13(3)14(3)0101(7)6b15(3)01(7)0101(7)6b02(7)01(3)16(3)0201(3)0102(7)04(7)494e435201(7)6b17(3)03(7)07(31)08(7)a08601(5)",
+    );
+    let mut machine = KvMachine::default();
+    machine.apply_at(301, request).unwrap();
+    assert_encoded(
+        &machine.to_bytes(),
+        "012801(6)05(8)01(7)2c01(6)ffffffffffffffff2d01(6)04(7)01(3)05(7)69(3)0109(7)01(3)02(3)01(7)02(3)01(7)02(3)01(7)02(3)2c01(6)02(3)2d01(6)02(3)02(7)01(3)07(3)04(7)3a310d0a0300f9ffffffffffffffff0108030001020201022001010101d6a3f8b1a0e8b4ee050101(4)d6113e0642d3dc0108(3)81ac02ad02016b76d6113e0642d3dc0906(3)01ad02016b31d6115802(3)8004(3)0100016b(8)d2(7)2801(14)",
     );
 }
 
