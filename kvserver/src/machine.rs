@@ -309,6 +309,10 @@ impl StateMachine for KvMachine {
         self.to_bytes()
     }
 
+    fn unsaved_bytes(&self) -> u64 {
+        self.data.tree.unsaved_bytes()
+    }
+
     fn state_bytes(&self) -> Option<u64> {
         self.data.tree.is_counted().then(|| self.data.tree.counted().record_bytes())
     }

@@ -78,3 +78,14 @@ fn the_clerk_works_at_any_node_and_status_shows_all() {
     assert_eq!(table.matches(" yes ").count(), 3, "all reachable:\n{table}");
     assert_eq!(table.matches(" leader ").count(), 1, "one leads:\n{table}");
 }
+
+#[test]
+fn short_commands_that_make_long_values_bring_a_snapshot_about() {
+    let nodes = Nodes::start();
+    let mut connection = nodes.redis(nodes.leader());
+    for key in 0..16 {
+        wait_for("a write", || connection.setrange::<_, _, ()>(key, (4 << 20) - 1, "x").ok());
+    }
+    let first_index = || nodes.status(1)?["members"][0]["status"]["first_index"].as_u64();
+    wait_for("a snapshot", || first_index().filter(|first| *first > 1));
+}

@@ -71,8 +71,7 @@ impl NodeClock {
         self.note(Reading { term: timing.clock.term, micros: timing.clock.micros, age: 0 }, now);
     }
 
-    /// Whether the entry with `ops` needs a stamp. Entries of a store that uses no time have none, so that nodes of 0.1.0
-    /// can read them.
+    /// Whether the entry with `ops` needs a stamp. A store that uses no time pays nothing for it.
     pub fn must_stamp(&self, ops: &[Op]) -> bool {
         self.timing.next_deadline.is_some() || ops.iter().any(Op::needs_time)
     }

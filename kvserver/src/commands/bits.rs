@@ -72,6 +72,7 @@ pub(crate) fn bitcount(call: &mut Call<'_>, words: &[Bytes]) -> Replied {
         [first, last] | [first, last, _] => integer(last)? < integer(first)? && integer(first)? < 0,
         _ => return Err(SYNTAX.into()),
     };
+    call.data.work_on(&words[1])?;
     let value = call.data.get(&words[1]).filter(|_| !is_reversed).unwrap_or_default();
     let masks = masks(bit_range(&words[2..], value.len())?);
     Ok(Reply::count(masks.map(|(n, mask)| (value[n] & mask).count_ones()).sum::<u32>()))
@@ -82,6 +83,7 @@ pub(crate) fn bitpos(call: &mut Call<'_>, words: &[Bytes]) -> Replied {
     let bit @ 0..=1 = integer(&words[2])? else {
         return Err("ERR The bit argument must be 1 or 0.".into());
     };
+    call.data.work_on(&words[1])?;
     let value = call.data.get(&words[1]);
     let bits = bit_range(&words[3..], value.map_or(0, <[u8]>::len))?;
     let Some(value) = value else { return Ok(Reply::Integer(-bit)) };

@@ -72,7 +72,7 @@ impl Spec<Run> {
         protocol: Protocol,
     ) -> Result<Planned, Refusal> {
         let values = match self.handler {
-            // Nodes of 0.1.0 know these operations, and no peer has to parse the words again.
+            // So no peer has to parse the words again.
             Run::Plan(plan) if db == 0 => return plan(Rest::new(words)),
             Run::Plan(plan) => plan(Rest::new(words.clone()))?.answer_bytes_max,
             _ if self.group == "scripting" => SCRIPT_REPLY_BYTES,

@@ -19,6 +19,7 @@ static CRC: Crc<u64> = Crc::<u64>::new(&CRC_64_REDIS);
 
 pub(crate) fn dump(call: &mut Call<'_>, words: &[Bytes]) -> Replied {
     let Some(value) = call.data.copy(&words[1])? else { return Ok(Reply::Null) };
+    call.data.budget.work(value.len())?;
     let len = (value.len() as u32).to_be_bytes();
     let mut payload = [&[0, 0x80], &len[..], &value, &RDB_VERSION.to_le_bytes()].concat();
     payload.extend(CRC.checksum(&payload).to_le_bytes());
@@ -53,6 +54,7 @@ pub(crate) fn restore(call: &mut Call<'_>, words: &[Bytes]) -> Replied {
         Some(_) => return Err("ERR Bad data format: only strings can be restored".into()),
         None => return Err("ERR DUMP payload version or checksum are wrong".into()),
     };
+    call.data.budget.work(value.len())?;
     call.data.set(&words[1], &value, expiry)?;
     Ok(Reply::ok())
 }

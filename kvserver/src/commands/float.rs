@@ -16,6 +16,8 @@ const PLACES: usize = 17;
 const SCALE: u128 = 10_u128.pow(PLACES as u32);
 
 pub(crate) fn incrbyfloat(call: &mut Call<'_>, words: &[Bytes]) -> Replied {
+    let digits = call.data.get(&words[1]).map_or(0, digits) + digits(&words[2]);
+    call.data.budget.work(digits * digits / 8)?;
     let before = call.data.get(&words[1]).map_or(Some(Number::ZERO), parse);
     let (before, by) = before.zip(parse(&words[2])).ok_or("ERR value is not a valid float")?;
     let sum = (before + by).value;
@@ -27,6 +29,17 @@ pub(crate) fn incrbyfloat(call: &mut Call<'_>, words: &[Bytes]) -> Replied {
     Ok(Reply::bulk(text))
 }
 
+/// About how many digits a number has without its exponent. To parse and print it takes the square of that.
+fn digits(text: &[u8]) -> usize {
+    let text = text.get(..TEXT_BYTES_MAX).unwrap_or(text);
+    let exponent = str::from_utf8(text).ok().and_then(exponent).unwrap_or(0);
+    TEXT_BYTES_MAX.min(text.len() + usize::from(exponent.unsigned_abs()))
+}
+
+fn exponent(text: &str) -> Option<i16> {
+    text.split_once(['e', 'E']).map_or(Some(0), |(_, exponent)| exponent.parse().ok())
+}
+
 /// A decimal number, or infinity.
 fn parse(text: &[u8]) -> Option<Number> {
     let text = str::from_utf8(text).ok().filter(|text| text.len() < TEXT_BYTES_MAX)?;
@@ -35,8 +48,7 @@ fn parse(text: &[u8]) -> Option<Number> {
     if text.contains(['i', 'I']) {
         return Some(Number::INFINITY);
     }
-    let exponent = text.split_once(['e', 'E']).map_or("0", |(_, exponent)| exponent);
-    exponent.parse::<i16>().ok()?;
+    exponent(text)?;
     let parsed = Number::from_str_r(text, Round::NearestTiesToEven).ok()?;
     let is_in_range = parsed.status == Status::OK || parsed.value.is_finite_non_zero();
     is_in_range.then_some(parsed.value)

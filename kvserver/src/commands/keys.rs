@@ -27,11 +27,6 @@ fn within<T>(data: &mut Database<'_>, db: u8, f: impl FnOnce(&mut Database<'_>) 
     result
 }
 
-/// The value of a key and its deadline.
-fn whole(data: &Database<'_>, key: &[u8]) -> Option<(Bytes, Option<u64>)> {
-    data.value(key).map(|value| (value.bytes.into(), value.deadline))
-}
-
 /// Copies the key `from` to the key `to` of the database `db`; whether it did.
 fn copy_to(
     data: &mut Database<'_>,
@@ -42,7 +37,7 @@ fn copy_to(
     if db == data.db && from == to {
         return Err(SAME.into());
     }
-    let Some((value, deadline)) = whole(data, from) else { return Ok(false) };
+    let Some((value, deadline)) = data.duplicate(from)? else { return Ok(false) };
     within(data, db, |data| {
         let is_free = replaces || data.get(to).is_none();
         if is_free {
@@ -132,14 +127,16 @@ pub(crate) fn swapdb(call: &mut Call<'_>, words: &[Bytes]) -> Replied {
     data.budget.work((bytes + 1024 * len) as usize)?;
     let take_all = |data: &mut Database<'_>| {
         let keys: Vec<Bytes> = data.keys_from(0).0.map(|(place, _)| place.key.into()).collect();
-        let all: Vec<_> =
-            keys.into_iter().filter_map(|key| Some((whole(data, &key)?, key))).collect();
+        let all: Vec<_> = keys
+            .into_iter()
+            .filter_map(|key| data.value(&key).map(|it| (it.bytes.to_vec(), it.deadline, key)))
+            .collect();
         data.clear();
         all
     };
     let taken = [first, second].map(|db| within(data, db, take_all));
     for (db, all) in [second, first].into_iter().zip(taken) {
-        for ((value, deadline), key) in all {
+        for (value, deadline, key) in all {
             within(data, db, |data| data.put(&key, &value, deadline))?;
         }
     }

@@ -103,7 +103,13 @@ fn command(call: &mut Call<'_>, words: &[Bytes], writes: bool) -> Result<Answer,
     Writer { out: &mut out, protocol }.reply(&reply);
     // Only the reply counts, not the values that the command has looked at.
     call.data.budget.bytes = room;
-    call.data.budget.spend(out.len())?;
+    if let Err(error) = call.data.budget.spend(out.len()) {
+        if !writes {
+            return Err(error);
+        }
+        // The write has taken effect, so it is answered. The operations behind it are refused.
+        call.data.budget.bytes = 0;
+    }
     Ok(Answer::Reply(out.into()))
 }
 

@@ -24,7 +24,9 @@ pub(crate) fn getrange(call: &mut Call<'_>, words: &[Bytes]) -> Replied {
     let (first, last) = (integer(&words[2])?, integer(&words[3])?);
     let is_reversed = last < first && first < 0;
     let value = call.data.get(&words[1]).filter(|_| !is_reversed).unwrap_or_default();
-    Ok(Reply::bulk(&value[range(first, last, value.len())]))
+    let range = range(first, last, value.len());
+    call.data.budget.spend(range.len())?;
+    Ok(Reply::bulk(&call.data.get(&words[1]).unwrap_or_default()[range]))
 }
 
 /// `SETRANGE key offset bytes`.
@@ -56,15 +58,16 @@ pub(crate) fn lcs(call: &mut Call<'_>, words: &[Bytes]) -> Replied {
     if only_len && indexes {
         return Err("ERR If you want both the length and indexes, please just use IDX.".into());
     }
-    let [a, b] = [1, 2].map(|n| call.data.get(&words[n]).unwrap_or_default().to_vec());
-    let cells = (a.len() + 1).saturating_mul(b.len() + 1);
+    let cells =
+        (call.data.work_on(&words[1])? + 1).saturating_mul(call.data.work_on(&words[2])? + 1);
     if cells > LCS_CELLS_MAX {
         return Err(format!(
             "ERR String too long for LCS: the product of the lengths exceeds {LCS_CELLS_MAX}"
         ));
     }
     call.data.budget.work(cells)?;
-    let pairs = common(&a, &b);
+    let [a, b] = [1, 2].map(|n| call.data.get(&words[n]).unwrap_or_default());
+    let pairs = common(a, b);
     if only_len {
         return Ok(Reply::count(pairs.len()));
     }

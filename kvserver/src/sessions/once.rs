@@ -153,6 +153,10 @@ impl<M: StateMachine<Output: Wire>> StateMachine for Once<M> {
         true
     }
 
+    fn unsaved_bytes(&self) -> u64 {
+        self.machine.unsaved_bytes()
+    }
+
     fn state_bytes(&self) -> Option<u64> {
         self.machine.state_bytes()
     }

@@ -16,6 +16,12 @@ const STEPS_OF_A_KEY: usize = 512;
 /// To compute on so many bytes takes about as long as to go through a key.
 const BYTES_OF_A_KEY: usize = 64;
 
+/// The operations of a request work on no more bytes than this.
+const WORK_BYTES_MAX: usize = 256 << 20;
+
+/// Work on so few bytes is never refused: other clients may have used up the request that they share.
+const FREE_BYTES: usize = 4096;
+
 /// What one request may take.
 #[derive(Clone, Debug)]
 pub(crate) struct Budget {
@@ -23,6 +29,8 @@ pub(crate) struct Budget {
     pub(crate) bytes: usize,
     /// How many keys were gone through.
     pub(crate) seen: usize,
+    /// On how many more bytes its operations may work.
+    pub(super) work_bytes: usize,
 }
 
 impl Default for Budget {
@@ -34,7 +42,7 @@ impl Default for Budget {
 impl Budget {
     /// One of so many bytes.
     pub(crate) const fn of(bytes: usize) -> Self {
-        Self { bytes, seen: 0 }
+        Self { bytes, seen: 0, work_bytes: WORK_BYTES_MAX }
     }
 
     /// Whether one more operation may go through keys.
@@ -55,13 +63,13 @@ impl Budget {
         Ok(pattern.is_none_or(|pattern| pattern.matches(key)))
     }
 
-    /// An operation is about to compute on so many bytes, which count as keys that are gone through.
+    /// An operation is about to copy, create or compute on so many bytes. A short command can ask for many, and every peer
+    /// does the work again at each restart.
     pub(crate) fn work(&mut self, bytes: usize) -> Result<(), OpError> {
-        let seen = self.seen.saturating_add(bytes / BYTES_OF_A_KEY);
-        if seen > KEYS_SEEN_BY_ONE {
-            return Err(OpError::AnswerTooLarge);
+        if bytes > FREE_BYTES {
+            self.work_bytes = self.work_bytes.checked_sub(bytes).ok_or(OpError::AnswerTooLarge)?;
         }
-        self.seen = seen;
+        self.seen += bytes / BYTES_OF_A_KEY;
         Ok(())
     }
 

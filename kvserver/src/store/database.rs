@@ -71,6 +71,22 @@ impl<'a> Database<'a> {
         Ok(value.map(Bytes::from))
     }
 
+    /// Takes the work of going through the value from the budget. Returns its length.
+    pub(crate) fn work_on(&mut self, key: &[u8]) -> Result<usize, OpError> {
+        let len = self.get(key).map_or(0, <[u8]>::len);
+        self.budget.work(len).map(|()| len)
+    }
+
+    /// A copy of the value, to be written again, and its deadline.
+    pub(crate) fn duplicate(
+        &mut self,
+        key: &[u8],
+    ) -> Result<Option<(Bytes, Option<u64>)>, OpError> {
+        let Some(value) = self.access.keyspace().get(&self.key(key)) else { return Ok(None) };
+        self.budget.work(value.bytes.len())?;
+        Ok(Some((value.bytes.into(), value.deadline)))
+    }
+
     /// The keys from `offset` behind the database's first position on, each with whether it is alive; and the budget.
     pub(crate) fn keys_from(
         &mut self,
@@ -115,7 +131,7 @@ impl<'a> Database<'a> {
 
     /// Gives a key another expiry; whether it exists.
     pub(crate) fn expire(&mut self, key: &[u8], expiry: Expiry) -> Result<bool, OpError> {
-        let Some(value) = self.get(key).map(Bytes::from) else { return Ok(false) };
+        let Some((value, _)) = self.duplicate(key)? else { return Ok(false) };
         self.set(key, &value, expiry).map(|()| true)
     }
 
@@ -138,7 +154,9 @@ impl<'a> Database<'a> {
     ) -> Result<T, OpError> {
         check_lengths(key, len_min)?;
         let key = self.key(key);
-        let (mut bytes, deadline) = match self.keyspace().get(&key).map(|value| value.deadline) {
+        let old = self.access.keyspace().get(&key);
+        self.budget.work(len_min.saturating_sub(old.unwrap_or_default().bytes.len()))?;
+        let (mut bytes, deadline) = match old.map(|value| value.deadline) {
             Some(deadline) => (self.keyspace_mut().tree.take_bytes(&key), deadline),
             None => (Vec::new(), None),
         };

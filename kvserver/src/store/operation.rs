@@ -36,6 +36,7 @@ pub(crate) const ANSWER_ITEM_BYTES: usize = 16;
 /// One operation on the store. `B` are its keys and values: its own, or borrowed from where it was
 /// decoded. An operation that names no database is on database 0.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum Op<B = Bytes> {
     /// The value: [`Answer::Bytes`] or [`Answer::Nil`].
     Get {
@@ -348,6 +349,7 @@ impl<B: AsRef<[u8]>> Condition<B> {
 
 /// What one operation comes back with.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum Answer {
     /// No such key, or a condition that did not hold.
     Nil,
@@ -395,6 +397,7 @@ impl Answer {
 
 /// Why an operation had no effect. Its text is that of the Redis protocol, without the first word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[non_exhaustive]
 pub enum OpError {
     /// The value is not a decimal number of 64 bits.
     #[error("value is not an integer or out of range")]
@@ -408,7 +411,7 @@ pub enum OpError {
     /// The value would be longer than [`VALUE_BYTES_MAX`].
     #[error("string exceeds maximum allowed size (proto-max-bulk-len)")]
     ValueTooLong,
-    /// The answers would be larger than [`ANSWER_BYTES_MAX`], or the request goes through all keys too often.
+    /// The answers would be larger than [`ANSWER_BYTES_MAX`], or the request goes through too many keys or bytes.
     #[error(
         "the reply would exceed {ANSWER_BYTES_MAX} bytes, or too many keys are gone through; ask for less at a time"
     )]

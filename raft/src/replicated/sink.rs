@@ -20,6 +20,9 @@ use crate::types::{Index, PeerId, Snapshot, SnapshotMeta};
 /// telling the state machine, would cost more.
 const WRITTEN_HERE_MAX: usize = 64 << 10;
 
+/// A state machine may hold so many unsaved bytes more than the longest log that a leader keeps for a follower.
+const UNSAVED_BYTES: u64 = 32 << 20;
+
 /// The state machine, and what the applier must know to serve it.
 pub(crate) struct MachineSink<M: StateMachine> {
     pub(crate) me: PeerId,
@@ -92,7 +95,9 @@ impl<M: StateMachine> MachineSink<M> {
         if is_mostly_deleted(self.last_state_bytes, state_bytes, least) {
             return Some(0);
         }
-        Some(log_limit(least, snapshot_bytes, most, self.me))
+        let limit = log_limit(least, snapshot_bytes, most, self.me);
+        let unsaved_max = limit.saturating_mul(3).saturating_add(UNSAVED_BYTES);
+        Some(if self.served.machine.unsaved_bytes() > unsaved_max { 0 } else { limit })
     }
 
     fn snapshot_if_log_is_long(&mut self, applied: Index, shared: &Shared) {

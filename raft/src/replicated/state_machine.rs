@@ -97,6 +97,12 @@ pub trait StateMachine: Send + 'static {
         None
     }
 
+    /// About how many bytes of memory the next snapshot would free. If short commands have made that much more than the log
+    /// may hold, the snapshot is taken early. Default: none.
+    fn unsaved_bytes(&self) -> u64 {
+        0
+    }
+
     /// The state as it is now, to be written by another thread while commands go on being applied
     /// here. No command is applied and no read served meanwhile, so this should not take longer than
     /// they do: what never changes is shared, and nothing large copied.

@@ -178,6 +178,10 @@ impl StateMachine for Group {
         self.adopt(store)
     }
 
+    fn unsaved_bytes(&self) -> u64 {
+        self.store.unsaved_bytes()
+    }
+
     fn state_bytes(&self) -> Option<u64> {
         self.store.state_bytes()
     }

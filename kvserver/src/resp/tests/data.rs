@@ -165,6 +165,18 @@ fn parts_of_strings_bits_and_fractions() {
     );
 }
 
+#[test]
+fn work_of_one_request_is_bounded() {
+    let mut talk = Talk::new();
+    talk.hold("SETRANGE k 4194303 x; MULTI");
+    talk.say(&"EXPIRE k 9\n".repeat(64));
+    let long =
+        "COPY k j\nSETRANGE j 99999 x\nBITCOUNT k\nBITPOS k 1\nPERSIST k\nINCRBYFLOAT j 1e4000";
+    let said = talk.say(&format!("{long}\nSETBIT short 1 1\nEXEC"));
+    assert_eq!(said.matches("ask for less").count(), long.lines().count(), "{said}");
+    talk.hold("EXISTS j; EXISTS short; TTL k => :0 :1 :9");
+}
+
 fn command(talk: &Talk, db: u8, writes: bool, words: &[&[u8]]) -> Answer {
     let words = words.iter().map(|word| (*word).into()).collect();
     let op = Op::Command { db, protocol: Protocol::Resp2, writes, words };

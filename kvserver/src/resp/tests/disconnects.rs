@@ -14,7 +14,8 @@ fn chatter(stream: &TcpStream) -> usize {
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
         scope.spawn(|| {
-            let (mut stream, commands) = (stream, "INCR n\r\n".repeat(100));
+            // The node executes the megabytes that wait in the socket. With a long key those are few commands.
+            let (mut stream, commands) = (stream, format!("INCR {:0200}\r\n", 0).repeat(100));
             let mut is_connected = true;
             while is_connected && !is_over.load(Ordering::Relaxed) {
                 is_connected = stream.write_all(commands.as_bytes()).is_ok();

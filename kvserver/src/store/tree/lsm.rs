@@ -22,8 +22,8 @@ use crate::store::tree::merge::{Merged, Source};
 use crate::store::tree::section::Section;
 use crate::store::tree::totals::{Total, Totals};
 
-/// A cleared space of more bytes than this is dropped by the snapshot thread: the applier would take too long.
-const DROPPED_BYTES_MAX: u64 = 256 << 10;
+/// A cleared space of more records than this is dropped by the snapshot thread: the applier would take too long.
+const DROPPED_MAX: usize = 4096;
 
 /// All keys and values.
 #[derive(Clone, Debug, Default)]
@@ -207,7 +207,7 @@ impl LsmTree {
     }
 
     fn discard(&mut self, space: Space) {
-        if space.record_bytes() > DROPPED_BYTES_MAX {
+        if space.len() > DROPPED_MAX {
             self.garbage.push(space);
         }
     }
@@ -250,6 +250,11 @@ impl LsmTree {
     /// The totals, without the writes since the tree ceased to count.
     pub(crate) fn counted(&self) -> &Totals {
         &self.totals
+    }
+
+    /// About how much memory the writes since the last freeze take, in bytes.
+    pub(crate) fn unsaved_bytes(&self) -> u64 {
+        self.newest.record_bytes() + self.garbage.iter().map(Space::record_bytes).sum::<u64>()
     }
 
     /// Whether the totals are known, so that to ask for them costs nothing.

@@ -89,6 +89,10 @@ impl IndexMut<u8> for MemTable {
 }
 
 impl Space {
+    pub(crate) fn len(&self) -> usize {
+        self.writes.len()
+    }
+
     pub(crate) fn record_bytes(&self) -> u64 {
         self.bytes + RECORD_HEAD_BYTES * self.writes.len() as u64
     }
