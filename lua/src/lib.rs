@@ -20,7 +20,10 @@
 //!   addresses, the order of a table's keys and the garbage collector follow from the script and its input alone.
 //! - **Bounded.** Each instruction (`vm/hook.rs`), library function and allocation costs *steps*. A script that has used
 //!   up its steps or its memory executes no further instruction, so it cannot catch that error.
-//! - **Sandboxed.** There are no files, no clock, no bytecode and no finalizers (`library`).
+//! - **Sandboxed.** There are no files, no real clock, no loading of bytecode and no finalizers (`library`).
+//!
+//! The text of NaN, `%d` of a number out of range, and a power of two literals (`2^0.3`) are left to the C library and the
+//! processor. Nodes must have the same architecture and C library to agree on them.
 //!
 //! A log is applied again after a restart. So the prices in steps and the content of the heap are part of the log's format:
 //! `tests/scripts/determinism.rs` pins them.

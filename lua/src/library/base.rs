@@ -46,7 +46,7 @@ pub(super) const ITERATORS: [(&str, Native, Native); 2] = [
 
 pub(super) const COROUTINE: &[(&str, Native)] = &[
     ("create", CHEAP),
-    ("resume", |lua| lua.charge_error().map(|()| Builtin)),
+    ("resume", |lua| lua.charge_code().map(|()| Builtin)),
     ("running", CHEAP),
     ("status", CHEAP),
     ("wrap", CHEAP),

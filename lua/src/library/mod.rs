@@ -16,6 +16,7 @@ mod structs;
 mod table;
 
 use crate::vm::calls::{Native, Return};
+use crate::vm::meter::STEPS_MAX;
 use crate::vm::stack::{Item, Result, Stack, fail};
 
 const GLOBALS: i32 = 1;
@@ -32,6 +33,7 @@ pub(crate) fn install(lua: &mut Stack<'_>) -> Result {
     open(lua, "coroutine", base::COROUTINE)?;
     open(lua, "string", string::FUNCTIONS)?;
     open(lua, "math", math::FUNCTIONS)?;
+    open(lua, "os", &[("clock", clock)])?;
     open(lua, "bit", bit::FUNCTIONS)?;
     open(lua, "cmsgpack", msgpack::FUNCTIONS)?;
     open(lua, "struct", structs::FUNCTIONS)?;
@@ -83,6 +85,12 @@ fn open(lua: &mut Stack<'_>, name: &str, functions: &[(&str, Native)]) -> Result
         set(lua, name)?;
     }
     Ok(())
+}
+
+/// Counts steps instead of processor time.
+fn clock(lua: &mut Stack<'_>) -> Result<Return> {
+    const STEPS_PER_SECOND: f64 = 25e6;
+    lua.result(Item::Number((STEPS_MAX as f64 - lua.meter().left() as f64) / STEPS_PER_SECOND))
 }
 
 fn unknown_global(lua: &mut Stack<'_>) -> Result<Return> {

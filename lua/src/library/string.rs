@@ -13,6 +13,7 @@ use crate::vm::stack::{Item, Result, Stack, bad_argument, fail};
 pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("byte", slices),
     ("char", scans),
+    ("dump", |lua| lua.charge_code().map(|()| Return::Builtin)),
     ("find", find),
     ("format", format),
     ("gfind", gmatch),

@@ -140,7 +140,7 @@ fn unpack(lua: &mut Stack<'_>) -> Result<Return> {
     lua.resize(2);
     while let Some(Field { letter, offset, mut len }) = format.field(end)? {
         if (letter, len) == (b'c', 0) {
-            let Item::Number(previous) = lua.item(-1) else {
+            let (3.., Ok(previous)) = (lua.len(), lua.number(-1)) else {
                 return fail("format 'c0' needs a previous size");
             };
             len = previous as i64 as usize;

@@ -124,13 +124,13 @@ impl Stack<'_> {
         if unsafe { ffi::lua_pcall(self.state, arguments, results, handler) } == 0 {
             return self.spend(4 + self.len() as usize / 8);
         }
-        self.charge_error()?;
+        self.charge_code()?;
         self.charge_string(-1)?;
         Err(Fault::Thrown)
     }
 
-    /// To name a variable in an error, Lua goes through the code of the function.
-    pub(crate) fn charge_error(&self) -> Result {
+    /// Pays for going through the code of a function, as Lua does to name a variable in an error.
+    pub(crate) fn charge_code(&self) -> Result {
         self.spend(50 + self.shared.source_bytes.get() / 4)
     }
 

@@ -37,11 +37,14 @@ fn the_shebang_declares_whether_a_script_writes() {
 
 #[test]
 fn files_bytecode_and_finalizers_are_out_of_reach() {
-    for name in ["io", "os", "debug", "require", "dofile", "loadfile", "print", "newproxy"] {
+    for name in ["io", "debug", "require", "dofile", "loadfile", "print", "newproxy"] {
         assert_eq!(answer(&format!("return type(rawget(_G, '{name}'))")), "<nil>");
     }
-    assert_eq!(answer("return type(string.dump)"), "<nil>");
-    assert_eq!(answer("return select(2, loadstring('\\27Lua'))"), "<bytecode is not accepted>");
+    assert_eq!(answer("return {(next(os)), (next(os, 'clock'))}"), "[<clock>]");
+    assert_eq!(
+        answer("return select(2, loadstring(string.dump(function() end)))"),
+        "<bytecode is not accepted>"
+    );
     assert!(answer("\x1bLua").ends_with("bytecode is not accepted"));
     assert!(
         answer("return function(a, b, c, d, e, f, ...) end").ends_with("parameters before '...'")

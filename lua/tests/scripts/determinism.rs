@@ -17,7 +17,7 @@ const PROBE: &str = "
     for key, i in pairs(by_object) do seen[#seen + 1] = tostring(key) .. i end
     for _, i in pairs(weak) do seen[#seen + 1] = i end
     for name, value in pairs(_G) do seen[#seen + 1] = name .. tostring(value) end
-    return {seen, #by_object, gcinfo(), collectgarbage('count') * 1024, math.random(1e9), cjson.encode(1 / 3),
+    return {seen, #by_object, gcinfo(), os.clock() * 1e9, collectgarbage('count') * 1024, math.random(1e9), cjson.encode(1 / 3),
         type(redis.call('get', 'k')), struct.pack('ddd', ARGV[2] ^ 0.3, math.exp(0.7), math.sin(1e9))}";
 
 #[test]
@@ -47,7 +47,7 @@ fn addresses_and_prices_are_the_same_in_every_build() {
     let compiled = sources.filter(|source| Script::new(source.as_bytes()).is_ok());
     let steps = compiled.map(|source| run(source).steps).sum::<u64>() + probe.steps;
     let hash = sha1_hex(show(&probe.reply.unwrap()).as_bytes());
-    assert_eq!((&hash[..16], steps), ("622aa9abb384a76e", 701_051));
+    assert_eq!((&hash[..16], steps), ("d8150e5be232e024", 702_259));
 }
 
 #[test]
