@@ -140,7 +140,8 @@ fn a_lock_that_is_deleted_or_cannot_be_renewed_ends_its_command() {
     assert!(holder.remark().contains("a client has changed it"));
 
     let mut holder = Holder::start(&nodes, "5s", STUBBORN);
-    let [_, sleeper] = holder.numbers();
+    let [keeper, sleeper] = holder.numbers();
+    kill_process(Pid::from_raw(keeper).unwrap(), Signal::STOP).unwrap();
     (1..=2).for_each(|id| nodes.kill(id));
     assert_eq!((holder.code(), lives(sleeper)), (Some(6), false));
     assert!(holder.remark().contains("did not renew it in time"));

@@ -48,7 +48,8 @@ fn watch_keeper() -> anyhow::Result<u8> {
         }
         for info in signals.wait() {
             let signal = match info.si_signo {
-                SIGCHLD => None,
+                // A keeper that stays stopped would let the command outlive the lock.
+                SIGCHLD => Some(Signal::CONT),
                 SIGINT | SIGQUIT if info.si_code == SI_KERNEL => Some(keeper::INTERRUPTED),
                 other => Signal::from_named_raw(other),
             };
