@@ -11,8 +11,8 @@ use crate::store::operation::{Op, VALUE_BYTES_MAX};
 const SHORT_REPLY_BYTES: usize = 1024;
 const WORD_REPLY_BYTES: usize = 16;
 
-/// The room that a request keeps for the reply of a script. Most replies are far shorter, so a longer one finds room too.
-const SCRIPT_REPLY_BYTES: usize = 128 << 10;
+/// The room that a request keeps for the reply of a script. A longer reply may find room too.
+pub(crate) const SCRIPT_REPLY_BYTES: usize = 128 << 10;
 
 /// The reply to a command, or the text of an error.
 pub(crate) type Replied<T = Reply> = Result<T, Refusal>;

@@ -8,22 +8,44 @@ use crate::commands::call::{Call, Replied, Run};
 use crate::commands::plan::database;
 use crate::commands::spec::{Spec, Words};
 use crate::reply::Reply;
+use crate::store::operation::OpError;
 
 /// The store keeps each version of a value until the script ends, so this price also bounds that memory, to 120 MB.
 const WRITTEN_PER_STEP: usize = 4;
 const READ_PER_STEP: usize = 16;
 const STEPS_PER_KEY_SEEN: usize = 10;
 
-/// For commands that merge all tables of the store, or compute with long numbers.
-const SLOW_COMMAND_STEPS: usize = 2000;
+/// Commands that merge all tables of the store, or compute with long numbers.
+const SLOW: [&str; 6] = ["flushall", "incrbyfloat", "keys", "randomkey", "scan", "swapdb"];
+const SLOW_STEPS: usize = 2000;
 
 /// Commands of the front end that a script has too.
 const OWN: [&str; 3] = ["echo", "ping", "select"];
 
-/// Commands of the front end. They are about one connection or one node, and so would differ between peers.
-const FORBIDDEN: [&str; 16] = [
-    "auth", "client", "cluster", "command", "config", "discard", "exec", "function", "hello",
-    "info", "multi", "quit", "role", "unwatch", "wait", "watch",
+/// Commands that wait, and commands about one connection or one node, which would differ between peers.
+const FORBIDDEN: [&str; 22] = [
+    "auth",
+    "blmove",
+    "blpop",
+    "brpop",
+    "brpoplpush",
+    "bzpopmax",
+    "bzpopmin",
+    "client",
+    "cluster",
+    "command",
+    "config",
+    "discard",
+    "exec",
+    "function",
+    "hello",
+    "info",
+    "multi",
+    "quit",
+    "role",
+    "unwatch",
+    "wait",
+    "watch",
 ];
 
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
@@ -32,6 +54,9 @@ const WRONG_NUMBER: &str = "ERR Wrong number of args calling Redis command from 
 pub(super) struct Host<'a, 'b> {
     pub(super) call: &'a mut Call<'b>,
     pub(super) may_write: bool,
+    /// A command has exceeded the request's budget, which ends the script. Other clients may be the cause, so the script
+    /// must not stay half done.
+    pub(super) is_over_budget: bool,
 }
 
 fn find<'a>(names: &[&'a str], word: &[u8]) -> Option<&'a str> {
@@ -44,7 +69,7 @@ impl lua::Host for Host<'_, '_> {
         let (before, written) = (self.call.data.budget.clone(), self.written_bytes());
         let (replied, mut steps) = match self.call.commands.resolve(&words) {
             Ok(spec) => {
-                let steps = self.uncounted_steps(spec, &words);
+                let steps = if SLOW.contains(&spec.name) { SLOW_STEPS } else { 0 };
                 (self.on_data(spec, &words), steps)
             }
             Err(_) => (self.on_connection(&words), 0),
@@ -55,7 +80,10 @@ impl lua::Host for Host<'_, '_> {
             + (budget.seen - before.seen) * STEPS_PER_KEY_SEEN;
         // This reply is no part of the request's answers.
         budget.bytes = before.bytes;
-        (replies::for_script(replied.unwrap_or_else(Reply::Error)), steps as u64)
+        let reply = replied.unwrap_or_else(Reply::Error);
+        self.is_over_budget =
+            reply.error_text().is_some_and(|text| text == String::from(OpError::AnswerTooLarge));
+        (replies::for_script(reply), if self.is_over_budget { u64::MAX } else { steps as u64 })
     }
 
     fn knows(&self, name: &[u8]) -> bool {
@@ -67,20 +95,6 @@ impl lua::Host for Host<'_, '_> {
 impl Host<'_, '_> {
     fn written_bytes(&self) -> usize {
         self.call.data.keyspace().tree.undo_bytes()
-    }
-
-    /// The work of a command that shows neither in the budget nor in its writes.
-    fn uncounted_steps(&self, spec: &Spec<Run>, words: &[Bytes]) -> usize {
-        match (spec.name, spec.handler) {
-            ("scan" | "keys" | "randomkey" | "swapdb" | "flushall" | "incrbyfloat", _) => {
-                SLOW_COMMAND_STEPS
-            }
-            (_, Run::Plan(_)) | ("getbit" | "getrange" | "bitfield_ro", _) => 0,
-            _ => {
-                let values = spec.keys_in(words).filter_map(|key| self.call.data.get(key));
-                values.map(|value| value.len() / READ_PER_STEP).sum()
-            }
-        }
     }
 
     fn on_data(&mut self, spec: &Spec<Run>, words: &[Bytes]) -> Replied {

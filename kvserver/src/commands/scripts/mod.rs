@@ -10,12 +10,13 @@ use oarlock_lua::{self as lua, STEPS_MAX, Script};
 
 use crate::bytes::Bytes;
 use crate::commands::call::Run::{self, Container, Eval, Read, Write};
-use crate::commands::call::{Call, Replied};
+use crate::commands::call::{Call, Replied, SCRIPT_REPLY_BYTES};
 use crate::commands::plan::{Refusal, integer};
 use crate::commands::spec::{Spec, table};
 use crate::reply::{Reply, Writer};
+use crate::store::budget::Budget;
 use crate::store::key::hash;
-use crate::store::operation::OpError;
+use crate::store::operation::{ANSWER_BYTES_MAX, OpError};
 use cache::Origin;
 use host::Host;
 
@@ -26,6 +27,9 @@ const STEPS_MIN: u64 = 10_000;
 
 const OUT_OF_STEPS: &str =
     "TRYAGAIN other scripts of the same batch took too many steps; nothing was done";
+
+const OUT_OF_ROOM: &str =
+    "TRYAGAIN other replies of the same batch took too much room; nothing was done";
 
 pub(super) static TABLE: &[Spec<Run>] = table! {
     "eval" -3 ["noscript stale movablekeys"] (0, 0, 0) ["RW access update"] scripting "2.6.0"
@@ -141,16 +145,17 @@ fn run(
         keyspace.tree.begin();
     }
     let may_write = script.declares_writes().unwrap_or(writes);
-    let outcome = script.run(input, &mut Host { call, may_write });
+    let mut host = Host { call, may_write, is_over_budget: false };
+    let outcome = script.run(input, &mut host);
+    let is_over_budget = host.is_over_budget;
     call.script_steps += outcome.steps;
     let result = match outcome.reply {
         Ok(reply) => {
             let mut out = Vec::new();
             replies::write(&reply, &mut Writer { out: &mut out, protocol });
-            // Half of the room stays for the operations that follow.
-            let fits = call.data.budget.clone().spend(2 * out.len()).is_ok();
-            if fits { Ok(out) } else { Err(OpError::AnswerTooLarge.into()) }
+            check_room(call, out.len()).map(|()| out)
         }
+        Err(_) if is_over_budget => Err(OpError::AnswerTooLarge.into()),
         Err(lua::Exceeded::Steps) if steps < STEPS_MAX => Err(OUT_OF_STEPS.into()),
         Err(limit) => Err(format!(
             "ERR {limit}; nothing was done. Do less in one call. script: {}",
@@ -163,6 +168,16 @@ fn run(
         None => {}
     }
     result
+}
+
+/// Replies beyond their reserved room share one half of the request's, so that the other half stays for other clients.
+fn check_room(call: &Call<'_>, len: usize) -> Result<(), Refusal> {
+    let kept = if len > SCRIPT_REPLY_BYTES { ANSWER_BYTES_MAX / 2 } else { 0 };
+    call.data.budget.clone().spend(kept + len).map_err(|too_large| {
+        let fits_alone = Budget::default().spend(kept + len).is_ok();
+        // The front end itself asks again for a read that was too large.
+        if fits_alone && call.data.index > 0 { OUT_OF_ROOM.into() } else { too_large.into() }
+    })
 }
 
 #[cfg(test)]

@@ -79,6 +79,10 @@ fn a_limit_takes_the_writes_back_and_an_error_does_not() {
             "while true do redis.call('setrange', 'b', 4e6, 'x') end",
             "-ERR the script exceeded its limit",
         ),
+        (
+            "redis.call('setrange', 98, 4e6, 'x') redis.pcall('mget', ('b'):rep(13):byte(1, -1))",
+            "Error(AnswerTooLarge)",
+        ),
         ("string.rep('x', 1e9)", "-ERR the script exceeded 67108864 bytes"),
         ("local s = ('x'):rep(9e6) return {s, s, s}", "Error(AnswerTooLarge)"),
     ] {
@@ -98,6 +102,15 @@ fn endless_scripts_share_a_limit_and_short_ones_still_run() {
     let replies = Peers::default().apply(ops);
     let codes: Vec<_> = replies.iter().filter_map(|reply| reply.split(' ').next()).collect();
     assert_eq!(codes, ["-ERR", "-ERR", "-ERR", "-ERR", "-TRYAGAIN", "-TRYAGAIN", ":1"]);
+}
+
+#[test]
+fn long_replies_leave_room_for_other_clients() {
+    let mut ops = vec![op(&["eval", "redis.call('incr', 'n') return ('x'):rep(1e7)", "0"]); 3];
+    ops.push(op(&["get", "n"]));
+    let replies = Peers::default().apply(ops);
+    assert!(replies[2].starts_with("-TRYAGAIN"));
+    assert_eq!(replies[3], "$1 2");
 }
 
 #[test]
