@@ -166,6 +166,23 @@ impl<'a> Database<'a> {
         Ok(result)
     }
 
+    /// Adds to the end of a value, which keeps its deadline, or sets it. Returns the new length.
+    pub(crate) fn append(&mut self, key: &[u8], more: &[u8]) -> Result<usize, OpError> {
+        let key = self.key(key);
+        let old = self.keyspace().get(&key).unwrap_or_default();
+        let (len, deadline) = (old.bytes.len() + more.len(), old.deadline);
+        check_lengths(key.place().key, len)?;
+        let bytes = if old.bytes.is_empty() {
+            Bytes::in_entry(more, self.entry)
+        } else {
+            let mut bytes = self.keyspace_mut().tree.take_bytes(&key);
+            bytes.extend_from_slice(more);
+            bytes.into()
+        };
+        self.write(key, bytes, deadline);
+        Ok(len)
+    }
+
     /// Deletes a key; whether it existed.
     pub(crate) fn remove(&mut self, key: &[u8]) -> bool {
         let key = self.key(key);

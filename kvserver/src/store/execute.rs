@@ -124,14 +124,6 @@ impl Database<'_> {
         Ok(if holds && !get { Answer::Ok } else { value(before) })
     }
 
-    fn append(&mut self, key: &[u8], more: &[u8]) -> Result<usize, OpError> {
-        let Some(len) = self.get(key).map(<[u8]>::len) else {
-            return self.put(key, more, None).map(|()| more.len());
-        };
-        self.edit(key, len + more.len(), |bytes| bytes[len..].copy_from_slice(more))?;
-        Ok(len + more.len())
-    }
-
     fn add(&mut self, key: &[u8], by: i64) -> Result<i64, OpError> {
         let old = self.value(key);
         let before = old.map_or(Some(0), |old| parse_integer(old.bytes));
