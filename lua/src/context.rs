@@ -2,7 +2,7 @@
 
 /// Executes the commands of a script.
 pub trait Host {
-    /// Executes a command of one word or more. Returns the reply, and the steps (of about 10 ns) that the command took
+    /// Executes a command of one word or more. Returns the reply, and the steps (of about 20 ns) that the command took
     /// besides copying its words and its reply. Both must be the same at every node.
     fn call(&mut self, words: &[&[u8]]) -> (Reply, u64);
 

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::fmt;
 
-/// The most steps of one run. A step is one simple instruction, or other work of about 10 ns.
+/// The most steps of one run. A step is one simple instruction, or other work of about 20 ns.
 pub const STEPS_MAX: u64 = 30_000_000;
 
 /// The most memory of one run, in bytes.
