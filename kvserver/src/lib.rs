@@ -52,6 +52,16 @@ pub use store::operation::{
     PATTERN_BYTES_MAX, VALUE_BYTES_MAX, Watched,
 };
 
+/// What `oarlock-shards` needs to make a server one of several groups.
+#[doc(hidden)]
+pub mod sharding {
+    pub use crate::commands::scope::Scope;
+    pub use crate::commands::scope_of;
+    pub use crate::machine::sharded::Gate;
+    pub use crate::store::execute::CURSORS_PER_SLOT;
+    pub use crate::store::keyspace::Sharding;
+}
+
 /// Joins a thread that is about to end; its panic, if any, goes on here.
 fn join(thread: JoinHandle<()>) {
     if let Err(panic) = thread.join()

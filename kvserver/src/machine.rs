@@ -1,7 +1,7 @@
 //! The replicated state machine: keys and values, and the sessions that make each request count once.
 //! Pure: its state depends on the log alone.
 
-mod sharded;
+pub(crate) mod sharded;
 
 use std::cell::OnceCell;
 use std::fmt;
@@ -85,6 +85,7 @@ pub struct KvMachine {
     data: Keyspace,
     /// The state of a machine that is built around this one. It is part of every snapshot.
     annex: Vec<u8>,
+    gate: Option<Box<dyn sharded::Gate>>,
     sessions: SessionTable<Answers>,
     limits: Limits,
     gauges: Arc<Gauges>,
@@ -107,6 +108,7 @@ impl KvMachine {
         Self {
             data: Keyspace::default(),
             annex: Vec::new(),
+            gate: None,
             sessions: SessionTable::new(limits),
             limits,
             gauges: Arc::default(),
@@ -170,8 +172,9 @@ impl KvMachine {
             Admission::Remembered(answers) => Ok(answers),
             Admission::Refused(reason) => Err(reason),
             Admission::Execute => {
-                let answers =
-                    commands::execute(Database::writing(&mut self.data, index, entry), &ops);
+                let answers = self.apply_at_gate(index, &ops).unwrap_or_else(|| {
+                    commands::execute(Database::writing(&mut self.data, index, entry), &ops)
+                });
                 self.sessions.remember(client, seq, Some(answers.clone()));
                 Ok(answers)
             }
@@ -186,6 +189,7 @@ impl KvMachine {
         self.data.clock = self.data.clock.after(stamp).ok_or(Refused::TooEarly)?;
         let swept = self.data.sweep(SWEPT_KEYS + ops);
         self.key_counts.lock().expired += swept as u64;
+        self.note_written();
         Ok(())
     }
 
@@ -195,37 +199,40 @@ impl KvMachine {
     ///
     /// If one of them does not only read: that has no place outside the log.
     pub fn read(&self, ops: &[Op]) -> Answers {
-        commands::execute(Database::reading(&self.data, self.data.clock), ops)
+        self.read_through_gate(ops, self.data.clock)
     }
 
     /// [`read`](Self::read) at a leader: times to live are counted from its `stamp`, not from the last one in the log.
     pub fn read_at(&self, ops: &[Op], stamp: &Stamp) -> Answers {
         let clock = self.data.clock.after(stamp).unwrap_or(self.data.clock);
-        commands::execute(Database::reading(&self.data, clock), ops)
+        self.read_through_gate(ops, clock)
     }
 
     /// The whole state as bytes; equal states give equal bytes.
     pub fn to_bytes(&self) -> Vec<u8> {
-        snapshot::encode(&self.sessions, &self.data, &self.annex)
+        snapshot::encode(&self.sessions, &self.data, &self.current_annex())
     }
 
     /// Replaces the state by that of `bytes`. On an error, which says what is wrong with them, the state stays as it was.
     pub fn replace_by(&mut self, bytes: &[u8]) -> Result<(), String> {
         let content = Snapshot::new(SnapshotMeta::default(), Arc::new(bytes.to_vec()));
-        self.replace(snapshot::decode(&content, self.limits)?);
-        Ok(())
+        self.replace(snapshot::decode(&content, self.limits)?)
     }
 
     /// [`replace_by`](Self::replace_by), for a snapshot that storage has verified: keys and values stay in it.
     pub fn replace_by_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), String> {
-        self.replace(snapshot::open(snapshot, self.limits)?);
-        Ok(())
+        self.replace(snapshot::open(snapshot, self.limits)?)
     }
 
-    fn replace(&mut self, state: snapshot::State) {
+    fn replace(&mut self, mut state: snapshot::State) -> Result<(), String> {
+        if let Some(gate) = &mut self.gate {
+            gate.restore(&state.2)?;
+            state.1.sharding = gate.sharding();
+        }
         (self.sessions, self.data, self.annex) = state;
         self.has_frozen = false;
         self.publish();
+        Ok(())
     }
 
     /// The state as it is now, to be written while this one goes on changing. Copies a pointer for
@@ -240,7 +247,7 @@ impl KvMachine {
         let data = self.data.tree.freeze(current, sessions_bytes, policy);
         let totals = self.data.tree.totals();
         FrozenKv {
-            head: Head::new(&self.sessions, &self.data, &self.annex),
+            head: Head::new(&self.sessions, &self.data, &self.current_annex()),
             len_hint: sessions_bytes + data.len_to_write(&totals),
             below: data.kept_parts(),
             data,

@@ -132,7 +132,7 @@ impl Writer<'_> {
                 }
             }
             Answer::Reply(bytes) => self.out.extend_from_slice(bytes),
-            Answer::Error(error) => self.error(&format!("ERR {error}")),
+            Answer::Error(error) => self.error(&String::from(*error)),
         }
     }
 

@@ -12,6 +12,7 @@ use oarlock_storage::Persister;
 use parking_lot::Mutex;
 
 use crate::machine::KvMachine;
+use crate::machine::sharded::Gate;
 use crate::service::client::LocalClient;
 use crate::service::handler::KvService;
 use crate::service::messages::Request;
@@ -106,7 +107,22 @@ impl KvServer {
         persister: Box<dyn Persister>,
         options: KvOptions,
     ) -> Result<Self, OpenError> {
+        Self::open_behind(None, me, cluster, persister, options)
+    }
+
+    /// [`open_in`](Self::open_in), as a group that may be one of several.
+    #[doc(hidden)]
+    pub fn open_behind(
+        gate: Option<Box<dyn Gate>>,
+        me: PeerId,
+        cluster: Cluster,
+        persister: Box<dyn Persister>,
+        options: KvOptions,
+    ) -> Result<Self, OpenError> {
         let (mut machine, time) = (KvMachine::new(options.limits), Timekeeper::new());
+        if let Some(gate) = gate {
+            machine.set_gate(gate);
+        }
         let (gauges, key_counts) = (machine.gauges(), Arc::clone(&machine.key_counts));
         let keeper = Arc::clone(&time);
         machine.on_timing(move |timing| keeper.observe(timing));

@@ -12,6 +12,7 @@ mod expiry;
 mod float;
 mod keys;
 pub(crate) mod plan;
+pub(crate) mod scope;
 #[cfg(feature = "scripts")]
 mod scripts;
 pub(crate) mod spec;
@@ -21,9 +22,11 @@ pub(crate) mod table;
 use crate::bytes::Bytes;
 use crate::reply::{Protocol, Reply, Writer};
 use crate::store::database::Database;
-use crate::store::key::DATABASES;
+use crate::store::execute::CURSORS_PER_SLOT;
+use crate::store::key::{DATABASES, SLOTS};
 use crate::store::operation::{Answer, Answers, Op, OpError};
 use call::Call;
+use scope::Scope;
 use spec::Words;
 use table::DATA_COMMANDS;
 
@@ -66,6 +69,7 @@ pub(crate) fn execute<B: AsRef<[u8]>>(data: Database<'_>, ops: &[Op<B>]) -> Answ
             call.data.db = 0;
             answer
         }
+        Op::Sharded { .. } => Answer::Nil,
         Op::IfUnchanged { ops, .. } => {
             let answer = call.data.execute(op);
             skipped = if answer == Answer::Ok { 0 } else { *ops };
@@ -137,6 +141,31 @@ pub fn keys_of(op: &Op) -> Vec<&[u8]> {
             let spec = DATA_COMMANDS.resolve(words).into_iter();
             spec.flat_map(|spec| spec.keys_in(words)).map(AsRef::as_ref).collect()
         }
-        Op::DbSize | Op::Scan { .. } | Op::Keys { .. } | Op::Index | Op::Stamp(_) => Vec::new(),
+        Op::DbSize
+        | Op::Scan { .. }
+        | Op::Keys { .. }
+        | Op::Index
+        | Op::Stamp(_)
+        | Op::Sharded { .. } => Vec::new(),
+    }
+}
+
+/// Which groups of a sharded store `op` needs; an error if none can execute it.
+pub fn scope_of(op: &Op) -> Result<Scope, OpError> {
+    match op {
+        Op::DbSize | Op::Keys { .. } => Ok(Scope::AllKeys),
+        Op::Scan { cursor, .. } => {
+            Ok(Scope::Slot((cursor / CURSORS_PER_SLOT).min(u64::from(SLOTS - 1)) as u16))
+        }
+        Op::Watch { db: 1.., .. } | Op::Sharded { .. } => Err(OpError::NeedsOneGroup),
+        Op::Command { db, words, .. } => match DATA_COMMANDS.resolve(words) {
+            // These travel as operations, whose answers can be merged.
+            Ok(spec) if matches!(spec.name, "dbsize" | "keys" | "scan") => {
+                Err(OpError::NeedsOneGroup)
+            }
+            Ok(spec) => Scope::of_command(*db, spec, words),
+            Err(_) => Ok(Scope::Any),
+        },
+        _ => Scope::of_keys(keys_of(op)),
     }
 }

@@ -10,6 +10,7 @@
 //! An operation that fails does so alone. A request that fails as a whole fails for all its clients.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -91,8 +92,13 @@ impl Batches {
             while let Some((ops, parts)) = self.lanes[kind as usize].next(now) {
                 let events = Arc::clone(&self.events);
                 let result = Err(ExecuteError::Stopped);
+                let transactions = transactions_in(&parts);
                 let delivery = Delivery { events, kind, asked_at: now, parts, result };
-                self.store.execute_with(ops, Box::new(move |result| delivery.deliver(result)));
+                self.store.execute_batch(
+                    ops,
+                    transactions,
+                    Box::new(move |result| delivery.deliver(result)),
+                );
             }
         }
     }
@@ -101,6 +107,16 @@ impl Batches {
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.lanes.iter().filter_map(Lane::deadline).min()
     }
+}
+
+/// Where the operations of each transaction are in a request.
+fn transactions_in(parts: &[Part]) -> Vec<Range<usize>> {
+    let mut end = 0;
+    let range = |part: &Part| {
+        end += part.ops;
+        part.is_transaction.then_some(end - part.ops..end)
+    };
+    parts.iter().filter_map(range).collect()
 }
 
 /// Commands of one kind, oldest first.
@@ -161,7 +177,12 @@ impl Lane {
             }
             let Some(Waiting { token, ask, returns, .. }) = self.waiting.pop_front() else { break };
             self.bytes -= ask.bytes;
-            parts.push(Part { token, ops: ask.ops.len(), returns });
+            parts.push(Part {
+                token,
+                ops: ask.ops.len(),
+                is_transaction: ask.is_transaction,
+                returns,
+            });
             ops.extend(ask.ops);
         }
         Some((ops, parts))

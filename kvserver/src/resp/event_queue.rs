@@ -44,6 +44,7 @@ pub(super) struct Answered {
 pub(super) struct Part {
     pub(super) token: u64,
     pub(super) ops: usize,
+    pub(super) is_transaction: bool,
     /// Whether the client is likely to send its next command at once.
     pub(super) returns: bool,
 }

@@ -46,8 +46,10 @@ pub use parse::{ParseLimits, Parser, ProtocolError, Words};
 pub use server_state::{FrontEnd, RespOptions};
 pub use serving::OtherProtocol;
 
+use std::ops::Range;
 use std::sync::Arc;
 
+use oarlock_raft::PeerId;
 use oarlock_rpc::promise;
 
 #[expect(deprecated, reason = "`Store::line` makes one")]
@@ -65,6 +67,18 @@ pub trait Store: Send + Sync + 'static {
     /// Executes `ops` together, in order, and exactly once if at all. Does not wait: `done` gets the
     /// result, once, in bounded time, perhaps on this thread. It does not wait either.
     fn execute_with(&self, ops: Vec<Op>, done: Done);
+
+    /// The same for the commands of many clients. Only the operations within each of `transactions` must be executed
+    /// together. Default: all are.
+    fn execute_batch(&self, ops: Vec<Op>, transactions: Vec<Range<usize>>, done: Done) {
+        drop(transactions);
+        self.execute_with(ops, done);
+    }
+
+    /// If the store has several groups: all slots in order, with the node that leads each range. Does not wait.
+    fn slot_leaders(&self) -> Option<Vec<(Range<u16>, PeerId)>> {
+        None
+    }
 
     /// [`execute_with`](Self::execute_with) for callers that can wait.
     fn execute(&self, ops: Vec<Op>) -> Result<Answers, ExecuteError> {

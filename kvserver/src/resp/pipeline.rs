@@ -31,6 +31,8 @@ pub(super) struct StoreRequest {
     /// The most bytes that their answers may have. It matters only if other clients' operations share the request.
     pub(super) answer_bytes_max: usize,
     pub(super) sharing: Sharing,
+    /// Whether the client relies on their being one atomic step.
+    pub(super) is_transaction: bool,
 }
 
 /// Which other operations may share a request with a [`StoreRequest`].
@@ -116,7 +118,7 @@ impl Pipeline {
         let sharing = if writes { Sharing::Writes } else { Sharing::Reads };
         // Only reads may have to be asked again.
         let kept = if writes { Ops::new() } else { ops.clone() };
-        let ask = StoreRequest { ops, bytes, answer_bytes_max, sharing };
+        let ask = StoreRequest { ops, bytes, answer_bytes_max, sharing, is_transaction: false };
         Some((ask, AskedPipeline { kept, shapes, alone: false }))
     }
 }
@@ -164,7 +166,8 @@ impl AskedPipeline {
         }
         let kept: Ops = self.kept.drain(fitting..).collect();
         let (ops, sharing) = (kept.clone(), Sharing::None);
-        let ask = StoreRequest { ops, bytes: 0, answer_bytes_max: 0, sharing };
+        let ask =
+            StoreRequest { ops, bytes: 0, answer_bytes_max: 0, sharing, is_transaction: false };
         Some((ask, Self { kept, shapes: self.shapes, alone: true }))
     }
 

@@ -12,13 +12,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use oarlock_raft::{EntryId, PeerId, Term};
+use oarlock_rpc::codec;
 use parking_lot::{Condvar, Mutex};
 
 use crate::error::{Done, ExecuteError};
 use crate::service::messages::{KvCall, KvReply};
 use crate::sessions::request_ids::{Number, RequestIds};
 use crate::sessions::table::Refused;
-use crate::store::operation::{Answers, Op};
+use crate::store::operation::{Answer, Answers, Op, OpError};
+
+const NOT_ROUTED: Answer = Answer::Error(OpError::NotRouted);
 
 /// The most requests at a time. One more is refused: its client is to try again.
 pub(super) const REQUESTS_MAX: usize = 16 << 10;
@@ -122,6 +125,11 @@ impl PendingRequest {
         let is_last = self.ended == self.attempts;
         let is_surely_not_executed = is_last && !self.may_be_executed;
         match reply {
+            // The caller gets its request back, to route it. So it need not keep a copy while there is one group.
+            Some(KvReply::Answers(answers)) if answers.first() == Some(&NOT_ROUTED) => {
+                let request = codec::encode(&self.call.request).map_err(|_| ExecuteError::TooLarge);
+                Next::End(request.map(|bytes| vec![NOT_ROUTED, Answer::Bytes(bytes.into())].into()))
+            }
             Some(KvReply::Answers(answers)) => Next::End(Ok(answers)),
             Some(KvReply::Refused(Refused::NoSession { renew_at })) if is_surely_not_executed => {
                 // It begins again under a number of a new identity.

@@ -4,13 +4,16 @@
 use crate::bytes::Bytes;
 use crate::store::database::{Database, check_lengths};
 use crate::store::glob::Pattern;
-use crate::store::key::{DATABASES, Key, SPACE_BITS};
+use crate::store::key::{DATABASES, Key, SLOTS, SPACE_BITS};
 use crate::store::operation::{Answer, Condition, Expiry, Op, OpError, PATTERN_BYTES_MAX, Watched};
 
 /// So many lower bits of a position are no part of a scan's cursor, and so all cursors are below this: there are clients
 /// that keep them as floating-point numbers of 64 bits, and others that take the highest bit for a sign.
 const CURSOR_SHIFT: u32 = 5;
 const CURSOR_MAX: u64 = 1 << (u64::BITS - SPACE_BITS - CURSOR_SHIFT);
+
+/// The cursors of each slot follow those of the slot before.
+pub const CURSORS_PER_SLOT: u64 = CURSOR_MAX / SLOTS as u64;
 
 impl Database<'_> {
     /// Executes one operation; not an [`Op::Command`], which `commands` executes.
@@ -94,7 +97,9 @@ impl Database<'_> {
                 }
                 self.put_all(pairs).map(|()| Answer::Integer(1))
             }
-            Op::Index => Ok(integer(self.index)),
+            Op::Index => {
+                Ok(integer(self.index.saturating_add(self.keyspace().sharding.index_offset)))
+            }
             Op::Watch { db: DATABASES.., .. } => Err(OpError::NoSuchDatabase),
             Op::Watch { db, key } => {
                 let (key, keyspace) = (Key::new(*db, key.as_ref(), None), self.keyspace_mut());

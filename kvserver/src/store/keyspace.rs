@@ -4,10 +4,20 @@
 //! every snapshot and costs nothing at a restart. A key is gone for all operations once the clock is beyond its deadline.
 //! Its records are removed later, some with each stamped entry.
 
+use crate::bytes::Bytes;
 use crate::clock::{Clock, Timing};
 use crate::store::key::{DEADLINES, Key, Value, deadline_of, space_begin};
 use crate::store::tree::lsm::LsmTree;
 use crate::store::watches::Watches;
+
+/// What a store knows of other groups.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Sharding {
+    /// Whether there are any.
+    pub is_on: bool,
+    /// Added to the index that clients are told, so that fencing numbers grow when a lock moves here.
+    pub index_offset: u64,
+}
 
 /// The replicated state but for the sessions.
 #[derive(Debug, Default)]
@@ -15,13 +25,18 @@ pub(crate) struct Keyspace {
     pub(crate) tree: LsmTree,
     pub(crate) clock: Clock,
     pub(crate) watches: Watches,
+    pub(crate) sharding: Sharding,
+    /// With several groups: the keys of database 0 that the entry which is being applied has written or swept.
+    pub(crate) written: Vec<Bytes>,
+    /// Whether the last sweep ended at its limit.
+    pub(crate) is_sweep_cut_short: bool,
     /// No deadline of each database has a lower position. Peers may differ in it: it only saves searching.
     first_due: [u64; DEADLINES as usize],
 }
 
 impl Keyspace {
     pub(crate) fn new(tree: LsmTree, clock: Clock, watches: Watches) -> Self {
-        Self { tree, clock, watches, first_due: Default::default() }
+        Self { tree, clock, watches, ..Self::default() }
     }
 
     /// The value of `key`, unless it has expired.
@@ -35,6 +50,7 @@ impl Keyspace {
 
     /// Sets or deletes a key.
     pub(crate) fn write(&mut self, key: Key, value: Option<Value>) {
+        self.note_written(key.space(), key.place().key);
         self.watches.remove(key.place().position);
         let new = value.as_ref().and_then(|value| value.deadline);
         if new.is_some() || self.has_deadlines(key.space()) {
@@ -82,11 +98,19 @@ impl Keyspace {
             swept += due.len();
             self.tree.set_counting(true);
             for due in due {
+                self.note_written(db, due.place().key);
                 self.tree.put(&Key::new(db, due.place().key, None), None);
                 self.tree.put(&due, None);
             }
         }
+        self.is_sweep_cut_short = swept == limit;
         swept
+    }
+
+    fn note_written(&mut self, db: u8, key: &[u8]) {
+        if self.sharding.is_on && db == 0 {
+            self.written.push(key.into());
+        }
     }
 
     pub(crate) fn timing(&self) -> Timing {
@@ -101,7 +125,7 @@ impl Keyspace {
         Some((mark.cast_signed() << 1) | i64::from(self.get(key).is_some()))
     }
 
-    fn has_deadlines(&self, db: u8) -> bool {
+    pub(crate) fn has_deadlines(&self, db: u8) -> bool {
         // The tree counts whenever a deadline is written.
         self.tree.counted()[DEADLINES + db].len > 0
     }

@@ -197,6 +197,9 @@ pub enum Op<B = Bytes> {
     },
     /// The leader's time: see [`Request::stamp`](crate::Request::stamp). From a client it has no effect.
     Stamp(Box<Stamp>),
+    /// A call to one of several groups, as the only operation of its request.
+    #[doc(hidden)]
+    Sharded { writes: bool, call: B },
 }
 
 /// When a key expires. A time that has come deletes the key.
@@ -287,6 +290,7 @@ impl<B> Op<B> {
                 | Self::TimeToLive { .. }
                 | Self::IfUnchanged { .. }
                 | Self::Command { writes: false, .. }
+                | Self::Sharded { writes: false, .. }
         )
     }
 
@@ -299,6 +303,7 @@ impl<B> Op<B> {
                 | Self::TimeToLive { .. }
                 | Self::Command { .. }
                 | Self::Stamp(_)
+                | Self::Sharded { .. }
         )
     }
 
@@ -422,12 +427,21 @@ pub enum OpError {
     /// The database is not one of the [`DATABASES`](crate::DATABASES).
     #[error("DB index is out of range")]
     NoSuchDatabase,
+    /// There are several groups, and one atomic step has keys of several slots.
+    #[error("Keys in request don't hash to the same slot; give them the same {{tag}}")]
+    CrossSlot,
+    /// There are several groups, and so no other database than 0.
+    #[error("a cluster of several groups has database 0 only")]
+    NeedsOneGroup,
+    /// The group that was asked does not serve this. Nodes ask another; clients do not see it.
+    #[error("the request has not reached the group that owns its keys")]
+    NotRouted,
 }
 
 impl From<OpError> for String {
     /// The whole text of the error in the Redis protocol.
     fn from(error: OpError) -> Self {
-        format!("ERR {error}")
+        format!("{} {error}", if error == OpError::CrossSlot { "CROSSSLOT" } else { "ERR" })
     }
 }
 

@@ -36,6 +36,12 @@ impl Watches {
         self.marks.remove(&position);
     }
 
+    /// Removes the marks at `positions`, and counts on from `first` at least.
+    pub(crate) fn reset(&mut self, positions: std::ops::Range<u64>, first: u64) {
+        self.marks.retain(|position, _| !positions.contains(position));
+        self.count = self.count.max(first);
+    }
+
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         let marks =
             self.marks.iter().flat_map(|(&position, &(first, last))| [position, first, last]);

@@ -6,6 +6,7 @@ use super::replies;
 use crate::bytes::Bytes;
 use crate::commands::call::{Call, Replied, Run};
 use crate::commands::plan::database;
+use crate::commands::scope::Scope;
 use crate::commands::spec::{Spec, Words};
 use crate::reply::Reply;
 use crate::store::operation::OpError;
@@ -57,6 +58,8 @@ pub(super) struct Host<'a, 'b> {
     /// A command has exceeded the request's budget, which ends the script. Other clients may be the cause, so the script
     /// must not stay half done.
     pub(super) is_over_budget: bool,
+    /// With several groups: that of the declared keys. The script may touch no other slot.
+    pub(super) scope: Option<Scope>,
 }
 
 fn find<'a>(names: &[&'a str], word: &[u8]) -> Option<&'a str> {
@@ -102,6 +105,11 @@ impl Host<'_, '_> {
             Err(WRONG_NUMBER.into())
         } else if spec.group == "scripting" {
             Err(NOT_ALLOWED.into())
+        } else if let Some(scope) = self.scope
+            && Scope::of_command(self.call.data.db, spec, words)?.with(scope) != Ok(scope)
+        {
+            Err("ERR with several groups a script may touch only the slot of its declared keys"
+                .into())
         } else if !self.may_write && spec.writes() {
             Err("ERR Write commands are not allowed from read-only scripts.".into())
         } else {

@@ -12,6 +12,7 @@ use crate::bytes::Bytes;
 use crate::commands::call::Run::{self, Container, Eval, Read, Write};
 use crate::commands::call::{Call, Replied, SCRIPT_REPLY_BYTES};
 use crate::commands::plan::{Refusal, integer};
+use crate::commands::scope::Scope;
 use crate::commands::spec::{Spec, table};
 use crate::reply::{Reply, Writer};
 use crate::store::budget::Budget;
@@ -145,7 +146,9 @@ fn run(
         keyspace.tree.begin();
     }
     let may_write = script.declares_writes().unwrap_or(writes);
-    let mut host = Host { call, may_write, is_over_budget: false };
+    let is_sharded = call.data.keyspace().sharding.is_on;
+    let scope = is_sharded.then(|| Scope::of_keys(input.keys).unwrap_or(Scope::Any));
+    let mut host = Host { call, may_write, is_over_budget: false, scope };
     let outcome = script.run(input, &mut host);
     let is_over_budget = host.is_over_budget;
     call.script_steps += outcome.steps;

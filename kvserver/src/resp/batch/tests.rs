@@ -81,7 +81,13 @@ impl Bench {
 fn ask(op: Op, count: usize, sharing: Sharing) -> StoreRequest {
     let answer_bytes_max = op.answer_bytes_max() * count;
     let ops = vec![op; count];
-    StoreRequest { ops: ops.into(), bytes: 100 * count, answer_bytes_max, sharing }
+    StoreRequest {
+        ops: ops.into(),
+        bytes: 100 * count,
+        answer_bytes_max,
+        sharing,
+        is_transaction: false,
+    }
 }
 
 fn reads(count: usize) -> StoreRequest {

@@ -1,5 +1,9 @@
 //! `CLUSTER`: the members, in the words of a Redis cluster with one shard. The leader owns every slot and the others are
-//! its replicas: a client that sends its commands accordingly saves the forwarding.
+//! its replicas: a client that sends its commands accordingly saves the forwarding. With several groups each node is a master
+//! without replicas, of the slots whose groups it leads.
+
+use std::fmt::Write as _;
+use std::ops::Range;
 
 use oarlock_raft::PeerId;
 
@@ -15,7 +19,8 @@ pub(crate) fn nodes(context: &mut Context<'_>, _: Words) -> Reply {
     if context.state.client.about().lib_name.starts_with("SE.Redis") {
         return Reply::error("This instance has cluster support disabled");
     }
-    Reply::Text(nodes_of(&context.front.store.status()))
+    let status = context.front.store.status();
+    Reply::Text(nodes_of(&status, &shards_of(context, &status)))
 }
 
 pub(crate) fn myid(context: &mut Context<'_>, _: Words) -> Reply {
@@ -43,8 +48,11 @@ struct Reachable<'a> {
     port: u16,
 }
 
-/// The members whose address is known, the leader first; empty if no leader's is.
-fn leader_first(status: &NodeStatus) -> Vec<Reachable<'_>> {
+/// A master with its replicas behind it, and its slots.
+type Shard<'a> = (Vec<Reachable<'a>>, Vec<Range<u16>>);
+
+/// Of the members whose address is known; none if the only leader's is not.
+fn shards_of<'a>(context: &Context<'_>, status: &'a NodeStatus) -> Vec<Shard<'a>> {
     let mut members: Vec<Reachable<'_>> = status
         .members
         .iter()
@@ -54,82 +62,109 @@ fn leader_first(status: &NodeStatus) -> Vec<Reachable<'_>> {
             Some(Reachable { id: member.id, host, port: port.parse().ok()? })
         })
         .collect();
+    if let Some(leaders) = context.front.store.slot_leaders() {
+        let known: Vec<PeerId> = members.iter().map(|member| member.id).collect();
+        let shard = |member: Reachable<'a>| {
+            let leads =
+                |leader| member.id == if known.contains(leader) { *leader } else { known[0] };
+            let slots = leaders
+                .iter()
+                .filter(|(_, leader)| leads(leader))
+                .map(|(slots, _)| slots.clone())
+                .collect();
+            (vec![member], slots)
+        };
+        return members.into_iter().map(shard).collect();
+    }
     members.sort_by_key(|member| Some(member.id) != status.leader);
     match members.first() {
-        Some(first) if Some(first.id) == status.leader => members,
+        Some(first) if Some(first.id) == status.leader => {
+            vec![(members, std::iter::once(0..SLOTS).collect())]
+        }
         _ => Vec::new(),
     }
 }
 
+fn first_and_last(slots: &Range<u16>) -> [Reply; 2] {
+    [slots.start, slots.end - 1].map(|slot| Reply::Integer(slot.into()))
+}
+
 pub(crate) fn slots(context: &mut Context<'_>, _: Words) -> Reply {
     let status = context.front.store.status();
-    let members = leader_first(&status);
-    if members.is_empty() {
-        return Reply::Array(Vec::new());
-    }
-    let mut range = vec![Reply::Integer(0), Reply::Integer(i64::from(SLOTS - 1))];
-    range.extend(members.iter().map(|member| {
+    let node = |member: &Reachable<'_>| {
         Reply::Array(vec![
             Reply::bulk(member.host),
             Reply::Integer(i64::from(member.port)),
             Reply::bulk(member_name(member.id)),
             Reply::Array(Vec::new()),
         ])
-    }));
-    Reply::Array(vec![Reply::Array(range)])
+    };
+    let mut ranges = Vec::new();
+    for (members, slots) in shards_of(context, &status) {
+        let range =
+            |slots| first_and_last(slots).into_iter().chain(members.iter().map(node)).collect();
+        ranges.extend(slots.iter().map(range).map(Reply::Array));
+    }
+    Reply::Array(ranges)
 }
 
 pub(crate) fn shards(context: &mut Context<'_>, _: Words) -> Reply {
     let status = context.front.store.status();
-    let nodes: Vec<Reply> = leader_first(&status)
-        .iter()
-        .enumerate()
-        .map(|(n, member)| {
-            Reply::map([
-                ("id", Reply::bulk(member_name(member.id))),
-                ("port", Reply::Integer(i64::from(member.port))),
-                ("ip", Reply::bulk(member.host)),
-                ("endpoint", Reply::bulk(member.host)),
-                ("role", Reply::bulk(if n == 0 { "master" } else { "replica" })),
-                ("replication-offset", Reply::count(status.commit_index)),
-                ("health", Reply::bulk("online")),
-            ])
-        })
-        .collect();
-    if nodes.is_empty() {
-        return Reply::Array(Vec::new());
-    }
-    let all_slots = vec![Reply::Integer(0), Reply::Integer(i64::from(SLOTS - 1))];
-    let shard = [("slots", Reply::Array(all_slots)), ("nodes", Reply::Array(nodes))];
-    Reply::Array(vec![Reply::map(shard)])
+    let node = |(n, member): (usize, &Reachable<'_>)| {
+        Reply::map([
+            ("id", Reply::bulk(member_name(member.id))),
+            ("port", Reply::Integer(i64::from(member.port))),
+            ("ip", Reply::bulk(member.host)),
+            ("endpoint", Reply::bulk(member.host)),
+            ("role", Reply::bulk(if n == 0 { "master" } else { "replica" })),
+            ("replication-offset", Reply::count(status.commit_index)),
+            ("health", Reply::bulk("online")),
+        ])
+    };
+    let shard = |(members, slots): &Shard<'_>| {
+        Reply::map([
+            ("slots", Reply::Array(slots.iter().flat_map(first_and_last).collect())),
+            ("nodes", Reply::Array(members.iter().enumerate().map(node).collect())),
+        ])
+    };
+    Reply::Array(shards_of(context, &status).iter().map(shard).collect())
 }
 
-fn nodes_of(status: &NodeStatus) -> String {
-    let members = leader_first(status);
-    let leader = members.first().map(|leader| member_name(leader.id)).unwrap_or_default();
-    let line = |(n, member): (usize, &Reachable<'_>)| {
-        let Reachable { id, host, port } = member;
-        let me = if *id == status.id { "myself," } else { "" };
-        let name = member_name(*id);
-        let term = status.term;
-        if n == 0 {
-            let last = SLOTS - 1;
-            format!("{name} {host}:{port}@{port} {me}master - 0 0 {term} connected 0-{last}\n")
-        } else {
-            format!("{name} {host}:{port}@{port} {me}slave {leader} 0 0 {term} connected\n")
+fn nodes_of(status: &NodeStatus, shards: &[Shard<'_>]) -> String {
+    let (mut text, term) = (String::new(), status.term);
+    for (members, slots) in shards {
+        for (n, Reachable { id, host, port }) in members.iter().enumerate() {
+            let me = if *id == status.id { "myself," } else { "" };
+            let role = if n == 0 {
+                "master -".to_owned()
+            } else {
+                format!("slave {}", member_name(members[0].id))
+            };
+            // Writing to a string cannot fail.
+            _ = write!(
+                text,
+                "{} {host}:{port}@{port} {me}{role} 0 0 {term} connected",
+                member_name(*id)
+            );
+            for slots in slots.iter().filter(|_| n == 0) {
+                _ = write!(text, " {}-{}", slots.start, slots.end - 1);
+            }
+            text.push('\n');
         }
-    };
-    members.iter().enumerate().map(line).collect()
+    }
+    text
 }
 
 pub(crate) fn info(context: &mut Context<'_>, _: Words) -> Reply {
     let status = context.front.store.status();
     let state = if status.leader.is_some() { "ok" } else { "fail" };
+    let size =
+        shards_of(context, &status).iter().filter(|(_, slots)| !slots.is_empty()).count().max(1);
     let (members, term) = (status.members.len(), status.term);
     Reply::Text(format!(
         "cluster_enabled:1\r\ncluster_state:{state}\r\ncluster_slots_assigned:{SLOTS}\r\n\
          cluster_slots_ok:{SLOTS}\r\ncluster_slots_pfail:0\r\ncluster_slots_fail:0\r\n\
-         cluster_known_nodes:{members}\r\ncluster_size:1\r\ncluster_current_epoch:{term}\r\n\
+         cluster_known_nodes:{members}\r\ncluster_size:{size}\r\ncluster_current_epoch:{term}\r\n\
          cluster_my_epoch:{term}\r\n"
     ))
 }

@@ -65,7 +65,13 @@ impl State {
         let ops =
             words[1..].iter().map(|key| Op::Watch { db: self.db, key: key.clone() }).collect();
         let answer_bytes_max = words.len() * ANSWER_ITEM_BYTES;
-        let request = StoreRequest { ops, bytes, answer_bytes_max, sharing: Sharing::Writes };
+        let request = StoreRequest {
+            ops,
+            bytes,
+            answer_bytes_max,
+            sharing: Sharing::Writes,
+            is_transaction: true,
+        };
         Ok((Some(request), AskedTransaction::Watch(words)))
     }
 
@@ -88,7 +94,7 @@ impl State {
             // Reads that share a request may be asked for again one by one, and would see different states.
             let writes = !ops.iter().all(Op::is_read);
             let sharing = if writes && small { Sharing::Writes } else { Sharing::None };
-            StoreRequest { ops, bytes, answer_bytes_max, sharing }
+            StoreRequest { ops, bytes, answer_bytes_max, sharing, is_transaction: true }
         });
         Ok((request, AskedTransaction::Exec { expected, is_guarded }))
     }
@@ -266,7 +272,14 @@ impl AskedTransaction {
         writer: &mut Writer<'_>,
     ) {
         let stats = &context.front.stats;
-        let answers = match result {
+        // Several groups refuse a transaction as a whole.
+        let refusal = match result {
+            Ok([Answer::Error(error @ (OpError::CrossSlot | OpError::NeedsOneGroup)), ..]) => {
+                Some(String::from(*error))
+            }
+            _ => None,
+        };
+        let answers = match refusal.as_deref().map_or(result, Err) {
             Ok(answers) => answers,
             Err(error) => {
                 context.state.watching.has_failed |= matches!(self, Self::Watch(_));
