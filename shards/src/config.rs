@@ -39,6 +39,13 @@ pub enum Change {
         /// Its new owner.
         to: GroupId,
     },
+    /// The same for neighbouring shards.
+    MoveRange {
+        /// The shards.
+        shards: std::ops::Range<u16>,
+        /// Their new owner.
+        to: GroupId,
+    },
 }
 
 impl Change {
@@ -109,8 +116,11 @@ impl Config {
             Change::Join(joining) => groups.extend(joining.clone()),
             Change::Leave(leaving) => groups.retain(|group, _| !leaving.contains(group)),
             Change::Move { shard, to } => owners[usize::from(*shard)] = Some(*to),
+            Change::MoveRange { shards, to } => {
+                shards.clone().for_each(|shard| owners[usize::from(shard)] = Some(*to));
+            }
         }
-        if !matches!(change, Change::Move { .. }) {
+        if matches!(change, Change::Join(_) | Change::Leave(_)) {
             balance(&mut owners, groups.keys().copied().collect());
         }
         let mut runs: Vec<_> = (0..).zip(owners.into_iter().flatten()).collect();
@@ -149,6 +159,9 @@ impl Config {
             Change::Leave(leaving) => leaving.iter().try_for_each(is_member),
             Change::Move { shard, .. } if *shard >= self.shards => {
                 Err(format!("there is no shard {shard}; the last is {}", self.shards - 1))
+            }
+            Change::MoveRange { shards, to } => {
+                self.check(&Change::Move { shard: shards.end.saturating_sub(1), to: *to })
             }
             Change::Move { to, .. } => is_member(to),
         }

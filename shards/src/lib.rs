@@ -46,6 +46,8 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
+//! [`node`] puts the same rules under the Redis store, as the program `oarlock` runs it.
+//!
 //! **Boundary:** consensus is `oarlock-raft`'s, keys and values are `oarlock-kvserver`'s. [`Controller`], [`Group`] and
 //! everything in `rules` read no clock, take no lock and send nothing.
 
@@ -57,6 +59,7 @@ mod group;
 mod journal;
 mod mistake;
 mod mover;
+pub mod node;
 mod placement;
 mod remote;
 mod service;

@@ -60,6 +60,12 @@ impl Placement {
         moves
     }
 
+    /// The groups of both configurations, in order.
+    pub(crate) fn groups(&self) -> Vec<GroupId> {
+        let all = self.next.iter().chain([&self.settled]).flat_map(|config| config.groups().keys());
+        all.copied().collect::<std::collections::BTreeSet<_>>().into_iter().collect()
+    }
+
     /// The addresses of the servers of `group`.
     pub(crate) fn servers(&self, group: GroupId) -> &[String] {
         let mut configs = self.next.iter().chain([&self.settled]);

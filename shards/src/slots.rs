@@ -11,12 +11,16 @@ pub const SLOTS: u16 = oarlock_kvserver::SLOTS;
 pub type Slots = Range<u16>;
 
 /// A set of slots, as the ascending slots at which its ranges begin and end.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct SlotSet(Vec<u16>);
 
 impl SlotSet {
     pub(crate) fn contains(&self, slot: u16) -> bool {
         self.0.partition_point(|&edge| edge <= slot) % 2 == 1
+    }
+
+    pub(crate) fn ranges(&self) -> impl Iterator<Item = Slots> {
+        self.0.as_chunks().0.iter().map(|&[start, end]| start..end)
     }
 
     pub(crate) fn has_all(&self, slots: &Slots) -> bool {

@@ -1,5 +1,6 @@
 //! `oarlock cluster`: a whole cluster on this machine, one process a node.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -11,7 +12,6 @@ use oarlock_kvserver::NodeRole;
 use oarlock_rpc::tcp::{EndOptions, Identity, TcpEnd};
 
 use super::cluster_file::ClusterFile;
-use super::lost;
 use super::member::Member;
 use super::member::change::{self, tell_addresses};
 use super::node_process::NodeProcess;
@@ -19,6 +19,7 @@ use super::node_status::ClusterStatus;
 use super::process::output::remark;
 use super::process::{self, output, signals, table};
 use super::status;
+use super::{group, lost};
 
 /// Run a cluster on this machine, a process for each node. Run it again on the same directory, and
 /// it goes on with what it held.
@@ -27,6 +28,9 @@ pub(crate) struct Args {
     /// How many nodes; a majority of them must run.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=9))]
     nodes: u64,
+    /// Add groups until there are so many; each has a share of the keys and its own leader. See `oarlock group`.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=64))]
+    groups: u16,
     /// The directory of all of them; made if it does not exist.
     #[arg(long, default_value = "oarlock-data")]
     dir: PathBuf,
@@ -63,8 +67,10 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
         }
         cluster.carry_out_replacements(&args.dir, &members, &mut file)?;
         cluster.tell_addresses(&members);
-        say(cluster.introduction(args.client_port));
-        cluster.follow(&requests)?;
+        if cluster.grow(args.groups, &requests)? {
+            say(cluster.introduction(args.client_port));
+            cluster.follow(&requests)?;
+        }
     }
     cluster.stop()
 }
@@ -144,6 +150,20 @@ impl Cluster {
             file.save(dir)?;
         }
         Ok(())
+    }
+
+    /// Adds groups until there are `count`. Returns `false` if it was told to stop meanwhile.
+    fn grow(&self, count: u16, requests: &Receiver<()>) -> anyhow::Result<bool> {
+        let Some(leader) = self.leader_addr().filter(|_| count > 1) else { return Ok(true) };
+        let goes_on = Cell::new(true);
+        let table = group::grow_to(leader, count, &|time| {
+            goes_on.set(requests.recv_timeout(time).is_err());
+            goes_on.get()
+        });
+        if goes_on.get() {
+            say(table?);
+        }
+        Ok(goes_on.get())
     }
 
     /// Where clients reach the leader.

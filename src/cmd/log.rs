@@ -9,6 +9,7 @@ use anyhow::bail;
 use oarlock::storage::Identity;
 use oarlock::storage::inspect::{self, Record, Remains, Repaired};
 use oarlock_raft::{PeerId, first_of_new_cluster};
+use oarlock_shards::node::group_dirs;
 
 use super::backup;
 use super::member::Member;
@@ -60,7 +61,9 @@ enum Command {
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     match &args.command {
-        Command::Verify { dir } => verify(dir),
+        Command::Verify { dir } => {
+            std::iter::once(dir).chain(group_dirs(dir).values()).try_for_each(|dir| verify(dir))
+        }
         Command::Dump { dir, json } => dump(dir, *json),
         Command::Repair { dir, as_node } => repair(dir, *as_node),
         Command::NewCluster { dir, first } => new_cluster(dir, first),
@@ -141,6 +144,12 @@ fn new_cluster(dir: &Path, first: &Member) -> anyhow::Result<()> {
     let Some(client_addr) = &first.client_addr else {
         bail!("say where it listens for clients as well: {first}/HOST:PORT");
     };
+    if !group_dirs(dir).is_empty() {
+        bail!(
+            "{} holds several groups, and a new cluster can be made of one only; nothing was changed",
+            dir.display()
+        );
+    }
     let mut remains = Remains::read(dir)?;
     let former = (PeerId(remains.identity.node_id), remains.current_term);
     let snapshot = remains.snapshot.as_ref().map(|snapshot| &snapshot.meta);

@@ -4,6 +4,7 @@ pub(crate) mod backup;
 pub(crate) mod bench;
 pub(crate) mod cluster;
 mod cluster_file;
+pub(crate) mod group;
 mod joining;
 pub(crate) mod kv;
 pub(crate) mod lab;

@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use oarlock_kvserver::{KV_STATUS, KvServer, MemberStatus, NodeStatus};
-use oarlock_raft::{ChangeError, PeerId, Raft};
+use oarlock_raft::{ChangeError, ChangeState, PeerId, Raft, Stopped};
 use oarlock_rpc::codec;
 use oarlock_rpc::{Completion, ReplySlot, Service, UnknownMethod};
+use oarlock_shards::node::ShardedNode;
 
 use super::backup::{self, Backups};
 use super::member::reach::{NotThere, REACH, ReachReply, ReachRequest, Reacher};
@@ -21,6 +22,7 @@ pub(crate) struct NodeService {
     pub(crate) me: PeerId,
     pub(crate) cluster_id: u64,
     pub(crate) server: KvServer,
+    groups: Arc<ShardedNode>,
     reacher: Arc<Reacher>,
     backups: Backups,
 }
@@ -41,7 +43,7 @@ impl Service for NodeService {
             }
         } else if method == backup::BEGIN.name {
             if let Ok(request) = codec::decode(args) {
-                self.backups.begin(self.raft(), self.cluster_id, &request, reply);
+                self.backups.begin(&self.groups, self.cluster_id, &request, reply);
             }
         } else if method == backup::PIECE.name {
             if let Ok(request) = codec::decode(args) {
@@ -56,9 +58,16 @@ impl Service for NodeService {
 
 impl NodeService {
     /// The service of node `me`.
-    pub(crate) fn new(me: PeerId, server: KvServer, reacher: Reacher) -> Self {
+    pub(crate) fn new(me: PeerId, groups: Arc<ShardedNode>, reacher: Reacher) -> Self {
         let (cluster_id, reacher) = (reacher.identity.cluster_id, Arc::new(reacher));
-        Self { me, cluster_id, server, reacher, backups: Backups::default() }
+        Self {
+            me,
+            cluster_id,
+            server: groups.first().clone(),
+            groups,
+            reacher,
+            backups: Backups::default(),
+        }
     }
 
     fn raft(&self) -> &Raft {
@@ -67,7 +76,18 @@ impl NodeService {
 
     /// Takes one step here, or at the leader; the command asks again for the next.
     fn change(&self, request: ChangeRequest, reply: ReplySlot) {
-        let outcome = self.raft().pursue_change(&request.change);
+        let outcome = match self.raft().pursue_change(&request.change) {
+            // The other groups follow the first. The change is done when they have.
+            Ok(ChangeState::Done(members)) if !self.groups.groups_have_same_members() => {
+                Ok(ChangeState::Committing(members))
+            }
+            Err(ChangeError::Stopped(why))
+                if why == Stopped::removed().0 && self.groups.is_needed().is_some() =>
+            {
+                Ok(ChangeState::Committing(self.raft().configuration()))
+            }
+            outcome => outcome,
+        };
         if let Err(ChangeError::NotLeader { leader: Some(leader) }) = outcome
             && !request.forwarded
             && let Some(end) = self.raft().end_to(leader)

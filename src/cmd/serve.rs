@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, bail};
 use crossbeam_channel::{Receiver, bounded, never, select, tick};
 use oarlock::{Site, SiteOptions};
 use oarlock_kvserver::resp::{FrontEnd, OtherProtocol, RespListener, RespOptions};
@@ -15,7 +15,8 @@ use oarlock_kvserver::{KvOptions, KvServer};
 use oarlock_raft::{HandOverError, Options, PeerId, Stopped};
 use oarlock_rpc::Router;
 use oarlock_rpc::tcp::{FIRST_BYTE, Identity, Secret, ServerOptions, TcpServer};
-use oarlock_storage::DiskPersister;
+use oarlock_shards::node::ShardedNode;
+use oarlock_storage::{DiskOptions, DiskPersister};
 
 use super::backup;
 use super::joining;
@@ -120,16 +121,24 @@ pub(crate) fn run(args: Args) -> anyhow::Result<()> {
     let identity = peer_listener.identity();
     let client_addrs = list.client_addrs(args.id, &args.client_addr);
     let options = kv_options(&args, client_addrs);
-    let kv = KvServer::open_in(site.id, cluster, Box::new(persister), options)?;
-    let node = Arc::new(NodeService::new(site.id, kv.clone(), Reacher { identity, secret }));
-    let to_clients = Router::new().with("Kv", kv.service()).with("Node", Arc::clone(&node) as _);
-    let to_peers = to_clients.clone().with("Raft", kv.replicated().service());
+    let disk = DiskOptions {
+        cluster_id: Some(identity.cluster_id),
+        segment_bytes: args.segment_bytes,
+        ..DiskOptions::new(args.id)
+    };
+    let groups =
+        Arc::new(ShardedNode::open(cluster, Box::new(persister), options, &args.dir, disk)?);
+    let kv = groups.first();
+    let node =
+        Arc::new(NodeService::new(site.id, Arc::clone(&groups), Reacher { identity, secret }));
+    let [to_clients, to_peers] =
+        [groups.to_clients(), groups.to_peers()].map(|to| to.with("Node", Arc::clone(&node) as _));
     let listens = (client_listener.local_addrs()?, peer_listener.local_addrs()?);
     let peer_server = peer_listener.serve(Arc::new(to_peers))?;
     let room = open_files::make_room_for_node(RespOptions::default().clients_max);
     let (other, rpc_servers) =
         other_protocol(identity, to_clients, node, room.others, password.is_some());
-    let front = FrontEnd::new(kv.client(), resp_options(room.clients, password));
+    let front = FrontEnd::new(groups.store(), resp_options(room.clients, password));
     let resp = RespListener::start(client_listener, front, Some(other))?;
     log::info!(
         "node {} of cluster {} serves clients on {}, peers on {}, from {}",
@@ -143,32 +152,29 @@ pub(crate) fn run(args: Args) -> anyhow::Result<()> {
         log::warn!("{hint}");
     }
 
-    let is_gone = wait_for_end(&kv, &args, &requests)?;
+    let ended = wait_for_end(&groups, &args, &requests);
     #[cfg(feature = "stages")]
     write_stages();
     let reason = kv.replicated().raft().stopped();
     let began = Instant::now();
     resp.shutdown();
-    say_farewell(reason.as_ref(), &requests);
+    say_farewell(reason.as_ref(), &groups, &requests);
     for server in &rpc_servers {
         server.shutdown();
     }
     peer_server.shutdown();
-    kv.kill();
+    groups.kill();
     if let Some(reason) = reason {
         return Err(reason.into());
     }
-    let dir = args.dir.display();
-    ensure!(
-        !is_gone,
-        "{dir} was removed, moved away or unmounted while the node ran: it has stopped"
-    );
+    ended?;
     log::info!("stopped in {:.1?}", began.elapsed());
     Ok(())
 }
 
-/// Waits until the node is to stop, or has. Returns whether that is because its directory is gone.
-fn wait_for_end(kv: &KvServer, args: &Args, requests: &Receiver<()>) -> anyhow::Result<bool> {
+/// Waits until the node is to stop, or has. An error says why it cannot go on.
+fn wait_for_end(groups: &ShardedNode, args: &Args, requests: &Receiver<()>) -> anyhow::Result<()> {
+    let (kv, dir) = (groups.first(), args.dir.display());
     let stdin_ended = if args.stop_with_stdin { stdin_end()? } else { never() };
     let failed = kv.replicated().raft().stop_signal();
     let look = tick(LOOK_AT_DIRECTORY_EVERY);
@@ -177,16 +183,18 @@ fn wait_for_end(kv: &KvServer, args: &Args, requests: &Receiver<()>) -> anyhow::
             recv(requests) -> _ => {
                 log::info!("told to stop");
                 hand_over(kv);
-                return Ok(false);
+                groups.hand_over();
+                return Ok(());
             }
             recv(stdin_ended) -> _ => {
                 log::info!("the program that started this node has ended: stopping");
-                return Ok(false);
+                return Ok(());
             }
-            recv(failed) -> _ => return Ok(false),
+            recv(failed) -> _ => return Ok(()),
+            recv(groups.failed()) -> why => bail!(why?),
             recv(look) -> _ => {
                 if matches!(DiskPersister::read_identity(&args.dir), Ok(None)) {
-                    return Ok(true);
+                    bail!("{dir} was removed, moved away or unmounted while the node ran: it has stopped");
                 }
             }
         }
@@ -237,10 +245,18 @@ fn other_protocol(
     (OtherProtocol { first_byte: FIRST_BYTE, serve: Arc::new(serve) }, servers)
 }
 
-/// The command that had this node removed may know no other node to hear from that it is done.
-fn say_farewell(reason: Option<&Stopped>, requests: &Receiver<()>) {
+/// The command that had this node removed may know no other node to hear from that it is done. And the other groups may
+/// need its vote until they have removed it too.
+fn say_farewell(reason: Option<&Stopped>, groups: &ShardedNode, requests: &Receiver<()>) {
     if reason == Some(&Stopped::removed()) {
-        let _ = requests.recv_timeout(FAREWELL);
+        let mut led_at = Instant::now();
+        while requests.recv_timeout(FAREWELL).is_err() && led_at.elapsed() < 10 * FAREWELL {
+            match groups.is_needed() {
+                Some(true) => led_at = Instant::now(),
+                Some(false) => {}
+                None => break,
+            }
+        }
     }
 }
 

@@ -81,3 +81,20 @@ fn nodes_without_directories_found_no_cluster_beside_a_released_one() {
     let said = String::from_utf8_lossy(&output.stdout);
     assert!(said.contains("a majority is lost") && !said.contains("leads"), "{said}");
 }
+
+#[test]
+fn all_keys_of_a_released_directory_move_to_another_group_and_back() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let cluster = Cluster::start(&unpack("killed", dir.path()));
+    let addr = format!("127.0.0.1:{}", cluster.first_port);
+    for change in ["add", "move 0-16383 2", "remove 2"] {
+        let output = Command::new(crate::oarlock())
+            .arg("group")
+            .args(change.split(' '))
+            .args(["--addr", &addr])
+            .output();
+        assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{output:?}");
+    }
+    dialogue::hold(&file("0.1.0-directories.txt"), &cluster, 0);
+    cluster.stop();
+}

@@ -33,10 +33,15 @@ impl Running {
 
 /// Starts a cluster and waits until it has introduced itself.
 fn start(dir: &Path, clients: u16, peers: u16) -> Running {
+    start_with(dir, clients, peers, &[])
+}
+
+fn start_with(dir: &Path, clients: u16, peers: u16, more: &[&str]) -> Running {
     let args = ["cluster", "--dir", &dir.display().to_string()].map(str::to_owned);
     let ports = ["--client-port", &clients.to_string(), "--peer-port", &peers.to_string()]
         .map(str::to_owned);
     let mut child = oarlock(args.iter().chain(&ports))
+        .args(more)
         .stdout(Stdio::piped())
         .spawn()
         .expect("the program starts");
@@ -202,4 +207,22 @@ fn a_flipped_bit_in_one_nodes_log_stops_that_node_and_no_other() {
     let found: String = connect(clients, 3).get("after 1").unwrap();
     assert_eq!(found, "and on");
     stop(cluster);
+}
+
+#[test]
+fn each_node_leads_one_of_three_groups_and_cluster_clients_are_told() {
+    let (dir, clients, peers) = (tempfile::tempdir().unwrap(), three_ports(), three_ports());
+    for life in 1..=2 {
+        let cluster = start_with(&dir.path().join("data"), clients, peers, &["--groups", "3"]);
+        let mut redis = connect(clients, life);
+        wait_for("all groups serve", || redis::cmd("DBSIZE").query::<u64>(&mut redis).ok());
+        wait_for("three masters", || {
+            let slots: Vec<Vec<redis::Value>> =
+                redis::cmd("CLUSTER").arg("SLOTS").query(&mut redis).unwrap();
+            (slots.len() == 3 && slots[0][2] != slots[1][2] && slots[1][2] != slots[2][2])
+                .then_some(())
+        });
+        assert_eq!(["a", "b", "c"].map(|key| redis.incr(key, 1).ok()), [Some(life); 3]);
+        stop(cluster);
+    }
 }

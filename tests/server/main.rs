@@ -16,6 +16,7 @@
 //! - `backups`: `oarlock backup`, of a store that is written to.
 //! - `bench`: `oarlock bench`, on a cluster, and on a store that forgets.
 //! - `garbage`: whatever comes in on a node's ports.
+//! - `groups`: several groups, and slots that move between them.
 //! - `lost_directories`: nodes that come back without what they had.
 //! - `locks`: `oarlock lock`, and locks that Redis clients make of scripts.
 //! - `logs`: a standard error that is not read.
@@ -32,6 +33,7 @@ mod directories;
 mod expiry;
 mod full_disks;
 mod garbage;
+mod groups;
 mod injected_errors;
 mod lab;
 mod locks;

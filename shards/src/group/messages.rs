@@ -182,11 +182,13 @@ pub struct Cursor {
 pub struct Page {
     pub(crate) from: Cursor,
     pub(crate) to: Cursor,
-    /// Keys with their values; `None` for a key that was deleted.
-    pub(crate) records: Vec<(Bytes, Option<Bytes>)>,
+    /// Keys with their values; `None` for a key that was deleted. With the milliseconds to live of a key that expires.
+    pub(crate) records: Vec<(Bytes, Option<Bytes>, Option<u64>)>,
     pub(crate) sessions: SessionPage,
     /// How many changed keys did not fit; counted once the copy is done.
     pub(crate) backlog: u64,
     /// The old group has released the slots, and nothing follows this page.
     pub(crate) is_last: bool,
+    /// The old group has given no higher one to the holder of a lock.
+    pub(crate) fencing_number: u64,
 }

@@ -2,7 +2,7 @@
 
 pub(crate) mod machine;
 pub(crate) mod messages;
-mod ownership;
-mod pages;
+pub(crate) mod ownership;
+pub(crate) mod pages;
 pub(crate) mod server;
 pub(crate) mod versioned;

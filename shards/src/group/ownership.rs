@@ -37,9 +37,9 @@ enum Phase {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Ownership {
-    pub(super) group: GroupId,
-    pub(super) owned: SlotSet,
+pub(crate) struct Ownership {
+    pub(crate) group: GroupId,
+    pub(crate) owned: SlotSet,
     /// The latest configuration in whose moves the group took part.
     num: u64,
     /// Those moves, by their first slot. They do not overlap.
@@ -47,12 +47,19 @@ pub(super) struct Ownership {
 }
 
 impl Ownership {
-    pub(super) fn new(group: GroupId) -> Self {
+    pub(crate) fn new(group: GroupId) -> Self {
         Self { group, owned: SlotSet::default(), num: 0, moves: BTreeMap::new() }
     }
 
+    /// The slots whose moves are not over here.
+    pub(crate) fn moving(&self) -> impl Iterator<Item = &Slots> {
+        let open =
+            self.moves.values().filter(|(_, phase)| !matches!(phase, Phase::Left | Phase::Arrived));
+        open.map(|(slots, _)| slots)
+    }
+
     /// Where changes of keys in `slot` are to be noted, if it is leaving.
-    pub(super) fn journal_of(&mut self, slot: u16) -> Option<&mut Journal<Bytes>> {
+    pub(crate) fn journal_of(&mut self, slot: u16) -> Option<&mut Journal<Bytes>> {
         match self.moves.range_mut(..=slot).next_back()?.1 {
             (slots, Phase::Leaving { changed, .. }) if slots.contains(&slot) => Some(changed),
             _ => None,
@@ -60,7 +67,7 @@ impl Ownership {
     }
 
     /// Takes one step of the move `of`; an error says why the step does not fit.
-    pub(super) fn step(
+    pub(crate) fn step(
         &mut self,
         of: &Move,
         step: Step,

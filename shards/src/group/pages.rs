@@ -1,6 +1,6 @@
 //! Reads, writes and deletes the keys of moving slots, a page at a time, so that no entry holds up the applier.
 
-use oarlock_kvserver::{Bytes, KvMachine, Op};
+use oarlock_kvserver::{Bytes, Condition, Expiry, KvMachine, Op};
 use oarlock_raft::Index;
 
 use crate::group::messages::{Cursor, Page};
@@ -31,10 +31,10 @@ impl Room {
 }
 
 /// What moves, while the entry at `index` is applied.
-pub(super) struct Contents<'a> {
-    pub(super) index: Index,
-    pub(super) store: &'a mut KvMachine,
-    pub(super) sessions: &'a mut Sessions,
+pub(crate) struct Contents<'a> {
+    pub(crate) index: Index,
+    pub(crate) store: &'a mut KvMachine,
+    pub(crate) sessions: &'a mut Sessions,
 }
 
 impl Contents<'_> {
@@ -43,7 +43,7 @@ impl Contents<'_> {
     /// Pages first copy the keys that have not `changed` since the move began; these only become fewer, so the copy ends.
     /// Then come the changed keys, each with its value of now. A key that changes after it was sent gets a later stamp,
     /// and is sent again.
-    pub(super) fn export(
+    pub(crate) fn export(
         &self,
         slots: &Slots,
         changed: &Journal<Bytes>,
@@ -53,15 +53,15 @@ impl Contents<'_> {
         let (mut room, mut to) = (Room::new(page_bytes), from.clone());
         let (sessions, has_all_sessions) =
             self.sessions.export(slots, &mut to.sessions_stamp, room.0);
-        let mut records: Vec<(Bytes, Option<Bytes>)> = Vec::new();
+        let mut records: Vec<(Bytes, Option<Bytes>, Option<u64>)> = Vec::new();
         if !from.is_copied {
             let rest = self.store.records(slots.clone(), from.copied_through.as_deref());
             let mut rest = rest.filter(|(key, _)| !changed.contains(*key)).peekable();
             while let Some((key, value)) = rest.next_if(|(k, v)| room.take(k.len() + v.len())) {
-                records.push((key.into(), Some(value.into())));
+                records.push((key.into(), Some(value.into()), self.store.millis_left(key)));
             }
             to.is_copied = rest.peek().is_none();
-            to.copied_through = records.last().map(|(key, _)| key.clone());
+            to.copied_through = records.last().map(|(key, ..)| key.clone());
         }
         let mut backlog = 0;
         if to.is_copied {
@@ -71,19 +71,31 @@ impl Contents<'_> {
                     break;
                 }
                 if value.is_some() || !mistake!(SkipsDeletions) {
-                    records.push((key.clone(), value.map(Bytes::from)));
+                    records.push((
+                        key.clone(),
+                        value.map(Bytes::from),
+                        self.store.millis_left(key),
+                    ));
                 }
                 to.keys_stamp = stamp;
             }
             backlog = changed.since(to.keys_stamp).count() as u64;
         }
-        let is_complete = to.is_copied && backlog == 0 && has_all_sessions;
-        (Page { from, to, records, sessions, backlog, is_last: false }, is_complete)
+        // A key that has expired here may still live in the copy. It is noted as changed when it is swept.
+        let is_complete =
+            to.is_copied && backlog == 0 && has_all_sessions && !self.store.has_unswept_keys();
+        (
+            Page { from, to, records, sessions, backlog, is_last: false, fencing_number: 0 },
+            is_complete,
+        )
     }
 
-    pub(super) fn install(&mut self, page: Page) {
-        let write = |(key, value)| match value {
-            Some(value) => Op::Put { key, value },
+    pub(crate) fn install(&mut self, page: Page) {
+        let write = |(key, value, millis_left): (_, _, Option<u64>)| match value {
+            Some(value) => {
+                let expiry = millis_left.map_or(Expiry::Never, Expiry::AfterMillis);
+                Op::SetExpiring { key, value, condition: Condition::Always, get: false, expiry }
+            }
             None => Op::Del { keys: vec![key] },
         };
         self.store.execute_at(self.index, &page.records.into_iter().map(write).collect::<Vec<_>>());
@@ -91,7 +103,7 @@ impl Contents<'_> {
     }
 
     /// Deletes a page of the keys behind `after`. Returns the last of them, if more follow.
-    pub(super) fn delete(
+    pub(crate) fn delete(
         &mut self,
         slots: &Slots,
         after: Option<&[u8]>,

@@ -25,6 +25,8 @@ pub(crate) enum Begun {
     Behind,
     /// Another backup is under way there.
     Busy,
+    /// The first group does not have all keys.
+    SeveralGroups,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

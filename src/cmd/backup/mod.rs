@@ -175,6 +175,9 @@ impl Source {
                 match self.ask(BEGIN, &Begin { at_least }) {
                     Some(Begun::Ready(contents)) => return Ok(contents),
                     Some(Begun::Behind) => thread::sleep(ASK_EVERY),
+                    Some(Begun::SeveralGroups) => bail!(
+                        "a backup holds one group, and this cluster has several; `oarlock group remove` the others first"
+                    ),
                     Some(Begun::Busy) => bail!(
                         "a backup of that node is under way, or was broken off less than a minute ago; ask another"
                     ),

@@ -7,9 +7,10 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
-use oarlock_raft::{Holdings, Raft};
+use oarlock_raft::Holdings;
 use oarlock_rpc::ReplySlot;
 use oarlock_rpc::codec::{self, Wire};
+use oarlock_shards::node::ShardedNode;
 use oarlock_storage::Entry;
 use parking_lot::Mutex;
 
@@ -34,21 +35,31 @@ struct UnderWay {
 
 impl Backups {
     /// Begins one, unless another is under way.
-    pub(crate) fn begin(&self, raft: &Raft, cluster_id: u64, request: &Begin, reply: ReplySlot) {
+    pub(crate) fn begin(
+        &self,
+        node: &ShardedNode,
+        cluster_id: u64,
+        request: &Begin,
+        reply: ReplySlot,
+    ) {
         // A node that has stopped does not answer.
-        if let Some(begun) = self.try_begin(raft, cluster_id, request) {
+        if let Some(begun) = self.try_begin(node, cluster_id, request) {
             answer(reply, &begun);
         }
     }
 
-    fn try_begin(&self, raft: &Raft, cluster_id: u64, request: &Begin) -> Option<Begun> {
+    fn try_begin(&self, node: &ShardedNode, cluster_id: u64, request: &Begin) -> Option<Begun> {
         let mut under_way = self.0.lock();
         if under_way.as_ref().is_some_and(|last| !last.giving.is_finished()) {
             return Some(Begun::Busy);
         }
-        let Some(holdings) = raft.holdings(request.at_least).ok()? else {
+        let Some(holdings) = node.first().replicated().raft().holdings(request.at_least).ok()?
+        else {
             return Some(Begun::Behind);
         };
+        if node.has_other_groups() {
+            return Some(Begun::SeveralGroups);
+        }
         let number = fastrand::u64(..);
         let contents = contents(&holdings, number, cluster_id);
         let (asked, requests) = unbounded();

@@ -1,0 +1,119 @@
+//! Two groups behind their gates, step by step and with clocks that the test sets.
+
+use std::time::Duration;
+
+use oarlock_kvserver::{
+    Answer, Answers, ClientId, Condition, Expiry, KvMachine, NodeClock, Now, Op, OpError, Request,
+    key_slot,
+};
+use oarlock_rpc::codec;
+
+use super::calls::{Call, GroupChange, Outcome};
+use super::gate::GroupGate;
+use super::view::SharedView;
+use crate::config::GroupId;
+use crate::group::messages::{Command, Step};
+use crate::mover::lane::Lane;
+use crate::sessions::{Numbering, RequestId};
+
+/// Its slot goes to the second group.
+const TAG: &str = "{a}";
+
+struct Groups {
+    machines: [KvMachine; 2],
+    index: u64,
+    now: Duration,
+}
+
+fn machine(group: u64) -> KvMachine {
+    let mut machine = KvMachine::default();
+    machine
+        .set_gate(GroupGate::new(GroupId(group), SharedView::new(crossbeam_channel::bounded(1).0)));
+    machine
+}
+
+impl Groups {
+    fn new() -> Self {
+        Self { machines: [1, 2].map(machine), index: 0, now: Duration::ZERO }
+    }
+
+    /// Applies an entry, and starts the group again from a snapshot.
+    fn apply(&mut self, group: u64, ops: Vec<Op>) -> Answers {
+        self.index += 1;
+        let mut request = Request {
+            client: ClientId { born: 0, nonce: 1 },
+            seq: self.index,
+            acked_below: self.index,
+            ops,
+        };
+        request.stamp(NodeClock::default().stamp(1, Now { monotonic: self.now, wall: self.now }));
+        let running = &mut self.machines[group as usize - 1];
+        let answers = running.apply_at(self.index, request).unwrap();
+        let snapshot = std::mem::replace(running, machine(group)).to_bytes();
+        running.replace_by(&snapshot).unwrap();
+        answers
+    }
+
+    fn call(&mut self, group: u64, call: &Call) -> Outcome {
+        let op = Op::Sharded { writes: true, call: codec::encode(call).unwrap().into() };
+        let [Answer::Bytes(bytes)] = &*self.apply(group, vec![op]) else { panic!("{call:?}") };
+        codec::decode(bytes).unwrap()
+    }
+
+    fn execute(&mut self, group: u64, op: Op, id: Option<RequestId>) -> Answer {
+        let outcome = self.call(group, &Call::Ops(vec![(key_slot(TAG.as_bytes()), op)], id));
+        let Outcome::Answers(answers) = outcome else { panic!("{outcome:?}") };
+        answers[0].clone()
+    }
+
+    /// Adds the second group. `meanwhile` runs while the first page of the tag's slot is on its way.
+    fn add(&mut self, meanwhile: impl FnOnce(&mut Self)) {
+        let Outcome::Placement(placement) =
+            self.call(1, &Call::Change(1, GroupChange::Add(1), vec!["1=".to_owned()]))
+        else {
+            panic!()
+        };
+        let (mut lane, mut meanwhile) = (Lane::all(&placement, 1 << 20).remove(0), Some(meanwhile));
+        while let Some((group, Command::Step(of, step))) = lane.call() {
+            let is_due =
+                matches!(step, Step::Install(_)) && of.slots.contains(&key_slot(TAG.as_bytes()));
+            if let Some(meanwhile) = meanwhile.take_if(|_| is_due) {
+                meanwhile(self);
+            }
+            let Outcome::Progress(progress) = self.call(group.0, &Call::Step(of, step)) else {
+                panic!()
+            };
+            lane.advance(progress).unwrap();
+        }
+    }
+}
+
+#[test]
+fn keys_that_expire_during_the_copy_do_not_come_back_and_others_are_not_early() {
+    let mut groups = Groups::new();
+    let set = |i, millis| {
+        let (key, expiry) = (format!("{TAG}{i}").as_str().into(), Expiry::AfterMillis(millis));
+        Op::SetExpiring { key, value: "v".into(), condition: Condition::Always, get: false, expiry }
+    };
+    // More than one entry sweeps.
+    groups.apply(1, (1..600).map(|i| set(i, 500)).chain([set(0, 5000)]).collect());
+    groups.add(|groups| groups.now = Duration::from_secs(1));
+    assert_eq!(groups.execute(2, Op::DbSize, None), Answer::Integer(1));
+    for (secs, keys) in [(5, 1), (7, 0)] {
+        groups.now = Duration::from_secs(secs);
+        assert_eq!(groups.execute(2, Op::DbSize, None), Answer::Integer(keys));
+    }
+}
+
+#[test]
+fn a_clerks_write_counts_once_and_an_unrouted_one_not_at_all() {
+    let (mut groups, id) = (Groups::new(), Some(Numbering::new(7).next(1)));
+    let count = || Op::IncrBy { key: TAG.into(), by: 1 };
+    groups.add(|groups| {
+        assert_eq!(groups.apply(1, vec![count()])[0], Answer::Error(OpError::NotRouted));
+        assert_eq!(groups.execute(2, count(), id), Answer::Error(OpError::NotRouted));
+        assert_eq!(groups.execute(1, count(), id), Answer::Integer(1));
+    });
+    assert_eq!(groups.execute(2, count(), None), Answer::Integer(2));
+    assert_eq!(groups.execute(2, count(), id), Answer::Integer(1));
+}
