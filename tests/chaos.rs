@@ -10,7 +10,7 @@ use oarlock_chaos::{Campaign, Kind, Network, Start, Summary, Wanted, choose, rec
 #[test]
 fn clusters_survive_two_minutes_of_chaos() {
     on_the_best_network("clusters_survive_two_minutes_of_chaos", |network| {
-        let summary = run("chaos", network, Duration::from_secs(80));
+        let summary = run("chaos", network, Duration::from_secs(80), false);
         assert!(summary.rounds >= 2, "{summary}");
     });
 }
@@ -18,7 +18,13 @@ fn clusters_survive_two_minutes_of_chaos() {
 #[test]
 fn a_cluster_survives_chaos_on_proxies() {
     let why = "as this test has it".to_owned();
-    run("chaos-on-proxies", Network::Proxies { why }, Duration::ZERO);
+    run("chaos-on-proxies", Network::Proxies { why }, Duration::ZERO, false);
+}
+
+#[test]
+fn slots_move_during_chaos() {
+    let why = "as this test has it".to_owned();
+    run("chaos-with-groups", Network::Proxies { why }, Duration::ZERO, true);
 }
 
 /// After 8 s without a network, connections that are still open would be tried again 5 s later.
@@ -49,7 +55,7 @@ fn on_the_best_network(test: &str, run: impl FnOnce(Network)) {
     }
 }
 
-fn run(dir: &str, network: Network, duration: Duration) -> Summary {
+fn run(dir: &str, network: Network, duration: Duration, groups: bool) -> Summary {
     let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(dir);
     let summary = Campaign {
         binary: PathBuf::from(env!("CARGO_BIN_EXE_oarlock")),
@@ -59,6 +65,7 @@ fn run(dir: &str, network: Network, duration: Duration) -> Summary {
         round: Duration::from_secs(if duration.is_zero() { 15 } else { 35 }),
         duration,
         kinds: Kind::ALL.to_vec(),
+        groups,
         network,
     }
     .run()

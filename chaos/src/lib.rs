@@ -15,6 +15,7 @@ mod clients;
 mod cluster;
 mod disk;
 mod faults;
+mod groups;
 mod network;
 mod outage;
 mod record;
@@ -46,6 +47,8 @@ pub struct Campaign {
     pub duration: Duration,
     /// The faults to choose from; those that this machine cannot make are left out.
     pub kinds: Vec<Kind>,
+    /// Whether groups come and go meanwhile.
+    pub groups: bool,
     /// What is between the nodes.
     pub network: Network,
 }

@@ -36,6 +36,9 @@ struct Args {
     /// The faults to choose from [default: all].
     #[arg(long, value_enum, value_delimiter = ',')]
     faults: Vec<Kind>,
+    /// Add and remove groups, and move slots, all the time.
+    #[arg(long)]
+    groups: bool,
     /// What is between the nodes.
     #[arg(long, value_enum, default_value = "auto")]
     network: Wanted,
@@ -81,6 +84,7 @@ fn main() -> anyhow::Result<ExitCode> {
         round: Duration::from_secs(args.round_seconds),
         duration: Duration::from_secs_f64(args.minutes * 60.0),
         kinds,
+        groups: args.groups,
         network,
     }
     .run()?;

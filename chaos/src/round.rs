@@ -17,6 +17,7 @@ use crate::Campaign;
 use crate::clients;
 use crate::cluster::{Cluster, SECRET_FILE};
 use crate::faults::{Faults, Kind};
+use crate::groups;
 use crate::record::{End, Record, State};
 
 /// How long everything may take that is demanded of a healed cluster.
@@ -45,11 +46,7 @@ pub(crate) fn run(campaign: &Campaign, seed: u64) -> anyhow::Result<Outcome> {
     let mut rng = Rng::with_seed(seed);
     let chosen = if rng.bool() { 3 } else { 5 };
     let nodes = campaign.nodes.unwrap_or(chosen);
-    let dir = campaign.dir.join(format!("round-{seed}"));
-    if dir.exists() {
-        fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display()))?;
-    }
-    fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
+    let dir = empty_dir(campaign, seed)?;
     let (kinds, small_disks) = possible_kinds(campaign, nodes, &mut rng);
     let spares = if kinds.iter().any(|kind| kind.needs_new_node()) {
         SPARES.min(NODES_MAX - nodes)
@@ -67,14 +64,12 @@ pub(crate) fn run(campaign: &Campaign, seed: u64) -> anyhow::Result<Outcome> {
 
     wait_until_it_serves(&cluster, rng.fork()).context("a new cluster does not serve")?;
     let stop = Arc::new(AtomicBool::new(false));
-    let workers: Vec<_> = (0..CLIENTS)
-        .map(|number| {
-            let (record, stop) = (Arc::clone(&record), Arc::clone(&stop));
-            let mut client = clients::client(number, &cluster.client_addrs(), rng.fork())?;
-            let rng = rng.fork();
-            Ok(thread::spawn(move || clients::work(number, &mut *client, rng, &record, &stop)))
-        })
-        .collect::<anyhow::Result<_>>()?;
+    let workers = start_clients(&cluster, &record, &stop, &mut rng)?;
+    let churn = campaign.groups.then(|| {
+        let (binary, nodes, rng, stop) =
+            (binary.clone(), cluster.client_addrs(), rng.fork(), Arc::clone(&stop));
+        thread::spawn(move || groups::churn(binary, nodes, rng, &stop))
+    });
     let mut faults = Faults {
         kinds,
         rng: rng.fork(),
@@ -99,6 +94,12 @@ pub(crate) fn run(campaign: &Campaign, seed: u64) -> anyhow::Result<Outcome> {
             complaints.push("a client panicked".to_owned());
         }
     }
+    if let Some(churn) = churn {
+        println!("seed {seed}: {} changes of groups", churn.join().expect("it runs commands"));
+        complaints.extend(
+            cluster.ids().next().and_then(|id| groups::stuck(binary, cluster.client_addr(id))),
+        );
+    }
     last_reads(&record, &cluster, &mut complaints);
     complaints.extend(wait_until_all_agree(&cluster)?);
     let record = record.take();
@@ -117,12 +118,38 @@ pub(crate) fn run(campaign: &Campaign, seed: u64) -> anyhow::Result<Outcome> {
     Ok(outcome)
 }
 
+fn empty_dir(campaign: &Campaign, seed: u64) -> anyhow::Result<PathBuf> {
+    let dir = campaign.dir.join(format!("round-{seed}"));
+    if dir.exists() {
+        fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display()))?;
+    }
+    fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
+    Ok(dir)
+}
+
+fn start_clients(
+    cluster: &Cluster,
+    record: &Arc<Record>,
+    stop: &Arc<AtomicBool>,
+    rng: &mut Rng,
+) -> anyhow::Result<Vec<thread::JoinHandle<()>>> {
+    (0..CLIENTS)
+        .map(|number| {
+            let (record, stop) = (Arc::clone(record), Arc::clone(stop));
+            let mut client = clients::client(number, &cluster.client_addrs(), rng.fork())?;
+            let rng = rng.fork();
+            Ok(thread::spawn(move || clients::work(number, &mut *client, rng, &record, &stop)))
+        })
+        .collect()
+}
+
 /// The kinds of fault that a round of so many nodes can make here, and whether it has small disks.
 fn possible_kinds(campaign: &Campaign, nodes: usize, rng: &mut Rng) -> (Vec<Kind>, bool) {
     let mut kinds = campaign.kinds.clone();
     kinds.retain(|kind| kind.is_possible(&campaign.dir, &campaign.network));
     kinds.retain(|kind| nodes > 1 || !kind.takes_two());
-    let small_disks = rng.u32(..3) == 0 && kinds.contains(&Kind::Full);
+    // The small disks have room for the segments of one group.
+    let small_disks = !campaign.groups && rng.u32(..3) == 0 && kinds.contains(&Kind::Full);
     // A small disk is a mount, and takes no other's place.
     kinds.retain(|&kind| kind != if small_disks { Kind::Swap } else { Kind::Full });
     (kinds, small_disks)
@@ -197,9 +224,9 @@ fn missing(record: &State, address: SocketAddr) -> Option<String> {
         Err(error) => return Some(format!("cannot read back the acknowledged writes: {error}")),
     };
     for chunk in record.acknowledged.chunks(100) {
-        let mut command = redis::cmd("MGET");
+        let mut command = redis::pipe();
         for (key, _) in chunk {
-            command.arg(key);
+            command.get(key);
         }
         let found: Vec<Option<String>> = match command.query(&mut connection) {
             Ok(found) => found,
