@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::invariant::Checks;
+use crate::checks::invariant::Checks;
 
 /// What happened in one run or many.
 #[derive(Clone, Debug, Default)]

@@ -8,39 +8,23 @@
 //! [`run_seed`] runs one world: thirty seconds of faults, then none. After every step the
 //! [`Invariant`]s are checked, and at the end progress is demanded.
 
-mod administrator;
+mod actors;
 mod character;
-mod clerk;
-mod configurations;
+mod checks;
 mod counts;
-mod disk;
-mod expiry;
-mod expiry_check;
 mod faults;
 mod fingerprint;
-mod healing;
-mod invariant;
-mod log_check;
-mod lost;
-mod majority;
-mod member_check;
-mod message_check;
 mod mistake;
-mod network;
 mod node;
-mod oracle;
 mod random;
 mod run;
 mod schedule;
 pub mod shards;
-mod step_check;
 mod store;
-mod term_check;
 mod trace;
-mod witness;
 mod world;
 
+pub use checks::invariant::{Checks, Invariant};
 pub use counts::Counts;
-pub use invariant::{Checks, Invariant};
 pub use mistake::Mistake;
 pub use run::{Campaign, Failure, Finished, run_campaign, run_seed};

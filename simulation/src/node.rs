@@ -10,13 +10,13 @@ use oarlock_raft::{Configuration, EntryId, Index, Options, PeerId, Term};
 use oarlock_storage::{DiskOptions, DiskPersister, SimFs, StorageError};
 use parking_lot::Mutex;
 
+use crate::actors::expiry::Clocks;
 use crate::character::Character;
-use crate::expiry::Clocks;
-use crate::log_check::LogMirror;
-use crate::lost::Image;
+use crate::checks::log::LogMirror;
+use crate::checks::witness::{Durable, Witness};
+use crate::faults::lost::Image;
 use crate::random::Random;
 use crate::store::Store;
-use crate::witness::{Durable, Witness};
 
 /// A request that is being answered.
 #[derive(Debug)]

@@ -8,7 +8,7 @@ use oarlock_kvserver::{ClockReport, KvReply, Request as KvRequest};
 use oarlock_raft::simulation::{Reply, Request};
 use oarlock_raft::{Change, EntryId, PeerId};
 
-use crate::administrator::Answer;
+use crate::actors::administrator::Answer;
 
 /// The node that asked a leader for a read index.
 #[derive(Clone, Copy, Debug)]

@@ -3,7 +3,7 @@
 use oarlock_kvserver::{Answers, ClientId, KvMachine, Limits, Op, Outcome, Request, Stamp, Timing};
 use oarlock_raft::{EntryId, Frozen, Index, RestoreError, Room, Snapshot, StateMachine};
 
-use crate::expiry_check::Locks;
+use crate::checks::expiry::Locks;
 use crate::fingerprint::{mix, mix_bytes};
 use crate::mistake::Mistake;
 

@@ -11,19 +11,19 @@ use oarlock_raft::simulation::Output;
 use oarlock_raft::{Configuration, Index, PeerId};
 use parking_lot::Mutex;
 
-use crate::administrator::Administrator;
+use crate::actors::administrator::Administrator;
+use crate::actors::clerk::{Asking, Clerk};
 use crate::character::Character;
-use crate::clerk::{Asking, Clerk};
+use crate::checks::expiry::LockBook;
+use crate::checks::invariant::Checks;
+use crate::checks::log::LogBook;
+use crate::checks::oracle::Oracle;
+use crate::checks::terms::TermBook;
 use crate::counts::Counts;
-use crate::expiry_check::LockBook;
-use crate::invariant::Checks;
-use crate::log_check::LogBook;
 use crate::mistake::Mistake;
 use crate::node::{Node, Running};
-use crate::oracle::Oracle;
 use crate::random::Random;
 use crate::schedule::{Event, Left, Schedule};
-use crate::term_check::TermBook;
 use crate::trace::Trace;
 
 /// Within so many microseconds a process that was paused does what came meanwhile.

@@ -11,7 +11,7 @@ use oarlock_kvserver::{Answer, Answers, ClientId, KvReply, Op, Refused, Request}
 use oarlock_linearizability::{Action, Operation};
 use oarlock_raft::{EntryId, Index, PeerId};
 
-use crate::invariant::Invariant;
+use crate::checks::invariant::Invariant;
 use crate::mistake::Mistake;
 use crate::schedule::{Event, Left, PassedOn};
 use crate::world::World;

@@ -1,5 +1,9 @@
 //! What goes wrong, and when.
 
+pub(crate) mod disk;
+pub(crate) mod lost;
+mod network;
+
 use std::io::ErrorKind;
 use std::time::Duration;
 
@@ -7,7 +11,7 @@ use oarlock_raft::PeerId;
 use oarlock_raft::simulation::is_complete;
 use oarlock_storage::SimFault;
 
-use crate::disk::Stop;
+use crate::faults::disk::Stop;
 use crate::node::Running;
 use crate::schedule::Event;
 use crate::world::World;

@@ -9,8 +9,8 @@ use std::time::Duration;
 use oarlock_kvserver::{ClientId, ClockReport, Condition, Expiry, NodeClock, Now, Op, Request};
 use oarlock_raft::PeerId;
 
-use crate::expiry_check::{LOCK_KEYS, lock_reads};
-use crate::invariant::Invariant;
+use crate::checks::expiry::{LOCK_KEYS, lock_reads};
+use crate::checks::invariant::Invariant;
 use crate::mistake::Mistake;
 use crate::schedule::Event;
 use crate::world::World;

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 use oarlock_raft::simulation::configuration_from;
 use oarlock_raft::{EntryId, Index, PeerId};
 
-use crate::expiry::LOCKER;
-use crate::invariant::Invariant;
-use crate::majority::is_agreed;
+use crate::actors::expiry::LOCKER;
+use crate::checks::invariant::Invariant;
+use crate::checks::majority::is_agreed;
+use crate::checks::witness::Durable;
 use crate::node::{Leadership, Running};
 use crate::schedule::Event;
 use crate::store::Deed;
-use crate::witness::Durable;
 use crate::world::World;
 
 /// A leader that has heard no majority for so long must have stepped down: twice the longest election

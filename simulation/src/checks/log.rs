@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, VecDeque};
 use oarlock_raft::simulation::{Peer, configuration_of};
 use oarlock_raft::{Configuration, EntryId, Index, PeerId, Term};
 
-use crate::configurations::ConfigurationBook;
+use crate::checks::configurations::ConfigurationBook;
+use crate::checks::invariant::{Checks, Invariant};
 use crate::fingerprint::{mix, mix_bytes};
-use crate::invariant::{Checks, Invariant};
 use crate::store::Store;
 
 /// An entry and the fingerprint of the log up to it.

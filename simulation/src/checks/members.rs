@@ -2,8 +2,8 @@
 
 use oarlock_raft::{Change, ChangeError, Configuration, PeerId};
 
-use crate::administrator::Administrator;
-use crate::invariant::Invariant;
+use crate::actors::administrator::Administrator;
+use crate::checks::invariant::Invariant;
 use crate::world::World;
 
 impl World {

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use oarlock_raft::{Change, ChangeError, ChangeState, Configuration, PeerId};
 
-use crate::disk::Stop;
-use crate::invariant::Invariant;
+use crate::checks::invariant::Invariant;
+use crate::faults::disk::Stop;
 use crate::node::Node;
 use crate::schedule::Event;
 use crate::world::World;

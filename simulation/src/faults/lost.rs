@@ -10,10 +10,10 @@ use oarlock_raft::simulation::is_complete;
 use oarlock_raft::{PeerId, Trouble};
 use oarlock_storage::{Persister as _, SimFs, StorageError};
 
-use crate::disk::Stop;
-use crate::invariant::Invariant;
+use crate::checks::invariant::Invariant;
+use crate::checks::witness::Durable;
+use crate::faults::disk::Stop;
 use crate::schedule::Event;
-use crate::witness::Durable;
 use crate::world::World;
 
 /// So long nothing else goes wrong after a directory was set back.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use oarlock_raft::simulation::{Asked as What, Outcome, Reply, Request};
 use oarlock_raft::{Index, PeerId, RoleName, Term};
 
-use crate::invariant::Invariant;
+use crate::checks::invariant::Invariant;
 use crate::node::{Asked, Leadership};
 use crate::world::World;
 

@@ -7,9 +7,9 @@ use oarlock_kvserver::{Answer, Op};
 use oarlock_linearizability::{Verdict, check};
 use oarlock_raft::{Index, PeerId, Term};
 
-use crate::clerk::keys;
-use crate::expiry::TTL_MAX;
-use crate::invariant::Invariant;
+use crate::actors::clerk::keys;
+use crate::actors::expiry::TTL_MAX;
+use crate::checks::invariant::Invariant;
 use crate::node::Node;
 use crate::world::World;
 

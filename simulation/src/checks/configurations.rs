@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use oarlock_raft::simulation::Peer;
 use oarlock_raft::{Configuration, EntryId, Index, PeerId, Term};
 
-use crate::invariant::{Checks, Invariant};
-use crate::majority::overlap;
+use crate::checks::invariant::{Checks, Invariant};
+use crate::checks::majority::overlap;
 use crate::store::Store;
 
 /// What is known of all configurations. The identity of none is 0@0.

@@ -7,9 +7,9 @@ use oarlock_kvserver::{Answer, Answers, ClientId, Op, Outcome, Request};
 use oarlock_raft::{Index, PeerId};
 use oarlock_rpc::codec;
 
-use crate::expiry::LOCKER;
+use crate::actors::expiry::LOCKER;
+use crate::checks::invariant::{Checks, Invariant};
 use crate::fingerprint::mix_bytes;
-use crate::invariant::{Checks, Invariant};
 use crate::store::Applied;
 
 /// A command at its place in the log, as the first peer applied it.

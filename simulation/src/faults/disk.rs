@@ -6,12 +6,12 @@ use oarlock_raft::simulation::Peer;
 use oarlock_raft::{Configuration, PeerId};
 use oarlock_storage::{DiskPersister, Persister, SimFault, SimFs, StorageError};
 
-use crate::invariant::Invariant;
-use crate::lost::Image;
+use crate::checks::invariant::Invariant;
+use crate::checks::witness::{Durable, Witnessed};
+use crate::faults::lost::Image;
 use crate::node::{Node, Running, peer_options};
 use crate::schedule::Event;
 use crate::store::Store;
-use crate::witness::{Durable, Witnessed};
 use crate::world::World;
 
 /// A write without faults takes at most this long, in microseconds.

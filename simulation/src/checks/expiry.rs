@@ -6,7 +6,7 @@ use std::time::Instant;
 use oarlock_kvserver::{Answer, KvMachine, Op};
 use oarlock_raft::Index;
 
-use crate::invariant::{Checks, Invariant};
+use crate::checks::invariant::{Checks, Invariant};
 
 pub(crate) const LOCK_KEYS: [&str; 2] = ["lock0", "lock1"];
 

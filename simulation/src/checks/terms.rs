@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use oarlock_raft::{Configuration, PeerId, Term};
 
-use crate::invariant::{Checks, Invariant};
-use crate::majority::is_agreed;
+use crate::checks::invariant::{Checks, Invariant};
+use crate::checks::majority::is_agreed;
 
 /// So many time-outs in a row are not the same by chance.
 const TIMEOUTS: usize = 8;
