@@ -1,7 +1,7 @@
 //! Whole clusters on this machine, beside etcd and ZooKeeper if they are installed, by the same load
 //! (`oarlock bench`).
 //!
-//! `cargo bench --bench clusters -- [puts|floors|pings|latency|shapes|failover|expiry|distance|state|stages …] [--rounds N] [--write] [--test]`
+//! `cargo bench --bench clusters -- [puts|floors|pings|latency|shapes|failover|expiry|groups|distance|state|stages …] [--rounds N] [--write] [--test]`
 //!
 //! The systems take turns of a second, and each figure is the median of the rounds (15): a machine may be
 //! half as fast for some seconds, or for a minute, and short turns let all have their share of that. Load and
@@ -27,6 +27,8 @@ mod floors;
 #[cfg(feature = "stages")]
 #[path = "clusters/ground.rs"]
 mod ground;
+#[path = "clusters/groups.rs"]
+mod groups;
 #[path = "clusters/load.rs"]
 mod load;
 #[path = "clusters/nodes.rs"]
@@ -60,6 +62,7 @@ const PARTS: &[Part] = &[
     ("shapes", shapes::values_and_sizes),
     ("failover", failover::pauses),
     ("expiry", expiry::waits),
+    ("groups", groups::tables),
     ("distance", distance::far_apart),
     ("state", state::tables),
     #[cfg(feature = "stages")]
