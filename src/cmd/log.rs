@@ -5,15 +5,15 @@ use std::io::{BufWriter, ErrorKind, Write, stdout};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use anyhow::bail;
-use oarlock::storage::Identity;
+use anyhow::{anyhow, bail};
 use oarlock::storage::inspect::{self, Record, Remains, Repaired};
+use oarlock::storage::{Identity, StorageError};
 use oarlock_raft::{PeerId, first_of_new_cluster};
-use oarlock_shards::node::group_dirs;
+use oarlock_shards::node::{FIRST, Replayed, group_dirs};
 
 use super::backup;
 use super::member::Member;
-use super::process::output::{json as readable, say};
+use super::process::output::{json as readable, remark, say};
 use super::process::program;
 
 /// Look at the directory of a node that is down, save a damaged one, or begin a new cluster with it.
@@ -144,13 +144,8 @@ fn new_cluster(dir: &Path, first: &Member) -> anyhow::Result<()> {
     let Some(client_addr) = &first.client_addr else {
         bail!("say where it listens for clients as well: {first}/HOST:PORT");
     };
-    if !group_dirs(dir).is_empty() {
-        bail!(
-            "{} holds several groups, and a new cluster can be made of one only; nothing was changed",
-            dir.display()
-        );
-    }
     let mut remains = Remains::read(dir)?;
+    let groups = unite(&mut remains)?;
     let former = (PeerId(remains.identity.node_id), remains.current_term);
     let snapshot = remains.snapshot.as_ref().map(|snapshot| &snapshot.meta);
     let new = (PeerId(first.id), first.address());
@@ -160,6 +155,9 @@ fn new_cluster(dir: &Path, first: &Member) -> anyhow::Result<()> {
     let identity = Identity { cluster_id: unlike(remains.identity.cluster_id), node_id: first.id };
     let done = remains.put_in_place(identity)?;
     tell(&done)?;
+    if groups > 1 {
+        say(format_args!("{groups} groups are one now; `oarlock group add` makes more again"))?;
+    }
     let is_backup = former.0.0 == backup::NO_NODE;
     if !is_backup {
         say(format_args!(
@@ -183,6 +181,38 @@ fn new_cluster(dir: &Path, first: &Member) -> anyhow::Result<()> {
             "No node of the old cluster must be started again."
         },
     ))?)
+}
+
+/// Takes the keys of the directory's further groups into `first`. Returns how many groups there were.
+fn unite(first: &mut Remains) -> anyhow::Result<usize> {
+    let dirs = group_dirs(first.dir());
+    if dirs.is_empty() {
+        return Ok(1);
+    }
+    let replay = |group, remains: &Remains| {
+        remark(format_args!("reading {group}"));
+        Replayed::new(group, remains.snapshot.as_ref(), &remains.entries)
+            .map_err(|why| anyhow!("{}: {why}; nothing was changed", remains.dir().display()))
+    };
+    let mut others = Vec::new();
+    for (&group, dir) in &dirs {
+        match Remains::read(dir) {
+            Ok(remains) => {
+                others.push(replay(group, &remains)?);
+                first.given_up.extend(remains.given_up.iter().map(|of| format!("{group}: {of}")));
+            }
+            // This member had received nothing yet, or nothing of it can be read.
+            Err(why @ StorageError::Foreign { .. }) => first.given_up.push(why.to_string()),
+            Err(error) => return Err(error.into()),
+        }
+    }
+    let united = replay(FIRST, first)?.unite(others);
+    first.given_up.extend(united.incomplete.iter().map(|slots| {
+        let (start, last) = (slots.start, slots.end - 1);
+        format!("keys of the slots {start}-{last}, which no group here has whole; another node may")
+    }));
+    (first.snapshot, first.entries) = (Some(united.snapshot), Vec::new());
+    Ok(dirs.len() + 1)
 }
 
 /// The number of another cluster, each time another: a directory from which two clusters are begun gives two numbers.

@@ -11,10 +11,10 @@ use oarlock_rpc::codec;
 use oarlock_rpc::{Completion, ReplySlot, Service, UnknownMethod};
 use oarlock_shards::node::ShardedNode;
 
-use super::backup::{self, Backups};
+use super::backup::{self, Backups, Begin, BeginGroup};
 use super::member::reach::{NotThere, REACH, ReachReply, ReachRequest, Reacher};
 use super::node_status::{
-    Ask, CHANGE, CLUSTER, ChangeReply, ChangeRequest, ClusterStatus, MemberReport,
+    Ask, AskGroup, CHANGE, CLUSTER, ChangeReply, ChangeRequest, ClusterStatus, GROUP, MemberReport,
 };
 
 /// Answers the methods named `Node.…`, those of backups too.
@@ -30,7 +30,12 @@ pub(crate) struct NodeService {
 impl Service for NodeService {
     fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
         if method == CLUSTER.name {
-            self.gather(reply);
+            self.gather(&self.server, reply);
+        } else if method == GROUP.name {
+            let group = codec::decode(args).ok();
+            if let Some(member) = group.and_then(|AskGroup(group)| self.groups.member_of(group)) {
+                self.gather(&member, reply);
+            }
         } else if method == CHANGE.name {
             match codec::decode(args) {
                 Ok(request) => self.change(request, reply),
@@ -42,8 +47,12 @@ impl Service for NodeService {
                 self.reach(request, reply);
             }
         } else if method == backup::BEGIN.name {
-            if let Ok(request) = codec::decode(args) {
-                self.backups.begin(&self.groups, self.cluster_id, &request, reply);
+            if let Ok(Begin { at_least }) = codec::decode(args) {
+                self.backups.begin(&self.groups, self.cluster_id, (None, at_least), reply);
+            }
+        } else if method == backup::BEGIN_GROUP.name {
+            if let Ok(BeginGroup { group, at_least }) = codec::decode(args) {
+                self.backups.begin(&self.groups, self.cluster_id, (Some(group), at_least), reply);
             }
         } else if method == backup::PIECE.name {
             if let Ok(request) = codec::decode(args) {
@@ -122,9 +131,9 @@ impl NodeService {
         let _ = thread::Builder::new().name("reach".to_owned()).spawn(look);
     }
 
-    /// Asks every peer at once; the last answer, or the last time-out, completes the reply.
-    fn gather(&self, reply: ReplySlot) {
-        let (own, peers) = (self.server.status(), self.raft().ends());
+    /// Asks all peers of `member` at once; the last answer, or the last time-out, completes the reply.
+    fn gather(&self, member: &KvServer, reply: ReplySlot) {
+        let (own, peers) = (member.status(), member.replicated().raft().ends());
         let gathering = Arc::new(Gathering {
             asked: ClusterStatus {
                 asked: self.me.0,

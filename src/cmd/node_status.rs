@@ -4,10 +4,14 @@ use oarlock_kvserver::{MemberRole, NodeStatus};
 use oarlock_raft::{Change, ChangeError, ChangeState};
 use oarlock_rpc::Method;
 use oarlock_rpc::codec::Wire;
+use oarlock_shards::GroupId;
 use serde::{Deserialize, Serialize};
 
 /// Asks a node for its own status and those of all members that answer it.
 pub(crate) const CLUSTER: Method = Method::urgent("Node.Cluster");
+
+/// The same for the members of one group.
+pub(crate) const GROUP: Method = Method::urgent("Node.Group");
 
 /// Takes a change of the members one step further, at the leader.
 pub(crate) const CHANGE: Method = Method::urgent("Node.Change");
@@ -59,6 +63,11 @@ pub(crate) struct ChangeReply(pub(crate) Result<ChangeState, ChangeError>);
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Ask;
 
+/// Asks for the status of a group.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct AskGroup(pub(crate) GroupId);
+
+impl Wire for AskGroup {}
 impl Wire for ClusterStatus {}
 impl Wire for ChangeRequest {}
 impl Wire for ChangeReply {}

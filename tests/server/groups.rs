@@ -54,6 +54,12 @@ fn check_keys(redis: &mut Connection) {
     }
 }
 
+/// Takes a lock that lies in the second of two groups.
+fn fencing_number(nodes: &Nodes, id: usize) -> u64 {
+    let (addr, echo) = (nodes.client_addr(id), "echo $OARLOCK_FENCING_NUMBER");
+    run_ok(&["lock", "--addr", &addr, "{a}lock", "--", "sh", "-c", echo]).trim().parse().unwrap()
+}
+
 struct SetOnDrop<'a>(&'a AtomicBool);
 
 impl Drop for SetOnDrop<'_> {
@@ -93,12 +99,7 @@ fn several_groups_have_the_rules_of_redis_cluster_and_one_group_has_its_own_agai
     assert!(at(nodes, 1, run_err, "group add").contains("database 3 holds keys"));
     let () = ask(other, "FLUSHDB").unwrap();
     at(nodes, 1, run_ok, "group add");
-    let backup = format!("backup {}", nodes.path().join("backup").display());
-    for (line, why) in [
-        ("group remove 1", "stays"),
-        ("group move 5 9", "group 9 is not"),
-        (&backup, "has several"),
-    ] {
+    for (line, why) in [("group remove 1", "stays"), ("group move 5 9", "group 9 is not")] {
         assert!(at(nodes, 1, run_err, line).contains(why), "{line}");
     }
 
@@ -120,34 +121,18 @@ fn several_groups_have_the_rules_of_redis_cluster_and_one_group_has_its_own_agai
 
     at(nodes, 1, run_ok, "group remove 2");
     wait_for("one group's rules", || ask::<()>(redis, "MSET a 1 b 2").ok());
-    at(nodes, 1, run_ok, &backup);
 }
 
 #[test]
 fn expiry_watches_and_fencing_numbers_stay_right_across_a_move() {
     let nodes = &filled();
-    let (redis, other, addr) = (&mut nodes.redis(1), &mut nodes.redis(2), nodes.client_addr(3));
-    let fencing_number = || {
-        run_ok(&[
-            "lock",
-            "--addr",
-            &addr,
-            "{a}lock",
-            "--",
-            "sh",
-            "-c",
-            "echo $OARLOCK_FENCING_NUMBER",
-        ])
-        .trim()
-        .parse::<u64>()
-        .unwrap()
-    };
+    let (redis, other) = (&mut nodes.redis(1), &mut nodes.redis(2));
     // The first group's log is longer than the second's will be.
     (0..200).for_each(|_| ask::<()>(redis, "SET a 1 EX 1000").unwrap());
     let () = ask(redis, "SET {a}short 1 PX 3000").and_then(|()| ask(redis, "WATCH {a}w")).unwrap();
-    let before = fencing_number();
+    let before = fencing_number(nodes, 3);
     at(nodes, 1, run_ok, "group add");
-    assert!(fencing_number() > before);
+    assert!(fencing_number(nodes, 3) > before);
     assert!((800..=1000).contains(&ask::<i64>(redis, "TTL a").unwrap()));
     for line in ["SET {a}w 1", "DEL {a}w", "WATCH {a}w"] {
         let () = ask(other, line).unwrap();
@@ -182,4 +167,32 @@ fn a_move_goes_on_after_all_nodes_were_killed_and_groups_follow_the_members() {
         wait_for("a removed node ends", || nodes.ended(id));
     }
     check_keys(&mut nodes.redis(new));
+}
+
+#[test]
+fn a_backup_or_one_node_of_several_groups_becomes_a_cluster_of_one_group() {
+    let mut nodes = filled();
+    at(&nodes, 1, run_ok, "group add");
+    // The second group's log is longer than the first's.
+    let redis = &mut nodes.redis(1);
+    (0..500).for_each(|_| ask::<()>(redis, "SET a 1 EX 1000").unwrap());
+    let (before, asked) = (fencing_number(&nodes, 1), nodes.leader());
+    let [backup, survivor] = [nodes.new_place(), nodes.new_place()];
+    let said = at(&nodes, asked, run_ok, &format!("backup {}", nodes.dir_of(backup).display()));
+    assert!(said.contains("2 groups"), "{said}");
+    (1..=3).for_each(|id| nodes.stop(id));
+    std::fs::rename(nodes.dir_of(asked), nodes.dir_of(survivor)).unwrap();
+
+    for new in [backup, survivor] {
+        let dir = nodes.dir_of(new).display().to_string();
+        let said = run_ok(&["log", "new-cluster", &dir, &nodes.member(new)]);
+        assert!(said.contains("2 groups are one now") && !said.contains("given up"), "{said}");
+        nodes.start_node(new);
+        let redis = &mut nodes.redis(new);
+        check_keys(redis);
+        assert!((800..=1000).contains(&ask::<i64>(redis, "TTL a").unwrap()));
+        assert!(fencing_number(&nodes, new) > before);
+        at(&nodes, new, run_ok, "group add");
+        check_keys(redis);
+    }
 }

@@ -93,6 +93,11 @@ impl KvMachine {
         self.gate = Some(gate);
     }
 
+    /// The annex of a snapshot that is taken now.
+    pub fn current_annex(&self) -> Vec<u8> {
+        self.gate.as_ref().map_or_else(|| self.annex.clone(), |gate| gate.annex())
+    }
+
     /// The milliseconds that `key` has to live, rounded up, if it expires.
     pub fn millis_left(&self, key: &[u8]) -> Option<u64> {
         let key = self.data.has_deadlines(0).then(|| Key::new(0, key, None))?;
@@ -151,9 +156,5 @@ impl KvMachine {
         if let Some(gate) = &mut self.gate {
             gate.note(&std::mem::take(&mut self.data.written));
         }
-    }
-
-    pub(super) fn current_annex(&self) -> Vec<u8> {
-        self.gate.as_ref().map_or_else(|| self.annex.clone(), |gate| gate.annex())
     }
 }

@@ -58,6 +58,14 @@ impl Ownership {
         open.map(|(slots, _)| slots)
     }
 
+    /// If the group has all keys of `slot`: how late its copy is. Of several groups' claims the greatest is the latest.
+    pub(crate) fn claim_to(&self, slot: u16) -> Option<(u64, bool)> {
+        let phase = self.moves.values().find(|(slots, _)| slots.contains(&slot));
+        let phase = phase.map(|(_, phase)| phase);
+        let is_whole = self.owned.contains(slot) || matches!(phase, Some(Phase::Leaving { .. }));
+        is_whole.then_some((self.num, matches!(phase, Some(Phase::Arrived))))
+    }
+
     /// Where changes of keys in `slot` are to be noted, if it is leaving.
     pub(crate) fn journal_of(&mut self, slot: u16) -> Option<&mut Journal<Bytes>> {
         match self.moves.range_mut(..=slot).next_back()?.1 {

@@ -10,7 +10,7 @@ use crate::sessions::Sessions;
 use crate::slots::Slots;
 
 /// With the longest record, the longest answer and all sessions on top, a page still fits into a log entry.
-const PAGE_BYTES_MAX: u32 = 1 << 20;
+pub(crate) const PAGE_BYTES_MAX: u32 = 1 << 20;
 /// What a record counts for besides its bytes: to apply even an empty one takes time.
 const RECORD_BYTES: usize = 64;
 

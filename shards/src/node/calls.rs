@@ -14,7 +14,7 @@ use crate::sessions::RequestId;
 use crate::slots::{SlotSet, Slots};
 
 /// The group that every cluster begins with. It holds the controller, and never leaves.
-pub(super) const FIRST: GroupId = GroupId(1);
+pub const FIRST: GroupId = GroupId(1);
 
 /// The call in an `Op::Sharded`; part of the log.
 #[derive(Debug, Serialize, Deserialize)]

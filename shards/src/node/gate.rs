@@ -34,11 +34,12 @@ pub(super) struct GroupGate {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct State {
-    ownership: Ownership,
+pub(super) struct State {
+    pub(super) ownership: Ownership,
     /// Of clerks. A node's router needs none: it asks a group under that group's own session until it has an answer.
     sessions: Sessions,
-    index_offset: u64,
+    /// Added to the index of an entry, it gives a fencing number.
+    pub(super) index_offset: u64,
     /// The controller's state, in the first group.
     placement: Placement,
     last_group: u64,
@@ -59,6 +60,13 @@ impl State {
             index_offset: 0,
             placement,
             last_group: FIRST.0,
+        }
+    }
+
+    pub(super) fn of_annex(annex: &[u8]) -> Result<Self, String> {
+        match annex {
+            [] => Ok(Self::new(FIRST)),
+            _ => codec::of_state(|| codec::decode(annex)).map_err(|error| error.to_string()),
         }
     }
 
@@ -169,6 +177,11 @@ impl GroupGate {
         Box::new(Self { state: State::new(group), view })
     }
 
+    /// The gate of a first group that has got the keys of all others.
+    pub(super) fn of_united(index_offset: u64, view: Arc<SharedView>) -> Box<Self> {
+        Box::new(Self { state: State { index_offset, ..State::new(FIRST) }, view })
+    }
+
     fn publish(&self) {
         let State { ownership, placement, last_group, .. } = &self.state;
         let mut is_news = false;
@@ -263,8 +276,9 @@ impl Gate for GroupGate {
 
     /// A store that never had another configuration has the snapshots of a store without a gate.
     fn annex(&self) -> Vec<u8> {
-        let State { ownership, placement, .. } = &self.state;
-        if ownership.group == FIRST && placement.settled.num() == 1 && placement.next.is_none() {
+        let State { ownership, placement, index_offset, .. } = &self.state;
+        let is_unchanged = placement.settled.num() == 1 && placement.next.is_none();
+        if ownership.group == FIRST && is_unchanged && *index_offset == 0 {
             return Vec::new();
         }
         codec::of_state(|| codec::encode(&self.state)).expect("a state has no limit")
@@ -272,10 +286,7 @@ impl Gate for GroupGate {
 
     fn restore(&mut self, annex: &[u8]) -> Result<(), String> {
         let group = self.state.ownership.group;
-        let state = match annex {
-            [] => State::new(FIRST),
-            _ => codec::of_state(|| codec::decode(annex)).map_err(|error| error.to_string())?,
-        };
+        let state = State::of_annex(annex)?;
         if state.ownership.group != group {
             return Err(format!("it is of {}, not of {group}", state.ownership.group));
         }

@@ -36,6 +36,11 @@ const LAG_MAX: u64 = 64;
 /// Each group keeps several segments in reserve.
 const SEGMENT_BYTES_MAX: u64 = 4 << 20;
 
+/// Where a further group lies in a node's directory.
+pub fn group_dir(dir: &Path, group: GroupId) -> PathBuf {
+    dir.join(format!("group-{}", group.0))
+}
+
 /// The directories of further groups in a node's directory.
 pub fn group_dirs(dir: &Path) -> BTreeMap<GroupId, PathBuf> {
     let group = |entry: fs::DirEntry| {
@@ -150,8 +155,7 @@ impl Keeper {
         let cluster_id = self.disk.cluster_id.map(|id| id.wrapping_add(group.0).max(1));
         let segment_bytes = self.disk.segment_bytes.min(SEGMENT_BYTES_MAX);
         let disk = DiskOptions { cluster_id, segment_bytes, ..self.disk.clone() };
-        let dir = self.dir.join(format!("group-{}", group.0));
-        let persister = DiskPersister::open(&dir, disk)?;
+        let persister = DiskPersister::open(&group_dir(&self.dir, group), disk)?;
         let mut options = self.options.clone();
         options.raft.may_found = is_new;
         // Heartbeats are what an idle group costs. A leader whose process dies is noticed at once all the same.

@@ -22,6 +22,7 @@ use super::keeper::{HAND_OVER_TIMEOUT, Keeper, change_to_follow, group_dirs};
 use super::links::{Links, ToMembers};
 use super::router::Router;
 use super::view::{SharedView, View};
+use crate::config::GroupId;
 use crate::error::Error;
 use crate::placement::Placement;
 
@@ -75,6 +76,11 @@ impl ShardedNode {
     /// This node's member of the first group, whose members are the cluster's.
     pub fn first(&self) -> &KvServer {
         &self.router.hosted.first
+    }
+
+    /// This node's member of `group`, if it runs.
+    pub fn member_of(&self, group: GroupId) -> Option<KvServer> {
+        self.router.hosted.server(group)
     }
 
     /// All groups as one store, for the Redis front end.

@@ -1,15 +1,18 @@
 //! Two groups behind their gates, step by step and with clocks that the test sets.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use oarlock_kvserver::{
     Answer, Answers, ClientId, Condition, Expiry, KvMachine, NodeClock, Now, Op, OpError, Request,
     key_slot,
 };
+use oarlock_raft::{Entry, EntryId, EntryKind};
 use oarlock_rpc::codec;
 
 use super::calls::{Call, GroupChange, Outcome};
 use super::gate::GroupGate;
+use super::unite::Replayed;
 use super::view::SharedView;
 use crate::config::GroupId;
 use crate::group::messages::{Command, Step};
@@ -21,20 +24,23 @@ const TAG: &str = "{a}";
 
 struct Groups {
     machines: [KvMachine; 2],
+    logs: [Vec<Entry>; 2],
+    /// The lengths of each log around the entries that concern the tag's slot.
+    cuts: [BTreeSet<usize>; 2],
     index: u64,
     now: Duration,
 }
 
 fn machine(group: u64) -> KvMachine {
     let mut machine = KvMachine::default();
-    machine
-        .set_gate(GroupGate::new(GroupId(group), SharedView::new(crossbeam_channel::bounded(1).0)));
+    machine.set_gate(GroupGate::new(GroupId(group), SharedView::unwatched()));
     machine
 }
 
 impl Groups {
     fn new() -> Self {
-        Self { machines: [1, 2].map(machine), index: 0, now: Duration::ZERO }
+        let (logs, cuts) = Default::default();
+        Self { machines: [1, 2].map(machine), logs, cuts, index: 0, now: Duration::ZERO }
     }
 
     /// Applies an entry, and starts the group again from a snapshot.
@@ -47,6 +53,8 @@ impl Groups {
             ops,
         };
         request.stamp(NodeClock::default().stamp(1, Now { monotonic: self.now, wall: self.now }));
+        let (id, data) = (EntryId::new(self.index, 1), codec::encode(&request).unwrap().into());
+        self.logs[group as usize - 1].push(Entry { id, tag: EntryKind::Command.tag(), data });
         let running = &mut self.machines[group as usize - 1];
         let answers = running.apply_at(self.index, request).unwrap();
         let snapshot = std::mem::replace(running, machine(group)).to_bytes();
@@ -55,6 +63,10 @@ impl Groups {
     }
 
     fn call(&mut self, group: u64, call: &Call) -> Outcome {
+        if !matches!(call, Call::Step(of, _) if !of.slots.contains(&key_slot(TAG.as_bytes()))) {
+            let len = self.logs[group as usize - 1].len();
+            self.cuts[group as usize - 1].extend([len, len + 1]);
+        }
         let op = Op::Sharded { writes: true, call: codec::encode(call).unwrap().into() };
         let [Answer::Bytes(bytes)] = &*self.apply(group, vec![op]) else { panic!("{call:?}") };
         codec::decode(bytes).unwrap()
@@ -116,4 +128,41 @@ fn a_clerks_write_counts_once_and_an_unrouted_one_not_at_all() {
     });
     assert_eq!(groups.execute(2, count(), None), Answer::Integer(2));
     assert_eq!(groups.execute(2, count(), id), Answer::Integer(1));
+}
+
+#[test]
+fn united_groups_have_the_latest_copy_of_a_slot_however_far_each_log_lags() {
+    let mut groups = Groups::new();
+    let set = |value: &str| Op::MSet { pairs: vec![(TAG.into(), value.into())] };
+    let (gone, slot) = (format!("{TAG}gone"), key_slot(TAG.as_bytes()));
+    groups.execute(1, Op::IncrBy { key: gone.as_str().into(), by: 1 }, None);
+    groups.execute(1, set("1"), None);
+    groups.add(|groups| {
+        groups.execute(1, Op::Del { keys: vec![gone.as_str().into()] }, None);
+        groups.execute(1, set("2"), None);
+    });
+    groups.execute(2, set("3"), None);
+
+    let mut table = String::new();
+    for &first in groups.cuts[0].iter().skip(2) {
+        for &second in &groups.cuts[1] {
+            let replay = |group: usize, len| {
+                Replayed::new(GroupId(group as u64), None, &groups.logs[group - 1][..len]).unwrap()
+            };
+            let united = replay(1, first).unite(vec![replay(2, second)]);
+            let mut store = machine(1);
+            store.replace_by_snapshot(&united.snapshot).unwrap();
+            let value = store.value(TAG.as_bytes()).map_or('-', |value| value[0].into());
+            if united.incomplete.iter().any(|slots| slots.contains(&slot)) {
+                table.push('?');
+            } else {
+                assert!(value == '1' || store.value(gone.as_bytes()).is_none(), "it came back");
+                table.push(value);
+            }
+            assert_ne!(store.read(&[Op::DbSize])[0], Answer::Error(OpError::NotRouted));
+        }
+        table.push(' ');
+    }
+    // A word for each length of the old group's log, and in it a letter for each of the new group's.
+    assert_eq!(table, "");
 }

@@ -74,6 +74,11 @@ impl SharedView {
         Arc::new(Self { view: Mutex::default(), is_sharded: AtomicBool::new(false), changed })
     }
 
+    /// For a state machine without a node.
+    pub(super) fn unwatched() -> Arc<Self> {
+        Self::new(crossbeam_channel::bounded(1).0)
+    }
+
     pub(super) fn get(&self) -> Arc<View> {
         Arc::clone(&self.view.lock().unwrap_or_else(PoisonError::into_inner))
     }

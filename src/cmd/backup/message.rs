@@ -2,11 +2,15 @@
 
 use oarlock_rpc::Method;
 use oarlock_rpc::codec::{self, Wire};
+use oarlock_shards::GroupId;
 use oarlock_storage::{Entry, EntryId, Payload};
 use serde::{Deserialize, Serialize};
 
 /// Begins a backup: the node notes what it has, and keeps it until it was not asked for a while.
 pub(crate) const BEGIN: Method = Method::urgent("Node.Backup");
+
+/// The same for one of several groups.
+pub(crate) const BEGIN_GROUP: Method = Method::urgent("Node.BackupGroup");
 
 /// Gives a piece of it. The same piece may be asked for again.
 pub(crate) const PIECE: Method = Method::bulk("Node.BackupPiece");
@@ -18,6 +22,12 @@ pub(crate) struct Begin {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct BeginGroup {
+    pub(crate) group: GroupId,
+    pub(crate) at_least: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Begun {
     /// This is there to be asked for.
     Ready(Contents),
@@ -25,7 +35,7 @@ pub(crate) enum Begun {
     Behind,
     /// Another backup is under way there.
     Busy,
-    /// The first group does not have all keys.
+    /// The first group does not have all keys: ask for each group.
     SeveralGroups,
 }
 
@@ -76,6 +86,7 @@ pub(crate) enum Piece {
 }
 
 impl Wire for Begin {}
+impl Wire for BeginGroup {}
 impl Wire for Begun {}
 impl Wire for PieceOf {}
 impl Wire for Piece {

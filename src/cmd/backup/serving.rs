@@ -10,11 +10,12 @@ use crossbeam_channel::{Receiver, Sender, unbounded};
 use oarlock_raft::Holdings;
 use oarlock_rpc::ReplySlot;
 use oarlock_rpc::codec::{self, Wire};
-use oarlock_shards::node::ShardedNode;
+use oarlock_shards::GroupId;
+use oarlock_shards::node::{FIRST, ShardedNode};
 use oarlock_storage::Entry;
 use parking_lot::Mutex;
 
-use super::message::{Begin, Begun, Contents, Piece, PieceOf, Place, SnapshotHead};
+use super::message::{Begun, Contents, Piece, PieceOf, Place, SnapshotHead};
 
 /// A piece has about so many bytes, at least one entry.
 const PIECE_BYTES: usize = 1 << 20;
@@ -34,30 +35,38 @@ struct UnderWay {
 }
 
 impl Backups {
-    /// Begins one, unless another is under way.
+    /// Begins one of `group`, or of the only group, unless another is under way.
     pub(crate) fn begin(
         &self,
         node: &ShardedNode,
         cluster_id: u64,
-        request: &Begin,
+        (group, at_least): (Option<GroupId>, u64),
         reply: ReplySlot,
     ) {
         // A node that has stopped does not answer.
-        if let Some(begun) = self.try_begin(node, cluster_id, request) {
+        if let Some(begun) = self.try_begin(node, cluster_id, group, at_least) {
             answer(reply, &begun);
         }
     }
 
-    fn try_begin(&self, node: &ShardedNode, cluster_id: u64, request: &Begin) -> Option<Begun> {
+    fn try_begin(
+        &self,
+        node: &ShardedNode,
+        cluster_id: u64,
+        group: Option<GroupId>,
+        at_least: u64,
+    ) -> Option<Begun> {
         let mut under_way = self.0.lock();
         if under_way.as_ref().is_some_and(|last| !last.giving.is_finished()) {
             return Some(Begun::Busy);
         }
-        let Some(holdings) = node.first().replicated().raft().holdings(request.at_least).ok()?
-        else {
+        let Some(member) = node.member_of(group.unwrap_or(FIRST)) else {
             return Some(Begun::Behind);
         };
-        if node.has_other_groups() {
+        let Some(holdings) = member.replicated().raft().holdings(at_least).ok()? else {
+            return Some(Begun::Behind);
+        };
+        if group.is_none() && node.has_other_groups() {
             return Some(Begun::SeveralGroups);
         }
         let number = fastrand::u64(..);
@@ -78,11 +87,13 @@ impl Backups {
 
     /// Has a piece given.
     pub(crate) fn piece(&self, PieceOf { number, place }: PieceOf, reply: ReplySlot) {
-        let under_way = self.0.lock();
+        let mut under_way = self.0.lock();
         let unasked = match under_way.as_ref().filter(|last| last.number == number) {
             Some(last) => last.asked.send((place, reply)).err().map(|unsent| unsent.0.1),
             None => Some(reply),
         };
+        // The next backup may begin before the thread of this one has ended.
+        under_way.take_if(|last| last.number == number && place == Place::End);
         drop(under_way);
         if let Some(reply) = unasked {
             let why = "the node was started again meanwhile, or was not asked for a minute";

@@ -66,10 +66,7 @@ fn parse_slots(text: &str) -> Result<Slots, String> {
 }
 
 pub(crate) fn run(args: Args) -> anyhow::Result<()> {
-    let node = Asked::at(&args.addr, &|time| {
-        thread::sleep(time);
-        true
-    })?;
+    let node = Asked::at(&args.addr, &sleep)?;
     let report = node.ask(None)?;
     let report = match args.what {
         What::List => report,
@@ -80,6 +77,16 @@ pub(crate) fn run(args: Args) -> anyhow::Result<()> {
         }
     };
     Ok(write(table(&report).as_bytes())?)
+}
+
+/// The groups of the cluster at `addr`, once no slots move.
+pub(crate) fn at_rest(addr: &str) -> anyhow::Result<Report> {
+    Asked::at(addr, &sleep)?.wait(None)
+}
+
+fn sleep(time: Duration) -> bool {
+    thread::sleep(time);
+    true
 }
 
 /// Adds groups until the cluster at `addr` has `count`; returns their table. `pause` waits, and says whether to go on.

@@ -80,6 +80,11 @@ impl Remains {
         Ok(remains)
     }
 
+    /// The directory that was read. An interrupted repair may have moved it from its place.
+    pub fn dir(&self) -> &Path {
+        self.beside.old()
+    }
+
     /// The last entry that was saved.
     pub fn last(&self) -> EntryId {
         let base = self.snapshot.as_ref().map(|snapshot| snapshot.meta.last_included);
