@@ -10,6 +10,7 @@ use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -70,6 +71,7 @@ pub(crate) struct Proxies {
     directions: BTreeMap<(usize, usize), Arc<Link>>,
     pairs: Vec<Arc<Proxy>>,
     acceptors: Vec<JoinHandle<()>>,
+    loopback: Loopback,
 }
 
 /// Where node `from` reaches node `to`.
@@ -94,15 +96,16 @@ impl Proxies {
         };
         let directions: BTreeMap<_, _> =
             pairs().map(|pair| (pair, Arc::new(Link::default()))).collect();
+        let loopback = Loopback::next();
         let (mut between, mut acceptors) = (Vec::new(), Vec::new());
         for (from, to) in pairs() {
-            let listener = TcpListener::bind(own(100 + 10 * from + to, PROXY_PORT))
+            let listener = TcpListener::bind(loopback.at(100 + 10 * from + to, PROXY_PORT))
                 .context("cannot listen on the loopback addresses of the proxies")?;
             let proxy = Arc::new(Proxy {
                 from,
                 to,
                 address: listener.local_addr()?,
-                target: own(to, PEER_PORT),
+                target: loopback.at(to, PEER_PORT),
                 there: Arc::clone(&directions[&(from, to)]),
                 back: Arc::clone(&directions[&(to, from)]),
                 streams: Mutex::default(),
@@ -111,17 +114,17 @@ impl Proxies {
             acceptors.push(thread::spawn(move || accepting.accept(&listener)));
             between.push(proxy);
         }
-        Ok(Self { directions, pairs: between, acceptors })
+        Ok(Self { directions, pairs: between, acceptors, loopback })
     }
 }
 
 impl Links for Proxies {
     fn client_addr(&self, id: usize) -> SocketAddr {
-        own(id, CLIENT_PORT)
+        self.loopback.at(id, CLIENT_PORT)
     }
 
     fn peer_addr(&self, id: usize) -> SocketAddr {
-        own(id, PEER_PORT)
+        self.loopback.at(id, PEER_PORT)
     }
 
     fn address(&self, from: usize, to: usize) -> SocketAddr {
@@ -226,9 +229,20 @@ fn pump(mut from: TcpStream, mut to: TcpStream, link: &Link) {
     drop(from.shutdown(Shutdown::Read));
 }
 
-/// A loopback address of this process's own: fixed ports there are free.
-fn own(last: usize, port: u16) -> SocketAddr {
-    let [.., high, low] = std::process::id().to_be_bytes();
-    let last = u8::try_from(last).expect("there are few nodes");
-    SocketAddr::from((Ipv4Addr::new(127, 64 | (high & 63), low, last), port))
+/// Loopback addresses of this process's own, where fixed ports are free. Each cluster of the process adds another number
+/// to the ports, so that several can run at once.
+#[derive(Clone, Copy)]
+struct Loopback(u16);
+
+impl Loopback {
+    fn next() -> Self {
+        static CLUSTERS: AtomicU16 = AtomicU16::new(0);
+        Self(CLUSTERS.fetch_add(1, Ordering::Relaxed) % (PEER_PORT - CLIENT_PORT))
+    }
+
+    fn at(self, last: usize, port: u16) -> SocketAddr {
+        let [.., high, low] = std::process::id().to_be_bytes();
+        let last = u8::try_from(last).expect("there are few nodes");
+        SocketAddr::from((Ipv4Addr::new(127, 64 | (high & 63), low, last), port + self.0))
+    }
 }
