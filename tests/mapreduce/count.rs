@@ -14,7 +14,7 @@ fn words_of_files_folders_and_standard_input_are_counted() {
     fs::write(folder.path().join("books/1"), "oar lock oar\r\n").expect("a file");
     fs::write(folder.path().join("2"), "Oar\nlock lock").expect("a file");
     let count = |args: &[&str]| printed_of(b"lock", folder.path(), &[&["count"], args].concat());
-    assert_eq!(count(&["books", "2"]), "Oar\t1\nlock\t3\noar\t2\n");
+    assert_eq!(printed(folder.path(), &["count", "books", "2"]), "Oar\t1\nlock\t3\noar\t2\n");
     assert_eq!(count(&["books", "2", "-", "--top", "2"]), "lock\t4\noar\t2\n");
     assert_eq!(count(&[]), "lock\t1\n");
 }
