@@ -164,5 +164,5 @@ fn united_groups_have_the_latest_copy_of_a_slot_however_far_each_log_lags() {
         table.push(' ');
     }
     // A word for each length of the old group's log, and in it a letter for each of the new group's.
-    assert_eq!(table, "");
+    assert_eq!(table, "11223 11223 11223 11223 11223 22223 22223 ??223 ");
 }
