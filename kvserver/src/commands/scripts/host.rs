@@ -21,10 +21,10 @@ const SLOW: [&str; 6] = ["flushall", "incrbyfloat", "keys", "randomkey", "scan",
 const SLOW_STEPS: usize = 2000;
 
 /// Commands of the front end that a script has too.
-const OWN: [&str; 3] = ["echo", "ping", "select"];
+const OWN: [&str; 4] = ["echo", "ping", "select", "wait"];
 
 /// Commands that wait, and commands about one connection or one node, which would differ between peers.
-const FORBIDDEN: [&str; 22] = [
+const FORBIDDEN: [&str; 21] = [
     "auth",
     "blmove",
     "blpop",
@@ -45,7 +45,6 @@ const FORBIDDEN: [&str; 22] = [
     "quit",
     "role",
     "unwatch",
-    "wait",
     "watch",
 ];
 
@@ -125,6 +124,8 @@ impl Host<'_, '_> {
                 self.call.data.db = database(db)?;
                 Ok(Reply::ok())
             }
+            // As in Redis, a script does not wait, and counts no replica.
+            (Some("wait"), [_, _]) => Ok(Reply::count(0)),
             (Some(_), _) => Err(WRONG_NUMBER.into()),
             _ if find(&FORBIDDEN, &words[0]).is_some() => Err(NOT_ALLOWED.into()),
             _ => Err("ERR Unknown Redis command called from script".into()),

@@ -133,6 +133,7 @@ fn a_script_calls_neither_scripts_nor_the_node() {
             "-ERR This Redis command is not allowed",
         );
     }
+    peers.expect(&["eval", call, "0", "wait", "1", "0"], ":0");
     peers.expect(&["eval", call, "0", "select", "16"], "-ERR DB index is out of range");
     peers.expect(&["eval", call, "2", "key"], "-ERR Number of keys can't be greater");
 }
