@@ -23,6 +23,8 @@ pub(crate) struct Card {
     pub(crate) receiver: Known,
     /// Whether the sender met the receiver's directory before its own first term.
     pub(crate) met_early: bool,
+    /// The last entry on the sender's disk. A leader acknowledges nothing, so its followers remember this.
+    pub(crate) durable_index: Index,
 }
 
 /// What a peer is known to have had on disk, since it said so.
@@ -32,9 +34,9 @@ pub(crate) struct Known {
     pub(crate) directory: DirectoryId,
     /// The latest term that it spoke of.
     pub(crate) term: Term,
-    /// The last entry that it acknowledged in that term.
+    /// The last entry that it acknowledged in that term, or had on disk as its leader.
     pub(crate) index: Index,
-    /// Whether it voted in that term for the peer that remembers this.
+    /// Whether it voted in that term: for the peer that remembers this, or as its leader for itself.
     pub(crate) has_voted: bool,
 }
 
@@ -70,7 +72,7 @@ impl Wire for Card {}
 
 impl Card {
     /// How long it is, encoded.
-    pub(crate) const BYTES: usize = 52;
+    pub(crate) const BYTES: usize = 60;
 
     /// Puts the card behind a message.
     pub(crate) fn put_behind(&self, message: &mut Vec<u8>) {

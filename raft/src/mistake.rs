@@ -62,6 +62,8 @@ mod planted {
         CountsItselfBeforeSync,
         /// A peer that lost what it had on disk votes and counts as before.
         LostMemoryCounts,
+        /// A leader that is set back to an older copy of its directory votes and counts as before.
+        ForgetsWhatLeadersHad,
         /// A vote goes to every candidate, whatever its log.
         VotesForAnyLog,
         /// Logs are compared by length, not by their last term first.

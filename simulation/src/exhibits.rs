@@ -16,6 +16,7 @@ const STAND_FOR: &[(&str, &str)] = &[
     ("RepliesBeforeSync", "yugabyte-db#32875, d-engine#446"),
     ("CountsItselfBeforeSync", "etcd#14370: a cluster of one answered before its log was saved"),
     ("LostMemoryCounts", "section 5: what is persistent must be"),
+    ("ForgetsWhatLeadersHad", "section 5: the same, for a leader"),
     ("VotesForAnyLog", "openraft#1220, databend#16175: a stale log could win"),
     ("ComparesLogsByLength", "section 5.4.1"),
     ("VotesTwice", "section 5.2"),

@@ -96,8 +96,8 @@ fn cards() {
     let (directory, founding) = (DirectoryId(3), Founding::begun(DirectoryId(9)));
     let voters = VoterSet::of(&Configuration::of_voters([1, 2, 3].map(PeerId)));
     assert_eq!(voters.ids(), [1, 2, 3].map(PeerId));
-    let card = Card { directory, founding, voters, receiver, met_early: true };
-    assert_encoded(&card, "0103(7)09(8)0e(7)04(7)05(7)06(7)0101");
+    let card = Card { directory, founding, voters, receiver, met_early: true, durable_index: 7 };
+    assert_encoded(&card, "0103(7)09(8)0e(7)04(7)05(7)06(7)010107(7)");
     let mut message = b"message".to_vec();
     card.put_behind(&mut message);
     assert_eq!(Card::split(&message), Some((&b"message"[..], card)));

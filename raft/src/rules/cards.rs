@@ -4,11 +4,12 @@
 use std::time::Instant;
 
 use super::Rules;
-use crate::card::{Card, VoterSet};
+use crate::card::{Card, Known, VoterSet};
 use crate::message::{
     AppendEntriesArgs, AppendEntriesReply, InstallSnapshotArgs, InstallSnapshotReply,
     RequestVoteArgs, RequestVoteReply, TimeoutNowArgs, TimeoutNowReply,
 };
+use crate::mistake;
 use crate::mutation::AfterDurable;
 use crate::types::{PeerId, Term};
 
@@ -21,6 +22,7 @@ impl Rules {
             voters: VoterSet::of(self.configuration()),
             receiver: self.memory.known.get(&peer).copied().unwrap_or_default(),
             met_early: self.memory.met_early.contains_key(&peer),
+            durable_index: self.mutations.durable_index(),
         }
     }
 
@@ -32,6 +34,17 @@ impl Rules {
             self.memory.apart = Some((from, card.voters));
             self.wake.members = true;
             *term = 0;
+        }
+    }
+
+    /// [`admit`](Self::admit), for a leader's request.
+    fn admit_leader(&mut self, leader: PeerId, term: &mut Term, card: &Card, now: Instant) {
+        self.admit(leader, term, card, now);
+        self.drop_unfounded_log(*term, card, now);
+        if *term > 0 && !mistake!(ForgetsWhatLeadersHad) {
+            let (directory, index) = (card.directory, card.durable_index);
+            let said = Known { directory, term: *term, index, has_voted: true };
+            self.memory.known.entry(leader).or_default().add(said);
         }
     }
 
@@ -58,8 +71,7 @@ impl Rules {
         now: Instant,
     ) -> AfterDurable<(AppendEntriesReply, Card)> {
         let leader = args.leader_id;
-        self.admit(leader, &mut args.term, card, now);
-        self.drop_unfounded_log(args.term, card, now);
+        self.admit_leader(leader, &mut args.term, card, now);
         let reply = self.handle_append_entries(args, now);
         self.with_card(leader, reply)
     }
@@ -71,8 +83,7 @@ impl Rules {
         now: Instant,
     ) -> AfterDurable<(InstallSnapshotReply, Card)> {
         let leader = args.leader_id;
-        self.admit(leader, &mut args.term, card, now);
-        self.drop_unfounded_log(args.term, card, now);
+        self.admit_leader(leader, &mut args.term, card, now);
         let reply = self.handle_install_snapshot(args, now);
         self.with_card(leader, reply)
     }

@@ -36,13 +36,14 @@
 //! If they could go on in that case, they would go on without the writes in this one.
 //!
 //! **Directories set back** have the number that is in the seat. But each peer remembers what others told it: the latest
-//! term, a vote, the last entry acknowledged. It says so with every message, and a peer that starts asks all voters
-//! before it votes, for the shortest election time-out at most. One that hears of more than it has gives its directory
-//! another number, which is in no seat.
+//! term, a vote, the last entry acknowledged, and of a leader the last entry on its disk. It says so with every message,
+//! and a peer that starts asks all voters before it votes, for the shortest election time-out at most. One that hears of
+//! more than it has gives its directory another number, which is in no seat.
 //!
 //! **Not noticed** is a directory that is set back while all processes that it had acknowledged something to are down, or
-//! have been started again since; nor that one was lost while a founder still has no seat and all others are down,
-//! for then two empty directories are a majority that may found a cluster. That one and the old one ignore each other.
+//! have been started again since; nor a leader's that lacks only what it wrote after its last message. Nor is it noticed
+//! that one was lost while a founder still has no seat and all others are down, for then two empty directories are a
+//! majority that may found a cluster. That one and the old one ignore each other.
 //!
 //! **Clusters of Oarlock 0.1** have no seats. The first leader fills those of the voters whose directories are from
 //! before, too ([`DirectoryId::is_former`]): a directory that is made anew is of a voter that lost its own.

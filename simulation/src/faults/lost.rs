@@ -1,8 +1,8 @@
 //! Directories that are lost, set back to an older copy, or mixed up.
 //!
 //! A majority of the voters keeps what it had: else nothing could be committed any more, and the cluster would wait. A
-//! directory is set back only while the leader that it last acknowledged something to runs and can be reached, which is
-//! the limit that `rules/memory.rs` of `oarlock-raft` names.
+//! directory is set back only while the leader that it last acknowledged something to runs and can be reached, or a
+//! leader's while its followers do, which is the limit that `rules/memory.rs` of `oarlock-raft` names.
 
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ impl World {
         };
         let found = Durable::of(&copy.load());
         drop(copy);
-        if !self.leader_remembers(victim, &found) {
+        if !self.leader_remembers(victim, &found) && !self.followers_remember(victim, &found) {
             return;
         }
         if self.nodes.values().any(|node| node.disk.has_failed()) {
@@ -131,6 +131,16 @@ impl World {
                 let matched = leader.peer.progress(victim).map_or(0, |(matched, _)| matched);
                 let has_less = found.hard_state.current_term < term || found.last().index < matched;
                 leader.peer.current_term() == term && matched > 0 && has_less
+            })
+        })
+    }
+
+    /// Whether all other nodes follow `victim` in a term that `found` does not have.
+    fn followers_remember(&self, victim: PeerId, found: &Durable) -> bool {
+        self.nodes.values().filter(|node| node.id != victim).all(|node| {
+            node.running.as_ref().filter(|_| !node.is_paused(self.now)).is_some_and(|follower| {
+                follower.peer.leader() == Some(victim)
+                    && found.hard_state.current_term < follower.peer.current_term()
             })
         })
     }

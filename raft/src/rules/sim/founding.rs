@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use oarlock_storage::{DirectoryId, Recovered};
+use oarlock_storage::{DirectoryId, HardState, Recovered};
 
 use crate::card::Card;
 use crate::configuration::Configuration;
@@ -297,4 +297,26 @@ fn founders_that_were_all_interrupted_go_on_together() {
     (1..=3).for_each(|id| founders.restart(PeerId(id), 2 * id + 1, id));
     let leader = founders.run_until(GOES_ON_WITHIN, |f| f.have_a_leader(|_| true));
     founders.write_at(leader, |_| true);
+}
+
+#[test]
+fn a_leader_that_is_set_back_hears_so_from_its_followers() {
+    for (missing, trouble) in [(0, None), (1, Some(Trouble::LostMemory))] {
+        let mut founders = Founders::start(3, 1);
+        let leader = founders.run_until(GOES_ON_WITHIN, |f| f.have_a_leader(|_| true));
+        let written = founders.write_at(leader, |_| true);
+
+        let (old, now) = (&founders.peers[&leader], founders.now);
+        let entries = old.log().slice(1, written as usize - missing, usize::MAX);
+        let hard_state = HardState { current_term: old.current_term(), voted_for: Some(leader.0) };
+        let copy = Recovered { hard_state, entries, ..Recovered::default() };
+        let mut rules =
+            Rules::recovered(leader, of_voters(3), copy, Options::default(), now).unwrap();
+        rules.sits_in(DirectoryId(2 * leader.0 + 1), now);
+        founders.messages.clear();
+        founders.peers.insert(leader, rules);
+
+        founders.run_for(GOES_ON_WITHIN);
+        assert_eq!(founders.peers[&leader].trouble(), trouble);
+    }
 }

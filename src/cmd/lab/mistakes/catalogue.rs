@@ -44,6 +44,11 @@ pub(crate) const CATALOGUE: &[Planted] = &[
         tests: &[],
     },
     Planted {
+        name: "ForgetsWhatLeadersHad",
+        what: "a leader that is set back to an older copy of its directory votes and counts as before",
+        tests: &[],
+    },
+    Planted {
         name: "VotesForAnyLog",
         what: "a vote goes to any candidate, whatever its log",
         tests: &["persist2_2c", "rejoin_2b"],
