@@ -188,6 +188,9 @@ fn titles_above_the_header_and_blank_lines_are_no_rows() {
     for title in ["sep=;\n", "Report;;\n;;\n", "# Exported today\n\n", "People;;Notes\n"] {
         check(csv("name"), &format!("{title}id;name;note\n1;Eve;x\n  \n"), "Eve\t1");
     }
+    for (column, key) in [("id", "1"), ("name", "Eve"), ("note", "x")] {
+        check(csv(column), "id;name;note\r\n;;\r\n1;Eve;x\r\n;\r\n", &format!("{key}\t1"));
+    }
 }
 
 #[test]

@@ -88,14 +88,15 @@ pub(super) fn last_end(text: &[u8], layout: Layout) -> Option<usize> {
     last
 }
 
-/// Finds the column in each row of `block`. Blank lines are no rows.
+/// Finds the column in each row of `block`. Blank lines are no rows, nor are lines of delimiters alone, as
+/// spreadsheets save an empty row.
 pub(super) fn find(block: &mut Block, spans: &mut Vec<u32>) {
     let (text, delimiter) = (block.text(), block.layout.delimiter);
-    let mut rows = Rows { text, wanted: block.layout.column, column: 0, spans };
+    let mut rows = Rows { text, wanted: block.layout.column, row_start: 0, column: 0, spans };
     let mut ends = Ends::new(delimiter, |start, end, is_last| rows.on_end(start, end, is_last));
     processor::scan(text, &mut ends);
     if ends.is_stray {
-        rows.column = 0;
+        (rows.row_start, rows.column) = (0, 0);
         rows.spans.clear();
         each_end(text, delimiter, |start, end, is_last| {
             rows.on_end(start, end, is_last);
@@ -109,6 +110,7 @@ pub(super) fn find(block: &mut Block, spans: &mut Vec<u32>) {
 struct Rows<'a> {
     text: &'a [u8],
     wanted: usize,
+    row_start: usize,
     column: usize,
     spans: &'a mut Vec<u32>,
 }
@@ -120,9 +122,12 @@ impl Rows<'_> {
         self.column += 1;
         if is_last {
             self.column = 0;
+            let row_start = std::mem::replace(&mut self.row_start, end + 1);
             let end = without_return(self.text, start, end);
-            let is_row = column > 0 || !self.text[start..end].trim_ascii().is_empty();
-            if is_row && column <= self.wanted {
+            if start - row_start == column && self.text[start..end].trim_ascii().is_empty() {
+                let noted = if column > self.wanted { 2 } else { 0 };
+                self.spans.truncate(self.spans.len() - noted);
+            } else if column <= self.wanted {
                 // A short row has an empty one.
                 let start = if column < self.wanted { end } else { start };
                 self.spans.extend_from_slice(&[start as u32, end as u32]);
