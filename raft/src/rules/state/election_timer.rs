@@ -4,8 +4,8 @@
 //! within a heartbeat or two; if all peers were gone at once, there is none to wait for. Should the peer ask too early, voters that
 //! hear a leader refuse its pre-vote, and nothing is disturbed. After a candidacy, its own or one it votes for, it waits the usual time.
 //!
-//! When a process dies, the system closes its connections, and the peers it spoke to hear of it at once. They wait a heartbeat or two
-//! for a leader that only lost a connection, and no whole time-out. Should that be too short, peers that still hear the leader refuse
+//! When a process dies, the system closes its connections, and the peers it spoke to hear of it at once. They wait a heartbeat or two,
+//! 100 ms at most, for a leader that only lost a connection. Should that be too short, peers that still hear the leader refuse
 //! the pre-vote.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -18,6 +18,9 @@ use crate::types::PeerId;
 /// For so many of the longest time-outs a peer that hears of no other counts as one that has just started: the others
 /// may have more to read before they are there.
 const STARTS_FOR: u32 = 10;
+
+/// Where heartbeats are rare, clients are not to wait for them when a leader's process has died.
+const AFTER_HANG_UP_MAX: Duration = Duration::from_millis(100);
 
 /// The election timer of one peer.
 #[derive(Debug)]
@@ -89,7 +92,8 @@ impl ElectionTimer {
     /// The leader's connection has ended. Returns whether this peer campaigns earlier for that.
     pub(crate) fn on_hang_up(&mut self, heartbeat_interval: Duration, now: Instant) -> bool {
         self.forget_leader();
-        let soon = now + heartbeat_interval + self.rng.below(heartbeat_interval);
+        let wait = heartbeat_interval.min(AFTER_HANG_UP_MAX / 2);
+        let soon = now + wait + self.rng.below(wait);
         let is_earlier = soon < self.deadline;
         self.deadline = self.deadline.min(soon);
         is_earlier

@@ -49,3 +49,11 @@ fn a_peer_without_room_campaigns_after_those_that_have_some() {
     timer.draw(&options, false, now);
     assert!(timer.deadline >= now + *options.election_timeout.end() * 2);
 }
+
+#[test]
+fn a_leader_that_hung_up_is_not_waited_for_until_its_next_heartbeat() {
+    let (mut timer, _, now) = timer();
+    timer.deadline = now + Duration::from_secs(5);
+    assert!(timer.on_hang_up(Duration::from_secs(1), now));
+    assert!(timer.deadline <= now + AFTER_HANG_UP_MAX);
+}
