@@ -20,6 +20,8 @@ pub struct Lane {
     step: Option<Step>,
     lowest_backlog: u64,
     stalls: u32,
+    /// Each page of this move that did not lower the backlog makes the next ones twice as large.
+    growth: u32,
 }
 
 impl Lane {
@@ -29,8 +31,14 @@ impl Lane {
         for each in placement.moves() {
             by_groups.entry((each.from, each.to)).or_default().push_back(each);
         }
-        let lane =
-            |moves| Self { moves, page_bytes, step: None, lowest_backlog: u64::MAX, stalls: 0 };
+        let lane = |moves| Self {
+            moves,
+            page_bytes,
+            step: None,
+            lowest_backlog: u64::MAX,
+            stalls: 0,
+            growth: 1,
+        };
         by_groups.into_values().map(lane).collect()
     }
 
@@ -54,6 +62,7 @@ impl Lane {
                 if page.to.is_copied {
                     self.stalls =
                         if page.backlog < self.lowest_backlog { 0 } else { self.stalls + 1 };
+                    self.growth = self.growth.saturating_mul(if self.stalls > 0 { 2 } else { 1 });
                     self.lowest_backlog = self.lowest_backlog.min(page.backlog);
                 }
                 Some(Step::Install(page))
@@ -67,7 +76,7 @@ impl Lane {
             Progress::Arrived => Some(Step::Delete { page_bytes: self.page_bytes }),
             Progress::Done => {
                 self.moves.pop_front();
-                (self.lowest_backlog, self.stalls) = (u64::MAX, 0);
+                (self.lowest_backlog, self.stalls, self.growth) = (u64::MAX, 0, 1);
                 None
             }
             Progress::Refused(why) => return Err(why),
@@ -76,6 +85,6 @@ impl Lane {
     }
 
     fn export(&self, from: Cursor, release: Release) -> Step {
-        Step::Export { from, page_bytes: self.page_bytes, release }
+        Step::Export { from, page_bytes: self.page_bytes.saturating_mul(self.growth), release }
     }
 }

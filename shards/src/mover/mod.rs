@@ -15,8 +15,9 @@ use crate::mover::lane::Lane;
 use crate::placement::Placement;
 use crate::remote::{Connect, Remote, Tries};
 
-/// Requests wait while the last page travels, and while any page is applied.
-const PAGE_BYTES: u32 = 256 << 10;
+/// Requests wait while the last page travels, and while any page is applied. Pages of 256 KiB move slots in a
+/// quarter of the time, and clients wait three times as long (`cargo bench --bench clusters -- groups`).
+const PAGE_BYTES: u32 = 24 << 10;
 
 /// A step that fails for so long is logged, and again each time the wait has doubled.
 const WARN_AFTER: Duration = Duration::from_secs(2);

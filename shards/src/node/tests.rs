@@ -15,7 +15,7 @@ use super::gate::GroupGate;
 use super::unite::Replayed;
 use super::view::SharedView;
 use crate::config::GroupId;
-use crate::group::messages::{Command, Step};
+use crate::group::messages::{Command, Release, Step};
 use crate::mover::lane::Lane;
 use crate::sessions::{Numbering, RequestId};
 
@@ -165,4 +165,31 @@ fn united_groups_have_the_latest_copy_of_a_slot_however_far_each_log_lags() {
     }
     // A word for each length of the old group's log, and in it a letter for each of the new group's.
     assert_eq!(table, "11223 11223 11223 11223 11223 22223 22223 ??223 ");
+}
+
+#[test]
+fn pages_grow_until_the_mover_keeps_up_with_a_fast_writer() {
+    let mut groups = Groups::new();
+    let slot = key_slot(TAG.as_bytes());
+    let add = Call::Change(1, GroupChange::Add(1), vec!["1=".to_owned()]);
+    let Outcome::Placement(placement) = groups.call(1, &add) else { panic!() };
+    let (mut lane, mut written) = (Lane::all(&placement, 100).remove(0), 0);
+    while let Some((group, Command::Step(of, step))) = lane.call() {
+        if let Step::Export { release, .. } = &step
+            && of.slots.contains(&slot)
+        {
+            assert_ne!(*release, Release::Now, "the writer waits for a backlog");
+            // Five times what the first page holds.
+            for _ in 0..10 {
+                written += 1;
+                let key = format!("{TAG}{written}").as_str().into();
+                groups.execute(1, Op::IncrBy { key, by: 1 }, None);
+            }
+        }
+        let Outcome::Progress(progress) = groups.call(group.0, &Call::Step(of, step)) else {
+            panic!()
+        };
+        lane.advance(progress).unwrap();
+    }
+    assert_eq!(groups.execute(2, Op::DbSize, None), Answer::Integer(written));
 }
