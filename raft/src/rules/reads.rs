@@ -71,14 +71,7 @@ impl Rules {
                 if peer == me { latest } else { progress.get(&peer).map_or(0, |p| p.round_acked) };
             if self.counts(peer) { acked } else { 0 }
         });
-        if self.reads.confirm(confirmed)
-            && let Role::Leader { progress } = &mut self.role
-        {
-            self.wake.committed = true;
-            for follower in progress.values_mut() {
-                follower.missed_round = follower.round_acked < confirmed;
-            }
-        }
+        self.wake.committed |= self.reads.confirm(confirmed);
     }
 
     /// Whether an entry of the current term is committed, as far as this peer knows.

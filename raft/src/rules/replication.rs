@@ -130,9 +130,7 @@ impl Rules {
         if let Role::Leader { progress } = &self.role
             && let Some(follower) = progress.get(&peer)
         {
-            self.wake.entries_to_send |= follower.has_news(&at)
-                || follower.round_at(&at).is_some()
-                || self.transfers_leadership();
+            self.wake.entries_to_send |= follower.has_news(&at) || self.transfers_leadership();
         }
         self.give_way(now);
     }
@@ -366,7 +364,6 @@ impl Rules {
             held_until: self.group_commit.held_until(),
             commit_index: self.commit_index,
             read_round: self.reads.latest_round,
-            confirmed_round: self.reads.confirmed_round,
             round_after: self.reads.round_after(now),
             heartbeat_interval: self.options.heartbeat_interval,
             patience: self.election_timeout_min(),

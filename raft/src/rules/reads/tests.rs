@@ -73,24 +73,3 @@ fn reads_fail_with_the_leadership() {
     );
     assert_eq!((rules.begin_read(now), rules.read_index()), (None, None));
 }
-
-#[test]
-fn a_round_goes_to_the_slower_follower_only_when_the_quicker_one_is_silent() {
-    let (mut rules, now) = leader_of(3);
-    let slower = PeerId(2);
-    commit(&mut rules, now);
-    rules.begin_read(now).expect("it leads");
-    for (peer, sent) in [OTHER, slower].map(|peer| (peer, send(&mut rules, peer, now))) {
-        answer(&mut rules, peer, &sent.expect("the first round goes to both"), now);
-    }
-    assert!(served(&mut rules, now).is_some());
-    let read = rules.begin_read(now).expect("it leads");
-    assert!(send(&mut rules, OTHER, now).is_some());
-    let later = rules.next_send(slower, now).expect("the round is open");
-    assert_eq!((later - now).as_millis(), 1);
-    let sent = send(&mut rules, slower, later).expect("the round is still open");
-    answer(&mut rules, slower, &sent, later);
-    assert_eq!(served(&mut rules, later), Some(read));
-    rules.begin_read(later).expect("it leads");
-    assert!(send(&mut rules, slower, later).is_some(), "it is the quicker one now");
-}

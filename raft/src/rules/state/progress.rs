@@ -12,10 +12,6 @@ use crate::types::{Entry, EntryId, Index, PeerId, Snapshot};
 /// that one client after another costs no message of its own; too short to be noticed.
 const COMMIT_NEWS_DELAY: Duration = Duration::from_millis(5);
 
-/// A round of read confirmations goes to the majority that confirmed the last one, and to the other followers if it is still
-/// open after this time. With three nodes that halves its messages.
-const ROUND_HEDGE_DELAY: Duration = Duration::from_millis(1);
-
 /// A follower that has not answered for so long is sent the newest snapshot when it is back, not the rest of an older one, which is
 /// not kept for it.
 const SNAPSHOT_KEPT_FOR: Duration = Duration::from_secs(10);
@@ -45,7 +41,6 @@ pub(crate) struct Moment {
     pub(crate) held_until: Option<Instant>,
     pub(crate) commit_index: Index,
     pub(crate) read_round: u64,
-    pub(crate) confirmed_round: u64,
     /// No message for a round of read confirmations alone before this moment.
     pub(crate) round_after: Instant,
     pub(crate) heartbeat_interval: Duration,
@@ -119,8 +114,6 @@ pub(crate) struct Progress {
     /// The latest round of read confirmations sent, and the latest answered.
     round_sent: u64,
     pub(crate) round_acked: u64,
-    /// Whether the last round was confirmed before this follower answered it.
-    pub(crate) missed_round: bool,
     /// Whether its disk has room, by its last answer to this leader.
     pub(crate) room: Option<bool>,
 }
@@ -147,7 +140,6 @@ impl Progress {
             news_after: now,
             round_sent: 0,
             round_acked: 0,
-            missed_round: false,
             room: None,
         }
     }
@@ -200,7 +192,7 @@ impl Progress {
         let held = pending && self.gathers_until(at).is_some();
         let entries = pending && !held && !self.is_window_full(at) && !self.is_held_back(at);
         let commit = self.has_commit_news(at) && self.in_flight == 0 && !held;
-        let round = self.round_at(at).is_some_and(|round_at| at.now >= round_at);
+        let round = self.wants_round(at) && at.now >= at.round_after;
         entries || commit || round || !matches!(self.feed, Feed::Replicate)
     }
 
@@ -213,11 +205,9 @@ impl Progress {
             && self.has_news(at)
     }
 
-    /// When it is to be sent a round, if one is open and no other is under way to it.
-    pub(crate) fn round_at(&self, at: &Moment) -> Option<Instant> {
-        let is_open = self.round_sent.max(at.confirmed_round) < at.read_round;
-        let delay = if self.missed_round { ROUND_HEDGE_DELAY } else { Duration::ZERO };
-        (is_open && self.round_sent == self.round_acked).then(|| at.round_after + delay)
+    /// Whether it is to confirm a round, and no other is under way.
+    fn wants_round(&self, at: &Moment) -> bool {
+        self.round_sent < at.read_round && self.round_sent == self.round_acked
     }
 
     /// Whether the follower should be told what is committed. The news travels with entries, or
@@ -245,7 +235,8 @@ impl Progress {
         // By then, the entries under way may be committed. If that takes longer, the commit wakes us.
         let news_at = Some(self.news_after)
             .filter(|&news_at| at.now < news_at && self.commit_sent + 1 < self.next_index);
-        let round_at = self.round_at(at).filter(|&round_at| at.now < round_at);
+        let round_at =
+            Some(at.round_after).filter(|&round_at| at.now < round_at && self.wants_round(at));
         let earliest =
             [question_at, lost_at, retry_at, more_at, news_at, round_at].into_iter().flatten();
         Due::At(earliest.fold(heartbeat_at, Instant::min))

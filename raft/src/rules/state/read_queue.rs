@@ -33,7 +33,7 @@ pub(crate) struct ReadQueue {
     round_after: Option<Instant>,
     /// Whether a message of the latest round has left: then it is too late to join.
     pub(crate) has_started: bool,
-    pub(crate) confirmed_round: u64,
+    confirmed_round: u64,
     /// The latest read index that a leader gave this peer.
     pub(crate) read_index: EntryId,
 }

@@ -13,7 +13,6 @@ fn moment(now: Instant) -> Moment {
         held_until: None,
         commit_index: 0,
         read_round: 0,
-        confirmed_round: 0,
         round_after: now,
         heartbeat_interval: Duration::from_millis(50),
         patience: Duration::from_millis(250),
