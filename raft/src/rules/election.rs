@@ -123,7 +123,7 @@ impl Rules {
         let up_to_date = if mistake!(ComparesLogsByLength) {
             args.last_log.index >= self.log.last().index
         } else {
-            args.last_log >= self.log.last() || mistake!(VotesForAnyLog)
+            args.last_log >= self.log.last() || self.is_log_void() || mistake!(VotesForAnyLog)
         };
         if args.pre_vote {
             return args.term > self.current_term && up_to_date;

@@ -194,6 +194,14 @@ impl Rules {
         !self.keeps_seats() || mistake!(LostMemoryCounts) || (may_found && counts)
     }
 
+    /// Whether this voter's log is of an unfinished founding that gave it no seat. No commit has counted on it, and it cannot
+    /// campaign with it. So it votes as if it had none: else it would keep the others from founding the cluster for ever.
+    pub(super) fn is_log_void(&self) -> bool {
+        let configuration = self.configuration();
+        let is_unfinished = !self.founding().is_done() && self.commit_index == 0;
+        is_unfinished && configuration.is_voter(self.me) && !self.counts(self.me)
+    }
+
     /// Whether this peer has just started, and asks what others remember of it: until then it gives no vote.
     pub(super) fn is_asking(&self) -> bool {
         self.memory.asking.is_some()

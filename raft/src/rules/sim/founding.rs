@@ -320,3 +320,19 @@ fn a_leader_that_is_set_back_hears_so_from_its_followers() {
         assert_eq!(founders.peers[&leader].trouble(), trouble);
     }
 }
+
+#[test]
+fn founders_go_on_though_only_one_without_a_seat_has_the_first_entry() {
+    let (mut founders, late) = (Founders::start(3, 1), PeerId(3));
+    founders.cut_off = Some(late);
+    let leader = founders.run_until(GOES_ON_WITHIN, |f| {
+        f.peers.values().find(|rules| rules.log().last().index > 0).map(Rules::me)
+    });
+    founders.cut_off = Some(PeerId(3 - leader.0));
+    founders.run_until(GOES_ON_WITHIN, |f| (f.peers[&late].log().last().index > 0).then_some(()));
+    // The leader's disk did not have the entry yet.
+    founders.restart(leader, 2 * leader.0 + 1, founders.peers[&leader].current_term());
+    founders.cut_off = None;
+    let leader = founders.run_until(GOES_ON_WITHIN, |f| f.have_a_leader(|_| true));
+    founders.write_at(leader, |_| true);
+}
