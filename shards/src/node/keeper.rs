@@ -160,7 +160,7 @@ impl Keeper {
         options.raft.may_found = is_new;
         // Heartbeats are what an idle group costs. A leader whose process dies is noticed at once all the same.
         options.raft.heartbeat_interval = Duration::from_millis(250);
-        options.raft.election_timeout = Duration::from_millis(750)..=Duration::from_millis(1000);
+        options.raft.election_timeout = Duration::from_millis(750)..=Duration::from_secs(1);
         let gate = GroupGate::new(group, Arc::clone(&self.hosted.view));
         Ok(KvServer::open_behind(Some(gate), me, cluster, Box::new(persister), options)?)
     }
