@@ -46,6 +46,10 @@ pub(crate) fn tables(plan: &Plan) -> String {
     table
 }
 
+fn all_rounds(plan: &Plan) -> Duration {
+    Duration::from_secs_f64(plan.seconds) * plan.rounds as u32
+}
+
 fn add_group(nodes: &Nodes) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_oarlock"));
     command.args(["group", "add", "--addr", &nodes.addr(0)]).stderr(Stdio::null());
@@ -60,7 +64,7 @@ fn connect(nodes: &Nodes, client: usize) -> Connection {
 fn idle(plan: &Plan, groups: usize) -> f64 {
     let nodes = Nodes::start(System::Oarlock, 3, &plan.dir);
     (1..groups).for_each(|_| add_group(&nodes));
-    let time = Duration::from_secs_f64(plan.seconds * plan.rounds as f64);
+    let time = all_rounds(plan);
     // The leaders are spread first.
     thread::sleep(time / 3);
     let before = nodes.cpu();
@@ -91,7 +95,7 @@ fn moves(plan: &Plan, keys: usize, value_bytes: usize) -> String {
     let (writes, arrivals, began, ended) = thread::scope(|scope| {
         let connections = (0..CLIENTS).map(|client| connect(nodes, client));
         let clients: Vec<_> = connections.map(|redis| scope.spawn(move || write(redis))).collect();
-        thread::sleep(Duration::from_secs_f64(plan.seconds * plan.rounds as f64));
+        thread::sleep(all_rounds(plan));
         let began = Instant::now();
         let adding = scope.spawn(|| add_group(nodes));
         let arrivals = watch(nodes, || adding.is_finished());
@@ -110,10 +114,11 @@ fn moves(plan: &Plan, keys: usize, value_bytes: usize) -> String {
         })
     };
     let (pauses, took) = (arrivals.iter().map(pause).collect::<Vec<_>>(), ended - began);
+    let count = writes.iter().filter(|write| write.1 >= began).count() as u32;
     format!(
         "{:.1} | {} | {:.0} | {:.0} | {:.0} | {:.0} |",
         took.as_secs_f64(),
-        grouped(writes.iter().filter(|write| write.1 >= began).count() as f64 / took.as_secs_f64()),
+        grouped(f64::from(count) / took.as_secs_f64()),
         median(pauses.clone()),
         pauses.iter().copied().fold(0.0, f64::max),
         longest(&|write| write.2 >= began),
@@ -123,7 +128,7 @@ fn moves(plan: &Plan, keys: usize, value_bytes: usize) -> String {
 
 /// Notes when the third group gets which slots, by the 256 that move together.
 fn watch(nodes: &Nodes, is_done: impl Fn() -> bool) -> Vec<Arrival> {
-    let end = TcpEnd::connect(EndOptions::client(&nodes.addr(0))).expect("an address");
+    let end = TcpEnd::connect(EndOptions::client(nodes.addr(0))).expect("an address");
     let (mut arrivals, mut looked): (Vec<Arrival>, _) = (Vec::new(), Instant::now());
     loop {
         let (is_last, asked) = (is_done(), Instant::now());
