@@ -37,6 +37,9 @@ pub struct Options {
     /// it, a command waits only for callers that shared the last write with it.
     /// Default: none.
     pub linger: Duration,
+    /// How long the news of a commit waits for entries to travel with. Commands that follow each other within this time cost
+    /// one message to each follower, not two; followers apply the last of them that much later. Default: 5 ms.
+    pub commit_news_delay: Duration,
     /// Without effect: a leader sends entries to all followers at once. Kept for programs that set it.
     pub quickest_first: bool,
     /// The most payload bytes in one `AppendEntries`, unless its first entry alone is larger.
@@ -94,6 +97,7 @@ impl Default for Options {
             may_found: true,
             lease_reads: None,
             linger: Duration::ZERO,
+            commit_news_delay: Duration::from_millis(5),
             quickest_first: true,
             append_bytes_max: 1 << 20,
             append_entries_max: 1024,
@@ -119,6 +123,8 @@ impl Options {
             quick_first_election: false,
             no_op_on_election: false,
             linger: Duration::from_millis(1),
+            // The labs count messages, and on a busy machine a test waits for a processor between two commands.
+            commit_news_delay: Duration::from_millis(15),
             ..Self::default()
         }
     }

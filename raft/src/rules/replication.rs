@@ -366,6 +366,7 @@ impl Rules {
             read_round: self.reads.latest_round,
             round_after: self.reads.round_after(now),
             heartbeat_interval: self.options.heartbeat_interval,
+            commit_news_delay: self.options.commit_news_delay.min(self.options.heartbeat_interval),
             patience: self.election_timeout_min(),
             in_flight_max: self.options.in_flight_max,
             in_flight_bytes_max: self.options.in_flight_bytes_max,

@@ -8,10 +8,6 @@ use crate::mistake;
 use crate::rules::due::Due;
 use crate::types::{Entry, EntryId, Index, PeerId, Snapshot};
 
-/// How long the news of a commit waits for entries to travel with: longer than a command takes, so
-/// that one client after another costs no message of its own; too short to be noticed.
-const COMMIT_NEWS_DELAY: Duration = Duration::from_millis(5);
-
 /// A follower that has not answered for so long is sent the newest snapshot when it is back, not the rest of an older one, which is
 /// not kept for it.
 const SNAPSHOT_KEPT_FOR: Duration = Duration::from_secs(10);
@@ -44,6 +40,7 @@ pub(crate) struct Moment {
     /// No message for a round of read confirmations alone before this moment.
     pub(crate) round_after: Instant,
     pub(crate) heartbeat_interval: Duration,
+    pub(crate) commit_news_delay: Duration,
     /// A message that is not answered for this long counts as lost.
     pub(crate) patience: Duration,
     pub(crate) in_flight_max: usize,
@@ -259,7 +256,7 @@ impl Progress {
                 self.probes += usize::from(with_entries);
             }
             Feed::Replicate if with_entries => {
-                self.news_after = at.now + COMMIT_NEWS_DELAY;
+                self.news_after = at.now + at.commit_news_delay;
                 if !mistake!(SendsAllAgain) {
                     self.next_index = last_index + 1;
                 }

@@ -15,6 +15,7 @@ fn moment(now: Instant) -> Moment {
         read_round: 0,
         round_after: now,
         heartbeat_interval: Duration::from_millis(50),
+        commit_news_delay: Duration::from_millis(5),
         patience: Duration::from_millis(250),
         in_flight_max: 3,
         in_flight_bytes_max: 1000,
