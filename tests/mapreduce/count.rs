@@ -79,7 +79,7 @@ fn a_result_in_a_file_is_whole_and_replaces_another_only_by_force() {
 fn a_picture_shows_what_the_threads_did() {
     let folder = tempfile::tempdir().expect("a folder");
     fs::write(folder.path().join("a<b"), "word").expect("a file");
-    printed(folder.path(), &["count", "a<b", "--timeline", "page.html"]);
+    printed(folder.path(), &["count", "a<b", "--threads", "1", "--timeline", "page.html"]);
     let page = fs::read_to_string(folder.path().join("page.html")).expect("the page");
     for text in ["count a&lt;b", "thread 1", "merge and write"] {
         assert!(page.contains(text), "{text}: {page}");
