@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 const LINES_MAX: usize = 500;
-const FOLDERS: [&str; 15] = [
+const FOLDERS: [&str; 13] = [
     "src",
     "sync",
     "rpc",
@@ -15,10 +15,8 @@ const FOLDERS: [&str; 15] = [
     "lua",
     "kvserver",
     "shards",
-    "linearizability",
     "mapreduce",
-    "chaos",
-    "simulation",
+    "testing",
     "tests",
     "benches",
 ];
