@@ -10,6 +10,7 @@ mod clock;
 pub mod model;
 #[cfg(feature = "interleavings")]
 mod primitives;
+pub mod random;
 #[cfg(feature = "interleavings")]
 mod scheduler;
 pub mod stages;
