@@ -12,7 +12,7 @@ mod gate;
 mod hosted;
 mod keeper;
 mod links;
-mod merge;
+mod replies;
 mod router;
 mod server;
 #[cfg(test)]

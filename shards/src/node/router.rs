@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 
 use super::calls::{Call, FIRST, Outcome};
 use super::hosted::{Hosted, UNKNOWN};
-use super::merge::merge;
+use super::replies::merge;
 use crate::config::GroupId;
 use crate::sessions::RequestId;
 use crate::slots::{SlotSet, Slots};
