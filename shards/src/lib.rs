@@ -1,7 +1,7 @@
 //! A key-value store of several Raft groups, whose shards move while they are served.
 //!
 //! Each key has one of 16,384 *slots*, as in Redis Cluster. A *shard* is a range of slots, and a [`Config`] says which
-//! *group* owns which shard. The *controller* keeps the configurations, and its *mover* carries the data from group to
+//! *group* owns which shard. The *controller* keeps the configurations, and its *migrator* carries the data from group to
 //! group. A [`Clerk`] finds the owner of a key, and each of its requests takes effect once.
 //!
 //! ```
@@ -54,11 +54,11 @@
 mod clerk;
 mod config;
 mod controller;
+mod dirty_keys;
 mod error;
 mod group;
-mod journal;
+mod migrator;
 mod mistake;
-mod mover;
 pub mod node;
 mod placement;
 mod remote;
@@ -87,8 +87,13 @@ pub use slots::{SLOTS, Slots};
 pub mod rules {
     pub use crate::clerk::routes::Routes;
     pub use crate::controller::machine::{ControllerCommand, ControllerOutput};
-    pub use crate::group::messages::{Command, Output, Progress, Release, Request, Response, Step};
-    pub use crate::mover::lane::Lane;
+    pub use crate::group::messages::{
+        Command, MoveProgress, Output, Release, Request, Response, Step,
+    };
+    pub use crate::migrator::migration::Migration;
     pub use crate::service::Served;
     pub use crate::sessions::{Numbering, RequestId};
+
+    // Other names for the same types.
+    pub use {Migration as Lane, MoveProgress as Progress};
 }

@@ -51,9 +51,9 @@ mistakes! {
     InstallsTwice,
     /// A group obeys a step of an earlier configuration.
     ObeysOldSteps,
-    /// A new mover takes released slots for installed ones, and has them deleted.
+    /// A new migrator takes released slots for installed ones, and has them deleted.
     DeletesTooEarly,
-    /// An old mover's report settles a later configuration.
+    /// An old migrator's report settles a later configuration.
     SettlesAnyConfig,
     /// Sessions stay at the old group.
     LeavesSessions,

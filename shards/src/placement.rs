@@ -41,7 +41,7 @@ pub struct Move {
 }
 
 impl Placement {
-    /// The moves from `settled` to `next`, done or not. Every mover computes the same.
+    /// The moves from `settled` to `next`, done or not. Every migrator computes the same.
     pub fn moves(&self) -> Vec<Move> {
         let Some(next) = &self.next else { return Vec::new() };
         let mut moves: Vec<Move> = Vec::new();

@@ -21,8 +21,8 @@ use oarlock_kvserver::Bytes;
 use oarlock_rpc::codec::{self, Wire};
 use serde::{Deserialize, Serialize};
 
+use crate::dirty_keys::DirtyKeys;
 use crate::error::Error;
-use crate::journal::Journal;
 use crate::mistake::mistake;
 use crate::slots::Slots;
 
@@ -104,7 +104,7 @@ pub(crate) struct SessionPage {
 pub(crate) struct Sessions {
     by_client: BTreeMap<u64, Session>,
     by_age: BTreeSet<RequestId>,
-    journal: Journal<u64>,
+    journal: DirtyKeys<u64>,
     horizon: u64,
     bytes: usize,
     len_max: usize,

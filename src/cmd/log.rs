@@ -145,7 +145,7 @@ fn new_cluster(dir: &Path, first: &Member) -> anyhow::Result<()> {
         bail!("say where it listens for clients as well: {first}/HOST:PORT");
     };
     let mut remains = Remains::read(dir)?;
-    let groups = unite(&mut remains)?;
+    let groups = merge_groups(&mut remains)?;
     let former = (PeerId(remains.identity.node_id), remains.current_term);
     let snapshot = remains.snapshot.as_ref().map(|snapshot| &snapshot.meta);
     let new = (PeerId(first.id), first.address());
@@ -184,7 +184,7 @@ fn new_cluster(dir: &Path, first: &Member) -> anyhow::Result<()> {
 }
 
 /// Takes the keys of the directory's further groups into `first`. Returns how many groups there were.
-fn unite(first: &mut Remains) -> anyhow::Result<usize> {
+fn merge_groups(first: &mut Remains) -> anyhow::Result<usize> {
     let dirs = group_dirs(first.dir());
     if dirs.is_empty() {
         return Ok(1);
@@ -206,12 +206,12 @@ fn unite(first: &mut Remains) -> anyhow::Result<usize> {
             Err(error) => return Err(error.into()),
         }
     }
-    let united = replay(FIRST, first)?.unite(others);
-    first.given_up.extend(united.incomplete.iter().map(|slots| {
+    let merged = replay(FIRST, first)?.merge(others);
+    first.given_up.extend(merged.incomplete.iter().map(|slots| {
         let (start, last) = (slots.start, slots.end - 1);
         format!("keys of the slots {start}-{last}, which no group here has whole; another node may")
     }));
-    (first.snapshot, first.entries) = (Some(united.snapshot), Vec::new());
+    (first.snapshot, first.entries) = (Some(merged.snapshot), Vec::new());
     Ok(dirs.len() + 1)
 }
 

@@ -16,7 +16,7 @@ use crate::sessions::{Refusal, RequestId, SESSIONS_MAX, Sessions};
 pub enum ControllerCommand {
     /// Makes the next configuration.
     Change(RequestId, Change),
-    /// The mover has done all moves of the configuration with this number.
+    /// The migrator has done all moves of the configuration with this number.
     Settle(u64),
     /// Asks for the configuration with this number, or the newest if there is none.
     Query(u64),

@@ -1,4 +1,4 @@
-//! A member of the controller. While it leads, it runs the mover.
+//! A member of the controller. While it leads, it runs the migrator.
 
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
@@ -10,7 +10,7 @@ use oarlock_storage::Persister;
 use parking_lot::Mutex;
 
 use crate::controller::machine::{Controller, ControllerCommand};
-use crate::mover::Mover;
+use crate::migrator::Migrator;
 use crate::remote::{Connect, Tries};
 use crate::service::{Handler, Served};
 
@@ -24,7 +24,7 @@ struct Inner {
 }
 
 impl ControllerServer {
-    /// Starts the member `me` of `cluster`, from what `persister` holds. Its mover reaches the groups by `connect`.
+    /// Starts the member `me` of `cluster`, from what `persister` holds. Its migrator reaches the groups by `connect`.
     pub fn open(
         me: PeerId,
         cluster: Cluster,
@@ -95,8 +95,8 @@ fn settle(
         };
         let is_outdated =
             &|| replicated.read(Controller::placement).is_ok_and(|now| now != *placement);
-        let mover = Mover { placement, connect, tries: tries.afresh(), is_outdated };
-        if mover.run() && replicated.submit(&ControllerCommand::Settle(next.num())).is_ok() {
+        let migrator = Migrator { placement, connect, tries: tries.afresh(), is_outdated };
+        if migrator.run() && replicated.submit(&ControllerCommand::Settle(next.num())).is_ok() {
             log::info!(target: "MOVE", "the moves of configuration {} are done", next.num());
         } else {
             tries.pause();

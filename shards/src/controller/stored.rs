@@ -1,5 +1,5 @@
 //! The controller as a library. The placement is one versioned value in a store; a controller writes the next
-//! configuration there, runs the mover, and writes that the configuration is settled.
+//! configuration there, runs the migrator, and writes that the configuration is settled.
 //!
 //! Any number of controllers may run at once, and each may die at any moment. The version lets one of them choose the
 //! next configuration, and all of them then carry out that one.
@@ -12,7 +12,7 @@ use oarlock_rpc::{End, codec};
 use crate::clerk::{Clerk, Directory};
 use crate::config::{Config, GroupId, set_servers};
 use crate::error::Error;
-use crate::mover::Mover;
+use crate::migrator::Migrator;
 use crate::placement::Placement;
 use crate::remote::{Connect, Tries};
 
@@ -111,7 +111,7 @@ impl StoredController {
                 matches!(stored, Ok(Some((_, now))) if now != version)
             };
             let (connect, tries) = (&self.connect, Tries::until(deadline));
-            let is_moved = Mover { placement: &placement, connect, tries, is_outdated }.run();
+            let is_moved = Migrator { placement: &placement, connect, tries, is_outdated }.run();
             if is_moved
                 && self.save(&Placement { settled: next, next: None }, version, deadline).is_ok()
             {

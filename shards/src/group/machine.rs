@@ -9,11 +9,11 @@ use oarlock_rpc::codec::{self, Wire};
 use serde::{Deserialize, Serialize};
 
 use crate::config::GroupId;
-use crate::group::messages::{Command, Output, Progress, Request, Response};
+use crate::dirty_keys::DirtyKeys;
+use crate::group::messages::{Command, MoveProgress, Output, Request, Response};
 use crate::group::ownership::Ownership;
 use crate::group::pages::Contents;
 use crate::group::versioned;
-use crate::journal::Journal;
 use crate::mistake::mistake;
 use crate::service::Served;
 use crate::sessions::{SESSIONS_MAX, Sessions};
@@ -23,17 +23,17 @@ use crate::slots::SLOTS;
 #[derive(Debug)]
 pub struct Group {
     store: KvMachine,
-    annex: Annex,
+    annex: SnapshotExtension,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Annex {
+struct SnapshotExtension {
     ownership: Ownership,
     sessions: Sessions,
     is_founded: bool,
 }
 
-impl Wire for Annex {}
+impl Wire for SnapshotExtension {}
 
 impl Group {
     /// A group that owns nothing until it has joined.
@@ -55,7 +55,7 @@ impl Group {
         let (ownership, sessions) = (Ownership::new(group), Sessions::new(sessions_max));
         Self {
             store: KvMachine::default(),
-            annex: Annex { ownership, sessions, is_founded: false },
+            annex: SnapshotExtension { ownership, sessions, is_founded: false },
         }
     }
 
@@ -77,7 +77,7 @@ impl Group {
 
     fn execute(&mut self, index: Index, request: Request) -> Result<Response, Response> {
         let slot = self.admit(&request)?;
-        if let Some(changed) = self.annex.ownership.journal_of(slot) {
+        if let Some(changed) = self.annex.ownership.dirty_keys_of(slot) {
             request.keys().into_iter().flatten().for_each(|key| changed.note(key));
         }
         let store = &mut self.store;
@@ -101,12 +101,12 @@ impl Group {
 
     /// Replaces the state by `store` and its annex.
     fn adopt(&mut self, store: KvMachine) -> Result<(), RestoreError> {
-        let mut annex: Annex = codec::of_state(|| codec::decode(store.annex()))
+        let mut annex: SnapshotExtension = codec::of_state(|| codec::decode(store.annex()))
             .map_err(|error| RestoreError(format!("it is not of a sharded group: {error}")))?;
         if mistake!(ForgetsChangedKeys) {
             for slot in 0..SLOTS {
-                if let Some(changed) = annex.ownership.journal_of(slot) {
-                    *changed = Journal::default();
+                if let Some(changed) = annex.ownership.dirty_keys_of(slot) {
+                    *changed = DirtyKeys::default();
                 }
             }
         }
@@ -147,16 +147,16 @@ impl StateMachine for Group {
                     self.annex.ownership.group = group;
                     self.annex.ownership.owned.set(&(0..SLOTS), is_standalone);
                 }
-                Output::Progress(Progress::Done)
+                Output::Progress(MoveProgress::Done)
             }
             Command::Request(request) => {
                 Output::Response(self.execute(index, request).unwrap_or_else(|refusal| refusal))
             }
             Command::Step(of, step) => {
-                let Annex { ownership, sessions, .. } = &mut self.annex;
+                let SnapshotExtension { ownership, sessions, .. } = &mut self.annex;
                 let contents = Contents { index, store: &mut self.store, sessions };
                 Output::Progress(
-                    ownership.step(&of, step, contents).unwrap_or_else(Progress::Refused),
+                    ownership.step(&of, step, contents).unwrap_or_else(MoveProgress::Refused),
                 )
             }
         }

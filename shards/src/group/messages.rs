@@ -1,4 +1,4 @@
-//! What clerks and movers send to a group, and what it answers. Commands are also the entries of its log.
+//! What clerks and migrators send to a group, and what it answers. Commands are also the entries of its log.
 
 use oarlock_kvserver::{Answers, Bytes, Op, REQUEST_BYTES_MAX, key_slot};
 use oarlock_rpc::codec::{self, Wire};
@@ -14,7 +14,7 @@ use crate::sessions::{Refusal, RequestId, SessionPage};
 pub enum Command {
     /// Of a clerk.
     Request(Request),
-    /// Of a mover.
+    /// Of a migrator.
     Step(Move, Step),
     /// The first entry: which group this is, and whether it is standalone.
     Found(GroupId, bool),
@@ -29,8 +29,8 @@ impl Wire for Command {
 pub enum Output {
     /// To a clerk.
     Response(Response),
-    /// To a mover.
-    Progress(Progress),
+    /// To a migrator.
+    Progress(MoveProgress),
 }
 
 impl Wire for Output {
@@ -117,7 +117,7 @@ pub enum Response {
     Failed(Error),
 }
 
-/// One step of a move. Any step may come late, twice, and from several movers.
+/// One step of a move. Any step may come late, twice, and from several migrators.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Step {
     /// To the new group: own slots that never had an owner.
@@ -153,7 +153,7 @@ pub enum Release {
 
 /// The answer to a [`Step`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum Progress {
+pub enum MoveProgress {
     /// The page that was asked for.
     Exported(Box<Page>),
     /// The new group needs the page that begins here.

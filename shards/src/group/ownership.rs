@@ -7,11 +7,11 @@
 //!
 //! *One owner.* Only a group that has released the slots makes a last page, and only a last page gives ownership.
 //!
-//! *Nothing lost.* The new group takes only the page that begins at its cursor, so it misses none. A mover sends `Delete`
+//! *Nothing lost.* The new group takes only the page that begins at its cursor, so it misses none. A migrator sends `Delete`
 //! only after it has heard that the slots have arrived.
 //!
 //! *Late and repeated steps.* A phase never goes back, and steps of earlier configurations have no effect. All progress
-//! is in the two groups' logs, so a mover keeps nothing, and several movers may work on one move.
+//! is in the two groups' logs, so a migrator keeps nothing, and several migrators may work on one move.
 
 use std::collections::BTreeMap;
 
@@ -19,9 +19,9 @@ use oarlock_kvserver::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::config::GroupId;
-use crate::group::messages::{Cursor, Progress, Release, Step};
+use crate::dirty_keys::DirtyKeys;
+use crate::group::messages::{Cursor, MoveProgress, Release, Step};
 use crate::group::pages::Contents;
-use crate::journal::Journal;
 use crate::mistake::mistake;
 use crate::placement::Move;
 use crate::slots::{SLOTS, SlotSet, Slots};
@@ -29,7 +29,7 @@ use crate::slots::{SLOTS, SlotSet, Slots};
 /// How far a move has come at this group.
 #[derive(Debug, Serialize, Deserialize)]
 enum Phase {
-    Leaving { changed: Journal<Bytes>, is_released: bool },
+    Leaving { changed: DirtyKeys<Bytes>, is_released: bool },
     Deleting { through: Bytes },
     Left,
     Arriving(Cursor),
@@ -67,7 +67,7 @@ impl Ownership {
     }
 
     /// Where changes of keys in `slot` are to be noted, if it is leaving.
-    pub(crate) fn journal_of(&mut self, slot: u16) -> Option<&mut Journal<Bytes>> {
+    pub(crate) fn dirty_keys_of(&mut self, slot: u16) -> Option<&mut DirtyKeys<Bytes>> {
         match self.moves.range_mut(..=slot).next_back()?.1 {
             (slots, Phase::Leaving { changed, .. }) if slots.contains(&slot) => Some(changed),
             _ => None,
@@ -80,13 +80,13 @@ impl Ownership {
         of: &Move,
         step: Step,
         mut contents: Contents<'_>,
-    ) -> Result<Progress, String> {
+    ) -> Result<MoveProgress, String> {
         let is_for_new_owner = matches!(step, Step::Create | Step::Install(_));
         if Some(self.group) != if is_for_new_owner { Some(of.to) } else { of.from } {
             return Err(format!("this server is of {}; check the addresses", self.group));
         }
         if of.num < self.num && !mistake!(ObeysOldSteps) {
-            return Ok(Progress::Done);
+            return Ok(MoveProgress::Done);
         }
         let known = self.moves.get(&of.slots.start).filter(|_| of.num == self.num);
         if known.is_none_or(|(slots, _)| *slots != of.slots) {
@@ -94,13 +94,13 @@ impl Ownership {
         }
         let (slots, phase) = self.moves.get_mut(&of.slots.start).expect("the move has begun");
         Ok(match (step, &mut *phase) {
-            (Step::Create, Phase::Arrived) | (_, Phase::Left) => Progress::Done,
+            (Step::Create, Phase::Arrived) | (_, Phase::Left) => MoveProgress::Done,
             (
                 Step::Export { from, page_bytes, release },
                 Phase::Leaving { changed, is_released },
             ) => {
                 if *is_released && release == Release::No && mistake!(DeletesTooEarly) {
-                    return Ok(Progress::Arrived);
+                    return Ok(MoveProgress::Arrived);
                 }
                 let (mut page, is_complete) = contents.export(slots, changed, from, page_bytes);
                 if release == Release::Now || (release == Release::IfComplete && is_complete) {
@@ -108,15 +108,15 @@ impl Ownership {
                     self.owned.set(slots, mistake!(ServesAfterRelease));
                 }
                 page.is_last = *is_released && is_complete;
-                Progress::Exported(Box::new(page))
+                MoveProgress::Exported(Box::new(page))
             }
             (Step::Install(page), Phase::Arriving(cursor)) if page.from != *cursor => {
-                Progress::Wants(cursor.clone())
+                MoveProgress::Wants(cursor.clone())
             }
             (Step::Install(page), Phase::Arriving(cursor)) if !page.is_last => {
                 *cursor = page.to.clone();
                 contents.install(*page);
-                Progress::Wants(cursor.clone())
+                MoveProgress::Wants(cursor.clone())
             }
             (Step::Install(page), Phase::Arriving(_) | Phase::Arrived) => {
                 if matches!(phase, Phase::Arriving(_)) || mistake!(InstallsTwice) {
@@ -124,9 +124,9 @@ impl Ownership {
                     self.owned.set(slots, true);
                     *phase = Phase::Arrived;
                 }
-                Progress::Arrived
+                MoveProgress::Arrived
             }
-            (Step::Export { .. }, Phase::Deleting { .. }) => Progress::Arrived,
+            (Step::Export { .. }, Phase::Deleting { .. }) => MoveProgress::Arrived,
             (
                 Step::Delete { page_bytes },
                 Phase::Leaving { is_released: true, .. } | Phase::Deleting { .. },
@@ -134,7 +134,8 @@ impl Ownership {
                 let after =
                     if let Phase::Deleting { through } = phase { Some(&**through) } else { None };
                 let more = contents.delete(slots, after, page_bytes);
-                let progress = if more.is_some() { Progress::Arrived } else { Progress::Done };
+                let progress =
+                    if more.is_some() { MoveProgress::Arrived } else { MoveProgress::Done };
                 *phase = more.map_or(Phase::Left, |through| Phase::Deleting { through });
                 progress
             }
@@ -167,7 +168,7 @@ impl Ownership {
             Step::Export { from, .. }
                 if self.owned.has_all(slots) && *from == Cursor::default() =>
             {
-                Phase::Leaving { changed: Journal::default(), is_released: false }
+                Phase::Leaving { changed: DirtyKeys::default(), is_released: false }
             }
             Step::Install(_) if self.owned.has_none(slots) => Phase::Arriving(Cursor::default()),
             _ => {

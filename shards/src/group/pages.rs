@@ -3,8 +3,8 @@
 use oarlock_kvserver::{Bytes, Condition, Expiry, KvMachine, Op};
 use oarlock_raft::Index;
 
+use crate::dirty_keys::DirtyKeys;
 use crate::group::messages::{Cursor, Page};
-use crate::journal::Journal;
 use crate::mistake::mistake;
 use crate::sessions::Sessions;
 use crate::slots::Slots;
@@ -46,7 +46,7 @@ impl Contents<'_> {
     pub(crate) fn export(
         &self,
         slots: &Slots,
-        changed: &Journal<Bytes>,
+        changed: &DirtyKeys<Bytes>,
         from: Cursor,
         page_bytes: u32,
     ) -> (Page, bool) {

@@ -28,7 +28,7 @@ impl GroupServer {
         Ok(Self(Handler::new(replicated, founding, None)))
     }
 
-    /// Everything this member answers: `Raft.…` for its peers, `Group.…` for clerks and movers.
+    /// Everything this member answers: `Raft.…` for its peers, `Group.…` for clerks and migrators.
     pub fn services(&self) -> Router {
         Router::new().with("Raft", self.replicated().service()).with("Group", self.0.clone())
     }

@@ -8,7 +8,7 @@ use oarlock_raft::{Connect, PeerId};
 use oarlock_rpc::{Completion, End, Method, ReplySlot, Service, UnknownMethod};
 use parking_lot::Mutex;
 
-use super::hosted::Hosted;
+use super::local_groups::LocalGroups;
 use crate::config::GroupId;
 
 const METHOD: &str = "Member.Call";
@@ -87,7 +87,7 @@ impl End for GroupEnd {
 }
 
 /// Hands the messages of other nodes to this node's members.
-pub(super) struct ToMembers(pub(super) Arc<Hosted>);
+pub(super) struct ToMembers(pub(super) Arc<LocalGroups>);
 
 fn split(args: &[u8]) -> Option<(GroupId, &str, &[u8])> {
     let (rest, group) = args.split_last_chunk()?;

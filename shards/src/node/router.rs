@@ -19,8 +19,8 @@ use oarlock_raft::PeerId;
 use oarlock_rpc::codec;
 use parking_lot::Mutex;
 
-use super::calls::{Call, FIRST, Outcome};
-use super::hosted::{Hosted, UNKNOWN};
+use super::local_groups::{LocalGroups, UNKNOWN};
+use super::messages::{FIRST, ShardCommand, ShardOutput};
 use super::replies::merge;
 use crate::config::GroupId;
 use crate::sessions::RequestId;
@@ -35,7 +35,7 @@ const NO_FLUSH: &[u8] =
 
 #[derive(Clone)]
 pub(super) struct Router {
-    pub(super) hosted: Arc<Hosted>,
+    pub(super) hosted: Arc<LocalGroups>,
     /// To the thread that begins further rounds, with the time for it.
     pub(super) later: Sender<(Instant, Job)>,
 }
@@ -121,13 +121,13 @@ impl Router {
         }
         let mut calls: Vec<_> = by_group
             .into_iter()
-            .map(|(group, (places, ops))| (group, places, Call::Ops(ops, job.id)))
+            .map(|(group, (places, ops))| (group, places, ShardCommand::Ops(ops, job.id)))
             .collect();
         if calls.is_empty() {
             calls.extend(
-                view.groups()
-                    .into_iter()
-                    .map(|group| (group, vec![first], Call::Whole(job.ops[first].1.clone()))),
+                view.groups().into_iter().map(|group| {
+                    (group, vec![first], ShardCommand::Whole(job.ops[first].1.clone()))
+                }),
             );
         }
         let round = Arc::new(Round { job: Mutex::new(Some(job)), span, later: self.later.clone() });
@@ -159,9 +159,9 @@ impl Router {
 
 impl Job {
     /// Takes the outcome of the call for the operations at `places`.
-    fn take(&mut self, places: &[usize], outcome: Result<Outcome, ExecuteError>) {
+    fn take(&mut self, places: &[usize], outcome: Result<ShardOutput, ExecuteError>) {
         match outcome {
-            Ok(Outcome::Answers(answers)) => {
+            Ok(ShardOutput::Answers(answers)) => {
                 for (&at, answer) in places.iter().zip(answers.iter()) {
                     if *answer != Answer::Error(OpError::NotRouted) {
                         self.may_have_written |= !self.ops[at].1.is_read();
@@ -169,7 +169,7 @@ impl Job {
                     }
                 }
             }
-            Ok(Outcome::Whole(owned, answer)) => {
+            Ok(ShardOutput::Whole(owned, answer)) => {
                 self.may_have_written |= !self.ops[places[0]].1.is_read();
                 self.parts.push((owned, answer));
             }
@@ -272,7 +272,7 @@ impl Store for Router {
     }
 
     fn slot_leaders(&self) -> Option<Vec<(Slots, PeerId)>> {
-        let Hosted { view, me, .. } = &*self.hosted;
+        let LocalGroups { view, me, .. } = &*self.hosted;
         // Every node takes every command, so any will do for a group that has no leader.
         let leader = |group| self.hosted.leader(group).or(self.hosted.leader(FIRST)).unwrap_or(*me);
         view.is_sharded().then(|| {

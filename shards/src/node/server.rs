@@ -12,15 +12,15 @@ use oarlock_rpc::{ReplySlot, Service, UnknownMethod, codec};
 use oarlock_storage::{DiskOptions, Persister};
 use parking_lot::{Mutex, RwLock};
 
-use super::calls::{
-    Call, FIRST, GROUPS_CALL, GroupReport, GroupsCall, GroupsReply, Outcome, Report,
-};
-use super::clerks::ToClerks;
-use super::gate::GroupGate;
-use super::hosted::Hosted;
-use super::keeper::{HAND_OVER_TIMEOUT, Keeper, change_to_follow, group_dirs};
+use super::clerk_service::ToClerks;
 use super::links::{Links, ToMembers};
+use super::local_groups::LocalGroups;
+use super::messages::{
+    FIRST, GROUPS_CALL, GroupReport, GroupsCall, GroupsReply, Report, ShardCommand, ShardOutput,
+};
 use super::router::Router;
+use super::shard_state::GroupShardState;
+use super::supervisor::{HAND_OVER_TIMEOUT, Supervisor, change_to_follow, group_dirs};
 use super::view::{SharedView, View};
 use crate::config::GroupId;
 use crate::error::Error;
@@ -51,12 +51,18 @@ impl ShardedNode {
         let ((later, jobs), (stop, stopped)) = (unbounded(), bounded(0));
         let view = SharedView::new(wake);
         let cluster = Cluster { initial: cluster.initial, connect: links.clone() };
-        let gate = GroupGate::new(FIRST, Arc::clone(&view));
+        let gate = GroupShardState::new(FIRST, Arc::clone(&view));
         let first = KvServer::open_behind(Some(gate), me, cluster, persister, options.clone())?;
-        let hosted =
-            Arc::new(Hosted { me, client: first.client(), first, others: RwLock::default(), view });
+        let hosted = Arc::new(LocalGroups {
+            me,
+            client: first.client(),
+            first,
+            others: RwLock::default(),
+            view,
+        });
         let router = Router { hosted: Arc::clone(&hosted), later };
-        let keeper = Keeper { hosted, links, dir: dir.clone(), disk, options, failed: fail };
+        let supervisor =
+            Supervisor { hosted, links, dir: dir.clone(), disk, options, failed: fail };
         let node = Self {
             router: router.clone(),
             dir,
@@ -66,7 +72,8 @@ impl ShardedNode {
         };
         let (named, also_stopped) =
             (|name: &str| thread::Builder::new().name(name.to_owned()), stopped.clone());
-        let thread = named("groups-keeper").spawn(move || keeper.run(&changed, &stopped))?;
+        let thread =
+            named("groups-supervisor").spawn(move || supervisor.run(&changed, &stopped))?;
         node.threads.lock().push(thread);
         let thread = named("groups-router").spawn(move || router.run(&jobs, &also_stopped))?;
         node.threads.lock().push(thread);
@@ -164,7 +171,7 @@ impl Drop for ShardedNode {
     }
 }
 
-struct ToOperators(Arc<Hosted>);
+struct ToOperators(Arc<LocalGroups>);
 
 impl Service for ToOperators {
     fn handle(&self, method: &str, args: &[u8], slot: ReplySlot) -> Result<(), UnknownMethod> {
@@ -173,15 +180,15 @@ impl Service for ToOperators {
         }
         let Ok(GroupsCall(change)) = codec::decode(args) else { return Ok(()) };
         let hosted = Arc::clone(&self.0);
-        let call = change.map_or(Call::Placement, |(num, change)| {
+        let call = change.map_or(ShardCommand::Placement, |(num, change)| {
             let members = hosted.first.replicated().raft().configuration();
             let founder = |&id| format!("{id}={}", members.address(id).unwrap_or_default());
-            Call::Change(num, change, members.voters().iter().map(founder).collect())
+            ShardCommand::Change(num, change, members.voters().iter().map(founder).collect())
         });
         self.0.call(FIRST, &call, move |outcome| {
             let report = match outcome {
-                Ok(Outcome::Placement(placement)) => Ok(report(&hosted, placement)),
-                Ok(Outcome::Failed(error)) => Err(error),
+                Ok(ShardOutput::Placement(placement)) => Ok(report(&hosted, placement)),
+                Ok(ShardOutput::Failed(error)) => Err(error),
                 Ok(_) => Err(Error::UnknownResult),
                 Err(error) => Err(Error::timed_out(error.may_have_taken_effect())),
             };
@@ -191,7 +198,7 @@ impl Service for ToOperators {
     }
 }
 
-fn report(hosted: &Hosted, placement: Placement) -> Report {
+fn report(hosted: &LocalGroups, placement: Placement) -> Report {
     let (settled, moves) = (placement.settled.num(), placement.moves());
     let view = View { placement: Some(placement), ..View::clone(&hosted.view.get()) };
     let arrived = moves.iter().filter(|each| view.owners(each.slots.start)[0] == each.to);

@@ -10,13 +10,13 @@ use oarlock_kvserver::{
 use oarlock_raft::{Entry, EntryId, EntryKind};
 use oarlock_rpc::codec;
 
-use super::calls::{Call, GroupChange, Outcome};
-use super::gate::GroupGate;
-use super::unite::Replayed;
+use super::merge::Replayed;
+use super::messages::{GroupChange, ShardCommand, ShardOutput};
+use super::shard_state::GroupShardState;
 use super::view::SharedView;
 use crate::config::GroupId;
 use crate::group::messages::{Command, Release, Step};
-use crate::mover::lane::Lane;
+use crate::migrator::migration::Migration;
 use crate::sessions::{Numbering, RequestId};
 
 /// Its slot goes to the second group.
@@ -33,7 +33,7 @@ struct Groups {
 
 fn machine(group: u64) -> KvMachine {
     let mut machine = KvMachine::default();
-    machine.set_gate(GroupGate::new(GroupId(group), SharedView::unwatched()));
+    machine.set_gate(GroupShardState::new(GroupId(group), SharedView::unwatched()));
     machine
 }
 
@@ -62,8 +62,9 @@ impl Groups {
         answers
     }
 
-    fn call(&mut self, group: u64, call: &Call) -> Outcome {
-        if !matches!(call, Call::Step(of, _) if !of.slots.contains(&key_slot(TAG.as_bytes()))) {
+    fn call(&mut self, group: u64, call: &ShardCommand) -> ShardOutput {
+        if !matches!(call, ShardCommand::Step(of, _) if !of.slots.contains(&key_slot(TAG.as_bytes())))
+        {
             let len = self.logs[group as usize - 1].len();
             self.cuts[group as usize - 1].extend([len, len + 1]);
         }
@@ -73,29 +74,32 @@ impl Groups {
     }
 
     fn execute(&mut self, group: u64, op: Op, id: Option<RequestId>) -> Answer {
-        let outcome = self.call(group, &Call::Ops(vec![(key_slot(TAG.as_bytes()), op)], id));
-        let Outcome::Answers(answers) = outcome else { panic!("{outcome:?}") };
+        let outcome =
+            self.call(group, &ShardCommand::Ops(vec![(key_slot(TAG.as_bytes()), op)], id));
+        let ShardOutput::Answers(answers) = outcome else { panic!("{outcome:?}") };
         answers[0].clone()
     }
 
     /// Adds the second group. `meanwhile` runs while the first page of the tag's slot is on its way.
     fn add(&mut self, meanwhile: impl FnOnce(&mut Self)) {
-        let Outcome::Placement(placement) =
-            self.call(1, &Call::Change(1, GroupChange::Add(1), vec!["1=".to_owned()]))
+        let ShardOutput::Placement(placement) =
+            self.call(1, &ShardCommand::Change(1, GroupChange::Add(1), vec!["1=".to_owned()]))
         else {
             panic!()
         };
-        let (mut lane, mut meanwhile) = (Lane::all(&placement, 1 << 20).remove(0), Some(meanwhile));
-        while let Some((group, Command::Step(of, step))) = lane.call() {
+        let (mut migration, mut meanwhile) =
+            (Migration::all(&placement, 1 << 20).remove(0), Some(meanwhile));
+        while let Some((group, Command::Step(of, step))) = migration.call() {
             let is_due =
                 matches!(step, Step::Install(_)) && of.slots.contains(&key_slot(TAG.as_bytes()));
             if let Some(meanwhile) = meanwhile.take_if(|_| is_due) {
                 meanwhile(self);
             }
-            let Outcome::Progress(progress) = self.call(group.0, &Call::Step(of, step)) else {
+            let ShardOutput::Progress(progress) = self.call(group.0, &ShardCommand::Step(of, step))
+            else {
                 panic!()
             };
-            lane.advance(progress).unwrap();
+            migration.advance(progress).unwrap();
         }
     }
 }
@@ -131,7 +135,7 @@ fn a_clerks_write_counts_once_and_an_unrouted_one_not_at_all() {
 }
 
 #[test]
-fn united_groups_have_the_latest_copy_of_a_slot_however_far_each_log_lags() {
+fn merged_groups_have_the_latest_copy_of_a_slot_however_far_each_log_lags() {
     let mut groups = Groups::new();
     let set = |value: &str| Op::MSet { pairs: vec![(TAG.into(), value.into())] };
     let (gone, slot) = (format!("{TAG}gone"), key_slot(TAG.as_bytes()));
@@ -149,11 +153,11 @@ fn united_groups_have_the_latest_copy_of_a_slot_however_far_each_log_lags() {
             let replay = |group: usize, len| {
                 Replayed::new(GroupId(group as u64), None, &groups.logs[group - 1][..len]).unwrap()
             };
-            let united = replay(1, first).unite(vec![replay(2, second)]);
+            let merged = replay(1, first).merge(vec![replay(2, second)]);
             let mut store = machine(1);
-            store.replace_by_snapshot(&united.snapshot).unwrap();
+            store.replace_by_snapshot(&merged.snapshot).unwrap();
             let value = store.value(TAG.as_bytes()).map_or('-', |value| value[0].into());
-            if united.incomplete.iter().any(|slots| slots.contains(&slot)) {
+            if merged.incomplete.iter().any(|slots| slots.contains(&slot)) {
                 table.push('?');
             } else {
                 assert!(value == '1' || store.value(gone.as_bytes()).is_none(), "it came back");
@@ -171,10 +175,10 @@ fn united_groups_have_the_latest_copy_of_a_slot_however_far_each_log_lags() {
 fn pages_grow_until_the_mover_keeps_up_with_a_fast_writer() {
     let mut groups = Groups::new();
     let slot = key_slot(TAG.as_bytes());
-    let add = Call::Change(1, GroupChange::Add(1), vec!["1=".to_owned()]);
-    let Outcome::Placement(placement) = groups.call(1, &add) else { panic!() };
-    let (mut lane, mut written) = (Lane::all(&placement, 100).remove(0), 0);
-    while let Some((group, Command::Step(of, step))) = lane.call() {
+    let add = ShardCommand::Change(1, GroupChange::Add(1), vec!["1=".to_owned()]);
+    let ShardOutput::Placement(placement) = groups.call(1, &add) else { panic!() };
+    let (mut migration, mut written) = (Migration::all(&placement, 100).remove(0), 0);
+    while let Some((group, Command::Step(of, step))) = migration.call() {
         if let Step::Export { release, .. } = &step
             && of.slots.contains(&slot)
         {
@@ -186,10 +190,11 @@ fn pages_grow_until_the_mover_keeps_up_with_a_fast_writer() {
                 groups.execute(1, Op::IncrBy { key, by: 1 }, None);
             }
         }
-        let Outcome::Progress(progress) = groups.call(group.0, &Call::Step(of, step)) else {
+        let ShardOutput::Progress(progress) = groups.call(group.0, &ShardCommand::Step(of, step))
+        else {
             panic!()
         };
-        lane.advance(progress).unwrap();
+        migration.advance(progress).unwrap();
     }
     assert_eq!(groups.execute(2, Op::DbSize, None), Answer::Integer(written));
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crossbeam_channel::Sender;
 
-use super::calls::FIRST;
+use super::messages::FIRST;
 use crate::config::GroupId;
 use crate::placement::Placement;
 use crate::slots::{SLOTS, SlotSet, Slots};
@@ -65,7 +65,7 @@ impl View {
 pub(super) struct SharedView {
     view: Mutex<Arc<View>>,
     is_sharded: AtomicBool,
-    /// Wakes the keeper.
+    /// Wakes the supervisor.
     pub(super) changed: Sender<()>,
 }
 

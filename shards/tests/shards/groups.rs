@@ -4,7 +4,8 @@ use oarlock_kvserver::{KvMachine, Op, VALUE_BYTES_MAX};
 use oarlock_raft::{EntryId, StateMachine};
 use oarlock_rpc::codec;
 use oarlock_shards::rules::{
-    Command, ControllerCommand, Lane, Numbering, Output, Progress, Request, Response, Served, Step,
+    Command, ControllerCommand, Migration, MoveProgress, Numbering, Output, Request, Response,
+    Served, Step,
 };
 use oarlock_shards::{Change, Config, Controller, Group, GroupId, Move, Placement, SLOTS};
 
@@ -25,14 +26,14 @@ fn move_all(groups: &mut [Group; 2], mut between: impl FnMut(&mut Group)) -> Res
     let both = Change::Join([OLD, NEW].map(|group| (group, vec!["server".to_owned()])).into());
     let settled = Config::new(1).unwrap().changed(&both).unwrap();
     let next = settled.changed(&Change::Leave(vec![OLD])).ok();
-    let mut lane = Lane::all(&Placement { settled, next }, 1000).remove(0);
+    let mut migration = Migration::all(&Placement { settled, next }, 1000).remove(0);
     for _ in 0..1000 {
-        let Some((group, command)) = lane.call() else { return Ok(()) };
+        let Some((group, command)) = migration.call() else { return Ok(()) };
         between(&mut groups[0]);
         let Output::Progress(progress) = apply(&mut groups[group.0 as usize], &command) else {
             panic!()
         };
-        lane.advance(progress)?;
+        migration.advance(progress)?;
     }
     panic!("the move does not end")
 }
@@ -97,7 +98,7 @@ fn slots_that_are_not_released_are_not_deleted() {
     for slots in [0..SLOTS, 5..5, 0..u16::MAX] {
         let of = Move { num: 1, slots, from: Some(OLD), to: NEW };
         let output = apply(&mut group, &Command::Step(of, Step::Delete { page_bytes: 1 }));
-        assert!(matches!(output, Output::Progress(Progress::Refused(_))), "{output:?}");
+        assert!(matches!(output, Output::Progress(MoveProgress::Refused(_))), "{output:?}");
     }
     assert_eq!(len(&group), 1);
 }

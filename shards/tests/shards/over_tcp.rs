@@ -194,7 +194,7 @@ fn a_third_of_the_slots_moves_while_clients_count_and_stays_after_a_restart() {
 }
 
 #[test]
-fn a_standalone_group_refuses_wrong_requests_and_hands_its_keys_over_though_the_mover_dies() {
+fn a_standalone_group_refuses_wrong_requests_and_hands_its_keys_over_though_the_migrator_dies() {
     let dir = tempfile::tempdir().unwrap();
     let groups = [group(dir.path(), 1, Group::standalone), group(dir.path(), 2, Group::new)];
     let mut alone = Clerk::standalone(groups[0].ends());

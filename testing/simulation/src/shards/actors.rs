@@ -1,10 +1,10 @@
-//! Clerks, movers and the administrator: each takes the outcome of its last call, and makes the next.
+//! Clerks, migrators and the administrator: each takes the outcome of its last call, and makes the next.
 
 use std::time::Duration;
 
 use oarlock_kvserver::{Bytes, Op};
 use oarlock_shards::rules::{
-    Command, ControllerCommand, ControllerOutput, Lane, Numbering, Output, Request, Response,
+    Command, ControllerCommand, ControllerOutput, Migration, Numbering, Output, Request, Response,
     Routes,
 };
 use oarlock_shards::{Change, Config, Error, GroupId};
@@ -110,19 +110,19 @@ impl Clerk {
     }
 }
 
-/// The mover of one leader of the controller.
+/// The migrator of one leader of the controller.
 #[derive(Default)]
-pub(super) struct Mover {
+pub(super) struct Migrator {
     /// It takes no step before this time; `MAX` if it is dead.
     pub(super) silent_until: Duration,
     /// It finishes its configuration, and begins no other.
     pub(super) is_deposed: bool,
     num: u64,
-    lanes: Vec<Lane>,
-    lanes_open: usize,
+    migrations: Vec<Migration>,
+    migrations_open: usize,
 }
 
-impl Mover {
+impl Migrator {
     pub(super) fn step(&mut self, me: usize, outcome: Outcome, network: &mut Network) {
         match outcome {
             _ if self.is_deposed => {}
@@ -130,43 +130,46 @@ impl Mover {
                 if placement.next.is_some() =>
             {
                 self.num = placement.next.as_ref().map_or(0, Config::num);
-                self.lanes = Lane::all(&placement, network.random.pick(&[1, 200, 10_000]));
-                self.lanes_open = self.lanes.len();
-                (0..self.lanes_open).for_each(|lane| network.pause(Actor::Lane(me, lane), 1));
+                self.migrations =
+                    Migration::all(&placement, network.random.pick(&[1, 200, 10_000]));
+                self.migrations_open = self.migrations.len();
+                (0..self.migrations_open)
+                    .for_each(|migration| network.pause(Actor::Migration(me, migration), 1));
                 self.settle_if_done(me, network);
             }
             Outcome::Woken => {
-                network.call(Actor::Mover(me), Call::Controller(ControllerCommand::Placement));
+                network.call(Actor::Migrator(me), Call::Controller(ControllerCommand::Placement));
             }
-            _ => network.pause(Actor::Mover(me), 100),
+            _ => network.pause(Actor::Migrator(me), 100),
         }
     }
 
-    pub(super) fn step_lane(
+    pub(super) fn step_migration(
         &mut self,
         me: usize,
-        lane: usize,
+        migration: usize,
         outcome: Outcome,
         network: &mut Network,
     ) {
-        let (actor, lane) = (Actor::Lane(me, lane), &mut self.lanes[lane]);
+        let (actor, migration) = (Actor::Migration(me, migration), &mut self.migrations[migration]);
         let goes_on = match outcome {
-            Outcome::Group(Output::Progress(progress)) => lane.advance(progress).is_ok(),
+            Outcome::Group(Output::Progress(progress)) => migration.advance(progress).is_ok(),
             other => matches!(other, Outcome::Woken),
         };
         if !goes_on {
             network.pause(actor, 50);
-        } else if let Some((group, command)) = lane.call() {
+        } else if let Some((group, command)) = migration.call() {
             network.call(actor, Call::Group(group, command, None));
         } else {
-            self.lanes_open -= 1;
+            self.migrations_open -= 1;
             self.settle_if_done(me, network);
         }
     }
 
     fn settle_if_done(&self, me: usize, network: &mut Network) {
-        if self.lanes_open == 0 {
-            network.call(Actor::Mover(me), Call::Controller(ControllerCommand::Settle(self.num)));
+        if self.migrations_open == 0 {
+            network
+                .call(Actor::Migrator(me), Call::Controller(ControllerCommand::Settle(self.num)));
         }
     }
 }

@@ -1,10 +1,10 @@
 //! A sharded store in one thread and virtual time: groups join and leave while clerks write.
 //!
-//! The real code decides: the state machines of groups and controller with the store and their snapshots, the mover's
-//! lanes, the clerk's routes and numbers. Raft is taken for what the rest of this crate shows it to be: one log for each
+//! The real code decides: the state machines of groups and controller with the store and their snapshots, the migrator's
+//! migrations, the clerk's routes and numbers. Raft is taken for what the rest of this crate shows it to be: one log for each
 //! group, which is unavailable at times, and whose next leader starts from a snapshot and the entries behind it.
 //!
-//! Messages are lost, doubled and late by seconds. Movers die, or fall silent and go on beside their successors. Clerks
+//! Messages are lost, doubled and late by seconds. Migrators die, or fall silent and go on beside their successors. Clerks
 //! have wrong clocks, and groups may have room for few sessions. Then the faults end, and all moves must finish while the
 //! clerks still write.
 
@@ -67,7 +67,7 @@ mod tests {
         for rare in [
             "writes repeated at another group",
             "releases with a backlog",
-            "steps of deposed movers",
+            "steps of deposed migrators",
             "results unknown after an eviction",
         ] {
             assert!(counts.0.contains_key(rare), "no {rare}:\n{counts}");

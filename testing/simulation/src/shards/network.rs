@@ -14,9 +14,9 @@ const TIMEOUT: Duration = Duration::from_millis(100);
 pub(super) enum Actor {
     Administrator,
     Clerk(usize),
-    Mover(usize),
-    /// Of a mover.
-    Lane(usize, usize),
+    Migrator(usize),
+    /// Of a migrator.
+    Migration(usize, usize),
 }
 
 /// A clerk, and how many requests it has made: what the oracle knows a request by, whatever its number is.

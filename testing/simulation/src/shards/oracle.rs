@@ -22,7 +22,7 @@ pub(super) enum Invariant {
     NothingLeftBehind,
     /// A leader that starts from a snapshot and the log has the state of the leader before it.
     RecoveredAlike,
-    /// No step of a mover is refused, and no clerk sees an error unless sessions were evicted.
+    /// No step of a migrator is refused, and no clerk sees an error unless sessions were evicted.
     NoErrors,
     /// Once faults end, all moves finish in bounded time while clerks write, and every request is answered.
     MovesFinish,

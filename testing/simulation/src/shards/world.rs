@@ -4,18 +4,18 @@ use std::time::Duration;
 
 use oarlock_kvserver::Bytes;
 use oarlock_shards::rules::{
-    Command, ControllerCommand, Output, Progress, Release, Request, Response, Step,
+    Command, ControllerCommand, MoveProgress, Output, Release, Request, Response, Step,
 };
 use oarlock_shards::{Controller, Group, GroupId};
 
-use super::actors::{Administrator, Clerk, Mover};
+use super::actors::{Administrator, Clerk, Migrator};
 use super::network::{Actor, Call, Event, Network, Outcome, Serial};
 use super::oracle::{Counts, Invariant, Oracle};
 use super::replica::Replica;
 use crate::random::Random;
 
 const FAULTS_END: Duration = Duration::from_secs(4);
-/// The administrator may be some twenty configurations ahead of the mover.
+/// The administrator may be some twenty configurations ahead of the migrator.
 const ALL_DONE: Duration = Duration::from_secs(40);
 const BETWEEN_FAULTS_MAX: Duration = Duration::from_millis(250);
 
@@ -25,7 +25,7 @@ pub(super) struct World<'a> {
     groups: Vec<Replica<Group>>,
     administrator: Administrator,
     /// The last is that of the present leader.
-    movers: Vec<Mover>,
+    migrators: Vec<Migrator>,
     clerks: Vec<Clerk>,
     /// The keys that clerks use; none once they are to stop.
     keys: Vec<Bytes>,
@@ -52,7 +52,7 @@ impl<'a> World<'a> {
             administrator: Administrator::new(groups, controller.machine.query(0).clone()),
             controller,
             groups: (0..groups).map(group).collect(),
-            movers: vec![Mover::default()],
+            migrators: vec![Migrator::default()],
             clerks: (0..clerks).map(|me| Clerk::new(me, &mut random)).collect(),
             oracle: Oracle::new(&keys),
             keys,
@@ -66,7 +66,7 @@ impl<'a> World<'a> {
 
     pub(super) fn run(mut self) -> Result<(), String> {
         let clerks = (0..self.clerks.len()).map(Actor::Clerk);
-        for actor in clerks.chain([Actor::Administrator, Actor::Mover(0)]) {
+        for actor in clerks.chain([Actor::Administrator, Actor::Migrator(0)]) {
             self.network.pause(actor, 10);
         }
         self.network.soon(Event::Fault);
@@ -126,7 +126,9 @@ impl<'a> World<'a> {
                     self.oracle.check_answer((id, &group.machine), serial, &ops[0], &answers[0])?;
                 self.counts.note(kind);
             }
-            (_, Output::Progress(Progress::Refused(why)), _) => self.refusal = Some(why.clone()),
+            (_, Output::Progress(MoveProgress::Refused(why)), _) => {
+                self.refusal = Some(why.clone());
+            }
             (Command::Step(of, step), ..) => {
                 let has_released = was_owner && !group.machine.owns(of.slots.start);
                 self.counts.note(match step {
@@ -170,17 +172,19 @@ impl<'a> World<'a> {
                     Invariant::NoErrors.check(self.evicts, format_args!("clerk {i}: {error}"))?;
                 }
             }
-            Actor::Mover(i) | Actor::Lane(i, _) if network.now < self.movers[i].silent_until => {
-                if self.movers[i].silent_until < Duration::MAX {
+            Actor::Migrator(i) | Actor::Migration(i, _)
+                if network.now < self.migrators[i].silent_until =>
+            {
+                if self.migrators[i].silent_until < Duration::MAX {
                     network.within(BETWEEN_FAULTS_MAX, Event::Outcome(actor, outcome));
                 }
             }
-            Actor::Mover(i) => self.movers[i].step(i, outcome, network),
-            Actor::Lane(i, lane) => {
-                if self.movers[i].is_deposed {
-                    self.counts.note("steps of deposed movers");
+            Actor::Migrator(i) => self.migrators[i].step(i, outcome, network),
+            Actor::Migration(i, migration) => {
+                if self.migrators[i].is_deposed {
+                    self.counts.note("steps of deposed migrators");
                 }
-                self.movers[i].step_lane(i, lane, outcome, network);
+                self.migrators[i].step_migration(i, migration, outcome, network);
             }
         }
         Ok(())
@@ -208,11 +212,11 @@ impl<'a> World<'a> {
             _ => {
                 is_alike = self.controller.fail_over(until);
                 let later = *now + random.micros(0, 2_000_000);
-                let old = self.movers.last_mut().expect("there is a mover");
+                let old = self.migrators.last_mut().expect("there is a migrator");
                 (old.is_deposed, old.silent_until) =
                     (true, random.pick(&[*now, later, Duration::MAX]));
-                self.network.pause(Actor::Mover(self.movers.len()), 1);
-                self.movers.push(Mover::default());
+                self.network.pause(Actor::Migrator(self.migrators.len()), 1);
+                self.migrators.push(Migrator::default());
                 "new leaders of the controller"
             }
         };
@@ -223,12 +227,12 @@ impl<'a> World<'a> {
         Invariant::RecoveredAlike.check(is_alike, format_args!("{what} have another state"))
     }
 
-    /// Ends the faults, and once all moves are done, the work of clerks and mover. Late messages still arrive.
+    /// Ends the faults, and once all moves are done, the work of clerks and migrator. Late messages still arrive.
     fn heal(&mut self) {
         self.network.trouble = 0;
         if self.administrator.is_idle() && self.controller.machine.placement().next.is_none() {
             self.keys.clear();
-            self.movers.last_mut().expect("there is a mover").is_deposed = true;
+            self.migrators.last_mut().expect("there is a migrator").is_deposed = true;
         } else {
             self.network.within(BETWEEN_FAULTS_MAX, Event::Fault);
         }

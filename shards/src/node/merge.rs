@@ -9,26 +9,26 @@ use std::sync::Arc;
 use oarlock_kvserver::KvMachine;
 use oarlock_raft::{Entry, EntryKind, Index, Snapshot, SnapshotMeta, StateMachine as _};
 
-use super::gate::{GroupGate, State};
+use super::shard_state::{GroupShardState, GroupState};
 use super::view::SharedView;
 use crate::config::GroupId;
+use crate::dirty_keys::DirtyKeys;
 use crate::group::messages::Cursor;
 use crate::group::pages::{Contents, PAGE_BYTES_MAX};
-use crate::journal::Journal;
 use crate::sessions::{SESSIONS_MAX, Sessions};
 use crate::slots::{SLOTS, SlotSet, Slots};
 
 /// A group with its whole log applied, committed or not.
 pub struct Replayed {
     store: KvMachine,
-    state: State,
+    state: GroupState,
     /// The last entry, and the members there.
     meta: SnapshotMeta,
 }
 
-/// The result of [`Replayed::unite`].
+/// The result of [`Replayed::merge`].
 #[non_exhaustive]
-pub struct United {
+pub struct Merged {
     /// The first group with all keys, as the only group.
     pub snapshot: Snapshot,
     /// The slots of which no group had a whole copy. Their keys may be missing, or older.
@@ -43,7 +43,7 @@ impl Replayed {
         entries: &[Entry],
     ) -> Result<Self, String> {
         let (mut store, mut meta) = (KvMachine::default(), SnapshotMeta::default());
-        store.set_gate(GroupGate::new(group, SharedView::unwatched()));
+        store.set_gate(GroupShardState::new(group, SharedView::unwatched()));
         if let Some(snapshot) = snapshot {
             store.replace_by_snapshot(snapshot)?;
             meta = snapshot.meta.clone();
@@ -60,11 +60,11 @@ impl Replayed {
             }
             meta.last_included = *id;
         }
-        Ok(Self { state: State::of_annex(&store.current_annex())?, store, meta })
+        Ok(Self { state: GroupState::of_annex(&store.current_annex())?, store, meta })
     }
 
     /// Moves the keys of the `others` into this group, which is the first.
-    pub fn unite(mut self, mut others: Vec<Self>) -> United {
+    pub fn merge(mut self, mut others: Vec<Self>) -> Merged {
         let mut incomplete = SlotSet::default();
         let mut taken = vec![SlotSet::default(); others.len()];
         let mut replaced = SlotSet::default();
@@ -79,7 +79,7 @@ impl Replayed {
         }
         let fencing_number = others.iter().chain([&self]).map(Self::fencing_number).max();
         let index_offset = fencing_number.unwrap_or(0) - self.index();
-        self.store.set_gate(GroupGate::of_united(index_offset, SharedView::unwatched()));
+        self.store.set_gate(GroupShardState::of_merged(index_offset, SharedView::unwatched()));
         let sessions = &mut Sessions::new(SESSIONS_MAX);
         let mut first = Contents { index: self.index(), store: &mut self.store, sessions };
         for slots in replaced.ranges() {
@@ -92,10 +92,16 @@ impl Replayed {
             taken.ranges().for_each(|slots| other.copy(&slots, &mut first));
         }
         drop(others);
-        United {
+        Merged {
             snapshot: Snapshot::new(self.meta, Arc::new(self.store.to_bytes())),
             incomplete: incomplete.ranges().collect(),
         }
+    }
+
+    /// Another name for [`merge`](Self::merge).
+    #[doc(hidden)]
+    pub fn unite(self, others: Vec<Self>) -> Merged {
+        self.merge(others)
     }
 
     fn copy(&mut self, slots: &Slots, to: &mut Contents<'_>) {
@@ -103,7 +109,7 @@ impl Replayed {
         let from = Contents { index: self.index(), store: &mut self.store, sessions };
         let mut cursor = Cursor::default();
         while !cursor.is_copied {
-            let (page, _) = from.export(slots, &Journal::default(), cursor, PAGE_BYTES_MAX);
+            let (page, _) = from.export(slots, &DirtyKeys::default(), cursor, PAGE_BYTES_MAX);
             cursor = page.to.clone();
             to.install(page);
         }

@@ -1,6 +1,6 @@
-//! The mover: carries out the moves of one configuration, with a thread for each pair of groups.
+//! The migrator: carries out the moves of one configuration, with a thread for each pair of groups.
 
-pub(crate) mod lane;
+pub(crate) mod migration;
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -11,7 +11,7 @@ use oarlock_rpc::Lane::Bulk;
 use crate::error::Error;
 use crate::group::machine::Group;
 use crate::group::messages::Output;
-use crate::mover::lane::Lane;
+use crate::migrator::migration::Migration;
 use crate::placement::Placement;
 use crate::remote::{Connect, Remote, Tries};
 
@@ -24,41 +24,43 @@ const WARN_AFTER: Duration = Duration::from_secs(2);
 /// Each refused step is a log entry, and the cause is for an operator to remove.
 const PAUSE_AFTER_REFUSAL: Duration = Duration::from_secs(1);
 
-pub(crate) struct Mover<'a> {
+pub(crate) struct Migrator<'a> {
     pub(crate) placement: &'a Placement,
     pub(crate) connect: &'a Connect,
     /// Says when to give up.
     pub(crate) tries: Tries,
     /// Whether the controller has another placement by now. Asked when a step fails: the group may have other addresses,
-    /// or have left after another mover finished.
+    /// or have left after another migrator finished.
     pub(crate) is_outdated: &'a (dyn Fn() -> bool + Sync),
 }
 
-impl Mover<'_> {
+impl Migrator<'_> {
     /// Returns whether all moves are done.
     pub(crate) fn run(&self) -> bool {
         thread::scope(|scope| {
-            let spawn = |lane| {
-                let thread = thread::Builder::new().name("oarlock-mover".to_owned());
-                let spawned = thread.spawn_scoped(scope, || self.drive(lane));
+            let spawn = |migration| {
+                let thread = thread::Builder::new().name("oarlock-migration".to_owned());
+                let spawned = thread.spawn_scoped(scope, || self.drive(migration));
                 spawned.inspect_err(|error| log::warn!(target: "MOVE", "no thread: {error}"))
             };
-            let lanes: Vec<_> =
-                Lane::all(self.placement, PAGE_BYTES).into_iter().map(spawn).collect();
-            lanes.into_iter().all(|lane| lane.is_ok_and(|lane| matches!(lane.join(), Ok(Ok(())))))
+            let migrations: Vec<_> =
+                Migration::all(self.placement, PAGE_BYTES).into_iter().map(spawn).collect();
+            migrations.into_iter().all(|migration| {
+                migration.is_ok_and(|migration| matches!(migration.join(), Ok(Ok(()))))
+            })
         })
     }
 
-    fn drive(&self, mut lane: Lane) -> Result<(), Error> {
+    fn drive(&self, mut migration: Migration) -> Result<(), Error> {
         let mut remotes = BTreeMap::new();
-        while let Some((group, command)) = lane.call() {
+        while let Some((group, command)) = migration.call() {
             let servers = self.placement.servers(group);
             let connect = || Remote::of_group(self.connect, group, servers);
             let remote = remotes.entry(group).or_insert_with(connect);
             let (mut tries, mut warn_after) = (self.tries.afresh(), WARN_AFTER);
             loop {
                 let refusal = match remote.ask::<Group>(&command, Bulk, &mut tries) {
-                    Ok(Some(Output::Progress(progress))) => match lane.advance(progress) {
+                    Ok(Some(Output::Progress(progress))) => match migration.advance(progress) {
                         Ok(()) => break,
                         Err(why) => Some(why),
                     },

@@ -9,21 +9,21 @@ use serde::{Deserialize, Serialize};
 /// Holds each key once, under the *stamp* of its last change. Stamps count from 1.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(from = "(u64, BTreeMap<u64, K>)")]
-pub(crate) struct Journal<K: Ord + Clone> {
+pub(crate) struct DirtyKeys<K: Ord + Clone> {
     last_stamp: u64,
     keys: BTreeMap<u64, K>,
     #[serde(skip_serializing)]
     stamps: BTreeMap<K, u64>,
 }
 
-impl<K: Ord + Clone> From<(u64, BTreeMap<u64, K>)> for Journal<K> {
+impl<K: Ord + Clone> From<(u64, BTreeMap<u64, K>)> for DirtyKeys<K> {
     fn from((last_stamp, keys): (u64, BTreeMap<u64, K>)) -> Self {
         let stamps = keys.iter().map(|(stamp, key)| (key.clone(), *stamp)).collect();
         Self { last_stamp, keys, stamps }
     }
 }
 
-impl<K: Ord + Clone> Journal<K> {
+impl<K: Ord + Clone> DirtyKeys<K> {
     /// Notes that `key` changes now.
     pub(crate) fn note(&mut self, key: &K) {
         self.last_stamp += 1;

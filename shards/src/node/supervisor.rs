@@ -1,5 +1,5 @@
 //! The thread that keeps this node's groups as the first group says: opens and removes them, gives them its members,
-//! spreads their leaders, and runs the mover while this node leads the first group. With one group it sleeps.
+//! spreads their leaders, and runs the migrator while this node leads the first group. With one group it sleeps.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,14 +13,14 @@ use oarlock_raft::{Change, Cluster, Configuration, PeerId, Stopped};
 use oarlock_rpc::{Completion, End, Method, codec, promise};
 use oarlock_storage::{DiskOptions, DiskPersister};
 
-use super::calls::{Call, FIRST, Outcome};
-use super::gate::GroupGate;
-use super::hosted::Hosted;
 use super::links::{GroupLinks, Links};
+use super::local_groups::LocalGroups;
+use super::messages::{FIRST, ShardCommand, ShardOutput};
+use super::shard_state::GroupShardState;
 use super::view::View;
 use crate::config::GroupId;
 use crate::group::messages::{Command, Output};
-use crate::mover::Mover;
+use crate::migrator::Migrator;
 use crate::placement::Placement;
 use crate::remote::{Connect, Tries};
 use crate::service::Reply;
@@ -62,8 +62,8 @@ pub(super) fn change_to_follow(first: &Configuration, group: &Configuration) -> 
         .filter(|change| !first.is_joint() && *change != Change::default())
 }
 
-pub(super) struct Keeper {
-    pub(super) hosted: Arc<Hosted>,
+pub(super) struct Supervisor {
+    pub(super) hosted: Arc<LocalGroups>,
     pub(super) links: Arc<Links>,
     pub(super) dir: PathBuf,
     pub(super) disk: DiskOptions,
@@ -72,11 +72,11 @@ pub(super) struct Keeper {
     pub(super) failed: Sender<String>,
 }
 
-impl Keeper {
+impl Supervisor {
     pub(super) fn run(&self, changed: &Receiver<()>, stop: &Receiver<()>) {
         let (mut left_at, mut refused_at) = (BTreeMap::new(), BTreeMap::new());
         thread::scope(|scope| {
-            let mut mover: Option<thread::ScopedJoinHandle<'_, ()>> = None;
+            let mut migrator: Option<thread::ScopedJoinHandle<'_, ()>> = None;
             loop {
                 let view = self.hosted.view.get();
                 if let Some(placement) = &view.placement {
@@ -85,13 +85,13 @@ impl Keeper {
                     self.tend(&view);
                     if view.is_moving()
                         && self.leads(FIRST)
-                        && mover.as_ref().is_none_or(thread::ScopedJoinHandle::is_finished)
+                        && migrator.as_ref().is_none_or(thread::ScopedJoinHandle::is_finished)
                     {
                         let (thread, placement) = (
-                            thread::Builder::new().name("groups-mover".to_owned()),
+                            thread::Builder::new().name("groups-migrator".to_owned()),
                             placement.clone(),
                         );
-                        mover = thread
+                        migrator = thread
                             .spawn_scoped(scope, move || self.carry_out(&placement, stop))
                             .ok();
                     }
@@ -161,7 +161,7 @@ impl Keeper {
         // Heartbeats are what an idle group costs. A leader whose process dies is noticed at once all the same.
         options.raft.heartbeat_interval = Duration::from_millis(250);
         options.raft.election_timeout = Duration::from_millis(750)..=Duration::from_secs(1);
-        let gate = GroupGate::new(group, Arc::clone(&self.hosted.view));
+        let gate = GroupShardState::new(group, Arc::clone(&self.hosted.view));
         Ok(KvServer::open_behind(Some(gate), me, cluster, Box::new(persister), options)?)
     }
 
@@ -227,15 +227,15 @@ impl Keeper {
             Arc::new(move |group, _| Some(Arc::new(ToGroup(Arc::clone(&hosted), group))));
         let is_outdated =
             &|| !self.leads(FIRST) || self.hosted.view.get().placement.as_ref() != Some(placement);
-        let mover = Mover {
+        let migrator = Migrator {
             placement,
             connect: &connect,
             tries: Tries::new(None, stop.clone()),
             is_outdated,
         };
-        if let Some(next) = placement.next.as_ref().filter(|_| mover.run()) {
+        if let Some(next) = placement.next.as_ref().filter(|_| migrator.run()) {
             let (promise, settled) = promise();
-            self.hosted.call(FIRST, &Call::Settle(next.num()), |_| promise.keep(()));
+            self.hosted.call(FIRST, &ShardCommand::Settle(next.num()), |_| promise.keep(()));
             settled.wait();
         }
     }
@@ -253,14 +253,14 @@ fn is_level(server: &KvServer, member: PeerId) -> bool {
     })
 }
 
-/// The mover's end to a group: this node's member of it.
-struct ToGroup(Arc<Hosted>, GroupId);
+/// The migrator's end to a group: this node's member of it.
+struct ToGroup(Arc<LocalGroups>, GroupId);
 
 impl End for ToGroup {
     fn start(&self, _: Method, args: Vec<u8>, done: Completion) {
         let Ok(Command::Step(of, step)) = codec::decode(&args) else { return };
-        self.0.call(self.1, &Call::Step(of, step), |outcome| {
-            if let Ok(Outcome::Progress(progress)) = outcome {
+        self.0.call(self.1, &ShardCommand::Step(of, step), |outcome| {
+            if let Ok(ShardOutput::Progress(progress)) = outcome {
                 done.complete(codec::encode(&Reply::Done(Output::Progress(progress))).ok());
             }
         });

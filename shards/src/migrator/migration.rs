@@ -1,19 +1,19 @@
-//! The mover's rules: which step follows which answer.
+//! The migrator's rules: which step follows which answer.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::config::GroupId;
-use crate::group::messages::{Command, Cursor, Progress, Release, Step};
+use crate::group::messages::{Command, Cursor, MoveProgress, Release, Step};
 use crate::placement::{Move, Placement};
 
-/// After so many pages in a row that did not lower the backlog, clients write faster than the mover copies. Then the old
+/// After so many pages in a row that did not lower the backlog, clients write faster than the migrator copies. Then the old
 /// group releases the slots anyway: the pause is longer, but the move ends.
 const STALLS_MAX: u32 = 8;
 
-/// The moves between two groups, one after the other. Lanes do not wait for each other, so a group that is down holds up
+/// The moves between two groups, one after the other. Migrations do not wait for each other, so a group that is down holds up
 /// only its own moves.
 #[derive(Debug)]
-pub struct Lane {
+pub struct Migration {
     moves: VecDeque<Move>,
     page_bytes: u32,
     /// Of the first move; `None` until a step of it was answered.
@@ -24,14 +24,14 @@ pub struct Lane {
     growth: u32,
 }
 
-impl Lane {
-    /// The lanes that lead to the next configuration.
+impl Migration {
+    /// The migrations that lead to the next configuration.
     pub fn all(placement: &Placement, page_bytes: u32) -> Vec<Self> {
         let mut by_groups: BTreeMap<_, VecDeque<Move>> = BTreeMap::new();
         for each in placement.moves() {
             by_groups.entry((each.from, each.to)).or_default().push_back(each);
         }
-        let lane = |moves| Self {
+        let migration = |moves| Self {
             moves,
             page_bytes,
             step: None,
@@ -39,7 +39,7 @@ impl Lane {
             stalls: 0,
             growth: 1,
         };
-        by_groups.into_values().map(lane).collect()
+        by_groups.into_values().map(migration).collect()
     }
 
     /// What to send to which group, until it answers; `None` once all moves are done.
@@ -56,9 +56,9 @@ impl Lane {
     }
 
     /// Takes the answer to the last [`call`](Self::call). If the group refused, the call stays the same.
-    pub fn advance(&mut self, progress: Progress) -> Result<(), String> {
+    pub fn advance(&mut self, progress: MoveProgress) -> Result<(), String> {
         self.step = match progress {
-            Progress::Exported(page) => {
+            MoveProgress::Exported(page) => {
                 if page.to.is_copied {
                     self.stalls =
                         if page.backlog < self.lowest_backlog { 0 } else { self.stalls + 1 };
@@ -67,19 +67,19 @@ impl Lane {
                 }
                 Some(Step::Install(page))
             }
-            Progress::Wants(cursor) => {
+            MoveProgress::Wants(cursor) => {
                 let is_outrun = self.stalls >= STALLS_MAX;
                 Some(
                     self.export(cursor, if is_outrun { Release::Now } else { Release::IfComplete }),
                 )
             }
-            Progress::Arrived => Some(Step::Delete { page_bytes: self.page_bytes }),
-            Progress::Done => {
+            MoveProgress::Arrived => Some(Step::Delete { page_bytes: self.page_bytes }),
+            MoveProgress::Done => {
                 self.moves.pop_front();
                 (self.lowest_backlog, self.stalls, self.growth) = (u64::MAX, 0, 1);
                 None
             }
-            Progress::Refused(why) => return Err(why),
+            MoveProgress::Refused(why) => return Err(why),
         };
         Ok(())
     }

@@ -9,21 +9,21 @@ use oarlock_raft::PeerId;
 use oarlock_rpc::{Router, codec};
 use parking_lot::RwLock;
 
-use super::calls::{Call, FIRST, Outcome};
+use super::messages::{FIRST, ShardCommand, ShardOutput};
 use super::view::SharedView;
 use crate::config::GroupId;
 
-pub(super) struct Hosted {
+pub(super) struct LocalGroups {
     pub(super) me: PeerId,
     pub(super) first: KvServer,
     /// The client of `first`.
     pub(super) client: Arc<LocalClient>,
-    /// The other groups, with what they answer to peers. Only the keeper changes it.
+    /// The other groups, with what they answer to peers. Only the supervisor changes it.
     pub(super) others: RwLock<BTreeMap<GroupId, (KvServer, Arc<Router>)>>,
     pub(super) view: Arc<SharedView>,
 }
 
-impl Hosted {
+impl LocalGroups {
     pub(super) fn server(&self, group: GroupId) -> Option<KvServer> {
         if group == FIRST {
             return Some(self.first.clone());
@@ -43,8 +43,8 @@ impl Hosted {
     pub(super) fn call(
         &self,
         group: GroupId,
-        call: &Call,
-        done: impl FnOnce(Result<Outcome, ExecuteError>) + Send + 'static,
+        call: &ShardCommand,
+        done: impl FnOnce(Result<ShardOutput, ExecuteError>) + Send + 'static,
     ) {
         let Some(server) = self.server(group) else { return done(Err(ExecuteError::Stopped)) };
         let Ok(bytes) = codec::encode(call) else { return done(Err(ExecuteError::TooLarge)) };

@@ -11,11 +11,11 @@ use oarlock_kvserver::{Answer, Answers, Bytes, KvMachine, Op, OpError, key_slot}
 use oarlock_rpc::codec::{self, Wire};
 use serde::{Deserialize, Serialize};
 
-use super::calls::{Call, FIRST, GroupChange, Outcome};
+use super::messages::{FIRST, GroupChange, ShardCommand, ShardOutput};
 use super::view::SharedView;
 use crate::config::{Change, Config, GroupId};
 use crate::error::Error;
-use crate::group::messages::{Progress, Step};
+use crate::group::messages::{MoveProgress, Step};
 use crate::group::ownership::Ownership;
 use crate::group::pages::Contents;
 use crate::placement::{Move, Placement};
@@ -28,13 +28,13 @@ const GROUPS_MAX: usize = 64;
 const WATCH_BITS: u32 = 44;
 
 #[derive(Debug)]
-pub(super) struct GroupGate {
-    state: State,
+pub(super) struct GroupShardState {
+    state: GroupState,
     view: Arc<SharedView>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct State {
+pub(super) struct GroupState {
     pub(super) ownership: Ownership,
     /// Of clerks. A node's router needs none: it asks a group under that group's own session until it has an answer.
     sessions: Sessions,
@@ -45,9 +45,9 @@ pub(super) struct State {
     last_group: u64,
 }
 
-impl Wire for State {}
+impl Wire for GroupState {}
 
-impl State {
+impl GroupState {
     fn new(group: GroupId) -> Self {
         let mut ownership = Ownership::new(group);
         ownership.owned.set(&(0..SLOTS), group == FIRST);
@@ -70,15 +70,15 @@ impl State {
         }
     }
 
-    fn step(&mut self, store: &mut KvMachine, index: u64, of: &Move, step: Step) -> Progress {
+    fn step(&mut self, store: &mut KvMachine, index: u64, of: &Move, step: Step) -> MoveProgress {
         if let Step::Install(page) = &step {
             self.index_offset = self.index_offset.max(page.fencing_number.saturating_sub(index));
         }
         let was_owner = self.ownership.owned.contains(of.slots.start);
         let contents = Contents { index, store, sessions: &mut self.sessions };
         let mut progress =
-            self.ownership.step(of, step, contents).unwrap_or_else(Progress::Refused);
-        if let Progress::Exported(page) = &mut progress {
+            self.ownership.step(of, step, contents).unwrap_or_else(MoveProgress::Refused);
+        if let MoveProgress::Exported(page) = &mut progress {
             page.fencing_number = index.saturating_add(self.index_offset);
         }
         if was_owner != self.ownership.owned.contains(of.slots.start) {
@@ -124,7 +124,7 @@ impl State {
     }
 
     /// Takes out of the answer to `op` the keys that are arriving, or not deleted yet.
-    fn whole(&self, store: &KvMachine, op: &Op, mut answer: Answer) -> Outcome {
+    fn whole(&self, store: &KvMachine, op: &Op, mut answer: Answer) -> ShardOutput {
         let owned = &self.ownership.owned;
         match (op, &mut answer) {
             (Op::DbSize, Answer::Integer(count)) => {
@@ -139,7 +139,7 @@ impl State {
             }
             _ => {}
         }
-        Outcome::Whole(owned.clone(), answer)
+        ShardOutput::Whole(owned.clone(), answer)
     }
 }
 
@@ -167,23 +167,23 @@ fn answer(owned: &SlotSet, ops: Vec<(u16, Op)>, execute: impl FnOnce(&[Op]) -> A
     Answers(slots.into_iter().map(each).collect())
 }
 
-fn encoded(outcome: &Outcome) -> Answer {
+fn encoded(outcome: &ShardOutput) -> Answer {
     codec::encode(outcome)
         .map_or(Answer::Error(OpError::AnswerTooLarge), |bytes| Answer::Bytes(bytes.into()))
 }
 
-impl GroupGate {
+impl GroupShardState {
     pub(super) fn new(group: GroupId, view: Arc<SharedView>) -> Box<Self> {
-        Box::new(Self { state: State::new(group), view })
+        Box::new(Self { state: GroupState::new(group), view })
     }
 
     /// The gate of a first group that has got the keys of all others.
-    pub(super) fn of_united(index_offset: u64, view: Arc<SharedView>) -> Box<Self> {
-        Box::new(Self { state: State { index_offset, ..State::new(FIRST) }, view })
+    pub(super) fn of_merged(index_offset: u64, view: Arc<SharedView>) -> Box<Self> {
+        Box::new(Self { state: GroupState { index_offset, ..GroupState::new(FIRST) }, view })
     }
 
     fn publish(&self) {
-        let State { ownership, placement, last_group, .. } = &self.state;
+        let GroupState { ownership, placement, last_group, .. } = &self.state;
         let mut is_news = false;
         self.view.update(|view| {
             view.owned.insert(ownership.group, ownership.owned.clone());
@@ -198,12 +198,13 @@ impl GroupGate {
     }
 }
 
-impl Gate for GroupGate {
+impl Gate for GroupShardState {
     fn apply(&mut self, store: &mut KvMachine, index: u64, call: &[u8]) -> Answer {
         let Ok(call) = codec::decode(call) else { return Answer::Nil };
-        let (state, is_on_data) = (&mut self.state, matches!(call, Call::Ops(..) | Call::Whole(_)));
+        let (state, is_on_data) =
+            (&mut self.state, matches!(call, ShardCommand::Ops(..) | ShardCommand::Whole(_)));
         let outcome = match call {
-            Call::Ops(ops, id) => {
+            ShardCommand::Ops(ops, id) => {
                 let owned = &state.ownership.owned;
                 let slot = ops.first().map(|(slot, _)| *slot).filter(|slot| owned.contains(*slot));
                 let execute = || answer(owned, ops, |ops| store.execute_at(index, ops));
@@ -211,33 +212,35 @@ impl Gate for GroupGate {
                     Some((id, slot)) => state.sessions.once(id, slot, execute),
                     None => Ok(execute()),
                 };
-                answers.map_or(Outcome::Failed(Error::UnknownResult), Outcome::Answers)
+                answers.map_or(ShardOutput::Failed(Error::UnknownResult), ShardOutput::Answers)
             }
             // A flush would miss the keys that the other group has of the moving slots.
-            Call::Whole(op)
+            ShardCommand::Whole(op)
                 if scope_of(&op) == Ok(Scope::AllKeys)
                     && state.ownership.moving().next().is_some() =>
             {
-                Outcome::Whole(SlotSet::default(), Answer::Error(OpError::NotRouted))
+                ShardOutput::Whole(SlotSet::default(), Answer::Error(OpError::NotRouted))
             }
-            Call::Whole(op) => Outcome::Whole(
+            ShardCommand::Whole(op) => ShardOutput::Whole(
                 state.ownership.owned.clone(),
                 store.execute_at(index, &[op])[0].clone(),
             ),
-            Call::Step(of, step) => Outcome::Progress(state.step(store, index, &of, step)),
-            Call::Change(num, change, members) => {
+            ShardCommand::Step(of, step) => {
+                ShardOutput::Progress(state.step(store, index, &of, step))
+            }
+            ShardCommand::Change(num, change, members) => {
                 match state.change(store, num, change, &members) {
-                    Ok(()) => Outcome::Placement(state.placement.clone()),
-                    Err(error) => Outcome::Failed(error),
+                    Ok(()) => ShardOutput::Placement(state.placement.clone()),
+                    Err(error) => ShardOutput::Failed(error),
                 }
             }
-            Call::Settle(num) => {
+            ShardCommand::Settle(num) => {
                 if let Some(next) = state.placement.next.take_if(|next| next.num() == num) {
                     state.placement.settled = next;
                 }
-                Outcome::Progress(Progress::Done)
+                ShardOutput::Progress(MoveProgress::Done)
             }
-            Call::Placement => Outcome::Placement(state.placement.clone()),
+            ShardCommand::Placement => ShardOutput::Placement(state.placement.clone()),
         };
         if !is_on_data {
             self.publish();
@@ -246,28 +249,28 @@ impl Gate for GroupGate {
     }
 
     fn read(&self, store: &KvMachine, read: &dyn Fn(&[Op]) -> Answers, call: &[u8]) -> Answer {
-        encoded(&match codec::decode(call).ok().filter(Call::is_read) {
-            Some(Call::Ops(ops, _)) => {
-                Outcome::Answers(answer(&self.state.ownership.owned, ops, read))
+        encoded(&match codec::decode(call).ok().filter(ShardCommand::is_read) {
+            Some(ShardCommand::Ops(ops, _)) => {
+                ShardOutput::Answers(answer(&self.state.ownership.owned, ops, read))
             }
-            Some(Call::Whole(op)) => {
+            Some(ShardCommand::Whole(op)) => {
                 self.state.whole(store, &op, read(std::slice::from_ref(&op))[0].clone())
             }
-            Some(_) => Outcome::Placement(self.state.placement.clone()),
+            Some(_) => ShardOutput::Placement(self.state.placement.clone()),
             None => return Answer::Nil,
         })
     }
 
     fn note(&mut self, keys: &[Bytes]) {
         for key in keys {
-            if let Some(changed) = self.state.ownership.journal_of(key_slot(key)) {
+            if let Some(changed) = self.state.ownership.dirty_keys_of(key_slot(key)) {
                 changed.note(key);
             }
         }
     }
 
     fn sharding(&self) -> Sharding {
-        let State { ownership, placement, index_offset, .. } = &self.state;
+        let GroupState { ownership, placement, index_offset, .. } = &self.state;
         Sharding {
             is_on: ownership.group != FIRST || placement.groups().len() > 1,
             index_offset: *index_offset,
@@ -276,7 +279,7 @@ impl Gate for GroupGate {
 
     /// A store that never had another configuration has the snapshots of a store without a gate.
     fn annex(&self) -> Vec<u8> {
-        let State { ownership, placement, index_offset, .. } = &self.state;
+        let GroupState { ownership, placement, index_offset, .. } = &self.state;
         let is_unchanged = placement.settled.num() == 1 && placement.next.is_none();
         if ownership.group == FIRST && is_unchanged && *index_offset == 0 {
             return Vec::new();
@@ -286,7 +289,7 @@ impl Gate for GroupGate {
 
     fn restore(&mut self, annex: &[u8]) -> Result<(), String> {
         let group = self.state.ownership.group;
-        let state = State::of_annex(annex)?;
+        let state = GroupState::of_annex(annex)?;
         if state.ownership.group != group {
             return Err(format!("it is of {}, not of {group}", state.ownership.group));
         }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::GroupId;
 use crate::error::Error;
-use crate::group::messages::{Progress, Step};
+use crate::group::messages::{MoveProgress, Step};
 use crate::placement::{Move, Placement};
 use crate::sessions::RequestId;
 use crate::slots::{SlotSet, Slots};
@@ -18,7 +18,7 @@ pub const FIRST: GroupId = GroupId(1);
 
 /// The call in an `Op::Sharded`; part of the log.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Call {
+pub(super) enum ShardCommand {
     /// Operations with their slots. A clerk's are of one slot, and have the name under which they count once.
     Ops(Vec<(u16, Op)>, Option<RequestId>),
     /// An operation on all that the group owns.
@@ -30,7 +30,7 @@ pub(super) enum Call {
     Placement,
 }
 
-impl Call {
+impl ShardCommand {
     pub(super) fn is_read(&self) -> bool {
         match self {
             Self::Ops(ops, _) => ops.iter().all(|(_, op)| op.is_read()),
@@ -40,23 +40,23 @@ impl Call {
     }
 }
 
-impl Wire for Call {
+impl Wire for ShardCommand {
     const MAX_BYTES: usize = REQUEST_BYTES_MAX;
 }
 
-/// The answer to a [`Call`].
+/// The answer to a [`ShardCommand`].
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Outcome {
+pub(super) enum ShardOutput {
     /// `OpError::NotRouted` for operations whose slot the group does not own.
     Answers(Answers),
     /// With the slots that the answer is about.
     Whole(SlotSet, Answer),
-    Progress(Progress),
+    Progress(MoveProgress),
     Placement(Placement),
     Failed(Error),
 }
 
-impl Wire for Outcome {
+impl Wire for ShardOutput {
     const MAX_BYTES: usize = codec::MAX_BYTES;
 }
 
