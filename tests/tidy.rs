@@ -86,7 +86,7 @@ fn one_file_names_the_codec() {
 
 #[test]
 fn few_files_are_unsafe() {
-    let files = ["storage/src/fs/mmap.rs", "mapreduce/src/engine/processor.rs", "lua/src/vm"];
+    let files = ["storage/src/fs/mmap.rs", "mapreduce/src/engine/simd.rs", "lua/src/vm"];
     let block = ["unsafe", " {"].concat();
     check("only these have it", |path, text| {
         text.contains(&block) && !files.iter().any(|file| path.starts_with(file))

@@ -4,7 +4,7 @@
 pub mod count;
 pub mod error;
 pub mod input;
-mod processor;
 pub mod runs;
+mod simd;
 
 pub use error::Error;

@@ -5,7 +5,7 @@
 
 use std::ops::Deref;
 
-use super::super::processor;
+use super::super::simd;
 
 /// Where keys lie in a text: beginnings and ends by turns. 16 more bytes must follow behind each beginning.
 pub(super) type Spans = [u32];
@@ -110,7 +110,7 @@ impl Table {
             let count = spans.len() / 2;
             for (entry, span) in batch.iter_mut().zip(spans.chunks_exact(2)) {
                 *entry = self.entry(text, span[0] as usize, span[1] as usize);
-                processor::prefetch(&self.slots, entry.hash as usize & (self.slots.len() - 1));
+                simd::prefetch(&self.slots, entry.hash as usize & (self.slots.len() - 1));
             }
             for (entry, span) in batch[..count].iter().zip(spans.chunks_exact(2)) {
                 if entry.is_long() {
@@ -195,7 +195,7 @@ impl Table {
         if self.text.len() + bytes(3 * count) > self.bytes_max && count > SLOTS_MIN {
             return false;
         }
-        let old = std::mem::replace(&mut self.slots, processor::in_large_pages(2 * count));
+        let old = std::mem::replace(&mut self.slots, simd::in_large_pages(2 * count));
         for entry in old.iter().filter(|entry| entry.size > 0) {
             let mut at = entry.hash as usize;
             while self.slots[at & (2 * count - 1)].size > 0 {
@@ -267,7 +267,7 @@ impl Sorted {
     /// Asks for the key at `place`, if it does not lie in the table itself.
     pub(super) fn prefetch(&self, place: usize) {
         if let Some(entry) = self.entries.get(place).filter(|entry| entry.is_long()) {
-            processor::prefetch(&self.text, entry.rest as usize);
+            simd::prefetch(&self.text, entry.rest as usize);
         }
     }
 

@@ -17,7 +17,7 @@
 //! # }
 //! ```
 
-mod packing;
+mod compression;
 mod plan;
 #[cfg(test)]
 mod tests;
@@ -28,7 +28,7 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-pub use packing::Packing;
+pub use compression::Packing;
 pub use plan::{Piece, Split, plan};
 pub use text::{Text, read};
 

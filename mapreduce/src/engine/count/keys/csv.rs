@@ -4,7 +4,7 @@
 //! not doubled. As long as all quotes are so, an odd number of them before a byte says that the byte is quoted, which 64 bytes
 //! show at once. A block with other quotes, such as `5" pipe`, is read byte by byte.
 
-use super::super::super::processor::{self, Scan, Vectors};
+use super::super::super::simd::{self, Scan, Vectors};
 use super::super::block::{Block, Layout};
 use super::lines::without_return;
 use super::{Column, Wrong};
@@ -76,7 +76,7 @@ fn header(text: &[u8], name: &str, delimiter: u8) -> Option<(Layout, usize)> {
 /// Where the last whole row of `text` ends.
 pub(super) fn last_end(text: &[u8], layout: Layout) -> Option<usize> {
     let mut ends = Ends::new(layout.delimiter, |_, _, _| ());
-    processor::scan(text, &mut ends);
+    simd::scan(text, &mut ends);
     let mut last = ends.last;
     if ends.is_stray {
         last = None;
@@ -94,7 +94,7 @@ pub(super) fn find(block: &mut Block, spans: &mut Vec<u32>) {
     let (text, delimiter) = (block.text(), block.layout.delimiter);
     let mut rows = Rows { text, wanted: block.layout.column, row_start: 0, column: 0, spans };
     let mut ends = Ends::new(delimiter, |start, end, is_last| rows.on_end(start, end, is_last));
-    processor::scan(text, &mut ends);
+    simd::scan(text, &mut ends);
     if ends.is_stray {
         (rows.row_start, rows.column) = (0, 0);
         rows.spans.clear();

@@ -1,10 +1,10 @@
 //! Whole lines, without their ends.
 
-use super::super::super::processor::{self, Scan, Vectors};
+use super::super::super::simd::{self, Scan, Vectors};
 
 /// Finds the lines of `text`, which ends with a line end.
 pub(super) fn find(text: &[u8], spans: &mut Vec<u32>) {
-    processor::scan(text, &mut Lines { text, start: 0, spans });
+    simd::scan(text, &mut Lines { text, start: 0, spans });
 }
 
 /// `text` without the carriage return that Windows puts before a line end.

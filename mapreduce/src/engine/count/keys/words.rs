@@ -1,6 +1,6 @@
 //! Words: runs of letters of any alphabet, as the labs' word count takes them, with accents that are characters of their own.
 
-use super::super::super::processor::{self, Scan, Vectors};
+use super::super::super::simd::{self, Scan, Vectors};
 
 /// Where the last word of `text` has certainly ended: behind an ASCII character that is no letter.
 pub(super) fn last_end(text: &[u8]) -> Option<usize> {
@@ -17,7 +17,7 @@ pub(super) fn find(text: &[u8], edges: &mut Vec<u32>) -> usize {
         edges.resize(room, 0);
     }
     let mut words = Words { text, edges, count: 0, in_word: 0, wide: Wide::default() };
-    processor::scan(text, &mut words);
+    simd::scan(text, &mut words);
     if words.in_word == 1 && text.len().is_multiple_of(64) {
         words.edges[words.count] = text.len() as u32;
         words.count += 1;
