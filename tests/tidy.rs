@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 const LINES_MAX: usize = 500;
-const FOLDERS: [&str; 13] = [
+const FOLDERS: [&str; 14] = [
     "src",
     "sync",
     "rpc",
@@ -13,6 +13,7 @@ const FOLDERS: [&str; 13] = [
     "storage",
     "raft",
     "lua",
+    "keyspace",
     "kvserver",
     "shards",
     "mapreduce",

@@ -4,10 +4,10 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use oarlock_keyspace::{Answers, Op};
 use parking_lot::Mutex;
 
 use crate::error::{Done, ExecuteError};
-use crate::store::operation::{Answers, Op};
 
 /// The types of `sessions` under their earlier path.
 pub mod session {

@@ -1,9 +1,9 @@
 //! Why a caller gets no answers.
 
+use oarlock_keyspace::{Answers, OpError};
 use oarlock_raft::{EntryId, Term};
 
 use crate::service::messages::REQUEST_BYTES_MAX;
-use crate::store::operation::{Answers, OpError};
 
 /// Gets what a store answers.
 pub type Done = Box<dyn FnOnce(Result<Answers, ExecuteError>) + Send>;

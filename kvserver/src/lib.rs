@@ -15,51 +15,46 @@
 
 use std::thread::{self, JoinHandle};
 
-mod bytes;
-mod clock;
-mod commands;
 mod deprecated;
 mod error;
 mod machine;
-mod reply;
 pub mod resp;
 mod server;
 mod service;
 mod sessions;
 mod status;
-mod store;
 
-pub use bytes::Bytes;
-pub use clock::node::{ClockReport, NodeClock, Now};
-pub use clock::{Stamp, Timing};
-pub use commands::keys_of;
 #[expect(deprecated, reason = "programs that were written for earlier releases name it")]
 pub use deprecated::RequestLine;
 pub use deprecated::session;
 pub use error::{ClerkError, ExecuteError};
 pub use machine::{FrozenKv, Gauges, KeyCounts, KvMachine, Outcome};
+pub use oarlock_keyspace::Bytes;
+pub use oarlock_keyspace::clock::{Stamp, Timing};
+pub use oarlock_keyspace::commands::keys_of;
+pub use oarlock_keyspace::{
+    ANSWER_BYTES_MAX, Answer, Answers, Condition, Expiry, KEY_BYTES_MAX, Op, OpError,
+    PATTERN_BYTES_MAX, VALUE_BYTES_MAX, Watched,
+};
+pub use oarlock_keyspace::{DATABASES, SLOTS, key_slot};
 pub use server::{KvOptions, KvServer};
 pub use service::clerk::Clerk;
 pub use service::client::LocalClient;
+pub use service::clock::{ClockReport, NodeClock, Now};
 pub use service::lock::Lock;
 pub use service::messages::{KV_REQUEST, KV_STATUS, KvCall, KvReply, REQUEST_BYTES_MAX, Request};
 pub use sessions::once::{Number, Numbered, Numbers, Once};
 pub use sessions::table::{ClientId, Limits, Refused};
 pub use status::{MemberRole, MemberStatus, NodeRole, NodeStatus};
-pub use store::key::{DATABASES, SLOTS, key_slot};
-pub use store::operation::{
-    ANSWER_BYTES_MAX, Answer, Answers, Condition, Expiry, KEY_BYTES_MAX, Op, OpError,
-    PATTERN_BYTES_MAX, VALUE_BYTES_MAX, Watched,
-};
 
 /// What `oarlock-shards` needs to make a server one of several groups.
 #[doc(hidden)]
 pub mod sharding {
-    pub use crate::commands::scope::Scope;
-    pub use crate::commands::scope_of;
     pub use crate::machine::sharded::Gate;
-    pub use crate::store::execute::CURSORS_PER_SLOT;
-    pub use crate::store::keyspace::Sharding;
+    pub use oarlock_keyspace::CURSORS_PER_SLOT;
+    pub use oarlock_keyspace::Sharding;
+    pub use oarlock_keyspace::commands::scope::Scope;
+    pub use oarlock_keyspace::commands::scope_of;
 }
 
 /// Joins a thread that is about to end; its panic, if any, goes on here.

@@ -2,6 +2,8 @@
 //! Pure: its state depends on the log alone.
 
 pub(crate) mod sharded;
+mod snapshot;
+mod version_4;
 
 use std::cell::OnceCell;
 use std::fmt;
@@ -9,6 +11,14 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use oarlock_keyspace::bytes::Entry;
+use oarlock_keyspace::clock::{Stamp, Timing};
+use oarlock_keyspace::key::{DATABASES, DEADLINES, SCRIPTS};
+use oarlock_keyspace::tree::compaction::{Policy, parts_kept};
+use oarlock_keyspace::tree::lsm::Immutable;
+use oarlock_keyspace::tree::section::Section;
+use oarlock_keyspace::tree::totals::Total;
+use oarlock_keyspace::{Answers, Database, Keyspace, Op, commands};
 use oarlock_raft::{
     EntryId, Frozen, Part, RestoreError, Room, Snapshot, SnapshotMeta, StateMachine,
 };
@@ -16,19 +26,9 @@ use oarlock_rpc::codec::{self, CodecError};
 use oarlock_storage::Payload;
 use parking_lot::Mutex;
 
-use crate::bytes::Entry;
-use crate::clock::{Stamp, Timing};
-use crate::commands;
 use crate::service::messages::Request;
 use crate::sessions::table::{Admission, Limits, Refused, SessionTable};
-use crate::store::database::Database;
-use crate::store::key::{DATABASES, DEADLINES, SCRIPTS};
-use crate::store::keyspace::Keyspace;
-use crate::store::operation::{Answers, Op};
-use crate::store::snapshot::{self, Head};
-use crate::store::tree::compaction::{Policy, parts_kept};
-use crate::store::tree::lsm::Immutable;
-use crate::store::tree::totals::Total;
+use snapshot::Head;
 
 /// A state of at most so many bytes is written on the applier: that takes less time than to freeze it.
 const SMALL_BYTES: u64 = 64 << 10;
@@ -226,10 +226,12 @@ impl KvMachine {
 
     fn replace(&mut self, mut state: snapshot::State) -> Result<(), String> {
         if let Some(gate) = &mut self.gate {
-            gate.restore(&state.2)?;
-            state.1.sharding = gate.sharding();
+            gate.restore(&state.extension)?;
+            state.keyspace.sharding = gate.sharding();
         }
-        (self.sessions, self.data, self.annex) = state;
+        self.sessions = state.sessions;
+        self.data = state.keyspace;
+        self.annex = state.extension;
         self.has_frozen = false;
         self.publish();
         Ok(())
@@ -261,7 +263,7 @@ impl KvMachine {
             return None;
         }
         let last = snapshot.parts().last().expect("a snapshot has a part");
-        Some(Box::new(self.data.tree.rebase(snapshot::written(last))))
+        Some(Box::new(self.data.tree.rebase(Section::of_whole(last))))
     }
 
     fn publish(&mut self) {
@@ -373,7 +375,8 @@ impl Frozen for FrozenKv {
 
     fn write_to(&self, out: &mut dyn Write) -> io::Result<()> {
         let damage = OnceCell::new();
-        self.head.write(out, self.data.to_write(&damage))?;
+        let (cleared_spaces, records) = self.data.to_write(&damage);
+        self.head.write_section(out, cleared_spaces, records)?;
         damage.into_inner().map_or(Ok(()), Err)
     }
 

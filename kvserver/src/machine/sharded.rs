@@ -5,15 +5,12 @@ use std::fmt::Debug;
 use std::ops::Range;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 
+use oarlock_keyspace::clock::Clock;
+use oarlock_keyspace::key::{DATABASES, Key, Place, slot_begin, space_begin};
+use oarlock_keyspace::{Answer, Answers, Bytes, Database, Op, OpError, Sharding, commands};
+
 use super::KvMachine;
-use crate::bytes::Bytes;
-use crate::clock::Clock;
-use crate::commands;
-use crate::store::database::Database;
-use crate::store::key::{DATABASES, Key, Place, slot_begin, space_begin};
-use crate::store::keyspace::Sharding;
-use crate::store::operation::{Answer, Answers, Op, OpError};
-use crate::store::snapshot;
+use crate::machine::snapshot;
 
 impl KvMachine {
     /// The value of `key` in database 0.

@@ -2,12 +2,11 @@
 
 use std::ops::Range;
 
+use oarlock_keyspace::{Answer, Bytes};
 use oarlock_storage::{SnapshotBytes, StorageError};
 
 use super::*;
-use crate::bytes::Bytes;
 use crate::sessions::table::ClientId;
-use crate::store::operation::Answer;
 
 fn append(seq: u64, acked_below: u64, text: &str) -> Request {
     let client = ClientId { born: 0, nonce: 7 };
@@ -204,8 +203,12 @@ fn a_damaged_snapshot_is_not_copied_into_the_next() {
 #[test]
 fn only_a_build_with_scripts_applies_an_entry_with_a_script() {
     let words = ["Eval", "return", "0"].map(Into::into).into();
-    let ops =
-        vec![Op::Command { db: 0, protocol: crate::reply::Protocol::Resp2, writes: true, words }];
+    let ops = vec![Op::Command {
+        db: 0,
+        protocol: oarlock_keyspace::Protocol::Resp2,
+        writes: true,
+        words,
+    }];
     let request: Request =
         Request { client: crate::ClientId::random(0), seq: 1, acked_below: 1, ops };
     let entry = Payload::from(codec::encode(&request).unwrap());

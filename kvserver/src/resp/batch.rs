@@ -14,13 +14,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use oarlock_keyspace::{ANSWER_BYTES_MAX, Answers, Op};
 use oarlock_sync::stages;
 
 use super::Store;
 use super::event_queue::{Answered, EventQueue, Kind, Part};
 use super::pipeline::{BYTES_MAX, COMMANDS_MAX, Sharing, StoreRequest};
 use crate::error::ExecuteError;
-use crate::store::operation::{ANSWER_BYTES_MAX, Answers, Op};
 
 /// While so many requests of a kind are under way, further commands wait for others to go with.
 const BUSY_AT: usize = 2;

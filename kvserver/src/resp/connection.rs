@@ -5,6 +5,7 @@ use std::net::{Shutdown, TcpStream};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use oarlock_keyspace::Answer;
 use socket2::{SockRef, TcpKeepalive};
 
 use super::batch::ClosedLoopDetector;
@@ -13,7 +14,6 @@ use super::event_queue::Interest;
 use super::pipeline::StoreRequest;
 use super::server_state::{FrontEnd, is_repeated};
 use crate::error::ExecuteError;
-use crate::store::operation::Answer;
 
 /// A buffer for replies that has grown past this is given back, in bytes.
 const OUT_BYTES_KEPT: usize = 64 << 10;

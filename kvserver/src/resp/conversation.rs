@@ -9,6 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use oarlock_keyspace::commands::plan::{Planned, wrong_number};
+use oarlock_keyspace::reply::{Protocol, Reply, Writer};
+use oarlock_keyspace::{Answer, OpError};
+
 use super::commands::client::begin_or_end;
 use super::commands::table::COMMANDS;
 use super::commands::{
@@ -18,11 +22,8 @@ use super::parse::{ParseLimits, Parsed, Parser, ProtocolError, Words, bytes_of};
 use super::pipeline::{AskedPipeline, Pipeline, StoreRequest};
 use super::refusal::Refused;
 use super::server_state::{Client, FrontEnd, error_reply, is_repeated};
-use crate::commands::plan::{Planned, wrong_number};
 use crate::error::ExecuteError;
-use crate::reply::{Protocol, Reply, Writer};
 use crate::service::messages::REQUEST_BYTES_MAX;
-use crate::store::operation::{Answer, OpError};
 
 /// Replies are handed over once they have this many bytes, though more commands may be waiting.
 const OUT_BYTES_MAX: usize = 1 << 20;
@@ -390,7 +391,7 @@ impl Conversation {
                     let query_bytes = self.parser.fed() - self.parser.begun();
                     self.note(Instant::now(), usize::try_from(query_bytes).unwrap_or(usize::MAX));
                 }
-                let (reply, took) = spec.answer(&mut self.context(), words);
+                let (reply, took) = self.context().answer(spec, words);
                 self.spent += took;
                 reply
             }

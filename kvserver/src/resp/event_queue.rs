@@ -9,15 +9,14 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use oarlock_keyspace::{Answer, Answers};
+use oarlock_sync::stages;
 use parking_lot::Mutex;
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::event::{EventfdFlags, Timespec, eventfd};
 use rustix::io::Errno;
 
-use oarlock_sync::stages;
-
 use crate::error::ExecuteError;
-use crate::store::operation::{Answer, Answers};
 
 /// What has come since the event loop looked last.
 #[derive(Default)]

@@ -39,9 +39,9 @@ mod tests;
 
 #[expect(deprecated, reason = "programs that were written for earlier releases name it")]
 pub use crate::deprecated::Line;
-pub use crate::reply::{Protocol, Reply, Writer};
 pub use blocking::{Connection, Flow};
 pub use listener::RespListener;
+pub use oarlock_keyspace::reply::{Protocol, Reply, Writer};
 pub use parse::{ParseLimits, Parser, ProtocolError, Words};
 pub use server_state::{FrontEnd, RespOptions};
 pub use serving::OtherProtocol;
@@ -59,7 +59,7 @@ use crate::error::ExecuteError;
 use crate::machine::KeyCounts;
 use crate::service::client::LocalClient;
 use crate::status::NodeStatus;
-use crate::store::operation::{Answers, Op};
+use oarlock_keyspace::{Answers, Op};
 
 /// The store, as the front end uses it. One that runs a [`KvMachine`](crate::KvMachine) itself needs a
 /// [`NodeClock`](crate::NodeClock), or its time stands still.

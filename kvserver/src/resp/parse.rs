@@ -6,10 +6,10 @@
 
 use std::ops::Range;
 
-pub use crate::commands::spec::Words;
 use crate::service::messages::REQUEST_BYTES_MAX;
-use crate::store::execute::parse_integer;
-use crate::store::operation::VALUE_BYTES_MAX;
+use oarlock_keyspace::VALUE_BYTES_MAX;
+pub use oarlock_keyspace::commands::spec::Words;
+use oarlock_keyspace::parse_integer;
 
 /// About how many bytes a command takes in memory.
 pub(super) fn bytes_of(words: &Words) -> usize {

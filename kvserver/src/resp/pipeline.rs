@@ -6,12 +6,12 @@
 
 use std::time::Duration;
 
+use oarlock_keyspace::commands::plan::{Planned, Shape, error_of};
+use oarlock_keyspace::reply::Writer;
+use oarlock_keyspace::{ANSWER_BYTES_MAX, Answer, Op, OpError};
 use smallvec::SmallVec;
 
 use super::server_state::Stats;
-use crate::commands::plan::{Planned, Shape, error_of};
-use crate::reply::Writer;
-use crate::store::operation::{ANSWER_BYTES_MAX, Answer, Op, OpError};
 
 /// Operations of one client: one, mostly, and then not worth memory of their own.
 pub(super) type Ops = SmallVec<[Op; 1]>;
@@ -64,7 +64,7 @@ type Shapes = SmallVec<[Expected; 8]>;
 /// What an answer is for.
 #[derive(Clone, Copy, Debug)]
 struct Expected {
-    /// The command's [`Spec::id`](crate::commands::spec::Spec::id).
+    /// The command's [`Spec::id`](oarlock_keyspace::commands::spec::Spec::id).
     command: u8,
     shape: Shape,
     /// The client wants no reply.

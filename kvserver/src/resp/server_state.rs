@@ -8,12 +8,12 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use oarlock_keyspace::Protocol;
 use parking_lot::Mutex;
 
 use super::Store;
 use super::event_queue::ClientHandle;
 use crate::error::ExecuteError;
-use crate::reply::Protocol;
 
 /// How a front end runs.
 #[derive(Clone, Debug)]

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use oarlock_keyspace::Answer;
+
 use super::batch::{Batches, Returns};
 use super::connection::{ClientSocket, SILENCE_MAX, Stage, is_passing};
 use super::conversation::{Conversation, Next};
@@ -14,7 +16,6 @@ use super::event_queue::{ClientHandle, Ready};
 use super::pipeline::StoreRequest;
 use super::server_state::FrontEnd;
 use crate::error::ExecuteError;
-use crate::store::operation::Answer;
 
 /// What one read takes at most, in bytes.
 const READ_BYTES: usize = 64 << 10;

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 use std::time::Instant;
 
+use oarlock_keyspace::{Answer, Op};
 use oarlock_labrpc::Network;
 use oarlock_raft::Vouch;
 use oarlock_rpc::{Completion, End, Method, codec};
@@ -15,7 +16,6 @@ use crate::error::{ClerkError, ExecuteError};
 use crate::service::clerk::Clerk;
 use crate::service::messages::{KV_REQUEST, KV_STATUS, KvCall, Request};
 use crate::sessions::table::ClientId;
-use crate::store::operation::{Answer, Op};
 
 /// Some nodes, all connected, each with its memory of durable state.
 pub(crate) struct Cluster {

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use oarlock_keyspace::{Answer, Answers, Condition, Op};
 use oarlock_raft::Index;
 use oarlock_rpc::{Call, End, codec};
 
@@ -13,7 +14,6 @@ use crate::error::ClerkError;
 use crate::service::messages::{KV_REQUEST, KvCall, KvReply};
 use crate::sessions::table::ClientId;
 use crate::sessions::table::Refused;
-use crate::store::operation::{Answer, Answers, Condition, Op};
 
 /// How long one server may take before the next is asked. A server that has lost its majority may
 /// never answer.

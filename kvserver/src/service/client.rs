@@ -20,7 +20,7 @@ use crate::service::node::{Node, Route};
 use crate::service::pending::{Attempt, Id, PAUSE, PendingRequest, PendingRequests, Work};
 use crate::sessions::request_ids::RequestIds;
 use crate::status::NodeStatus;
-use crate::store::operation::{Answers, Op};
+use oarlock_keyspace::{Answers, Op};
 
 /// A member that has not answered for this long is called silent.
 const SILENT_AFTER: Duration = Duration::from_secs(1);

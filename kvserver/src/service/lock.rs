@@ -5,11 +5,11 @@
 
 use std::time::{Duration, Instant};
 
-use crate::bytes::Bytes;
+use oarlock_keyspace::{Answer, Bytes, Condition, Expiry, Op};
+
 use crate::error::ClerkError;
 use crate::service::clerk::{Clerk, pause_until};
 use crate::sessions::table::ClientId;
-use crate::store::operation::{Answer, Condition, Expiry, Op};
 
 /// The store sends no notifications, so a waiting clerk reads the key again after this time.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);

@@ -1,15 +1,14 @@
 //! Requests as they travel: into the log, from a clerk to a server, and from a follower to the
 //! leader.
 
+use oarlock_keyspace::clock::Stamp;
+use oarlock_keyspace::{Answers, Bytes, Op};
 use oarlock_raft::{EntryId, PeerId, Vouch};
 use oarlock_rpc::Method;
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
 
-use crate::bytes::Bytes;
-use crate::clock::Stamp;
 use crate::sessions::table::{ClientId, Refused};
-use crate::store::operation::{Answers, Op};
 
 /// The largest encoded request, in bytes.
 pub const REQUEST_BYTES_MAX: usize = 8 << 20;

@@ -2,6 +2,7 @@
 
 pub(crate) mod clerk;
 pub(crate) mod client;
+pub(crate) mod clock;
 pub(crate) mod handler;
 pub(crate) mod lock;
 pub(crate) mod messages;

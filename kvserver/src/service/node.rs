@@ -4,18 +4,18 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use oarlock_keyspace::Op;
+use oarlock_keyspace::clock::Stamp;
 use oarlock_raft::{PeerId, ReadError, Replicated, SubmitError};
 use oarlock_rpc::codec;
 use oarlock_rpc::{Completion, End};
 use parking_lot::Mutex;
 
-use crate::clock::Stamp;
 use crate::machine::{Gauges, KeyCounts, KvMachine, Outcome};
 use crate::service::messages::{KvCall, KvReply};
 use crate::service::timekeeper::Timekeeper;
 use crate::sessions::table::Refused;
 use crate::status::NodeStatus;
-use crate::store::operation::Op;
 
 /// Where a request goes.
 pub(crate) enum Route {

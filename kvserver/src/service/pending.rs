@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use oarlock_keyspace::{Answer, Answers, Op, OpError};
 use oarlock_raft::{EntryId, PeerId, Term};
 use oarlock_rpc::codec;
 use parking_lot::{Condvar, Mutex};
@@ -19,7 +20,6 @@ use crate::error::{Done, ExecuteError};
 use crate::service::messages::{KvCall, KvReply};
 use crate::sessions::request_ids::{Number, RequestIds};
 use crate::sessions::table::Refused;
-use crate::store::operation::{Answer, Answers, Op, OpError};
 
 const NOT_ROUTED: Answer = Answer::Error(OpError::NotRouted);
 

@@ -4,14 +4,14 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use oarlock_keyspace::Op;
+use oarlock_keyspace::clock::{Stamp, Timing};
 use oarlock_raft::{PeerId, Raft, Replicated, StateMachine, Term};
 use oarlock_rpc::{Completion, codec};
 use parking_lot::{Condvar, Mutex};
 
-use crate::clock::node::{ClockReport, NodeClock, Now};
-use crate::clock::{Stamp, Timing};
+use crate::service::clock::{ClockReport, NodeClock, Now};
 use crate::service::messages::KV_CLOCK;
-use crate::store::operation::Op;
 
 /// The other members are asked for their time so often, and whenever the leader changes.
 const ASK_EVERY: Duration = Duration::from_secs(5);

@@ -10,6 +10,7 @@
 
 use std::io::{self, Write};
 
+use oarlock_keyspace::encoding::{Input, length};
 use oarlock_rpc::codec;
 
 use crate::sessions::table::{ClientId, Kept, Limits, Session, SessionTable, Sessions};
@@ -44,91 +45,33 @@ fn put<const N: usize>(out: &mut Vec<u8>, numbers: [u64; N]) {
     out.extend_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
 }
 
-/// The bytes of a length or a count.
-pub(crate) fn length(number: usize) -> [u8; 4] {
-    u32::try_from(number).expect("every length and count here is bounded").to_le_bytes()
+/// What [`write`] wrote; whatever is behind it stays.
+pub(crate) fn read<A: Kept>(
+    input: &mut Input<'_>,
+    limits: Limits,
+) -> Result<SessionTable<A>, String> {
+    let horizon = input.u64("the horizon")?;
+    let session_count = input.u64("the number of sessions")?;
+    let sessions = (0..session_count).map(|_| read_session(input));
+    SessionTable::from_parts(limits, horizon, sessions)
 }
 
-/// Adds a number in LEB128: seven bits a byte, the lowest first.
-pub(crate) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
-}
-
-/// The bytes not yet read.
-pub(crate) struct Input<'a>(pub(crate) &'a [u8]);
-
-impl<'a> Input<'a> {
-    pub(crate) fn array<const N: usize>(&mut self, what: &str) -> Result<[u8; N], String> {
-        let (head, rest) = self.0.split_first_chunk().ok_or_else(|| format!("no {what} left"))?;
-        self.0 = rest;
-        Ok(*head)
-    }
-
-    pub(crate) fn u64(&mut self, what: &str) -> Result<u64, String> {
-        self.array(what).map(u64::from_le_bytes)
-    }
-
-    /// What [`put_varint`] wrote.
-    pub(crate) fn varint(&mut self, what: &str) -> Result<u64, String> {
-        let mut number = 0;
-        for shift in (0..u64::BITS).step_by(7) {
-            let [byte] = self.array(what)?;
-            number |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Ok(number);
-            }
+fn read_session<A: Kept>(input: &mut Input<'_>) -> Result<(ClientId, Session<A>), String> {
+    let client = ClientId { born: input.u64("a birth")?, nonce: input.u64("a nonce")? };
+    let mut session = Session::new(input.u64("a use")?, input.u64("a floor")?);
+    let mut above = session.floor;
+    for _ in 0..input.u32("a number of answers")? {
+        let seq = input.u64("a seq")?;
+        if seq < above {
+            return Err(format!("seq {seq} of client {client} is out of order"));
         }
-        Err(format!("a {what} of more than 64 bits"))
+        above = seq.checked_add(1).ok_or("a seq beyond all others")?;
+        let bytes = input.bytes("answers", codec::MAX_BYTES)?;
+        let answers = match bytes {
+            [] => None,
+            bytes => Some(A::decode(bytes)?),
+        };
+        session.insert(seq, answers);
     }
-
-    fn u32(&mut self, what: &str) -> Result<u32, String> {
-        self.array(what).map(u32::from_le_bytes)
-    }
-
-    /// A length and so many bytes, at most `limit`.
-    pub(crate) fn bytes(&mut self, what: &str, limit: usize) -> Result<&'a [u8], String> {
-        let len = self.u32(what)? as usize;
-        if len > limit {
-            return Err(format!("{what} of {len} bytes, more than the {limit} allowed"));
-        }
-        let taken = self.0.split_at_checked(len);
-        let (bytes, rest) = taken.ok_or_else(|| format!("{what} of {len} bytes is cut"))?;
-        self.0 = rest;
-        Ok(bytes)
-    }
-
-    /// What [`write`] wrote; whatever is behind it stays.
-    pub(crate) fn session_table<A: Kept>(
-        &mut self,
-        limits: Limits,
-    ) -> Result<SessionTable<A>, String> {
-        let horizon = self.u64("the horizon")?;
-        let session_count = self.u64("the number of sessions")?;
-        let sessions = (0..session_count).map(|_| self.session());
-        SessionTable::from_parts(limits, horizon, sessions)
-    }
-
-    fn session<A: Kept>(&mut self) -> Result<(ClientId, Session<A>), String> {
-        let client = ClientId { born: self.u64("a birth")?, nonce: self.u64("a nonce")? };
-        let mut session = Session::new(self.u64("a use")?, self.u64("a floor")?);
-        let mut above = session.floor;
-        for _ in 0..self.u32("a number of answers")? {
-            let seq = self.u64("a seq")?;
-            if seq < above {
-                return Err(format!("seq {seq} of client {client} is out of order"));
-            }
-            above = seq.checked_add(1).ok_or("a seq beyond all others")?;
-            let bytes = self.bytes("answers", codec::MAX_BYTES)?;
-            let answers = match bytes {
-                [] => None,
-                bytes => Some(A::decode(bytes)?),
-            };
-            session.insert(seq, answers);
-        }
-        Ok((client, session))
-    }
+    Ok((client, session))
 }

@@ -9,11 +9,12 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Instant;
 
+use oarlock_keyspace::encoding::Input;
 use oarlock_raft::{EntryId, Frozen, Index, RestoreError, Room, Snapshot, StateMachine};
 use oarlock_rpc::codec::{self, CodecError, Wire};
 use serde::{Deserialize, Serialize};
 
-use crate::sessions::encoding::{self, Input};
+use crate::sessions::encoding;
 use crate::sessions::request_ids::{self, RequestIds};
 use crate::sessions::table::ClientId;
 use crate::sessions::table::{Admission, Kept, Limits, Refused, SessionTable, Sessions};
@@ -175,7 +176,7 @@ impl<M: StateMachine<Output: Wire>> StateMachine for Once<M> {
             let why = "it was written without `Once`: a cluster that began without goes on without";
             return Err(RestoreError(why.to_owned()));
         }
-        let sessions = input.session_table(LIMITS).map_err(RestoreError)?;
+        let sessions = encoding::read(&mut input, LIMITS).map_err(RestoreError)?;
         self.machine.restore(input.0)?;
         self.sessions = sessions;
         Ok(())

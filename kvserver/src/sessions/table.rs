@@ -57,7 +57,9 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use oarlock_keyspace::{Answer, Answers};
 use oarlock_raft::Index;
+use oarlock_rpc::codec;
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
 
@@ -211,6 +213,20 @@ impl<A: Kept> Session<A> {
                 }
             }
         }
+    }
+}
+
+impl Kept for Answers {
+    fn cost_bytes(&self) -> usize {
+        self.0.iter().map(Answer::cost_bytes).sum()
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        codec::encode(self).expect("kept answers are far smaller than the codec's limit")
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, String> {
+        codec::decode(bytes).map_err(|error| error.to_string())
     }
 }
 

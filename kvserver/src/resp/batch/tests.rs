@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use oarlock_keyspace::{ANSWER_BYTES_MAX, Answer};
 use parking_lot::Mutex;
 
 use super::*;
 use crate::resp::Done;
 use crate::resp::event_queue::Poller;
 use crate::status::NodeStatus;
-use crate::store::operation::{ANSWER_BYTES_MAX, Answer};
 
 /// Answers requests only when the test says so.
 #[derive(Default)]

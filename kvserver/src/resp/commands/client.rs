@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use oarlock_keyspace::commands::plan::{database, wrong_number};
+use oarlock_keyspace::reply::{Protocol, Reply};
+use oarlock_keyspace::{Bytes, parse_integer};
+
 use super::{Context, Mute, Special, Transaction, Watching};
-use crate::bytes::Bytes;
-use crate::commands::plan::{database, wrong_number};
-use crate::reply::{Protocol, Reply};
 use crate::resp::parse::Words;
 use crate::resp::server_state::Client;
-use crate::store::execute::parse_integer;
 
 /// The version of Redis that the front end behaves like. Clients enable features by it.
 pub(crate) const REDIS_VERSION: &str = "7.4.0";

@@ -5,13 +5,13 @@
 use std::fmt::Write as _;
 use std::ops::Range;
 
+use oarlock_keyspace::key::{SLOTS, key_slot};
+use oarlock_keyspace::reply::Reply;
 use oarlock_raft::PeerId;
 
 use super::Context;
-use crate::reply::Reply;
 use crate::resp::parse::Words;
 use crate::status::NodeStatus;
-use crate::store::key::{SLOTS, key_slot};
 
 pub(crate) fn nodes(context: &mut Context<'_>, _: Words) -> Reply {
     // StackExchange.Redis takes a server that answers this for a cluster of many slots, and refuses commands on several

@@ -4,10 +4,11 @@ use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
+use oarlock_keyspace::reply::Reply;
+
 use super::client::REDIS_VERSION;
 use super::{Commands, Context, cluster};
 use crate::machine::KeyCounts;
-use crate::reply::Reply;
 use crate::resp::parse::Words;
 use crate::resp::server_state::Stats;
 use crate::status::NodeStatus;

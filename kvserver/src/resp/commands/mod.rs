@@ -11,15 +11,16 @@ pub(crate) mod table;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use oarlock_keyspace::commands::call::Run;
+use oarlock_keyspace::commands::plan::{Planned, Shape, database, error_of};
+use oarlock_keyspace::commands::spec;
+use oarlock_keyspace::reply::{Protocol, Reply, Writer};
+use oarlock_keyspace::{ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Op, OpError, Watched};
+
 use super::parse::{Words, bytes_of};
 use super::pipeline::{BYTES_MAX, Ops, Sharing, StoreRequest};
 use super::server_state::{Client, FrontEnd};
-use crate::commands::call::Run;
-use crate::commands::plan::{Planned, Shape, database, error_of};
-use crate::commands::spec;
-use crate::reply::{Protocol, Reply, Writer};
 use crate::service::messages::REQUEST_BYTES_MAX;
-use crate::store::operation::{ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Op, OpError, Watched};
 
 /// What commands other than those on data can see and change.
 pub(crate) struct State {
@@ -150,17 +151,17 @@ pub(crate) enum Special {
     Reset,
 }
 
-impl Spec {
+impl Context<'_> {
     /// Executes a command that needs no store, and counts it. Returns the reply, and how long it took.
-    pub(crate) fn answer(&self, context: &mut Context<'_>, words: Words) -> (Reply, Duration) {
-        let Handler::Local(answer) = self.handler else {
-            unreachable!("{} is not executed here", self.name)
+    pub(crate) fn answer(&mut self, spec: &Spec, words: Words) -> (Reply, Duration) {
+        let Handler::Local(answer) = spec.handler else {
+            unreachable!("{} is not executed here", spec.name)
         };
         // Most take less than a look at the clock.
-        let began = (!self.has_flag("fast")).then(Instant::now);
-        let reply = answer(context, words);
+        let began = (!spec.has_flag("fast")).then(Instant::now);
+        let reply = answer(self, words);
         let took = began.map_or(Duration::ZERO, |began| began.elapsed());
-        context.front.stats.count_call(self.id, took, reply.error_text());
+        self.front.stats.count_call(spec.id, took, reply.error_text());
         (reply, took)
     }
 }
@@ -318,7 +319,7 @@ impl AskedTransaction {
                 }
                 Expected::Local(spec, words) if local_bytes <= LOCAL_BYTES_MAX => {
                     let before = writer.out.len();
-                    writer.reply(&spec.answer(context, words).0);
+                    writer.reply(&context.answer(spec, words).0);
                     local_bytes += writer.out.len() - before;
                     continue;
                 }

@@ -1,12 +1,12 @@
 //! Commands about the server: `COMMAND` and the `HELP` of commands with subcommands, `CONFIG`, and `RAFT`.
 
+use oarlock_keyspace::glob::Pattern;
+use oarlock_keyspace::key::DATABASES;
+use oarlock_keyspace::reply::Reply;
+use oarlock_keyspace::{Bytes, OpError, PATTERN_BYTES_MAX, VALUE_BYTES_MAX};
+
 use super::{Commands, Context, Spec};
-use crate::bytes::Bytes;
-use crate::reply::Reply;
 use crate::resp::parse::Words;
-use crate::store::glob::Pattern;
-use crate::store::key::DATABASES;
-use crate::store::operation::{OpError, PATTERN_BYTES_MAX, VALUE_BYTES_MAX};
 
 /// `CONFIG SET` and `CONFIG REWRITE`.
 pub(crate) fn read_only(_: &mut Context<'_>, _: Words) -> Reply {

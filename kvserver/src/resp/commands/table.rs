@@ -2,11 +2,12 @@
 
 use std::sync::LazyLock;
 
+use oarlock_keyspace::commands::spec::table;
+use oarlock_keyspace::commands::table::DATA_COMMANDS;
+use oarlock_keyspace::reply::Reply;
+
 use super::Handler::{Container, Conversation, Data, Local};
 use super::{Commands, Context, NO_SCRIPTS, Spec, Special, client, cluster, info, server};
-use crate::commands::spec::table;
-use crate::commands::table::DATA_COMMANDS;
-use crate::reply::Reply;
 use crate::resp::parse::Words;
 use crate::resp::server_state::COMMANDS_MAX;
 

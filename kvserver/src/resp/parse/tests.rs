@@ -1,9 +1,9 @@
 //! Commands from bytes: a table, then any bytes in any pieces.
 
+use oarlock_keyspace::Bytes;
 use proptest::prelude::*;
 
 use super::*;
-use crate::bytes::Bytes;
 
 fn words(text: &str) -> Words {
     text.split(' ').map(Bytes::from).collect()

@@ -1,9 +1,9 @@
 //! Commands on data: their replies, how they share requests, transactions, errors.
 
+use oarlock_keyspace::{ANSWER_BYTES_MAX, PATTERN_BYTES_MAX, VALUE_BYTES_MAX};
 use proptest::strategy::Strategy as _;
 
 use super::*;
-use crate::store::operation::{ANSWER_BYTES_MAX, PATTERN_BYTES_MAX, VALUE_BYTES_MAX};
 
 #[track_caller]
 fn check(lines: &str, replies: &str) {
@@ -267,7 +267,7 @@ fn kept_memory_of_a_client_is_counted_once() {
     let some = "x".repeat(50_000);
     within(kept(&format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$100000\r\n{some}")), 50_000);
     let empty = format!("*1001\r\n{}", "$0\r\n\r\n".repeat(1000));
-    assert!(kept(&empty) >= 1000 * size_of::<crate::bytes::Bytes>());
+    assert!(kept(&empty) >= 1000 * size_of::<oarlock_keyspace::Bytes>());
     within(kept(&format!("MULTI\r\nECHO {some}\r\n")), 50_000);
     let too_large = format!("*2\r\n$4\r\nECHO\r\n${}\r\n{}\r\n", 3 << 20, "x".repeat(3 << 20));
     within(kept(&format!("MULTI\r\n{}", too_large.repeat(3))), 0);

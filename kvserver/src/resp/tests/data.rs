@@ -1,7 +1,8 @@
 //! Expiry, databases, `WATCH` and the commands on strings and keys, as dialogues in stated time.
 
+use oarlock_keyspace::{Answer, OpError};
+
 use super::*;
-use crate::store::operation::{Answer, OpError};
 
 impl Talk {
     /// Each line has commands with `;` between them, and perhaps `=>` and how their replies end, with blanks for line
@@ -201,7 +202,7 @@ fn no_words_make_a_command_panic() {
     let words: Vec<_> = words.split(' ').map(str::as_bytes).collect();
     let (talk, mut random) = (Talk::new(), fastrand::Rng::with_seed(1));
     for _ in 0..50_000 {
-        let spec = random.choice(&crate::commands::table::DATA_COMMANDS.0).unwrap();
+        let spec = random.choice(&oarlock_keyspace::commands::table::DATA_COMMANDS.0).unwrap();
         let mut all: Vec<_> = spec.name.split('|').map(str::as_bytes).collect();
         all.extend((0..random.usize(..6)).map(|_| *random.choice(&words).unwrap()));
         command(&talk, 0, random.bool(), &all);

@@ -16,8 +16,8 @@ use oarlock_raft::PeerId;
 use parking_lot::Mutex;
 
 use super::*;
-use crate::clock::node::{NodeClock, Now};
 use crate::machine::KvMachine;
+use crate::service::clock::{NodeClock, Now};
 use crate::service::messages::Request;
 use crate::sessions::table::ClientId;
 use crate::status::{MemberRole, MemberStatus, NodeRole};

@@ -6,10 +6,10 @@ use std::sync::Barrier;
 use std::thread;
 use std::time::Instant;
 
+use oarlock_keyspace::ANSWER_BYTES_MAX;
 use redis::Commands;
 
 use super::*;
-use crate::store::operation::ANSWER_BYTES_MAX;
 
 pub(super) struct Port {
     pub(super) store: Arc<TestStore>,

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use oarlock_keyspace::OpError;
 use oarlock_rpc::codec::Wire;
 use oarlock_rpc::{Completion, Method};
 use parking_lot::Mutex;
@@ -10,7 +11,6 @@ use super::*;
 use crate::machine::KvMachine;
 use crate::service::messages::Request;
 use crate::sessions::table::Limits;
-use crate::store::operation::OpError;
 
 /// What the server does with a call.
 #[derive(Clone, Copy)]
@@ -170,7 +170,7 @@ fn refused_operation_is_not_tried_again() {
     let add = vec![Op::IncrBy { key: "k".into(), by: 1 }];
     let answers = clerk.execute_until(add, soon()).unwrap();
     assert_eq!(answers[0], Answer::Error(OpError::NotAnInteger));
-    let long = vec![b'x'; crate::store::operation::KEY_BYTES_MAX + 1];
+    let long = vec![b'x'; oarlock_keyspace::KEY_BYTES_MAX + 1];
     let error = clerk.put_until(&long, b"", soon()).unwrap_err();
     assert_eq!(error, ClerkError::Op(OpError::KeyTooLong));
     let large = vec![b'x'; KvCall::MAX_BYTES];

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, unbounded};
+use oarlock_keyspace::Answer;
 
 use super::*;
 use crate::server::KvOptions;
 use crate::server::tests::{Cluster, append, disturbed_client, get, steady, text};
 use crate::service::pending::REQUESTS_MAX;
 use crate::sessions::request_ids::WINDOW;
-use crate::store::operation::Answer;
 
 type Results = Receiver<Result<Answers, ExecuteError>>;
 

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
+use oarlock_keyspace::{Answer, Condition, Expiry, OpError, Protocol, Watched};
 use oarlock_rpc::codec::{self, assert_encoded};
 
 use super::*;
-use crate::store::operation::{Answer, Condition, Expiry, OpError, Protocol, Watched};
 use crate::{KvMachine, NodeClock, Now};
 
 fn request(ops: Vec<Op>) -> Request {

@@ -3,12 +3,12 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
+use oarlock_keyspace::Answer;
 use oarlock_rpc::{Completion, codec};
 
 use crate::KvServer;
 use crate::server::tests::{Cluster, append, disturbed_client, get, steady, text};
 use crate::service::messages::{KV_REQUEST, KvCall, KvReply};
-use crate::store::operation::Answer;
 
 const LONG: Duration = Duration::from_secs(10);
 

@@ -1,7 +1,8 @@
 //! What follows from each reply.
 
+use oarlock_keyspace::Bytes;
+
 use super::*;
-use crate::bytes::Bytes;
 
 const LEADER: Leader = (1, Some(PeerId(1)));
 

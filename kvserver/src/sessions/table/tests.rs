@@ -1,9 +1,9 @@
 //! The table's rules one by one, then against a model under random duplication and reordering.
 
+use oarlock_keyspace::{Answer, Answers};
 use proptest::prelude::*;
 
 use super::*;
-use crate::store::operation::{Answer, Answers};
 
 const A: ClientId = ClientId { born: 0, nonce: 1 };
 const B: ClientId = ClientId { born: 0, nonce: 2 };

@@ -1,0 +1,162 @@
+//! The keyspace's share of a snapshot: its head, and the sections that hold its records.
+//!
+//! A snapshot has one or more sections. The first holds all records; each later one holds the changes
+//! since the section before it. Keys and values are never copied out of a section, but read in place.
+//!
+//! ```text
+//!      bytes of the service, at least one: its version and its sessions
+//! var  the clock: term, microseconds, the leader's offset, the Unix offset
+//! var  number of spaces with records; for each: space, records, bytes of keys and values
+//! var  number of watches so far, number of marks; for each: position, first and last watch
+//!      more bytes of the service
+//!      the records, their index and the section's trailer (`tree::section`)
+//! ```
+//!
+//! `var` are numbers in LEB128. Everything in front of the records is the section's *head*. The head
+//! describes the whole state, so only the head of the last section counts.
+
+use oarlock_storage::Snapshot;
+
+use crate::clock::Clock;
+use crate::encoding::{Input, put_varint};
+use crate::key::{Record, SPACES, space_begin};
+use crate::keyspace::Keyspace;
+use crate::tree::compaction::SECTIONS_MAX;
+use crate::tree::lsm::LsmTree;
+use crate::tree::section::Section;
+use crate::tree::totals::{Total, Totals};
+use crate::watches::Watches;
+
+impl Keyspace {
+    /// Appends the keyspace's share of a section's head to `out`.
+    pub fn write_head(&self, out: &mut Vec<u8>) {
+        let Clock { term, micros, leader_offset, unix_offset } = self.clock;
+        put_varint(out, term);
+        for time in [micros, leader_offset, unix_offset] {
+            put_varint(out, time.cast_unsigned());
+        }
+
+        let totals = self.tree.totals();
+        put_varint(out, totals.used_spaces().count() as u64);
+        for space in totals.used_spaces() {
+            put_varint(out, space.into());
+            put_varint(out, totals[space].len);
+            put_varint(out, totals[space].bytes);
+        }
+
+        self.watches.write(out);
+    }
+
+    /// The keyspace whose records are in `sections`, and whose head comes next in `head`.
+    ///
+    /// It reads no record. An error says what is wrong with the head.
+    pub fn open(sections: Vec<Vec<Section>>, head: &mut Input<'_>) -> Result<Self, String> {
+        let clock = Clock {
+            term: head.varint("term")?,
+            micros: head.varint("time")?.cast_signed().max(0),
+            leader_offset: head.varint("time")?.cast_signed(),
+            unix_offset: head.varint("time")?.cast_signed(),
+        };
+
+        let mut totals = Totals::default();
+        for _ in 0..head.varint("total")? {
+            let space = head.varint("total")? % SPACES as u64;
+            totals[space as u8] =
+                Total { len: head.varint("total")?, bytes: head.varint("total")? };
+        }
+
+        let watches = Watches::read(head)?;
+        Ok(Self::new(LsmTree::new(sections, totals), clock, watches))
+    }
+
+    /// Every record in order, for a snapshot of one section.
+    pub fn records(&self) -> impl Iterator<Item = Record<'_>> {
+        let spaces: Vec<u8> = self.tree.totals().used_spaces().collect();
+        spaces.into_iter().flat_map(|space| self.tree.from(space_begin(space)))
+    }
+
+    /// Reads every record, and fails if the totals in the head are not those of the records.
+    pub fn check_totals(&self) -> Result<(), String> {
+        if Totals::of(self.tree.all()) != self.tree.totals() {
+            return Err("the totals are not those of the records".to_owned());
+        }
+        Ok(())
+    }
+}
+
+/// Finds the sections of each part of `snapshot`, oldest first. An error says what is wrong.
+pub fn sections_of(snapshot: &Snapshot) -> Result<Vec<Vec<Section>>, String> {
+    let mut parts = Vec::new();
+    let mut section_count = 0;
+    for part in snapshot.parts() {
+        // A section's length stands at its end, so the search goes from the last to the first.
+        let mut sections = Vec::new();
+        let mut end = part.len();
+        while end > 0 {
+            let section = Section::last_of(part, end)?;
+            end = section.layout.begin;
+            sections.insert(0, section);
+
+            section_count += 1;
+            if section_count > SECTIONS_MAX {
+                return Err(format!("more than the {SECTIONS_MAX} sections allowed"));
+            }
+        }
+
+        if sections.is_empty() {
+            return Err("a part is empty".to_owned());
+        }
+        parts.push(sections);
+    }
+    Ok(parts)
+}
+
+/// Snapshots of a keyspace without a service around it.
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::sync::Arc;
+
+    use oarlock_storage::SnapshotMeta;
+
+    use super::*;
+    use crate::tree::section;
+
+    /// The head of a section: one byte for the service, and the keyspace's share.
+    pub(crate) fn head_of(keyspace: &Keyspace) -> Vec<u8> {
+        let mut head = vec![0];
+        keyspace.write_head(&mut head);
+        head
+    }
+
+    /// A section with this head.
+    pub(crate) fn section_of<'a>(
+        head: &[u8],
+        cleared_spaces: u64,
+        records: impl Iterator<Item = Record<'a>>,
+    ) -> Vec<u8> {
+        let mut bytes = head.to_vec();
+        section::write(&mut bytes, head.len(), cleared_spaces, records).unwrap();
+        bytes
+    }
+
+    /// The whole keyspace as one section.
+    pub(crate) fn encode(keyspace: &Keyspace) -> Vec<u8> {
+        section_of(&head_of(keyspace), 0, keyspace.records())
+    }
+
+    pub(crate) fn snapshot_of(bytes: Vec<u8>) -> Snapshot {
+        Snapshot::new(SnapshotMeta::default(), Arc::new(bytes))
+    }
+
+    /// The keyspace in `snapshot`, after a check of all its records.
+    pub(crate) fn decode(snapshot: &Snapshot) -> Keyspace {
+        let sections = sections_of(snapshot).unwrap();
+        for (nth, section) in sections.iter().flatten().enumerate() {
+            section.check(nth == 0).unwrap();
+        }
+        let last = sections.iter().flatten().last().unwrap().clone();
+        let keyspace = Keyspace::open(sections, &mut Input(&last.head()[1..])).unwrap();
+        keyspace.check_totals().unwrap();
+        keyspace
+    }
+}

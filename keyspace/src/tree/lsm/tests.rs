@@ -1,0 +1,289 @@
+//! The tree against a plain map, over many random histories of operations, expiries, flushes, undone writes, freezes,
+//! snapshots that are published or fail, and restores; some of it while writes are not counted.
+//!
+//! Goal: no answer depends on the table that a key is in. Method: the same operations on [`LsmTree`] and on a
+//! `BTreeMap`; after each step some answers are compared, and every frozen state is written at some
+//! later time and must be what the map was when it was frozen.
+
+use std::collections::BTreeMap;
+
+use oarlock_rpc::codec;
+use oarlock_storage::Payload;
+use oarlock_storage::SnapshotMeta;
+
+use super::*;
+use crate::bytes::Bytes;
+use crate::database::Database;
+use crate::key::tests::TWINS;
+use crate::key::{DEADLINES, Place};
+use crate::keyspace::Keyspace;
+use crate::operation::{Answer, Condition, Expiry, Op};
+use crate::snapshot::tests::{decode, encode, head_of, section_of, snapshot_of};
+
+/// The keys of an [`LsmTree`] as a plain map: by position, then by key; with their values and deadlines.
+type Model = BTreeMap<(u64, Vec<u8>), (Vec<u8>, Option<u64>)>;
+
+/// An entry of the log with one operation.
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Logged<B = Bytes>(Op<B>);
+
+impl codec::Wire for Logged {}
+
+/// A state that is being written.
+struct Freezing {
+    frozen: Immutable,
+    head: Vec<u8>,
+    /// The state, written as a whole.
+    whole: Vec<u8>,
+    /// Its content.
+    model: Model,
+}
+
+struct World {
+    data: Keyspace,
+    db: u8,
+    model: Model,
+    random: fastrand::Rng,
+    freezing: Option<Freezing>,
+    /// The last snapshot.
+    current: Option<Snapshot>,
+    /// The most sections so far.
+    most_sections: usize,
+}
+
+/// Compares the keys, the index of deadlines, and the totals.
+fn compare(tree: &LsmTree, model: &Model) {
+    let (mut meant, mut totals) = (BTreeMap::new(), Totals::default());
+    for ((position, key), (bytes, deadline)) in model {
+        let key = Place { position: *position, key }.to_key();
+        meant.extend(deadline.map(|at| (key.due_at(at), Value::default())));
+        meant.insert(key, Value { bytes: &bytes[..], deadline: *deadline, changed: 0 });
+    }
+    let meant = meant.iter().map(|(key, value)| Record { place: key.place(), value: Some(*value) });
+    assert!(tree.all().eq(meant.clone()), "the same in the same order");
+    meant.for_each(|record| totals.count(record.place, None, record.value));
+    assert_eq!(tree.totals(), totals);
+    assert_eq!(tree.counted()[DEADLINES], totals[DEADLINES], "deadlines are always counted");
+}
+
+impl World {
+    fn new(seed: u64) -> Self {
+        let random = fastrand::Rng::with_seed(seed);
+        Self {
+            data: Keyspace::default(),
+            db: 0,
+            model: Model::new(),
+            random,
+            freezing: None,
+            current: None,
+            most_sections: 0,
+        }
+    }
+
+    fn key(&mut self) -> Vec<u8> {
+        match self.random.u32(..40) {
+            0 => Vec::new(),
+            n @ 1..=2 => TWINS[n as usize - 1].into(),
+            n => format!("key:{n}").into_bytes(),
+        }
+    }
+
+    fn value(&mut self) -> Vec<u8> {
+        // Some of more than a step of the index.
+        let len = self.random.choice([0, 1, 8, 100, 700, 5000]).unwrap();
+        (0..len).map(|_| self.random.u8(b'a'..=b'z')).collect()
+    }
+
+    /// Executes it, from memory of its own or from an entry of the log.
+    fn run(&mut self, op: Op) -> Answer {
+        if self.random.bool() {
+            let mut data = Database::writing(&mut self.data, 1, None);
+            data.db = self.db;
+            return data.execute(&op);
+        }
+        let entry = Arc::new(Payload::from(codec::encode(&Logged(op)).unwrap()));
+        let Logged::<&serde_bytes::Bytes>(op) = codec::decode_as::<Logged, _>(&entry).unwrap();
+        let mut data = Database::writing(&mut self.data, 1, Some(&entry));
+        data.db = self.db;
+        data.execute(&op)
+    }
+
+    fn operate(&mut self) {
+        let (key, value) = (self.key(), self.value());
+        let (k, v) = (Bytes::from(key.clone()), Bytes::from(value.clone()));
+        self.db = self.random.choice([0, 0, 15]).unwrap();
+        if self.random.u32(..30) == 0 {
+            self.data.clear(self.db);
+            self.model.retain(|(position, _), _| space_of(*position) != self.db);
+        }
+        let at = (Place::of(self.db, &key).position, key);
+        let int = |n: usize| Answer::Integer(i64::try_from(n).unwrap());
+        let before = self.model.get(&at).map(|(value, _)| value.clone());
+        let (op, meant) = match self.random.u32(..12) {
+            0 => {
+                let millis = self.random.u64(1..9);
+                self.model.insert(at, (value, Some(self.data.clock.millis() + millis)));
+                let (condition, expiry) = (Condition::Always, Expiry::AfterMillis(millis));
+                (Op::SetExpiring { key: k, value: v, condition, get: false, expiry }, Answer::Ok)
+            }
+            1..=3 => {
+                self.model.insert(at, (value, None));
+                (Op::Put { key: k, value: v }, Answer::Ok)
+            }
+            4..=5 => {
+                let (entry, _) = self.model.entry(at).or_default();
+                entry.extend(value);
+                (Op::Append { key: k, value: v }, int(entry.len()))
+            }
+            6..=8 => {
+                let there = self.model.remove(&at).is_some();
+                (Op::Del { keys: vec![k.clone(), k] }, int(usize::from(there)))
+            }
+            9 => {
+                self.model.remove(&at);
+                (Op::GetDel { key: k }, Answer::from_value(before))
+            }
+            10 => (Op::StrLen { key: k }, int(before.map_or(0, |value| value.len()))),
+            _ => (Op::Get { key: k }, Answer::from_value(before)),
+        };
+        let shown = format!("{op:?}");
+        assert_eq!(self.run(op), meant, "{shown}");
+    }
+
+    /// A page of a scan, from anywhere.
+    fn scan(&mut self) {
+        let cursor = match self.random.u32(..3) {
+            0 => 0,
+            1 => Place::of(0, &self.key()).position >> 5,
+            _ => self.random.u64(..1 << 53),
+        };
+        let range = (space_begin(self.db) + (cursor << 5), Vec::new())
+            ..(space_begin(self.db + 1), Vec::new());
+        let count = self.random.u64(..8);
+        let (mut keys, mut next, mut last) = (Vec::new(), 0, None);
+        for (position, key) in self.model.range(range).map(|(place, _)| place) {
+            if keys.len() as u64 >= count.max(1) && last != Some(position >> 5) {
+                next = (position >> 5) % (1 << 53);
+                break;
+            }
+            last = Some(position >> 5);
+            keys.push(Bytes::from(key.clone()));
+        }
+        let page = self.run(Op::Scan { cursor, count, pattern: None });
+        assert_eq!(page, Answer::Page { cursor: next, keys });
+    }
+
+    /// A millisecond passes.
+    fn expire(&mut self) {
+        self.data.clock.micros += 1000;
+        while self.data.sweep(1) > 0 {}
+        let now = self.data.clock.millis();
+        self.model.retain(|_, (_, deadline)| deadline.is_none_or(|at| now <= at));
+        let first = self.model.values().filter_map(|(_, deadline)| *deadline).min();
+        let next = self.data.timing().next_deadline;
+        assert!(next <= first && next >= first.map(|_| now), "{next:?} for {first:?} at {now}");
+    }
+
+    /// Some operations, which may be taken back.
+    fn attempt(&mut self) {
+        let before = self.model.clone();
+        self.data.tree.begin();
+        (0..8).for_each(|_| self.operate());
+        if self.random.bool() {
+            self.data.tree.commit();
+        } else {
+            self.data.tree.roll_back();
+            self.model = before;
+        }
+    }
+
+    fn freeze(&mut self) {
+        // Now and then the last snapshot is not known.
+        let current = self.current.clone().filter(|_| self.random.u32(..8) > 0);
+        // Any number of parts.
+        let keep = |parts: &[u64], new: u64, whole: u64| (new ^ whole) as usize % (parts.len() + 1);
+        let frozen = self.data.tree.freeze(current.as_ref(), 0, keep);
+        let head = head_of(&self.data);
+        let whole = encode(&self.data);
+        self.freezing = Some(Freezing { frozen, head, whole, model: self.model.clone() });
+    }
+
+    /// The frozen state is written, and published in most cases.
+    fn end_freezing(&mut self) {
+        let Some(Freezing { frozen, head, whole, model }) = self.freezing.take() else { return };
+        let damage = OnceCell::new();
+        let (cleared_spaces, records) = frozen.to_write(&damage);
+        let bytes = section_of(&head, cleared_spaces, records);
+        let kept = frozen.kept_parts();
+        if kept.is_empty() {
+            assert!(bytes == whole, "a frozen state has changed");
+        }
+        let snapshot = Snapshot::on(&kept, SnapshotMeta::default(), Arc::new(bytes));
+        // A follower gets it in one part.
+        let flat = snapshot_of(snapshot.bytes().into_owned());
+        compare(&decode(&flat).tree, &model);
+        compare(&decode(&snapshot).tree, &model);
+        if self.random.u32(..4) > 0 {
+            drop(self.data.tree.rebase(Section::of_whole(snapshot.parts().last().unwrap())));
+            self.most_sections = self.most_sections.max(snapshot.parts().len());
+            self.current = Some(snapshot);
+        }
+    }
+
+    /// A snapshot comes from elsewhere, of this very state.
+    fn restore(&mut self) {
+        self.freezing = None;
+        let content = snapshot_of(encode(&self.data));
+        self.data = decode(&content);
+        self.current = Some(content);
+    }
+}
+
+#[test]
+fn no_answer_depends_on_the_table_that_a_key_is_in() {
+    let mut most_sections = 0;
+    for seed in 0..300 {
+        println!("seed {seed}");
+        let mut world = World::new(seed);
+        for _ in 0..150 {
+            match world.random.u32(..30) {
+                0..=1 if world.freezing.is_none() => world.freeze(),
+                0..=2 => world.end_freezing(),
+                3 if world.random.u32(..4) == 0 => world.restore(),
+                4..=6 => world.scan(),
+                7 => compare(&world.data.tree, &world.model),
+                8 => world.data.tree.set_counting(world.random.bool()),
+                9..=10 => world.expire(),
+                11 => world.attempt(),
+                _ => world.operate(),
+            }
+        }
+        world.end_freezing();
+        compare(&world.data.tree, &world.model);
+        most_sections = most_sections.max(world.most_sections);
+    }
+    assert!(most_sections > 2, "{most_sections}");
+}
+
+#[test]
+fn states_that_cannot_be_written_take_one_table() {
+    let mut tree = LsmTree::default();
+    for n in 0..100u32 {
+        tree.put(&Key::new(0, &n.to_le_bytes(), None), Some(Value::default()));
+        tree.put(&Key::new(0, &(n / 2).to_le_bytes(), None), None);
+        drop(tree.freeze(None, 0, |_, _, _| 0));
+    }
+    assert!(tree.newest.is_empty());
+    assert_eq!(
+        (tree.totals()[0].len, tree.from(0).count(), tree.totals()[0].bytes),
+        (50, 50, 50 * 4)
+    );
+}
+
+#[test]
+fn a_key_that_was_set_and_deleted_takes_no_memory() {
+    let mut tree = LsmTree::default();
+    tree.put(&Key::new(0, b"key", None), Some(Value::default()));
+    tree.put(&Key::new(0, b"key", None), None);
+    assert!(tree.newest.is_empty());
+}

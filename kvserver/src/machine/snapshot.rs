@@ -1,0 +1,159 @@
+//! Encodes the state machine as a snapshot, and decodes it. Equal states that are written as a whole
+//! give equal bytes.
+//!
+//! A snapshot consists of sections, which `oarlock_keyspace::snapshot` describes. This file adds the
+//! service's share of each section's head:
+//!
+//! ```text
+//! u8   version, 5
+//!      the sessions (`sessions::encoding`), with encoded `Answers`
+//!      the keyspace's head: clock, totals and watches
+//! u32  length, the snapshot extension
+//!      the records, their index and the section's trailer
+//! ```
+//!
+//! There are two ways to read a snapshot. [`decode`] trusts nothing: it allocates no memory for a mere
+//! count, and checks every length, the order of keys and clients, and that no byte is left over.
+//! [`open`] is for a snapshot of this peer or of its leader, whose checksums storage has verified. It
+//! reads the last head and no record, so it is as quick for a large state as for a small one.
+
+use std::io::{self, Write};
+use std::sync::Arc;
+
+use oarlock_keyspace::encoding::{Input, length};
+use oarlock_keyspace::key::{Record, Value};
+use oarlock_keyspace::tree::section::{self, Section};
+use oarlock_keyspace::{Answers, Keyspace, snapshot};
+use oarlock_raft::{Part, Snapshot};
+
+use super::version_4;
+use crate::sessions::encoding;
+use crate::sessions::table::{Limits, SessionTable, Sessions};
+
+const VERSION: u8 = 5;
+
+/// The content of a snapshot.
+pub(super) struct State {
+    pub(super) sessions: SessionTable<Answers>,
+    pub(super) keyspace: Keyspace,
+    /// The state of a machine that is built around the store, such as a group of a sharded store.
+    pub(super) extension: Vec<u8>,
+}
+
+/// The head of a section: all of a state except its records.
+#[derive(Debug)]
+pub(super) struct Head {
+    horizon: u64,
+    sessions: Sessions<Answers>,
+    /// The keyspace's head and the extension, already encoded.
+    behind_sessions: Vec<u8>,
+}
+
+impl Head {
+    pub(super) fn new(
+        sessions: &SessionTable<Answers>,
+        keyspace: &Keyspace,
+        extension: &[u8],
+    ) -> Self {
+        let mut behind_sessions = Vec::new();
+        keyspace.write_head(&mut behind_sessions);
+        behind_sessions.extend(length(extension.len()));
+        behind_sessions.extend(extension);
+        Self { horizon: sessions.horizon(), sessions: sessions.sessions().clone(), behind_sessions }
+    }
+
+    /// Writes a section with this head and with `records`, which are in order.
+    pub(super) fn write_section<'a>(
+        &self,
+        out: &mut dyn Write,
+        cleared_spaces: u64,
+        records: impl Iterator<Item = Record<'a>>,
+    ) -> io::Result<()> {
+        out.write_all(&[VERSION])?;
+        let sessions_len = encoding::write(out, self.horizon, &self.sessions)?;
+        out.write_all(&self.behind_sessions)?;
+
+        let head_len = size_of_val(&VERSION) + sessions_len + self.behind_sessions.len();
+        section::write(out, head_len, cleared_spaces, records)
+    }
+
+    /// A snapshot of one section, in memory.
+    fn to_snapshot<'a>(&self, records: impl Iterator<Item = Record<'a>>) -> Vec<u8> {
+        let mut out = Vec::new();
+        self.write_section(&mut out, 0, records).expect("a write to memory does not fail");
+        out
+    }
+}
+
+/// The whole state as a snapshot of one section.
+pub(super) fn encode(
+    sessions: &SessionTable<Answers>,
+    keyspace: &Keyspace,
+    extension: &[u8],
+) -> Vec<u8> {
+    Head::new(sessions, keyspace, extension).to_snapshot(keyspace.records())
+}
+
+/// The state in a snapshot that storage has verified. An error says what is wrong with it.
+pub(super) fn open(content: &Snapshot, limits: Limits) -> Result<State, String> {
+    read_state(sections_of(content, limits)?, limits)
+}
+
+/// The state in a snapshot that may hold any bytes. An error says what is wrong with them.
+pub(super) fn decode(content: &Snapshot, limits: Limits) -> Result<State, String> {
+    let sections = sections_of(content, limits)?;
+    for (nth, section) in sections.iter().flatten().enumerate() {
+        // Only the last head counts, but a malformed earlier one is damage all the same.
+        read_state(vec![vec![section.clone()]], limits)?;
+        section.check(nth == 0)?;
+    }
+
+    let state = read_state(sections, limits)?;
+    state.keyspace.check_totals()?;
+    Ok(state)
+}
+
+/// The sections of each part, oldest first.
+fn sections_of(content: &Snapshot, limits: Limits) -> Result<Vec<Vec<Section>>, String> {
+    match Input(&content.parts()[0]).array("the version")? {
+        [VERSION] => snapshot::sections_of(content),
+        [version_4::VERSION] => Ok(vec![vec![migrate(content, limits)?]]),
+        [other] => Err(format!("snapshot version {other}, but this build reads 4 and 5")),
+    }
+}
+
+/// Converts a snapshot of version 4 to one section, which stays in memory until the next snapshot.
+fn migrate(content: &Snapshot, limits: Limits) -> Result<Section, String> {
+    let (sessions, pairs) = version_4::read(content, limits)?;
+    let records = pairs.iter().map(|&(key, bytes)| Record {
+        place: key,
+        value: bytes.map(|bytes| Value { bytes, ..Value::default() }),
+    });
+
+    let head = Head::new(&sessions, &Keyspace::with_totals_of(records.clone()), &[]);
+    let part = Part::new(content.meta.last_included, Arc::new(head.to_snapshot(records)));
+    Ok(Section::of_whole(&part))
+}
+
+/// The state that has these sections. It is described by the head of the last one.
+fn read_state(sections: Vec<Vec<Section>>, limits: Limits) -> Result<State, String> {
+    let last = sections.iter().flatten().last().ok_or("there is no section")?.clone();
+    let mut head = Input(last.head());
+    let [version] = head.array("the version")?;
+    let sessions = encoding::read(&mut head, limits)?;
+
+    let behind_sessions = head.0;
+    let keyspace = Keyspace::open(sections, &mut head)?;
+    let extension = head.bytes("the extension", usize::MAX)?.to_vec();
+
+    // Encoding the head again finds numbers that are out of range or out of order, and bytes that
+    // are left over.
+    let encoded_again = Head::new(&sessions, &keyspace, &extension).behind_sessions;
+    if version != VERSION || encoded_again != behind_sessions {
+        return Err(format!("the head of a section of version {version} is malformed"));
+    }
+    Ok(State { sessions, keyspace, extension })
+}
+
+#[cfg(test)]
+mod tests;

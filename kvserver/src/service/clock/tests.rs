@@ -1,0 +1,122 @@
+//! The state's clock under changing leaders and wrong wall clocks, in stated time.
+
+use std::time::Duration;
+
+use oarlock_keyspace::clock::Clock;
+use oarlock_raft::PeerId;
+
+use super::*;
+
+const HOUR: i64 = 3_600_000;
+const UNIX: i64 = 2_000_000_000_000;
+
+/// The clocks of a node at a real time, if its wall clock is wrong by so much. Both are in milliseconds.
+fn at(real: i64, wrong: i64) -> Now {
+    let time = |millis: i64| Duration::from_millis(millis.try_into().unwrap());
+    Now { monotonic: time(real), wall: time(UNIX + real + wrong) }
+}
+
+/// A node that has applied `clock` at a real time.
+fn node(clock: Clock, real: i64) -> NodeClock {
+    let mut node = NodeClock::default();
+    node.observe(Timing { clock, next_deadline: None }, at(real, 0));
+    node
+}
+
+/// The clock of a state whose first leader has stamped at 0 and at `real`.
+fn led_until(real: i64) -> Clock {
+    let stamps = [0, real].map(|real| NodeClock::default().stamp(1, at(real, 0)));
+    stamps.iter().try_fold(Clock::default(), Clock::after).unwrap()
+}
+
+fn unix_millis(clock: Clock) -> i64 {
+    clock.unix_micros().cast_signed() / 1000 - UNIX
+}
+
+#[test]
+fn clock_never_goes_back_nor_runs_faster_than_real_time() {
+    for seed in 0..500 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        // Each with its start, and how many entries it has applied.
+        let mut nodes = [(); 3].map(|()| (NodeClock::default(), 0, 0));
+        let (mut log, mut real, mut term, mut leader) = (vec![(Clock::default(), 0)], 0, 1, 0);
+        for _ in 0..200 {
+            real += random.i64(0..300);
+            let now = nodes.each_ref().map(|node| at(real - node.1, random.i64(-HOUR..HOUR)));
+            let (n, other) = (random.usize(..3), random.usize(..3));
+            match random.u32(..12) {
+                0 => (term, leader) = (term + 1, n),
+                1 if n != leader => nodes[n] = (NodeClock::default(), real, 0),
+                2 => {
+                    let report = nodes[other].0.report(now[other]);
+                    nodes[n].0.hear(PeerId(0), report, now[n]);
+                }
+                3..=8 => {
+                    nodes[n].2 = random.usize(nodes[n].2..log.len());
+                    let timing = Timing { clock: log[nodes[n].2].0, next_deadline: None };
+                    nodes[n].0.observe(timing, now[n]);
+                }
+                _ => {
+                    let (last, then) = log[log.len() - 1];
+                    let next = last.after(&nodes[leader].0.stamp(term, now[leader])).unwrap();
+                    let moved = next.micros - last.micros;
+                    assert!((0..=1000 * (real - then)).contains(&moved), "seed {seed}: {moved}");
+                    log.push((next, real));
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn new_leader_counts_the_time_since_it_applied_a_stamp() {
+    let clock = led_until(1000);
+    let next = |node: &NodeClock| clock.after(&node.stamp(2, at(5000, HOUR))).unwrap().millis();
+    assert_eq!(next(&node(clock, 1010)), 4990);
+    assert_eq!(next(&node(led_until(0), 10)), 4989, "it has not applied the last one");
+    let mut restarted = node(clock, 4900);
+    assert_eq!(next(&restarted), 1100);
+    restarted.hear(PeerId(1), node(clock, 1010).report(at(4950, 0)), at(4951, 0));
+    assert_eq!(next(&restarted), 4989);
+}
+
+#[test]
+fn stamp_of_an_earlier_term_is_refused() {
+    let clock = Clock { term: 2, ..led_until(1000) };
+    assert_eq!(clock.after(&NodeClock::default().stamp(1, at(2000, 0))), None);
+}
+
+#[test]
+fn unix_time_follows_the_wall_clocks_of_a_majority() {
+    let after = |own, others: &[i64]| {
+        let mut leader = node(led_until(0), 0);
+        leader.set_members([PeerId(0), PeerId(1)]);
+        for (peer, wrong) in (0..).zip(others) {
+            leader.hear(PeerId(peer), NodeClock::default().report(at(5, *wrong)), at(5, own));
+        }
+        let clock = led_until(0).after(&leader.stamp(2, at(1000, own))).unwrap();
+        assert_eq!(clock.millis(), 1000, "no wall clock expires a key");
+        unix_millis(clock)
+    };
+    assert_eq!(after(HOUR, &[]), 1000);
+    assert_eq!(after(HOUR, &[0]), 1000);
+    assert_eq!(after(-HOUR, &[0, 20]), 1000);
+    assert_eq!(after(HOUR, &[HOUR / 2, -HOUR]), 1000);
+    assert_eq!(after(0, &[HOUR, HOUR]), 1000 + HOUR, "as after an outage");
+    assert_eq!(after(-1500, &[-1500]), 500, "it slows down");
+}
+
+#[test]
+fn tick_is_due_only_while_a_key_has_a_deadline() {
+    let pause = |next_deadline, real| {
+        let mut leader = NodeClock::default();
+        leader.observe(Timing { clock: led_until(1000), next_deadline }, at(1000, 0));
+        assert_eq!(leader.must_stamp(&[]), next_deadline.is_some());
+        leader.next_tick(1, at(real, 0)).map(|pause| pause.as_millis())
+    };
+    assert_eq!(pause(None, HOUR), None);
+    assert_eq!(pause(Some(1100), 1040), Some(61));
+    assert_eq!(pause(Some(1100), 1200), Some(0));
+    assert_eq!(pause(Some(u64::MAX), 1040), Some(460));
+    assert_eq!(pause(Some(7), 1000), Some(5), "expired keys are left");
+}
