@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 
-use cmd::process::{exit, logging};
+use cmd::shared::process::{exit, logging};
 
 /// A small, strongly consistent key-value store that Redis clients can talk to.
 #[derive(Parser)]

@@ -76,7 +76,7 @@ pub(crate) fn command(nodes: &Nodes, flags: &[&str]) -> Command {
             command.args(["--addr", &addr]);
         }
     }
-    command.args(["--speak", nodes.system.speaks()]);
+    command.args(["--protocol", nodes.system.speaks()]);
     command
 }
 

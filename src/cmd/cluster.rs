@@ -11,15 +11,16 @@ use crossbeam_channel::Receiver;
 use oarlock_kvserver::NodeRole;
 use oarlock_rpc::tcp::{EndOptions, Identity, TcpEnd};
 
-use super::cluster_file::ClusterFile;
-use super::member::Member;
+use super::group;
 use super::member::change::{self, tell_addresses};
-use super::node_process::NodeProcess;
-use super::node_status::ClusterStatus;
-use super::process::output::remark;
-use super::process::{self, output, signals, table};
-use super::status;
-use super::{group, lost};
+use super::shared::cluster_file::ClusterFile;
+use super::shared::lost_directories;
+use super::shared::member::Member;
+use super::shared::node_messages;
+use super::shared::node_messages::ClusterStatus;
+use super::shared::node_process::NodeProcess;
+use super::shared::process::output::remark;
+use super::shared::process::{self, output, signals, table};
 
 /// Run a cluster on this machine, a process for each node. Run it again on the same directory, and
 /// it goes on with what it held.
@@ -53,7 +54,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let mut file = ClusterFile::open_or_create(&args.dir, args.nodes)?;
     let first = |port: u16| format!("127.0.0.1:{port}");
     let address = format!("{}/{}", first(args.peer_port), first(args.client_port));
-    lost::replace(&args.dir, &mut file, &address)?;
+    lost_directories::replace(&args.dir, &mut file, &address)?;
     let members = members(args, &file.ids())?;
     let mut cluster = Cluster::default();
     for member in members.iter().filter(|member| !file.joins(member.id)) {
@@ -294,7 +295,7 @@ impl Cluster {
         let deadline = Instant::now() + LOOK_EVERY;
         let running = self.nodes.iter().filter(|node| node.is_running());
         let mut answers = running
-            .filter_map(|node| status::ask(&self.ends[&node.member.id], deadline))
+            .filter_map(|node| node_messages::ask_status(&self.ends[&node.member.id], deadline))
             .filter_map(|cluster| leader_of(&cluster));
         answers.next()
     }

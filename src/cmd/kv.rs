@@ -3,32 +3,11 @@
 use std::ffi::{OsStr, OsString};
 use std::io::Read as _;
 use std::os::unix::ffi::OsStrExt as _;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use oarlock_kvserver::{Clerk, ClerkError};
-use oarlock_rpc::End;
-use oarlock_rpc::tcp::{EndOptions, TcpEnd};
 
-use super::member::check_address;
-use super::process::exit::{NoAnswer, UnknownResult};
-use super::process::output;
-
-/// How long a command looks for a cluster that answers.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
-
-#[derive(Clone, clap::Args)]
-pub(super) struct Servers {
-    /// The client addresses of some nodes; the others are not needed as long as these answer.
-    #[arg(
-        long,
-        value_delimiter = ',',
-        value_parser = check_address,
-        default_value = "127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003"
-    )]
-    addr: Vec<String>,
-}
+use super::shared::process::output;
+use super::shared::servers::Servers;
 
 /// Print the value of a key. The exit code is 1 if there is no such key, and 4 if no node answers.
 #[derive(clap::Args)]
@@ -104,32 +83,6 @@ pub(crate) fn append(args: &AppendArgs) -> anyhow::Result<()> {
     let (key, value) = (args.pair.key.as_bytes(), args.pair.value()?);
     args.servers.with_clerk(|clerk, deadline| clerk.append_until(key, &value, deadline))?;
     Ok(())
-}
-
-impl Servers {
-    fn with_clerk<T>(
-        &self,
-        call: impl FnOnce(&mut Clerk, Instant) -> Result<T, ClerkError>,
-    ) -> anyhow::Result<T> {
-        call(&mut self.clerk()?, Instant::now() + PATIENCE).map_err(|error| self.explain(&error))
-    }
-
-    pub(super) fn clerk(&self) -> std::io::Result<Clerk> {
-        let ends = self.addr.iter().map(|address| {
-            Ok(Arc::new(TcpEnd::connect(EndOptions::client(address))?) as Arc<dyn End>)
-        });
-        ends.collect::<std::io::Result<_>>().map(Clerk::new)
-    }
-
-    /// The error with the addresses that were asked, and with its exit code.
-    pub(super) fn explain(&self, error: &ClerkError) -> anyhow::Error {
-        let words = format!("asked {}: {error}", self.addr.join(", "));
-        match error {
-            ClerkError::NotExecuted => NoAnswer(words).into(),
-            ClerkError::UnknownResult => UnknownResult(words).into(),
-            _ => anyhow::Error::msg(words),
-        }
-    }
 }
 
 /// The command line `words` with the keys and values of `get`, `put` and `append` behind a `--`, so that clap takes none

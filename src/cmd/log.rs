@@ -12,9 +12,9 @@ use oarlock_raft::{PeerId, first_of_new_cluster};
 use oarlock_shards::node::{FIRST, Replayed, group_dirs};
 
 use super::backup;
-use super::member::Member;
-use super::process::output::{json as readable, remark, say};
-use super::process::program;
+use super::shared::member::Member;
+use super::shared::process::output::{json as readable, remark, say};
+use super::shared::process::program;
 
 /// Look at the directory of a node that is down, save a damaged one, or begin a new cluster with it.
 #[derive(clap::Args)]

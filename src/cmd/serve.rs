@@ -19,14 +19,15 @@ use oarlock_shards::node::ShardedNode;
 use oarlock_storage::{DiskOptions, DiskPersister};
 
 use super::backup;
-use super::joining;
 use super::member::hints::hints;
 use super::member::list::MemberList;
 use super::member::reach::Reacher;
-use super::member::{Member, check_address, check_host};
-use super::node_service::NodeService;
-use super::process::{logging, open_files, signals};
-use super::visitors::{StatusOnly, is_from_here};
+use super::shared::join;
+use super::shared::member::{Member, check_address, check_host};
+use super::shared::node_service::NodeService;
+use super::shared::process::{logging, open_files, signals};
+use super::shared::secret::{first_line_of, read_secret};
+use super::shared::unauthenticated::{StatusOnly, is_from_here};
 
 /// How long a leader that is told to stop tries to pass its leadership on: far longer than it takes
 /// where it can be done.
@@ -207,7 +208,7 @@ fn site_options(
     secret: Option<Secret>,
 ) -> anyhow::Result<SiteOptions> {
     let cluster_id = match &args.join {
-        Some(addr) => joining::cluster_to_join(&args.dir, args.id, addr, args.cluster_id)?,
+        Some(addr) => join::cluster_to_join(&args.dir, args.id, addr, args.cluster_id)?,
         None => args.cluster_id,
     };
     Ok(SiteOptions {
@@ -231,15 +232,16 @@ fn other_protocol(
     connections_max: usize,
     has_password: bool,
 ) -> (OtherProtocol, [Arc<TcpServer>; 2]) {
-    let to_visitors = Router::new().with("Node", Arc::new(StatusOnly(node)));
-    let servers = [to_clients, to_visitors].map(|service| {
+    let to_unauthenticated = Router::new().with("Node", Arc::new(StatusOnly(node)));
+    let servers = [to_clients, to_unauthenticated].map(|service| {
         let mut options = ServerOptions::new(identity).serve_clients(Arc::new(service));
         options.connections_max = connections_max;
         Arc::new(TcpServer::unbound(options))
     });
-    let [clients, visitors] = servers.clone();
+    let [clients, unauthenticated] = servers.clone();
     let serve = move |stream: TcpStream| {
-        let server = if !has_password || is_from_here(&stream) { &clients } else { &visitors };
+        let server =
+            if !has_password || is_from_here(&stream) { &clients } else { &unauthenticated };
         server.serve_stream(stream);
     };
     (OtherProtocol { first_byte: FIRST_BYTE, serve: Arc::new(serve) }, servers)
@@ -274,17 +276,6 @@ fn read_password(file: &Path) -> anyhow::Result<String> {
         line if line.is_empty() => bail!("{} has no password in its first line", file.display()),
         password => Ok(password),
     }
-}
-
-pub(super) fn read_secret(file: &Path) -> anyhow::Result<Secret> {
-    let line = first_line_of(file, "secret")?;
-    line.trim().parse().with_context(|| format!("{} has none in its first line", file.display()))
-}
-
-fn first_line_of(file: &Path, what: &str) -> anyhow::Result<String> {
-    let text = std::fs::read_to_string(file)
-        .with_context(|| format!("cannot read the {what} in {}", file.display()))?;
-    Ok(text.lines().next().unwrap_or_default().to_owned())
 }
 
 fn kv_options(args: &Args, client_addrs: BTreeMap<PeerId, String>) -> KvOptions {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::bail;
 use oarlock::storage::inspect::inspect_snapshot;
 
-use super::process::output::say;
+use super::shared::process::output::say;
 
 /// Look at a snapshot file.
 #[derive(clap::Args)]

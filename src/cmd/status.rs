@@ -3,15 +3,12 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use oarlock_rpc::End as _;
-use oarlock_rpc::codec;
 use oarlock_rpc::tcp::{EndOptions, TcpEnd};
 
-use super::member::check_address;
-use super::node_status::{Ask, CLUSTER, ClusterStatus, MemberReport};
-use super::process::exit::NoAnswer;
-use super::process::output::{json, say, write};
-use super::process::table::aligned;
+use super::shared::member::check_address;
+use super::shared::node_messages::{ClusterStatus, MemberReport, ask_status, no_answer};
+use super::shared::process::output::{json, say, write};
+use super::shared::process::table::aligned;
 
 /// Show every node of a cluster: its role, its term, and how far its log has come.
 #[derive(clap::Args)]
@@ -31,7 +28,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let mut options = EndOptions::client(&args.addr);
     options.call_timeout = PATIENCE;
     let end = TcpEnd::connect(options)?;
-    let cluster = ask(&end, Instant::now() + PATIENCE).with_context(|| no_answer(&args.addr))?;
+    let cluster =
+        ask_status(&end, Instant::now() + PATIENCE).with_context(|| no_answer(&args.addr))?;
     if args.json {
         Ok(say(format_args!("{:#}", json(&cluster)?))?)
     } else {
@@ -43,18 +41,6 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
         }
         Ok(())
     }
-}
-
-/// The error where no node answers at `addr`.
-pub(crate) fn no_answer(addr: &str) -> NoAnswer {
-    NoAnswer(format!("no answer from {addr}; is a node running there? Try another with --addr"))
-}
-
-/// Asks the node at `end` for its cluster.
-pub(crate) fn ask(end: &TcpEnd, deadline: Instant) -> Option<ClusterStatus> {
-    let question = codec::encode(&Ask).expect("an empty question fits");
-    let bytes = end.call(CLUSTER, question).wait_until(deadline).ok().flatten()?;
-    codec::decode(&bytes).ok()
 }
 
 fn table(cluster: &ClusterStatus) -> String {

@@ -245,7 +245,7 @@ fn znodes_are_there_before_puts_are_measured_and_sessions_are_closed() {
         }
     });
     // Few puts of many keys: those that are measured do not create them all.
-    let flags = ["--speak", "zookeeper", "--clients", "3", "--keys", "50", "--rate", "20"];
+    let flags = ["--protocol", "zookeeper", "--clients", "3", "--keys", "50", "--rate", "20"];
     let puts = json(&run_ok(&args(&addrs, &[&flags[..], &["--keep"]].concat())));
     assert_eq!((&puts["wrong"], &puts["errors"]), (&0.into(), &0.into()), "{puts}");
     let paths: BTreeSet<_> =
@@ -274,10 +274,11 @@ fn what_cannot_be_measured_is_said() {
         (&["--rate", "0"][..], "--rate"),
         (&["--seconds", "0"], "--seconds"),
         (&["--zipf", "99"], "--zipf"),
-        (&["--speak", "etcd", "--ping"], "--ping"),
-        (&["--speak", "etcd", "--pipeline", "2"], "--pipeline"),
-        (&["--speak", "zookeeper", "--pipeline", "2"], "--pipeline"),
-        (&["--speak", "zookeeper", "--value-bytes", "1048576"], "--value-bytes"),
+        (&["--protocol", "etcd", "--ping"], "--ping"),
+        (&["--speak", "etcd", "--ping"], "--ping is"),
+        (&["--protocol", "etcd", "--pipeline", "2"], "--pipeline"),
+        (&["--protocol", "zookeeper", "--pipeline", "2"], "--pipeline"),
+        (&["--protocol", "zookeeper", "--value-bytes", "1048576"], "--value-bytes"),
     ] {
         let error = run_err(&args(&no_node, flags));
         assert!(error.contains(expected), "{flags:?}: {error}");

@@ -11,7 +11,7 @@ use crate::processes::{Nodes, oarlock, wait_for};
 /// Prints the fencing number, and waits for the end of its input.
 const JOB: &str = "echo $OARLOCK_FENCING_NUMBER; read line; exit 42";
 
-/// Prints the ids of the keeper and of a process that ignores SIGTERM, has another session, and has lost its parent.
+/// Prints the ids of the watchdog and of a process that ignores SIGTERM, has another session, and has lost its parent.
 const STUBBORN: &str =
     "trap '' TERM; echo $PPID $(setsid sleep 300 >/dev/null 2>&1 & echo $!); read line";
 
@@ -122,10 +122,10 @@ fn a_killed_holder_ends_its_command_before_the_next_begins() {
     let [_, sleeper] = first.numbers();
     first.signal(Signal::KILL);
     let mut second = Holder::start(&nodes, "10s", STUBBORN);
-    let [keeper, next_sleeper] = second.numbers();
+    let [watchdog, next_sleeper] = second.numbers();
     assert!(!lives(sleeper));
 
-    kill_process(Pid::from_raw(keeper).unwrap(), Signal::KILL).unwrap();
+    kill_process(Pid::from_raw(watchdog).unwrap(), Signal::KILL).unwrap();
     assert_eq!((second.code(), lives(next_sleeper)), (Some(128 + 9), false));
     Holder::start(&nodes, "10s", JOB).numbers::<1>();
 }
@@ -140,8 +140,8 @@ fn a_lock_that_is_deleted_or_cannot_be_renewed_ends_its_command() {
     assert!(holder.remark().contains("a client has changed it"));
 
     let mut holder = Holder::start(&nodes, "5s", STUBBORN);
-    let [keeper, sleeper] = holder.numbers();
-    kill_process(Pid::from_raw(keeper).unwrap(), Signal::STOP).unwrap();
+    let [watchdog, sleeper] = holder.numbers();
+    kill_process(Pid::from_raw(watchdog).unwrap(), Signal::STOP).unwrap();
     (1..=2).for_each(|id| nodes.kill(id));
     assert_eq!((holder.code(), lives(sleeper)), (Some(6), false));
     assert!(holder.remark().contains("did not renew it in time"));

@@ -24,10 +24,10 @@ use oarlock_shards::node::{FIRST, group_dir, group_dirs};
 
 use self::source::Source;
 use super::group;
-use super::member::check_address;
-use super::process::exit::UselessToRestart;
-use super::process::output::{remark, say};
-use super::process::program;
+use super::shared::member::check_address;
+use super::shared::process::exit::UselessToRestart;
+use super::shared::process::output::{remark, say};
+use super::shared::process::program;
 
 /// Copy what a running cluster has into a new directory. It has every write that was answered before. `oarlock log
 /// new-cluster` makes a store of it.

@@ -17,9 +17,9 @@ use super::message::{
     BEGIN, BEGIN_GROUP, Begin, BeginGroup, Begun, Contents, PIECE, Piece, PieceOf, Place,
     SnapshotHead,
 };
-use crate::cmd::node_status::{AskGroup, ClusterStatus, GROUP, MemberReport};
-use crate::cmd::process::exit::NoAnswer;
-use crate::cmd::status;
+use crate::cmd::shared::node_messages;
+use crate::cmd::shared::node_messages::{AskGroup, ClusterStatus, GROUP, MemberReport};
+use crate::cmd::shared::process::exit::NoAnswer;
 
 /// The directory's node: none that runs.
 pub(crate) const NO_NODE: u64 = 0;
@@ -104,7 +104,7 @@ impl Source {
 
     fn status(&self, group: Option<GroupId>) -> anyhow::Result<ClusterStatus> {
         let Some(group) = group else {
-            let cluster = status::ask(&self.0, Instant::now() + ANSWER_WITHIN);
+            let cluster = node_messages::ask_status(&self.0, Instant::now() + ANSWER_WITHIN);
             return cluster
                 .with_context(|| NoAnswer("no answer; is a node running there?".to_owned()));
         };

@@ -7,7 +7,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use super::protocol::{Answer, Ask, Heard, Protocol};
-use super::speak::Speak;
+use super::protocol_kind::ProtocolKind;
 use super::workload::Kind;
 
 /// There is room for so many bytes, and for more once an answer is longer.
@@ -43,11 +43,15 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn open(addr: SocketAddr, speak: Speak, timeout: Duration) -> io::Result<Self> {
+    pub(super) fn open(
+        addr: SocketAddr,
+        kind: ProtocolKind,
+        timeout: Duration,
+    ) -> io::Result<Self> {
         let stream = TcpStream::connect_timeout(&addr, timeout)?;
         stream.set_nodelay(true)?;
         stream.set_nonblocking(true)?;
-        let mut protocol = speak.protocol();
+        let mut protocol = kind.new_protocol();
         let mut output = Vec::new();
         protocol.hello(&mut output);
         Ok(Self {

@@ -10,13 +10,13 @@ use rustix::event::{self, PollFd, PollFlags, Timespec};
 use rustix::fd::OwnedFd;
 use rustix::io::Errno;
 
-use super::book::Book;
+use super::checker::Checker;
 use super::connection::{Connection, Pending};
 use super::options::Plan;
-use super::outcome::Outcome;
 use super::protocol::{Answer, Ask};
+use super::results::Results;
 use super::workload::{Kind, Workload, key_name};
-use crate::cmd::process::output::remark;
+use crate::cmd::shared::process::output::remark;
 
 /// How long a connection may take to be made: at first, when many come at once and some are told to
 /// come again, and after a loss, when all others wait for it.
@@ -55,7 +55,7 @@ struct Sweep {
 struct Driver<'a> {
     plan: &'a Plan,
     workload: Workload,
-    book: Book,
+    checker: Checker,
     poll: OwnedFd,
     /// What the last wait found.
     events: Vec<Event>,
@@ -80,18 +80,18 @@ struct Driver<'a> {
     next_idle: usize,
     phases: Option<Phases>,
     last_answer: Instant,
-    outcome: Outcome,
+    results: Results,
 }
 
 /// Runs the plan.
-pub(super) fn run(plan: &Plan, workload: Workload) -> anyhow::Result<Outcome> {
+pub(super) fn run(plan: &Plan, workload: Workload) -> anyhow::Result<Results> {
     let now = Instant::now();
     if plan.interval.is_some() {
         // Else the system may let it sleep 50 µs longer; if that is how it is, it is only less exact.
         _ = rustix::thread::set_current_timer_slack(NonZeroU64::new(1000));
     }
     let mut driver = Driver {
-        book: Book::new(workload.keys(), workload.value_bytes(), workload.reads()),
+        checker: Checker::new(workload.keys(), workload.value_bytes(), workload.reads()),
         sweep: workload
             .needs_filling()
             .then(|| Sweep { kind: Kind::Set, keys: 0..workload.keys() }),
@@ -103,14 +103,14 @@ pub(super) fn run(plan: &Plan, workload: Workload) -> anyhow::Result<Outcome> {
         clients: Vec::new(),
         lost: VecDeque::new(),
         connects: 0,
-        reminds_at: plan.speak.reminds().then(|| now + REMIND_AFTER),
+        reminds_at: plan.protocol.reminds().then(|| now + REMIND_AFTER),
         backlog: VecDeque::new(),
         due: now,
         next_tick: now,
         next_idle: 0,
         phases: None,
         last_answer: now,
-        outcome: Outcome::new(plan.measured),
+        results: Results::new(plan.measured),
     };
     for client in 0..plan.clients {
         driver.clients.push(None);
@@ -120,7 +120,7 @@ pub(super) fn run(plan: &Plan, workload: Workload) -> anyhow::Result<Outcome> {
     }
     if driver.sweep.is_some() {
         driver.sweep(SWEEP_MAX)?;
-        let errors = &driver.outcome.errors;
+        let errors = &driver.results.errors;
         ensure!(errors.is_empty(), "keys were not written: {errors:?}");
         ensure!(driver.sweep.is_none(), "the keys were not written within {SWEEP_MAX:?}");
         // A program that measures what the nodes take begins here.
@@ -133,7 +133,7 @@ pub(super) fn run(plan: &Plan, workload: Workload) -> anyhow::Result<Outcome> {
     for connection in driver.clients.iter_mut().flatten() {
         connection.say_goodbye();
     }
-    Ok(driver.outcome)
+    Ok(driver.results)
 }
 
 impl Driver<'_> {
@@ -147,7 +147,7 @@ impl Driver<'_> {
         let is_first = self.connects < self.plan.clients;
         let timeout = if is_first { CONNECT_TIMEOUT } else { RECONNECT_TIMEOUT };
         self.connects += 1;
-        let connection = Connection::open(addr, self.plan.speak, timeout)?;
+        let connection = Connection::open(addr, self.plan.protocol, timeout)?;
         let token = EventData::new_u64(client as u64);
         epoll::add(&self.poll, &connection.stream, token, EventFlags::IN)?;
         self.clients[client] = Some(connection);
@@ -171,7 +171,7 @@ impl Driver<'_> {
                 break;
             }
             let until = deadline.min(self.last_answer + patience);
-            if !self.outcome.errors.is_empty() || Instant::now() >= until {
+            if !self.results.errors.is_empty() || Instant::now() >= until {
                 break;
             }
             self.turn(until)?;
@@ -179,17 +179,17 @@ impl Driver<'_> {
         Ok(())
     }
 
-    /// Removes what the measurement wrote. What comes of that is no part of the outcome.
+    /// Removes what the measurement wrote. What comes of that is no part of the results.
     fn remove(&mut self) -> anyhow::Result<()> {
-        let errors = std::mem::take(&mut self.outcome.errors);
+        let errors = std::mem::take(&mut self.results.errors);
         self.phases = None;
         self.sweep = Some(Sweep { kind: Kind::Remove, keys: 0..self.workload.keys() });
         self.sweep(REMOVAL_PATIENCE)?;
         if self.sweep.is_some() {
-            let why = self.outcome.errors.keys().next().map_or("no answer", |error| error);
+            let why = self.results.errors.keys().next().map_or("no answer", |error| error);
             remark(format_args!("some keys named bench:… are still in the store: {why}"));
         }
-        self.outcome.errors = errors;
+        self.results.errors = errors;
         Ok(())
     }
 
@@ -314,21 +314,21 @@ impl Driver<'_> {
         }
         self.last_answer = now;
         let checked = match (pending.kind, answer) {
-            (_, Answer::Error(text)) => return self.outcome.count_error(&text),
+            (_, Answer::Error(text)) => return self.results.count_error(&text),
             (Kind::Set, Answer::Done) => {
-                self.book.answered(pending.key, pending.number, now);
+                self.checker.answered(pending.key, pending.number, now);
                 Ok(())
             }
             (Kind::Ping | Kind::Remove, Answer::Done) => Ok(()),
             (Kind::Get, Answer::Value(found)) => {
-                self.book.check(pending.key, pending.settled, found.as_deref())
+                self.checker.check(pending.key, pending.settled, found.as_deref())
             }
             (kind, answer) => Err(format!("{kind:?} is answered by {answer:?}")),
         };
         match checked {
-            Err(wrong) => self.outcome.note_wrong(wrong),
+            Err(wrong) => self.results.note_wrong(wrong),
             Ok(()) if measured => {
-                self.outcome.record(pending.kind, now.saturating_duration_since(pending.since));
+                self.results.record(pending.kind, now.saturating_duration_since(pending.since));
             }
             Ok(()) => {}
         }
@@ -339,13 +339,13 @@ impl Driver<'_> {
     fn note_silence(&mut self, now: Instant) {
         let measures_from = self.phases.map_or(now, |phases| phases.measures_from);
         let silent = now.saturating_duration_since(self.last_answer.max(measures_from));
-        self.outcome.note_pause(silent);
+        self.results.note_pause(silent);
     }
 
     fn lose(&mut self, client: usize, why: &str) {
         let Some(connection) = self.clients[client].take() else { return };
         for _ in &connection.pending {
-            self.outcome.count_error("connection");
+            self.results.count_error("connection");
         }
         if connection.pending.is_empty() {
             log::debug!("a connection was lost: {why}");
@@ -393,7 +393,7 @@ impl Driver<'_> {
     /// Has one client ask as much as it may.
     fn refill(&mut self, client: usize) {
         let now = Instant::now();
-        let takes_many = self.sweep.is_some() && self.plan.speak.takes_pipelines();
+        let takes_many = self.sweep.is_some() && self.plan.protocol.takes_pipelines();
         let pipeline = if takes_many { SWEEP_PIPELINE } else { self.plan.pipeline };
         loop {
             let Some(connection) = &self.clients[client] else { return };
@@ -433,12 +433,12 @@ impl Driver<'_> {
                 if let Some(written) = self.written.get_mut(key) {
                     *written = true;
                 }
-                pending.number = self.book.begin(key, now);
-                let value = self.book.value(pending.number, &name);
+                pending.number = self.checker.begin(key, now);
+                let value = self.checker.value(pending.number, &name);
                 connection.ask(Ask::Set { key: &name, value }, pending);
             }
             Kind::Get => {
-                pending.settled = self.book.settled(key);
+                pending.settled = self.checker.settled(key);
                 connection.ask(Ask::Get { key: &name }, pending);
             }
             Kind::Ping => connection.ask(Ask::Ping, pending),

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 
-use super::speak::Speak;
-use crate::cmd::member::check_address;
+use super::protocol_kind::ProtocolKind;
+use crate::cmd::shared::member::check_address;
 
 /// The most requests a client may have under way.
 const PIPELINE_MAX: u64 = 1024;
@@ -54,9 +54,9 @@ pub(crate) struct Args {
     /// Ask nothing of the store: only PING, to see what the connections themselves cost.
     #[arg(long)]
     pub(super) ping: bool,
-    /// What the nodes speak.
-    #[arg(long, value_enum, default_value_t = Speak::Redis)]
-    pub(super) speak: Speak,
+    /// The protocol of the nodes under test.
+    #[arg(long, alias = "speak", value_enum, default_value_t = ProtocolKind::Redis)]
+    pub(super) protocol: ProtocolKind,
     /// Where the keys and the kinds of requests come from.
     #[arg(long, default_value_t = 1)]
     pub(super) seed: u64,
@@ -86,7 +86,7 @@ pub(super) struct Plan {
     pub(super) measured: Duration,
     /// The time between two requests of the open loop.
     pub(super) interval: Option<Duration>,
-    pub(super) speak: Speak,
+    pub(super) protocol: ProtocolKind,
     /// Whether the keys stay in the store.
     pub(super) keeps: bool,
 }
@@ -117,14 +117,14 @@ pub(super) fn plan(args: &Args) -> anyhow::Result<Plan> {
         }
     };
     ensure!(
-        !args.ping || args.speak.takes_pings(),
+        !args.ping || args.protocol.takes_pings(),
         "--ping is a request of Redis's protocol, and of ZooKeeper's"
     );
-    if let Some(bytes) = args.speak.value_bytes_max() {
+    if let Some(bytes) = args.protocol.value_bytes_max() {
         ensure!(args.value_bytes <= bytes as u64, "--value-bytes: such nodes take up to {bytes}");
     }
     ensure!(
-        args.pipeline == 1 || args.speak.takes_pipelines(),
+        args.pipeline == 1 || args.protocol.takes_pipelines(),
         "--pipeline is for connections whose requests are answered in order, one by one"
     );
     Ok(Plan {
@@ -134,7 +134,7 @@ pub(super) fn plan(args: &Args) -> anyhow::Result<Plan> {
         warmup: seconds("warmup", args.warmup, 0.0)?,
         measured: seconds("seconds", args.seconds, 0.01)?,
         interval,
-        speak: args.speak,
+        protocol: args.protocol,
         keeps: args.keep || args.ping,
     })
 }

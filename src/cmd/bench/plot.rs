@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-use super::outcome::Outcome;
 use super::report::{kinds, ms};
+use super::results::Results;
 
 const WIDTH: f64 = 720.0;
 const HEIGHT: f64 = 420.0;
@@ -24,8 +24,8 @@ const NINES: [(&str, f64); 6] = [
 const STEPS_PER_NINE: u32 = 20;
 
 /// The picture.
-pub(super) fn svg(outcome: &Outcome) -> String {
-    let kinds = kinds(outcome);
+pub(super) fn svg(results: &Results) -> String {
+    let kinds = kinds(results);
     let most = kinds.iter().map(|(_, histogram)| ms(histogram.max())).fold(1.0, f64::max);
     let least = kinds.iter().map(|(_, histogram)| ms(histogram.min())).fold(most, f64::min);
     let (low, high) = (least.max(0.001).log10().floor(), most.log10().ceil());

@@ -45,11 +45,11 @@ pub(super) struct ZooKeeper {
     is_open: bool,
     requests: i32,
     /// What is not answered, oldest first, with the number it was sent by.
-    calls: VecDeque<(i32, Call)>,
+    calls: VecDeque<(i32, Request)>,
 }
 
 /// What an answer is to.
-enum Call {
+enum Request {
     /// A put, as a change of what is there or as a new znode: whichever it is not may be next.
     Set(Znode),
     Create(Znode),
@@ -80,17 +80,17 @@ impl Protocol for ZooKeeper {
             Ask::Get { key } => {
                 let path = path(key);
                 self.request(SYNC, out).bytes(&path).end();
-                self.expect(Call::Sync);
+                self.expect(Request::Sync);
                 let is_watched = false;
                 self.request(GET_DATA, out).bytes(&path).flag(is_watched).end();
-                self.expect(Call::Get);
+                self.expect(Request::Get);
             }
             Ask::Remove { key } => {
                 self.request(DELETE, out).bytes(&path(key)).int(ANY_VERSION).end();
-                self.expect(Call::Remove);
+                self.expect(Request::Remove);
             }
             Ask::Ping => {
-                self.calls.push_back((PING_XID, Call::Ping));
+                self.calls.push_back((PING_XID, Request::Ping));
                 Message::begin(out).int(PING_XID).int(PING).end();
             }
         }
@@ -127,14 +127,14 @@ impl ZooKeeper {
     }
 
     /// The latest request is to be answered.
-    fn expect(&mut self, call: Call) {
+    fn expect(&mut self, call: Request) {
         self.calls.push_back((self.requests, call));
     }
 
     fn set(&mut self, znode: Znode, out: &mut Vec<u8>) {
         let request = self.request(SET_DATA, out).bytes(&znode.path).bytes(&znode.value);
         request.int(ANY_VERSION).end();
-        self.expect(Call::Set(znode));
+        self.expect(Request::Set(znode));
     }
 
     /// The znode is one that stays, and everybody has all rights.
@@ -142,7 +142,7 @@ impl ZooKeeper {
         let (rules, flags) = (1, 0);
         let request = self.request(CREATE, out).bytes(&znode.path).bytes(&znode.value);
         request.int(rules).int(ALL_RIGHTS).bytes(b"world").bytes(b"anyone").int(flags).end();
-        self.expect(Call::Create(znode));
+        self.expect(Request::Create(znode));
     }
 
     /// What an answer means for the request; nothing while another answer is to come.
@@ -161,24 +161,23 @@ impl ZooKeeper {
             return Err(format!("an answer to request {xid} instead of {asked}"));
         }
         Ok(match (call, code) {
-            (Call::Set(_) | Call::Create(_) | Call::Ping, 0) | (Call::Remove, 0 | NO_NODE) => {
-                Some(Answer::Done)
-            }
-            (Call::Get, 0) => Some(Answer::Value(Some(fields.bytes()?.to_vec()))),
-            (Call::Get, NO_NODE) => Some(Answer::Value(None)),
-            (Call::Sync, 0) => None,
+            (Request::Set(_) | Request::Create(_) | Request::Ping, 0)
+            | (Request::Remove, 0 | NO_NODE) => Some(Answer::Done),
+            (Request::Get, 0) => Some(Answer::Value(Some(fields.bytes()?.to_vec()))),
+            (Request::Get, NO_NODE) => Some(Answer::Value(None)),
+            (Request::Sync, 0) => None,
             // The read behind it would say nothing.
-            (Call::Sync, code) => return Err(format!("sync: {}", outcome(code))),
-            (Call::Set(znode), NO_NODE) => {
+            (Request::Sync, code) => return Err(format!("sync: {}", results(code))),
+            (Request::Set(znode), NO_NODE) => {
                 self.create(znode, out);
                 None
             }
             // Another client was first.
-            (Call::Create(znode), NODE_EXISTS) => {
+            (Request::Create(znode), NODE_EXISTS) => {
                 self.set(znode, out);
                 None
             }
-            (_, code) => Some(Answer::Error(outcome(code))),
+            (_, code) => Some(Answer::Error(results(code))),
         })
     }
 }
@@ -198,7 +197,7 @@ fn path(key: &[u8]) -> Vec<u8> {
 }
 
 /// How a request went, by the name that ZooKeeper has for it.
-fn outcome(code: i32) -> String {
+fn results(code: i32) -> String {
     let name = match code {
         -1 => "SystemError",
         -2 => "RuntimeInconsistency",

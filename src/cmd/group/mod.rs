@@ -11,10 +11,10 @@ use oarlock_shards::node::{
 };
 use oarlock_shards::{Error, GroupId, SLOTS, Slots};
 
-use super::member::check_address;
-use super::process::exit::{NoAnswer, UnknownResult};
-use super::process::output::{remark, write};
-use super::process::table::aligned;
+use super::shared::member::check_address;
+use super::shared::process::exit::{NoAnswer, UnknownResult};
+use super::shared::process::output::{remark, write};
+use super::shared::process::table::aligned;
 
 /// Show the groups that share the keys of a cluster, or change them.
 ///

@@ -76,7 +76,7 @@ pub(crate) struct Setting {
 /// A run that is over.
 #[derive(Debug)]
 pub(crate) struct Run {
-    pub(crate) outcome: Outcome,
+    pub(crate) verdict: Verdict,
     /// From the start of the process to its end.
     pub(crate) took: Duration,
     pub(crate) output: Output,
@@ -84,12 +84,12 @@ pub(crate) struct Run {
 
 impl Run {
     pub(crate) fn has_failed(&self) -> bool {
-        matches!(self.outcome, Outcome::Failed { .. })
+        matches!(self.verdict, Verdict::Failed { .. })
     }
 }
 
 #[derive(Debug)]
-pub(crate) enum Outcome {
+pub(crate) enum Verdict {
     Passed,
     Failed {
         why: String,
@@ -143,10 +143,10 @@ impl Setting {
         let output = Output::read(BufReader::new(File::open(&log)?))?;
         let Some(why) = self.why_failed(&waited, status, &output) else {
             fs::remove_file(&log)?;
-            return Ok(Some(Run { outcome: Outcome::Passed, took, output }));
+            return Ok(Some(Run { verdict: Verdict::Passed, took, output }));
         };
         let kept = keep(&log, &self.logs, &name, output.seed)?;
-        Ok(Some(Run { outcome: Outcome::Failed { why, log: kept }, took, output }))
+        Ok(Some(Run { verdict: Verdict::Failed { why, log: kept }, took, output }))
     }
 
     fn command(&self, case: &Case) -> Command {

@@ -3,10 +3,10 @@
 use std::io::{self, IsTerminal as _};
 use std::time::{Duration, Instant};
 
-use super::job::{Case, Outcome, Run};
+use super::job::{Case, Run, Verdict};
 use super::schedule::Next;
 use super::tally::Tally;
-use crate::cmd::process::output;
+use crate::cmd::shared::process::output;
 
 /// Where no terminal shows it, this many lines tell of the progress.
 const LINES: u32 = 10;
@@ -38,7 +38,7 @@ impl Progress {
 
     /// Tells of a run that is over and counted.
     pub(crate) fn on_run(&mut self, tally: &Tally, next: Next, run: &Run) {
-        if let Outcome::Failed { .. } = run.outcome
+        if let Verdict::Failed { .. } = run.verdict
             && !self.quiet
         {
             self.erase();
@@ -81,9 +81,9 @@ fn progress_line(passed: u32, failed: u32, total: u32, elapsed: Duration) -> Str
 }
 
 fn failure_line(case: &Case, round: u32, run: &Run) -> String {
-    let (why, log) = match &run.outcome {
-        Outcome::Failed { why, log } => (why.as_str(), log.display().to_string()),
-        Outcome::Passed => ("", String::new()),
+    let (why, log) = match &run.verdict {
+        Verdict::Failed { why, log } => (why.as_str(), log.display().to_string()),
+        Verdict::Passed => ("", String::new()),
     };
     let (name, persister) = (case.test.short(), case.persister.name());
     let seconds = run.took.as_secs_f64();

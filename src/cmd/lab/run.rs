@@ -17,8 +17,8 @@ use super::schedule::Schedule;
 use super::summary::summary;
 use super::tally::Tally;
 use super::{binary, course};
-use crate::cmd::process::output;
-use crate::cmd::process::signals::stop_requests;
+use crate::cmd::shared::process::output;
+use crate::cmd::shared::process::signals::stop_requests;
 
 /// Of a test that the course says nothing of.
 const EXPECTED_SECONDS: f64 = 10.0;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::progress::clock;
 use super::stats::Measurements;
 use super::tally::{CaseTally, Failure, PartTally, Tally};
-use crate::cmd::process::table::aligned;
+use crate::cmd::shared::process::table::aligned;
 
 const UNKNOWN: &str = "-";
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::choose::Part;
-use super::job::{Case, Outcome, Persister, Run};
+use super::job::{Case, Persister, Run, Verdict};
 use super::output::Work;
 use super::schedule::Next;
 use super::stats::Measurements;
@@ -106,7 +106,7 @@ impl Tally {
     /// Counts a run.
     pub(crate) fn add(&mut self, Next { case, round }: Next, run: &Run) {
         self.of_case[case].add(round, run);
-        if let Outcome::Failed { why, log } = &run.outcome {
+        if let Verdict::Failed { why, log } = &run.verdict {
             let (why, log) = (why.clone(), log.clone());
             self.failures.push(Failure { case, round, why, seed: run.output.seed, log });
         }
@@ -169,14 +169,14 @@ pub(crate) mod tests {
         let figures = Figures { seconds, rpcs, work, cpu_seconds: Some(seconds / 10.0) };
         let output =
             Output { figures: Some(figures), undecided, passed: true, ..Output::default() };
-        Run { outcome: Outcome::Passed, took: Duration::from_secs(1), output }
+        Run { verdict: Verdict::Passed, took: Duration::from_secs(1), output }
     }
 
     pub(crate) fn failed(why: &str, seed: u64) -> Run {
         let output = Output { seed: Some(seed), ..Output::default() };
         let log = PathBuf::from(format!("logs/{seed}.log"));
         Run {
-            outcome: Outcome::Failed { why: why.to_owned(), log },
+            verdict: Verdict::Failed { why: why.to_owned(), log },
             took: Duration::from_secs(9),
             output,
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use rustix::process::{Pid, getppid};
 
-use crate::cmd::kv::Servers;
+use crate::cmd::shared::servers::Servers;
 
 /// Run a command while holding a lock, so that it runs on one machine at a time.
 #[derive(Clone, clap::Args)]
@@ -30,9 +30,9 @@ pub(crate) struct Args {
     /// The command and its arguments.
     #[arg(last = true, required = true)]
     pub(super) command: Vec<OsString>,
-    /// This process is the keeper for that parent.
-    #[arg(long, hide = true)]
-    pub(super) keeper_of: Option<i32>,
+    /// This process is the watchdog for that parent.
+    #[arg(long, alias = "keeper-of", hide = true)]
+    pub(super) watchdog_of: Option<i32>,
     /// This process becomes the command of that parent.
     #[arg(long, hide = true)]
     pub(super) command_of: Option<i32>,

@@ -1,4 +1,4 @@
-//! The keeper's thread that talks to the cluster: it takes the lock, renews it and releases it.
+//! The watchdog's thread that talks to the cluster: it takes the lock, renews it and releases it.
 
 use std::time::{Duration, Instant};
 
@@ -6,9 +6,9 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 use oarlock_kvserver::{Clerk, Lock};
 
 use super::args::Args;
-use crate::cmd::kv::PATIENCE;
-use crate::cmd::process::exit::{self, Failure};
-use crate::cmd::process::logging;
+use crate::cmd::shared::process::exit::{self, Failure};
+use crate::cmd::shared::process::logging;
+use crate::cmd::shared::servers::PATIENCE;
 
 /// The lock is renewed so often within its time to live.
 const RENEWALS: u32 = 5;
@@ -16,7 +16,7 @@ const RENEWALS: u32 = 5;
 /// How long one renewal or the release may take. The program ends no sooner than these calls.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What the keeper's threads tell its main thread.
+/// What the watchdog's threads tell its main thread.
 pub(super) enum Event {
     Signal(i32),
     Taken { fencing_number: u64, valid_until: Instant },

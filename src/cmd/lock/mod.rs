@@ -1,13 +1,13 @@
 //! `oarlock lock`: runs a command while it holds a lock.
 //!
-//! A process that is killed cannot end its command, so there are two. The first passes signals on to its child, the *keeper*,
+//! A process that is killed cannot end its command, so there are two. The first passes signals on to its child, the *watchdog*,
 //! which holds the lock and starts the command. If one of the two dies, the other ends the command with all its descendants.
-//! The command is in the process group of the first process, and so has the terminal; the keeper has a group of its own.
+//! The command is in the process group of the first process, and so has the terminal; the watchdog has a group of its own.
 
 mod args;
 mod descendants;
 mod holder;
-mod keeper;
+mod watchdog;
 
 use std::io::ErrorKind;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
@@ -19,28 +19,28 @@ use signal_hook::consts::{SIGCHLD, SIGINT, SIGQUIT};
 use signal_hook::iterator::SignalsInfo;
 use signal_hook::iterator::exfiltrator::WithRawSiginfo;
 
-use super::process::exit::{self, Failure};
+use super::shared::process::exit::{self, Failure};
 pub(crate) use args::Args;
 
 /// The origin of a signal that the terminal has sent to the whole process group.
 const SI_KERNEL: i32 = 0x80;
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
-    let code = match (args.command_of, args.keeper_of) {
+    let code = match (args.command_of, args.watchdog_of) {
         (Some(parent), _) => become_command(args, parent),
-        (None, Some(parent)) => keeper::run(args, parent),
-        (None, None) => watch_keeper(),
+        (None, Some(parent)) => watchdog::run(args, parent),
+        (None, None) => supervise_watchdog(),
     };
     code.map(ExitCode::from)
 }
 
-fn watch_keeper() -> anyhow::Result<u8> {
-    let mut signals = SignalsInfo::<WithRawSiginfo>::new(keeper::signals())?;
+fn supervise_watchdog() -> anyhow::Result<u8> {
+    let mut signals = SignalsInfo::<WithRawSiginfo>::new(watchdog::signals())?;
     descendants::adopt_orphans()?;
-    let keeper = args::child_with("--keeper-of").process_group(0).spawn();
-    let mut keeper = keeper.context("cannot start the process that holds the lock")?;
+    let watchdog = args::child_with("--watchdog-of").process_group(0).spawn();
+    let mut watchdog = watchdog.context("cannot start the process that holds the lock")?;
     loop {
-        if let Some(status) = keeper.try_wait()? {
+        if let Some(status) = watchdog.try_wait()? {
             if status.signal().is_some() {
                 descendants::kill_all();
             }
@@ -48,17 +48,17 @@ fn watch_keeper() -> anyhow::Result<u8> {
         }
         for info in signals.wait() {
             let signal = match info.si_signo {
-                // A keeper that stays stopped would let the command outlive the lock.
+                // A watchdog that stays stopped would let the command outlive the lock.
                 SIGCHLD => Some(Signal::CONT),
-                SIGINT | SIGQUIT if info.si_code == SI_KERNEL => Some(keeper::INTERRUPTED),
+                SIGINT | SIGQUIT if info.si_code == SI_KERNEL => Some(watchdog::INTERRUPTED),
                 other => Signal::from_named_raw(other),
             };
-            signal.map(|signal| kill_process(Pid::from_child(&keeper), signal)).transpose()?;
+            signal.map(|signal| kill_process(Pid::from_child(&watchdog), signal)).transpose()?;
         }
     }
 }
 
-/// The system kills the command when the keeper ends, even if the first process is killed at the same moment.
+/// The system kills the command when the watchdog ends, even if the first process is killed at the same moment.
 fn become_command(args: &Args, parent: i32) -> anyhow::Result<u8> {
     args::follow(parent, Signal::KILL)?;
     let error = Command::new(&args.command[0]).args(&args.command[1..]).exec();

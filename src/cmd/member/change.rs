@@ -13,12 +13,14 @@ use oarlock_rpc::codec;
 use oarlock_rpc::tcp::{DialError, EndOptions, Identity, TcpEnd, try_connect};
 
 use super::reach::{NotThere, REACH, ReachReply, ReachRequest};
-use super::{Member, check_address};
-use crate::cmd::node_status::{CHANGE, ChangeReply, ChangeRequest, ClusterStatus, MemberReport};
-use crate::cmd::process::exit::{NoAnswer, UnknownResult};
-use crate::cmd::process::output::{self, remark, say};
-use crate::cmd::process::table::aligned;
-use crate::cmd::status;
+use crate::cmd::shared::member::{Member, check_address};
+use crate::cmd::shared::node_messages;
+use crate::cmd::shared::node_messages::{
+    CHANGE, ChangeReply, ChangeRequest, ClusterStatus, MemberReport,
+};
+use crate::cmd::shared::process::exit::{NoAnswer, UnknownResult};
+use crate::cmd::shared::process::output::{self, remark, say};
+use crate::cmd::shared::process::table::aligned;
 
 /// Show the members of a cluster, or change them.
 #[derive(clap::Args)]
@@ -135,8 +137,8 @@ fn end_to(addr: &str) -> anyhow::Result<TcpEnd> {
 
 fn connect(at: &At) -> anyhow::Result<(TcpEnd, ClusterStatus)> {
     let end = end_to(&at.addr)?;
-    let cluster = status::ask(&end, Instant::now() + ANSWER_WITHIN)
-        .with_context(|| status::no_answer(&at.addr))?;
+    let cluster = node_messages::ask_status(&end, Instant::now() + ANSWER_WITHIN)
+        .with_context(|| node_messages::no_answer(&at.addr))?;
     ensure!(
         !cluster.members.is_empty(),
         "node {} is in no cluster yet; ask a member, with --addr",

@@ -2,9 +2,9 @@
 
 use oarlock_raft::{Configuration, PeerId};
 
-use super::Member;
 use super::list::MemberList;
-use crate::cmd::process::program;
+use crate::cmd::shared::member::Member;
+use crate::cmd::shared::process::program;
 
 /// The lines for node `me`, whose directory holds `configuration`.
 pub(crate) fn hints(me: u64, list: &MemberList, configuration: &Configuration) -> Vec<String> {

@@ -9,7 +9,7 @@ use anyhow::{bail, ensure};
 use oarlock_raft::PeerId;
 use oarlock_rpc::tcp::Address;
 
-use super::{Member, address_for_others};
+use crate::cmd::shared::member::{Member, address_for_others};
 
 /// What a command line says of the members.
 #[derive(Debug, PartialEq, Eq)]

@@ -20,9 +20,9 @@ use oarlock_mapreduce::timeline;
 use super::progress::Progress;
 use super::several;
 use super::workspace::Workspace;
-use crate::cmd::member::check_address;
-use crate::cmd::process::{open_files, output, signals};
-use crate::cmd::serve::read_secret;
+use crate::cmd::shared::member::check_address;
+use crate::cmd::shared::process::{open_files, output, signals};
+use crate::cmd::shared::secret::read_secret;
 
 /// The text of one map task, unless there are fewer of these than [`TASKS_MIN`].
 const TASK_BYTES: RangeInclusive<u64> = 1 << 20..=16 << 20;

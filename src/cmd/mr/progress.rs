@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use oarlock_mapreduce::job::rules::Job;
 
-use crate::cmd::process::output;
+use crate::cmd::shared::process::output;
 
 /// Erases the line under the cursor.
 const ERASE: &str = "\r\x1b[K";

@@ -13,10 +13,10 @@ use oarlock_mapreduce::job::{
     work,
 };
 
-use crate::cmd::member::check_address;
-use crate::cmd::process::exit::NoAnswer;
-use crate::cmd::process::{open_files, output, signals};
-use crate::cmd::serve::read_secret;
+use crate::cmd::shared::member::check_address;
+use crate::cmd::shared::process::exit::NoAnswer;
+use crate::cmd::shared::process::{open_files, output, signals};
+use crate::cmd::shared::secret::read_secret;
 
 /// Help with a job that runs on another machine, until it has ended. The job brings its commands along, and this machine fetches
 /// what it needs of the input.

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 
-use crate::cmd::process::output;
+use crate::cmd::shared::process::output;
 
 /// Says which job a folder belongs to.
 const JOB: &str = "job";

@@ -14,15 +14,15 @@ use anyhow::{Context as _, bail, ensure};
 use self::catalogue::{CATALOGUE, Planted};
 use super::binary;
 use super::choose::Test;
-use super::job::{Case, Outcome, Persister, Run, Setting};
+use super::job::{Case, Persister, Run, Setting, Verdict};
 use super::page::write_part;
 use super::pool::{Ended, work_off};
 use super::progress::{Progress, clock};
 use super::run::{command_line, expected};
 use super::schedule::Schedule;
 use super::tally::Tally;
-use crate::cmd::process::output;
-use crate::cmd::process::signals::stop_requests;
+use crate::cmd::shared::process::output;
+use crate::cmd::shared::process::signals::stop_requests;
 
 /// What the suites say of a mistake they do not know: no test has found anything then.
 const NO_SUCH_MISTAKE: &str = "no such mistake";
@@ -68,7 +68,7 @@ struct Found {
 impl Found {
     fn add(&mut self, run: &Run) {
         self.runs += 1;
-        if let Outcome::Failed { why, .. } = &run.outcome {
+        if let Verdict::Failed { why, .. } = &run.verdict {
             self.times += 1;
             *self.messages.entry(without_figures(why)).or_default() += 1;
         }
@@ -106,7 +106,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let mut found: Vec<Found> = cases.iter().map(|_| Found::default()).collect();
     let mut unknown = None;
     let ended = work_off(&setting, &cases, &schedule, jobs, &stop_requests, |next, run| {
-        if let Outcome::Failed { why, log } = &run.outcome {
+        if let Verdict::Failed { why, log } = &run.verdict {
             if why.contains(NO_SUCH_MISTAKE) {
                 unknown.get_or_insert_with(|| why.clone());
                 schedule.close();
@@ -272,11 +272,11 @@ mod tests {
     use super::*;
 
     fn run(why: Option<&str>) -> Run {
-        let outcome = why.map_or(Outcome::Passed, |why| Outcome::Failed {
+        let verdict = why.map_or(Verdict::Passed, |why| Verdict::Failed {
             why: why.to_owned(),
             log: PathBuf::new(),
         });
-        Run { outcome, took: Duration::ZERO, output: Output::default() }
+        Run { verdict, took: Duration::ZERO, output: Output::default() }
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use crate::cmd::process::output;
+use crate::cmd::shared::process::output;
 
 /// How often a terminal shows it.
 const ON_TERMINAL: Duration = Duration::from_millis(200);

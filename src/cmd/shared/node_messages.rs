@@ -1,11 +1,16 @@
 //! What a node answers of its cluster, and what it is asked to change there.
 
+use std::time::Instant;
+
 use oarlock_kvserver::{MemberRole, NodeStatus};
 use oarlock_raft::{Change, ChangeError, ChangeState};
-use oarlock_rpc::Method;
-use oarlock_rpc::codec::Wire;
+use oarlock_rpc::codec::{self, Wire};
+use oarlock_rpc::tcp::TcpEnd;
+use oarlock_rpc::{End as _, Method};
 use oarlock_shards::GroupId;
 use serde::{Deserialize, Serialize};
+
+use super::process::exit::NoAnswer;
 
 /// Asks a node for its own status and those of all members that answer it.
 pub(crate) const CLUSTER: Method = Method::urgent("Node.Cluster");
@@ -72,3 +77,15 @@ impl Wire for ClusterStatus {}
 impl Wire for ChangeRequest {}
 impl Wire for ChangeReply {}
 impl Wire for Ask {}
+
+/// The error where no node answers at `addr`.
+pub(crate) fn no_answer(addr: &str) -> NoAnswer {
+    NoAnswer(format!("no answer from {addr}; is a node running there? Try another with --addr"))
+}
+
+/// Asks the node at `end` for its cluster.
+pub(crate) fn ask_status(end: &TcpEnd, deadline: Instant) -> Option<ClusterStatus> {
+    let question = codec::encode(&Ask).expect("an empty question fits");
+    let bytes = end.call(CLUSTER, question).wait_until(deadline).ok().flatten()?;
+    codec::decode(&bytes).ok()
+}

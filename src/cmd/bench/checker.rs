@@ -32,7 +32,7 @@ struct OfKey {
 }
 
 /// All writes.
-pub(super) struct Book {
+pub(super) struct Checker {
     /// Empty if nothing is read.
     keys: Vec<OfKey>,
     next: u64,
@@ -45,7 +45,7 @@ const HEAD_BYTES: usize = 16 + 1 + 14 + 1;
 /// What the rest of it is made of.
 const FILLER: u8 = b'.';
 
-impl Book {
+impl Checker {
     /// No writes of so many keys, whose values are so long. If nothing is read, none is remembered.
     pub(super) fn new(keys: usize, value_bytes: usize, is_read: bool) -> Self {
         let keys = if is_read { keys } else { 0 };
@@ -140,12 +140,12 @@ mod tests {
 
     const BYTES: usize = 64;
 
-    fn book() -> Book {
-        Book::new(1, BYTES, true)
+    fn checker() -> Checker {
+        Checker::new(1, BYTES, true)
     }
 
     fn value(number: u64, key: usize) -> Vec<u8> {
-        book().value(number, &key_name(key)).to_vec()
+        checker().value(number, &key_name(key)).to_vec()
     }
 
     fn of(number: u64) -> Vec<u8> {
@@ -154,53 +154,53 @@ mod tests {
 
     #[test]
     fn a_write_that_was_overwritten_before_the_read_is_too_old() {
-        let (mut book, start) = (book(), Instant::now());
+        let (mut checker, start) = (checker(), Instant::now());
         let at = |ms| start + Duration::from_millis(ms);
-        assert_eq!(book.check(0, book.settled(0), None), Ok(()));
-        assert_eq!(book.begin(0, at(1)), 1);
-        let before = book.settled(0);
-        book.answered(0, 1, at(2));
-        assert!(book.check(0, book.settled(0), None).is_err());
-        let between = book.settled(0);
-        assert_eq!(book.begin(0, at(3)), 2);
-        assert_eq!(book.begin(0, at(3)), 3);
-        book.answered(0, 2, at(5));
-        let after = book.settled(0);
+        assert_eq!(checker.check(0, checker.settled(0), None), Ok(()));
+        assert_eq!(checker.begin(0, at(1)), 1);
+        let before = checker.settled(0);
+        checker.answered(0, 1, at(2));
+        assert!(checker.check(0, checker.settled(0), None).is_err());
+        let between = checker.settled(0);
+        assert_eq!(checker.begin(0, at(3)), 2);
+        assert_eq!(checker.begin(0, at(3)), 3);
+        checker.answered(0, 2, at(5));
+        let after = checker.settled(0);
         // The first had ended before the second began.
-        assert!(book.check(0, after, Some(&of(1))).is_err());
-        assert_eq!(book.check(0, between, Some(&of(1))), Ok(()));
-        assert_eq!(book.check(0, before, None), Ok(()));
+        assert!(checker.check(0, after, Some(&of(1))).is_err());
+        assert_eq!(checker.check(0, between, Some(&of(1))), Ok(()));
+        assert_eq!(checker.check(0, before, None), Ok(()));
         // The second and third were under way together, the third still is.
         for number in [2, 3] {
-            assert_eq!(book.check(0, after, Some(&of(number))), Ok(()));
+            assert_eq!(checker.check(0, after, Some(&of(number))), Ok(()));
         }
-        book.answered(0, 3, at(6));
-        assert_eq!(book.check(0, book.settled(0), Some(&of(2))), Ok(()));
+        checker.answered(0, 3, at(6));
+        assert_eq!(checker.check(0, checker.settled(0), Some(&of(2))), Ok(()));
     }
 
     #[test]
     fn what_nobody_wrote_is_wrong() {
-        let (mut book, now) = (book(), Instant::now());
-        let number = book.begin(0, now);
-        book.answered(0, number, now);
-        let settled = book.settled(0);
+        let (mut checker, now) = (checker(), Instant::now());
+        let number = checker.begin(0, now);
+        checker.answered(0, number, now);
+        let settled = checker.settled(0);
         let mut broken = of(number);
         broken[60] = b'!';
         let another = value(number, 1);
         for wrong in [&broken[..], &another, &of(number)[..63], b"", &of(number + 7)] {
-            assert!(book.check(0, settled, Some(wrong)).is_err());
+            assert!(checker.check(0, settled, Some(wrong)).is_err());
         }
-        assert_eq!(book.check(0, settled, Some(&of(number))), Ok(()));
+        assert_eq!(checker.check(0, settled, Some(&of(number))), Ok(()));
         let shown = String::from_utf8(of(26)).unwrap();
         assert_eq!(shown, format!("000000000000001a bench:00000000 {}", ".".repeat(32)));
     }
 
     #[test]
     fn where_nothing_is_read_no_write_is_remembered() {
-        let mut book = Book::new(1, BYTES, false);
+        let mut checker = Checker::new(1, BYTES, false);
         let now = Instant::now();
-        assert_eq!((book.begin(0, now), book.begin(0, now)), (1, 2));
-        book.answered(0, 1, now);
-        assert!(book.keys.is_empty());
+        assert_eq!((checker.begin(0, now), checker.begin(0, now)), (1, 2));
+        checker.answered(0, 1, now);
+        assert!(checker.keys.is_empty());
     }
 }

@@ -7,7 +7,7 @@ use super::zookeeper::{self, ZooKeeper};
 
 /// What the nodes speak.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Speak {
+pub(super) enum ProtocolKind {
     /// The Redis protocol, as Oarlock does.
     Redis,
     /// gRPC, as etcd 3 does.
@@ -17,7 +17,7 @@ pub(super) enum Speak {
     ZooKeeper,
 }
 
-impl Speak {
+impl ProtocolKind {
     /// Whether a connection may have several requests under way, which are answered in the order they
     /// are sent. ZooKeeper answers so, but a put may take it two requests.
     pub(super) fn takes_pipelines(self) -> bool {
@@ -45,7 +45,7 @@ impl Speak {
         (self == Self::ZooKeeper).then_some(zookeeper::VALUE_BYTES_MAX)
     }
 
-    pub(super) fn protocol(self) -> Box<dyn Protocol> {
+    pub(super) fn new_protocol(self) -> Box<dyn Protocol> {
         match self {
             Self::Redis => Box::new(Redis),
             Self::Etcd => Box::new(Etcd::default()),

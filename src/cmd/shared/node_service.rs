@@ -11,11 +11,11 @@ use oarlock_rpc::codec;
 use oarlock_rpc::{Completion, ReplySlot, Service, UnknownMethod};
 use oarlock_shards::node::ShardedNode;
 
-use super::backup::{self, Backups, Begin, BeginGroup};
-use super::member::reach::{NotThere, REACH, ReachReply, ReachRequest, Reacher};
-use super::node_status::{
+use super::node_messages::{
     Ask, AskGroup, CHANGE, CLUSTER, ChangeReply, ChangeRequest, ClusterStatus, GROUP, MemberReport,
 };
+use crate::cmd::backup::{self, Backups, Begin, BeginGroup};
+use crate::cmd::member::reach::{NotThere, REACH, ReachReply, ReachRequest, Reacher};
 
 /// Answers the methods named `Node.…`, those of backups too.
 pub(crate) struct NodeService {

@@ -16,7 +16,7 @@ const WRONG_MAX: usize = 20;
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
 /// All results of a run.
-pub(super) struct Outcome {
+pub(super) struct Results {
     pub(super) measured: Duration,
     pub(super) sets: Histogram<u64>,
     pub(super) gets: Histogram<u64>,
@@ -30,7 +30,7 @@ pub(super) struct Outcome {
     pub(super) pauses: Vec<(SystemTime, Duration)>,
 }
 
-impl Outcome {
+impl Results {
     /// Of a measurement that is to take so long.
     pub(super) fn new(measured: Duration) -> Self {
         let histogram =

@@ -10,8 +10,8 @@ use oarlock_raft::Stopped;
 use oarlock_rpc::tcp::{DialError, EndOptions, Identity, TcpEnd, try_connect};
 use oarlock_storage::DiskPersister;
 
-use super::node_status::MemberReport;
-use super::status;
+use super::node_messages;
+use super::node_messages::MemberReport;
 
 /// How long connecting and the handshake with a node may take, each, where the answer is not needed.
 const LEFTOVER_PATIENCE: Duration = Duration::from_millis(500);
@@ -37,7 +37,7 @@ pub(crate) fn cluster_to_join(
     let mut options = EndOptions::client(addr);
     options.call_timeout = PATIENCE;
     let end = TcpEnd::connect(options)?;
-    let cluster = status::ask(&end, Instant::now() + PATIENCE)
+    let cluster = node_messages::ask_status(&end, Instant::now() + PATIENCE)
         .with_context(|| format!("no answer from {addr}; is a node of the cluster there?"))?;
     // A node that itself waits to join knows of no members, so it would take any node for a new one.
     let is_voter = |member: &MemberReport| member.role != MemberRole::Learner;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use oarlock_rpc::{ReplySlot, Service, UnknownMethod};
 
+use super::node_messages::CLUSTER;
 use super::node_service::NodeService;
-use super::node_status::CLUSTER;
 
 /// Answers `Node.Cluster`, and nothing else.
 pub(crate) struct StatusOnly(pub(crate) Arc<NodeService>);

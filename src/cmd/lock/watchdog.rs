@@ -16,9 +16,9 @@ use signal_hook::iterator::Signals;
 use super::args::{self, Args};
 use super::descendants;
 use super::holder::{self, Event};
-use crate::cmd::process::{exit, signals};
+use crate::cmd::shared::process::{exit, signals};
 
-/// Tells the keeper of a Ctrl-C, which the command has got from the terminal already.
+/// Tells the watchdog of a Ctrl-C, which the command has got from the terminal already.
 pub(super) const INTERRUPTED: Signal = Signal::ALARM;
 
 /// SIGCHLD, and the signals that are passed on. A signal that is ignored, as under `nohup`, stays so for the command.

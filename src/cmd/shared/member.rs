@@ -1,0 +1,117 @@
+//! A member of a cluster as command lines spell it: `ID=PEER_ADDR`, or `ID=PEER_ADDR/CLIENT_ADDR`.
+
+use std::fmt;
+use std::str::FromStr;
+
+use oarlock_rpc::tcp::{Address, NotAnAddress, parse_lone_host};
+
+/// One member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Member {
+    /// Its number, from 1.
+    pub(crate) id: u64,
+    /// Where it listens for the other members: `host:port`.
+    pub(crate) peer_addr: String,
+    /// Where it listens for clients, if that is known here.
+    pub(crate) client_addr: Option<String>,
+}
+
+impl Member {
+    /// Its address as the cluster's configuration has it.
+    pub(crate) fn address(&self) -> String {
+        match &self.client_addr {
+            Some(client) => format!("{}/{client}", self.peer_addr),
+            None => self.peer_addr.clone(),
+        }
+    }
+}
+
+impl fmt::Display for Member {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}={}", self.id, self.address())
+    }
+}
+
+impl FromStr for Member {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let form = "expected ID=HOST:PORT, such as 2=10.0.0.2:7101";
+        let text = text.trim();
+        if text.matches('=').count() > 1 {
+            return Err(
+                "this takes one node: give --peer once for each, as in --peer 2=HOST:PORT \
+                        --peer 3=HOST:PORT"
+                    .to_owned(),
+            );
+        }
+        let (id, addresses) = text.split_once('=').ok_or(form)?;
+        let id: u64 = id.trim().parse().map_err(|_| format!("{id:?} is no node id; {form}"))?;
+        if id == 0 {
+            return Err("node ids begin at 1".to_owned());
+        }
+        // A scheme has slashes too; what is wrong with it is said of the address.
+        let (peer_addr, client_addr) = match addresses.split_once('/') {
+            Some((peer, client)) if !addresses.contains("://") => (peer, Some(client)),
+            _ => (addresses, None),
+        };
+        Ok(Self {
+            id,
+            peer_addr: address_for_others(peer_addr)?,
+            client_addr: client_addr.map(address_for_others).transpose()?,
+        })
+    }
+}
+
+/// `host:port`, in its usual spelling.
+pub(crate) fn check_address(text: &str) -> Result<String, String> {
+    text.parse().map(|address: Address| address.to_string()).map_err(|error| error.to_string())
+}
+
+/// A host without a port.
+pub(crate) fn check_host(text: &str) -> Result<String, NotAnAddress> {
+    parse_lone_host(text)
+}
+
+/// `host:port`, where other machines can connect to it.
+pub(crate) fn address_for_others(text: &str) -> Result<String, String> {
+    let address: Address = text.parse().map_err(|error: NotAnAddress| error.to_string())?;
+    address.check_for_others().map_err(|error| error.to_string())?;
+    Ok(address.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_reads_back_as_it_is_written() {
+        for text in ["1=127.0.0.1:7101", "2=[::1]:7101/host.example:7001"] {
+            assert_eq!(text.parse::<Member>().unwrap().to_string(), text);
+        }
+        assert_eq!(" 3=HOST:07101 ".parse::<Member>().unwrap().to_string(), "3=host:7101");
+    }
+
+    #[test]
+    fn a_wrong_member_is_refused_with_the_right_form() {
+        for (text, named) in [
+            ("127.0.0.1:7101", "ID=HOST:PORT"),
+            ("x=127.0.0.1:7101", "\"x\""),
+            ("0=127.0.0.1:7101", "begin at 1"),
+            ("1=127.0.0.1", "HOST:PORT"),
+            ("1=:7101", "HOST:PORT"),
+            ("1=a:70000", "a:70000"),
+            ("1=a:1/b", "\"b\""),
+            ("2=a:1,3=b:1", "--peer 2=HOST:PORT --peer 3=HOST:PORT"),
+            ("2=a:1 3=b:1", "--peer once for each"),
+            ("2=a:1,b:1", "not a list"),
+            ("2=http://a:1", "write a:1"),
+            ("2=0.0.0.0:1", "--listen-host"),
+            ("2=a:1/[::]:1", "cannot connect to [::]:1"),
+            ("2=a:0", "choose a port"),
+        ] {
+            let error = text.parse::<Member>().unwrap_err();
+            assert!(error.contains(named), "{text}: {error}");
+        }
+    }
+}

@@ -1,0 +1,17 @@
+//! Reads the cluster's secret and the clients' password from files.
+
+use std::path::Path;
+
+use anyhow::Context as _;
+use oarlock_rpc::tcp::Secret;
+
+pub(crate) fn read_secret(file: &Path) -> anyhow::Result<Secret> {
+    let line = first_line_of(file, "secret")?;
+    line.trim().parse().with_context(|| format!("{} has none in its first line", file.display()))
+}
+
+pub(crate) fn first_line_of(file: &Path, what: &str) -> anyhow::Result<String> {
+    let text = std::fs::read_to_string(file)
+        .with_context(|| format!("cannot read the {what} in {}", file.display()))?;
+    Ok(text.lines().next().unwrap_or_default().to_owned())
+}

@@ -1,0 +1,52 @@
+//! The `--addr` flag of the subcommands that reach the store through a clerk.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use oarlock_kvserver::{Clerk, ClerkError};
+use oarlock_rpc::End;
+use oarlock_rpc::tcp::{EndOptions, TcpEnd};
+
+use super::member::check_address;
+use super::process::exit::{NoAnswer, UnknownResult};
+
+/// How long a command looks for a cluster that answers.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
+
+#[derive(Clone, clap::Args)]
+pub(crate) struct Servers {
+    /// The client addresses of some nodes; the others are not needed as long as these answer.
+    #[arg(
+        long,
+        value_delimiter = ',',
+        value_parser = check_address,
+        default_value = "127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003"
+    )]
+    addr: Vec<String>,
+}
+
+impl Servers {
+    pub(crate) fn with_clerk<T>(
+        &self,
+        call: impl FnOnce(&mut Clerk, Instant) -> Result<T, ClerkError>,
+    ) -> anyhow::Result<T> {
+        call(&mut self.clerk()?, Instant::now() + PATIENCE).map_err(|error| self.explain(&error))
+    }
+
+    pub(crate) fn clerk(&self) -> std::io::Result<Clerk> {
+        let ends = self.addr.iter().map(|address| {
+            Ok(Arc::new(TcpEnd::connect(EndOptions::client(address))?) as Arc<dyn End>)
+        });
+        ends.collect::<std::io::Result<_>>().map(Clerk::new)
+    }
+
+    /// The error with the addresses that were asked, and with its exit code.
+    pub(crate) fn explain(&self, error: &ClerkError) -> anyhow::Error {
+        let words = format!("asked {}: {error}", self.addr.join(", "));
+        match error {
+            ClerkError::NotExecuted => NoAnswer(words).into(),
+            ClerkError::UnknownResult => UnknownResult(words).into(),
+            _ => anyhow::Error::msg(words),
+        }
+    }
+}
