@@ -6,7 +6,7 @@
 //!   them are meant; [`course`]: what the course says of each.
 //! - [`schedule`]: what runs next; [`pool`]: the threads that run it; [`job`]: one run, as a process;
 //!   [`output`]: what that process printed.
-//! - [`tally`]: what the runs add up to; [`progress`], [`summary`] and [`page`]: how it is told.
+//! - [`tally`]: what the runs add up to; [`summary`] and [`page`]: how it is told.
 //! - [`mistakes`]: `lab mistakes`, which builds known mistakes into Raft; [`trace`]: `lab trace`, which shows a trace.
 
 mod binary;
@@ -17,7 +17,6 @@ mod mistakes;
 mod output;
 mod page;
 mod pool;
-mod progress;
 mod run;
 mod schedule;
 mod stats;

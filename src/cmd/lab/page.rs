@@ -3,8 +3,8 @@
 use super::course::{self, CourseParts, CourseTest, Sample};
 use super::job::Persister;
 use super::output::Work;
-use super::progress::clock;
 use super::tally::{CaseTally, PartTally, Tally};
+use crate::cmd::shared::progress::clock;
 
 use std::fs;
 use std::path::Path;

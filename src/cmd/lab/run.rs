@@ -12,13 +12,13 @@ use super::choose::{Test, choose};
 use super::job::{Case, Persister, Setting};
 use super::page::{Made, page, write_part};
 use super::pool::{Ended, work_off};
-use super::progress::Progress;
 use super::schedule::Schedule;
-use super::summary::summary;
+use super::summary::{failure_message, show_progress, summary};
 use super::tally::Tally;
 use super::{binary, course};
 use crate::cmd::shared::process::output;
 use crate::cmd::shared::process::signals::stop_requests;
+use crate::cmd::shared::progress::{ProgressReporter, Stream};
 
 /// Of a test that the course says nothing of.
 const EXPECTED_SECONDS: f64 = 10.0;
@@ -175,11 +175,14 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let schedule = Schedule::new(cases.iter().map(expected).collect(), args.times.get());
 
     let total = args.times.get().saturating_mul(cases.len() as u32);
-    let mut progress = Progress::new(total);
+    let progress = ProgressReporter::new(Stream::Stdout);
     let mut tally = Tally::new(cases.clone());
     let ended = work_off(&setting, &cases, &schedule, jobs, &stop_requests, |next, run| {
         tally.add(next, run);
-        progress.on_run(&tally, next, run);
+        if let Some(message) = failure_message(&cases[next.case], next.round, run) {
+            progress.print(&message);
+        }
+        show_progress(&progress, &tally, total);
     })?;
     progress.erase();
     let summary = summary(&tally, progress.elapsed(), &args.repeated_options());

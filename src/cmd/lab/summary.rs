@@ -2,12 +2,33 @@
 
 use std::time::Duration;
 
-use super::progress::clock;
+use super::job::{Case, Run, Verdict};
 use super::stats::Measurements;
 use super::tally::{CaseTally, Failure, PartTally, Tally};
 use crate::cmd::shared::process::table::aligned;
+use crate::cmd::shared::progress::{ProgressReporter, clock};
 
 const UNKNOWN: &str = "-";
+
+/// Updates the progress line after a run has been added to `tally`.
+pub(crate) fn show_progress(progress: &ProgressReporter, tally: &Tally, total: u32) {
+    let passed = tally.passed();
+    let failed = tally.failed();
+    let done = passed + failed;
+    let elapsed = clock(progress.elapsed());
+    let line = format!("{done} of {total} runs, {passed} passed, {failed} failed, {elapsed}");
+    progress.update_step(done, total, line);
+}
+
+/// The message that is printed as soon as a run fails. `None` if the run passed.
+pub(crate) fn failure_message(case: &Case, round: u32, run: &Run) -> Option<String> {
+    let Verdict::Failed { why, log } = &run.verdict else { return None };
+    let name = case.test.short();
+    let persister = case.persister.name();
+    let seconds = run.took.as_secs_f64();
+    let log = log.display();
+    Some(format!("FAILED {name} ({persister}, run {round}, {seconds:.1} s): {why}\n       {log}"))
+}
 
 /// The whole summary, as lines. To repeat a run takes `options` besides its persister and its seed.
 pub(crate) fn summary(tally: &Tally, elapsed: Duration, options: &str) -> String {
@@ -117,6 +138,13 @@ mod tests {
     use super::super::schedule::Next;
     use super::super::tally::tests::{case, failed, passed};
     use super::*;
+
+    #[test]
+    fn a_failure_names_its_test_its_reason_and_its_log() {
+        let case = case("raft_2a::x_2a", Persister::Memory);
+        let message = failure_message(&case, 7, &failed("no leader", 5)).unwrap();
+        assert_eq!(message, "FAILED x_2a (memory, run 7, 9.0 s): no leader\n       logs/5.log");
+    }
 
     #[test]
     fn tests_parts_and_logs() {

@@ -12,16 +12,17 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail, ensure};
 use crossbeam_channel::Receiver;
 use oarlock_mapreduce::engine::input::{self, InputFile, Packing, Split};
+use oarlock_mapreduce::job::rules::{Job, Task};
 use oarlock_mapreduce::job::{
     JobError, JobLog, JobOptions, Output, Program, Recipe, RunningJob, bars,
 };
 use oarlock_mapreduce::timeline;
 
-use super::progress::Progress;
 use super::several;
 use super::workspace::Workspace;
 use crate::cmd::shared::member::check_address;
 use crate::cmd::shared::process::{open_files, output, signals};
+use crate::cmd::shared::progress::{ProgressReporter, Stream, clock};
 use crate::cmd::shared::secret::read_secret;
 
 /// The text of one map task, unless there are fewer of these than [`TASKS_MIN`].
@@ -123,6 +124,27 @@ pub(super) fn run(args: &JobArgs, work: Work) -> anyhow::Result<()> {
     finish(args, workspace, job, &requests)
 }
 
+/// How far the job is. Only a terminal shows the time, so that a file gets no line without news.
+fn progress_line(job: &Job, progress: &ProgressReporter) -> String {
+    let done_of_all = |tasks: &[Task]| {
+        let done = tasks.iter().filter(|task| task.done().is_some()).count();
+        format!("{done} of {}", tasks.len())
+    };
+    let maps = done_of_all(job.maps());
+    let reduces = done_of_all(job.reduces());
+
+    let processes = job.processes().values();
+    let helpers = processes.filter(|process| process.address.is_some() && !process.is_gone);
+    let helpers = match helpers.count() {
+        0 => String::new(),
+        1 => ", 1 other process helps".to_owned(),
+        count => format!(", {count} other processes help"),
+    };
+
+    let line = format!("{maps} map tasks done, {reduces} reduce tasks{helpers}");
+    if progress.is_terminal() { format!("{line}, {}", clock(progress.elapsed())) } else { line }
+}
+
 /// Waits for the job, and hands its output over.
 fn finish(
     args: &JobArgs,
@@ -131,11 +153,11 @@ fn finish(
     requests: &Receiver<()>,
 ) -> anyhow::Result<()> {
     let state = job.progress().clone();
-    let mut progress = Progress::new();
+    let progress = ProgressReporter::new(Stream::Stderr);
     let has_ended = || state.look(|job| job.is_some_and(|job| job.end().is_some()));
     while !has_ended() && state.stopped().is_none() {
         if requests.try_recv().is_ok() {
-            progress.end();
+            progress.erase();
             job.abandon();
             if args.output.is_some() {
                 bail!("stopped; the same command goes on from here");
@@ -143,10 +165,10 @@ fn finish(
             bail!("stopped");
         }
         state.wait_for(Some(Instant::now() + LOOK_EVERY), |job| job.end().map(drop));
-        state.look(|job| job.map(|job| progress.tell(job)));
+        state.look(|job| job.map(|job| progress.update(|| progress_line(job, &progress))));
     }
     let ended = job.wait();
-    progress.end();
+    progress.erase();
     if let Some(path) = &args.timeline {
         let title = format!("oarlock mr, {}", args.files[0].display());
         let page = state.look(|job| timeline::page(&title, &job.map(bars).unwrap_or_default()));

@@ -3,12 +3,11 @@
 //! - [`count`]: counts words and fields, on all processors.
 //! - [`run`]: jobs of commands; [`index`]: the files that words are in; [`worker`]: helps with a job.
 //! - [`job`]: the course of a job, from its input to its output; [`workspace`]: the folders of both; [`several`]: a job with
-//!   several coordinators; [`progress`]: what is told meanwhile.
+//!   several coordinators.
 
 mod count;
 mod index;
 mod job;
-mod progress;
 mod run;
 mod several;
 mod worker;
@@ -17,6 +16,8 @@ mod workspace;
 use std::io::Write as _;
 
 use clap::Subcommand;
+
+use super::shared::progress::Stream;
 
 /// Count words and fields of files, or run commands over them, on all processors and on other machines.
 #[derive(clap::Args)]
@@ -48,6 +49,6 @@ pub(crate) fn run(args: Args) -> anyhow::Result<()> {
 /// What commands say on standard error comes as warnings. That connections of workers end is part of every job.
 fn start_logging() {
     env_logger::Builder::from_env(env_logger::Env::default().default_filter_or("error,JOB=warn"))
-        .format(|out, record| writeln!(out, "{}{}", progress::erase(), record.args()))
+        .format(|out, record| writeln!(out, "{}{}", Stream::Stderr.erase_sequence(), record.args()))
         .init();
 }

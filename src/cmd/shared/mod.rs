@@ -8,6 +8,7 @@ pub(crate) mod node_messages;
 pub(crate) mod node_process;
 pub(crate) mod node_service;
 pub(crate) mod process;
+pub(crate) mod progress;
 pub(crate) mod secret;
 pub(crate) mod servers;
 pub(crate) mod unauthenticated;

@@ -17,12 +17,13 @@ use super::choose::Test;
 use super::job::{Case, Persister, Run, Setting, Verdict};
 use super::page::write_part;
 use super::pool::{Ended, work_off};
-use super::progress::{Progress, clock};
 use super::run::{command_line, expected};
 use super::schedule::Schedule;
+use super::summary::show_progress;
 use super::tally::Tally;
 use crate::cmd::shared::process::output;
 use crate::cmd::shared::process::signals::stop_requests;
+use crate::cmd::shared::progress::{ProgressReporter, Stream, clock};
 
 /// What the suites say of a mistake they do not know: no test has found anything then.
 const NO_SUCH_MISTAKE: &str = "no such mistake";
@@ -101,7 +102,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let schedule = Schedule::new(cases.iter().map(expected).collect(), args.times.get());
 
     let total = args.times.get().saturating_mul(cases.len() as u32);
-    let mut progress = Progress::quiet(total);
+    let progress = ProgressReporter::new(Stream::Stdout);
     let mut tally = Tally::new(cases.clone());
     let mut found: Vec<Found> = cases.iter().map(|_| Found::default()).collect();
     let mut unknown = None;
@@ -116,7 +117,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
         }
         found[next.case].add(run);
         tally.add(next, run);
-        progress.on_run(&tally, next, run);
+        show_progress(&progress, &tally, total);
     });
     progress.erase();
     drop(fs::remove_dir_all(&logs));

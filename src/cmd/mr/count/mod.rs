@@ -2,21 +2,22 @@
 
 mod memory;
 mod output;
-mod progress;
 mod timeline;
 
 use std::fs;
 use std::io::IsTerminal as _;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use oarlock_mapreduce::engine::count::{self, Column, Counts, Keys, Options};
 use oarlock_mapreduce::engine::input::{self, STANDARD_INPUT};
 
 use self::output::Output;
-use self::progress::Progress;
 use self::timeline::Timeline;
+use crate::cmd::shared::progress::{ProgressReporter, Stream};
 
 /// Count words, lines or fields, as `sort | uniq -c` does, and faster.
 ///
@@ -79,7 +80,18 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<()> {
     }
     let output = Output::new(args.output.as_deref(), args.force)?;
     let files = input::expand(&args.files)?;
-    let progress = Progress::new(files.iter().filter_map(|file| file.bytes).sum());
+
+    // The length of a pipe is not known, and does not count.
+    let bytes_total: u64 = files.iter().filter_map(|file| file.bytes).sum();
+    let bytes_read = AtomicU64::new(0);
+    let progress = ProgressReporter::new(Stream::Stderr);
+    let on_read = |bytes| {
+        let read = bytes_read.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        if bytes_total > 0 {
+            progress.update(|| progress_line(read, bytes_total, progress.elapsed()));
+        }
+    };
+
     let timeline = Timeline::new();
     let defaults = Options::default();
     let counts = count::count(
@@ -89,16 +101,22 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<()> {
             threads: args.threads.map_or(defaults.threads, usize::from),
             memory: args.memory.unwrap_or(defaults.memory),
             folder: args.temporary.unwrap_or(defaults.folder),
-            on_read: &|bytes| progress.add(bytes),
+            on_read: &on_read,
             on_step: &|step| timeline.add(&step),
         },
     );
-    progress.end();
+    progress.erase();
     let written = write(&counts?, args.top, output);
     if let Some(path) = &args.timeline {
         fs::write(path, timeline.page()).with_context(|| path.display().to_string())?;
     }
     written
+}
+
+fn progress_line(bytes_read: u64, bytes_total: u64, elapsed: Duration) -> String {
+    let percent = bytes_read.min(bytes_total) * 100 / bytes_total;
+    let [read_mb, total_mb] = [bytes_read, bytes_total].map(|bytes| bytes / 1_000_000);
+    format!("{percent} %: read {read_mb} of {total_mb} MB in {} s", elapsed.as_secs())
 }
 
 fn write(counts: &Counts, top: Option<usize>, mut output: Output) -> anyhow::Result<()> {
@@ -155,6 +173,12 @@ fn delimiter(text: &str) -> Result<u8, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_progress_line_says_how_much_was_read() {
+        let line = progress_line(500_000_000, 2_000_000_000, Duration::from_millis(3900));
+        assert_eq!(line, "25 %: read 500 of 2000 MB in 3 s");
+    }
 
     #[test]
     fn paths_into_json_are_written_in_three_ways() {
