@@ -59,9 +59,10 @@ struct EmbeddingPage;
 pub use node::Node;
 pub use oarlock_raft::{
     Change, ChangeError, ChangeState, Cluster, Configuration, Entry, EntryId, Frozen,
-    HandOverError, Index, Leadership, LeaseReads, OpenError, Options, PeerId, PeerStatus, Peers,
-    Raft, ReadError, Replicated, ReplicatedOptions, RestoreError, RoleName, Room, Snapshot,
-    SnapshotError, StateMachine, Status, Stopped, SubmitError, TakeSnapshotError, Term,
+    HandOverError, Index, Leadership, LeadershipTransferError, LeaseReads, OpenError, Options,
+    PeerId, PeerStatus, Peers, Raft, ReadError, Replicated, ReplicatedOptions, RestoreError,
+    RoleName, Room, Snapshot, SnapshotError, StateMachine, Status, Stopped, SubmitError,
+    TakeSnapshotError, Term,
 };
 pub use oarlock_rpc::codec::{self, CodecError, Wire};
 pub use oarlock_rpc::tcp::Secret;

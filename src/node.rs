@@ -68,7 +68,7 @@ impl<M: StateMachine<Output: Wire>> Node<M> {
 
 impl<M: StateMachine> Node<M> {
     /// Stops the node and waits for all its threads (so not from a callback); callers that wait get an error. If it may lead,
-    /// [`hand_over`](Replicated::hand_over) before spares clients an election time-out.
+    /// [`transfer_leadership`](Replicated::transfer_leadership) before spares clients an election time-out.
     pub fn stop(&self) {
         self.server.shutdown();
         self.replicated.kill();

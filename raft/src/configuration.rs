@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use oarlock_rpc::codec::{self, CodecError, Wire};
-use oarlock_storage::{DirectoryId, Entry, EntryId, SnapshotMeta};
+use oarlock_storage::{Entry, EntryId, SnapshotMeta, StorageId};
 use serde::{Deserialize, Serialize};
 
 use crate::mistake;
@@ -30,9 +30,11 @@ pub struct Configuration {
     addresses: BTreeMap<PeerId, String>,
     /// Former voters. Their ids are never given to other peers.
     retired: BTreeSet<PeerId>,
-    /// The directory of each voter that has been heard: what another says counts for nothing (`rules/memory.rs`).
-    seats: BTreeMap<PeerId, DirectoryId>,
-    founding: Founding,
+    /// The directory of each voter that has been heard: what another says counts for nothing (`rules/storage_identity.rs`).
+    #[serde(rename = "seats")]
+    storage_ids: BTreeMap<PeerId, StorageId>,
+    #[serde(rename = "founding")]
+    bootstrap: Bootstrap,
 }
 
 impl Wire for Configuration {
@@ -42,20 +44,20 @@ impl Wire for Configuration {
 
 /// How a cluster came to be: by the election of its first leader, whose directory gives it its number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Founding {
+pub(crate) struct Bootstrap {
     /// 0 if there was none yet, or before clusters had one.
     number: u64,
     /// Whether the first leader's first entry is committed.
     is_done: bool,
 }
 
-impl Founding {
+impl Bootstrap {
     /// Of all clusters founded before that was written down.
-    const FORMER: Self = Self { number: 0, is_done: true };
+    const LEGACY: Self = Self { number: 0, is_done: true };
 
     /// The leader with this directory founds a cluster.
-    pub(crate) fn begun(directory: DirectoryId) -> Self {
-        Self { number: directory.0, is_done: false }
+    pub(crate) fn begun(storage_id: StorageId) -> Self {
+        Self { number: storage_id.0, is_done: false }
     }
 
     pub(crate) fn done(self) -> Self {
@@ -80,7 +82,7 @@ impl Founding {
 
 /// A configuration as Oarlock 0.1 wrote it.
 #[derive(Serialize, Deserialize)]
-struct Former {
+struct ConfigurationV2 {
     voters: BTreeSet<PeerId>,
     outgoing: BTreeSet<PeerId>,
     learners: BTreeSet<PeerId>,
@@ -88,15 +90,15 @@ struct Former {
     retired: BTreeSet<PeerId>,
 }
 
-impl Wire for Former {
+impl Wire for ConfigurationV2 {
     const SCHEMA: u8 = 2;
 }
 
-impl From<Former> for Configuration {
-    fn from(former: Former) -> Self {
-        let Former { voters, outgoing, learners, addresses, retired } = former;
-        let (seats, founding) = (BTreeMap::new(), Founding::FORMER);
-        Self { voters, outgoing, learners, addresses, retired, seats, founding }
+impl From<ConfigurationV2> for Configuration {
+    fn from(former: ConfigurationV2) -> Self {
+        let ConfigurationV2 { voters, outgoing, learners, addresses, retired } = former;
+        let (storage_ids, bootstrap) = (BTreeMap::new(), Bootstrap::LEGACY);
+        Self { voters, outgoing, learners, addresses, retired, storage_ids, bootstrap }
     }
 }
 
@@ -222,7 +224,7 @@ impl Configuration {
         if voters != self.voters {
             next.outgoing = std::mem::replace(&mut next.voters, voters);
         }
-        next.forget_strangers();
+        next.forget_non_members();
         next
     }
 
@@ -231,55 +233,55 @@ impl Configuration {
         let mut next = self.clone();
         next.retired.extend(self.outgoing.difference(&self.voters));
         next.outgoing.clear();
-        next.forget_strangers();
+        next.forget_non_members();
         next
     }
 
-    fn forget_strangers(&mut self) {
+    fn forget_non_members(&mut self) {
         let members = self.members();
         self.addresses.retain(|peer, _| members.contains(peer));
         let (voters, outgoing) = (&self.voters, &self.outgoing);
-        self.seats.retain(|peer, _| voters.contains(peer) || outgoing.contains(peer));
+        self.storage_ids.retain(|peer, _| voters.contains(peer) || outgoing.contains(peer));
     }
 
-    pub(crate) fn founding(&self) -> Founding {
-        self.founding
+    pub(crate) fn bootstrap(&self) -> Bootstrap {
+        self.bootstrap
     }
 
-    pub(crate) fn with_founding(&self, founding: Founding) -> Self {
-        Self { founding, ..self.clone() }
+    pub(crate) fn with_bootstrap(&self, bootstrap: Bootstrap) -> Self {
+        Self { bootstrap, ..self.clone() }
     }
 
     /// This configuration with these directories in the seats of voters that have none.
-    pub(crate) fn with_seats(&self, directories: &BTreeMap<PeerId, DirectoryId>) -> Self {
+    pub(crate) fn with_storage_ids(&self, storage_ids: &BTreeMap<PeerId, StorageId>) -> Self {
         let mut next = self.clone();
-        for (&peer, &directory) in directories.iter().filter(|(peer, _)| self.is_voter(**peer)) {
-            next.seats.entry(peer).or_insert(directory);
+        for (&peer, &storage_id) in storage_ids.iter().filter(|(peer, _)| self.is_voter(**peer)) {
+            next.storage_ids.entry(peer).or_insert(storage_id);
         }
         next
     }
 
     /// Whether any voter's directory is named.
-    pub(crate) fn has_seats(&self) -> bool {
-        !self.seats.is_empty()
+    pub(crate) fn has_storage_ids(&self) -> bool {
+        !self.storage_ids.is_empty()
     }
 
     /// Whether every voter's directory is named.
     #[cfg(feature = "simulation")]
-    pub(crate) fn is_fully_seated(&self) -> bool {
-        self.voters.iter().chain(&self.outgoing).all(|peer| self.seats.contains_key(peer))
+    pub(crate) fn has_all_storage_ids(&self) -> bool {
+        self.voters.iter().chain(&self.outgoing).all(|peer| self.storage_ids.contains_key(peer))
     }
 
     /// Whether `peer` votes with this directory.
-    pub(crate) fn is_seated(&self, peer: PeerId, directory: DirectoryId) -> bool {
-        self.is_voter(peer) && self.seats.get(&peer) == Some(&directory)
+    pub(crate) fn has_storage_id(&self, peer: PeerId, storage_id: StorageId) -> bool {
+        self.is_voter(peer) && self.storage_ids.get(&peer) == Some(&storage_id)
     }
 
     /// Whether `peer` is a voter that was never heard, and may have had this directory all the time. In a cluster from
     /// before there were seats, a directory made since is in the place of a lost one.
-    pub(crate) fn may_take_seat(&self, peer: PeerId, directory: DirectoryId) -> bool {
-        let is_of_this_time = directory.is_former() == (self.founding == Founding::FORMER);
-        self.is_voter(peer) && !self.seats.contains_key(&peer) && is_of_this_time
+    pub(crate) fn may_record_storage_id(&self, peer: PeerId, storage_id: StorageId) -> bool {
+        let is_of_this_time = storage_id.is_former() == (self.bootstrap == Bootstrap::LEGACY);
+        self.is_voter(peer) && !self.storage_ids.contains_key(&peer) && is_of_this_time
     }
 
     /// The sets a majority is needed of; a cluster without voters decides nothing.
@@ -295,8 +297,8 @@ impl Configuration {
 
     /// Reads what [`Self::encode`] wrote, and checks the numbered invariants.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        let found: Self = if bytes.first() == Some(&Former::SCHEMA) {
-            codec::decode::<Former>(bytes)?.into()
+        let found: Self = if bytes.first() == Some(&ConfigurationV2::SCHEMA) {
+            codec::decode::<ConfigurationV2>(bytes)?.into()
         } else {
             codec::decode(bytes)?
         };
@@ -304,7 +306,7 @@ impl Configuration {
         let apart = found.learners.iter().all(|&peer| !found.is_voter(peer));
         let has_voters = !found.voters.is_empty() || members.is_empty();
         let known = found.addresses.keys().all(|peer| members.contains(peer))
-            && found.seats.keys().all(|&peer| found.is_voter(peer));
+            && found.storage_ids.keys().all(|&peer| found.is_voter(peer));
         if apart && has_voters && known && found.retired.is_disjoint(&members) {
             return Ok(found);
         }
@@ -367,7 +369,7 @@ pub fn first_of_new_cluster(
     let new = Configuration {
         retired: &old.members() | &old.retired,
         // The new directory, which is made next, takes the seat when it starts.
-        founding: Founding::begun(DirectoryId::of_new()).done(),
+        bootstrap: Bootstrap::begun(StorageId::of_new()).done(),
         ..Configuration::of_voters_at(BTreeMap::from([(first, address)]))
     };
     let base = snapshot.map_or(EntryId::default(), |meta| meta.last_included);

@@ -191,7 +191,7 @@ pub(crate) fn leader_is(leader: Option<PeerId>) -> String {
 /// What a thread ends with after a panic in the embedder's code: its state machine, or a callback. Such a panic stops the
 /// peer, and [`Stopped`] says what it said. It is not raised again where the peer is dropped, since that would end a program
 /// that may go on without it. A panic in the peer's own threads is a mistake in this crate, and is raised again there.
-pub(crate) struct OfStateMachine(pub(crate) Box<dyn Any + Send>);
+pub(crate) struct StateMachinePanic(pub(crate) Box<dyn Any + Send>);
 
 /// The message that `panic` was raised with.
 pub(crate) fn text_of(panic: &(dyn Any + Send)) -> &str {

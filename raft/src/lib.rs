@@ -12,7 +12,6 @@
 //! **Boundary:** nothing here knows what a command means, which network carries the messages, or
 //! what a disk looks like.
 
-mod card;
 mod change;
 mod cluster;
 mod configuration;
@@ -25,6 +24,7 @@ mod mistake;
 mod mutation;
 mod options;
 mod peer;
+mod peer_header;
 mod raft;
 mod released;
 mod replicated;
@@ -42,14 +42,16 @@ pub use cluster::{Cluster, Connect, Peers};
 pub use configuration::{Configuration, NewClusterError, first_of_new_cluster};
 pub use error::{OpenError, ReadError, RestoreError, SnapshotError, Stopped, SubmitError};
 pub use options::{LeaseReads, Options};
-pub use raft::{ApplyMsg, HandOverError, Holdings, PeerStatus, Raft, RoleName, Start, Status};
-pub use released::{ReadBy, Vouch};
+pub use raft::{
+    ApplyMsg, CommittedState, LeadershipTransferError, PeerStatus, Raft, RoleName, Start, Status,
+};
+pub use released::{HandOverError, Holdings, ReadBy, Trouble, Vouch};
 #[doc(hidden)]
 pub use replicated::{COMMAND_ADVICE, ONCE_MAGIC};
 pub use replicated::{
     Frozen, Leadership, Replicated, ReplicatedOptions, Room, StateMachine, TakeSnapshotError,
 };
-pub use rules::Trouble;
+pub use rules::HealthIssue;
 pub use types::{Entry, EntryId, EntryKind, Index, Part, PeerId, Snapshot, SnapshotMeta, Term};
 
 #[cfg(feature = "mistakes")]

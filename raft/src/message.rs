@@ -28,7 +28,7 @@ pub(crate) struct RequestVoteArgs {
     pub pre_vote: bool,
     /// The leader asked for this candidacy: to be listened to though that leader is alive
     /// (dissertation 4.2.3).
-    pub handed_over: bool,
+    pub is_transfer: bool,
     /// The candidate's term; of a pre-vote, the term it would campaign in.
     pub term: Term,
     /// The candidate.

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use oarlock_storage::{Batch, DirectoryId, Entry, HardState, SnapshotMeta, StagedSnapshot};
+use oarlock_storage::{Batch, Entry, HardState, SnapshotMeta, StagedSnapshot, StorageId};
 
 use crate::mistake;
 use crate::types::Index;
@@ -44,7 +44,7 @@ pub(crate) enum WriteStep {
     /// Make a snapshot of this peer's own state current.
     Compact(StagedSnapshot),
     /// Give the directory another number: it is not the one that others know.
-    Renumber(DirectoryId),
+    SetStorageId(StorageId),
 }
 
 /// Everything queued at one moment, and the last mutation in it.

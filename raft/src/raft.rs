@@ -2,13 +2,13 @@
 //! `kill`.
 
 mod apply_channel;
-mod holdings;
+mod committed_state;
 mod leadership_transfer;
 mod membership;
 
 pub use apply_channel::ApplyMsg;
-pub use holdings::Holdings;
-pub use leadership_transfer::HandOverError;
+pub use committed_state::CommittedState;
+pub use leadership_transfer::LeadershipTransferError;
 
 use std::fmt;
 use std::panic::resume_unwind;
@@ -22,10 +22,9 @@ use oarlock_rpc::{End, ReplySlot, Service, UnknownMethod};
 use oarlock_storage::{Payload, Persister, Recovered, SnapshotStage};
 
 use self::apply_channel::ChannelSink;
-use crate::card::Card;
 use crate::cluster::{Cluster, Peers};
 use crate::configuration::Configuration;
-use crate::error::OfStateMachine;
+use crate::error::StateMachinePanic;
 use crate::error::{OpenError, SnapshotError, Stopped};
 use crate::message::{
     APPEND_ENTRIES, AppendEntriesArgs, INSTALL_SNAPSHOT, InstallSnapshotArgs, REQUEST_VOTE,
@@ -39,7 +38,8 @@ use crate::peer::log_writer::{LogWriter, log_writer_thread};
 use crate::peer::members::Members;
 use crate::peer::replication::replication_thread;
 use crate::peer::threads::spawn;
-use crate::rules::{Role, Rules, Trouble};
+use crate::peer_header::PeerHeader;
+use crate::rules::{HealthIssue, Role, Rules};
 use crate::types::{Index, PeerId, Term};
 
 /// What [`Raft::start`] found.
@@ -94,7 +94,7 @@ pub struct Status {
     /// The configuration in force: the latest in the log, committed or not.
     pub configuration: Configuration,
     /// What keeps this peer from taking part in its cluster, if anything does.
-    pub trouble: Option<Trouble>,
+    pub trouble: Option<HealthIssue>,
     /// The other members, as a leader knows them; empty at any other peer.
     pub peers: Vec<PeerStatus>,
 }
@@ -168,7 +168,7 @@ impl Raft {
         let Cluster { initial, connect } = cluster;
         let now = Shared::now();
         let mut rules = Rules::recovered(me, initial, recovered, options, now)?;
-        rules.sits_in(persister.directory(), now);
+        rules.set_storage_id(persister.directory(), now);
         let stage = persister.snapshot_stage();
         let writer = LogWriter::new(persister);
         let shared = Shared::new(rules);
@@ -294,7 +294,7 @@ impl Inner {
     fn end(&self, raises_all: bool) {
         self.shared.stop(Stopped::killed());
         let Err(panic) = self.shared.join_threads() else { return };
-        match panic.downcast::<OfStateMachine>() {
+        match panic.downcast::<StateMachinePanic>() {
             _ if thread::panicking() => {}
             Ok(panic) if raises_all => resume_unwind(panic.0),
             Ok(_) => {}
@@ -336,7 +336,7 @@ fn status_of(rules: &Rules, now: std::time::Instant) -> Status {
         has_room: rules.has_room(),
         write_takes: rules.write_takes(),
         configuration: rules.configuration().clone(),
-        trouble: rules.trouble(),
+        trouble: rules.health_issue(),
         peers,
     }
 }
@@ -348,28 +348,29 @@ struct RaftService {
 
 impl Service for RaftService {
     fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
-        let Some((args, card)) = Card::split(args) else {
+        let Some((args, header)) = PeerHeader::split(args) else {
             log::warn!(target: "NETW", "{method}: a message of another build");
             return Ok(());
         };
-        let (shared, card) = (&self.shared, &card);
+        let (shared, header) = (&self.shared, &header);
         if method == APPEND_ENTRIES.name {
             let args = decode::<AppendEntriesArgs>(method, args);
             if let Some(args) = args.filter(AppendEntriesArgs::is_well_formed) {
-                shared.answer(reply, |rules, now| rules.answer_append_entries((args, card), now));
+                shared.answer(reply, |rules, now| rules.answer_append_entries((args, header), now));
             }
         } else if method == REQUEST_VOTE.name {
             if let Some(args) = decode::<RequestVoteArgs>(method, args) {
-                shared.answer(reply, |rules, now| rules.answer_request_vote((args, card), now));
+                shared.answer(reply, |rules, now| rules.answer_request_vote((args, header), now));
             }
         } else if method == TIMEOUT_NOW.name {
             if let Some(args) = decode::<TimeoutNowArgs>(method, args) {
-                shared.answer(reply, |rules, now| rules.answer_timeout_now((args, card), now));
+                shared.answer(reply, |rules, now| rules.answer_timeout_now((args, header), now));
             }
         } else if method == INSTALL_SNAPSHOT.name {
             let args = decode::<InstallSnapshotArgs>(method, args);
             if let Some(args) = args.filter(|args| args.configuration().is_ok()) {
-                shared.answer(reply, |rules, now| rules.answer_install_snapshot((args, card), now));
+                shared
+                    .answer(reply, |rules, now| rules.answer_install_snapshot((args, header), now));
             }
         } else {
             return Err(UnknownMethod(method.to_owned()));

@@ -1,12 +1,21 @@
 //! Names that programs written for earlier versions use, each in terms of its successor.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
-use crate::error::ReadError;
+use crate::error::{ReadError, Stopped};
+use crate::raft::{CommittedState, LeadershipTransferError, Raft};
 use crate::replicated::Replicated;
 use crate::replicated::state_machine::StateMachine;
 use crate::rules::Rules;
 use crate::types::{EntryId, Index, PeerId, Term};
+
+// Re-exports, because `use Trouble::*` does not work through a type alias.
+#[doc(no_inline)]
+pub use crate::raft::{CommittedState as Holdings, LeadershipTransferError as HandOverError};
+#[doc(no_inline)]
+pub use crate::rules::HealthIssue as Trouble;
 
 /// What a peer said of itself when it passed a read on to the leader. Without effect: a leader asks a majority whether it still
 /// leads before it serves any read.
@@ -29,7 +38,42 @@ pub enum ReadBy<'a, M> {
     Voucher,
 }
 
+impl Raft {
+    /// The former name of [`transfer_leadership`](Self::transfer_leadership).
+    pub fn hand_over(&self, timeout: Duration) -> Result<PeerId, LeadershipTransferError> {
+        self.transfer_leadership(timeout)
+    }
+
+    /// The former name of [`transfer_leadership_to`](Self::transfer_leadership_to).
+    pub fn hand_over_to(
+        &self,
+        successor: PeerId,
+        timeout: Duration,
+    ) -> Result<PeerId, LeadershipTransferError> {
+        self.transfer_leadership_to(successor, timeout)
+    }
+
+    /// The former name of [`committed_state`](Self::committed_state).
+    pub fn holdings(&self, at_least: Index) -> Result<Option<CommittedState>, Stopped> {
+        self.committed_state(at_least)
+    }
+}
+
 impl<M: StateMachine> Replicated<M> {
+    /// The former name of [`transfer_leadership`](Self::transfer_leadership).
+    pub fn hand_over(&self, timeout: Duration) -> Result<PeerId, LeadershipTransferError> {
+        self.transfer_leadership(timeout)
+    }
+
+    /// The former name of [`transfer_leadership_to`](Self::transfer_leadership_to).
+    pub fn hand_over_to(
+        &self,
+        successor: PeerId,
+        timeout: Duration,
+    ) -> Result<PeerId, LeadershipTransferError> {
+        self.transfer_leadership_to(successor, timeout)
+    }
+
     /// This peer, its term and what it has applied; and the leader, as far as this peer knows.
     #[deprecated(note = "use `leader`")]
     pub fn vouch(&self) -> (Vouch, Option<PeerId>) {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{anyhow, bail};
-use oarlock::storage::inspect::{self, Record, Remains, Repaired};
+use oarlock::storage::inspect::{self, Record, Repaired, Salvage};
 use oarlock::storage::{Identity, StorageError};
 use oarlock_raft::{PeerId, first_of_new_cluster};
 use oarlock_shards::node::{FIRST, Replayed, group_dirs};
@@ -94,8 +94,8 @@ fn verify(dir: &Path) -> anyhow::Result<()> {
     }
     match report.refusal {
         Some(refusal) => {
-            if let Ok(remains) = Remains::read(dir) {
-                say(format_args!("what can be saved ends with entry {}", remains.last()))?;
+            if let Ok(salvage) = Salvage::read(dir) {
+                say(format_args!("what can be saved ends with entry {}", salvage.last()))?;
             }
             // In the words of a node that is started here.
             bail!(refusal)
@@ -144,16 +144,16 @@ fn new_cluster(dir: &Path, first: &Member) -> anyhow::Result<()> {
     let Some(client_addr) = &first.client_addr else {
         bail!("say where it listens for clients as well: {first}/HOST:PORT");
     };
-    let mut remains = Remains::read(dir)?;
-    let groups = merge_groups(&mut remains)?;
-    let former = (PeerId(remains.identity.node_id), remains.current_term);
-    let snapshot = remains.snapshot.as_ref().map(|snapshot| &snapshot.meta);
+    let mut salvage = Salvage::read(dir)?;
+    let groups = merge_groups(&mut salvage)?;
+    let former = (PeerId(salvage.identity.node_id), salvage.current_term);
+    let snapshot = salvage.snapshot.as_ref().map(|snapshot| &snapshot.meta);
     let new = (PeerId(first.id), first.address());
-    let entry = first_of_new_cluster(former, snapshot, &remains.entries, new)?;
-    remains.current_term = entry.id.term;
-    remains.entries.push(entry);
-    let identity = Identity { cluster_id: unlike(remains.identity.cluster_id), node_id: first.id };
-    let done = remains.put_in_place(identity)?;
+    let entry = first_of_new_cluster(former, snapshot, &salvage.entries, new)?;
+    salvage.current_term = entry.id.term;
+    salvage.entries.push(entry);
+    let identity = Identity { cluster_id: unlike(salvage.identity.cluster_id), node_id: first.id };
+    let done = salvage.put_in_place(identity)?;
     tell(&done)?;
     if groups > 1 {
         say(format_args!("{groups} groups are one now; `oarlock group add` makes more again"))?;
@@ -184,22 +184,22 @@ fn new_cluster(dir: &Path, first: &Member) -> anyhow::Result<()> {
 }
 
 /// Takes the keys of the directory's further groups into `first`. Returns how many groups there were.
-fn merge_groups(first: &mut Remains) -> anyhow::Result<usize> {
+fn merge_groups(first: &mut Salvage) -> anyhow::Result<usize> {
     let dirs = group_dirs(first.dir());
     if dirs.is_empty() {
         return Ok(1);
     }
-    let replay = |group, remains: &Remains| {
+    let replay = |group, salvage: &Salvage| {
         remark(format_args!("reading {group}"));
-        Replayed::new(group, remains.snapshot.as_ref(), &remains.entries)
-            .map_err(|why| anyhow!("{}: {why}; nothing was changed", remains.dir().display()))
+        Replayed::new(group, salvage.snapshot.as_ref(), &salvage.entries)
+            .map_err(|why| anyhow!("{}: {why}; nothing was changed", salvage.dir().display()))
     };
     let mut others = Vec::new();
     for (&group, dir) in &dirs {
-        match Remains::read(dir) {
-            Ok(remains) => {
-                others.push(replay(group, &remains)?);
-                first.given_up.extend(remains.given_up.iter().map(|of| format!("{group}: {of}")));
+        match Salvage::read(dir) {
+            Ok(salvage) => {
+                others.push(replay(group, &salvage)?);
+                first.given_up.extend(salvage.given_up.iter().map(|of| format!("{group}: {of}")));
             }
             // This member had received nothing yet, or nothing of it can be read.
             Err(why @ StorageError::Foreign { .. }) => first.given_up.push(why.to_string()),

@@ -12,7 +12,7 @@ use crossbeam_channel::{Receiver, bounded, never, select, tick};
 use oarlock::{Site, SiteOptions};
 use oarlock_kvserver::resp::{FrontEnd, OtherProtocol, RespListener, RespOptions};
 use oarlock_kvserver::{KvOptions, KvServer};
-use oarlock_raft::{HandOverError, Options, PeerId, Stopped};
+use oarlock_raft::{LeadershipTransferError, Options, PeerId, Stopped};
 use oarlock_rpc::Router;
 use oarlock_rpc::tcp::{FIRST_BYTE, Identity, Secret, ServerOptions, TcpServer};
 use oarlock_shards::node::ShardedNode;
@@ -62,10 +62,10 @@ pub(crate) struct Args {
     /// or not a node answers there.
     #[arg(long, value_name = "HOST:PORT", value_parser = check_address, conflicts_with = "peers")]
     join: Option<String>,
-    /// The cluster is founded already: with an empty directory, this node has lost its own, waits for a leader, and helps
-    /// to found no other.
-    #[arg(long)]
-    founded: bool,
+    /// Never bootstrap a new cluster: the cluster exists already. If this node's directory is
+    /// empty, the node waits for a leader.
+    #[arg(long, alias = "founded")]
+    no_bootstrap: bool,
     /// Tells this cluster from others; by default taken from the directory, or made of the members.
     #[arg(long)]
     cluster_id: Option<u64>,
@@ -183,7 +183,7 @@ fn wait_for_end(groups: &ShardedNode, args: &Args, requests: &Receiver<()>) -> a
         select! {
             recv(requests) -> _ => {
                 log::info!("told to stop");
-                hand_over(kv);
+                transfer_leadership(kv);
                 groups.hand_over();
                 return Ok(());
             }
@@ -283,7 +283,7 @@ fn kv_options(args: &Args, client_addrs: BTreeMap<PeerId, String>) -> KvOptions 
         log::warn!(target: "CLNT", "--lease-reads has no effect: a leader always asks the other nodes before it answers a read");
     }
     KvOptions {
-        raft: Options { may_found: !args.founded, ..Options::default() },
+        raft: Options { may_found: !args.no_bootstrap, ..Options::default() },
         client_addrs,
         forward: true,
         snapshot_log_bytes: Some(args.snapshot_log_bytes),
@@ -301,10 +301,10 @@ fn write_stages() {
 }
 
 /// Lets another node lead before this one stops, so that clients hardly notice.
-fn hand_over(kv: &KvServer) {
-    match kv.replicated().hand_over(HAND_OVER_TIMEOUT) {
+fn transfer_leadership(kv: &KvServer) {
+    match kv.replicated().transfer_leadership(HAND_OVER_TIMEOUT) {
         Ok(leader) => log::info!("node {leader} leads now"),
-        Err(HandOverError::NotLeader { .. }) => {}
+        Err(LeadershipTransferError::NotLeader { .. }) => {}
         Err(error) => log::info!("leadership is not passed on: {error}"),
     }
 }

@@ -39,7 +39,6 @@
 //! ```
 
 mod bytes;
-mod directory_id;
 mod disk;
 mod entry;
 mod error;
@@ -51,11 +50,11 @@ mod memory;
 mod payload;
 mod persister;
 mod snapshot;
+mod storage_id;
 #[cfg(test)]
 mod tests;
 
 pub use bytes::SnapshotBytes;
-pub use directory_id::DirectoryId;
 pub use disk::{DiskOptions, DiskPersister};
 pub use entry::{Entry, EntryId, HardState};
 pub use error::StorageError;
@@ -69,3 +68,6 @@ pub use memory::{MemoryPersister, MemoryRoom};
 pub use payload::Payload;
 pub use persister::{Batch, Persister, Recovered, SnapshotStage, SnapshotWriter, StagedSnapshot};
 pub use snapshot::{Part, Snapshot, SnapshotMeta};
+pub use storage_id::StorageId;
+/// The former name of [`StorageId`].
+pub use storage_id::StorageId as DirectoryId;

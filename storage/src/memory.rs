@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 
 use crate::log_shape::LogShape;
 use crate::{
-    Batch, DirectoryId, Entry, Part, Persister, Recovered, Snapshot, SnapshotMeta, SnapshotStage,
-    SnapshotWriter, StagedSnapshot, StorageError,
+    Batch, Entry, Part, Persister, Recovered, Snapshot, SnapshotMeta, SnapshotStage,
+    SnapshotWriter, StagedSnapshot, StorageError, StorageId,
 };
 
 /// Durable state that lives as long as its handles.
@@ -27,7 +27,7 @@ struct State {
     snapshot: Option<Snapshot>,
     loaded: bool,
     room: MemoryRoom,
-    directory: DirectoryId,
+    directory: StorageId,
 }
 
 /// How much room a persister in memory pretends to have.
@@ -45,7 +45,7 @@ pub enum MemoryRoom {
 impl MemoryPersister {
     /// An empty one: term 0, no vote, no log, no snapshot.
     pub fn new() -> Self {
-        let state = State { directory: DirectoryId::of_new(), ..State::default() };
+        let state = State { directory: StorageId::of_new(), ..State::default() };
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
@@ -163,11 +163,11 @@ impl Persister for MemoryPersister {
         true
     }
 
-    fn directory(&self) -> DirectoryId {
+    fn directory(&self) -> StorageId {
         self.state.lock().directory
     }
 
-    fn renumber(&mut self, directory: DirectoryId) -> Result<(), StorageError> {
+    fn renumber(&mut self, directory: StorageId) -> Result<(), StorageError> {
         self.state.lock().directory = directory;
         Ok(())
     }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::{DirectoryId, Entry, HardState, Part, Snapshot, SnapshotMeta, StorageError};
+use crate::{Entry, HardState, Part, Snapshot, SnapshotMeta, StorageError, StorageId};
 
 /// A peer's durable state, owned by its log writer: the one thread that changes it.
 ///
@@ -73,12 +73,12 @@ pub trait Persister: Send {
 
     /// The random number of this state. Other peers notice by it that a peer has lost its state. Default: none, and then they
     /// do not notice.
-    fn directory(&self) -> DirectoryId {
-        DirectoryId::default()
+    fn directory(&self) -> StorageId {
+        StorageId::default()
     }
 
     /// Gives the state another number, durably, because it has lost entries or votes that it had acknowledged.
-    fn renumber(&mut self, directory: DirectoryId) -> Result<(), StorageError> {
+    fn renumber(&mut self, directory: StorageId) -> Result<(), StorageError> {
         let _ = directory;
         Ok(())
     }

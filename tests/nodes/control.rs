@@ -55,11 +55,11 @@ fn a_node_hears_when_it_begins_and_ceases_to_lead() {
     let (mut of_old, mut of_new) = (old.leadership(), new.leadership());
     let (term, _) = old.leader();
     assert_eq!(of_old.next(), Some(Some(term)));
-    assert_eq!(old.hand_over_to(others[1], LONG), Ok(others[1]));
+    assert_eq!(old.transfer_leadership_to(others[1], LONG), Ok(others[1]));
     assert_eq!(of_old.next(), Some(None));
     let later = of_new.next().flatten().expect("it leads");
     assert!(later > term);
-    assert_eq!(new.hand_over_to(others[1], LONG), Ok(others[1]), "it leads already");
+    assert_eq!(new.transfer_leadership_to(others[1], LONG), Ok(others[1]), "it leads already");
     std::thread::scope(|scope| {
         let waits = scope.spawn(|| of_new.collect::<Vec<_>>());
         new.stop();

@@ -175,7 +175,7 @@ fn commands_go_on_while_leadership_is_passed_on() {
         for _ in 0..10 {
             let (leader, _) = cluster.leader();
             // Another node may lead by now.
-            let _ = cluster.nodes[&leader].hand_over(LONG);
+            let _ = cluster.nodes[&leader].transfer_leadership(LONG);
         }
         is_over.store(true, Ordering::Relaxed);
         puts.into_iter().map(|put| put.join().unwrap()).sum()
@@ -226,7 +226,7 @@ fn each_command_is_executed_once_though_leaders_go() {
             let (_, leader) = asked.wait_for_leader((0, None), Instant::now() + LONG);
             let leader = leader.expect("a leader in time");
             if leader == PeerId(1) {
-                let _ = asked.hand_over(LONG);
+                let _ = asked.transfer_leadership(LONG);
                 continue;
             }
             drop(cluster.nodes.remove(&leader));

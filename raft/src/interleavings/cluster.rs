@@ -138,7 +138,7 @@ pub(super) fn member_leaves() {
 }
 
 /// The leader passes its leadership on while a command comes, and perhaps is killed meanwhile.
-pub(super) fn hands_over(with_kill: bool) {
+pub(super) fn transfers_leadership(with_kill: bool) {
     let pair = Pair::start(Disk::slow);
     let leader = pair.leader();
     let told = Told::default();
@@ -148,14 +148,14 @@ pub(super) fn hands_over(with_kill: bool) {
         move || leader.submit_with(&Append(1), |_| tell())
     });
     let old = leader.status().id;
-    let hand_over = thread::spawn({
+    let transfer_leadership = thread::spawn({
         let leader = leader.clone();
-        move || leader.raft().hand_over(NEVER)
+        move || leader.raft().transfer_leadership(NEVER)
     });
     if with_kill {
         leader.kill();
     }
-    let outcome = hand_over.join().expect("the caller");
+    let outcome = transfer_leadership.join().expect("the caller");
     if !with_kill && !model::deadlines_come_early() {
         assert_ne!(outcome, Ok(old));
         outcome.expect("the other is there");
@@ -239,9 +239,9 @@ fn commands_are_written_though_no_follower_answers() {
 }
 
 #[test]
-fn a_leader_hands_over() {
-    explore(SCHEDULES / 3, || hands_over(false));
-    explore(SCHEDULES / 3, || hands_over(true));
+fn a_leader_transfers_leadership() {
+    explore(SCHEDULES / 3, || transfers_leadership(false));
+    explore(SCHEDULES / 3, || transfers_leadership(true));
 }
 
 #[test]

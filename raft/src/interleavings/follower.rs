@@ -12,12 +12,12 @@ use oarlock_sync::thread;
 use super::alone::{DiskOf, deadline_in, far_off};
 use super::disk::{Disk, Platter};
 use super::{List, PROMPTLY, Prompt, SCHEDULES, Told, options};
-use crate::card::Card;
 use crate::cluster::Peers;
 use crate::message::{
     APPEND_ENTRIES, AppendEntriesArgs, AppendEntriesReply, AppendOutcome, REQUEST_VOTE,
     RequestVoteArgs, RequestVoteReply,
 };
+use crate::peer_header::PeerHeader;
 use crate::types::{Entry, EntryKind, Index};
 use crate::{EntryId, PeerId, Replicated};
 
@@ -84,12 +84,12 @@ fn append(
 
 fn message(args: &impl Wire) -> Vec<u8> {
     let mut bytes = codec::encode(args).expect("it is short");
-    Card::default().put_behind(&mut bytes);
+    PeerHeader::default().append_to(&mut bytes);
     bytes
 }
 
 fn decode<T: Wire>(bytes: Vec<u8>) -> T {
-    let (reply, _) = Card::split(&bytes).expect("a reply with a card");
+    let (reply, _) = PeerHeader::split(&bytes).expect("a reply with a card");
     codec::decode(reply).expect("a reply")
 }
 
@@ -103,7 +103,7 @@ fn ask_for_vote(
     let (term, candidate_id) = (1, PeerId(2));
     let args = RequestVoteArgs {
         pre_vote: false,
-        handed_over: false,
+        is_transfer: false,
         term,
         candidate_id,
         last_log: EntryId::default(),

@@ -3,18 +3,18 @@
 mod fuzz;
 
 use oarlock_rpc::codec::assert_encoded;
-use oarlock_storage::DirectoryId;
+use oarlock_storage::StorageId;
 
 use super::*;
-use crate::card::{Card, Known, VoterSet};
-use crate::configuration::Founding;
+use crate::configuration::Bootstrap;
+use crate::peer_header::{LastAcknowledged, PeerHeader, VoterSet};
 
 #[test]
 fn votes() {
     let (term, last_log) = (300, EntryId::new(70_000, 299));
-    let (pre_vote, handed_over, candidate_id) = (true, false, PeerId(2));
+    let (pre_vote, is_transfer, candidate_id) = (true, false, PeerId(2));
     assert_encoded(
-        &RequestVoteArgs { pre_vote, handed_over, term, candidate_id, last_log },
+        &RequestVoteArgs { pre_vote, is_transfer, term, candidate_id, last_log },
         "0101002c01(6)02(7)701101(5)2b01(6)",
     );
     assert_encoded(
@@ -84,22 +84,27 @@ fn configurations_of_the_first_version_are_read() {
     let former = [&[2_u8, 1][..], &[0; 7], &[7], &[0; 7], &[0; 32]].concat();
     let found = Configuration::decode(&former).expect("a configuration of the first version");
     assert_eq!(found.voters().iter().copied().collect::<Vec<_>>(), [PeerId(7)]);
-    assert!(!found.has_seats() && found.founding().is_done());
-    let (former, new) = (DirectoryId::of_former(), DirectoryId::of_new());
-    assert!(found.may_take_seat(PeerId(7), former) && !found.may_take_seat(PeerId(7), new));
+    assert!(!found.has_storage_ids() && found.bootstrap().is_done());
+    let (former, new) = (StorageId::of_former(), StorageId::of_new());
+    assert!(
+        found.may_record_storage_id(PeerId(7), former)
+            && !found.may_record_storage_id(PeerId(7), new)
+    );
     assert_eq!(Configuration::decode(&found.encode()), Ok(found));
 }
 
 #[test]
 fn cards() {
-    let receiver = Known { directory: DirectoryId(4), term: 5, index: 6, has_voted: true };
-    let (directory, founding) = (DirectoryId(3), Founding::begun(DirectoryId(9)));
+    let receiver =
+        LastAcknowledged { storage_id: StorageId(4), term: 5, index: 6, has_voted: true };
+    let (storage_id, bootstrap) = (StorageId(3), Bootstrap::begun(StorageId(9)));
     let voters = VoterSet::of(&Configuration::of_voters([1, 2, 3].map(PeerId)));
     assert_eq!(voters.ids(), [1, 2, 3].map(PeerId));
-    let card = Card { directory, founding, voters, receiver, met_early: true, durable_index: 7 };
-    assert_encoded(&card, "0103(7)09(8)0e(7)04(7)05(7)06(7)010107(7)");
+    let header =
+        PeerHeader { storage_id, bootstrap, voters, receiver, met_early: true, durable_index: 7 };
+    assert_encoded(&header, "0103(7)09(8)0e(7)04(7)05(7)06(7)010107(7)");
     let mut message = b"message".to_vec();
-    card.put_behind(&mut message);
-    assert_eq!(Card::split(&message), Some((&b"message"[..], card)));
-    assert_eq!(Card::split(b"a message of another build"), None);
+    header.append_to(&mut message);
+    assert_eq!(PeerHeader::split(&message), Some((&b"message"[..], header)));
+    assert_eq!(PeerHeader::split(b"a message of another build"), None);
 }

@@ -4,14 +4,14 @@
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
-use crate::error::{self, OfStateMachine, Stopped};
+use crate::error::{self, StateMachinePanic, Stopped};
 use crate::peer::Shared;
 use crate::rules::ApplyWork;
 
 /// Where committed work goes.
 pub(crate) trait Sink: Send + 'static {
     /// Takes one piece of work. `Err` means that the service is gone: the applier ends.
-    fn take(&mut self, work: ApplyWork, shared: &Shared) -> Result<(), Gone>;
+    fn take(&mut self, work: ApplyWork, shared: &Shared) -> Result<(), ServiceGone>;
 
     /// Nothing more will come.
     fn end(&mut self, shared: &Shared);
@@ -19,7 +19,7 @@ pub(crate) trait Sink: Send + 'static {
 
 /// The service is gone, or cannot take what comes; then the peer has been stopped for that reason.
 #[derive(Debug)]
-pub(crate) struct Gone;
+pub(crate) struct ServiceGone;
 
 pub(crate) fn applier_thread(shared: &Arc<Shared>, mut sink: impl Sink) {
     let mut applied = shared.look(|rules, _| rules.last_applied());
@@ -32,7 +32,7 @@ pub(crate) fn applier_thread(shared: &Arc<Shared>, mut sink: impl Sink) {
         };
         match catch_unwind(AssertUnwindSafe(|| sink.take(work, shared))) {
             Ok(Ok(())) => {}
-            Ok(Err(Gone)) => break,
+            Ok(Err(ServiceGone)) => break,
             Err(panic) => {
                 let text = error::text_of(&*panic);
                 let at = done.map_or_else(String::new, |last| {
@@ -41,7 +41,7 @@ pub(crate) fn applier_thread(shared: &Arc<Shared>, mut sink: impl Sink) {
                 shared.stop(Stopped(format!("the state machine panicked{at}: {text}")));
                 // The callers that wait behind it are told. A further panic then is not the cause.
                 drop(catch_unwind(AssertUnwindSafe(|| sink.end(shared))));
-                resume_unwind(Box::new(OfStateMachine(panic)));
+                resume_unwind(Box::new(StateMachinePanic(panic)));
             }
         }
         applied = done.unwrap_or(applied);

@@ -15,12 +15,16 @@ pub(crate) fn election_thread(shared: &Arc<Shared>) {
         let args = Arc::new(round.args);
         let cards = shared.step(|rules, now| {
             rules.on_own_vote(&args, now);
-            round.voters.into_iter().map(|voter| (voter, rules.card_for(voter))).collect::<Vec<_>>()
+            round
+                .voters
+                .into_iter()
+                .map(|voter| (voter, rules.header_for(voter)))
+                .collect::<Vec<_>>()
         });
         let (Ok(cards), ends) = (cards, shared.ends()) else { return };
-        for (voter, card) in cards {
+        for (voter, header) in cards {
             let (Some(end), asked) = (ends.get(&voter), Arc::clone(&args)) else { continue };
-            let request = (&*args, card);
+            let request = (&*args, header);
             call(shared, (voter, &**end), REQUEST_VOTE, request, move |rules, reply, now| {
                 if let Some(reply) = reply {
                     rules.on_vote_reply(voter, &asked, &reply, now);

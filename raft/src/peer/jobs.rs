@@ -3,7 +3,7 @@
 use oarlock_storage::SnapshotMeta;
 
 use crate::replicated::state_machine::Frozen;
-use crate::rules::Why;
+use crate::rules::SnapshotReason;
 
 /// What the snapshot thread is to do.
 pub(crate) enum Job {
@@ -16,6 +16,6 @@ pub(crate) enum Job {
 /// A state that the applier froze.
 pub(crate) struct FrozenState {
     pub(crate) meta: SnapshotMeta,
-    pub(crate) why: Why,
+    pub(crate) why: SnapshotReason,
     pub(crate) state: Box<dyn Frozen>,
 }

@@ -14,7 +14,7 @@ use oarlock_storage::{
 
 use crate::mutation::WriteStep;
 use crate::peer::Shared;
-use crate::rules::{Reach, Rules, Written};
+use crate::rules::{Persisted, Rules, WriteReport};
 
 /// The disk, and the snapshot a leader is sending.
 pub(crate) struct LogWriter {
@@ -46,7 +46,7 @@ impl LogWriter {
     }
 
     /// Makes the steps durable, in order, behind those that wait.
-    pub(crate) fn write(&mut self, steps: Vec<WriteStep>) -> Result<Written, StorageError> {
+    pub(crate) fn write(&mut self, steps: Vec<WriteStep>) -> Result<WriteReport, StorageError> {
         for step in steps {
             match step {
                 WriteStep::Abandon => self.abandon(),
@@ -54,23 +54,23 @@ impl LogWriter {
             }
         }
         let mut snapshot = None;
-        let reach = loop {
+        let persisted = loop {
             match self.write_in_order(&mut snapshot) {
-                Ok(()) => break Reach::All,
+                Ok(()) => break Persisted::All,
                 Err(StorageError::NoSpace { .. }) => {}
                 Err(error) => return Err(error),
             }
             let fits = self.write_hard_state().and_then(|()| self.compact_first());
             match fits {
                 Ok(Some(newest)) => snapshot = Some(newest),
-                Ok(None) => break Reach::HardState,
-                Err(StorageError::NoSpace { .. }) => break self.reach_of_what_waits(),
+                Ok(None) => break Persisted::HardState,
+                Err(StorageError::NoSpace { .. }) => break self.persisted_so_far(),
                 Err(error) => return Err(error),
             }
         };
         let written_bytes = self.persister.written_bytes();
         let log_bytes = written_bytes - std::mem::replace(&mut self.written_bytes, written_bytes);
-        Ok(Written { reach, snapshot, has_room: self.persister.has_room(), log_bytes })
+        Ok(WriteReport { persisted, snapshot, has_room: self.persister.has_room(), log_bytes })
     }
 
     /// Gives back at once what pieces of a snapshot take of which the rest never comes, and writes no more of them: on a
@@ -98,7 +98,7 @@ impl LogWriter {
                     let writer = self.receiving.as_mut().expect("a first piece began it");
                     writer.write(data)?;
                 }
-                WriteStep::Renumber(directory) => self.persister.renumber(*directory)?,
+                WriteStep::SetStorageId(storage_id) => self.persister.renumber(*storage_id)?,
                 WriteStep::Abandon => unreachable!("it does not wait"),
                 WriteStep::Install(replaced) => {
                     drop(std::mem::take(replaced));
@@ -165,9 +165,9 @@ impl LogWriter {
     }
 
     /// How far the work has come when something of it has no room.
-    fn reach_of_what_waits(&self) -> Reach {
+    fn persisted_so_far(&self) -> Persisted {
         let has_hard_state = self.waiting.iter().any(|step| hard_state_of(step).is_some());
-        if has_hard_state { Reach::Nothing } else { Reach::HardState }
+        if has_hard_state { Persisted::Nothing } else { Persisted::HardState }
     }
 
     fn publish(&mut self, staged: StagedSnapshot) -> Result<Snapshot, StorageError> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::notices::Notices;
+use super::health_log::HealthLog;
 use crate::cluster::Connect;
 use crate::error::Stopped;
 use crate::peer::Shared;
@@ -38,11 +38,11 @@ impl Members {
 
     /// The thread's body.
     pub(crate) fn run(mut self, shared: &Arc<Shared>) {
-        let mut notices = Notices::default();
+        let mut health_log = HealthLog::default();
         loop {
             let due = |rules: &mut Rules, now| match (rules.other_members(), self.try_again) {
                 _ if rules.is_removed() || rules.contradiction().is_some() => Due::Now(None),
-                _ if notices.is_news(rules) => Due::Now(Some(self.known.clone())),
+                _ if health_log.is_news(rules) => Due::Now(Some(self.known.clone())),
                 (wanted, None) if wanted == self.known => Due::WhenWoken,
                 (wanted, Some(at)) if wanted == self.known && now < at => Due::At(at),
                 (wanted, _) => Due::Now(Some(wanted)),
@@ -53,7 +53,7 @@ impl Members {
                 shared.stop(Stopped::contradicted(&what));
                 break;
             }
-            notices.say(shared);
+            health_log.say(shared);
             let Some(wanted) = wanted else {
                 log::info!(target: "CONF", "S{} was removed from its cluster", self.me);
                 shared.stop(Stopped::removed());

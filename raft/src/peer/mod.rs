@@ -19,10 +19,10 @@
 
 pub(crate) mod applier;
 pub(crate) mod election;
+mod health_log;
 pub(crate) mod jobs;
 pub(crate) mod log_writer;
 pub(crate) mod members;
-mod notices;
 mod pace;
 pub(crate) mod replication;
 mod senders;
@@ -41,12 +41,12 @@ use oarlock_sync::stages::{self, Stage};
 use oarlock_sync::thread::{self, JoinHandle};
 use oarlock_sync::{Condvar, Mutex, MutexGuard};
 
-use crate::card::Card;
 use crate::error::Stopped;
 use crate::mutation::{AfterDurable, Seq, Until};
 use crate::peer::jobs::Job;
 use crate::peer::senders::PeerSenders;
-use crate::rules::{Due, Reach, Rules, Written};
+use crate::peer_header::PeerHeader;
+use crate::rules::{Due, Persisted, Rules, WriteReport};
 
 struct State {
     rules: Rules,
@@ -146,13 +146,13 @@ impl Shared {
     pub(crate) fn answer<R: Wire>(
         &self,
         slot: ReplySlot,
-        f: impl FnOnce(&mut Rules, Instant) -> AfterDurable<(R, Card)>,
+        f: impl FnOnce(&mut Rules, Instant) -> AfterDurable<(R, PeerHeader)>,
     ) {
         let Ok(mut state) = self.running() else { return };
         let now = oarlock_sync::now();
-        let AfterDurable { value: (reply, card), until } = f(&mut state.rules, now);
+        let AfterDurable { value: (reply, header), until } = f(&mut state.rules, now);
         let mut bytes = codec::encode(&reply).expect("replies are far below their limit");
-        card.put_behind(&mut bytes);
+        header.append_to(&mut bytes);
         if state.rules.mutations().has(until) {
             self.end_step_and_send(state, now);
             slot.reply(bytes);
@@ -204,8 +204,8 @@ impl Shared {
     }
 
     /// The log writer has written what it could of the work up to `through`. Sends the answers that waited for it.
-    pub(crate) fn on_written(&self, through: Seq, written: Written) {
-        let is_stalled = written.reach != Reach::All;
+    pub(crate) fn on_written(&self, through: Seq, written: WriteReport) {
+        let is_stalled = written.persisted != Persisted::All;
         let Ok(mut guard) = self.running() else { return };
         let state = &mut *guard;
         let now = oarlock_sync::now();
@@ -312,7 +312,7 @@ impl Shared {
     }
 
     /// Has the snapshot thread do `job`, after those it has.
-    pub(crate) fn have_done(&self, job: Job) {
+    pub(crate) fn queue_job(&self, job: Job) {
         let mut state = self.state.lock();
         if state.stopped.is_some() {
             drop(state);

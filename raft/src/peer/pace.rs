@@ -11,7 +11,7 @@
 use std::time::{Duration, Instant};
 
 use crate::peer::Shared;
-use crate::rules::Why;
+use crate::rules::SnapshotReason;
 
 /// So many times as long as it has worked the writer rests, if it is neither ahead nor behind.
 const REST_PER_WORK: u32 = 5;
@@ -20,7 +20,7 @@ const REST_MAX: Duration = Duration::from_millis(500);
 
 /// How fast one snapshot is written.
 pub(super) struct Pace {
-    why: Why,
+    why: SnapshotReason,
     index: u64,
     /// About how many bytes it will have.
     total: u64,
@@ -32,7 +32,12 @@ pub(super) struct Pace {
 impl Pace {
     /// Of a snapshot at `index` that begins now, and has about `total` bytes; if that is not known, as
     /// many as the last one, or as the log that it replaces.
-    pub(super) fn begin(shared: &Shared, index: u64, why: Why, total: Option<u64>) -> Self {
+    pub(super) fn begin(
+        shared: &Shared,
+        index: u64,
+        why: SnapshotReason,
+        total: Option<u64>,
+    ) -> Self {
         let rested = Shared::now();
         shared.look(|rules, _| {
             let began_at = rules.log().entries_bytes();
@@ -60,13 +65,15 @@ impl Pace {
         has_room: bool,
     ) -> Duration {
         match self.why {
-            Why::LogIsLong { limit } if has_room => {
+            SnapshotReason::LogIsLong { limit } if has_room => {
                 let used =
                     permille_used(self.began_at, log_bytes, longest(limit.max(self.began_at)));
                 let percent = percent_of_rest(permille(written, self.total), used);
                 (worked * REST_PER_WORK * percent / 100).min(REST_MAX)
             }
-            Why::LogIsLong { .. } | Why::DiskIsFull | Why::Asked => Duration::ZERO,
+            SnapshotReason::LogIsLong { .. }
+            | SnapshotReason::DiskIsFull
+            | SnapshotReason::Asked => Duration::ZERO,
         }
     }
 }

@@ -12,10 +12,10 @@ use oarlock_sync::MutexGuard;
 
 use super::senders::Outbound;
 use super::{Shared, State};
-use crate::card::Card;
 use crate::cluster::Peers;
 use crate::message::{APPEND_ENTRIES, INSTALL_SNAPSHOT, TIMEOUT_NOW};
-use crate::rules::{Rules, Send};
+use crate::peer_header::PeerHeader;
+use crate::rules::{Outgoing, Rules};
 use crate::types::PeerId;
 
 /// The replication thread: sends what no other thread sends.
@@ -43,7 +43,7 @@ impl Shared {
     /// Ends a step, unlocks the peer, and sends the short messages that the step gave rise to.
     pub(super) fn end_step_and_send(&self, mut guard: MutexGuard<'_, State>, now: Instant) {
         let state = &mut *guard;
-        let has_news = state.rules.take_news();
+        let has_news = state.rules.take_entries_to_send();
         let outbound =
             if has_news { state.senders.take_short(&mut state.rules, now) } else { Vec::new() };
         self.end_step(state);
@@ -80,30 +80,36 @@ impl Drop for TakenSenders<'_> {
 }
 
 /// Starts `message` on its way.
-fn start(shared: &Arc<Shared>, to: (PeerId, &dyn End), message: Send) {
+fn start(shared: &Arc<Shared>, to: (PeerId, &dyn End), message: Outgoing) {
     let peer = to.0;
     match message {
-        Send::Append(args, sent, card) => {
+        Outgoing::Append(args, sent, header) => {
             let term = args.term;
-            call(shared, to, APPEND_ENTRIES, (&args, card), move |rules, reply, now| {
+            call(shared, to, APPEND_ENTRIES, (&args, header), move |rules, reply, now| {
                 rules.on_append_reply(peer, term, &sent, reply.as_ref(), now);
             });
         }
-        Send::Piece(snapshot, sent, card) => {
+        Outgoing::Chunk(snapshot, sent, header) => {
             // The follower would write damaged bytes down with a good checksum.
             if let Err(error) = sent.check(&snapshot) {
                 return shared.fail(&error);
             }
             let args = sent.of(&snapshot);
-            call(shared, to, INSTALL_SNAPSHOT, (&args, card), move |rules, reply, now| {
-                rules.on_piece_reply(peer, &sent, reply.as_ref(), now);
+            call(shared, to, INSTALL_SNAPSHOT, (&args, header), move |rules, reply, now| {
+                rules.on_chunk_reply(peer, &sent, reply.as_ref(), now);
             });
         }
-        Send::TimeoutNow(args) => {
+        Outgoing::TimeoutNow(args) => {
             let term = args.term;
-            call(shared, to, TIMEOUT_NOW, (&args, Card::default()), move |rules, reply, now| {
-                rules.on_timeout_now_reply(term, reply.as_ref(), now);
-            });
+            call(
+                shared,
+                to,
+                TIMEOUT_NOW,
+                (&args, PeerHeader::default()),
+                move |rules, reply, now| {
+                    rules.on_timeout_now_reply(term, reply.as_ref(), now);
+                },
+            );
         }
     }
 }
@@ -114,20 +120,20 @@ pub(super) fn call<A: Wire, R: Wire>(
     shared: &Arc<Shared>,
     (peer, end): (PeerId, &dyn End),
     method: Method,
-    (args, card): (&A, Card),
-    hear: impl FnOnce(&mut Rules, Option<R>, Instant) + std::marker::Send + 'static,
+    (args, header): (&A, PeerHeader),
+    hear: impl FnOnce(&mut Rules, Option<R>, Instant) + Send + 'static,
 ) {
     let mut bytes = codec::encode(args).expect("requests are bounded below their limits");
-    card.put_behind(&mut bytes);
+    header.append_to(&mut bytes);
     let shared = Arc::clone(shared);
     let done = Completion::new(move |reply| {
         let reply = reply.and_then(|reply| {
-            let (bytes, card) = Card::split(&reply)?;
-            Some((codec::decode::<R>(bytes).ok()?, card))
+            let (bytes, header) = PeerHeader::split(&reply)?;
+            Some((codec::decode::<R>(bytes).ok()?, header))
         });
         // A peer that has stopped has no use for answers.
         drop(shared.step(|rules, now| {
-            let heard = reply.filter(|(_, card)| rules.hears(peer, card, now));
+            let heard = reply.filter(|(_, header)| rules.accept_reply_header(peer, header, now));
             hear(rules, heard.map(|(reply, _)| reply), now);
         }));
     });

@@ -14,7 +14,7 @@ use std::time::Instant;
 use oarlock_rpc::End;
 
 use crate::cluster::Peers;
-use crate::rules::{Due, Rules, Send};
+use crate::rules::{Due, Outgoing, Rules};
 use crate::types::PeerId;
 
 /// The connections to all members, each with the right to send on it.
@@ -35,7 +35,7 @@ struct PeerSender {
 pub(crate) struct Outbound {
     pub(crate) peer: PeerId,
     pub(crate) end: Arc<dyn End>,
-    pub(crate) send: Send,
+    pub(crate) send: Outgoing,
 }
 
 impl PeerSenders {
@@ -105,7 +105,7 @@ impl PeerSenders {
 }
 
 impl PeerSender {
-    fn take(&mut self, peer: PeerId, send: Send) -> Outbound {
+    fn take(&mut self, peer: PeerId, send: Outgoing) -> Outbound {
         self.is_taken = true;
         Outbound { peer, end: Arc::clone(&self.end), send }
     }

@@ -35,7 +35,7 @@ fn write(shared: &Shared, stage: &dyn SnapshotStage, frozen: FrozenState) {
     let index = frozen.meta.last_included.index;
     let why = frozen.why;
     let mut pace = Pace::begin(shared, index, why, frozen.state.len_hint());
-    let written = frozen.write_aside(stage, &mut |written| pace.go_on(shared, written));
+    let written = frozen.write_staged(stage, &mut |written| pace.go_on(shared, written));
     // The state may be as large as the snapshot, and must not be dropped under the lock.
     drop(frozen);
     match written {
@@ -57,7 +57,7 @@ fn write(shared: &Shared, stage: &dyn SnapshotStage, frozen: FrozenState) {
 impl FrozenState {
     /// Writes the state aside; `None` if `goes_on`, which is asked before each burst but the first and
     /// told how much there is, says that it is not wanted any more.
-    pub(crate) fn write_aside(
+    pub(crate) fn write_staged(
         &self,
         stage: &dyn SnapshotStage,
         goes_on: &mut dyn FnMut(u64) -> bool,

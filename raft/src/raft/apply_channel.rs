@@ -6,7 +6,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, SendTimeoutError, Sender, select};
 
 use crate::peer::Shared;
-use crate::peer::applier::{Gone, Sink};
+use crate::peer::applier::{ServiceGone, Sink};
 use crate::rules::ApplyWork;
 use crate::types::{Entry, EntryId, EntryKind, Index, Snapshot, Term};
 
@@ -46,20 +46,20 @@ impl ChannelSink {
     /// that waits for two things at once it would have to wait itself, spinning, until that has run
     /// again, which on a busy machine takes longer than all else. Hence the stop signal is looked
     /// at only when no reader waits.
-    fn deliver(&self, message: ApplyMsg) -> Result<(), Gone> {
+    fn deliver(&self, message: ApplyMsg) -> Result<(), ServiceGone> {
         match self.apply_ch.send_timeout(message, READER_PATIENCE) {
             Ok(()) => Ok(()),
-            Err(SendTimeoutError::Disconnected(_)) => Err(Gone),
+            Err(SendTimeoutError::Disconnected(_)) => Err(ServiceGone),
             Err(SendTimeoutError::Timeout(message)) => select! {
-                send(self.apply_ch, message) -> sent => sent.map_err(|_| Gone),
-                recv(self.stop_signal) -> _ => Err(Gone),
+                send(self.apply_ch, message) -> sent => sent.map_err(|_| ServiceGone),
+                recv(self.stop_signal) -> _ => Err(ServiceGone),
             },
         }
     }
 }
 
 impl Sink for ChannelSink {
-    fn take(&mut self, work: ApplyWork, _shared: &Shared) -> Result<(), Gone> {
+    fn take(&mut self, work: ApplyWork, _shared: &Shared) -> Result<(), ServiceGone> {
         match work {
             ApplyWork::Entries(entries) => {
                 let is_command = |entry: &Entry| entry.tag == EntryKind::Command.tag();

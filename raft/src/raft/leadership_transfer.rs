@@ -9,7 +9,7 @@ use crate::types::PeerId;
 
 /// Leadership was not passed on.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum HandOverError {
+pub enum LeadershipTransferError {
     /// This peer does not lead, so there is nothing to pass on.
     #[error("this peer does not lead; {}", leader_is(*.leader))]
     NotLeader {
@@ -37,44 +37,51 @@ impl Raft {
     ///
     /// Commands that come meanwhile are refused with `NotLeader`, and fare better if they are tried
     /// again. If it does not come about within `timeout`, this peer leads on.
-    pub fn hand_over(&self, timeout: Duration) -> Result<PeerId, HandOverError> {
-        self.pass_on(None, timeout)
+    pub fn transfer_leadership(
+        &self,
+        timeout: Duration,
+    ) -> Result<PeerId, LeadershipTransferError> {
+        self.transfer_and_wait(None, timeout)
     }
 
-    /// [`hand_over`](Self::hand_over), to the voter `successor`, once that answers and has room on its disk. Returns who
+    /// [`transfer_leadership`](Self::transfer_leadership), to the voter `successor`, once that answers and has room on its disk. Returns who
     /// leads then, which is another member if that was elected meanwhile.
-    pub fn hand_over_to(
+    pub fn transfer_leadership_to(
         &self,
         successor: PeerId,
         timeout: Duration,
-    ) -> Result<PeerId, HandOverError> {
+    ) -> Result<PeerId, LeadershipTransferError> {
         if self.shared().look(|rules, _| rules.is_leader() && rules.me() == successor) {
             return Ok(successor);
         }
-        self.pass_on(Some(successor), timeout)
+        self.transfer_and_wait(Some(successor), timeout)
     }
 
-    fn pass_on(&self, chosen: Option<PeerId>, timeout: Duration) -> Result<PeerId, HandOverError> {
+    fn transfer_and_wait(
+        &self,
+        chosen: Option<PeerId>,
+        timeout: Duration,
+    ) -> Result<PeerId, LeadershipTransferError> {
         let shared = self.shared();
         let deadline = oarlock_sync::deadline_in(timeout);
         let begun = shared.wait_for_members(deadline, |rules, now| {
             if !rules.is_leader() {
-                return Some(Err(HandOverError::NotLeader { leader: rules.leader() }));
+                return Some(Err(LeadershipTransferError::NotLeader { leader: rules.leader() }));
             }
             let waits = chosen.is_some_and(|chosen| rules.configuration().is_voter(chosen));
-            match rules.begin_transfer_of_leadership(chosen, deadline, now) {
+            match rules.begin_leadership_transfer(chosen, deadline, now) {
                 Some(successor) => Some(Ok(successor)),
                 None if waits => None,
-                None => Some(Err(HandOverError::NoSuccessor)),
+                None => Some(Err(LeadershipTransferError::NoSuccessor)),
             }
         })?;
-        let successor = begun.unwrap_or(Err(HandOverError::NoSuccessor))?;
+        let successor = begun.unwrap_or(Err(LeadershipTransferError::NoSuccessor))?;
         let leader = shared.take(&shared.leader, |rules, now| match rules.leader() {
             // Patience ended a moment before the deadline of ours.
             Some(_) if rules.is_leader() && !rules.transfers_leadership() => Due::Now(None),
             leader => Due::by(deadline, now, leader.filter(|_| !rules.is_leader())),
         })?;
-        shared.step(Rules::end_transfer_of_leadership)?;
-        leader.ok_or(HandOverError::TimedOut { successor })
+        shared.step(Rules::expire_leadership_transfer)?;
+        leader.ok_or(LeadershipTransferError::TimedOut { successor })
     }
 }

@@ -35,7 +35,7 @@ use crate::options::Options;
 use crate::peer::Shared;
 use crate::peer::snapshots::snapshots_thread;
 use crate::peer::threads::spawn;
-use crate::raft::HandOverError;
+use crate::raft::LeadershipTransferError;
 use crate::raft::{Raft, Status};
 use crate::replicated::applied_state::{AppliedState, Waiting};
 use crate::replicated::sink::MachineSink;
@@ -189,18 +189,21 @@ impl<M: StateMachine> Replicated<M> {
         self.raft.change_membership(change, timeout)
     }
 
-    /// Passes leadership on: see [`Raft::hand_over`].
-    pub fn hand_over(&self, timeout: Duration) -> Result<PeerId, HandOverError> {
-        self.raft.hand_over(timeout)
+    /// Passes leadership on: see [`Raft::transfer_leadership`].
+    pub fn transfer_leadership(
+        &self,
+        timeout: Duration,
+    ) -> Result<PeerId, LeadershipTransferError> {
+        self.raft.transfer_leadership(timeout)
     }
 
-    /// Passes leadership to a chosen voter: see [`Raft::hand_over_to`].
-    pub fn hand_over_to(
+    /// Passes leadership to a chosen voter: see [`Raft::transfer_leadership_to`].
+    pub fn transfer_leadership_to(
         &self,
         successor: PeerId,
         timeout: Duration,
-    ) -> Result<PeerId, HandOverError> {
-        self.raft.hand_over_to(successor, timeout)
+    ) -> Result<PeerId, LeadershipTransferError> {
+        self.raft.transfer_leadership_to(successor, timeout)
     }
 
     /// What this peer knows of the cluster now.

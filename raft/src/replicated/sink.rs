@@ -9,11 +9,11 @@ use oarlock_storage::SnapshotStage;
 
 use crate::error::{self, SnapshotError, Stopped};
 use crate::peer::Shared;
-use crate::peer::applier::{Gone, Sink};
+use crate::peer::applier::{ServiceGone, Sink};
 use crate::peer::jobs::{FrozenState, Job};
 use crate::replicated::applied_state::{AppliedState, Waiting};
 use crate::replicated::state_machine::{Frozen, Room, StateMachine};
-use crate::rules::{ApplyWork, Why};
+use crate::rules::{ApplyWork, SnapshotReason};
 use crate::types::{Index, PeerId, Snapshot, SnapshotMeta};
 
 /// A state of at most so many bytes is written by the applier itself: waking another thread, and
@@ -40,7 +40,7 @@ pub(crate) struct MachineSink<M: StateMachine> {
 }
 
 impl<M: StateMachine> Sink for MachineSink<M> {
-    fn take(&mut self, work: ApplyWork, shared: &Shared) -> Result<(), Gone> {
+    fn take(&mut self, work: ApplyWork, shared: &Shared) -> Result<(), ServiceGone> {
         self.learn_who_waits();
         match work {
             ApplyWork::Entries(entries) => {
@@ -56,13 +56,13 @@ impl<M: StateMachine> Sink for MachineSink<M> {
                 self.last_snapshot_bytes = snapshot.len_of_longest_part() as u64;
                 let unwanted = self.served.machine.published(&snapshot);
                 if let Some(unwanted) = unwanted {
-                    shared.have_done(Job::Drop(unwanted));
+                    shared.queue_job(Job::Drop(unwanted));
                 }
                 // What came meanwhile may be too much already.
                 self.snapshot_if_log_is_long(applied, shared);
             }
             ApplyWork::Snapshot(applied, why) => {
-                if why == Why::Asked || self.snapshot_log_bytes.is_some() {
+                if why == SnapshotReason::Asked || self.snapshot_log_bytes.is_some() {
                     self.snapshot(applied, shared, why);
                 }
             }
@@ -103,27 +103,33 @@ impl<M: StateMachine> MachineSink<M> {
     fn snapshot_if_log_is_long(&mut self, applied: Index, shared: &Shared) {
         // A peer that still applies what it had when it started has better things to do: clients wait.
         if let Some(limit) = self.log_bytes_max().filter(|_| !self.served.is_replaying()) {
-            self.snapshot(applied, shared, Why::LogIsLong { limit });
+            self.snapshot(applied, shared, SnapshotReason::LogIsLong { limit });
         }
     }
 
     /// Takes a snapshot of everything up to `applied`, if one is due: here if the state is small, else
     /// on the thread for that.
-    fn snapshot(&mut self, applied: Index, shared: &Shared, why: Why) {
+    fn snapshot(&mut self, applied: Index, shared: &Shared, why: SnapshotReason) {
         let begun = shared.step(|rules, now| rules.begin_snapshot(applied, why, now));
         // A peer that has stopped takes no snapshots; the applier is about to see it too.
         let Ok(Some((meta, current))) = begun else { return };
         self.last_state_bytes = self.served.machine.state_bytes().unwrap_or(0);
-        match taken_from(&mut self.served.machine, current.as_ref(), why) {
-            Ok(Taken::Small(content)) => self.write_here(meta, &content, shared, why),
-            Ok(Taken::Large(state)) => {
-                shared.have_done(Job::Write(FrozenState { meta, why, state }));
+        match capture_state(&mut self.served.machine, current.as_ref(), why) {
+            Ok(CapturedState::Small(content)) => self.write_here(meta, &content, shared, why),
+            Ok(CapturedState::Large(state)) => {
+                shared.queue_job(Job::Write(FrozenState { meta, why, state }));
             }
             Err(error) => no_snapshot(shared, &meta, &error),
         }
     }
 
-    fn write_here(&mut self, meta: SnapshotMeta, content: &[u8], shared: &Shared, why: Why) {
+    fn write_here(
+        &mut self,
+        meta: SnapshotMeta,
+        content: &[u8],
+        shared: &Shared,
+        why: SnapshotReason,
+    ) {
         match self.stage.write_all(meta.clone(), content) {
             Ok(staged) => {
                 self.last_snapshot_bytes = content.len() as u64;
@@ -144,13 +150,13 @@ fn no_snapshot(shared: &Shared, meta: &SnapshotMeta, error: &SnapshotError) {
 }
 
 /// Stops the peer, whose state machine cannot take what comes.
-fn stop(shared: &Shared, why: &str) -> Gone {
+fn stop(shared: &Shared, why: &str) -> ServiceGone {
     shared.fail(&why);
-    Gone
+    ServiceGone
 }
 
 /// The state of a machine, to be written.
-pub(crate) enum Taken {
+pub(crate) enum CapturedState {
     /// It is here.
     Small(Vec<u8>),
     /// It is to be written burst by burst.
@@ -159,22 +165,22 @@ pub(crate) enum Taken {
 
 /// Takes the state of `machine` as it is now; `current` is the newest snapshot. A panic in
 /// [`StateMachine::snapshot`], which changes nothing, is an error like any other.
-pub(crate) fn taken_from(
+pub(crate) fn capture_state(
     machine: &mut impl StateMachine,
     current: Option<&Snapshot>,
-    why: Why,
-) -> Result<Taken, SnapshotError> {
-    let room = if why == Why::DiskIsFull { Room::Short } else { Room::Enough };
+    why: SnapshotReason,
+) -> Result<CapturedState, SnapshotError> {
+    let room = if why == SnapshotReason::DiskIsFull { Room::Short } else { Room::Enough };
     if let Some(state) = machine.freeze(current, room) {
-        return Ok(Taken::Large(state));
+        return Ok(CapturedState::Large(state));
     }
     let snapshot = AssertUnwindSafe(|| codec::of_state(|| machine.snapshot()));
     let content = catch_unwind(snapshot)
         .map_err(|panic| SnapshotError::StateMachine(error::text_of(&*panic).to_owned()))?;
     Ok(if content.len() > WRITTEN_HERE_MAX {
-        Taken::Large(Box::new(content))
+        CapturedState::Large(Box::new(content))
     } else {
-        Taken::Small(content)
+        CapturedState::Small(content)
     })
 }
 

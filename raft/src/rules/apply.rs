@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Due, ReadNumber, Rules, Why};
+use super::{Due, ReadNumber, Rules, SnapshotReason};
 use crate::mistake;
 use crate::types::{Entry, Index, Snapshot};
 
@@ -33,7 +33,7 @@ pub(crate) enum ApplyWork {
     /// The next committed entries.
     Entries(Vec<Entry>),
     /// A snapshot of everything up to this index is to be taken, for this reason.
-    Snapshot(Index, Why),
+    Snapshot(Index, SnapshotReason),
 }
 
 impl Rules {
@@ -57,7 +57,7 @@ impl Rules {
             return current.map_or(Due::WhenWoken, |s| Due::Now(ApplyWork::Restore(s)));
         }
         if self.snapshots.own.take_asked(applied) {
-            return Due::Now(ApplyWork::Snapshot(applied, Why::Asked));
+            return Due::Now(ApplyWork::Snapshot(applied, SnapshotReason::Asked));
         }
         let rests_until = self.applied.rests_until.filter(|_| self.lets_applier_rest(now));
         if applied < self.commit_index && rests_until.is_none() {
@@ -65,9 +65,9 @@ impl Rules {
             return Due::Now(ApplyWork::Entries(self.committed_behind(applied)));
         }
         // With nothing behind it, a snapshot can replace the whole log.
-        let is_level = applied > base.index && applied == self.log.last().index;
-        let compaction = if is_level { self.space.compaction_due(now) } else { Due::WhenWoken };
-        let snapshot = match compaction.map(|()| Why::DiskIsFull) {
+        let is_caught_up = applied > base.index && applied == self.log.last().index;
+        let compaction = if is_caught_up { self.space.compaction_due(now) } else { Due::WhenWoken };
+        let snapshot = match compaction.map(|()| SnapshotReason::DiskIsFull) {
             Due::Now(why) => Due::Now(why),
             later => self.snapshots.own.postponed_due(now).or_at(later.deadline()),
         };

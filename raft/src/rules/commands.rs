@@ -52,7 +52,7 @@ impl Rules {
             return Some(SubmitError::NotLeader { leader: self.leader() });
         };
         let gives_way = Some(SubmitError::NotLeader { leader: None });
-        if self.transfers_leadership() || !self.is_founded() {
+        if self.transfers_leadership() || !self.is_bootstrapped() {
             return gives_way;
         }
         let own = self.space.has_room();

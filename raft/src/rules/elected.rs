@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use oarlock_storage::Recovered;
 
-use super::{Due, Reach, Rules, Send, SentAppend, Written};
+use super::{Due, Outgoing, Persisted, Rules, SentAppend, WriteReport};
 use crate::configuration::Configuration;
 use crate::message::{AppendEntriesReply, AppendOutcome, RequestVoteReply};
 use crate::options::Options;
@@ -28,7 +28,8 @@ pub(super) fn elect(rules: &mut Rules, voters: u64) -> Instant {
 /// Everything queued gets onto the disk.
 pub(super) fn write(rules: &mut Rules, now: Instant) {
     while let Due::Now(work) = rules.writes_due(now) {
-        let written = Written { reach: Reach::All, snapshot: None, has_room: true, log_bytes: 0 };
+        let written =
+            WriteReport { persisted: Persisted::All, snapshot: None, has_room: true, log_bytes: 0 };
         drop(rules.on_written(work.through, written, now));
     }
 }
@@ -47,7 +48,7 @@ pub(super) fn leader_of(voters: u64) -> (Rules, Instant) {
 /// The message that `peer` is sent now, if it is sent one.
 pub(super) fn send(rules: &mut Rules, peer: PeerId, now: Instant) -> Option<SentAppend> {
     match rules.replication_due(peer, now) {
-        Due::Now(Send::Append(_, sent, _)) => Some(sent),
+        Due::Now(Outgoing::Append(_, sent, _)) => Some(sent),
         Due::Now(other) => panic!("{other:?}"),
         Due::At(_) | Due::WhenWoken => None,
     }

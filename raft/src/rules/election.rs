@@ -25,7 +25,7 @@ impl Rules {
             self.election_timer.round_to_send = false;
             return Due::Now(self.vote_round());
         }
-        if let Some(due) = self.asking_due(now) {
+        if let Some(due) = self.rollback_check_due(now) {
             return due.map(|()| self.vote_round());
         }
         if self.is_leader() {
@@ -33,11 +33,11 @@ impl Rules {
             if now >= self.election_timer.deadline {
                 self.check_quorum(now);
             }
-            self.end_transfer_of_leadership(now);
+            self.expire_leadership_transfer(now);
             return Due::At(self.election_timer.deadline).or_at(self.transfer_until());
         }
         let may_campaign = self.may_campaign();
-        if !may_campaign && !self.only_asks() {
+        if !may_campaign && !self.only_polls() {
             // A change of the configuration wakes it.
             return Due::WhenWoken;
         }
@@ -55,16 +55,18 @@ impl Rules {
     /// Whether this peer asks for pre-votes, of which it makes nothing, only to hear of its cluster: as a voter without a
     /// seat, or as a learner. That may have been removed while it was cut off. Then no member speaks to it any more, and it
     /// has no elections in which it would be told.
-    fn only_asks(&self) -> bool {
+    fn only_polls(&self) -> bool {
         let configuration = self.configuration();
-        configuration.is_learner(self.me) || (configuration.is_voter(self.me) && !self.has_seat())
+        configuration.is_learner(self.me)
+            || (configuration.is_voter(self.me) && !self.storage_allows_campaign())
     }
 
     /// Whether this peer votes, or did until a change that is not known to be committed. In the
     /// latter case the others may need it: its log may be the only one that is up-to-date enough
     /// for a majority, and then it must lead until the change is committed (dissertation 4.2.2).
     pub(super) fn may_campaign(&self) -> bool {
-        self.configurations.is_voter_since(self.commit_index, self.me) && self.has_seat()
+        self.configurations.is_voter_since(self.commit_index, self.me)
+            && self.storage_allows_campaign()
     }
 
     /// Our own vote of this round is on disk, so it counts.
@@ -80,11 +82,11 @@ impl Rules {
         reply: &RequestVoteReply,
         now: Instant,
     ) {
-        self.remember(peer, reply.term, 0, reply.vote_granted && !args.pre_vote);
+        self.record_acknowledgement(peer, reply.term, 0, reply.vote_granted && !args.pre_vote);
         if reply.candidate_retired {
             self.learn_of_removal();
         } else if reply.term > self.current_term && !(args.pre_vote && mistake!(PreVoteHidesTerm)) {
-            self.step_up_to(reply.term, now);
+            self.advance_to_term(reply.term, now);
         } else if reply.vote_granted {
             self.count_vote(peer, args, now);
         }
@@ -99,8 +101,8 @@ impl Rules {
         // A peer that hears from a leader ignores candidates altogether, their term included:
         // one that was cut off, or left the cluster, must not depose a leader that works. Unless
         // that leader wishes it.
-        let listens = args.handed_over || !self.has_live_leader(now);
-        let granted = listens && self.remembers_enough(args) && self.grants_vote(args, now);
+        let listens = args.is_transfer || !self.has_live_leader(now);
+        let granted = listens && self.storage_allows_vote(args) && self.grants_vote(args, now);
         let answer = if granted { "grants" } else { "refuses" };
         let kind = if args.pre_vote { " (pre-vote)" } else { "" };
         let RequestVoteArgs { candidate_id, term, last_log, .. } = args;
@@ -132,7 +134,7 @@ impl Rules {
             return false;
         }
         if args.term > self.current_term {
-            self.step_up_to(args.term, now);
+            self.advance_to_term(args.term, now);
         }
         let free =
             self.voted_for.is_none_or(|peer| peer == args.candidate_id) || mistake!(VotesTwice);
@@ -185,16 +187,16 @@ impl Rules {
     }
 
     fn become_pre_candidate(&mut self, now: Instant) {
-        self.note_missing_founders();
+        self.note_missing_initial_voters();
         self.become_follower(None, now);
         self.role = Role::PreCandidate { votes: BTreeSet::new() };
         self.draw_election_timeout(now);
         crate::trace!(self, "VOTE", "asks for pre-votes last={}", self.log.last());
     }
 
-    pub(super) fn become_candidate(&mut self, handed_over: bool, now: Instant) {
+    pub(super) fn become_candidate(&mut self, is_transfer: bool, now: Instant) {
         self.set_term_and_vote(self.current_term + 1, Some(self.me));
-        self.role = Role::Candidate { votes: BTreeSet::new(), handed_over };
+        self.role = Role::Candidate { votes: BTreeSet::new(), is_transfer };
         self.election_timer.starts_until = None;
         self.draw_election_timeout(now);
         self.election_timer.round_to_send = true;
@@ -221,13 +223,13 @@ impl Rules {
     }
 
     fn vote_round(&self) -> AfterDurable<VoteRound> {
-        let only_asks = self.only_asks() || self.is_asking();
-        let pre_vote = matches!(self.role, Role::PreCandidate { .. }) || only_asks;
+        let only_polls = self.only_polls() || self.is_checking_rollback();
+        let pre_vote = matches!(self.role, Role::PreCandidate { .. }) || only_polls;
         let term = self.current_term + u64::from(pre_vote);
         let last_log = self.log.last();
-        let handed_over = matches!(self.role, Role::Candidate { handed_over: true, .. });
+        let is_transfer = matches!(self.role, Role::Candidate { is_transfer: true, .. });
         let candidate_id = self.me;
-        let args = RequestVoteArgs { pre_vote, handed_over, term, candidate_id, last_log };
+        let args = RequestVoteArgs { pre_vote, is_transfer, term, candidate_id, last_log };
         let members = self.configuration().members().into_iter();
         let voters = members.filter(|&p| p != self.me && self.configuration().is_voter(p));
         self.mutations.after_hard_state(VoteRound { args, voters: voters.collect() })
@@ -235,7 +237,9 @@ impl Rules {
 
     /// Counts a vote if it is for the candidacy that is still under way.
     fn count_vote(&mut self, from: PeerId, args: &RequestVoteArgs, now: Instant) {
-        if args.term != self.current_term + u64::from(args.pre_vote) || !self.counts(from) {
+        if args.term != self.current_term + u64::from(args.pre_vote)
+            || !self.counts_in_majority(from)
+        {
             return;
         }
         let votes = match &mut self.role {
@@ -268,9 +272,10 @@ impl Rules {
         let Role::Leader { progress } = &self.role else { return };
         let heard = |peer: PeerId| {
             let is_heard = |p: &super::Progress| Some(p.last_contact) >= since;
-            self.counts(peer) && (peer == self.me || progress.get(&peer).is_some_and(is_heard))
+            self.counts_in_majority(peer)
+                && (peer == self.me || progress.get(&peer).is_some_and(is_heard))
         };
-        if self.is_held_up_by_its_disk(now) {
+        if self.is_own_disk_stalled(now) {
             crate::trace!(self, "LEAD", "its disk stalls, and it gives way");
             self.become_follower(None, now);
         } else if self.configuration().has_majority(heard) || mistake!(NeverStepsDown) {

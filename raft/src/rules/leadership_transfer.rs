@@ -25,7 +25,7 @@ impl Rules {
     /// Begins to pass leadership on, until `until`, to the voter `chosen`, or to the one whose log is most
     /// up-to-date, if that was heard lately and has room. `None` if this peer does not lead, or there is
     /// no such voter. A transfer that is under way goes on.
-    pub(crate) fn begin_transfer_of_leadership(
+    pub(crate) fn begin_leadership_transfer(
         &mut self,
         chosen: Option<PeerId>,
         until: Instant,
@@ -39,7 +39,9 @@ impl Rules {
         let (&to, _) = progress
             .iter()
             .filter(|(peer, _)| chosen.is_none_or(|chosen| chosen == **peer))
-            .filter(|(peer, _)| self.configuration().is_voter(**peer) && self.counts(**peer))
+            .filter(|(peer, _)| {
+                self.configuration().is_voter(**peer) && self.counts_in_majority(**peer)
+            })
             .filter(|(_, p)| is_there(p.last_contact) && p.room != Some(false))
             .max_by_key(|(_, p)| p.match_index)?;
         self.transfer = Some(LeadershipTransfer { to, until, ask_at: Some(now) });
@@ -60,7 +62,7 @@ impl Rules {
     }
 
     /// Goes on leading once patience has ended.
-    pub(crate) fn end_transfer_of_leadership(&mut self, now: Instant) {
+    pub(crate) fn expire_leadership_transfer(&mut self, now: Instant) {
         if self.transfer_until().is_some_and(|until| now >= until) {
             crate::trace!(self, "LEAD", "goes on leading: the transfer came to nothing");
             self.transfer = None;
@@ -72,12 +74,12 @@ impl Rules {
     pub(super) fn timeout_now_due(&mut self, peer: PeerId, now: Instant) -> Due<TimeoutNowArgs> {
         let Role::Leader { progress } = &self.role else { return Due::WhenWoken };
         let Some(transfer) = &mut self.transfer else { return Due::WhenWoken };
-        let is_level = progress.get(&peer).is_some_and(|p| {
+        let is_caught_up = progress.get(&peer).is_some_and(|p| {
             // What is behind its log's end would be lost with this leader.
             p.match_index == self.log.last().index
         });
         match transfer.ask_at {
-            Some(at) if transfer.to == peer && is_level => {
+            Some(at) if transfer.to == peer && is_caught_up => {
                 if now < at {
                     return Due::At(at);
                 }
@@ -96,7 +98,7 @@ impl Rules {
         now: Instant,
     ) {
         match reply {
-            Some(reply) if reply.term > self.current_term => self.step_up_to(reply.term, now),
+            Some(reply) if reply.term > self.current_term => self.advance_to_term(reply.term, now),
             None if term == self.current_term => {
                 if let Some(transfer) = &mut self.transfer {
                     transfer.ask_at = Some(now + ASK_AGAIN);
@@ -134,7 +136,7 @@ impl Rules {
         crate::trace!(self, "PERS", "room={has_room} last={}", self.log.last());
         self.wake.committed = true;
         if self.is_leader() {
-            self.give_way(now);
+            self.step_down_if_disk_is_full(now);
         } else {
             // How long it waits depends on its room.
             self.draw_election_timeout(now);
@@ -143,18 +145,17 @@ impl Rules {
 
     /// A leader without room steps down if a majority has room without it, and one of them holds
     /// its whole log: that one can win the election, whatever this peer voted or will vote.
-    pub(super) fn give_way(&mut self, now: Instant) {
+    pub(super) fn step_down_if_disk_is_full(&mut self, now: Instant) {
         let Role::Leader { progress } = &self.role else { return };
         if self.space.has_room() {
             return;
         }
         let last = self.log.last().index;
         let has_room = |peer: PeerId| progress.get(&peer).is_some_and(|p| p.room == Some(true));
-        let is_level = |peer: &PeerId| progress[peer].match_index == last;
-        let successor = progress
-            .keys()
-            .copied()
-            .find(|peer| has_room(*peer) && is_level(peer) && self.configuration().is_voter(*peer));
+        let is_caught_up = |peer: &PeerId| progress[peer].match_index == last;
+        let successor = progress.keys().copied().find(|peer| {
+            has_room(*peer) && is_caught_up(peer) && self.configuration().is_voter(*peer)
+        });
         if let Some(successor) = successor
             && self.configuration().has_majority(has_room)
         {
@@ -166,7 +167,7 @@ impl Rules {
     /// A leader whose disk has been busy with one visit of the log writer for one and a half of the
     /// longest election time-outs, while a majority has on disk what it has not. The election thread
     /// looks often enough to find out before there are two.
-    pub(super) fn is_held_up_by_its_disk(&self, now: Instant) -> bool {
+    pub(super) fn is_own_disk_stalled(&self, now: Instant) -> bool {
         let limit = self.election_timeout_max() * 3 / 2;
         let stalls = self.group_commit.writes_for(now) >= limit;
         // What is committed and not on our disk, a majority without us has on theirs.

@@ -91,7 +91,7 @@ impl Rules {
         if is_another {
             self.append_configuration(&next, now);
         }
-        let behind = self.not_level(change, now);
+        let behind = self.not_caught_up(change, now);
         if !behind.is_empty() {
             return Ok(ChangeState::CatchingUp(behind));
         }
@@ -133,7 +133,7 @@ impl Rules {
         leave: &BTreeSet<PeerId>,
         now: Instant,
     ) -> EntryId {
-        let joint = self.seats_for(self.configuration().joint(voters, leave));
+        let joint = self.with_storage_ids_of_new_voters(self.configuration().joint(voters, leave));
         let moves = joint.voters().symmetric_difference(joint.outgoing()).count();
         let skips = mistake!(SkipsJointConsensus);
         let at_once = if mistake!(ChangesInOneStep) { moves == 1 } else { skips };
@@ -150,8 +150,8 @@ impl Rules {
     /// configuration is nowhere but in how the peers were started, this is where it gets into the
     /// log: from then on, a peer started with other ones changes nothing.
     pub(super) fn append_first_entry(&mut self, now: Instant) {
-        if self.waits_for_founders(now) {
-            self.fill_seats(now);
+        if self.begin_wait_for_initial_voters(now) {
+            self.record_storage_ids(now);
         } else if self.configurations.is_stored() {
             self.append_as_leader(EntryKind::NoOp, [].into(), now);
         } else {
@@ -198,7 +198,7 @@ impl Rules {
             crate::trace!(self, "CONF", "is in the configuration no more");
             self.become_follower(None, now);
         } else {
-            self.fill_seats(now);
+            self.record_storage_ids(now);
         }
     }
 
@@ -207,11 +207,11 @@ impl Rules {
     }
 
     /// The voters that `change` adds, and that are not level with this leader's log.
-    fn not_level(&self, change: &Change, now: Instant) -> Vec<CatchingUp> {
+    fn not_caught_up(&self, change: &Change, now: Instant) -> Vec<CatchingUp> {
         let Role::Leader { progress } = &self.role else { return Vec::new() };
         let lately = now.checked_sub(self.election_timeout_max());
         // What it lacks fits one message.
-        let is_level = |follower: &Progress| {
+        let is_caught_up = |follower: &Progress| {
             let (matched, last) = (follower.match_index, self.log.last().index);
             Some(follower.last_contact) >= lately
                 && matched > 0
@@ -221,7 +221,7 @@ impl Rules {
         };
         let learners = change.add.keys().filter(|&&peer| self.configuration().is_learner(peer));
         let behind = learners.filter_map(|&id| {
-            let follower = progress.get(&id).filter(|follower| !is_level(follower))?;
+            let follower = progress.get(&id).filter(|follower| !is_caught_up(follower))?;
             let last_index = self.log.last().index;
             Some(CatchingUp { id, match_index: follower.match_index, last_index })
         });
@@ -235,8 +235,9 @@ impl Rules {
         let lately = now.checked_sub(self.election_timeout_max());
         let count = |is_counted: fn(&Progress) -> bool| {
             let is_there = |p: &Progress| Some(p.last_contact) >= lately && is_counted(p);
-            let is_lost =
-                |peer: &PeerId| self.configuration().is_voter(*peer) && !self.counts(*peer);
+            let is_lost = |peer: &PeerId| {
+                self.configuration().is_voter(*peer) && !self.counts_in_majority(*peer)
+            };
             let others =
                 voters.iter().filter(|peer| !is_lost(peer)).filter_map(|p| progress.get(p));
             others.filter(|p| is_there(p)).count() + usize::from(voters.contains(&self.me))

@@ -14,7 +14,6 @@
 //! 6. A leader's followers are the other members of the configuration in force.
 
 mod apply;
-mod cards;
 mod commands;
 mod due;
 #[cfg(test)]
@@ -22,7 +21,7 @@ mod elected;
 mod election;
 mod leadership_transfer;
 mod membership;
-mod memory;
+mod peer_headers;
 mod reads;
 mod replication;
 #[cfg(test)]
@@ -31,6 +30,7 @@ mod sim;
 mod simulation;
 mod snapshots;
 mod state;
+mod storage_identity;
 
 use std::time::{Duration, Instant};
 
@@ -41,24 +41,24 @@ pub(crate) use apply::ApplyWork;
 pub(crate) use due::{Due, Wake};
 #[cfg(feature = "simulation")]
 pub(crate) use election::VoteRound;
-pub(crate) use replication::Send;
-pub(crate) use state::disk_space::{Reach, Written};
+pub(crate) use replication::Outgoing;
+pub(crate) use state::disk_space::{Persisted, WriteReport};
+pub use state::health::HealthIssue;
 pub(crate) use state::progress::{Progress, SentAppend};
 pub(crate) use state::read_queue::ReadNumber;
 pub(crate) use state::role::Role;
-pub(crate) use state::snapshot_transfer::SentPiece;
-pub(crate) use state::snapshots::Why;
-pub use state::trouble::Trouble;
+pub(crate) use state::snapshot_transfer::SentChunk;
+pub(crate) use state::snapshots::SnapshotReason;
 
 use self::state::applied::Applied;
 use self::state::configurations::Configurations;
 use self::state::disk_space::DiskSpace;
 use self::state::election_timer::ElectionTimer;
 use self::state::group_commit::GroupCommit;
-use self::state::memory::Memory;
 use self::state::read_queue::ReadQueue;
 use self::state::role::{LeadershipTransfer, MustStop};
 use self::state::snapshots::Snapshots;
+use self::state::storage_identity::StorageIdentity;
 use crate::configuration::Configuration;
 use crate::error::OpenError;
 use crate::log::Log;
@@ -91,7 +91,7 @@ pub(crate) struct Rules {
     space: DiskSpace,
     /// A leader's, while it passes its leadership on.
     transfer: Option<LeadershipTransfer>,
-    memory: Memory,
+    identity: StorageIdentity,
     must_stop: Option<MustStop>,
 
     wake: Wake,
@@ -139,7 +139,7 @@ impl Rules {
             group_commit: GroupCommit::new(options.linger, now),
             space: DiskSpace::default(),
             transfer: None,
-            memory: Memory::default(),
+            identity: StorageIdentity::default(),
             must_stop: None,
             wake: Wake::default(),
             options,
@@ -166,7 +166,7 @@ impl Rules {
 
     /// The leader of `current_term`, if this peer knows it, and that it takes commands.
     pub(crate) fn leader(&self) -> Option<PeerId> {
-        self.raw_leader().filter(|_| self.is_founded())
+        self.raw_leader().filter(|_| self.is_bootstrapped())
     }
 
     /// The leader of `current_term`, whether or not it takes commands.
@@ -192,7 +192,7 @@ impl Rules {
     }
 
     /// Two peers cannot both be right, and this one does not go on as if nothing were.
-    fn contradicts(&mut self, what: String) {
+    fn stop_for_contradiction(&mut self, what: String) {
         self.must_stop.get_or_insert(MustStop::Contradiction(what));
         self.wake.members = true;
     }
@@ -249,14 +249,14 @@ impl Rules {
     pub(crate) fn on_written(
         &mut self,
         through: crate::mutation::Seq,
-        written: Written,
+        written: WriteReport,
         now: Instant,
     ) -> Option<Snapshot> {
         self.group_commit.write_ends(now);
-        match written.reach {
-            Reach::All => self.mutations.on_durable(through),
-            Reach::HardState => self.mutations.on_hard_state_durable(through),
-            Reach::Nothing => {}
+        match written.persisted {
+            Persisted::All => self.mutations.on_durable(through),
+            Persisted::HardState => self.mutations.on_hard_state_durable(through),
+            Persisted::Nothing => {}
         }
         let replaced = written.snapshot.and_then(|snapshot| {
             self.wake.entries_to_send = true;
@@ -265,7 +265,7 @@ impl Rules {
         });
         self.advance_commit(now);
         self.space.log_bytes += written.log_bytes;
-        self.on_room(written.has_room && written.reach == Reach::All, now);
+        self.on_room(written.has_room && written.persisted == Persisted::All, now);
         replaced
     }
 
@@ -275,12 +275,12 @@ impl Rules {
     }
 
     /// Takes along whether the steps since the last call have something for followers.
-    pub(crate) fn take_news(&mut self) -> bool {
+    pub(crate) fn take_entries_to_send(&mut self) -> bool {
         std::mem::take(&mut self.wake.entries_to_send)
     }
 
     /// Moves to a higher term that another peer has (section 5.1).
-    fn step_up_to(&mut self, term: Term, now: Instant) {
+    fn advance_to_term(&mut self, term: Term, now: Instant) {
         assert!(term > self.current_term, "term {} → {term}", self.current_term);
         self.set_term_and_vote(term, None);
         self.become_follower(None, now);
@@ -344,7 +344,7 @@ impl Rules {
             self.commit_index = index;
             self.wake.committed |= !self.lets_applier_rest(now);
             self.wake.members |= self.is_configuration_committed() && !was_settled;
-            let at = self.moment(now);
+            let at = self.leader_view(now);
             if let Role::Leader { progress } = &self.role {
                 self.wake.entries_to_send |= progress.values().any(|p| p.has_commit_news(&at));
             }

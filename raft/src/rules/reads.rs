@@ -69,7 +69,7 @@ impl Rules {
         let confirmed = self.configuration().majority_value(|peer| {
             let acked =
                 if peer == me { latest } else { progress.get(&peer).map_or(0, |p| p.round_acked) };
-            if self.counts(peer) { acked } else { 0 }
+            if self.counts_in_majority(peer) { acked } else { 0 }
         });
         self.wake.committed |= self.reads.confirm(confirmed);
     }

@@ -4,32 +4,32 @@ use std::time::{Duration, Instant};
 
 use oarlock_sync::stages::{self, Stage};
 
-use super::state::progress::{Moment, Wanted};
-use super::{Due, Role, Rules, SentAppend, SentPiece};
-use crate::card::Card;
+use super::state::progress::{LeaderView, NextMessage};
+use super::{Due, Role, Rules, SentAppend, SentChunk};
 use crate::message::{AppendEntriesArgs, AppendEntriesReply, AppendOutcome, TimeoutNowArgs};
 use crate::mistake;
 use crate::mutation::AfterDurable;
+use crate::peer_header::PeerHeader;
 use crate::types::{Entry, EntryId, Index, PeerId, Snapshot, Term};
 
 /// What a replication thread sends.
 #[derive(Debug)]
-pub(crate) enum Send {
-    Append(AppendEntriesArgs, SentAppend, Card),
+pub(crate) enum Outgoing {
+    Append(AppendEntriesArgs, SentAppend, PeerHeader),
     /// A piece of this snapshot; the thread cuts it out after the lock is gone.
-    Piece(Snapshot, SentPiece, Card),
+    Chunk(Snapshot, SentChunk, PeerHeader),
     /// To a successor.
     TimeoutNow(TimeoutNowArgs),
 }
 
 impl Rules {
     /// The next message for `peer`.
-    pub(crate) fn replication_due(&mut self, peer: PeerId, now: Instant) -> Due<Send> {
-        let transfer = self.timeout_now_due(peer, now).map(Send::TimeoutNow);
+    pub(crate) fn replication_due(&mut self, peer: PeerId, now: Instant) -> Due<Outgoing> {
+        let transfer = self.timeout_now_due(peer, now).map(Outgoing::TimeoutNow);
         if matches!(transfer, Due::Now(_)) {
             return transfer;
         }
-        let at = self.moment(now);
+        let at = self.leader_view(now);
         let Role::Leader { progress } = &mut self.role else { return Due::WhenWoken };
         let Some(follower) = progress.get_mut(&peer) else { return Due::WhenWoken };
         let wanted = match follower.wanted(&at) {
@@ -38,22 +38,22 @@ impl Rules {
             Due::WhenWoken => return transfer,
         };
         match wanted {
-            Wanted::Append { probe } => Due::Now(self.append_to(peer, probe, &at)),
-            Wanted::Heartbeat { behind } => {
+            NextMessage::Append { probe } => Due::Now(self.append_to(peer, probe, &at)),
+            NextMessage::Heartbeat { behind } => {
                 Due::Now(self.append_from(peer, behind, Vec::new(), &at))
             }
-            Wanted::BeginSnapshot => self.begin_snapshot_to(peer, &at),
-            Wanted::Piece => Due::Now(self.piece_to(peer, now)),
+            NextMessage::BeginSnapshot => self.begin_snapshot_to(peer, &at),
+            NextMessage::Chunk => Due::Now(self.chunk_to(peer, now)),
         }
     }
 
     /// A message for `peer` that any thread may send: it is short, and the follower's log is known
     /// to match.
-    pub(crate) fn quick_append(&mut self, peer: PeerId, now: Instant) -> Option<Send> {
+    pub(crate) fn quick_append(&mut self, peer: PeerId, now: Instant) -> Option<Outgoing> {
         if self.transfers_leadership() {
             return None;
         }
-        let at = self.moment(now);
+        let at = self.leader_view(now);
         let Role::Leader { progress } = &self.role else { return None };
         let follower = progress.get(&peer).filter(|follower| follower.is_ready(&at))?;
         let sent_last = follower.next_index - 1;
@@ -67,7 +67,7 @@ impl Rules {
         if self.transfers_leadership() {
             return Some(now);
         }
-        let at = self.moment(now);
+        let at = self.leader_view(now);
         let Role::Leader { progress } = &mut self.role else { return None };
         match progress.get_mut(&peer)?.wanted(&at) {
             Due::Now(_) => Some(now),
@@ -85,13 +85,13 @@ impl Rules {
         now: Instant,
     ) {
         if let Some(AppendEntriesReply { outcome: AppendOutcome::Matched { index }, .. }) = reply {
-            self.remember(peer, term, *index, false);
+            self.record_acknowledgement(peer, term, *index, false);
         }
         let knows_more = |reply: &&AppendEntriesReply| reply.term > self.current_term;
         if let Some(reply) = reply.filter(|r| knows_more(r) && !mistake!(IgnoresHigherTerm)) {
-            return self.step_up_to(reply.term, now);
+            return self.advance_to_term(reply.term, now);
         }
-        let at = self.moment(now);
+        let at = self.leader_view(now);
         if term != self.current_term && !mistake!(BelievesOldReplies) {
             return;
         }
@@ -119,20 +119,20 @@ impl Rules {
                 follower.on_conflict(sent, next_index, now);
                 // A learner may begin again with an empty directory; a voter must not.
                 if is_learner && sent.prev.index <= follower.match_index {
-                    follower.begin_again(next_index, now);
+                    follower.reset(next_index, now);
                 }
             }
         }
         self.advance_commit(now);
-        self.fill_seats(now);
+        self.record_storage_ids(now);
         self.confirm_reads();
-        let at = self.moment(now);
+        let at = self.leader_view(now);
         if let Role::Leader { progress } = &self.role
             && let Some(follower) = progress.get(&peer)
         {
             self.wake.entries_to_send |= follower.has_news(&at) || self.transfers_leadership();
         }
-        self.give_way(now);
+        self.step_down_if_disk_is_full(now);
     }
 
     /// The leader's rule: an index is committed when a majority has it on disk *and* it is of the
@@ -144,7 +144,7 @@ impl Rules {
             if is_counted_early { self.log.last().index } else { self.mutations.durable_index() };
         let me = self.me;
         let reached = self.configuration().majority_value(|peer| {
-            if !self.counts(peer) {
+            if !self.counts_in_majority(peer) {
                 0
             } else if peer == me {
                 own
@@ -175,7 +175,7 @@ impl Rules {
                 self.postpone_election(now);
             }
             AppendOutcome::StaleTerm
-        } else if self.is_contradicted_by(&args) {
+        } else if self.detect_contradiction(&args) {
             AppendOutcome::StaleTerm
         } else {
             self.follow(args.term, args.leader_id, now);
@@ -198,18 +198,20 @@ impl Rules {
     }
 
     /// Whether another peer leads the term that this one leads: then this one stops.
-    pub(super) fn is_led_by_two(&mut self, term: Term, leader: PeerId) -> bool {
+    pub(super) fn detect_second_leader(&mut self, term: Term, leader: PeerId) -> bool {
         let are_two = term == self.current_term && self.is_leader();
         if are_two {
-            self.contradicts(format!("node {leader} leads term {term}, and so does this one"));
+            self.stop_for_contradiction(format!(
+                "node {leader} leads term {term}, and so does this one"
+            ));
         }
         are_two
     }
 
     /// Whether a leader's message says what cannot be true, if what is committed here is: then this peer stops.
-    fn is_contradicted_by(&mut self, args: &AppendEntriesArgs) -> bool {
+    fn detect_contradiction(&mut self, args: &AppendEntriesArgs) -> bool {
         let AppendEntriesArgs { term, leader_id, .. } = *args;
-        if self.is_led_by_two(term, leader_id) {
+        if self.detect_second_leader(term, leader_id) {
             return true;
         }
         let is_committed =
@@ -217,7 +219,7 @@ impl Rules {
         let conflict = args.entries.iter().find(|e| is_committed(e.id) && !self.log.holds(e.id));
         if let Some(id) = conflict.map(|entry| entry.id) {
             let here = self.log.id_at(id.index).unwrap_or_default();
-            self.contradicts(format!(
+            self.stop_for_contradiction(format!(
                 "entry {here} is committed, and node {leader_id}, which leads, has {id} there"
             ));
         }
@@ -227,7 +229,7 @@ impl Rules {
     /// A message of a leader of `term`, which is not behind ours: we follow it.
     pub(super) fn follow(&mut self, term: Term, leader: PeerId, now: Instant) {
         if term > self.current_term {
-            self.step_up_to(term, now);
+            self.advance_to_term(term, now);
         }
         self.become_follower(Some(leader), now);
         self.election_timer.heard_from_leader = Some(now);
@@ -313,7 +315,7 @@ impl Rules {
         next_index.clamp(1, prev.index.max(1))
     }
 
-    fn append_to(&mut self, peer: PeerId, probe: bool, at: &Moment) -> Send {
+    fn append_to(&mut self, peer: PeerId, probe: bool, at: &LeaderView) -> Outgoing {
         let behind = self.progress_of(peer).next_index - 1;
         let bytes_max =
             if probe { self.options.probe_bytes_max } else { self.options.append_bytes_max };
@@ -336,8 +338,8 @@ impl Rules {
         peer: PeerId,
         behind: Index,
         entries: Vec<Entry>,
-        at: &Moment,
-    ) -> Send {
+        at: &LeaderView,
+    ) -> Outgoing {
         let prev_log = self.log.id_at(behind).expect("the log reaches back to it");
         let sent = self.progress_of(peer).on_send(prev_log, &entries, at);
         if sent.with_entries {
@@ -351,11 +353,11 @@ impl Rules {
             leader_commit: self.commit_index,
             entries,
         };
-        Send::Append(args, sent, self.card_for(peer))
+        Outgoing::Append(args, sent, self.header_for(peer))
     }
 
-    pub(super) fn moment(&self, now: Instant) -> Moment {
-        Moment {
+    pub(super) fn leader_view(&self, now: Instant) -> LeaderView {
+        LeaderView {
             now,
             base: self.log.base(),
             last_index: self.log.last().index,

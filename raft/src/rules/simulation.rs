@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Rules, Why};
+use super::{Rules, SnapshotReason};
 
 impl Rules {
     /// When this peer campaigns unless something happens, and its random time-out.
@@ -12,6 +12,6 @@ impl Rules {
 
     /// Whether a snapshot of this peer's own is under way, or the state machine is still to be told.
     pub(crate) fn snapshot_is_under_way(&self) -> bool {
-        !self.snapshots.own.may_begin(Why::Asked, self.election_timer.deadline)
+        !self.snapshots.own.may_begin(SnapshotReason::Asked, self.election_timer.deadline)
     }
 }

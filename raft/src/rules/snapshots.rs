@@ -4,22 +4,22 @@ use std::time::Instant;
 
 use oarlock_storage::{Snapshot, SnapshotMeta, StagedSnapshot};
 
-use super::state::progress::{Feed, Moment};
+use super::state::progress::{LeaderView, ReplicationMode};
 use super::state::snapshots::Incoming;
-use super::{Due, Role, Rules, Send, SentPiece, Why};
+use super::{Due, Outgoing, Role, Rules, SentChunk, SnapshotReason};
 use crate::message::{InstallSnapshotArgs, InstallSnapshotReply};
 use crate::mistake;
 use crate::mutation::{AfterDurable, WriteStep};
 use crate::types::{Index, PeerId};
 
-/// The most of [`Transfer::patience`](super::state::snapshot_transfer::Transfer).
+/// The most of [`SnapshotTransfer::patience`](super::state::snapshot_transfer::Transfer).
 const PATIENCE_MAX: u32 = 16;
 
 /// A leader's log may become so many times as long as it should for the sake of a follower that needs it.
 const LENIENCE: u64 = 3;
 
 /// To be dropped without the lock, since that may take long.
-pub(crate) type Unused = Box<dyn std::any::Any + std::marker::Send>;
+pub(crate) type Garbage = Box<dyn std::any::Any + Send>;
 
 impl Rules {
     /// What a snapshot of everything up to `index` stands for; `None` if there is one already that
@@ -32,7 +32,7 @@ impl Rules {
 
     /// Discards the log that `staged` covers. Returns what is to be dropped without the lock: that, or `staged`, if a
     /// newer snapshot has come meanwhile.
-    pub(crate) fn compact(&mut self, staged: StagedSnapshot) -> AfterDurable<Unused> {
+    pub(crate) fn compact(&mut self, staged: StagedSnapshot) -> AfterDurable<Garbage> {
         let last_included = staged.meta.last_included;
         if last_included.index <= self.log.base().index || mistake!(NeverCompacts) {
             return self.mutations.after_durable(Box::new(staged));
@@ -57,13 +57,14 @@ impl Rules {
         args: InstallSnapshotArgs,
         now: Instant,
     ) -> AfterDurable<InstallSnapshotReply> {
-        let wants =
-            if args.term < self.current_term || self.is_led_by_two(args.term, args.leader_id) {
-                Some(args.offset)
-            } else {
-                self.follow(args.term, args.leader_id, now);
-                self.take_piece(args, now)
-            };
+        let wants = if args.term < self.current_term
+            || self.detect_second_leader(args.term, args.leader_id)
+        {
+            Some(args.offset)
+        } else {
+            self.follow(args.term, args.leader_id, now);
+            self.receive_chunk(args, now)
+        };
         self.mutations.after_durable(InstallSnapshotReply { term: self.current_term, wants })
     }
 
@@ -76,7 +77,7 @@ impl Rules {
     }
 
     /// Takes a piece if it is the next one; returns the offset wanted then, if any.
-    fn take_piece(&mut self, args: InstallSnapshotArgs, now: Instant) -> Option<u64> {
+    fn receive_chunk(&mut self, args: InstallSnapshotArgs, now: Instant) -> Option<u64> {
         let last_included = args.last_included;
         if last_included.index <= self.commit_index {
             return None;
@@ -120,18 +121,18 @@ impl Rules {
     }
 
     /// The follower answered a piece, or nothing came back.
-    pub(crate) fn on_piece_reply(
+    pub(crate) fn on_chunk_reply(
         &mut self,
         peer: PeerId,
-        sent: &SentPiece,
+        sent: &SentChunk,
         reply: Option<&InstallSnapshotReply>,
         now: Instant,
     ) {
         if reply.is_some_and(|reply| reply.wants.is_none() && reply.term == sent.term) {
-            self.remember(peer, sent.term, sent.last_included, false);
+            self.record_acknowledgement(peer, sent.term, sent.last_included, false);
         }
         if let Some(reply) = reply.filter(|reply| reply.term > self.current_term) {
-            return self.step_up_to(reply.term, now);
+            return self.advance_to_term(reply.term, now);
         }
         if sent.term != self.current_term {
             return;
@@ -140,14 +141,14 @@ impl Rules {
         let Role::Leader { progress } = &mut self.role else { return };
         let Some(follower) = progress.get_mut(&peer) else { return };
         match reply {
-            Some(reply) => follower.on_piece_reply(sent.last_included, reply.wants, now),
-            None => follower.on_piece_lost(sent.last_included, now, pause),
+            Some(reply) => follower.on_chunk_reply(sent.last_included, reply.wants, now),
+            None => follower.on_chunk_lost(sent.last_included, now, pause),
         }
         self.wake.entries_to_send = true;
         self.advance_commit(now);
     }
 
-    pub(super) fn begin_snapshot_to(&mut self, peer: PeerId, at: &Moment) -> Due<Send> {
+    pub(super) fn begin_snapshot_to(&mut self, peer: PeerId, at: &LeaderView) -> Due<Outgoing> {
         // While the newest snapshot is on its way to the disk there is nothing to send that would
         // bring the follower as far as our log goes back: the log writer wakes us.
         let Some(snapshot) = self.newest_snapshot() else {
@@ -155,22 +156,22 @@ impl Rules {
         };
         crate::trace!(self, "SNAP", "→ S{peer} begins {}", snapshot.meta.last_included);
         self.progress_of(peer).begin_transfer(snapshot);
-        Due::Now(self.piece_to(peer, at.now))
+        Due::Now(self.chunk_to(peer, at.now))
     }
 
-    pub(super) fn piece_to(&mut self, peer: PeerId, now: Instant) -> Send {
+    pub(super) fn chunk_to(&mut self, peer: PeerId, now: Instant) -> Outgoing {
         let (term, leader_id) = (self.current_term, self.me);
         let len_max = self.options.snapshot_chunk_bytes;
-        let Feed::Snapshot(transfer) = &mut self.progress_of(peer).feed else {
+        let ReplicationMode::Snapshot(transfer) = &mut self.progress_of(peer).mode else {
             panic!("a piece of a snapshot is only sent while one is under way");
         };
         if transfer.sent_at.replace(now).is_some() {
             transfer.patience = (transfer.patience * 2).min(PATIENCE_MAX);
         }
         let last_included = transfer.snapshot.meta.last_included.index;
-        let sent = SentPiece { term, leader_id, last_included, offset: transfer.offset, len_max };
+        let sent = SentChunk { term, leader_id, last_included, offset: transfer.offset, len_max };
         let snapshot = transfer.snapshot.clone();
-        Send::Piece(snapshot, sent, self.card_for(peer))
+        Outgoing::Chunk(snapshot, sent, self.header_for(peer))
     }
 
     /// Begins a snapshot of everything up to `applied`, if it is due and none is under way. Returns what it stands for, and
@@ -179,7 +180,7 @@ impl Rules {
     pub(crate) fn begin_snapshot(
         &mut self,
         applied: Index,
-        why: Why,
+        why: SnapshotReason,
         now: Instant,
     ) -> Option<(SnapshotMeta, Option<Snapshot>)> {
         let is_due = self.snapshots.own.may_begin(why, now) && self.is_snapshot_due(applied, why);
@@ -200,9 +201,9 @@ impl Rules {
     pub(crate) fn snapshot_written(
         &mut self,
         staged: StagedSnapshot,
-        why: Why,
+        why: SnapshotReason,
         tell: bool,
-    ) -> Unused {
+    ) -> Garbage {
         let index = staged.meta.last_included.index;
         let is_wanted = self.wants_snapshot(index) && self.is_snapshot_due(index, why);
         self.snapshots.own.written(index, tell && is_wanted);
@@ -268,9 +269,9 @@ impl Rules {
     /// Whether a follower that answers is still to be sent something that a snapshot up to `applied` would take out of
     /// the log. It would have to be sent that snapshot instead, which takes long if it is large; by then there might
     /// be the next, and so on.
-    fn is_log_needed(&self, applied: Index, why: Why, now: Instant) -> bool {
+    fn is_log_needed(&self, applied: Index, why: SnapshotReason, now: Instant) -> bool {
         let Role::Leader { progress } = &self.role else { return false };
-        let Why::LogIsLong { limit } = why else { return false };
+        let SnapshotReason::LogIsLong { limit } = why else { return false };
         let lately = now.checked_sub(self.election_timeout_max());
         self.log_bytes() <= limit.saturating_mul(LENIENCE)
             && progress.values().any(|follower| {
@@ -283,11 +284,11 @@ impl Rules {
         self.log.entries_bytes().max(self.space.log_bytes)
     }
 
-    fn is_snapshot_due(&self, applied: Index, why: Why) -> bool {
+    fn is_snapshot_due(&self, applied: Index, why: SnapshotReason) -> bool {
         match why {
-            Why::LogIsLong { limit } => self.log_bytes() > limit,
-            Why::DiskIsFull => self.log.last().index == applied,
-            Why::Asked => true,
+            SnapshotReason::LogIsLong { limit } => self.log_bytes() > limit,
+            SnapshotReason::DiskIsFull => self.log.last().index == applied,
+            SnapshotReason::Asked => true,
         }
     }
 }

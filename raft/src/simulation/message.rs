@@ -5,20 +5,20 @@ use std::time::Instant;
 use oarlock_rpc::codec::{self, Wire};
 
 use super::Sent;
-use crate::card::Card;
 use crate::message::{
     AppendEntriesArgs, AppendEntriesReply, AppendOutcome, InstallSnapshotArgs,
     InstallSnapshotReply, RequestVoteArgs, RequestVoteReply, TimeoutNowArgs, TimeoutNowReply,
 };
 use crate::mutation::AfterDurable;
-use crate::rules::{Rules, Send};
+use crate::peer_header::PeerHeader;
+use crate::rules::{Outgoing, Rules};
 use crate::types::{Entry, EntryId, Index, PeerId, Term};
 
 /// A request to a peer.
 #[derive(Clone, Debug)]
 pub struct Request {
     kind: Kind,
-    card: Card,
+    header: PeerHeader,
 }
 
 #[derive(Clone, Debug)]
@@ -33,7 +33,7 @@ enum Kind {
 #[derive(Clone, Debug)]
 pub struct Reply {
     kind: ReplyKind,
-    card: Card,
+    header: PeerHeader,
 }
 
 #[derive(Clone, Debug)]
@@ -107,42 +107,42 @@ pub enum Outcome {
 }
 
 impl Request {
-    pub(super) fn vote(args: RequestVoteArgs, card: Card) -> Self {
-        Self { kind: Kind::Vote(args), card }
+    pub(super) fn vote(args: RequestVoteArgs, header: PeerHeader) -> Self {
+        Self { kind: Kind::Vote(args), header }
     }
 
     /// What a replication thread sends, and what it must remember.
-    pub(super) fn of(message: Send) -> (Self, Sent) {
+    pub(super) fn of(message: Outgoing) -> (Self, Sent) {
         match message {
-            Send::Append(args, sent, card) => {
+            Outgoing::Append(args, sent, header) => {
                 assert!(args.is_well_formed(), "entries that are no run: {args:?}");
                 let term = args.term;
-                (Self { kind: Kind::Append(args), card }, Sent::Append(term, sent))
+                (Self { kind: Kind::Append(args), header }, Sent::Append(term, sent))
             }
-            Send::Piece(snapshot, sent, card) => {
-                (Self { kind: Kind::Piece(sent.of(&snapshot)), card }, Sent::Piece(sent))
+            Outgoing::Chunk(snapshot, sent, header) => {
+                (Self { kind: Kind::Piece(sent.of(&snapshot)), header }, Sent::Piece(sent))
             }
-            Send::TimeoutNow(args) => {
-                let (term, card) = (args.term, Card::default());
-                (Self { kind: Kind::TimeoutNow(args), card }, Sent::TimeoutNow(term))
+            Outgoing::TimeoutNow(args) => {
+                let (term, header) = (args.term, PeerHeader::default());
+                (Self { kind: Kind::TimeoutNow(args), header }, Sent::TimeoutNow(term))
             }
         }
     }
 
     pub(super) fn handle(&self, rules: &mut Rules, now: Instant) -> AfterDurable<Reply> {
-        let card = &self.card;
+        let header = &self.header;
         match &self.kind {
             Kind::Vote(args) => {
-                map(rules.answer_request_vote((args.clone(), card), now), ReplyKind::Vote)
+                map(rules.answer_request_vote((args.clone(), header), now), ReplyKind::Vote)
             }
             Kind::Append(args) => {
-                map(rules.answer_append_entries((args.clone(), card), now), ReplyKind::Append)
+                map(rules.answer_append_entries((args.clone(), header), now), ReplyKind::Append)
             }
             Kind::Piece(args) => {
-                map(rules.answer_install_snapshot((args.clone(), card), now), ReplyKind::Piece)
+                map(rules.answer_install_snapshot((args.clone(), header), now), ReplyKind::Piece)
             }
             Kind::TimeoutNow(args) => {
-                map(rules.answer_timeout_now((args.clone(), card), now), ReplyKind::TimeoutNow)
+                map(rules.answer_timeout_now((args.clone(), header), now), ReplyKind::TimeoutNow)
             }
         }
     }
@@ -202,7 +202,7 @@ impl Request {
             Kind::Piece(args) => Kind::Piece(round_trip(args)),
             Kind::TimeoutNow(args) => Kind::TimeoutNow(round_trip(args)),
         };
-        Self { kind, card: round_trip(&self.card) }
+        Self { kind, header: round_trip(&self.header) }
     }
 }
 
@@ -232,11 +232,11 @@ impl Reply {
 }
 
 fn map<T>(
-    answer: AfterDurable<(T, Card)>,
+    answer: AfterDurable<(T, PeerHeader)>,
     kind: impl FnOnce(T) -> ReplyKind,
 ) -> AfterDurable<Reply> {
-    let AfterDurable { value: (value, card), until } = answer;
-    AfterDurable { value: Reply { kind: kind(value), card }, until }
+    let AfterDurable { value: (value, header), until } = answer;
+    AfterDurable { value: Reply { kind: kind(value), header }, until }
 }
 
 fn round_trip<T: Wire + PartialEq + std::fmt::Debug>(message: &T) -> T {
@@ -254,7 +254,7 @@ pub(super) fn on_reply(
     reply: Option<&Reply>,
     now: Instant,
 ) {
-    let reply = reply.filter(|reply| rules.hears(peer, &reply.card, now));
+    let reply = reply.filter(|reply| rules.accept_reply_header(peer, &reply.header, now));
     match (sent, reply.map(|reply| &reply.kind)) {
         (Sent::Vote(args), Some(ReplyKind::Vote(reply))) => {
             rules.on_vote_reply(peer, args, reply, now);
@@ -265,9 +265,9 @@ pub(super) fn on_reply(
         }
         (Sent::Append(term, sent), None) => rules.on_append_reply(peer, *term, sent, None, now),
         (Sent::Piece(sent), Some(ReplyKind::Piece(reply))) => {
-            rules.on_piece_reply(peer, sent, Some(reply), now);
+            rules.on_chunk_reply(peer, sent, Some(reply), now);
         }
-        (Sent::Piece(sent), None) => rules.on_piece_reply(peer, sent, None, now),
+        (Sent::Piece(sent), None) => rules.on_chunk_reply(peer, sent, None, now),
         (Sent::TimeoutNow(term), Some(ReplyKind::TimeoutNow(reply))) => {
             rules.on_timeout_now_reply(*term, Some(reply), now);
         }

@@ -30,7 +30,7 @@ use crate::peer::log_writer::LogWriter;
 use crate::replicated::applied_state::{AppliedState, SubmitDone, Waiting};
 use crate::replicated::state_machine::StateMachine;
 use crate::replicated::submit::start;
-use crate::rules::{Reach, Rules, SentAppend, SentPiece};
+use crate::rules::{Persisted, Rules, SentAppend, SentChunk};
 use crate::types::{Entry, EntryId, EntryKind, Index, PeerId, Term};
 use work::{Sleeping, Thread};
 
@@ -81,7 +81,7 @@ pub fn configuration_of(entry: &Entry) -> Option<Configuration> {
 
 /// Whether the cluster is founded, and every voter's directory is known.
 pub fn is_complete(configuration: &Configuration) -> bool {
-    configuration.founding().is_done() && configuration.is_fully_seated()
+    configuration.bootstrap().is_done() && configuration.has_all_storage_ids()
 }
 
 /// The configuration that comes with a snapshot.
@@ -98,7 +98,7 @@ pub fn configuration_from(bytes: &[u8]) -> Configuration {
 enum Sent {
     Vote(RequestVoteArgs),
     Append(Term, SentAppend),
-    Piece(SentPiece),
+    Piece(SentChunk),
     TimeoutNow(Term),
 }
 
@@ -160,7 +160,7 @@ impl<M: StateMachine> Peer<M> {
         let recovered = persister.load();
         let served = AppliedState::start(machine, &recovered)?;
         let mut rules = Rules::recovered(me, initial, recovered, options.raft, now)?;
-        rules.sits_in(persister.directory(), now);
+        rules.set_storage_id(persister.directory(), now);
         let mut peer = Self {
             applied: rules.last_applied(),
             threads: work::threads(rules.other_members().into_keys()),
@@ -208,7 +208,7 @@ impl<M: StateMachine> Peer<M> {
     pub fn finish_write(&mut self, now: Instant) -> Result<(), StorageError> {
         let work = self.writing.take().expect("a write was begun");
         let written = self.writer.write(work.steps)?;
-        let is_stalled = written.reach != Reach::All;
+        let is_stalled = written.persisted != Persisted::All;
         drop(self.rules.on_written(work.through, written, now));
         self.speak();
         if is_stalled {
@@ -234,7 +234,7 @@ impl<M: StateMachine> Peer<M> {
         let frozen = self.frozen.take().expect("a snapshot was begun");
         let rules = &self.rules;
         let index = frozen.meta.last_included.index;
-        match frozen.write_aside(&*self.stage, &mut |_| rules.wants_snapshot(index)) {
+        match frozen.write_staged(&*self.stage, &mut |_| rules.wants_snapshot(index)) {
             Ok(Some(staged)) => drop(self.rules.snapshot_written(staged, frozen.why, true)),
             Ok(None) | Err(_) => self.rules.snapshot_failed(now),
         }
@@ -244,7 +244,7 @@ impl<M: StateMachine> Peer<M> {
     /// The machine dies while the snapshot thread is at work: it does what it can, and is not heard.
     pub fn abandon_snapshot(&mut self) {
         if let Some(frozen) = self.frozen.take() {
-            drop(frozen.write_aside(&*self.stage, &mut |_| true));
+            drop(frozen.write_staged(&*self.stage, &mut |_| true));
         }
     }
 
@@ -341,9 +341,9 @@ impl<M: StateMachine> Peer<M> {
         self.settle(now);
     }
 
-    /// As [`crate::Raft::hand_over`], but for the waiting. Whether there is a successor.
-    pub fn hand_over(&mut self, until: Instant, now: Instant) -> bool {
-        let successor = self.rules.begin_transfer_of_leadership(None, until, now);
+    /// As [`crate::Raft::transfer_leadership`], but for the waiting. Whether there is a successor.
+    pub fn transfer_leadership(&mut self, until: Instant, now: Instant) -> bool {
+        let successor = self.rules.begin_leadership_transfer(None, until, now);
         self.settle(now);
         successor.is_some()
     }

@@ -6,7 +6,7 @@ use super::Peer;
 use crate::configuration::Configuration;
 use crate::raft::RoleName;
 use crate::replicated::state_machine::StateMachine;
-use crate::rules::{Progress, Role, Trouble};
+use crate::rules::{HealthIssue, Progress, Role};
 use crate::types::{Entry, EntryId, Index, PeerId, Term};
 
 impl<M: StateMachine> Peer<M> {
@@ -46,8 +46,8 @@ impl<M: StateMachine> Peer<M> {
     }
 
     /// What keeps it from taking part, if anything does.
-    pub fn trouble(&self) -> Option<Trouble> {
-        self.rules.trouble()
+    pub fn health_issue(&self) -> Option<HealthIssue> {
+        self.rules.health_issue()
     }
 
     /// The configuration in force here, committed or not.

@@ -8,9 +8,9 @@ use crate::change::{ChangeError, ChangeState};
 use crate::configuration::Configuration;
 use crate::mutation::AfterDurable;
 use crate::peer::jobs::FrozenState;
-use crate::replicated::sink::{Taken, taken_from};
+use crate::replicated::sink::{CapturedState, capture_state};
 use crate::replicated::state_machine::StateMachine;
-use crate::rules::{ApplyWork, Due, VoteRound, Wake, Why};
+use crate::rules::{ApplyWork, Due, SnapshotReason, VoteRound, Wake};
 use crate::types::{Index, PeerId};
 
 /// A thread of a peer.
@@ -242,7 +242,7 @@ impl<M: StateMachine> Peer<M> {
         self.rules.on_own_vote(&round.args, now);
         self.notify(None);
         for &voter in &round.voters {
-            let request = Request::vote(round.args.clone(), self.rules.card_for(voter));
+            let request = Request::vote(round.args.clone(), self.rules.header_for(voter));
             self.call(voter, request, Sent::Vote(round.args.clone()));
         }
     }
@@ -266,7 +266,7 @@ impl<M: StateMachine> Peer<M> {
                 self.applied = snapshot.meta.last_included.index;
             }
             ApplyWork::Snapshot(applied, why) => {
-                if why == Why::Asked || self.snapshot_log_bytes.is_some() {
+                if why == SnapshotReason::Asked || self.snapshot_log_bytes.is_some() {
                     self.snapshot(applied, why, now);
                 }
             }
@@ -283,21 +283,21 @@ impl<M: StateMachine> Peer<M> {
 
     fn snapshot_if_log_is_long(&mut self, now: Instant) {
         if let Some(limit) = self.snapshot_log_bytes.filter(|_| !self.served.is_replaying()) {
-            self.snapshot(self.applied, Why::LogIsLong { limit }, now);
+            self.snapshot(self.applied, SnapshotReason::LogIsLong { limit }, now);
         }
     }
 
-    fn snapshot(&mut self, applied: Index, why: Why, now: Instant) {
+    fn snapshot(&mut self, applied: Index, why: SnapshotReason, now: Instant) {
         let begun = self.rules.begin_snapshot(applied, why, now);
         let Some((meta, current)) = begun else { return };
-        let taken = taken_from(&mut self.served.machine, current.as_ref(), why);
+        let taken = capture_state(&mut self.served.machine, current.as_ref(), why);
         match taken.expect("the state can be written") {
             // One that cannot be written is not taken; the log stays.
-            Taken::Small(content) => match self.stage.write_all(meta, &content) {
+            CapturedState::Small(content) => match self.stage.write_all(meta, &content) {
                 Ok(staged) => drop(self.rules.snapshot_written(staged, why, false)),
                 Err(_) => self.rules.snapshot_failed(now),
             },
-            Taken::Large(state) => {
+            CapturedState::Large(state) => {
                 self.frozen = Some(FrozenState { meta, why, state });
                 self.outputs.push(Output::WriteState);
             }

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use oarlock_rpc::{Completion, codec};
 use oarlock_storage::{Entry, MemoryRoom, Persister};
 
-use crate::card::Card;
 use crate::message::{APPEND_ENTRIES, AppendEntriesArgs, AppendEntriesReply, AppendOutcome};
+use crate::peer_header::PeerHeader;
 use crate::tests::{Add, Cluster};
 use crate::{EntryId, PeerId, SubmitError};
 
@@ -190,10 +190,10 @@ fn the_reply_behind_the_entries_that_fill_a_disk_says_that_it_is_full() {
         let (tx, rx) = crossbeam_channel::bounded(1);
         let done = Completion::new(move |reply| drop(tx.send(reply)));
         let mut args = codec::encode(&args).expect("a short message");
-        Card::default().put_behind(&mut args);
+        PeerHeader::default().append_to(&mut args);
         service.handle(APPEND_ENTRIES.name, &args, done).expect("a known method");
         let reply = rx.recv_timeout(PATIENCE).expect("in time").expect("an answer");
-        let (reply, _) = Card::split(&reply).expect("a card behind it");
+        let (reply, _) = PeerHeader::split(&reply).expect("a card behind it");
         codec::decode::<AppendEntriesReply>(reply).expect("a reply")
     };
     let reply = append(vec![entry]);

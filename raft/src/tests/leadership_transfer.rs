@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::tests::{Add, Cluster};
-use crate::{HandOverError, Options, PeerId};
+use crate::{LeadershipTransferError, Options, PeerId};
 
 /// Far longer than any of these tests takes: only the first peer campaigns by itself.
 const NEVER: Duration = Duration::from_secs(600);
@@ -26,8 +26,9 @@ fn the_successor_leads_though_no_timeout_of_anybodys_has_come() {
     for n in 1..=20 {
         assert_eq!(cluster.peers[&PeerId(1)].submit(&Add(1)), Ok(n));
     }
-    let leader =
-        cluster.peers[&PeerId(1)].hand_over(Duration::from_secs(20)).expect("both others are well");
+    let leader = cluster.peers[&PeerId(1)]
+        .transfer_leadership(Duration::from_secs(20))
+        .expect("both others are well");
     assert_ne!(leader, PeerId(1));
     assert_eq!(cluster.peers[&leader].submit(&Add(1)), Ok(21), "nothing is lost, nothing doubled");
 }
@@ -39,7 +40,7 @@ fn the_successor_is_who_has_the_whole_log() {
     for n in 1..=5 {
         assert_eq!(cluster.peers[&PeerId(1)].submit(&Add(1)), Ok(n));
     }
-    let leader = cluster.peers[&PeerId(1)].hand_over(Duration::from_secs(20));
+    let leader = cluster.peers[&PeerId(1)].transfer_leadership(Duration::from_secs(20));
     assert_eq!(leader, Ok(PeerId(3)), "S2 is behind");
 }
 
@@ -50,8 +51,8 @@ fn a_leader_nobody_can_succeed_leads_on() {
     assert_eq!(first.submit(&Add(1)), Ok(1));
     // Heard a moment ago, but deaf: the wish is lost, again and again, until patience ends.
     let services = [2, 3].map(|id| cluster.deafen(PeerId(id)));
-    let outcome = first.hand_over(Duration::from_millis(20));
-    assert!(matches!(outcome, Err(HandOverError::TimedOut { .. })), "{outcome:?}");
+    let outcome = first.transfer_leadership(Duration::from_millis(20));
+    assert!(matches!(outcome, Err(LeadershipTransferError::TimedOut { .. })), "{outcome:?}");
     for (id, service) in [2, 3].into_iter().zip(services) {
         cluster.listen(PeerId(id), service);
     }
@@ -62,6 +63,6 @@ fn a_leader_nobody_can_succeed_leads_on() {
 fn whoever_does_not_lead_has_nothing_to_pass_on() {
     let cluster = led_by_the_first();
     assert_eq!(cluster.peers[&PeerId(1)].submit(&Add(1)), Ok(1));
-    let outcome = cluster.peers[&PeerId(2)].hand_over(Duration::from_secs(1));
-    assert!(matches!(outcome, Err(HandOverError::NotLeader { .. })), "{outcome:?}");
+    let outcome = cluster.peers[&PeerId(2)].transfer_leadership(Duration::from_secs(1));
+    assert!(matches!(outcome, Err(LeadershipTransferError::NotLeader { .. })), "{outcome:?}");
 }

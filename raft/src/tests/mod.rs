@@ -87,7 +87,7 @@ impl Connect for Wired {
 
 pub(crate) struct Cluster {
     wires: Wires,
-    founders: Configuration,
+    initial_voters: Configuration,
     pub(crate) disks: BTreeMap<PeerId, Gated>,
     cuts: BTreeMap<PeerId, Arc<AtomicBool>>,
     pub(crate) peers: BTreeMap<PeerId, Replicated<Counter>>,
@@ -108,7 +108,7 @@ impl Cluster {
         let ids = (1..=size).map(PeerId);
         let mut cluster = Self {
             wires: Wires::default(),
-            founders: Configuration::of_voters(ids.clone()),
+            initial_voters: Configuration::of_voters(ids.clone()),
             disks: ids.clone().map(|id| (id, Gated::new())).collect(),
             cuts: ids.clone().map(|id| (id, Arc::default())).collect(),
             peers: BTreeMap::new(),
@@ -129,9 +129,13 @@ impl Cluster {
     }
 
     pub(crate) fn start(&mut self, id: PeerId) {
-        let is_founder = self.founders.is_voter(id);
+        let is_founder = self.initial_voters.is_voter(id);
         let cluster = crate::Cluster {
-            initial: if is_founder { self.founders.clone() } else { Configuration::default() },
+            initial: if is_founder {
+                self.initial_voters.clone()
+            } else {
+                Configuration::default()
+            },
             connect: Arc::new(Wired {
                 wires: Arc::clone(&self.wires),
                 cut: Arc::clone(&self.cuts[&id]),

@@ -145,8 +145,9 @@ impl ShardedNode {
     pub fn hand_over(&self) {
         thread::scope(|scope| {
             for (_, server) in self.router.hosted.other_servers() {
-                _ = thread::Builder::new()
-                    .spawn_scoped(scope, move || server.replicated().hand_over(HAND_OVER_TIMEOUT));
+                _ = thread::Builder::new().spawn_scoped(scope, move || {
+                    server.replicated().transfer_leadership(HAND_OVER_TIMEOUT)
+                });
             }
         });
     }

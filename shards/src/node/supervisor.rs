@@ -210,12 +210,12 @@ impl Supervisor {
                     log::debug!(target: "CONF", "{group}: {error}");
                 }
             } else if first.stopped().is_some() {
-                _ = raft.hand_over(HAND_OVER_TIMEOUT);
+                _ = raft.transfer_leadership(HAND_OVER_TIMEOUT);
             } else if let Some(&wanted) = wanted.filter(|&&wanted| wanted != self.hosted.me)
                 && !view.is_moving()
                 && is_level(&server, wanted)
             {
-                _ = raft.hand_over_to(wanted, HAND_OVER_TIMEOUT);
+                _ = raft.transfer_leadership_to(wanted, HAND_OVER_TIMEOUT);
             }
         }
     }

@@ -7,7 +7,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
-use oarlock_raft::Holdings;
+use oarlock_raft::CommittedState;
 use oarlock_rpc::ReplySlot;
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_shards::GroupId;
@@ -63,17 +63,17 @@ impl Backups {
         let Some(member) = node.member_of(group.unwrap_or(FIRST)) else {
             return Some(Begun::Behind);
         };
-        let Some(holdings) = member.replicated().raft().holdings(at_least).ok()? else {
+        let Some(committed) = member.replicated().raft().committed_state(at_least).ok()? else {
             return Some(Begun::Behind);
         };
         if group.is_none() && node.has_other_groups() {
             return Some(Begun::SeveralGroups);
         }
         let number = fastrand::u64(..);
-        let contents = contents(&holdings, number, cluster_id);
+        let contents = contents(&committed, number, cluster_id);
         let (asked, requests) = unbounded();
         let giving = thread::Builder::new().name("backup".to_owned());
-        match giving.spawn(move || give(&holdings, &requests)) {
+        match giving.spawn(move || give(&committed, &requests)) {
             Ok(giving) => {
                 *under_way = Some(UnderWay { number, asked, giving });
                 Some(Begun::Ready(contents))
@@ -103,9 +103,9 @@ impl Backups {
 }
 
 /// Sends pieces until the backup is done, or asks for none for a minute.
-fn give(holdings: &Holdings, requests: &Receiver<(Place, ReplySlot)>) {
+fn give(committed: &CommittedState, requests: &Receiver<(Place, ReplySlot)>) {
     while let Ok((place, reply)) = requests.recv_timeout(KEPT) {
-        answer(reply, &piece(holdings, place));
+        answer(reply, &piece(committed, place));
         if place == Place::End {
             return;
         }
@@ -120,22 +120,22 @@ fn answer<T: Wire>(reply: ReplySlot, value: &T) {
     }
 }
 
-fn contents(holdings: &Holdings, number: u64, cluster_id: u64) -> Contents {
-    let snapshot = holdings.snapshot.as_ref().map(|snapshot| SnapshotHead {
+fn contents(committed: &CommittedState, number: u64, cluster_id: u64) -> Contents {
+    let snapshot = committed.snapshot.as_ref().map(|snapshot| SnapshotHead {
         last_included: snapshot.meta.last_included,
         configuration: snapshot.meta.configuration.clone().into(),
         bytes: snapshot.len() as u64,
     });
     let base = snapshot.as_ref().map_or(0, |snapshot| snapshot.last_included.index);
-    let last_index = holdings.entries.last().map_or(base, |entry| entry.id.index);
-    let current_term = holdings.current_term;
+    let last_index = committed.entries.last().map_or(base, |entry| entry.id.index);
+    let current_term = committed.current_term;
     Contents { number, cluster_id, current_term, snapshot, last_index }
 }
 
-fn piece(holdings: &Holdings, place: Place) -> Piece {
+fn piece(committed: &CommittedState, place: Place) -> Piece {
     let given = match place {
-        Place::Snapshot(at) => content(holdings, at),
-        Place::Log(index) => Ok(Piece::Entries(entries(&holdings.entries, index))),
+        Place::Snapshot(at) => content(committed, at),
+        Place::Log(index) => Ok(Piece::Entries(entries(&committed.entries, index))),
         Place::End => Ok(Piece::Entries(Vec::new())),
     };
     given.unwrap_or_else(|error| {
@@ -144,8 +144,8 @@ fn piece(holdings: &Holdings, place: Place) -> Piece {
     })
 }
 
-fn content(holdings: &Holdings, at: u64) -> Result<Piece, String> {
-    let snapshot = holdings.snapshot.as_ref().ok_or("there is no snapshot")?;
+fn content(committed: &CommittedState, at: u64) -> Result<Piece, String> {
+    let snapshot = committed.snapshot.as_ref().ok_or("there is no snapshot")?;
     let at = usize::try_from(at).unwrap_or(usize::MAX);
     // What a disk has spoilt since is not to be copied under a new checksum.
     snapshot.check(at, PIECE_BYTES).map_err(|error| error.to_string())?;

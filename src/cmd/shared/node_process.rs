@@ -55,7 +55,7 @@ impl NodeProcess {
         }
         args.extend(["--cluster-id".to_owned(), cluster.cluster_id.to_string()]);
         if cluster.founded && !cluster.joins(member.id) {
-            args.push("--founded".to_owned());
+            args.push("--no-bootstrap".to_owned());
         }
         let stderr = OpenOptions::new().create(true).append(true).open(&log);
         let stderr = stderr.with_context(|| format!("cannot write {}", log.display()))?;

@@ -9,7 +9,7 @@ use super::{snapshot, vote};
 use crate::format::{
     BlockFault, HEAD_BYTES, IDENTITY_BYTES, Identity, SegmentHead, StateCopy, is_zero,
 };
-use crate::{DirectoryId, StorageError};
+use crate::{StorageError, StorageId};
 
 const IDENTITY: &str = "IDENTITY";
 /// The names of unfinished files end like this.
@@ -20,7 +20,7 @@ pub(crate) fn read_identity(files: &Files) -> Result<Option<Identity>, StorageEr
     Ok(read(files)?.map(|(identity, _)| identity))
 }
 
-fn read(files: &Files) -> Result<Option<(Identity, DirectoryId)>, StorageError> {
+fn read(files: &Files) -> Result<Option<(Identity, StorageId)>, StorageError> {
     // One byte more than it may have, to see that it has it.
     let Some(block) = files.read_small(IDENTITY, IDENTITY_BYTES as u64 + 1)? else {
         return Ok(None);
@@ -39,11 +39,11 @@ pub(crate) fn identity_for(
     node_id: u64,
     cluster_id: Option<u64>,
     segment_bytes: u64,
-) -> Result<(Identity, DirectoryId), StorageError> {
+) -> Result<(Identity, StorageId), StorageError> {
     let Some((found, directory)) = read(files)? else {
         let identity = Identity { cluster_id: cluster_id.unwrap_or(0), node_id };
         check_nothing_is_lost(files)?;
-        let directory = DirectoryId::of_new();
+        let directory = StorageId::of_new();
         initialise(files, (identity, directory), segment_bytes)?;
         return Ok((identity, directory));
     };
@@ -84,7 +84,7 @@ impl InPlace {
 pub(crate) fn renumber(
     files: &Files,
     identity: Identity,
-    directory: DirectoryId,
+    directory: StorageId,
 ) -> Result<(), StorageError> {
     files.write_aside(IDENTITY, &identity.encode(directory))?;
     files.sync_dir()
@@ -127,7 +127,7 @@ fn is_blank_segment(files: &Files, name: &str) -> Result<bool, StorageError> {
 /// Makes the first segment, and then the identity, without which the directory counts as new.
 fn initialise(
     files: &Files,
-    (identity, directory): (Identity, DirectoryId),
+    (identity, directory): (Identity, StorageId),
     segment_bytes: u64,
 ) -> Result<(), StorageError> {
     let aside = format!("{}{ASIDE_SUFFIX}", segment::name(1));

@@ -25,8 +25,8 @@ use crate::format::{Changes, Mark, StateCopy, extent_of};
 use crate::fs::{Fs, RealFs};
 use crate::log_shape::LogShape;
 use crate::{
-    Batch, DirectoryId, EntryId, Identity, Persister, Recovered, Snapshot, SnapshotStage,
-    StagedSnapshot, StorageError,
+    Batch, EntryId, Identity, Persister, Recovered, Snapshot, SnapshotStage, StagedSnapshot,
+    StorageError, StorageId,
 };
 use directory::InPlace;
 use files::Files;
@@ -78,7 +78,7 @@ impl DiskOptions {
 pub struct DiskPersister {
     files: Arc<Files>,
     identity: Identity,
-    directory: DirectoryId,
+    directory: StorageId,
     in_place: InPlace,
     pub(crate) state: StateCopy,
     pub(crate) shape: LogShape,
@@ -324,11 +324,11 @@ impl Persister for DiskPersister {
         self.wal.written_bytes()
     }
 
-    fn directory(&self) -> DirectoryId {
+    fn directory(&self) -> StorageId {
         self.directory
     }
 
-    fn renumber(&mut self, directory: DirectoryId) -> Result<(), StorageError> {
+    fn renumber(&mut self, directory: StorageId) -> Result<(), StorageError> {
         self.latched(|this| {
             directory::renumber(&this.files, this.identity, directory)?;
             this.directory = directory;

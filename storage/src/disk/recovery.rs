@@ -21,7 +21,7 @@ use crate::format::{
 };
 use crate::fs::OpenMode;
 use crate::log_shape::LogShape;
-use crate::{DirectoryId, EntryId, Recovered, Snapshot, StorageError};
+use crate::{EntryId, Recovered, Snapshot, StorageError, StorageId};
 
 /// Opens the directory of `files`, or makes a new one.
 pub(crate) fn open(
@@ -40,9 +40,9 @@ pub(crate) fn open(
     lock.describe(&files, options.node_id)?;
     let Durable { wal, vote, leftovers } =
         make_durable(&files, identity, &log, segment_bytes, options)?;
-    if directory == DirectoryId::default() {
+    if directory == StorageId::default() {
         let is_blank = recovered.snapshot.is_none() && recovered.entries.is_empty();
-        directory = if is_blank { DirectoryId::of_new() } else { DirectoryId::of_former() };
+        directory = if is_blank { StorageId::of_new() } else { StorageId::of_former() };
         directory::renumber(&files, identity, directory)?;
     }
     let mut persister = DiskPersister {

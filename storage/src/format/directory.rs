@@ -3,7 +3,7 @@
 use super::SECTOR_BYTES;
 use super::block::{self, BlockFault, FIELDS_AT, get_u32, get_u64, put_u32, put_u64};
 use super::state::Generation;
-use crate::{DirectoryId, HardState};
+use crate::{HardState, StorageId};
 
 const IDENTITY_MAGIC: [u8; 8] = *b"OARLKIDN";
 const SLOT_MAGIC: [u8; 8] = *b"OARLKVOT";
@@ -29,7 +29,7 @@ pub struct Identity {
 
 impl Identity {
     /// The content of the identity file of the directory with this number.
-    pub(crate) fn encode(self, directory: DirectoryId) -> [u8; IDENTITY_BYTES] {
+    pub(crate) fn encode(self, directory: StorageId) -> [u8; IDENTITY_BYTES] {
         let mut block = [0; IDENTITY_BYTES];
         put_u64(&mut block, FIELDS_AT, self.cluster_id);
         put_u64(&mut block, FIELDS_AT + 8, self.node_id);
@@ -39,13 +39,13 @@ impl Identity {
     }
 
     /// Whose directory it is, and its number: 0 if it was made before directories had one.
-    pub(crate) fn decode(block: &[u8]) -> Result<(Self, DirectoryId), BlockFault> {
+    pub(crate) fn decode(block: &[u8]) -> Result<(Self, StorageId), BlockFault> {
         if block.len() != IDENTITY_BYTES {
             return Err(BlockFault::Damaged);
         }
         block::check(block, IDENTITY_MAGIC)?;
         let field = |i: usize| get_u64(block, FIELDS_AT + 8 * i);
-        Ok((Self { cluster_id: field(0), node_id: field(1) }, DirectoryId(field(2))))
+        Ok((Self { cluster_id: field(0), node_id: field(1) }, StorageId(field(2))))
     }
 }
 
@@ -110,7 +110,7 @@ mod tests {
     #[test]
     fn blocks_come_back_as_they_were() {
         let identity = Identity { cluster_id: 5, node_id: 6 };
-        let directory = DirectoryId(7);
+        let directory = StorageId(7);
         assert_eq!(Identity::decode(&identity.encode(directory)), Ok((identity, directory)));
         for (voted_for, alone) in [(None, false), (Some(0), true), (Some(9), false)] {
             let slot = VoteSlot {
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn a_newer_major_is_told_from_damage() {
-        let mut block = Identity { cluster_id: 5, node_id: 6 }.encode(DirectoryId(7));
+        let mut block = Identity { cluster_id: 5, node_id: 6 }.encode(StorageId(7));
         block[12] = 5;
         assert_eq!(Identity::decode(&block), Err(BlockFault::Damaged));
         let crc = {

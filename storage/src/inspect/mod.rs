@@ -4,13 +4,13 @@
 //! A directory in use is refused, with the process that uses it. A directory from which no node would start gives the same
 //! error here.
 
-mod beside;
 mod copy;
 mod defect;
 mod dump;
-mod remains;
 mod repair;
+mod salvage;
 mod snapshot;
+mod staging;
 mod verify;
 mod walk;
 
@@ -20,10 +20,12 @@ use std::sync::Arc;
 pub use copy::Copy;
 pub use defect::Defect;
 pub use dump::{Record, dump};
-pub use remains::{Remains, Repaired};
 pub use repair::repair;
 #[cfg(test)]
 pub(crate) use repair::repair_on;
+/// The former name of [`Salvage`].
+pub use salvage::Salvage as Remains;
+pub use salvage::{Repaired, Salvage};
 pub use snapshot::{SnapshotReport, inspect_snapshot};
 pub use verify::{Report, Summary, verify};
 

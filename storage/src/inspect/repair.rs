@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::remains::{Remains, Repaired, place_of};
+use super::salvage::{Repaired, Salvage, place_of};
 use crate::DiskOptions;
 use crate::fs::{Fs, RealFs};
 use crate::{Identity, StorageError};
@@ -28,15 +28,15 @@ pub(crate) fn repair_on(
     dir: &Path,
     options: &DiskOptions,
 ) -> Result<Repaired, StorageError> {
-    let remains = Remains::read_on(fs, dir)?;
-    if remains.given_up.is_empty() {
-        return Err(remains.refused("a node starts from it as it is: there is nothing to repair"));
+    let salvage = Salvage::read_on(fs, dir)?;
+    if salvage.given_up.is_empty() {
+        return Err(salvage.refused("a node starts from it as it is: there is nothing to repair"));
     }
     let node_id = options.node_id;
-    if remains.identity.node_id == node_id {
+    if salvage.identity.node_id == node_id {
         let what = format!("node {node_id} may have promised what is lost: it needs a new id");
-        return Err(remains.refused(what));
+        return Err(salvage.refused(what));
     }
-    let identity = Identity { node_id, ..remains.identity };
-    remains.put_in_place_with(identity, options)
+    let identity = Identity { node_id, ..salvage.identity };
+    salvage.put_in_place_with(identity, options)
 }

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 
-use super::workload::{Model, Progress, Step, perform, random_steps, rounds, run};
+use super::workload::{Model, Step, WorkloadState, perform, random_steps, rounds, run};
 use super::{open, open_with, options};
 use crate::DiskOptions;
 use crate::fs::simulation::{Fault, SimFs};
@@ -27,7 +27,7 @@ fn round_and_round() -> Vec<Step> {
 
 /// Opens the disk of a crashed machine, checks what is found, and that it is there for good.
 #[track_caller]
-fn check(fs: &SimFs, progress: &Progress, context: &str) -> Model {
+fn check(fs: &SimFs, progress: &WorkloadState, context: &str) -> Model {
     let found = match open(fs) {
         Ok(mut persister) => Model::of(&persister.load()),
         Err(error) => panic!("{context}: {error}"),
@@ -78,7 +78,7 @@ fn each_crash(
     steps: &[Step],
     seed: u64,
     mixtures: usize,
-    mut visit: impl FnMut(&SimFs, &Progress, &str),
+    mut visit: impl FnMut(&SimFs, &WorkloadState, &str),
 ) -> HashSet<u64> {
     let mut distinct = HashSet::new();
     let mut random = fastrand::Rng::with_seed(seed);
@@ -162,7 +162,7 @@ fn life_goes_on_after_a_crash() {
             model = model.after(&step);
         }
         drop(persister);
-        let progress = Progress { acked: model, in_flight: None };
+        let progress = WorkloadState { acked: model, in_flight: None };
         check(&crashed.after_power_cut(|| false), &progress, context);
     });
 }
@@ -287,7 +287,7 @@ fn every_subset_of_the_last_batchs_sectors_starts() {
         let last = append(acked.last().index + 1, len, fill);
         persister.persist(&last).unwrap_err();
         let in_flight = Some(acked.after(&Step::Persist(last)));
-        let progress = Progress { acked, in_flight };
+        let progress = WorkloadState { acked, in_flight };
         let choices = fs.choices();
         assert_eq!(choices, (len + 165).div_ceil(512));
         for bits in 0..1_usize << choices {
@@ -318,7 +318,7 @@ fn every_cut_of_the_last_batch_starts() {
         let end = after[name].iter().rposition(|byte| *byte != 0).unwrap() + 1;
         assert!(begin.is_multiple_of(512) && end.is_multiple_of(512), "{begin} to {end}");
         let acked = Model::default().after(&Step::Persist(append(1, 10, 7)));
-        let progress = Progress { acked, in_flight: None };
+        let progress = WorkloadState { acked, in_flight: None };
         for at in begin..end {
             let mut contents = after.clone();
             contents.get_mut(name).unwrap()[at..].fill(0);

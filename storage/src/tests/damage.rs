@@ -16,7 +16,7 @@ mod used;
 use crate::format::is_zero;
 use crate::fs::simulation::SimFs;
 use reference::{
-    Contents, Ground, Outcome, Reference, SECTOR, Tally, next, range, reference, vote,
+    Contents, Ground, Reference, SECTOR, Tally, Verdict, next, range, reference, vote,
 };
 
 const GROUNDS: [Ground; 2] = [Ground::Zeros, Ground::Used];
@@ -46,7 +46,7 @@ fn flip_bits(ground: Ground) {
                 disk.flip(name, bit);
                 let outcome = reference.check_disk(&disk, &|| format!("{name}, bit {bit}"));
                 tally.count(outcome);
-                if outcome == Outcome::Refused {
+                if outcome == Verdict::Refused {
                     disk.flip(name, bit);
                 } else {
                     disk = SimFs::holding(&reference.contents);
@@ -77,7 +77,7 @@ fn a_flipped_bit_beside_unchanged_sectors_is_refused() {
             let outcome = reference.check_changed(name, &context, |content| {
                 content[bit / 8] ^= 1 << (bit % 8);
             });
-            assert_eq!(outcome, Outcome::Refused, "{}", context());
+            assert_eq!(outcome, Verdict::Refused, "{}", context());
         }
     }
     assert!(unchanged > 0, "{unchanged} sectors");
@@ -98,7 +98,7 @@ fn every_subset_of_the_last_batchs_sectors_is_a_write_cut_short() {
                     content[range].copy_from_slice(reference.before_last(name, *sector));
                 }
             });
-            assert_ne!(outcome, Outcome::Refused, "{}", context());
+            assert_ne!(outcome, Verdict::Refused, "{}", context());
         }
     }
 }
@@ -118,7 +118,7 @@ fn zero_sectors(ground: Ground) {
             content[range].fill(0);
         });
         let may_lose_last = reference.may_lose_last(name, sector);
-        assert!(outcome != Outcome::WithoutLast || may_lose_last, "{}", context());
+        assert!(outcome != Verdict::WithoutLast || may_lose_last, "{}", context());
         tally.count(outcome);
     }
     tally.tell(ground, "every sector zeroed");
@@ -153,7 +153,7 @@ fn go_back(ground: Ground) {
                 }
             });
             let may_lose_last = reference.may_lose_last(name, sector);
-            assert!(outcome != Outcome::WithoutLast || may_lose_last, "{}", context());
+            assert!(outcome != Verdict::WithoutLast || may_lose_last, "{}", context());
             tally.count(outcome);
         }
     }
@@ -186,13 +186,13 @@ fn swap_sectors(ground: Ground) {
 }
 
 /// Checks the directory with two sectors swapped.
-fn check_swapped(reference: &Reference, a: (&String, usize), b: (&String, usize)) -> Outcome {
+fn check_swapped(reference: &Reference, a: (&String, usize), b: (&String, usize)) -> Verdict {
     let sector = |(name, sector): (&String, usize)| {
         let content = &reference.contents[name];
         &content[range(content, sector)]
     };
     if sector(a) == sector(b) {
-        return Outcome::Same;
+        return Verdict::Same;
     }
     let described = || format!("{a:?} and {b:?}");
     let mut contents = reference.contents.clone();
@@ -215,7 +215,7 @@ fn check_swapped(reference: &Reference, a: (&String, usize), b: (&String, usize)
     };
     let is_possible = a.0 != b.0 || reference.ground == Ground::Used;
     let may_lose_last = is_possible && (may_lose(a, b) || may_lose(b, a));
-    assert!(outcome != Outcome::WithoutLast || may_lose_last, "{}", described());
+    assert!(outcome != Verdict::WithoutLast || may_lose_last, "{}", described());
     outcome
 }
 
@@ -229,7 +229,7 @@ fn cut_and_exchange(ground: Ground) {
     let mut tally = Tally::default();
     let mut check = |contents: &Contents, context: &dyn Fn() -> String| {
         let outcome = reference.check(contents, context);
-        assert_ne!(outcome, Outcome::WithoutLast, "{}", context());
+        assert_ne!(outcome, Verdict::WithoutLast, "{}", context());
         tally.count(outcome);
         outcome
     };
@@ -244,7 +244,7 @@ fn cut_and_exchange(ground: Ground) {
         check(&contents, &|| format!("{name} made longer"));
         contents.remove(name);
         let outcome = check(&contents, &|| format!("{name} removed"));
-        assert_eq!(outcome == Outcome::Refused, name.starts_with("wal-") || name == "IDENTITY");
+        assert_eq!(outcome == Verdict::Refused, name.starts_with("wal-") || name == "IDENTITY");
         for other in reference.contents.keys() {
             let mut contents = reference.contents.clone();
             contents.insert(name.clone(), reference.contents[other].clone());
@@ -274,13 +274,13 @@ fn damage_a_vote(ground: Ground) {
                 reference.check_changed(name, &|| format!("{name}, bit {bit}"), |content| {
                     content[bit / 8] ^= 1 << (bit % 8);
                 });
-            assert_eq!(outcome, Outcome::Same, "{name}, bit {bit}");
+            assert_eq!(outcome, Verdict::Same, "{name}, bit {bit}");
         }
         for earlier in [vec![0; 512], vec![0xff; 512]] {
             let outcome = reference.check_changed(name, &|| name.to_owned(), |content| {
                 content[place.clone()].copy_from_slice(&earlier);
             });
-            assert_eq!(outcome, Outcome::Same, "{name}");
+            assert_eq!(outcome, Verdict::Same, "{name}");
         }
     }
 }

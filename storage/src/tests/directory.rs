@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use super::options;
-use crate::{Batch, DirectoryId, Entry, EntryId, Persister, SnapshotMeta, StorageError};
+use crate::{Batch, Entry, EntryId, Persister, SnapshotMeta, StorageError, StorageId};
 use crate::{DiskOptions, DiskPersister, Identity};
 
 fn append(index: u64) -> Batch {
@@ -70,9 +70,9 @@ fn a_directory_keeps_its_number_and_another_in_its_place_has_another() {
     let second = number();
     assert_ne!(second, first);
     let mut persister = DiskPersister::open(&path, options()).unwrap();
-    persister.renumber(DirectoryId(7)).unwrap();
+    persister.renumber(StorageId(7)).unwrap();
     drop(persister);
-    assert_eq!(number(), DirectoryId(7));
+    assert_eq!(number(), StorageId(7));
 }
 
 #[test]
@@ -83,12 +83,12 @@ fn a_directory_without_a_number_gets_one_that_says_whether_it_held_anything() {
         if !is_blank {
             persister.persist(&append(1)).unwrap();
         }
-        persister.renumber(DirectoryId::default()).unwrap();
+        persister.renumber(StorageId::default()).unwrap();
         drop(persister);
         let number = || DiskPersister::open(dir.path(), options()).unwrap().directory();
         let first = number();
         assert_eq!(first.is_former(), !is_blank);
-        assert!(first != DirectoryId::default() && number() == first);
+        assert!(first != StorageId::default() && number() == first);
     }
 }
 

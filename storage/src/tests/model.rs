@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::open;
-use super::workload::{Model, Progress, Seed, Step, perform, run, steps};
+use super::workload::{Model, Seed, Step, WorkloadState, perform, run, steps};
 use crate::Persister;
 use crate::fs::simulation::{Fault, SimFs};
 
@@ -45,7 +45,7 @@ proptest! {
     ) {
         let fs = SimFs::new();
         fs.plan(operation, Fault::Crash);
-        let progress: Progress = run(&fs, &steps(&seeds));
+        let progress: WorkloadState = run(&fs, &steps(&seeds));
         let mut losses = losses.into_iter().cycle();
         let crashed = fs.after_power_cut(|| losses.next().expect("it goes round"));
         let found = Model::of(&open(&crashed).unwrap().load());

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::workload::{Model, Progress, Step, random_steps, rounds, run_with};
+use super::workload::{Model, Step, WorkloadState, random_steps, rounds, run_with};
 use super::{DIR, open_with, options};
 use crate::disk::files::Files;
 use crate::disk::reading::log_reader;
@@ -21,7 +21,7 @@ fn long_segments() -> DiskOptions {
 /// Checks that all which was acknowledged is there. Returns whether the directory is opened: where the batch that was
 /// being written holds bytes that were never written, that is refused, as other damage is.
 #[track_caller]
-fn check(fs: &SimFs, progress: &Progress, context: &str) -> bool {
+fn check(fs: &SimFs, progress: &WorkloadState, context: &str) -> bool {
     match open_with(fs, &long_segments()) {
         Ok(mut persister) => {
             let found = Model::of(&persister.load());

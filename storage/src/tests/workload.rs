@@ -202,14 +202,14 @@ pub(super) fn perform(persister: &mut DiskPersister, step: &Step) -> Result<(), 
 
 /// How far a workload came.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Progress {
+pub(super) struct WorkloadState {
     /// The state that was acknowledged.
     pub(super) acked: Model,
     /// What it would be with the step that did not return.
     pub(super) in_flight: Option<Model>,
 }
 
-impl Progress {
+impl WorkloadState {
     /// Whether a crash may leave `found`: the acknowledged state, or the one that was on its way.
     pub(super) fn allows(&self, found: &Model) -> bool {
         *found == self.acked || self.in_flight.as_ref() == Some(found)
@@ -217,7 +217,7 @@ impl Progress {
 }
 
 /// Runs `steps` on `fs` until one fails.
-pub(super) fn run(fs: &SimFs, steps: &[Step]) -> Progress {
+pub(super) fn run(fs: &SimFs, steps: &[Step]) -> WorkloadState {
     run_with(fs, &options(), steps, &Model::default())
 }
 
@@ -227,8 +227,8 @@ pub(super) fn run_with(
     options: &DiskOptions,
     steps: &[Step],
     acked: &Model,
-) -> Progress {
-    let mut progress = Progress { acked: acked.clone(), in_flight: None };
+) -> WorkloadState {
+    let mut progress = WorkloadState { acked: acked.clone(), in_flight: None };
     let Ok(mut persister) = open_with(fs, options) else { return progress };
     for step in steps {
         if matches!(step, Step::Restart) {

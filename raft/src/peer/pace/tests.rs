@@ -8,7 +8,7 @@ const TOTAL: u64 = 1024 * MIB;
 const WORK: Duration = Duration::from_millis(2);
 
 fn pace(began_at: u64) -> Pace {
-    let why = Why::LogIsLong { limit: LIMIT };
+    let why = SnapshotReason::LogIsLong { limit: LIMIT };
     #[expect(clippy::disallowed_methods, reason = "it is not looked at")]
     let rested = Instant::now();
     Pace { why, index: 1, total: TOTAL, began_at, rested }
@@ -68,7 +68,7 @@ fn who_wants_room_does_not_rest() {
     let rest = |pace: &Pace, has_room| pace.rest_after(WORK, TOTAL / 2, LIMIT, has_room);
     let of_log = pace(LIMIT);
     assert_eq!((rest(&of_log, true), rest(&of_log, false)), (WORK * 10, Duration::ZERO));
-    let of_disk = Pace { why: Why::DiskIsFull, ..of_log };
+    let of_disk = Pace { why: SnapshotReason::DiskIsFull, ..of_log };
     assert_eq!(rest(&of_disk, true), Duration::ZERO);
 }
 

@@ -4,7 +4,7 @@ use super::*;
 use crate::EntryId;
 use crate::SnapshotMeta;
 use crate::replicated::state_machine::Frozen;
-use crate::rules::Why;
+use crate::rules::SnapshotReason;
 use oarlock_storage::{Batch, MemoryPersister, Persister};
 
 /// A state that is written like this, with a flush behind its first bytes.
@@ -32,7 +32,7 @@ fn written(len: usize, hint: Option<u64>, goes_on: impl Fn(u64) -> bool) -> (Vec
     let last_included = EntryId::new(1, 1);
     let frozen = FrozenState {
         meta: SnapshotMeta { last_included, ..SnapshotMeta::default() },
-        why: Why::DiskIsFull,
+        why: SnapshotReason::DiskIsFull,
         state: Box::new(Flushed(content.clone(), hint)),
     };
     let mut asked = Vec::new();
@@ -40,7 +40,7 @@ fn written(len: usize, hint: Option<u64>, goes_on: impl Fn(u64) -> bool) -> (Vec
         asked.push(written);
         goes_on(written)
     };
-    let staged = frozen.write_aside(&*persister.snapshot_stage(), &mut goes_on).unwrap();
+    let staged = frozen.write_staged(&*persister.snapshot_stage(), &mut goes_on).unwrap();
     let is_written = staged.is_some();
     if let Some(staged) = staged {
         let entries =

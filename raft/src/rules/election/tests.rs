@@ -21,7 +21,7 @@ fn pre_candidate() -> (Rules, Instant) {
 
 fn args(pre_vote: bool, term: Term) -> RequestVoteArgs {
     let (candidate_id, last_log) = (PeerId(0), EntryId::default());
-    RequestVoteArgs { pre_vote, handed_over: false, term, candidate_id, last_log }
+    RequestVoteArgs { pre_vote, is_transfer: false, term, candidate_id, last_log }
 }
 
 #[test]
@@ -46,7 +46,7 @@ fn who_hears_a_leader_listens_only_to_the_successor_it_wishes_for() {
     let (mut rules, now) = pre_candidate();
     rules.follow(1, PeerId(1), now);
     let of_another =
-        |handed_over| RequestVoteArgs { candidate_id: PeerId(2), handed_over, ..args(false, 2) };
+        |is_transfer| RequestVoteArgs { candidate_id: PeerId(2), is_transfer, ..args(false, 2) };
     assert!(!rules.handle_request_vote(&of_another(false), now).value.vote_granted);
     assert_eq!(rules.current_term, 1);
     assert!(rules.handle_request_vote(&of_another(true), now).value.vote_granted);
@@ -66,7 +66,7 @@ fn follower_of_s1() -> (Rules, Instant) {
 fn pre_vote_of_other() -> RequestVoteArgs {
     RequestVoteArgs {
         pre_vote: true,
-        handed_over: false,
+        is_transfer: false,
         term: 2,
         candidate_id: PeerId(2),
         last_log: EntryId::default(),

@@ -18,7 +18,7 @@ fn a_wish_of_an_earlier_term_is_nothing_and_one_of_a_later_term_is_heeded() {
     assert_eq!(rules.handle_timeout_now(&wish(1, 2), now).value.term, 2);
     assert_eq!(rules.leader(), Some(PeerId(1)));
     assert_eq!(rules.handle_timeout_now(&wish(5, 2), now).value.term, 6);
-    assert!(matches!(rules.role(), Role::Candidate { handed_over: true, .. }));
+    assert!(matches!(rules.role(), Role::Candidate { is_transfer: true, .. }));
     assert_eq!(rules.handle_timeout_now(&wish(5, 2), now).value.term, 6, "it came twice");
-    assert!(matches!(rules.role(), Role::Candidate { handed_over: true, .. }));
+    assert!(matches!(rules.role(), Role::Candidate { is_transfer: true, .. }));
 }

@@ -6,7 +6,7 @@ use super::*;
 use crate::message::{AppendEntriesArgs, RequestVoteArgs, RequestVoteReply};
 use crate::options::Options;
 use crate::rules::elected::write;
-use crate::rules::{Due, Send, SentAppend};
+use crate::rules::{Due, Outgoing, SentAppend};
 use crate::types::{Entry, Term};
 
 /// S1 of four, as it starts.
@@ -42,7 +42,7 @@ fn leader() -> (Rules, Instant) {
 fn acknowledge(rules: &mut Rules, peer: u64, now: Instant) {
     let peer = PeerId(peer);
     let sent: SentAppend = match rules.replication_due(peer, now) {
-        Due::Now(Send::Append(_, sent, _)) => sent,
+        Due::Now(Outgoing::Append(_, sent, _)) => sent,
         other => panic!("nothing to send to S{peer}: {other:?}"),
     };
     let term = rules.current_term();
@@ -113,7 +113,7 @@ fn a_learner_that_begins_again_with_nothing_is_fed_again() {
     write(&mut rules, now);
     acknowledge(&mut rules, 5, now);
     let now = now + rules.options.heartbeat_interval;
-    let Due::Now(Send::Append(_, sent, _)) = rules.replication_due(PeerId(5), now) else {
+    let Due::Now(Outgoing::Append(_, sent, _)) = rules.replication_due(PeerId(5), now) else {
         panic!("it gets a heartbeat")
     };
     assert_eq!(sent.prev.index, rules.log().last().index);
@@ -121,7 +121,7 @@ fn a_learner_that_begins_again_with_nothing_is_fed_again() {
     let outcome = crate::message::AppendOutcome::Conflict { term: None, first_index: 1 };
     let reply = crate::message::AppendEntriesReply { term, outcome, has_room: true };
     rules.on_append_reply(PeerId(5), term, &sent, Some(&reply), now);
-    let Due::Now(Send::Append(_, sent, _)) = rules.replication_due(PeerId(5), now) else {
+    let Due::Now(Outgoing::Append(_, sent, _)) = rules.replication_due(PeerId(5), now) else {
         panic!("it gets what it lacks")
     };
     assert_eq!(sent.prev.index, 0);
@@ -179,7 +179,7 @@ fn a_candidate_that_was_removed_is_told_once_that_is_committed() {
         .settled();
     let args = RequestVoteArgs {
         pre_vote: true,
-        handed_over: false,
+        is_transfer: false,
         term: 2,
         candidate_id: PeerId(4),
         last_log: EntryId::default(),

@@ -5,14 +5,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use oarlock_storage::{DirectoryId, HardState, Recovered};
+use oarlock_storage::{HardState, Recovered, StorageId};
 
-use crate::card::Card;
 use crate::configuration::Configuration;
 use crate::mutation::AfterDurable;
 use crate::options::Options;
+use crate::peer_header::PeerHeader;
 use crate::rules::elected::write;
-use crate::rules::{Due, Rules, Send, Trouble};
+use crate::rules::{Due, HealthIssue, Outgoing, Rules};
 use crate::types::{Index, PeerId, Term};
 
 /// How long the others may take to go on without the leader: two elections, and two waits for the founder that is gone.
@@ -49,7 +49,7 @@ impl Founders {
 
     fn run_for(&mut self, time: Duration) {
         let until = self.now + time;
-        self.run_until(time, |founders| (founders.now >= until).then_some(()));
+        self.run_until(time, |initial_voters| (initial_voters.now >= until).then_some(()));
     }
 
     /// Delivers the next message, or lets a millisecond pass if there is none.
@@ -81,11 +81,11 @@ impl Founders {
             write(rules, now);
             rules.on_own_vote(&round.args, now);
             for to in round.voters {
-                let (args, card) = (round.args.clone(), rules.card_for(to));
+                let (args, header) = (round.args.clone(), rules.header_for(to));
                 let asked = args.clone();
                 let message = call(
                     (id, to),
-                    move |rules, now| rules.answer_request_vote((asked, &card), now),
+                    move |rules, now| rules.answer_request_vote((asked, &header), now),
                     move |rules, reply, now| rules.on_vote_reply(to, &args, &reply, now),
                 );
                 self.messages.push_back(message);
@@ -93,11 +93,11 @@ impl Founders {
         }
         for to in others {
             while let Due::Now(send) = rules.replication_due(to, now) {
-                let Send::Append(args, sent, card) = send else { panic!("{send:?}") };
+                let Outgoing::Append(args, sent, header) = send else { panic!("{send:?}") };
                 let term = args.term;
                 let message = call(
                     (id, to),
-                    move |rules, now| rules.answer_append_entries((args, &card), now),
+                    move |rules, now| rules.answer_append_entries((args, &header), now),
                     move |rules, reply, now| {
                         rules.on_append_reply(to, term, &sent, Some(&reply), now);
                     },
@@ -150,9 +150,9 @@ impl Founders {
         let index =
             rules.start(&mut std::iter::once([7].into()), now).expect("it takes commands").index;
         self.run(leader);
-        self.run_until(Duration::from_secs(1), |founders| {
+        self.run_until(Duration::from_secs(1), |initial_voters| {
             let has = |(id, rules): (&PeerId, &Rules)| !of(*id) || rules.commit_index() >= index;
-            founders.peers.iter().all(has).then_some(index)
+            initial_voters.peers.iter().all(has).then_some(index)
         })
     }
 }
@@ -169,7 +169,7 @@ fn empty_peer(
     recovered.hard_state.voted_for = (term > 0).then_some(id);
     let mut rules =
         Rules::recovered(PeerId(id), of_voters(count), recovered, options, now).unwrap();
-    rules.sits_in(DirectoryId(directory), now);
+    rules.set_storage_id(StorageId(directory), now);
     rules
 }
 
@@ -180,20 +180,20 @@ fn of_voters(count: u64) -> Configuration {
 /// A request from one peer to another, which answers `ask`; the reply goes to `hear`.
 fn call<R: 'static>(
     (from, to): (PeerId, PeerId),
-    ask: impl FnOnce(&mut Rules, Instant) -> AfterDurable<(R, Card)> + 'static,
+    ask: impl FnOnce(&mut Rules, Instant) -> AfterDurable<(R, PeerHeader)> + 'static,
     hear: impl FnOnce(&mut Rules, R, Instant) + 'static,
 ) -> (PeerId, PeerId, Delivery) {
-    let deliver = move |founders: &mut Founders| {
-        let now = founders.now;
-        let AfterDurable { value: (reply, card), .. } =
-            ask(founders.peers.get_mut(&to).unwrap(), now);
-        let back = move |founders: &mut Founders| {
-            let (rules, now) = (founders.peers.get_mut(&from).unwrap(), founders.now);
-            if rules.hears(to, &card, now) {
+    let deliver = move |initial_voters: &mut Founders| {
+        let now = initial_voters.now;
+        let AfterDurable { value: (reply, header), .. } =
+            ask(initial_voters.peers.get_mut(&to).unwrap(), now);
+        let back = move |initial_voters: &mut Founders| {
+            let (rules, now) = (initial_voters.peers.get_mut(&from).unwrap(), initial_voters.now);
+            if rules.accept_reply_header(to, &header, now) {
                 hear(rules, reply, now);
             }
         };
-        founders.messages.push_back((to, from, Box::new(back)));
+        initial_voters.messages.push_back((to, from, Box::new(back)));
     };
     (from, to, Box::new(deliver))
 }
@@ -203,24 +203,24 @@ fn founders_go_on_whenever_their_leader_is_cut_off() {
     for (count, seed) in [(3, 1), (3, 2), (3, 3), (5, 4)] {
         let mut cut_off = 0;
         for step in 0.. {
-            let mut founders = Founders::start(count, seed);
-            founders.run_until(GOES_ON_WITHIN, |f| (f.delivered >= step).then_some(()));
-            if founders.have_a_leader(|_| true).is_some() {
+            let mut initial_voters = Founders::start(count, seed);
+            initial_voters.run_until(GOES_ON_WITHIN, |f| (f.delivered >= step).then_some(()));
+            if initial_voters.have_a_leader(|_| true).is_some() {
                 break;
             }
             let leads = |(id, rules): (&PeerId, &Rules)| rules.is_leader().then_some(*id);
-            let Some(first) = founders.peers.iter().find_map(leads) else { continue };
+            let Some(first) = initial_voters.peers.iter().find_map(leads) else { continue };
             cut_off += 1;
-            founders.cut_off = Some(first);
+            initial_voters.cut_off = Some(first);
             let is_there = |id| id != first;
-            let leader = founders.run_until(GOES_ON_WITHIN, |f| f.have_a_leader(is_there));
-            founders.write_at(leader, is_there);
-            founders.cut_off = None;
-            let leader = founders.run_until(IS_BACK_WITHIN, |f| f.have_a_leader(|_| true));
-            founders.write_at(leader, |_| true);
-            let last = founders.peers[&leader].log().last();
-            for (id, rules) in &founders.peers {
-                assert_eq!((rules.log().last(), rules.trouble()), (last, None), "S{id}");
+            let leader = initial_voters.run_until(GOES_ON_WITHIN, |f| f.have_a_leader(is_there));
+            initial_voters.write_at(leader, is_there);
+            initial_voters.cut_off = None;
+            let leader = initial_voters.run_until(IS_BACK_WITHIN, |f| f.have_a_leader(|_| true));
+            initial_voters.write_at(leader, |_| true);
+            let last = initial_voters.peers[&leader].log().last();
+            for (id, rules) in &initial_voters.peers {
+                assert_eq!((rules.log().last(), rules.health_issue()), (last, None), "S{id}");
             }
         }
         assert!(cut_off > 10, "{count} founders, seed {seed}: {cut_off} steps");
@@ -229,110 +229,119 @@ fn founders_go_on_whenever_their_leader_is_cut_off() {
 
 #[test]
 fn a_majority_founds_a_cluster_without_the_others() {
-    let mut founders = Founders::start(3, 1);
-    founders.cut_off = Some(PeerId(2));
+    let mut initial_voters = Founders::start(3, 1);
+    initial_voters.cut_off = Some(PeerId(2));
     let is_there = |id| id != PeerId(2);
-    let leader = founders.run_until(GOES_ON_WITHIN, |f| f.have_a_leader(is_there));
-    founders.write_at(leader, is_there);
-    founders.cut_off = None;
-    let leader = founders.run_until(IS_BACK_WITHIN, |f| f.have_a_leader(|_| true));
-    founders.write_at(leader, |_| true);
+    let leader = initial_voters.run_until(GOES_ON_WITHIN, |f| f.have_a_leader(is_there));
+    initial_voters.write_at(leader, is_there);
+    initial_voters.cut_off = None;
+    let leader = initial_voters.run_until(IS_BACK_WITHIN, |f| f.have_a_leader(|_| true));
+    initial_voters.write_at(leader, |_| true);
     // The third has its seat by now, so the other two need not both be there.
     let lost = leader;
-    founders.cut_off = Some(lost);
-    let leader = founders.run_until(GOES_ON_WITHIN, |f| f.have_a_leader(|id| id != lost));
-    founders.write_at(leader, |id| id != lost);
+    initial_voters.cut_off = Some(lost);
+    let leader = initial_voters.run_until(GOES_ON_WITHIN, |f| f.have_a_leader(|id| id != lost));
+    initial_voters.write_at(leader, |id| id != lost);
 }
 
 #[test]
 fn a_peer_that_joins_a_founded_cluster_is_in_no_trouble() {
-    let mut founders = Founders::start(3, 1);
-    let leader = founders.run_until(GOES_ON_WITHIN, |f| f.have_a_leader(|_| true));
-    let now = founders.now;
+    let mut initial_voters = Founders::start(3, 1);
+    let leader = initial_voters.run_until(GOES_ON_WITHIN, |f| f.have_a_leader(|_| true));
+    let now = initial_voters.now;
     for (initial, is_in_trouble) in [(Configuration::default(), false), (of_voters(3), true)] {
         let options = Options { may_found: false, ..Options::default() };
         let mut rules =
             Rules::recovered(PeerId(3), initial, Recovered::default(), options, now).unwrap();
-        rules.sits_in(DirectoryId(99), now);
-        assert_eq!(rules.trouble().is_some(), is_in_trouble);
-        assert!(rules.hears(leader, &founders.peers[&leader].card_for(PeerId(3)), now));
-        assert_eq!(rules.trouble().is_some(), is_in_trouble);
+        rules.set_storage_id(StorageId(99), now);
+        assert_eq!(rules.health_issue().is_some(), is_in_trouble);
+        assert!(rules.accept_reply_header(
+            leader,
+            &initial_voters.peers[&leader].header_for(PeerId(3)),
+            now
+        ));
+        assert_eq!(rules.health_issue().is_some(), is_in_trouble);
     }
 }
 
 #[test]
 fn a_founder_that_missed_the_first_entry_founds_nothing_with_a_lost_directory() {
     for (seed, restarts) in [(1, false), (2, false), (3, true), (4, true)] {
-        let mut founders = Founders::start(3, seed);
-        let leader = founders.run_until(GOES_ON_WITHIN, |f| {
+        let mut initial_voters = Founders::start(3, seed);
+        let leader = initial_voters.run_until(GOES_ON_WITHIN, |f| {
             f.peers.values().find(|rules| rules.log().last().index > 0).map(Rules::me)
         });
         let [empty, lost] = [0, 1].map(|nth| PeerId((leader.0 + nth) % 3 + 1));
-        founders.cut_off = Some(empty);
-        founders.run_until(GOES_ON_WITHIN, |f| f.have_a_leader(|id| id != empty));
-        let written = founders.write_at(leader, |id| id != empty);
+        initial_voters.cut_off = Some(empty);
+        initial_voters.run_until(GOES_ON_WITHIN, |f| f.have_a_leader(|id| id != empty));
+        let written = initial_voters.write_at(leader, |id| id != empty);
 
-        founders.cut_off = Some(leader);
-        founders.restart(lost, 99, 0);
+        initial_voters.cut_off = Some(leader);
+        initial_voters.restart(lost, 99, 0);
         if restarts {
-            founders.restart(empty, 2 * empty.0 + 1, founders.peers[&empty].current_term());
+            initial_voters.restart(
+                empty,
+                2 * empty.0 + 1,
+                initial_voters.peers[&empty].current_term(),
+            );
         }
-        founders.run_for(GOES_ON_WITHIN);
-        for rules in [empty, lost].map(|id| &founders.peers[&id]) {
+        initial_voters.run_for(GOES_ON_WITHIN);
+        for rules in [empty, lost].map(|id| &initial_voters.peers[&id]) {
             assert_eq!(rules.log().last().index, 0, "seed {seed}: a second cluster");
-            assert_eq!(rules.trouble(), Some(Trouble::WaitsForFounders), "seed {seed}");
+            assert_eq!(rules.health_issue(), Some(HealthIssue::WaitsForFounders), "seed {seed}");
         }
 
-        founders.cut_off = None;
-        let leader = founders.run_until(IS_BACK_WITHIN, |f| f.have_a_leader(|_| true));
-        assert!(founders.write_at(leader, |_| true) > written);
-        assert_eq!(founders.peers[&empty].trouble(), None);
-        assert_eq!(founders.peers[&lost].trouble(), Some(Trouble::LostMemory));
+        initial_voters.cut_off = None;
+        let leader = initial_voters.run_until(IS_BACK_WITHIN, |f| f.have_a_leader(|_| true));
+        assert!(initial_voters.write_at(leader, |_| true) > written);
+        assert_eq!(initial_voters.peers[&empty].health_issue(), None);
+        assert_eq!(initial_voters.peers[&lost].health_issue(), Some(HealthIssue::LostMemory));
     }
 }
 
 #[test]
 fn founders_that_were_all_interrupted_go_on_together() {
-    let mut founders = Founders::start(3, 1);
-    (1..=3).for_each(|id| founders.restart(PeerId(id), 2 * id + 1, id));
-    let leader = founders.run_until(GOES_ON_WITHIN, |f| f.have_a_leader(|_| true));
-    founders.write_at(leader, |_| true);
+    let mut initial_voters = Founders::start(3, 1);
+    (1..=3).for_each(|id| initial_voters.restart(PeerId(id), 2 * id + 1, id));
+    let leader = initial_voters.run_until(GOES_ON_WITHIN, |f| f.have_a_leader(|_| true));
+    initial_voters.write_at(leader, |_| true);
 }
 
 #[test]
 fn a_leader_that_is_set_back_hears_so_from_its_followers() {
-    for (missing, trouble) in [(0, None), (1, Some(Trouble::LostMemory))] {
-        let mut founders = Founders::start(3, 1);
-        let leader = founders.run_until(GOES_ON_WITHIN, |f| f.have_a_leader(|_| true));
-        let written = founders.write_at(leader, |_| true);
+    for (missing, trouble) in [(0, None), (1, Some(HealthIssue::LostMemory))] {
+        let mut initial_voters = Founders::start(3, 1);
+        let leader = initial_voters.run_until(GOES_ON_WITHIN, |f| f.have_a_leader(|_| true));
+        let written = initial_voters.write_at(leader, |_| true);
 
-        let (old, now) = (&founders.peers[&leader], founders.now);
+        let (old, now) = (&initial_voters.peers[&leader], initial_voters.now);
         let entries = old.log().slice(1, written as usize - missing, usize::MAX);
         let hard_state = HardState { current_term: old.current_term(), voted_for: Some(leader.0) };
         let copy = Recovered { hard_state, entries, ..Recovered::default() };
         let mut rules =
             Rules::recovered(leader, of_voters(3), copy, Options::default(), now).unwrap();
-        rules.sits_in(DirectoryId(2 * leader.0 + 1), now);
-        founders.messages.clear();
-        founders.peers.insert(leader, rules);
+        rules.set_storage_id(StorageId(2 * leader.0 + 1), now);
+        initial_voters.messages.clear();
+        initial_voters.peers.insert(leader, rules);
 
-        founders.run_for(GOES_ON_WITHIN);
-        assert_eq!(founders.peers[&leader].trouble(), trouble);
+        initial_voters.run_for(GOES_ON_WITHIN);
+        assert_eq!(initial_voters.peers[&leader].health_issue(), trouble);
     }
 }
 
 #[test]
 fn founders_go_on_though_only_one_without_a_seat_has_the_first_entry() {
-    let (mut founders, late) = (Founders::start(3, 1), PeerId(3));
-    founders.cut_off = Some(late);
-    let leader = founders.run_until(GOES_ON_WITHIN, |f| {
+    let (mut initial_voters, late) = (Founders::start(3, 1), PeerId(3));
+    initial_voters.cut_off = Some(late);
+    let leader = initial_voters.run_until(GOES_ON_WITHIN, |f| {
         f.peers.values().find(|rules| rules.log().last().index > 0).map(Rules::me)
     });
-    founders.cut_off = Some(PeerId(3 - leader.0));
-    founders.run_until(GOES_ON_WITHIN, |f| (f.peers[&late].log().last().index > 0).then_some(()));
+    initial_voters.cut_off = Some(PeerId(3 - leader.0));
+    initial_voters
+        .run_until(GOES_ON_WITHIN, |f| (f.peers[&late].log().last().index > 0).then_some(()));
     // The leader's disk did not have the entry yet.
-    founders.restart(leader, 2 * leader.0 + 1, founders.peers[&leader].current_term());
-    founders.cut_off = None;
-    let leader = founders.run_until(GOES_ON_WITHIN, |f| f.have_a_leader(|_| true));
-    founders.write_at(leader, |_| true);
+    initial_voters.restart(leader, 2 * leader.0 + 1, initial_voters.peers[&leader].current_term());
+    initial_voters.cut_off = None;
+    let leader = initial_voters.run_until(GOES_ON_WITHIN, |f| f.have_a_leader(|_| true));
+    initial_voters.write_at(leader, |_| true);
 }

@@ -6,19 +6,19 @@ use super::check::Before;
 use super::peer::{Reply, Request, Unspoken};
 use super::world::{Event, World};
 use crate::mutation::AfterDurable;
-use crate::rules::Send;
+use crate::rules::Outgoing;
 use crate::types::PeerId;
 
 impl World {
-    pub(super) fn send(&mut self, from: PeerId, to: PeerId, message: Send) {
+    pub(super) fn send(&mut self, from: PeerId, to: PeerId, message: Outgoing) {
         let request = match message {
-            Send::Append(args, sent, _) => {
+            Outgoing::Append(args, sent, _) => {
                 assert!(args.is_well_formed(), "S{from} sends entries that are no run");
                 *self.entries_sent.entry(to).or_default() += args.entries.len();
                 Request::Append(args, sent)
             }
-            Send::Piece(snapshot, sent, _) => Request::Piece(sent.of(&snapshot), sent),
-            Send::TimeoutNow(args) => unreachable!("no transfer was asked for: {args:?}"),
+            Outgoing::Chunk(snapshot, sent, _) => Request::Piece(sent.of(&snapshot), sent),
+            Outgoing::TimeoutNow(args) => unreachable!("no transfer was asked for: {args:?}"),
         };
         self.call(from, to, request);
     }
@@ -106,9 +106,9 @@ impl World {
                 rules.on_append_reply(from, args.term, sent, None, now);
             }
             (Request::Piece(_, sent), Some(Reply::Piece(reply))) => {
-                rules.on_piece_reply(from, sent, Some(&reply), now);
+                rules.on_chunk_reply(from, sent, Some(&reply), now);
             }
-            (Request::Piece(_, sent), None) => rules.on_piece_reply(from, sent, None, now),
+            (Request::Piece(_, sent), None) => rules.on_chunk_reply(from, sent, None, now),
             (Request::Vote(_), None) => {}
             _ => unreachable!("a reply of another method"),
         }

@@ -11,7 +11,7 @@ use crate::message::{
 };
 use crate::mutation::{Until, WriteWork};
 use crate::peer::log_writer::LogWriter;
-use crate::rules::{Rules, SentAppend, SentPiece};
+use crate::rules::{Rules, SentAppend, SentChunk};
 use crate::types::{Index, PeerId, Term};
 
 /// A request on the network, with what its sender must remember of it.
@@ -19,7 +19,7 @@ use crate::types::{Index, PeerId, Term};
 pub(super) enum Request {
     Vote(RequestVoteArgs),
     Append(AppendEntriesArgs, SentAppend),
-    Piece(InstallSnapshotArgs, SentPiece),
+    Piece(InstallSnapshotArgs, SentChunk),
 }
 
 /// A reply on its way back.

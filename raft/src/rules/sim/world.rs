@@ -11,7 +11,7 @@ use crate::configuration::Configuration;
 use crate::message::{AppendEntriesReply, AppendOutcome};
 use crate::mutation::AfterDurable;
 use crate::rules::state::election_timer::Rng;
-use crate::rules::{ApplyWork, Due, Reach, Rules, Why};
+use crate::rules::{ApplyWork, Due, Persisted, Rules, SnapshotReason};
 use crate::types::PeerId;
 
 /// How long faults go on, in simulated time.
@@ -25,7 +25,7 @@ const PATIENCE: [(u64, u64); 3] = [(600_000, 400), (600_000, 5_000), (4_000_000,
 pub(super) enum Event {
     Request { from: PeerId, to: PeerId, life: u64, call: u64, request: Request },
     Reply { from: PeerId, to: PeerId, life: u64, call: u64, request: Request, reply: Option<Reply> },
-    Written { peer: PeerId, life: u64 },
+    WriteReport { peer: PeerId, life: u64 },
     Timer { peer: PeerId, life: u64 },
     Propose,
     Fault,
@@ -71,7 +71,7 @@ pub(super) struct World {
     /// Directed links that are cut.
     pub(super) cut: Vec<(PeerId, PeerId)>,
     /// How many peers the cluster began with; later ones start without a configuration.
-    pub(super) founders: u64,
+    pub(super) initial_voters: u64,
     /// Until when a disk finishes nothing.
     stalled: BTreeMap<PeerId, Instant>,
     pub(super) members_change: bool,
@@ -106,7 +106,7 @@ impl World {
             heap: BinaryHeap::new(),
             peers: ids.clone().map(|id| (id, SimPeer::new())).collect(),
             cut: Vec::new(),
-            founders: size,
+            initial_voters: size,
             stalled: BTreeMap::new(),
             members_change: false,
             healed: false,
@@ -182,12 +182,14 @@ impl World {
                     self.deliver_reply(from, to, &request, reply);
                 }
             }
-            Event::Written { peer, life } if self.is_alive(peer, life) => self.finish_write(peer),
+            Event::WriteReport { peer, life } if self.is_alive(peer, life) => {
+                self.finish_write(peer)
+            }
             Event::Timer { peer, life } if self.is_alive(peer, life) => {
                 self.running(peer).timer = None;
                 self.pump(peer);
             }
-            Event::Written { .. } | Event::Timer { .. } => {}
+            Event::WriteReport { .. } | Event::Timer { .. } => {}
             Event::Propose => self.propose(),
             Event::Fault => self.fault(),
             Event::Reconfigure => self.reconfigure(),
@@ -199,10 +201,10 @@ impl World {
 
     pub(super) fn start_peer(&mut self, id: PeerId) {
         let options = self.options();
-        let founders = (1..=self.founders).map(PeerId);
+        let initial_voters = (1..=self.initial_voters).map(PeerId);
         // A peer that joins knows no members.
-        let initial = if id.0 <= self.founders {
-            Configuration::of_voters(founders)
+        let initial = if id.0 <= self.initial_voters {
+            Configuration::of_voters(initial_voters)
         } else {
             Configuration::default()
         };
@@ -315,7 +317,7 @@ impl World {
         let takes_us = if stalls { self.below(900_000) } else { 100 + self.below(usual_us) };
         let until = self.stalled.get(&id).map_or(now, |&until| until.max(now));
         let after = until - now + Duration::from_micros(takes_us);
-        self.schedule(after, Event::Written { peer: id, life });
+        self.schedule(after, Event::WriteReport { peer: id, life });
         None
     }
 
@@ -331,7 +333,7 @@ impl World {
         let work = running.writing.take().expect("a write was under way");
         let written = running.writer.write(work.steps).expect("memory does not fail");
         let before = Before::of(&running.rules);
-        if written.reach != Reach::All {
+        if written.persisted != Persisted::All {
             self.stalls += 1;
         }
         let running = self.running(id);
@@ -448,7 +450,7 @@ impl World {
                 }
                 ApplyWork::Published(..) => unreachable!("it does not ask to be told"),
                 ApplyWork::Snapshot(applied, why) => {
-                    assert_eq!(why, Why::DiskIsFull, "no other snapshot was asked for");
+                    assert_eq!(why, SnapshotReason::DiskIsFull, "no other snapshot was asked for");
                     assert_eq!(applied, running.applied, "everything is in it");
                     self.snapshot(id);
                 }

@@ -13,7 +13,7 @@ use crate::rules::state::snapshots::{AGAIN_AFTER, OwnSnapshot};
 use crate::rules::{ApplyWork, Progress};
 use crate::types::{Entry, EntryId, EntryKind, PeerId};
 
-const LOG_IS_LONG: Why = Why::LogIsLong { limit: 1 };
+const LOG_IS_LONG: SnapshotReason = SnapshotReason::LogIsLong { limit: 1 };
 
 fn entry(index: Index, term: u64) -> Entry {
     let data = Arc::<[u8]>::from(&b"some bytes"[..]).into();
@@ -68,7 +68,7 @@ fn a_follower_that_answers_gets_the_log_before_it_is_cut_off() {
     let bytes = rules.log.entries_bytes();
     let begins = |rules: &mut Rules, times, now| {
         let limit = bytes / times - 1;
-        let begun = rules.begin_snapshot(10, Why::LogIsLong { limit }, now).is_some();
+        let begun = rules.begin_snapshot(10, SnapshotReason::LogIsLong { limit }, now).is_some();
         if begun {
             rules.snapshots.own = OwnSnapshot::default();
         }
@@ -76,7 +76,7 @@ fn a_follower_that_answers_gets_the_log_before_it_is_cut_off() {
     };
     let follower = |next| {
         let mut follower = Progress::new(next, now);
-        follower.on_piece_reply(next - 1, None, now);
+        follower.on_chunk_reply(next - 1, None, now);
         follower
     };
     let lead = |rules: &mut Rules, nexts: [Index; 2]| {
@@ -88,7 +88,8 @@ fn a_follower_that_answers_gets_the_log_before_it_is_cut_off() {
     lead(&mut rules, [11, 5]);
     assert!(!begins(&mut rules, 1, now) && !begins(&mut rules, 2, now));
     let again = rules.apply_due(10, now + rules.options.heartbeat_interval);
-    let is_due = matches!(again, Due::Now(ApplyWork::Snapshot(10, Why::LogIsLong { .. })));
+    let is_due =
+        matches!(again, Due::Now(ApplyWork::Snapshot(10, SnapshotReason::LogIsLong { .. })));
     assert!(is_due, "it is tried again though nothing more is applied: {again:?}");
     assert!(begins(&mut rules, 4, now), "there is an end to it");
     let later = now + rules.election_timeout_max() * 2;

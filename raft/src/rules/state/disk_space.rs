@@ -22,7 +22,7 @@ const COMPACT_AGAIN_MAX: Duration = Duration::from_secs(32);
 
 /// How far the log writer came with its work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reach {
+pub(crate) enum Persisted {
     /// Everything is on disk.
     All,
     /// Terms and votes are; something else waits for room.
@@ -33,8 +33,8 @@ pub(crate) enum Reach {
 
 /// What the log writer did.
 #[derive(Clone, Debug)]
-pub(crate) struct Written {
-    pub(crate) reach: Reach,
+pub(crate) struct WriteReport {
+    pub(crate) persisted: Persisted,
     /// The newest snapshot it made current.
     pub(crate) snapshot: Option<Snapshot>,
     /// Whether the disk has room beyond the reserve.

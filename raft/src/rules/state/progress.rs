@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::snapshot_transfer::Transfer;
+use super::snapshot_transfer::SnapshotTransfer;
 use crate::mistake;
 use crate::rules::due::Due;
 use crate::types::{Entry, EntryId, Index, PeerId, Snapshot};
@@ -14,19 +14,19 @@ const SNAPSHOT_KEPT_FOR: Duration = Duration::from_secs(10);
 
 /// How a follower is being fed.
 #[derive(Debug)]
-pub(crate) enum Feed {
+pub(crate) enum ReplicationMode {
     /// Where its log meets ours is not known, or it may not be there: one message at a time, at
     /// the heartbeat's pace, until it answers.
     Probe,
     /// Its log matches: messages follow each other without waiting for replies.
     Replicate,
     /// It needs entries we no longer have: a snapshot is on its way, piece by piece.
-    Snapshot(Transfer),
+    Snapshot(SnapshotTransfer),
 }
 
 /// What the leader's state says at the moment a replication thread asks.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Moment {
+pub(crate) struct LeaderView {
     pub(crate) now: Instant,
     pub(crate) base: EntryId,
     pub(crate) last_index: Index,
@@ -51,14 +51,14 @@ pub(crate) struct Moment {
 
 /// What to send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wanted {
+pub(crate) enum NextMessage {
     /// `AppendEntries`; `probe` limits its size.
     Append { probe: bool },
     /// `AppendEntries` without entries, behind this index. If it is the last that was sent, the answer says whether that has
     /// arrived, and needs no disk.
     Heartbeat { behind: Index },
     /// The next piece of the snapshot.
-    Piece,
+    Chunk,
     /// The current snapshot, from its beginning.
     BeginSnapshot,
 }
@@ -82,8 +82,8 @@ pub(crate) struct SentAppend {
 pub(crate) struct Progress {
     pub(crate) match_index: Index,
     pub(crate) next_index: Index,
-    pub(crate) feed: Feed,
-    /// Messages sent before this many changes of `feed` say nothing about the present.
+    pub(crate) mode: ReplicationMode,
+    /// Messages sent before this many changes of `mode` say nothing about the present.
     epoch: u64,
     /// Messages with entries, of this epoch, that are not answered.
     in_flight: usize,
@@ -121,7 +121,7 @@ impl Progress {
         Self {
             match_index: 0,
             next_index,
-            feed: Feed::Probe,
+            mode: ReplicationMode::Probe,
             epoch: 0,
             in_flight: 0,
             in_flight_bytes: 0,
@@ -142,35 +142,37 @@ impl Progress {
     }
 
     /// Whether entries are kept from a follower without room for them.
-    pub(crate) fn is_held_back(&self, at: &Moment) -> bool {
+    pub(crate) fn is_held_back(&self, at: &LeaderView) -> bool {
         self.room == Some(false) && self.next_index < at.sent_without_room
     }
 
     /// Whether as much is under way as may be.
-    pub(crate) fn is_window_full(&self, at: &Moment) -> bool {
+    pub(crate) fn is_window_full(&self, at: &LeaderView) -> bool {
         self.in_flight >= at.in_flight_max || self.in_flight_bytes >= at.in_flight_bytes_max
     }
 
     /// What to send now, or when to ask again.
-    pub(crate) fn wanted(&mut self, at: &Moment) -> Due<Wanted> {
+    pub(crate) fn wanted(&mut self, at: &LeaderView) -> Due<NextMessage> {
         if self.unanswered_since.is_some_and(|since| at.now >= since + at.patience) {
             self.probe_from(self.match_index + 1, at.now);
         }
         if self.next_index <= at.base.index {
             return self.wanted_of_snapshot(at);
         }
-        match self.feed {
+        match self.mode {
             // Its entries may be on their way still: over a slow link, others would only make it wait longer.
-            Feed::Probe if at.now >= self.send_after && self.probes > 0 => {
-                Due::Now(Wanted::Heartbeat { behind: self.next_index - 1 })
+            ReplicationMode::Probe if at.now >= self.send_after && self.probes > 0 => {
+                Due::Now(NextMessage::Heartbeat { behind: self.next_index - 1 })
             }
-            Feed::Probe if at.now >= self.send_after => Due::Now(Wanted::Append { probe: true }),
-            Feed::Probe => Due::At(self.send_after),
-            Feed::Replicate => self.wanted_of_log(at),
-            Feed::Snapshot(_) => {
+            ReplicationMode::Probe if at.now >= self.send_after => {
+                Due::Now(NextMessage::Append { probe: true })
+            }
+            ReplicationMode::Probe => Due::At(self.send_after),
+            ReplicationMode::Replicate => self.wanted_of_log(at),
+            ReplicationMode::Snapshot(_) => {
                 // The log reaches back to it after all.
                 self.probe_from(self.next_index, at.now);
-                Due::Now(Wanted::Append { probe: true })
+                Due::Now(NextMessage::Append { probe: true })
             }
         }
     }
@@ -178,24 +180,24 @@ impl Progress {
     /// How long the next message with entries should wait for more of them: as long as the log
     /// writer gathers, or is busy while this follower is too. Then both go together; if our disk
     /// is slow, followers do not wait for it.
-    fn gathers_until(&self, at: &Moment) -> Option<Instant> {
+    fn gathers_until(&self, at: &LeaderView) -> Option<Instant> {
         let waits = self.next_index > at.taken_index && (at.gathers || self.in_flight > 0);
         at.held_until.filter(|&until| waits && at.now < until)
     }
 
     /// Whether there is something to say before the next heartbeat.
-    pub(crate) fn has_news(&self, at: &Moment) -> bool {
+    pub(crate) fn has_news(&self, at: &LeaderView) -> bool {
         let pending = self.next_index <= at.last_index;
         let held = pending && self.gathers_until(at).is_some();
         let entries = pending && !held && !self.is_window_full(at) && !self.is_held_back(at);
         let commit = self.has_commit_news(at) && self.in_flight == 0 && !held;
         let round = self.wants_round(at) && at.now >= at.round_after;
-        entries || commit || round || !matches!(self.feed, Feed::Replicate)
+        entries || commit || round || !matches!(self.mode, ReplicationMode::Replicate)
     }
 
     /// Whether there is something to say at once, to a follower whose log matches and that answers.
-    pub(crate) fn is_ready(&self, at: &Moment) -> bool {
-        matches!(self.feed, Feed::Replicate)
+    pub(crate) fn is_ready(&self, at: &LeaderView) -> bool {
+        matches!(self.mode, ReplicationMode::Replicate)
             && self.next_index > at.base.index
             && at.now >= self.send_after
             && self.unanswered_since.is_none_or(|since| at.now < since + at.patience)
@@ -203,28 +205,28 @@ impl Progress {
     }
 
     /// Whether it is to confirm a round, and no other is under way.
-    fn wants_round(&self, at: &Moment) -> bool {
+    fn wants_round(&self, at: &LeaderView) -> bool {
         self.round_sent < at.read_round && self.round_sent == self.round_acked
     }
 
     /// Whether the follower should be told what is committed. The news travels with entries, or
     /// alone when none have been for a while: where one command follows another, it is free.
-    pub(crate) fn has_commit_news(&self, at: &Moment) -> bool {
+    pub(crate) fn has_commit_news(&self, at: &LeaderView) -> bool {
         self.commit_sent < at.commit_index && at.now >= self.news_after
     }
 
-    fn wanted_of_log(&self, at: &Moment) -> Due<Wanted> {
+    fn wanted_of_log(&self, at: &LeaderView) -> Due<NextMessage> {
         // Answers may only wait for a disk, and to send all entries again would make that slower. So the follower is asked
         // whether they have arrived.
         let question_at =
             self.unanswered_since.map(|since| since.max(self.questioned) + at.heartbeat_interval);
         if question_at.is_some_and(|question_at| at.now >= question_at) {
-            return Due::Now(Wanted::Heartbeat { behind: self.next_index - 1 });
+            return Due::Now(NextMessage::Heartbeat { behind: self.next_index - 1 });
         }
         let news = self.has_news(at);
         let heartbeat_at = self.last_sent + at.heartbeat_interval;
         if (news && at.now >= self.send_after) || at.now >= heartbeat_at {
-            return Due::Now(Wanted::Append { probe: false });
+            return Due::Now(NextMessage::Append { probe: false });
         }
         let lost_at = self.unanswered_since.map(|since| since + at.patience);
         let retry_at = news.then_some(self.send_after);
@@ -240,7 +242,12 @@ impl Progress {
     }
 
     /// An `AppendEntries` leaves with `entries`, which follow `prev`.
-    pub(crate) fn on_send(&mut self, prev: EntryId, entries: &[Entry], at: &Moment) -> SentAppend {
+    pub(crate) fn on_send(
+        &mut self,
+        prev: EntryId,
+        entries: &[Entry],
+        at: &LeaderView,
+    ) -> SentAppend {
         let with_entries = !entries.is_empty();
         let last_index = prev.index + entries.len() as Index;
         let bytes = entries.iter().map(|entry| entry.data.len()).sum();
@@ -250,12 +257,12 @@ impl Progress {
         if !with_entries {
             self.questioned = at.now;
         }
-        match self.feed {
-            Feed::Probe => {
+        match self.mode {
+            ReplicationMode::Probe => {
                 self.send_after = at.now + at.heartbeat_interval;
                 self.probes += usize::from(with_entries);
             }
-            Feed::Replicate if with_entries => {
+            ReplicationMode::Replicate if with_entries => {
                 self.news_after = at.now + at.commit_news_delay;
                 if !mistake!(SendsAllAgain) {
                     self.next_index = last_index + 1;
@@ -264,7 +271,7 @@ impl Progress {
                 self.in_flight_bytes += bytes;
                 self.unanswered_since.get_or_insert(at.now);
             }
-            Feed::Replicate | Feed::Snapshot(_) => {}
+            ReplicationMode::Replicate | ReplicationMode::Snapshot(_) => {}
         }
         let (epoch, round) = (self.epoch, at.read_round);
         SentAppend { at: at.now, epoch, round, prev, last_index, with_entries, bytes }
@@ -279,8 +286,8 @@ impl Progress {
         }
         self.match_index = self.match_index.max(index);
         self.next_index = self.next_index.max(self.match_index + 1);
-        if matches!(self.feed, Feed::Probe) && sent.epoch == self.epoch {
-            self.feed = Feed::Replicate;
+        if matches!(self.mode, ReplicationMode::Probe) && sent.epoch == self.epoch {
+            self.mode = ReplicationMode::Replicate;
             self.send_after = now;
             // Its log holds the entries, though perhaps not on disk yet.
             self.next_index = self.next_index.max(sent.last_index + 1);
@@ -292,19 +299,19 @@ impl Progress {
     pub(crate) fn on_conflict(&mut self, sent: &SentAppend, next_index: Index, now: Instant) {
         self.answered(sent, now);
         let stale = sent.epoch != self.epoch || sent.prev.index <= self.match_index;
-        if !stale && !matches!(self.feed, Feed::Snapshot(_)) {
+        if !stale && !matches!(self.mode, ReplicationMode::Snapshot(_)) {
             self.probe_from(next_index, now);
         }
     }
 
     /// Nothing is known any more of what the follower has.
-    pub(crate) fn begin_again(&mut self, next_index: Index, now: Instant) {
+    pub(crate) fn reset(&mut self, next_index: Index, now: Instant) {
         self.match_index = 0;
         self.probe_from(next_index, now);
     }
 
     /// Nothing came back for this message.
-    pub(crate) fn on_lost(&mut self, sent: &SentAppend, retry_after: Duration, at: &Moment) {
+    pub(crate) fn on_lost(&mut self, sent: &SentAppend, retry_after: Duration, at: &LeaderView) {
         if sent.epoch != self.epoch {
             return;
         }
@@ -314,7 +321,7 @@ impl Progress {
         self.round_sent = self.round_acked;
         // Of those without entries many are under way: behind a long queue all are given up, one by one.
         self.probes = self.probes.saturating_sub(usize::from(sent.with_entries));
-        if matches!(self.feed, Feed::Replicate) && sent.with_entries {
+        if matches!(self.mode, ReplicationMode::Replicate) && sent.with_entries {
             self.probe_from(self.match_index + 1, at.now);
         }
         self.send_after = at.now + pause;
@@ -322,7 +329,7 @@ impl Progress {
 
     /// Starts over from `next_index`, in probes.
     fn probe_from(&mut self, next_index: Index, now: Instant) {
-        self.feed = Feed::Probe;
+        self.mode = ReplicationMode::Probe;
         self.next_index = next_index.max(self.match_index + 1);
         self.send_after = now;
         self.forget_in_flight();
@@ -341,34 +348,39 @@ impl Progress {
         self.losses = 0;
         self.round_acked = self.round_acked.max(sent.round);
         self.round_sent = self.round_sent.max(self.round_acked);
-        if sent.epoch == self.epoch && sent.with_entries && matches!(self.feed, Feed::Replicate) {
+        if sent.epoch == self.epoch
+            && sent.with_entries
+            && matches!(self.mode, ReplicationMode::Replicate)
+        {
             self.in_flight = self.in_flight.saturating_sub(1);
             self.in_flight_bytes = self.in_flight_bytes.saturating_sub(sent.bytes);
             self.unanswered_since = (self.in_flight > 0).then_some(now);
         }
     }
 
-    fn wanted_of_snapshot(&mut self, at: &Moment) -> Due<Wanted> {
+    fn wanted_of_snapshot(&mut self, at: &LeaderView) -> Due<NextMessage> {
         let heartbeat_at = self.last_sent + at.heartbeat_interval;
         if at.now >= heartbeat_at {
-            return Due::Now(Wanted::Heartbeat { behind: at.base.index });
+            return Due::Now(NextMessage::Heartbeat { behind: at.base.index });
         }
-        let (wanted, ready_at) = match &self.feed {
-            Feed::Snapshot(transfer) => {
+        let (wanted, ready_at) = match &self.mode {
+            ReplicationMode::Snapshot(transfer) => {
                 // A piece is large: it gets twice the patience of a message.
                 let lost_at =
                     transfer.sent_at.map(|sent| sent + at.patience * 2 * transfer.patience);
                 let is_kept = at.now < self.last_contact + SNAPSHOT_KEPT_FOR;
-                let wanted = if is_kept { Wanted::Piece } else { Wanted::BeginSnapshot };
+                let wanted = if is_kept { NextMessage::Chunk } else { NextMessage::BeginSnapshot };
                 (wanted, lost_at.unwrap_or(self.send_after))
             }
-            Feed::Probe | Feed::Replicate => (Wanted::BeginSnapshot, self.send_after),
+            ReplicationMode::Probe | ReplicationMode::Replicate => {
+                (NextMessage::BeginSnapshot, self.send_after)
+            }
         };
         if at.now >= ready_at { Due::Now(wanted) } else { Due::At(ready_at.min(heartbeat_at)) }
     }
 
     /// The follower's answer to a piece: the offset it wants next, or nothing more.
-    pub(crate) fn on_piece_reply(
+    pub(crate) fn on_chunk_reply(
         &mut self,
         last_included: Index,
         wants: Option<u64>,
@@ -379,7 +391,7 @@ impl Progress {
         if wants.is_none() {
             self.match_index = self.match_index.max(last_included);
             self.probe_from(self.next_index.max(self.match_index + 1), now);
-        } else if let (Feed::Snapshot(transfer), Some(offset)) = (&mut self.feed, wants)
+        } else if let (ReplicationMode::Snapshot(transfer), Some(offset)) = (&mut self.mode, wants)
             && transfer.snapshot.meta.last_included.index == last_included
         {
             let offset = offset.min(transfer.snapshot.len() as u64);
@@ -392,8 +404,8 @@ impl Progress {
     }
 
     /// Nothing came back for a piece.
-    pub(crate) fn on_piece_lost(&mut self, last_included: Index, now: Instant, pause: Duration) {
-        if let Feed::Snapshot(transfer) = &mut self.feed
+    pub(crate) fn on_chunk_lost(&mut self, last_included: Index, now: Instant, pause: Duration) {
+        if let ReplicationMode::Snapshot(transfer) = &mut self.mode
             && transfer.snapshot.meta.last_included.index == last_included
         {
             transfer.sent_at = None;
@@ -403,7 +415,12 @@ impl Progress {
 
     /// Begins to send `snapshot`.
     pub(crate) fn begin_transfer(&mut self, snapshot: Snapshot) {
-        self.feed = Feed::Snapshot(Transfer { snapshot, offset: 0, sent_at: None, patience: 1 });
+        self.mode = ReplicationMode::Snapshot(SnapshotTransfer {
+            snapshot,
+            offset: 0,
+            sent_at: None,
+            patience: 1,
+        });
         self.forget_in_flight();
     }
 

@@ -20,7 +20,7 @@ pub(crate) enum Role {
     Candidate {
         votes: BTreeSet<PeerId>,
         /// The leader of the term before wants this peer to succeed it.
-        handed_over: bool,
+        is_transfer: bool,
     },
     Leader {
         progress: BTreeMap<PeerId, Progress>,

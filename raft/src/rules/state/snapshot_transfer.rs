@@ -9,7 +9,7 @@ use crate::types::{Index, PeerId, Snapshot, Term};
 
 /// A snapshot on its way to one follower. The handle keeps it readable though a newer one comes.
 #[derive(Debug)]
-pub(crate) struct Transfer {
+pub(crate) struct SnapshotTransfer {
     pub(crate) snapshot: Snapshot,
     /// The offset of the piece to send next, in bytes.
     pub(crate) offset: u64,
@@ -21,7 +21,7 @@ pub(crate) struct Transfer {
 
 /// Which piece was sent, to be compared when the reply comes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SentPiece {
+pub(crate) struct SentChunk {
     pub(crate) term: Term,
     pub(crate) leader_id: PeerId,
     pub(crate) last_included: Index,
@@ -30,7 +30,7 @@ pub(crate) struct SentPiece {
     pub(crate) len_max: usize,
 }
 
-impl SentPiece {
+impl SentChunk {
     /// Whether that part of `snapshot` still has its checksum.
     pub(crate) fn check(&self, snapshot: &Snapshot) -> Result<(), StorageError> {
         snapshot.check(usize::try_from(self.offset).unwrap_or(usize::MAX), self.len_max)

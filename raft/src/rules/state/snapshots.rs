@@ -19,7 +19,7 @@ pub(crate) const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// Why a snapshot is taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Why {
+pub(crate) enum SnapshotReason {
     /// The log behind the last one has more bytes than this.
     LogIsLong { limit: u64 },
     /// The disk is full, and with no entry behind it a snapshot can replace the whole log.
@@ -65,7 +65,7 @@ pub(crate) struct OwnSnapshot {
     /// Since one could not be written: when the next is tried.
     again_at: Option<Instant>,
     /// Since a follower needs the log: when the next is tried, and why.
-    pub(crate) postponed: Option<(Why, Instant)>,
+    pub(crate) postponed: Option<(SnapshotReason, Instant)>,
     /// How many attempts in a row have failed.
     pub(crate) failures: u32,
     /// The embedding program asked for a snapshot that covers this index, and none has been begun since.
@@ -74,13 +74,13 @@ pub(crate) struct OwnSnapshot {
 
 impl OwnSnapshot {
     /// Whether one may begin, for this reason.
-    pub(crate) fn may_begin(&self, why: Why, now: Instant) -> bool {
-        let is_time = why == Why::Asked || self.again_at.is_none_or(|at| now >= at);
+    pub(crate) fn may_begin(&self, why: SnapshotReason, now: Instant) -> bool {
+        let is_time = why == SnapshotReason::Asked || self.again_at.is_none_or(|at| now >= at);
         self.stage == Stage::None && is_time
     }
 
     /// When the one that was postponed is tried again.
-    pub(crate) fn postponed_due(&self, now: Instant) -> Due<Why> {
+    pub(crate) fn postponed_due(&self, now: Instant) -> Due<SnapshotReason> {
         match self.postponed {
             Some((why, at)) if now >= at => Due::Now(why),
             Some((_, at)) => Due::At(at),

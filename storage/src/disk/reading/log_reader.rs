@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::progress::Progress;
+use super::progress_log::ProgressLog;
 use super::replay::Replay;
 use super::scan::{Defect, End};
 use super::segment_reader::{ReadBatch, ReadSegment, SegmentReader, threads_for};
@@ -161,7 +161,7 @@ fn standby(segments: &SegmentReader<'_>, run: &[u64]) -> Result<Vec<Standby>, St
 }
 
 /// The part of a log before its first defect.
-pub(crate) struct Salvage {
+pub(crate) struct SalvagedLog {
     /// Contiguous.
     pub(crate) entries: Vec<Entry>,
     /// The index before the first of them, and its term, if that is known.
@@ -176,7 +176,7 @@ pub(crate) fn salvage(
     files: &Files,
     identity: Identity,
     base: u64,
-) -> Result<Salvage, StorageError> {
+) -> Result<SalvagedLog, StorageError> {
     let mut numbers: Vec<u64> =
         files.list()?.iter().filter_map(|name| segment::number_of(name)).collect();
     numbers.sort_unstable();
@@ -202,9 +202,9 @@ pub(crate) fn salvage(
     }
     let Some(replay) = reader.log else {
         let (entries, start_term) = (Vec::new(), None);
-        return Ok(Salvage { entries, start_index: 0, start_term, current_term: 0 });
+        return Ok(SalvagedLog { entries, start_index: 0, start_term, current_term: 0 });
     };
-    Ok(Salvage {
+    Ok(SalvagedLog {
         start_index: replay.start_index(),
         start_term: replay.start_term,
         current_term: replay.state.hard_state.current_term,
@@ -219,7 +219,7 @@ struct Reader<'a> {
     hard_state_batch: Option<(u64, bool)>,
     closed: Vec<ClosedSegment>,
     last: Option<LastSegment>,
-    progress: Progress,
+    progress: ProgressLog,
 }
 
 impl<'a> Reader<'a> {
@@ -231,7 +231,7 @@ impl<'a> Reader<'a> {
             hard_state_batch: None,
             closed: Vec::new(),
             last: None,
-            progress: Progress::begin(),
+            progress: ProgressLog::begin(),
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::content::Unverified;
 use super::{content, name};
 use crate::disk::files::{File, Files};
-use crate::disk::reading::progress::Progress;
+use crate::disk::reading::progress_log::ProgressLog;
 use crate::format::{
     BlockFault, FOOTER_BYTES, HEAD_BYTES, SnapshotFooter, SnapshotHead, SnapshotRef,
 };
@@ -158,7 +158,7 @@ fn verified_file(
         return Err(damaged(table_at, "the table of checksums is wrong"));
     }
     let (configuration, crcs) = table.split_at(footer.configuration_bytes as usize);
-    let mut progress = Progress::begin();
+    let mut progress = ProgressLog::begin();
     let (dir, all) = (files.dir().display(), footer.content_bytes >> 20);
     let tell = |done: u64| {
         let done = done >> 20;

@@ -138,7 +138,7 @@ pub(super) fn reference(ground: Ground, last: Batch) -> Reference {
 
 /// What became of a damaged directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(super) enum Verdict {
     /// Opened, with every value as it was, though perhaps from the previous snapshot on.
     Same,
     Refused,
@@ -155,11 +155,11 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    pub(super) fn count(&mut self, outcome: Outcome) {
+    pub(super) fn count(&mut self, outcome: Verdict) {
         match outcome {
-            Outcome::Same => self.same += 1,
-            Outcome::Refused => self.refused += 1,
-            Outcome::WithoutLast => self.without_last += 1,
+            Verdict::Same => self.same += 1,
+            Verdict::Refused => self.refused += 1,
+            Verdict::WithoutLast => self.without_last += 1,
         }
     }
 
@@ -185,31 +185,31 @@ impl Tally {
 impl Reference {
     /// Opens `contents`: it must be refused, with the place and unchanged, or hold what it held.
     #[track_caller]
-    pub(super) fn check(&self, contents: &Contents, context: &dyn Fn() -> String) -> Outcome {
+    pub(super) fn check(&self, contents: &Contents, context: &dyn Fn() -> String) -> Verdict {
         let fs = SimFs::holding(contents);
         let outcome = self.check_disk(&fs, context);
-        assert!(outcome != Outcome::Refused || fs.holds(contents), "{}: changed", context());
+        assert!(outcome != Verdict::Refused || fs.holds(contents), "{}: changed", context());
         outcome
     }
 
     /// The same of a disk; if it is refused, there was no attempt to change anything on it.
     #[track_caller]
-    pub(super) fn check_disk(&self, fs: &SimFs, context: &dyn Fn() -> String) -> Outcome {
+    pub(super) fn check_disk(&self, fs: &SimFs, context: &dyn Fn() -> String) -> Verdict {
         let before = fs.operations();
         match open(fs).map(|mut persister| Model::of(&persister.load())) {
-            Ok(found) if found == self.expected => Outcome::Same,
+            Ok(found) if found == self.expected => Verdict::Same,
             Ok(found) if found.last() == self.last_batch.2.last() => {
                 assert_same(&found, &self.last_batch.2, context);
-                Outcome::WithoutLast
+                Verdict::WithoutLast
             }
             Ok(found) => {
                 assert_same(&found, &self.expected, context);
-                Outcome::Same
+                Verdict::Same
             }
             Err(error) => {
                 assert!(names_the_place(&error), "{}: {error}", context());
                 assert_eq!(fs.operations(), before, "{}: refused, but changed", context());
-                Outcome::Refused
+                Verdict::Refused
             }
         }
     }
@@ -221,11 +221,11 @@ impl Reference {
         name: &str,
         context: &dyn Fn() -> String,
         change: impl FnOnce(&mut Vec<u8>),
-    ) -> Outcome {
+    ) -> Verdict {
         let mut contents = self.contents.clone();
         change(contents.get_mut(name).unwrap());
         if contents == self.contents {
-            return Outcome::Same;
+            return Verdict::Same;
         }
         self.check(&contents, context)
     }

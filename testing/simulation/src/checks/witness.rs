@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use oarlock_storage::{
-    Batch, DirectoryId, DiskPersister, Entry, EntryId, HardState, Persister, Recovered, Snapshot,
-    SnapshotMeta, SnapshotStage, StagedSnapshot, StorageError,
+    Batch, DiskPersister, Entry, EntryId, HardState, Persister, Recovered, Snapshot, SnapshotMeta,
+    SnapshotStage, StagedSnapshot, StorageError, StorageId,
 };
 use parking_lot::Mutex;
 
@@ -179,11 +179,11 @@ impl Persister for Witnessed {
         self.inner.raft_state_bytes()
     }
 
-    fn directory(&self) -> DirectoryId {
+    fn directory(&self) -> StorageId {
         self.inner.directory()
     }
 
-    fn renumber(&mut self, directory: DirectoryId) -> Result<(), StorageError> {
+    fn renumber(&mut self, directory: StorageId) -> Result<(), StorageError> {
         self.inner.renumber(directory)
     }
 }

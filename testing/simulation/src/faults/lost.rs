@@ -2,12 +2,12 @@
 //!
 //! A majority of the voters keeps what it had: else nothing could be committed any more, and the cluster would wait. A
 //! directory is set back only while the leader that it last acknowledged something to runs and can be reached, or a
-//! leader's while its followers do, which is the limit that `rules/memory.rs` of `oarlock-raft` names.
+//! leader's while its followers do, which is the limit that `rules/storage_identity.rs` of `oarlock-raft` names.
 
 use std::time::Duration;
 
 use oarlock_raft::simulation::is_complete;
-use oarlock_raft::{PeerId, Trouble};
+use oarlock_raft::{HealthIssue, PeerId};
 use oarlock_storage::{Persister as _, SimFs, StorageError};
 
 use crate::checks::invariant::Invariant;
@@ -149,10 +149,10 @@ impl World {
     pub(crate) fn check_lost(&mut self) {
         for node in self.nodes.values().filter(|node| node.lost.is_some()) {
             let Some(running) = &node.running else { continue };
-            let (id, trouble) = (node.id, running.peer.trouble());
+            let (id, trouble) = (node.id, running.peer.health_issue());
             self.checks.require(
                 Invariant::LostDirectoriesAreNoticed,
-                trouble == Some(Trouble::LostMemory),
+                trouble == Some(HealthIssue::LostMemory),
                 || format!("S{id} has lost what it had, and says {trouble:?}"),
             );
         }

@@ -42,7 +42,7 @@ const KINDS: [fn(&mut World, PeerId); 13] = [
     World::pause,
     World::fail_disk,
     |world, victim| world.fill_disks(victim),
-    World::hand_over,
+    World::transfer_leadership,
     World::lose_directory,
     World::set_back,
 ];
@@ -160,12 +160,12 @@ impl World {
     }
 
     /// No fault, but it comes as suddenly: a leader is asked to pass its leadership on.
-    fn hand_over(&mut self, victim: PeerId) {
+    fn transfer_leadership(&mut self, victim: PeerId) {
         let patience = self.random.micros(1_000, HAND_OVER_MAX_US);
         let now = self.now;
         let is_there = |running: &Running| running.paused_until.is_none_or(|until| until <= now);
         if self.nodes[&victim].running.as_ref().is_some_and(is_there) {
-            let begun = self.running(victim).peer.hand_over(now + patience, now);
+            let begun = self.running(victim).peer.transfer_leadership(now + patience, now);
             self.counts.hand_overs += u64::from(begun);
             self.after_step(victim);
         }

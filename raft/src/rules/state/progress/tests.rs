@@ -3,8 +3,8 @@
 use super::*;
 use crate::types::Snapshot;
 
-fn moment(now: Instant) -> Moment {
-    Moment {
+fn leader_view(now: Instant) -> LeaderView {
+    LeaderView {
         now,
         base: EntryId::default(),
         last_index: 100,
@@ -31,7 +31,7 @@ fn entries(after: EntryId, count: u64, bytes: usize) -> Vec<Entry> {
 }
 
 /// Sends as many messages of `bytes` as may be under way, and returns them.
-fn fill(follower: &mut Progress, bytes: usize, at: &Moment) -> Vec<SentAppend> {
+fn fill(follower: &mut Progress, bytes: usize, at: &LeaderView) -> Vec<SentAppend> {
     let mut sent = Vec::new();
     while !follower.is_window_full(at) {
         let prev = EntryId::new(follower.next_index - 1, 1);
@@ -43,7 +43,7 @@ fn fill(follower: &mut Progress, bytes: usize, at: &Moment) -> Vec<SentAppend> {
 #[test]
 fn what_is_under_way_is_bounded_in_messages_and_in_bytes() {
     #[expect(clippy::disallowed_methods, reason = "an origin for stated times")]
-    let at = moment(Instant::now());
+    let at = leader_view(Instant::now());
     let mut follower = Progress::new(1, at.now);
     let probe = follower.on_send(EntryId::default(), &[], &at);
     follower.on_match(&probe, 0, at.now);
@@ -69,7 +69,7 @@ fn what_is_under_way_is_bounded_in_messages_and_in_bytes() {
 #[test]
 fn no_old_snapshot_is_kept_for_a_follower_that_is_gone() {
     #[expect(clippy::disallowed_methods, reason = "an origin for stated times")]
-    let began = moment(Instant::now());
+    let began = leader_view(Instant::now());
     let mut follower = Progress::new(1, began.now);
     let meta =
         oarlock_storage::SnapshotMeta { last_included: EntryId::new(50, 1), ..Default::default() };
@@ -79,36 +79,36 @@ fn no_old_snapshot_is_kept_for_a_follower_that_is_gone() {
         let now = began.now + Duration::from_secs(seconds);
         // Whatever it is sent, heartbeats go on.
         follower.last_sent = now;
-        follower.wanted(&Moment { now, base, ..began })
+        follower.wanted(&LeaderView { now, base, ..began })
     };
-    assert_eq!(after(0), Due::Now(Wanted::Piece));
-    assert_eq!(after(9), Due::Now(Wanted::Piece), "it may be back in a moment");
-    assert_eq!(after(10), Due::Now(Wanted::BeginSnapshot));
+    assert_eq!(after(0), Due::Now(NextMessage::Chunk));
+    assert_eq!(after(9), Due::Now(NextMessage::Chunk), "it may be back in a moment");
+    assert_eq!(after(10), Due::Now(NextMessage::BeginSnapshot));
 }
 
 /// Over a slow link a piece is sent again before it is answered, and then there are two answers.
 #[test]
 fn two_answers_to_a_piece_of_a_snapshot_do_not_send_the_next_twice() {
     #[expect(clippy::disallowed_methods, reason = "an origin for stated times")]
-    let mut at = Moment { base: EntryId::new(9, 1), ..moment(Instant::now()) };
+    let mut at = LeaderView { base: EntryId::new(9, 1), ..leader_view(Instant::now()) };
     let meta =
         oarlock_storage::SnapshotMeta { last_included: EntryId::new(9, 1), ..Default::default() };
     let mut follower = Progress::new(1, at.now);
     follower.begin_transfer(Snapshot::new(meta, std::sync::Arc::new(vec![7; 100])));
     follower.last_sent = at.now;
-    let sent_at = |follower: &mut Progress, now| match &mut follower.feed {
-        Feed::Snapshot(transfer) => std::mem::replace(&mut transfer.sent_at, now),
+    let sent_at = |follower: &mut Progress, now| match &mut follower.mode {
+        ReplicationMode::Snapshot(transfer) => std::mem::replace(&mut transfer.sent_at, now),
         _ => panic!("a snapshot is sent"),
     };
     sent_at(&mut follower, Some(at.now));
-    follower.on_piece_reply(9, Some(10), at.now);
-    assert!(matches!(follower.wanted(&at), Due::Now(Wanted::Piece)));
+    follower.on_chunk_reply(9, Some(10), at.now);
+    assert!(matches!(follower.wanted(&at), Due::Now(NextMessage::Chunk)));
     assert_eq!(sent_at(&mut follower, Some(at.now)), None);
     at.now += Duration::from_millis(1);
-    follower.on_piece_reply(9, Some(10), at.now);
+    follower.on_chunk_reply(9, Some(10), at.now);
     assert!(matches!(follower.wanted(&at), Due::At(_)), "it is on its way");
-    follower.on_piece_reply(9, Some(20), at.now);
-    assert!(matches!(follower.wanted(&at), Due::Now(Wanted::Piece)));
+    follower.on_chunk_reply(9, Some(20), at.now);
+    assert!(matches!(follower.wanted(&at), Due::Now(NextMessage::Chunk)));
 }
 
 /// The first probe needs longer than a heartbeat's interval then. Were its entries sent again each time, the link would
@@ -116,24 +116,24 @@ fn two_answers_to_a_piece_of_a_snapshot_do_not_send_the_next_twice() {
 #[test]
 fn over_a_slow_link_a_probe_carries_its_entries_once() {
     #[expect(clippy::disallowed_methods, reason = "an origin for stated times")]
-    let mut at = moment(Instant::now());
+    let mut at = leader_view(Instant::now());
     let mut follower = Progress::new(1, at.now);
-    let wanted = |follower: &mut Progress, at: &Moment| match follower.wanted(at) {
+    let wanted = |follower: &mut Progress, at: &LeaderView| match follower.wanted(at) {
         Due::Now(wanted) => wanted,
         _ => panic!("nothing is due"),
     };
-    assert_eq!(wanted(&mut follower, &at), Wanted::Append { probe: true });
+    assert_eq!(wanted(&mut follower, &at), NextMessage::Append { probe: true });
     let first = follower.on_send(EntryId::default(), &entries(EntryId::default(), 2, 10), &at);
     for _ in 0..3 {
         at.now += at.heartbeat_interval;
-        assert_eq!(wanted(&mut follower, &at), Wanted::Heartbeat { behind: 0 });
+        assert_eq!(wanted(&mut follower, &at), NextMessage::Heartbeat { behind: 0 });
         let question = follower.on_send(EntryId::default(), &[], &at);
         follower.on_lost(&question, Duration::ZERO, &at);
     }
     // If they are known to be lost, they go once more.
     follower.on_lost(&first, Duration::ZERO, &at);
     at.now += at.heartbeat_interval;
-    assert_eq!(wanted(&mut follower, &at), Wanted::Append { probe: true });
+    assert_eq!(wanted(&mut follower, &at), NextMessage::Append { probe: true });
     let second = follower.on_send(EntryId::default(), &entries(EntryId::default(), 2, 10), &at);
     follower.on_match(&second, 2, at.now);
     assert_eq!((follower.match_index, follower.next_index), (2, 3));

@@ -14,20 +14,20 @@ use crate::{Identity, StorageError};
 const IDENTITY: &str = "IDENTITY";
 
 /// A directory and its neighbours.
-pub(super) struct Beside {
+pub(super) struct Staging {
     fs: Arc<dyn Fs>,
     dir: PathBuf,
     /// Where the new directory is made.
-    pub(super) aside: PathBuf,
+    pub(super) new_dir: PathBuf,
     /// Where the old one goes, or is already.
     pub(super) evidence: PathBuf,
     /// A repair was interrupted between its renames: the old directory has gone already.
     pub(super) is_moved: bool,
     /// Something was left by a repair that was interrupted.
-    has_aside: bool,
+    has_unfinished: bool,
 }
 
-impl Beside {
+impl Staging {
     pub(super) fn of(fs: Arc<dyn Fs>, dir: &Path) -> Result<Self, StorageError> {
         let name = dir.file_name().unwrap_or(dir.as_os_str()).to_string_lossy().into_owned();
         let parent = parent_of(dir);
@@ -37,16 +37,16 @@ impl Beside {
         let nth = |other: &String| other.strip_prefix(&format!("{name}.old-"))?.parse().ok();
         let last = there.iter().filter_map(nth).max().unwrap_or(0);
         let new = format!("{name}.unfinished");
-        let has_aside = is_there(&new);
-        let is_moved = !is_there(&name) && has_aside && last > 0;
+        let has_unfinished = is_there(&new);
+        let is_moved = !is_there(&name) && has_unfinished && last > 0;
         let evidence = old(if is_moved { last } else { last + 1 });
         Ok(Self {
             fs,
             dir: dir.into(),
-            aside: dir.with_file_name(new),
+            new_dir: dir.with_file_name(new),
             evidence: dir.with_file_name(evidence),
             is_moved,
-            has_aside,
+            has_unfinished,
         })
     }
 
@@ -56,11 +56,11 @@ impl Beside {
     }
 
     /// Empties the directory that an interrupted repair for this node has left; refused if it belongs to another node.
-    pub(super) fn clear_aside(&self, identity: Identity) -> Result<(), StorageError> {
-        if !self.has_aside {
+    pub(super) fn clear_unfinished(&self, identity: Identity) -> Result<(), StorageError> {
+        if !self.has_unfinished {
             return Ok(());
         }
-        let files = Files::new(Arc::clone(&self.fs), &self.aside);
+        let files = Files::new(Arc::clone(&self.fs), &self.new_dir);
         let _lock = LockFile::acquire(&files)?;
         match directory::read_identity(&files)? {
             Some(found) if found.node_id != identity.node_id => {
@@ -91,7 +91,7 @@ impl Beside {
         if !self.is_moved {
             self.rename(&self.dir, &self.evidence)?;
         }
-        self.rename(&self.aside, &self.dir)
+        self.rename(&self.new_dir, &self.dir)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> Result<(), StorageError> {

@@ -9,7 +9,7 @@ const ENTRIES_A_VISIT: usize = 4096;
 
 /// What a peer has that is committed. Shares the peer's memory and files, which are kept until this is dropped.
 #[derive(Debug)]
-pub struct Holdings {
+pub struct CommittedState {
     /// The peer's term: none of the entries has a later one.
     pub current_term: Term,
     /// The newest snapshot, if there is one.
@@ -21,17 +21,17 @@ pub struct Holdings {
 impl Raft {
     /// What this peer has up to its commit index; `None` if that is below `at_least`, or if a new snapshot is on its way
     /// to the disk at this moment: ask again a little later.
-    pub fn holdings(&self, at_least: Index) -> Result<Option<Holdings>, Stopped> {
+    pub fn committed_state(&self, at_least: Index) -> Result<Option<CommittedState>, Stopped> {
         if let Some(stopped) = self.stopped() {
             return Err(stopped);
         }
         let shared = self.shared();
-        let (mut holdings, base, through) = shared.look(|rules, _| {
+        let (mut committed_state, base, through) = shared.look(|rules, _| {
             let (current_term, snapshot) = (rules.current_term(), rules.newest_snapshot());
-            let holdings = Holdings { current_term, snapshot, entries: Vec::new() };
-            (holdings, rules.log().base(), rules.commit_index())
+            let committed_state = CommittedState { current_term, snapshot, entries: Vec::new() };
+            (committed_state, rules.log().base(), rules.commit_index())
         });
-        let is_whole = holdings.snapshot.is_some() || base == EntryId::default();
+        let is_whole = committed_state.snapshot.is_some() || base == EntryId::default();
         if !is_whole || through < at_least {
             return Ok(None);
         }
@@ -45,9 +45,9 @@ impl Raft {
             // The log was compacted meanwhile.
             let Some(more) = more else { return Ok(None) };
             last += more.len() as Index;
-            holdings.entries.extend(more);
+            committed_state.entries.extend(more);
         }
-        Ok(Some(holdings))
+        Ok(Some(committed_state))
     }
 }
 

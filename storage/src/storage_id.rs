@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
-pub struct DirectoryId(pub u64);
+pub struct StorageId(pub u64);
 
-impl DirectoryId {
+impl StorageId {
     /// The number of a directory that is made now.
     pub fn of_new() -> Self {
         Self(fastrand::u64(..) | 1)
@@ -39,7 +39,7 @@ impl DirectoryId {
 }
 
 /// As in logs: 16 hexadecimal digits.
-impl fmt::Display for DirectoryId {
+impl fmt::Display for StorageId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}", self.0)
     }

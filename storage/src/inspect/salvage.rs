@@ -5,13 +5,13 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::beside::Beside;
 use super::copy::Copy;
+use super::staging::Staging;
 use super::verify::verify_in;
 use super::walk::{Item, walk};
 use super::{Defect, Reading};
 use crate::disk::files::{Files, io_error};
-use crate::disk::reading::log_reader::{self, Salvage};
+use crate::disk::reading::log_reader::{self, SalvagedLog};
 use crate::disk::{DiskOptions, segment, snapshot};
 use crate::fs::{Fs, RealFs};
 use crate::{Entry, EntryId, Identity, Snapshot, StorageError};
@@ -19,7 +19,7 @@ use crate::{Entry, EntryId, Identity, Snapshot, StorageError};
 /// The readable part of a directory. No node can use the directory while this exists.
 ///
 /// It may be changed before it is [put in place](Self::put_in_place): entries put behind the last, say.
-pub struct Remains {
+pub struct Salvage {
     /// The node and cluster that they belong to.
     pub identity: Identity,
     /// The newest term that is known.
@@ -31,7 +31,7 @@ pub struct Remains {
     /// What is lost, in sentences; nothing, if a node would start from the directory as it is.
     pub given_up: Vec<String>,
     fs: Arc<dyn Fs>,
-    beside: Beside,
+    staging: Staging,
     reading: Reading,
 }
 
@@ -50,7 +50,7 @@ pub struct Repaired {
     pub given_up: Vec<String>,
 }
 
-impl Remains {
+impl Salvage {
     /// Reads all of `dir`, and changes nothing. [`StorageError::Foreign`] if there is nothing to be saved, or no other
     /// directory could take its place.
     pub fn read(dir: &Path) -> Result<Self, StorageError> {
@@ -59,30 +59,30 @@ impl Remains {
 
     /// [`read`](Self::read), on any file system.
     pub(crate) fn read_on(fs: &Arc<dyn Fs>, dir: &Path) -> Result<Self, StorageError> {
-        let beside = Beside::of(Arc::clone(fs), dir)?;
-        let reading = Reading::begin_on(Arc::clone(fs), beside.old())?;
+        let staging = Staging::of(Arc::clone(fs), dir)?;
+        let reading = Reading::begin_on(Arc::clone(fs), staging.old())?;
         let is_damaged = verify_in(&reading)?.refusal.is_some();
         let identity = reading.identity()?;
         let Saved { current_term, snapshot, entries } = save(&reading.files, identity)?;
-        let mut remains = Self {
+        let mut salvage = Self {
             identity,
             current_term,
             snapshot,
             entries,
             given_up: Vec::new(),
             fs: Arc::clone(fs),
-            beside,
+            staging,
             reading,
         };
         if is_damaged {
-            remains.given_up = given_up(&remains.reading.files, identity, remains.last().index)?;
+            salvage.given_up = given_up(&salvage.reading.files, identity, salvage.last().index)?;
         }
-        Ok(remains)
+        Ok(salvage)
     }
 
     /// The directory that was read. An interrupted repair may have moved it from its place.
     pub fn dir(&self) -> &Path {
-        self.beside.old()
+        self.staging.old()
     }
 
     /// The last entry that was saved.
@@ -104,13 +104,13 @@ impl Remains {
         identity: Identity,
         options: &DiskOptions,
     ) -> Result<Repaired, StorageError> {
-        self.beside.clear_aside(identity)?;
+        self.staging.clear_unfinished(identity)?;
         let options = DiskOptions { cluster_id: Some(identity.cluster_id), ..options.clone() };
         self.write(&options)?;
-        self.beside.exchange()?;
+        self.staging.exchange()?;
         let ends = self.entries.first().zip(self.entries.last());
         Ok(Repaired {
-            evidence: self.beside.evidence.clone(),
+            evidence: self.staging.evidence.clone(),
             identity,
             snapshot: self.snapshot.as_ref().map(|snapshot| snapshot.meta.last_included),
             entries: ends.map(|(first, last)| (first.id, last.id)),
@@ -125,8 +125,8 @@ impl Remains {
 
     /// Makes a directory that holds what could be read.
     fn write(&self, options: &DiskOptions) -> Result<(), StorageError> {
-        let (fs, aside) = (Arc::clone(&self.fs), &self.beside.aside);
-        let mut copy = Copy::begin_on(fs, aside, options, self.current_term)?;
+        let (fs, new_dir) = (Arc::clone(&self.fs), &self.staging.new_dir);
+        let mut copy = Copy::begin_on(fs, new_dir, options, self.current_term)?;
         if let Some(snapshot) = &self.snapshot {
             let mut writer = copy.snapshot(snapshot.meta.clone())?;
             for part in snapshot.parts() {
@@ -177,7 +177,7 @@ fn save(files: &Files, identity: Identity) -> Result<Saved, StorageError> {
         }
     }
     let base = newest.as_ref().map_or(EntryId::default(), |found| found.meta.last_included);
-    let Salvage { entries, start_index, start_term, current_term } =
+    let SalvagedLog { entries, start_index, start_term, current_term } =
         log_reader::salvage(files, identity, base.index)?;
     let term_at = |index: u64| {
         let nth = usize::try_from(index.checked_sub(start_index + 1)?).ok()?;

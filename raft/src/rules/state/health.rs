@@ -6,7 +6,7 @@ use crate::types::PeerId;
 /// Why a peer that runs does not take part in its cluster as it should.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Trouble {
+pub enum HealthIssue {
     /// It lost what it had on disk, all of it or the latest. It receives the log, but neither votes nor counts, until a
     /// new peer takes its place.
     LostMemory,
@@ -28,7 +28,7 @@ pub enum Trouble {
     },
 }
 
-impl Trouble {
+impl HealthIssue {
     /// Says what is wrong with node `me`, which goes by `configuration`, and what to do.
     pub fn explain(&self, me: PeerId, configuration: &Configuration) -> String {
         let list = |voters: &[PeerId]| {

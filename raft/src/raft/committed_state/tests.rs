@@ -14,9 +14,9 @@ fn what_a_peer_has_is_its_snapshot_and_all_that_is_committed_behind_it() {
     let persister = Box::new(MemoryPersister::default());
     let options = Options::default();
     let peer = Raft::make_with(PeerId(1), [].into(), persister, apply_ch, options).unwrap();
-    let commands = |holdings: Holdings| {
+    let commands = |committed_state: CommittedState| {
         let is_command = |entry: &Entry| entry.tag == EntryKind::Command.tag();
-        let commands = holdings.entries.into_iter().filter(is_command);
+        let commands = committed_state.entries.into_iter().filter(is_command);
         commands.map(|entry| entry.data.to_vec()).collect::<Vec<_>>()
     };
     // More than one visit takes.
@@ -31,17 +31,17 @@ fn what_a_peer_has_is_its_snapshot_and_all_that_is_committed_behind_it() {
     }
     let (half, last) = (indexes[indexes.len() / 2], *indexes.last().unwrap());
     while !matches!(applied.recv().unwrap(), ApplyMsg::Command { index, .. } if index == last) {}
-    assert!(peer.holdings(last + 1).unwrap().is_none(), "it has no such entry");
-    let all = peer.holdings(last).unwrap().unwrap();
+    assert!(peer.committed_state(last + 1).unwrap().is_none(), "it has no such entry");
+    let all = peer.committed_state(last).unwrap().unwrap();
     assert!(all.snapshot.is_none() && all.current_term >= 1);
     let numbers = |from: u64| (from..count).map(|n| n.to_le_bytes().to_vec());
     assert!(commands(all).into_iter().eq(numbers(0)));
 
     peer.snapshot(half, b"half").unwrap();
-    let rest = peer.holdings(last).unwrap().unwrap();
+    let rest = peer.committed_state(last).unwrap().unwrap();
     let snapshot = rest.snapshot.as_ref().unwrap();
     assert_eq!((snapshot.meta.last_included.index, &*snapshot.bytes()), (half, &b"half"[..]));
     assert!(commands(rest).into_iter().eq(numbers(count / 2 + 1)));
     peer.kill();
-    assert_eq!(peer.holdings(0).unwrap_err(), Stopped::killed());
+    assert_eq!(peer.committed_state(0).unwrap_err(), Stopped::killed());
 }

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 const SILENCE: Duration = Duration::from_secs(1);
 
 /// When the last line was.
-pub(crate) struct Progress {
+pub(crate) struct ProgressLog {
     last: Instant,
 }
 
-impl Progress {
+impl ProgressLog {
     /// Work begins now.
     pub(crate) fn begin() -> Self {
         Self { last: Instant::now() }
@@ -34,7 +34,7 @@ mod tests {
 
     #[test]
     fn a_line_is_due_after_a_second_of_silence_and_not_before() {
-        let mut progress = Progress::begin();
+        let mut progress = ProgressLog::begin();
         assert!(!progress.tell(format_args!("too early")));
         let long_ago = Instant::now().checked_sub(SILENCE);
         progress.last = long_ago.expect("the machine has run for a second");
