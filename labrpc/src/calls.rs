@@ -1,322 +1,184 @@
-//! The life of a call as a state machine: the network's whole state, with time stated by the caller.
+//! The calls in flight, and the stages that each passes from its request to its reply.
 //!
-//! Plain data under one lock, stepped by [`Calls::begin`], [`Calls::due`], [`Calls::answered`] and
-//! [`Calls::returned`]; each gives back what must be done *outside* the lock as an [`Action`].
-//! Nothing here waits, runs a handler, or reads a clock.
-//!
-//! Every call in flight is in one table. It has at most one deadline at a time: the heap's entry for
-//! it is stale, and ignored, if it is not the deadline that the table has.
+//! The delivery thread owns this table. Every call has exactly one deadline, at which
+//! [`Calls::next_due`] moves it on. The methods are given the time, and neither wait nor run a
+//! handler, so their tests need no threads.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Instant;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
-use oarlock_rpc::{Completion, Method, Service};
+use oarlock_rpc::Completion;
 
-use crate::deadlines::Deadlines;
-use crate::delivery::{self, Fate, Knobs};
-use crate::pending::{CallId, Caller, Pending, Request, Running, Slot, Stage};
-use crate::rng::Rng;
-use crate::topology::{EndId, Server, Topology};
+use crate::fate::Fate;
+use crate::message::{CallId, NewCall, Request};
+use crate::state::State;
+use crate::topology::{EndId, Incarnation, Topology};
 
-/// What a step asks for, to be done without the lock.
+/// While a server works on a call, the network checks this often that the caller still reaches it.
+const LIVENESS_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Work for the delivery thread, to be done without the network's lock.
 #[must_use]
 pub(crate) enum Action {
-    /// Run the server's handler, on a thread that it may block.
+    /// Give the request to its server's handler.
     Handle(CallId, Request),
-    /// The call is over: tell its caller.
+    /// Give the caller its reply, or `None` if the call has failed.
     Complete(Completion, Option<Vec<u8>>),
 }
 
-/// What the delivery thread has to do.
-pub(crate) enum Due {
-    /// This, now.
-    Now(Action),
-    /// Nothing before that moment.
-    At(Instant),
-    /// Nothing before a call is made.
-    WhenWoken,
-    /// Nothing ever again: the network is torn down.
-    Stopped,
-}
-
-/// What a network leaves behind: calls to fail, then ends and servers to drop, without the lock.
-pub(crate) struct Remains {
-    /// The calls that were in flight.
-    pub(crate) unfinished: Vec<Completion>,
-    /// Requests on their way, which may own the last handle of a server.
-    pub(crate) undelivered: Vec<Request>,
-    /// All that was registered.
-    pub(crate) topology: Topology,
-}
-
-/// The state of a network.
+/// All calls that have started and are not yet completed.
+#[derive(Default)]
 pub(crate) struct Calls {
-    /// How the network behaves towards calls that start from now on.
-    pub(crate) knobs: Knobs,
-    topology: Topology,
-    total_count: u64,
-    total_bytes: u64,
-    rng: Rng,
-    pending: BTreeMap<CallId, Pending>,
-    deadlines: Deadlines,
-    stopped: bool,
+    in_flight: BTreeMap<CallId, InFlight>,
+    /// One entry for each call. Calls with equal deadlines are served in the order of their start.
+    deadlines: BTreeSet<(Instant, CallId)>,
+}
+
+struct InFlight {
+    end: EndId,
+    done: Completion,
+    stage: Stage,
+    deadline: Instant,
+}
+
+enum Stage {
+    /// The request reaches the server at the deadline.
+    ToServer(Request),
+    /// The server works on the call. The deadline is the next liveness check.
+    AtServer(AtServer),
+    /// The reply reaches the caller at the deadline.
+    ToCaller(Vec<u8>),
+    /// The call fails at the deadline.
+    Failing,
+}
+
+/// A call that its server has received. The reply leaves when the handler has returned and the
+/// reply slot has been used, in either order.
+struct AtServer {
+    server: Incarnation,
+    fate: Fate,
+    has_returned: bool,
+    slot: Slot,
+}
+
+enum Slot {
+    /// The service still has the reply slot.
+    Open,
+    /// The service has filled the slot with a reply, or has dropped it.
+    Used(Option<Vec<u8>>),
 }
 
 impl Calls {
-    /// A network of nothing, with the default knobs.
-    pub(crate) fn new(seed: u64) -> Self {
-        Self {
-            knobs: Knobs::default(),
-            topology: Topology::default(),
-            total_count: 0,
-            total_bytes: 0,
-            rng: Rng::new(seed),
-            pending: BTreeMap::new(),
-            deadlines: Deadlines::default(),
-            stopped: false,
-        }
+    /// Adds a call that has just started.
+    pub(crate) fn add(&mut self, call: NewCall) {
+        let NewCall { id, end, done, request, arrival } = call;
+        let stage = request.map_or(Stage::Failing, Stage::ToServer);
+        self.insert(id, InFlight { end, done, stage, deadline: arrival });
     }
 
-    /// The ends and servers.
-    pub(crate) fn topology(&self) -> &Topology {
-        &self.topology
-    }
-
-    /// Every call ever started.
-    pub(crate) fn total_count(&self) -> u64 {
-        self.total_count
-    }
-
-    /// The bytes of all calls' arguments, and of the replies that were delivered.
-    pub(crate) fn total_bytes(&self) -> u64 {
-        self.total_bytes
-    }
-
-    /// Whether the earliest deadline has moved forward since this was last asked.
-    pub(crate) fn take_earlier(&mut self) -> bool {
-        self.deadlines.take_earlier()
-    }
-
-    /// Starts a call: counts it, samples knobs and target once, together, and draws its fate.
-    pub(crate) fn begin(
+    /// Notes that the service has filled the call's reply slot, or has dropped it.
+    pub(crate) fn on_reply(
         &mut self,
-        end: EndId,
-        method: Method,
-        args: Vec<u8>,
-        done: Completion,
+        id: CallId,
+        reply: Option<Vec<u8>>,
+        topology: &Topology,
         now: Instant,
-    ) -> Option<Action> {
-        if self.stopped {
-            return Some(Action::Complete(done, None));
+    ) {
+        self.update_at_server(id, topology, now, |call| call.slot = Slot::Used(reply));
+    }
+
+    /// Notes that the call's handler has returned.
+    pub(crate) fn on_handler_returned(&mut self, id: CallId, topology: &Topology, now: Instant) {
+        self.update_at_server(id, topology, now, |call| call.has_returned = true);
+    }
+
+    /// The earliest deadline, or `None` if no call is in flight.
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
+        self.deadlines.first().map(|&(deadline, _)| deadline)
+    }
+
+    /// Moves on the calls whose deadlines have passed, until one of them needs an action.
+    pub(crate) fn next_due(&mut self, state: &mut State, now: Instant) -> Option<Action> {
+        loop {
+            let &(_, id) = self.deadlines.first().filter(|(deadline, _)| *deadline <= now)?;
+            let mut call = self.remove(id).expect("every deadline belongs to a call");
+
+            match call.stage {
+                Stage::ToServer(request) => {
+                    request.server.count_request();
+                    call.stage = Stage::AtServer(AtServer {
+                        server: request.server.incarnation,
+                        fate: request.fate,
+                        has_returned: false,
+                        slot: Slot::Open,
+                    });
+                    call.deadline = now + LIVENESS_CHECK_INTERVAL;
+                    self.insert(id, call);
+                    return Some(Action::Handle(id, request));
+                }
+                Stage::AtServer(AtServer { server, .. })
+                    if state.topology.reaches(call.end, server) =>
+                {
+                    call.deadline += LIVENESS_CHECK_INTERVAL;
+                    self.insert(id, call);
+                }
+                Stage::ToCaller(reply) => {
+                    state.total_bytes += reply.len() as u64;
+                    return Some(Action::Complete(call.done, Some(reply)));
+                }
+                Stage::AtServer(_) | Stage::Failing => {
+                    return Some(Action::Complete(call.done, None));
+                }
+            }
         }
-        self.total_count += 1;
-        self.total_bytes += args.len() as u64;
-        let call = CallId(self.total_count);
-        let caller = Caller { end, done };
-        let Some(server) = self.topology.target(end) else {
-            let delay = delivery::unreachable_delay(self.knobs, &mut self.rng);
-            self.wait_until(now + delay, call, caller, Stage::Doomed);
-            return None;
+    }
+
+    /// Fails all calls, because the network shuts down.
+    pub(crate) fn fail_all(self) {
+        for call in self.in_flight.into_values() {
+            call.done.complete(None);
+        }
+    }
+
+    /// Applies `update` to a call that is at its server, and sends the reply if it is now ready.
+    fn update_at_server(
+        &mut self,
+        id: CallId,
+        topology: &Topology,
+        now: Instant,
+        update: impl FnOnce(&mut AtServer),
+    ) {
+        // A call that failed its liveness check is gone, though its handler went on.
+        let Some(mut call) = self.remove(id) else { return };
+        let Stage::AtServer(at_server) = &mut call.stage else {
+            unreachable!("a server answers {id:?}, which is not at a server");
         };
-        let fate = delivery::fate(self.knobs, &mut self.rng);
-        let arrival = now + fate.request_delay;
-        if fate.drop_request {
-            self.wait_until(arrival, call, caller, Stage::Doomed);
-            return None;
-        }
-        let request = Request { server: Arc::clone(server), method, args };
-        if fate.request_delay.is_zero() {
-            return Some(self.dispatch(call, caller, request, fate, now));
-        }
-        self.wait_until(arrival, call, caller, Stage::Travelling(request, fate));
-        None
-    }
+        update(at_server);
 
-    /// What time has brought up by `now`.
-    pub(crate) fn due(&mut self, now: Instant) -> Due {
-        if self.stopped {
-            return Due::Stopped;
-        }
-        while let Some((deadline, call)) = self.deadlines.pop_due(now) {
-            if let Some(action) = self.deadline_came(deadline, call, now) {
-                return Due::Now(action);
-            }
-        }
-        self.deadlines.next().map_or(Due::WhenWoken, Due::At)
-    }
-
-    /// The handler has returned.
-    pub(crate) fn returned(&mut self, call: CallId, now: Instant) -> Option<Action> {
-        let running = self.running(call)?;
-        running.returned = true;
-        if matches!(running.slot, Slot::Filled(_)) { self.conclude(call, now) } else { None }
-    }
-
-    /// The reply slot has been filled, or dropped.
-    pub(crate) fn answered(
-        &mut self,
-        call: CallId,
-        answer: Option<Vec<u8>>,
-        now: Instant,
-    ) -> Option<Action> {
-        let running = self.running(call)?;
-        running.slot = Slot::Filled(answer);
-        if running.returned { self.conclude(call, now) } else { None }
-    }
-
-    /// Ends the network: nothing is in flight or registered after this.
-    pub(crate) fn stop(&mut self) -> Remains {
-        self.stopped = true;
-        self.deadlines.clear();
-        let mut unfinished = Vec::new();
-        let mut undelivered = Vec::new();
-        for pending in std::mem::take(&mut self.pending).into_values() {
-            unfinished.push(pending.caller.done);
-            if let Stage::Travelling(request, _) = pending.stage {
-                undelivered.push(request);
-            }
-        }
-        Remains { unfinished, undelivered, topology: std::mem::take(&mut self.topology) }
-    }
-
-    /// Puts a call in the table, to be looked at again at `deadline`.
-    fn wait_until(&mut self, deadline: Instant, call: CallId, caller: Caller, stage: Stage) {
-        self.deadlines.push(deadline, call);
-        self.pending.insert(call, Pending { caller, deadline: Some(deadline), stage });
-    }
-
-    fn running(&mut self, call: CallId) -> Option<&mut Running> {
-        match &mut self.pending.get_mut(&call)?.stage {
-            Stage::Running(running) => Some(running),
-            _ => None,
-        }
-    }
-
-    /// Hands a request to its server, whatever has happened to the connection since it was sent.
-    fn dispatch(
-        &mut self,
-        call: CallId,
-        caller: Caller,
-        request: Request,
-        fate: Fate,
-        now: Instant,
-    ) -> Action {
-        request.server.count_request();
-        let server = request.server.incarnation;
-        let running = Running { server, since: now, fate, returned: false, slot: Slot::Open };
-        let mut pending = Pending { caller, deadline: None, stage: Stage::Running(running) };
-        // It may have been cut off on the way.
-        if let Some(check) = pending.plan_check(&self.topology, now) {
-            self.deadlines.push(check, call);
-        }
-        self.pending.insert(call, pending);
-        Action::Handle(call, request)
-    }
-
-    /// One step of a call whose deadline came, if it is still its deadline.
-    fn deadline_came(&mut self, deadline: Instant, call: CallId, now: Instant) -> Option<Action> {
-        let pending = self.pending.get_mut(&call).filter(|p| p.deadline == Some(deadline))?;
-        if let Stage::Running(running) = &pending.stage
-            && self.topology.reaches(pending.caller.end, running.server)
+        if at_server.has_returned
+            && let Slot::Used(reply) = &mut at_server.slot
         {
-            pending.deadline = None;
-            return None;
+            let fate = at_server.fate;
+            let is_lost = fate.drop_reply || !topology.reaches(call.end, at_server.server);
+            (call.stage, call.deadline) = match reply.take() {
+                Some(reply) if !is_lost => {
+                    (Stage::ToCaller(reply), now + fate.hold_reply.unwrap_or_default())
+                }
+                _ => (Stage::Failing, now),
+            };
         }
-        let Pending { caller, stage, .. } = self.pending.remove(&call)?;
-        Some(match stage {
-            Stage::Doomed | Stage::Running(_) => Action::Complete(caller.done, None),
-            Stage::Travelling(request, fate) => self.dispatch(call, caller, request, fate, now),
-            Stage::Held(reply) => self.deliver(caller, reply),
-        })
+        self.insert(id, call);
     }
 
-    /// A handler has returned and its slot is filled: does the reply get back, and when?
-    fn conclude(&mut self, call: CallId, now: Instant) -> Option<Action> {
-        let Pending { caller, stage, .. } = self.pending.remove(&call)?;
-        let Stage::Running(Running { server, fate, slot: Slot::Filled(answer), .. }) = stage else {
-            unreachable!("call {call:?} is concluded before it is answered");
-        };
-        let alive = self.topology.reaches(caller.end, server);
-        let reply = answer.filter(|_| alive && !fate.drop_reply);
-        match (reply, fate.hold_reply) {
-            (None, _) => Some(Action::Complete(caller.done, None)),
-            (Some(reply), None) => Some(self.deliver(caller, reply)),
-            (Some(reply), Some(hold)) => {
-                self.wait_until(now + hold, call, caller, Stage::Held(reply));
-                None
-            }
-        }
+    fn insert(&mut self, id: CallId, call: InFlight) {
+        self.deadlines.insert((call.deadline, id));
+        self.in_flight.insert(id, call);
     }
 
-    fn deliver(&mut self, caller: Caller, reply: Vec<u8>) -> Action {
-        self.total_bytes += reply.len() as u64;
-        Action::Complete(caller.done, Some(reply))
-    }
-
-    /// Plans a check of every running call that has just been cut off from its server.
-    fn plan_checks(&mut self, now: Instant) {
-        for (call, pending) in &mut self.pending {
-            if let Some(check) = pending.plan_check(&self.topology, now) {
-                self.deadlines.push(check, *call);
-            }
-        }
-    }
-}
-
-/// What changes the topology, and so may cut calls off from their servers.
-impl Calls {
-    /// A new end, disabled and not connected.
-    pub(crate) fn make_end(&mut self, name: String) -> EndId {
-        self.topology.make_end(name)
-    }
-
-    /// Connects an end to a server's name, once.
-    pub(crate) fn connect(&mut self, end: &str, server: String) {
-        if !self.stopped {
-            self.topology.connect(end, server);
-        }
-    }
-
-    /// Enables or disables an end.
-    pub(crate) fn enable(&mut self, end: &str, enabled: bool, now: Instant) {
-        if !self.stopped {
-            self.topology.enable(end, enabled);
-            self.plan_checks(now);
-        }
-    }
-
-    /// Takes an end away.
-    pub(crate) fn delete_end(&mut self, end: &str, now: Instant) {
-        if !self.stopped {
-            self.topology.delete_end(end);
-            self.plan_checks(now);
-        }
-    }
-
-    /// Puts a new server object under a name. Gives back what is to be dropped without the lock:
-    /// the object it replaces, and the service itself if the network is torn down.
-    #[must_use]
-    pub(crate) fn add_server(
-        &mut self,
-        name: String,
-        service: Arc<dyn Service>,
-        now: Instant,
-    ) -> (Option<Arc<Server>>, Option<Arc<dyn Service>>) {
-        if self.stopped {
-            return (None, Some(service));
-        }
-        let replaced = self.topology.add_server(name, service);
-        self.plan_checks(now);
-        (replaced, None)
-    }
-
-    /// Takes the server object under a name away; it is to be dropped without the lock.
-    #[must_use]
-    pub(crate) fn delete_server(&mut self, name: &str, now: Instant) -> Option<Arc<Server>> {
-        let deleted = self.topology.delete_server(name);
-        self.plan_checks(now);
-        deleted
+    fn remove(&mut self, id: CallId) -> Option<InFlight> {
+        let call = self.in_flight.remove(&id)?;
+        self.deadlines.remove(&(call.deadline, id));
+        Some(call)
     }
 }
 

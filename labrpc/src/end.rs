@@ -2,10 +2,12 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Instant;
 
 use oarlock_rpc::{Completion, End, Method};
 
-use crate::shared::Shared;
+use crate::message::Message;
+use crate::state::Shared;
 use crate::topology::EndId;
 
 /// A client end, made by [`Network::make_end`](crate::Network::make_end).
@@ -23,7 +25,7 @@ impl ClientEnd {
         Self { id, name, shared }
     }
 
-    /// The name it was made under.
+    /// The name that the end was made with.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -31,7 +33,15 @@ impl ClientEnd {
 
 impl End for ClientEnd {
     fn start(&self, method: Method, args: Vec<u8>, done: Completion) {
-        self.shared.start(self.id, method, args, done);
+        let mut state = self.shared.state.lock();
+        if state.is_stopped {
+            drop(state);
+            return done.complete(None);
+        }
+
+        // Sent under the lock, so that no request enters the channel after the network has stopped.
+        let call = state.new_call(self.id, method, args, done, Instant::now());
+        self.shared.send(Message::Request(call));
     }
 }
 

@@ -1,81 +1,82 @@
-//! The fate of one call: a pure function of the network's knobs and its random draws.
+//! The fate of a call: its delays and losses, drawn from the fault settings when the call starts.
 //!
-//! A fate is drawn whole when the call starts (the knobs are sampled once, together), so turning a
-//! knob never touches a call on its way. Every probability and delay of the network is a constant
-//! of this file. No clock, no lock, no thread.
+//! Every probability and every random delay of the network is a constant of this file.
 
 use std::time::Duration;
 
-use crate::rng::Rng;
+use oarlock_sync::random::SplitMix64;
 
 /// On an unreliable network a request is delayed by 0 to this many milliseconds.
 const REQUEST_DELAY_MS_MAX: u64 = 26;
-/// On an unreliable network a request, and a reply, is lost this often …
-const DROPS: u64 = 100;
-/// … in this many.
-const DROPS_OF: u64 = 1000;
-/// With long reordering a reply is held back this often …
-const HOLDS: u64 = 600;
-/// … in this many,
-const HOLDS_OF: u64 = 900;
-/// for at least this many milliseconds,
+/// On an unreliable network one request in this many is lost, and one reply in this many.
+const LOST_ONE_IN: u64 = 10;
+/// With long reordering, one reply in this many arrives at once. The others are held back.
+const NOT_HELD_ONE_IN: u64 = 3;
+/// A held reply is late by at least this many milliseconds.
 const HOLD_MS_MIN: u64 = 200;
-/// and at most this many more, small values being more frequent.
+/// A held reply is late by up to this many milliseconds more. Short times are more frequent.
 const HOLD_MS_EXTRA_MAX: u64 = 1999;
-/// A call that has no target fails after 0 to this many milliseconds,
+/// A call that reaches no server fails after 0 to this many milliseconds.
 const UNREACHABLE_MS_MAX: u64 = 99;
-/// or, with long delays, 0 to this many.
+/// The same bound with long delays.
 const UNREACHABLE_LONG_MS_MAX: u64 = 6999;
 
-/// How the network behaves at one moment.
+/// The network's fault settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Knobs {
+pub(crate) struct Faults {
     /// Messages are neither delayed nor lost.
     pub(crate) reliable: bool,
-    /// A call without a target takes seconds to fail, not tenths.
+    /// A call that reaches no server takes seconds to fail, not milliseconds.
     pub(crate) long_delays: bool,
     /// Two replies in three are held back, and so overtaken.
     pub(crate) long_reordering: bool,
 }
 
-impl Default for Knobs {
+impl Default for Faults {
     fn default() -> Self {
         Self { reliable: true, long_delays: false, long_reordering: false }
     }
 }
 
-/// What will happen to the messages of one call whose target exists.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The delays and losses of one call that reaches a server.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Fate {
     /// How long the request travels.
     pub(crate) request_delay: Duration,
     /// The request is lost at the end of its delay: the handler never runs.
     pub(crate) drop_request: bool,
-    /// The reply is lost: the handler has run, and the caller learns nothing.
+    /// The reply is lost: the handler has run, and the call fails.
     pub(crate) drop_reply: bool,
     /// How long the reply is held back, if it is.
     pub(crate) hold_reply: Option<Duration>,
 }
 
-/// Draws the fate of a call whose target exists.
-pub(crate) fn fate(knobs: Knobs, rng: &mut Rng) -> Fate {
-    let unreliable = !knobs.reliable;
-    let delay_ms = if unreliable { rng.up_to(REQUEST_DELAY_MS_MAX) } else { 0 };
-    Fate {
-        request_delay: Duration::from_millis(delay_ms),
-        drop_request: unreliable && rng.chance(DROPS, DROPS_OF),
-        drop_reply: unreliable && rng.chance(DROPS, DROPS_OF),
-        hold_reply: (knobs.long_reordering && rng.chance(HOLDS, HOLDS_OF)).then(|| {
-            let extra_max = rng.up_to(HOLD_MS_EXTRA_MAX);
-            Duration::from_millis(HOLD_MS_MIN + rng.up_to(extra_max))
-        }),
+/// Draws the fate of a call that reaches a server.
+pub(crate) fn draw(faults: Faults, random: &mut SplitMix64) -> Fate {
+    let mut fate = Fate::default();
+
+    if !faults.reliable {
+        fate.request_delay = Duration::from_millis(up_to(REQUEST_DELAY_MS_MAX, random));
+        fate.drop_request = random.chance(1, LOST_ONE_IN);
+        fate.drop_reply = random.chance(1, LOST_ONE_IN);
     }
+
+    if faults.long_reordering && !random.chance(1, NOT_HELD_ONE_IN) {
+        let extra_ms_max = up_to(HOLD_MS_EXTRA_MAX, random);
+        let extra_ms = up_to(extra_ms_max, random);
+        fate.hold_reply = Some(Duration::from_millis(HOLD_MS_MIN + extra_ms));
+    }
+    fate
 }
 
-/// Draws the time after which a call without a target fails.
-pub(crate) fn unreachable_delay(knobs: Knobs, rng: &mut Rng) -> Duration {
-    let ms_max = if knobs.long_delays { UNREACHABLE_LONG_MS_MAX } else { UNREACHABLE_MS_MAX };
-    Duration::from_millis(rng.up_to(ms_max))
+/// Draws the time after which a call fails that reaches no server.
+pub(crate) fn unreachable_delay(faults: Faults, random: &mut SplitMix64) -> Duration {
+    let ms_max = if faults.long_delays { UNREACHABLE_LONG_MS_MAX } else { UNREACHABLE_MS_MAX };
+    Duration::from_millis(up_to(ms_max, random))
+}
+
+fn up_to(max: u64, random: &mut SplitMix64) -> u64 {
+    random.below(max + 1)
 }
 
 #[cfg(test)]
@@ -84,9 +85,9 @@ mod tests {
 
     const DRAWS: usize = 30_000;
 
-    fn fates(knobs: Knobs) -> Vec<Fate> {
-        let mut rng = Rng::new(7);
-        (0..DRAWS).map(|_| fate(knobs, &mut rng)).collect()
+    fn fates(faults: Faults) -> Vec<Fate> {
+        let mut random = SplitMix64::new(7);
+        (0..DRAWS).map(|_| draw(faults, &mut random)).collect()
     }
 
     fn share(fates: &[Fate], which: impl Fn(&Fate) -> bool) -> f64 {
@@ -114,14 +115,14 @@ mod tests {
             drop_reply: false,
             hold_reply: None,
         };
-        assert!(fates(Knobs::default()).iter().all(|f| *f == nothing));
-        let long = Knobs { long_delays: true, ..Knobs::default() };
+        assert!(fates(Faults::default()).iter().all(|f| *f == nothing));
+        let long = Faults { long_delays: true, ..Faults::default() };
         assert!(fates(long).iter().all(|f| *f == nothing), "long delays are for dead targets only");
     }
 
     #[test]
     fn an_unreliable_network_delays_0_to_26_ms_and_drops_a_tenth_each_way() {
-        let fates = fates(Knobs { reliable: false, ..Knobs::default() });
+        let fates = fates(Faults { reliable: false, ..Faults::default() });
         assert_near(share(&fates, |f| f.drop_request), 0.10);
         assert_near(share(&fates, |f| f.drop_reply), 0.10);
         assert_near(share(&fates, |f| !f.drop_request && !f.drop_reply), 0.81);
@@ -137,7 +138,7 @@ mod tests {
     #[test]
     fn long_reordering_holds_two_thirds_for_200_to_2199_ms_about_700_on_average() {
         for reliable in [true, false] {
-            let fates = fates(Knobs { reliable, long_reordering: true, long_delays: false });
+            let fates = fates(Faults { reliable, long_reordering: true, long_delays: false });
             assert_near(share(&fates, |f| f.hold_reply.is_some()), 2.0 / 3.0);
             let (min, mean, max) = range_ms(fates.iter().filter_map(|f| f.hold_reply));
             assert_eq!(min, 200);
@@ -150,9 +151,9 @@ mod tests {
     #[test]
     fn a_call_without_a_target_waits_up_to_99_ms_or_6999_with_long_delays() {
         let draw = |long_delays| {
-            let knobs = Knobs { long_delays, ..Knobs::default() };
-            let mut rng = Rng::new(3);
-            range_ms((0..DRAWS).map(|_| unreachable_delay(knobs, &mut rng)))
+            let faults = Faults { long_delays, ..Faults::default() };
+            let mut random = SplitMix64::new(3);
+            range_ms((0..DRAWS).map(|_| unreachable_delay(faults, &mut random)))
         };
         assert_eq!(draw(false), (0, 49, 99));
         let (min, mean, max) = draw(true);
@@ -161,7 +162,7 @@ mod tests {
 
     #[test]
     fn the_same_seed_draws_the_same_fates() {
-        let knobs = Knobs { reliable: false, long_delays: true, long_reordering: true };
-        assert_eq!(fates(knobs), fates(knobs));
+        let faults = Faults { reliable: false, long_delays: true, long_reordering: true };
+        assert_eq!(fates(faults), fates(faults));
     }
 }

@@ -1,40 +1,55 @@
-//! The labs' simulated network: the calling contract of `oarlock-rpc`, carried by threads of one
-//! process, with the failures of a bad network made to order.
+//! The labs' simulated network: it carries the calls of `oarlock-rpc` over channels within one
+//! process, and loses, delays and reorders messages on demand.
 //!
-//! # Words
+//! # The parts
 //!
-//! - A **client end** ([`ClientEnd`]) is where calls start. It has a name of its own, is connected
-//!   *once* to the name of a server, and is born **disabled**: to cut one direction between two peers
-//!   is to disable one end.
+//! - A **client end** ([`ClientEnd`]) makes calls. It has a name, is connected *once* to the name of
+//!   a server, and is **disabled** at first. Disabling an end cuts one direction between two peers.
 //! - A **server** is a [`Service`](oarlock_rpc::Service) under a name; a
-//!   [`Router`](oarlock_rpc::Router) makes several services one. A name may be given to another
-//!   server (a restarted peer), and then the old one's replies no longer arrive.
-//! - A **knob** is how the network misbehaves: unreliable (requests are delayed by up to 26 ms, one
-//!   message in ten is lost), long delays (a call to a missing server takes up to 7 s to fail), long reordering
-//!   (two replies in three arrive up to 2.2 s late). All are off at first. Turning one changes calls
-//!   that start later, never those on their way.
-//! - A call's **fate** is all that chance decides about it, drawn when it starts. It follows from the
-//!   network's seed and the number and order of the calls before it.
-//! - A **deadness check** happens every 100 ms of a handler's run, and when it answers: if the end is
-//!   disabled by then, or the name stands for another server, the call fails, although the handler
-//!   goes on and its effects stay.
+//!   [`Router`](oarlock_rpc::Router) puts several services behind one name. A restarted peer takes
+//!   over the name, and from then on the old server's replies are lost.
 //!
-//! # What a call costs
+//! # Faults
 //!
-//! A call that waits (for a delay, for a failure) is an entry in a heap; one delivery thread serves
-//! them all. Handlers run on a crew of worker threads with one queue. A handler may block for as long
-//! as it likes: a request that finds all workers busy gets a new one after about a millisecond, so
-//! there are as many workers as handlers that block at once, and a few more. Those that have been idle
-//! for a second leave. A call on a reliable network hands over twice, to a worker and back, unless the
-//! service is [prompt](oarlock_rpc::Service::is_prompt): then its handler runs on the caller's thread.
-//! Handlers and completions must not count on running in any order.
+//! | setting | effect |
+//! |---|---|
+//! | [unreliable](Network::set_reliable) | requests take up to 26 ms; one request in ten and one reply in ten is lost |
+//! | [long delays](Network::set_long_delays) | a call that reaches no server takes up to 7 s to fail |
+//! | [long reordering](Network::set_long_reordering) | two replies in three arrive up to 2.2 s late |
+//!
+//! All are off at first. A call's **fate** (its delays and losses) is drawn when the call starts, from
+//! the network's seed and the calls before it. Changing a setting does not affect calls in flight.
+//!
+//! # The way of a call
+//!
+//! ```text
+//! client end ──request──▶ channel ──▶ delivery thread ──▶ handler
+//!                            ▲              │                │
+//!                            │              └─▶ completion   │
+//!                            └───────────reply───────────────┘
+//! ```
+//!
+//! 1. The client end draws the call's fate, and sends the request into the network's channel.
+//! 2. The delivery thread holds the request for its delay, and then gives it to the server's handler.
+//!    A handler gets a worker thread, which it may block for any time. Only the handlers of a
+//!    [prompt](oarlock_rpc::Service::is_prompt) service run on the delivery thread itself.
+//! 3. The handler, or any thread later, fills the reply slot. That sends the reply into the channel.
+//! 4. The delivery thread holds the reply for its delay, and then runs the caller's completion, which
+//!    must not block. Handlers and completions must not rely on any order.
+//!
+//! While the server works on a call, the network makes a **liveness check** every 100 ms, and once
+//! more when the server replies. If the end is disabled by then, or the server was deleted or
+//! replaced, the call fails. The handler still runs to its end, and its effects stay.
 //!
 //! # Misuse
 //!
-//! A request for a method that its server does not have ends the process, with a line on stderr: it
-//! is a programming error, and answering "lost" would hide it in a retry loop. A second end of the
-//! same name, or a second connection of an end, panics. A panic in a handler or completion fails its
-//! call and comes up again in [`Network::shutdown`], or in the drop of the last handle.
+//! - A call of a method that the server lacks ends the process, with a line on standard error. It is
+//!   a programming error, and a retry loop would hide it if the call merely failed.
+//! - Making two ends of one name panics, and so does connecting an end twice.
+//! - A panic in a handler fails its call; a panic in a completion stops the network. Both are resumed
+//!   by [`Network::shutdown`], or by the drop of the last handle.
+//!
+//! # Example
 //!
 //! ```
 //! use std::sync::Arc;
@@ -67,13 +82,12 @@
 //! ```
 
 mod calls;
-mod deadlines;
 mod delivery;
 mod end;
+mod fate;
+mod message;
 mod network;
-mod pending;
-mod rng;
-mod shared;
+mod state;
 mod topology;
 mod workers;
 

@@ -1,24 +1,27 @@
-//! The network as its user holds it: knobs, ends and servers, counters, and its end.
-//!
-//! Names are anything that can be printed, so that a server may be called `2` and an end
-//! `"clerk-7"`. What is done to a network that has been torn down has no effect.
+//! The network's public handle: ends, servers, fault settings, counters and shutdown.
 
 use std::fmt;
 use std::panic;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
+use crossbeam_channel::unbounded;
 use oarlock_rpc::Service;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
+use crate::delivery::Delivery;
 use crate::end::ClientEnd;
-use crate::shared::Shared;
-use crate::workers::join_thread;
+use crate::message::Message;
+use crate::state::{Shared, State};
+use crate::topology::Topology;
+use crate::workers::Workers;
 
-/// A handle of a simulated network; clones are handles of the same one.
+/// A handle of a simulated network. Clones share the network.
 ///
 /// A new network is reliable, with long delays and long reordering off. It ends with
-/// [`Network::shutdown`], or with its last handle.
+/// [`Network::shutdown`], or when its last handle is dropped; later changes have no effect.
+///
+/// A name is anything that can be displayed: a server may be called `2`, and an end `"clerk-7"`.
 #[derive(Clone)]
 pub struct Network(Arc<Owner>);
 
@@ -27,10 +30,11 @@ pub struct Network(Arc<Owner>);
 #[error("no server is named {0:?}")]
 pub struct NoSuchServer(pub String);
 
-/// What the handles share, and the threads do not: its drop is the drop of the last handle.
+/// Held by the handles alone, not by ends or threads, so that dropping the last handle shuts the
+/// network down.
 struct Owner {
     shared: Arc<Shared>,
-    delivery: Mutex<Option<JoinHandle<()>>>,
+    delivery: Mutex<Option<JoinHandle<(Topology, Workers)>>>,
 }
 
 impl Network {
@@ -39,13 +43,13 @@ impl Network {
     /// # Panics
     /// If the system has no room for another thread.
     pub fn new(seed: u64) -> Self {
-        let shared = Arc::new(Shared::new(seed));
+        let (sender, receiver) = unbounded();
+        let shared = Arc::new(Shared { state: Mutex::new(State::new(seed)), messages: sender });
+
+        let delivery = Delivery::new(Arc::clone(&shared), receiver);
         let delivery = thread::Builder::new()
             .name("labrpc-delivery".to_owned())
-            .spawn({
-                let shared = Arc::clone(&shared);
-                move || shared.deliver()
-            })
+            .spawn(move || delivery.run())
             .expect("the system has room for another thread");
         Self(Arc::new(Owner { shared, delivery: Mutex::new(Some(delivery)) }))
     }
@@ -56,25 +60,26 @@ impl Network {
     /// If there is an end of that name.
     pub fn make_end(&self, name: impl fmt::Display) -> Arc<ClientEnd> {
         let name = name.to_string();
-        let id = self.0.shared.step(|calls, _| calls.make_end(name.clone()));
+        let id = self.state().topology.make_end(name.clone());
         Arc::new(ClientEnd::new(id, name, Arc::clone(&self.0.shared)))
     }
 
-    /// Takes a client end away for good. To its calls it is a disabled one for ever; its name may
-    /// be used again, for another end.
+    /// Deletes a client end. Its calls fail from now on like those of a disabled end, and a new end
+    /// may take its name.
     ///
     /// # Panics
     /// If there is no end of that name.
     pub fn delete_end(&self, name: impl fmt::Display) {
-        self.0.shared.step(|calls, now| calls.delete_end(&name.to_string(), now));
+        self.change_topology(|topology| topology.delete_end(&name.to_string()));
     }
 
-    /// Connects a client end to the server *name* `server`, which may be another server at each call.
+    /// Connects a client end to a server's *name*. Each call goes to the server that has the name
+    /// when the call starts.
     ///
     /// # Panics
     /// If there is no such end, or it is connected already.
     pub fn connect(&self, end: impl fmt::Display, server: impl fmt::Display) {
-        self.0.shared.step(|calls, _| calls.connect(&end.to_string(), server.to_string()));
+        self.change_topology(|topology| topology.connect(&end.to_string(), server.to_string()));
     }
 
     /// Enables or disables a client end.
@@ -82,69 +87,82 @@ impl Network {
     /// # Panics
     /// If there is no such end.
     pub fn enable(&self, end: impl fmt::Display, enabled: bool) {
-        self.0.shared.step(|calls, now| calls.enable(&end.to_string(), enabled, now));
+        self.change_topology(|topology| topology.enable(&end.to_string(), enabled));
     }
 
-    /// Gives the name `name` to a new server, in place of the one that has it.
+    /// Adds a server, which replaces any earlier server of that name.
     ///
-    /// Each time makes a new server object, with a count of 0: the same service added again is a
-    /// restarted server. A [`Router`](oarlock_rpc::Router) puts several services behind one name.
+    /// The same service added again counts as a restarted server, whose request count begins at 0.
+    /// A [`Router`](oarlock_rpc::Router) puts several services behind one name.
     pub fn add_server(&self, name: impl fmt::Display, service: Arc<dyn Service>) {
-        let name = name.to_string();
-        drop(self.0.shared.step(|calls, now| calls.add_server(name, service, now)));
+        self.change_topology(|topology| topology.add_server(name.to_string(), service));
     }
 
-    /// Takes the server of that name away, if there is one.
+    /// Deletes the server of that name, if there is one.
     pub fn delete_server(&self, name: impl fmt::Display) {
-        drop(self.0.shared.step(|calls, now| calls.delete_server(&name.to_string(), now)));
+        self.change_topology(|topology| topology.delete_server(&name.to_string()));
     }
 
     /// On an unreliable network requests are delayed, and requests and replies are lost.
     pub fn set_reliable(&self, reliable: bool) {
-        self.0.shared.step(|calls, _| calls.knobs.reliable = reliable);
+        self.state().faults.reliable = reliable;
     }
 
-    /// With long delays a call without a target takes up to 7 s to fail, else up to 100 ms.
+    /// With long delays a call that reaches no server takes up to 7 s to fail, otherwise 100 ms.
     pub fn set_long_delays(&self, long_delays: bool) {
-        self.0.shared.step(|calls, _| calls.knobs.long_delays = long_delays);
+        self.state().faults.long_delays = long_delays;
     }
 
     /// With long reordering two replies in three are held back by 200 ms to 2.2 s.
     pub fn set_long_reordering(&self, long_reordering: bool) {
-        self.0.shared.step(|calls, _| calls.knobs.long_reordering = long_reordering);
+        self.state().faults.long_reordering = long_reordering;
     }
 
-    /// Requests that reached the server of that name, as it is now: not those lost on their way, nor
-    /// those to an earlier server of the name.
+    /// The number of requests that have reached the current server of that name. Lost requests and
+    /// requests to an earlier server of the name do not count.
     pub fn count(&self, server: impl fmt::Display) -> Result<u64, NoSuchServer> {
         let name = server.to_string();
-        let count = self
-            .0
-            .shared
-            .step(|calls, _| calls.topology().server(&name).map(|server| server.request_count()));
+        let count = self.state().topology.server(&name).map(|server| server.request_count());
         count.ok_or(NoSuchServer(name))
     }
 
-    /// Every call ever started, those without a target included.
+    /// The number of calls ever started, including those that reached no server.
     pub fn total_count(&self) -> u64 {
-        self.0.shared.step(|calls, _| calls.total_count())
+        self.state().total_count
     }
 
     /// The encoded bytes of every call's arguments, and of the replies that were delivered.
     pub fn total_bytes(&self) -> u64 {
-        self.0.shared.step(|calls, _| calls.total_bytes())
+        self.state().total_bytes
     }
 
-    /// Tears the network down: calls in flight fail now, servers are dropped, and later calls fail
-    /// at once. Then waits until the network's threads have ended, handlers that still run included
-    /// (on a thread of the network itself: all but that thread). A second time does nothing.
+    /// Shuts the network down: calls in flight fail, servers are dropped, and later calls fail at
+    /// once. A second shutdown does nothing.
     ///
-    /// Completions run on this thread, so it must hold no lock that they take.
+    /// Waits for the completions of the failed calls and for handlers that still run, so the caller
+    /// must hold no lock that those take. Called by a completion or a prompt handler, it does not
+    /// wait: the delivery thread ends the network when that completion or handler has returned.
     ///
     /// # Panics
-    /// With the panic of a handler or completion that panicked on a thread of the network.
+    /// With the first panic of a handler or a completion.
     pub fn shutdown(&self) {
         self.0.shutdown();
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.shared.state.lock()
+    }
+
+    /// Applies `change` unless the network has stopped. Its result is dropped without the lock,
+    /// because that may be a server whose drop uses the network.
+    fn change_topology<T>(&self, change: impl FnOnce(&mut Topology) -> T) {
+        let mut state = self.state();
+        if state.is_stopped {
+            return;
+        }
+        let removed = change(&mut state.topology);
+        drop(state);
+        drop(removed);
     }
 }
 
@@ -156,11 +174,24 @@ impl fmt::Debug for Network {
 
 impl Owner {
     fn shutdown(&self) {
-        let delivery = self.delivery.lock().take();
-        let Some(delivery) = delivery else { return };
-        self.shared.stop();
-        let panic = join_thread(delivery).or(self.shared.workers().join());
-        if let Some(panic) = panic
+        let Some(delivery) = self.delivery.lock().take() else { return };
+        self.shared.state.lock().is_stopped = true;
+        self.shared.send(Message::Stop);
+
+        let mut thread_panic = None;
+        if delivery.thread().id() != thread::current().id() {
+            thread_panic = match delivery.join() {
+                Ok((topology, workers)) => {
+                    // The servers go first: a handler may block until its server is dropped.
+                    drop(topology);
+                    workers.join()
+                }
+                Err(panic) => Some(panic),
+            };
+        }
+
+        let first_panic = self.shared.state.lock().first_panic.take().or(thread_panic);
+        if let Some(panic) = first_panic
             && !thread::panicking()
         {
             panic::resume_unwind(panic);

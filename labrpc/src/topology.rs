@@ -1,8 +1,7 @@
-//! Who can reach whom: client ends, the server name each is connected to, and the servers.
+//! The client ends, the servers, and the connections between them.
 //!
-//! Plain data under the network's lock. Ends and servers are known by names outside and by numbers
-//! inside: a name may be used again, a number never, so that a call remembers *which* end it started
-//! from and *which* server object it went to.
+//! Users know ends and servers by name, and may use a name again. Inside, each has a number that is
+//! never used again, so that a call cannot mistake a restarted server for the one it was sent to.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,45 +9,42 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use oarlock_rpc::Service;
 
-/// One client end, for the life of the network.
+/// Identifies a client end within its network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct EndId(u64);
 
-/// One server object, for the life of the network: adding a server makes a new one.
+/// Identifies a server within its network. A restarted server is a new incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Incarnation(u64);
 
-/// A server object: its services, and how many requests it got.
+/// A service under a name, with the number of requests that it has received.
 pub(crate) struct Server {
-    /// The name it was added under.
     pub(crate) name: String,
-    /// Which object this is.
     pub(crate) incarnation: Incarnation,
-    /// What answers.
     pub(crate) service: Arc<dyn Service>,
-    dispatched: AtomicU64,
+    requests: AtomicU64,
 }
 
 impl Server {
     /// Counts one request.
     pub(crate) fn count_request(&self) {
-        self.dispatched.fetch_add(1, Ordering::Relaxed);
+        self.requests.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Requests dispatched to this object.
+    /// The number of requests that this incarnation has received.
     pub(crate) fn request_count(&self) -> u64 {
-        self.dispatched.load(Ordering::Relaxed)
+        self.requests.load(Ordering::Relaxed)
     }
 }
 
-/// What is known of a client end.
 #[derive(Default)]
 struct EndState {
     enabled: bool,
+    /// The name of the server that the end is connected to.
     server: Option<String>,
 }
 
-/// The ends, the servers, and what connects them.
+/// All ends and servers of one network.
 #[derive(Default)]
 pub(crate) struct Topology {
     end_ids: HashMap<String, EndId>,
@@ -63,7 +59,7 @@ impl Topology {
     /// # Panics
     /// If there is an end of that name.
     pub(crate) fn make_end(&mut self, name: String) -> EndId {
-        let id = EndId(self.number());
+        let id = EndId(self.next_number());
         let namesake = self.end_ids.get(&name);
         assert!(namesake.is_none(), "a second client end is named {name:?}");
         self.end_ids.insert(name, id);
@@ -92,24 +88,24 @@ impl Topology {
         self.end_mut(end).enabled = enabled;
     }
 
-    /// Puts a new server object under `name`; returns the one it replaces.
+    /// Puts a new server under `name`; returns the one it replaces.
     pub(crate) fn add_server(
         &mut self,
         name: String,
         service: Arc<dyn Service>,
     ) -> Option<Arc<Server>> {
-        let incarnation = Incarnation(self.number());
-        let dispatched = AtomicU64::new(0);
-        let server = Server { name: name.clone(), incarnation, service, dispatched };
+        let incarnation = Incarnation(self.next_number());
+        let requests = AtomicU64::new(0);
+        let server = Server { name: name.clone(), incarnation, service, requests };
         self.servers.insert(name, Arc::new(server))
     }
 
-    /// Takes away the server object under `name`, if there is one.
+    /// Takes away the server under `name`, if there is one.
     pub(crate) fn delete_server(&mut self, name: &str) -> Option<Arc<Server>> {
         self.servers.remove(name)
     }
 
-    /// The server object under `name`.
+    /// The server under `name`.
     pub(crate) fn server(&self, name: &str) -> Option<&Arc<Server>> {
         self.servers.get(name)
     }
@@ -121,7 +117,7 @@ impl Topology {
         self.server(state.server.as_deref()?)
     }
 
-    /// Whether a call from `end` still reaches that very server object.
+    /// Whether a call from `end` still reaches the given incarnation of its server.
     pub(crate) fn reaches(&self, end: EndId, incarnation: Incarnation) -> bool {
         self.target(end).is_some_and(|server| server.incarnation == incarnation)
     }
@@ -133,10 +129,10 @@ impl Topology {
 
     fn end_mut(&mut self, name: &str) -> &mut EndState {
         let id = self.end_id(name);
-        self.ends.get_mut(&id).expect("a named end has a state: both go together")
+        self.ends.get_mut(&id).expect("an end's name and its state are removed together")
     }
 
-    fn number(&mut self) -> u64 {
+    fn next_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
     }

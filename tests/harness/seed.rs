@@ -4,7 +4,7 @@
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 
-use super::random::mix;
+use oarlock_sync::random::mix;
 
 /// Holds the seed to use instead of a fresh one.
 pub(crate) const VARIABLE: &str = "OARLOCK_SEED";

@@ -1,10 +1,11 @@
-//! The life of a call with stated time: no thread, no wait. What the delivery thread and the workers
-//! would do is done by hand.
+//! The stages of a call in stated time. The tests play the delivery thread and the handlers.
 
-use std::time::Duration;
+use std::sync::Arc;
+
+use oarlock_rpc::{Call, Method, ReplySlot, Service, UnknownMethod};
 
 use super::*;
-use oarlock_rpc::{Call, ReplySlot, UnknownMethod};
+use crate::fate::Faults;
 
 const METHOD: Method = Method::urgent("Test.Method");
 const REPLY: &[u8] = b"reply";
@@ -17,14 +18,17 @@ impl Service for Silent {
     }
 }
 
-/// One end, enabled, connected to one server, both named `"a"`.
+/// One enabled end that is connected to one server. Both are named `"a"`.
+///
+/// Times are milliseconds since the start. A change of the topology first runs time up to its moment.
 struct Sim {
+    state: State,
     calls: Calls,
     epoch: Instant,
     end: EndId,
 }
 
-/// What happened to one call so far.
+/// The caller's view of one call.
 struct Probe {
     call: Option<Call>,
     id: CallId,
@@ -32,10 +36,10 @@ struct Probe {
 
 impl Sim {
     fn new(seed: u64) -> Self {
-        let mut calls = Calls::new(seed);
-        let end = calls.make_end("a".to_owned());
-        calls.connect("a", "a".to_owned());
-        let mut sim = Self { calls, epoch: Instant::now(), end };
+        let mut state = State::new(seed);
+        let end = state.topology.make_end("a".to_owned());
+        state.topology.connect("a", "a".to_owned());
+        let mut sim = Self { state, calls: Calls::default(), epoch: Instant::now(), end };
         sim.add_server(0);
         sim.enable(0, true);
         sim
@@ -45,81 +49,75 @@ impl Sim {
         self.epoch + Duration::from_millis(ms)
     }
 
+    fn topology_at(&mut self, ms: u64) -> &mut Topology {
+        assert_eq!(self.run_until(ms), [], "a handler starts unnoticed");
+        &mut self.state.topology
+    }
+
     fn add_server(&mut self, ms: u64) {
-        let now = self.at(ms);
-        drop(self.calls.add_server("a".to_owned(), Arc::new(Silent), now));
+        self.topology_at(ms).add_server("a".to_owned(), Arc::new(Silent));
     }
 
     fn delete_server(&mut self, ms: u64) {
-        let now = self.at(ms);
-        drop(self.calls.delete_server("a", now));
+        self.topology_at(ms).delete_server("a");
     }
 
     fn enable(&mut self, ms: u64, enabled: bool) {
-        let now = self.at(ms);
-        self.calls.enable("a", enabled, now);
+        self.topology_at(ms).enable("a", enabled);
     }
 
-    /// Starts a call with `args_len` bytes; says whether its handler runs at once.
+    /// Starts a call with `args_len` bytes, and says whether its handler runs at once.
     fn begin(&mut self, ms: u64, args_len: usize) -> (Probe, bool) {
         let (call, done) = Call::pair();
-        let now = self.at(ms);
-        let action = self.calls.begin(self.end, METHOD, vec![0; args_len], done, now);
-        let id = CallId(self.calls.total_count());
-        let handled = match action {
-            None => false,
-            Some(Action::Handle(handled, request)) => {
-                assert_eq!((handled, request.method), (id, METHOD));
-                true
-            }
-            Some(Action::Complete(..)) => panic!("a call ends before it begins"),
-        };
-        (Probe { call: Some(call), id }, handled)
+        let new_call = self.state.new_call(self.end, METHOD, vec![0; args_len], done, self.at(ms));
+        let id = new_call.id;
+        self.calls.add(new_call);
+        let is_handled = self.run_until(ms) == [id];
+        (Probe { call: Some(call), id }, is_handled)
     }
 
     /// Starts a call on a reliable network.
     #[track_caller]
     fn begin_running(&mut self, ms: u64) -> Probe {
-        let (probe, handled) = self.begin(ms, 0);
-        assert!(handled, "a reliable call runs at once");
+        let (probe, is_handled) = self.begin(ms, 0);
+        assert!(is_handled, "a reliable call runs at once");
         probe
     }
 
-    /// Does what time brings until `ms`; returns the calls whose handlers start.
+    /// Completes the calls that are due by `ms`, and returns the calls whose handlers start.
     fn run_until(&mut self, ms: u64) -> Vec<CallId> {
+        let now = self.at(ms);
         let mut handled = Vec::new();
-        loop {
-            let now = self.at(ms);
-            match self.calls.due(now) {
-                Due::Now(Action::Complete(done, outcome)) => done.complete(outcome),
-                Due::Now(Action::Handle(call, _)) => handled.push(call),
-                Due::At(next) => {
-                    assert!(next > now);
-                    return handled;
+        while let Some(action) = self.calls.next_due(&mut self.state, now) {
+            match action {
+                Action::Complete(done, reply) => done.complete(reply),
+                Action::Handle(id, request) => {
+                    assert_eq!(request.method, METHOD);
+                    handled.push(id);
                 }
-                Due::WhenWoken | Due::Stopped => return handled,
             }
         }
+        handled
+    }
+
+    fn use_slot(&mut self, ms: u64, id: CallId, reply: Option<&[u8]>) {
+        self.calls.on_reply(id, reply.map(<[u8]>::to_vec), &self.state.topology, self.at(ms));
+        assert_eq!(self.run_until(ms), []);
+    }
+
+    fn return_from_handler(&mut self, ms: u64, id: CallId) {
+        self.calls.on_handler_returned(id, &self.state.topology, self.at(ms));
+        assert_eq!(self.run_until(ms), []);
     }
 
     /// The handler fills its slot and returns.
-    fn answer(&mut self, ms: u64, call: CallId) {
-        let now = self.at(ms);
-        assert!(self.calls.answered(call, Some(REPLY.to_vec()), now).is_none());
-        let action = self.calls.returned(call, now);
-        Self::complete(action);
-    }
-
-    fn complete(action: Option<Action>) {
-        match action {
-            None => {}
-            Some(Action::Complete(done, outcome)) => done.complete(outcome),
-            Some(Action::Handle(..)) => panic!("an answered call is dispatched again"),
-        }
+    fn answer(&mut self, ms: u64, id: CallId) {
+        self.use_slot(ms, id, Some(REPLY));
+        self.return_from_handler(ms, id);
     }
 
     fn request_count(&self) -> u64 {
-        self.calls.topology().server("a").expect("there is a server").request_count()
+        self.state.topology.server("a").expect("there is a server").request_count()
     }
 }
 
@@ -151,7 +149,7 @@ fn a_cut_call_fails_at_its_next_multiple_of_100_ms() {
         |sim| sim.enable(250, false),
         |sim| sim.delete_server(250),
         |sim| sim.add_server(250),
-        |sim| sim.calls.delete_end("a", sim.at(250)),
+        |sim| sim.topology_at(250).delete_end("a"),
     ];
     for cut in cuts {
         let mut sim = Sim::new(1);
@@ -165,11 +163,14 @@ fn a_cut_call_fails_at_its_next_multiple_of_100_ms() {
 }
 
 #[test]
-fn a_running_call_costs_no_deadline_until_it_is_cut() {
+fn a_running_call_waits_without_limit_and_leaves_no_deadline_behind() {
     let mut sim = Sim::new(1);
-    let probe = sim.begin_running(0);
-    assert!(matches!(sim.calls.due(sim.at(10_000)), Due::WhenWoken));
+    let mut probe = sim.begin_running(0);
+    sim.run_until(10_000);
     assert!(probe.is_pending());
+    sim.answer(10_001, probe.id);
+    probe.assert_replied();
+    assert_eq!(sim.calls.next_deadline(), None);
 }
 
 #[test]
@@ -199,11 +200,11 @@ fn a_call_mended_once_is_checked_again_when_cut_again() {
 }
 
 #[test]
-fn a_check_that_is_late_is_not_put_off_by_another_cut() {
+fn a_check_that_is_late_still_sees_the_cut() {
     let mut sim = Sim::new(1);
     let mut probe = sim.begin_running(0);
     sim.enable(110, false);
-    sim.delete_server(205);
+    sim.state.topology.delete_server("a");
     sim.run_until(206);
     probe.assert_failed();
 }
@@ -225,7 +226,7 @@ fn the_answer_of_a_cut_server_is_discarded_at_once() {
     sim.delete_server(10);
     sim.answer(20, probe.id);
     probe.assert_failed();
-    assert_eq!(sim.calls.total_bytes(), 0);
+    assert_eq!(sim.state.total_bytes, 0);
 }
 
 #[test]
@@ -237,28 +238,27 @@ fn an_answer_after_the_call_has_failed_goes_nowhere() {
     probe.assert_failed();
     sim.enable(110, true);
     sim.answer(120, probe.id);
-    assert_eq!(sim.calls.total_bytes(), 0);
+    assert_eq!(sim.state.total_bytes, 0);
 }
 
 #[test]
 fn the_reply_leaves_when_the_slot_is_filled_and_the_handler_has_returned() {
     let mut sim = Sim::new(1);
-    let now = sim.at(5);
     let mut returned_first = sim.begin_running(0);
-    assert!(sim.calls.returned(returned_first.id, now).is_none());
+    sim.return_from_handler(0, returned_first.id);
     assert!(returned_first.is_pending());
-    Sim::complete(sim.calls.answered(returned_first.id, Some(REPLY.to_vec()), now));
+    sim.use_slot(0, returned_first.id, Some(REPLY));
     returned_first.assert_replied();
 
     let mut filled_first = sim.begin_running(0);
-    assert!(sim.calls.answered(filled_first.id, Some(REPLY.to_vec()), now).is_none());
+    sim.use_slot(0, filled_first.id, Some(REPLY));
     assert!(filled_first.is_pending());
-    Sim::complete(sim.calls.returned(filled_first.id, now));
+    sim.return_from_handler(0, filled_first.id);
     filled_first.assert_replied();
 
     let mut dropped = sim.begin_running(0);
-    assert!(sim.calls.returned(dropped.id, now).is_none());
-    Sim::complete(sim.calls.answered(dropped.id, None, now));
+    sim.return_from_handler(0, dropped.id);
+    sim.use_slot(0, dropped.id, None);
     dropped.assert_failed();
 }
 
@@ -273,23 +273,23 @@ fn a_call_without_a_target_never_arrives_and_fails_by_itself() {
     assert!((1..=10).contains(&pending), "{pending} of 200 have the full delay");
     assert!(sim.run_until(99).is_empty());
     probes.iter_mut().for_each(Probe::assert_failed);
-    assert_eq!((sim.calls.total_count(), sim.request_count()), (200, 0));
+    assert_eq!((sim.state.total_count, sim.request_count()), (200, 0));
 }
 
 #[test]
-fn knobs_do_not_touch_calls_on_their_way() {
+fn fault_settings_do_not_touch_calls_on_their_way() {
     let mut sim = Sim::new(1);
     sim.enable(0, false);
-    sim.calls.knobs.long_delays = true;
+    sim.state.faults.long_delays = true;
     let probes: Vec<Probe> = (0..200).map(|_| sim.begin(0, 0).0).collect();
-    sim.calls.knobs.long_delays = false;
+    sim.state.faults.long_delays = false;
     sim.run_until(1000);
     let pending = probes.iter().filter(|p| p.is_pending()).count();
     assert!(pending > 140, "{pending} of 200 left after 1 of 7 s");
 
     let mut sim = Sim::new(1);
     let mut probe = sim.begin_running(0);
-    sim.calls.knobs = Knobs { reliable: false, long_delays: true, long_reordering: true };
+    sim.state.faults = Faults { reliable: false, long_delays: true, long_reordering: true };
     sim.answer(1, probe.id);
     probe.assert_replied();
 }
@@ -300,7 +300,7 @@ fn knobs_do_not_touch_calls_on_their_way() {
 fn an_unreliable_network_loses_a_tenth_each_way_and_counts_as_it_should() {
     const CALLS: u64 = 10_000;
     let mut sim = Sim::new(42);
-    sim.calls.knobs.reliable = false;
+    sim.state.faults.reliable = false;
     let mut probes = Vec::new();
     let mut executed = 0;
     for _ in 0..CALLS {
@@ -321,8 +321,8 @@ fn an_unreliable_network_loses_a_tenth_each_way_and_counts_as_it_should() {
     assert!((8000..8200).contains(&succeeded), "{succeeded} of {CALLS} succeeded");
     assert!((8900..9100).contains(&executed), "{executed} of {CALLS} executed");
     assert_eq!(sim.request_count(), executed);
-    assert_eq!(sim.calls.total_count(), CALLS);
-    assert_eq!(sim.calls.total_bytes(), 7 * CALLS + REPLY.len() as u64 * succeeded);
+    assert_eq!(sim.state.total_count, CALLS);
+    assert_eq!(sim.state.total_bytes, 7 * CALLS + REPLY.len() as u64 * succeeded);
 }
 
 /// A call on an unreliable network whose request takes at least 5 ms to arrive, and does.
@@ -330,10 +330,10 @@ fn travelling() -> (Sim, Probe) {
     (0..100)
         .find_map(|seed| {
             let mut sim = Sim::new(seed);
-            sim.calls.knobs.reliable = false;
+            sim.state.faults.reliable = false;
             let (probe, at_once) = sim.begin(0, 0);
-            let pending = sim.calls.pending.get(&probe.id)?;
-            let Stage::Travelling(_, fate) = &pending.stage else { return None };
+            let pending = sim.calls.in_flight.get(&probe.id)?;
+            let Stage::ToServer(Request { fate, .. }) = &pending.stage else { return None };
             (!at_once && fate.request_delay >= Duration::from_millis(5)).then_some((sim, probe))
         })
         .expect("four requests in five are delayed that long")
@@ -342,7 +342,7 @@ fn travelling() -> (Sim, Probe) {
 #[test]
 fn a_request_on_its_way_executes_although_its_sender_is_disconnected_and_its_server_gone() {
     let (mut sim, mut probe) = travelling();
-    let old = Arc::clone(sim.calls.topology().server("a").expect("there is a server"));
+    let old = Arc::clone(sim.state.topology.server("a").expect("there is a server"));
     sim.enable(1, false);
     sim.add_server(2);
     assert_eq!(sim.run_until(26), vec![probe.id]);
@@ -373,7 +373,7 @@ fn held() -> (Sim, Probe) {
     (0..100)
         .find_map(|seed| {
             let mut sim = Sim::new(seed);
-            sim.calls.knobs.long_reordering = true;
+            sim.state.faults.long_reordering = true;
             let probe = sim.begin_running(0);
             sim.answer(10, probe.id);
             probe.is_pending().then_some((sim, probe))
@@ -388,10 +388,10 @@ fn a_held_reply_is_delivered_although_its_server_is_deleted_and_its_end_disabled
     sim.enable(30, false);
     sim.run_until(209);
     assert!(probe.is_pending(), "delivered before 200 ms");
-    assert_eq!(sim.calls.total_bytes(), 0, "counted before it is delivered");
+    assert_eq!(sim.state.total_bytes, 0, "counted before it is delivered");
     sim.run_until(10 + 2199);
     probe.assert_replied();
-    assert_eq!(sim.calls.total_bytes(), REPLY.len() as u64);
+    assert_eq!(sim.state.total_bytes, REPLY.len() as u64);
 }
 
 #[test]
@@ -399,7 +399,7 @@ fn a_check_that_was_planned_before_the_answer_does_not_release_a_held_reply() {
     let (mut sim, mut probe) = (0..100)
         .find_map(|seed| {
             let mut sim = Sim::new(seed);
-            sim.calls.knobs.long_reordering = true;
+            sim.state.faults.long_reordering = true;
             let probe = sim.begin_running(0);
             sim.enable(10, false);
             sim.enable(20, true);
@@ -414,22 +414,14 @@ fn a_check_that_was_planned_before_the_answer_does_not_release_a_held_reply() {
 }
 
 #[test]
-fn a_stopped_network_gives_everything_back_and_fails_calls_at_once() {
+fn a_shutdown_fails_the_calls_of_every_stage() {
     let (mut sim, travelling) = travelling();
-    sim.calls.knobs = Knobs::default();
+    sim.state.faults = Faults::default();
     let running = sim.begin_running(1);
     sim.enable(2, false);
     let (doomed, _) = sim.begin(2, 0);
-    let remains = sim.calls.stop();
-    assert_eq!((remains.unfinished.len(), remains.undelivered.len()), (3, 1));
-    drop(remains);
+    sim.calls.fail_all();
     for mut probe in [travelling, running, doomed] {
         probe.assert_failed();
     }
-    let (call, done) = Call::pair();
-    let now = sim.at(3);
-    Sim::complete(sim.calls.begin(sim.end, METHOD, vec![0; 9], done, now));
-    assert!(call.is_done());
-    assert_eq!((sim.calls.total_count(), sim.calls.total_bytes()), (3, 0));
-    assert!(matches!(sim.calls.due(now), Due::Stopped));
 }

@@ -110,7 +110,7 @@ fn all_threads_are_joined() {
     }
 }
 
-/// A completion may drop the last handle: the thread it runs on is not joined, all others are.
+/// A completion may drop the last handle: the network ends without joining its own thread.
 #[test]
 fn a_completion_may_end_its_own_network() {
     for reachable in [true, false] {
