@@ -9,7 +9,7 @@ use oarlock_chaos::{Campaign, Kind, Network, Start, Summary, Wanted, choose, rec
 
 #[test]
 fn clusters_survive_two_minutes_of_chaos() {
-    on_the_best_network("clusters_survive_two_minutes_of_chaos", |network| {
+    on_network(Wanted::Auto, "clusters_survive_two_minutes_of_chaos", |network| {
         let summary = run("chaos", network, Duration::from_secs(80), false);
         assert!(summary.rounds >= 2, "{summary}");
     });
@@ -29,9 +29,10 @@ fn slots_move_during_chaos() {
 
 /// After 8 s without a network, connections that are still open would be tried again 5 s later.
 #[test]
+#[ignore = "needs network namespaces"]
 fn a_mended_network_is_used_at_once_and_not_when_tcp_tries_again() {
     let test = "a_mended_network_is_used_at_once_and_not_when_tcp_tries_again";
-    on_the_best_network(test, |network| {
+    on_network(Wanted::Namespaces, test, |network| {
         let dir = tempfile::tempdir().expect("a directory");
         let (binary, outage) = (Path::new(env!("CARGO_BIN_EXE_oarlock")), Duration::from_secs(8));
         let took = recover_from_outage(binary, dir.path(), &network, outage).expect("it goes on");
@@ -41,11 +42,12 @@ fn a_mended_network_is_used_at_once_and_not_when_tcp_tries_again() {
 }
 
 /// Runs the rest of a test where `choose` says, and that may be another process.
-fn on_the_best_network(test: &str, run: impl FnOnce(Network)) {
-    match choose(Wanted::Auto).expect("there is always a network") {
+fn on_network(wanted: Wanted, test: &str, run: impl FnOnce(Network)) {
+    match choose(wanted).expect("this machine has that network") {
         Start::Here(network) => run(network),
         Start::Again(mut command) => {
-            let output = command.args(["--exact", test, "--nocapture"]).output().expect("unshare");
+            command.args(["--exact", test, "--include-ignored", "--nocapture"]);
+            let output = command.output().expect("unshare");
             let said = String::from_utf8_lossy(&output.stdout);
             println!("{said}");
             let error = String::from_utf8_lossy(&output.stderr);

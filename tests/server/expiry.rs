@@ -1,7 +1,7 @@
-//! Keys and locks expire on time while leaders are killed, and every node's wall clock is wrong by up to an hour, anew at
-//! each start.
+//! Keys and locks expire on time while leaders are killed.
 //!
-//! libfaketime (the package `faketime`) sets the clocks wrong. Without it the test says so, and runs with right ones.
+//! The tests "with wrong clocks" set every node's wall clock wrong by up to an hour, anew at each
+//! start. They need libfaketime (the package `faketime`), so they run only with `--ignored`.
 //! `OARLOCK_FAILOVERS=100` kills so many leaders; `OARLOCK_SEED` repeats the clocks of a run.
 
 use std::process::Command;
@@ -25,14 +25,20 @@ fn number_from(variable: &str) -> Option<u64> {
     std::env::var(variable).ok().map(|text| text.parse().expect("a number"))
 }
 
-/// What starts a node with a wrong wall clock. Not `faketime` itself: the node would outlive its end.
+/// Returns the command that a node is started through, which sets the node's wall clock.
+type Clock = fn(&mut fastrand::Rng) -> Vec<String>;
+
+fn right_clock(_: &mut fastrand::Rng) -> Vec<String> {
+    Vec::new()
+}
+
+/// Preloads libfaketime through `env`. The program `faketime` would start the node as a child, which
+/// a kill would not reach.
 fn wrong_clock(random: &mut fastrand::Rng) -> Vec<String> {
-    let Ok(library) =
-        Command::new("faketime").args(["-m", "now", "printenv", "LD_PRELOAD"]).output()
-    else {
-        eprintln!("no faketime: the wall clock is right");
-        return Vec::new();
-    };
+    let library = Command::new("faketime").args(["-m", "now", "printenv", "LD_PRELOAD"]).output();
+    let library = library.expect("faketime is installed");
+    assert!(library.status.success(), "{library:?}");
+
     // Often a majority agrees on a wrong time.
     let seconds = [-3600, 3600, random.i32(-3600..3600)][random.usize(..3)];
     let preload = format!("LD_PRELOAD={}", String::from_utf8_lossy(&library.stdout).trim());
@@ -117,11 +123,21 @@ fn hold_lock(mut clerk: Clerk, is_over: impl Fn() -> bool) -> Vec<(u64, Instant,
 }
 
 #[test]
+fn keys_and_locks_expire_on_time_through_failovers() {
+    check_expiry_through_failovers(right_clock);
+}
+
+#[test]
+#[ignore = "needs faketime"]
 fn keys_and_locks_expire_on_time_through_failovers_with_wrong_clocks() {
+    check_expiry_through_failovers(wrong_clock);
+}
+
+fn check_expiry_through_failovers(clock: Clock) {
     let seed = number_from("OARLOCK_SEED").unwrap_or_else(|| fastrand::u64(..));
     println!("OARLOCK_SEED={seed}");
     let mut random = fastrand::Rng::with_seed(seed);
-    let through = [(); 3].map(|()| wrong_clock(&mut random));
+    let through = [(); 3].map(|()| clock(&mut random));
     let args = ["--snapshot-log-bytes", "65536"].map(str::to_owned).to_vec();
     let mut nodes = Nodes::start_in(tempfile::tempdir().unwrap(), Start { through, args });
     let (watcher, times) = (clerk(&nodes), random.fork());
@@ -132,7 +148,7 @@ fn keys_and_locks_expire_on_time_through_failovers_with_wrong_clocks() {
                 let leader = nodes.leader();
                 thread::sleep(Duration::from_millis(random.u64(100..700)));
                 nodes.kill(leader);
-                nodes.start_node_through(leader, &wrong_clock(&mut random));
+                nodes.start_node_through(leader, &clock(&mut random));
             }
         });
         let is_over = || killer.is_finished();
@@ -152,6 +168,16 @@ fn keys_and_locks_expire_on_time_through_failovers_with_wrong_clocks() {
 
 #[test]
 fn restart_of_all_nodes_keeps_the_time_that_has_passed_while_idle() {
+    check_restart_of_all_nodes(right_clock);
+}
+
+#[test]
+#[ignore = "needs faketime"]
+fn restart_of_all_nodes_keeps_the_time_with_wrong_clocks() {
+    check_restart_of_all_nodes(wrong_clock);
+}
+
+fn check_restart_of_all_nodes(clock: Clock) {
     let mut nodes = Nodes::start();
     let (mut connection, began) = (nodes.redis(nodes.leader()), Instant::now());
     wait_for("a write", || connection.set_ex::<_, _, ()>("k", "v", 1000).ok());
@@ -160,7 +186,7 @@ fn restart_of_all_nodes_keeps_the_time_that_has_passed_while_idle() {
     wait_for("ticks", || applied().filter(|last| *last >= first + 5));
     (1..=3).for_each(|id| nodes.kill(id));
     let mut random = fastrand::Rng::with_seed(1);
-    (1..=3).for_each(|id| nodes.start_node_through(id, &wrong_clock(&mut random)));
+    (1..=3).for_each(|id| nodes.start_node_through(id, &clock(&mut random)));
     let left = clerk(&nodes).time_to_live_until(b"k", Instant::now() + PATIENCE).unwrap().unwrap();
     assert!(left + began.elapsed() >= Duration::from_secs(1000), "early: {left:?}");
     assert!(left <= Duration::from_millis(999_500), "late: {left:?}");

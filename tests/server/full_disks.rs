@@ -1,9 +1,9 @@
 //! Three nodes on file systems of 64 MiB that fill up under load: writes are refused, reads go on,
 //! and everything resumes by itself when there is space.
 //!
-//! The file systems are mounted in a mount namespace of the test's own. Where the machine does not
-//! allow that, the test says so and proves nothing: the engine's tests on a simulated disk
-//! (`storage/src/tests/full.rs`) and the peers' (`raft/src/full_disk_tests.rs`) remain.
+//! The file systems are mounted in a mount namespace of the test's own, which not every machine
+//! allows, so the test runs only with `--ignored`. `storage/src/tests/full.rs` and
+//! `raft/src/full_disk_tests.rs` test the same on simulated disks.
 //! `OARLOCK_FULL_CYCLES=200` fills and frees that many times.
 
 use std::collections::BTreeMap;
@@ -197,15 +197,10 @@ fn disks_by_status(nodes: &Nodes) -> Option<Vec<bool>> {
 }
 
 #[test]
+#[ignore = "needs mount namespaces"]
 fn small_disks_fill_up_and_are_freed_again() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let disks = match SmallDisks::mount(dir.path()) {
-        Ok(disks) => disks,
-        Err(why) => {
-            eprintln!("NOT TESTED: this machine does not allow mounting a file system ({why})");
-            return;
-        }
-    };
+    let disks = SmallDisks::mount(dir.path()).expect("this machine allows mount namespaces");
     let enter = disks.enter.clone();
     let through = [enter.clone(), enter.clone(), enter];
     let args = vec!["--segment-bytes".to_owned(), SEGMENT_BYTES.to_string()];

@@ -6,8 +6,8 @@
 //! needed yet); it never hangs; the cluster goes on; and the directory opens afterwards. Method: two
 //! nodes run throughout, the third is started again and again on its own directory, each time with
 //! another injection. A plain run takes a slice; `OARLOCK_INJECT_CALLS=20` takes every kind of call
-//! with every error at each of the first 20 calls. Without `strace` the test says so and proves
-//! nothing: the engine's own tests inject every error at every operation of the simulated disk.
+//! with every error at each of the first 20 calls. The test needs `strace`, so it runs only with
+//! `--ignored`; the engine's own tests inject every error at every operation of the simulated disk.
 //!
 //! `strace` counts the calls of each thread by itself, and it fakes a result instead of making the
 //! call: so a write cut short is one that wrote nothing (result 0).
@@ -286,12 +286,9 @@ fn inject(nodes: &mut Nodes, injection: Injection, written: &mut u64) -> (Fate, 
 }
 
 #[test]
+#[ignore = "needs strace and direct I/O"]
 fn errors_at_the_nth_call_end_the_node_or_are_survived() {
-    let found = Command::new("strace").arg("-V").output();
-    if !found.is_ok_and(|output| output.status.success()) {
-        eprintln!("NOT TESTED: there is no strace here to inject errors with");
-        return;
-    }
+    Command::new("strace").arg("-V").output().expect("strace is installed");
     let args = vec!["--segment-bytes".to_owned(), (64 << 10).to_string()];
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut nodes = Nodes::start_in(dir, Start { args, ..Start::default() });
@@ -315,9 +312,7 @@ fn errors_at_the_nth_call_end_the_node_or_are_survived() {
         eprintln!("{fate:?}: {count} of {}", fates.len());
         assert!(count > 0, "none of the injections had this end: {fate:?}");
     }
-    if durable_hits == 0 {
-        eprintln!("NOT TESTED: no write is durable by itself on this file system");
-    }
+    assert!(durable_hits > 0, "no injection hit a write with RWF_DSYNC");
     nodes.start_node(VICTIM);
     let mut connection = nodes.redis(VICTIM);
     let answer: Option<Vec<u8>> = wait_for("the victim is back", || connection.get("key-0").ok());

@@ -71,21 +71,19 @@ mod tests {
     use super::*;
     use crate::fs::WriteBuffer;
 
-    /// A file of so many ones, in a directory of its own; `None` where the file system keeps everything in its cache.
-    fn file_of_ones(len: usize) -> Option<(TempDir, PathBuf, DirectFile)> {
+    /// A file of `len` ones, in a directory of its own.
+    fn file_of_ones(len: usize) -> (TempDir, PathBuf, DirectFile) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("f");
         std::fs::write(&path, vec![1; len]).unwrap();
-        let file = DirectFile::open(&path);
-        if file.is_none() {
-            eprintln!("this file system keeps everything in its cache: there is nothing to test");
-        }
-        Some((dir, path, file?))
+        let file = DirectFile::open(&path).expect("the file system allows direct I/O");
+        (dir, path, file)
     }
 
     #[test]
+    #[ignore = "needs direct I/O"]
     fn whole_sectors_at_a_page_are_written_and_nothing_else_is() {
-        let Some((_dir, path, file)) = file_of_ones(4 << 20) else { return };
+        let (_dir, path, file) = file_of_ones(4 << 20);
         let mut buffer = WriteBuffer::default();
         for len in [512, 64 << 10, (1 << 20) - 512, 3 << 20] {
             let bytes = buffer.room(len).unwrap();
@@ -105,8 +103,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs direct I/O"]
     fn a_disk_that_refuses_a_write_gets_ordinary_writes_from_then_on() {
-        let Some((_dir, _path, file)) = file_of_ones(64 << 10) else { return };
+        let (_dir, _path, file) = file_of_ones(64 << 10);
         let mut buffer = WriteBuffer::default();
         let bytes = buffer.room(4096).unwrap();
         let write =

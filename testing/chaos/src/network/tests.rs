@@ -13,18 +13,18 @@ use super::proxies::Proxies;
 use super::trial::{Sockets, cut_one_way};
 use super::{Links, Network, Start, Wanted, choose};
 
-/// Runs the rest of a test on three nodes in namespaces, in a process of its own. On a machine that
-/// refuses namespaces it says so; campaigns are on proxies there.
+/// Runs the rest of a test on three nodes in namespaces, in a process of its own.
 fn in_namespaces(test: &str, run: impl FnOnce(Namespaces, &Path)) {
-    match choose(Wanted::Auto).unwrap() {
+    match choose(Wanted::Namespaces).unwrap() {
         Start::Here(Network::Namespaces) => {
             let dir = tempfile::tempdir().unwrap();
             run(Namespaces::start(3, dir.path()).unwrap(), dir.path());
         }
-        Start::Here(network) => println!("{test} is not for this machine: {network}"),
+        Start::Here(network) => panic!("{test} was given {network}"),
         Start::Again(mut command) => {
             let name = format!("network::tests::{test}");
-            let output = command.args(["--exact", &name, "--nocapture"]).output().unwrap();
+            let output =
+                command.args(["--exact", &name, "--ignored", "--nocapture"]).output().unwrap();
             let said = String::from_utf8_lossy(&output.stdout).into_owned();
             println!("{said}");
             let error = String::from_utf8_lossy(&output.stderr);
@@ -35,6 +35,7 @@ fn in_namespaces(test: &str, run: impl FnOnce(Namespaces, &Path)) {
 }
 
 #[test]
+#[ignore = "needs network namespaces"]
 fn frames_are_cut_off_in_one_direction_only() {
     in_namespaces("frames_are_cut_off_in_one_direction_only", |mut network, _| {
         let sockets = Sockets::open(&network).unwrap();
@@ -45,6 +46,7 @@ fn frames_are_cut_off_in_one_direction_only() {
 }
 
 #[test]
+#[ignore = "needs network namespaces"]
 fn a_connection_over_a_cut_link_comes_about_in_neither_direction() {
     let name = "a_connection_over_a_cut_link_comes_about_in_neither_direction";
     in_namespaces(name, |mut network, _| {
@@ -70,6 +72,7 @@ fn connect(network: &Namespaces, from: usize, to: usize) -> std::io::Result<TcpS
 }
 
 #[test]
+#[ignore = "needs network namespaces"]
 fn what_is_launched_is_the_process_that_is_signalled() {
     in_namespaces("what_is_launched_is_the_process_that_is_signalled", |network, _| {
         let mut command = network.launch(2, Path::new("cat"));
@@ -89,6 +92,7 @@ fn what_is_launched_is_the_process_that_is_signalled() {
 }
 
 #[test]
+#[ignore = "needs network namespaces"]
 fn a_network_leaves_nothing_behind() {
     in_namespaces("a_network_leaves_nothing_behind", |network, dir| {
         let mounted = || fs::read_to_string("/proc/self/mountinfo").unwrap();
