@@ -23,8 +23,6 @@ use crate::processes::{Nodes, Start, run_ok, wait_for};
 
 /// The node that meets the errors.
 const VICTIM: usize = 3;
-/// Short ones: the victim, which `strace` slows down, makes some of what it gets durable with one
-/// call, and of what gathered meanwhile, with two.
 const VALUE_BYTES: usize = 1000;
 /// How many writes each injection goes along with: several segments full.
 const WRITES: u64 = 200;
@@ -40,21 +38,8 @@ struct Injection {
     when: u64,
 }
 
-/// The calls that the log is written by, and what each may return. A short batch is written and made
-/// durable with `pwritev2` alone, on file systems that are known to do that; if the first is refused,
-/// the system does not know it after all, and gets the others.
-const KINDS: [(&str, &[&str]); 7] = [
-    (
-        "pwritev2",
-        &[
-            "error=EIO",
-            "error=ENOSPC",
-            "error=EINTR",
-            "error=EOPNOTSUPP",
-            "error=EINVAL",
-            "retval=0",
-        ],
-    ),
+/// The calls that the log is written by, and what each may return.
+const KINDS: [(&str, &[&str]); 6] = [
     ("fdatasync", &["error=EIO", "error=ENOSPC", "error=EINTR"]),
     ("pwrite64", &["error=EIO", "error=ENOSPC", "error=EINTR", "retval=0"]),
     ("fsync", &["error=EIO", "error=ENOSPC", "error=EINTR"]),
@@ -64,14 +49,7 @@ const KINDS: [(&str, &[&str]); 7] = [
 ];
 
 /// What a plain run takes.
-const SLICE: [(&str, &str, u64); 21] = [
-    ("pwritev2", "error=EIO", 3),
-    ("pwritev2", "error=ENOSPC", 11),
-    ("pwritev2", "error=EINTR", 4),
-    ("pwritev2", "error=EOPNOTSUPP", 1),
-    ("pwritev2", "error=EINVAL", 1),
-    ("pwritev2", "error=EOPNOTSUPP", 5),
-    ("pwritev2", "retval=0", 7),
+const SLICE: [(&str, &str, u64); 14] = [
     ("fdatasync", "error=EIO", 2),
     ("fdatasync", "error=EIO", 9),
     ("fdatasync", "error=EIO", 20),
@@ -121,7 +99,7 @@ fn files(dir: &Path) -> Vec<String> {
 /// The command line that injects.
 fn strace(injection: Injection, trace: &Path, dir: &Path) -> Vec<String> {
     let Injection { call, outcome, when } = injection;
-    let traced = format!("trace=fdatasync,pwrite64,pwritev2,{call}");
+    let traced = format!("trace=fdatasync,pwrite64,{call}");
     let inject = format!("inject={call}:{outcome}:when={when}");
     let trace = trace.display().to_string();
     let mut line: Vec<String> = ["strace", "-f", "-qq", "-y", "-ttt", "-o", &trace]
@@ -189,30 +167,6 @@ fn calls(trace: &str) -> Vec<String> {
     calls
 }
 
-/// A write that is to be durable by itself says so, since nothing is synced behind it; what becomes of
-/// the node when one fails; and that a system that does not know them gets syncs. Returns whether
-/// the injection hit one.
-fn check_durable_writes(trace: &[String], injection: Injection, fate: Fate, what: &str) -> bool {
-    let alone = || trace.iter().filter(|call| call.contains("pwritev2("));
-    assert!(alone().all(|call| call.contains("RWF_DSYNC")), "{what}: a write that is not durable");
-    let Some(hit) =
-        trace.iter().position(|call| call.contains("pwritev2(") && call.contains("(INJECTED)"))
-    else {
-        return false;
-    };
-    let is_unknown = ["error=EOPNOTSUPP", "error=EINVAL"].contains(&injection.outcome);
-    if is_unknown && injection.when == 1 {
-        assert_eq!(fate, Fate::WentOn, "{what}");
-        let is_sync = |call: &String| call.contains("fdatasync(") && call.contains("/wal-");
-        assert!(trace[hit..].iter().any(is_sync), "{what}: nothing is synced after it");
-    } else if injection.outcome == "error=EINTR" {
-        assert_eq!(fate, Fate::WentOn, "{what}");
-    } else {
-        assert_ne!(fate, Fate::WentOn, "{what}");
-    }
-    true
-}
-
 /// The last entry of a directory that verifies.
 fn last_index(dir: &Path) -> u64 {
     let text = run_ok(&["log", "dump", &dir.display().to_string(), "--json"]);
@@ -231,9 +185,8 @@ enum Fate {
     WentOn,
 }
 
-/// One injection into the victim, from its start to its end. Also whether it hit a write that is durable
-/// by itself.
-fn inject(nodes: &mut Nodes, injection: Injection, written: &mut u64) -> (Fate, bool) {
+/// One injection into the victim, from its start to its end.
+fn inject(nodes: &mut Nodes, injection: Injection, written: &mut u64) -> Fate {
     let Injection { call, outcome, when } = injection;
     let what = format!("{call}:{outcome}:when={when}");
     let trace = nodes.path().join("trace");
@@ -278,15 +231,14 @@ fn inject(nodes: &mut Nodes, injection: Injection, written: &mut u64) -> (Fate, 
     nodes.stop(VICTIM);
     let trace = calls(&std::fs::read_to_string(&trace).expect("strace wrote it"));
     assert_nothing_follows(&trace, &what);
-    let hits_durable = check_durable_writes(&trace, injection, fate, &what);
     run_ok(&["log", "verify", &dir.display().to_string()]);
     let last = last_index(&dir);
     assert!(last >= acknowledged, "{what}: it holds {last}, and acknowledged {acknowledged}");
-    (fate, hits_durable)
+    fate
 }
 
 #[test]
-#[ignore = "needs strace and direct I/O"]
+#[ignore = "needs strace"]
 fn errors_at_the_nth_call_end_the_node_or_are_survived() {
     Command::new("strace").arg("-V").output().expect("strace is installed");
     let args = vec!["--segment-bytes".to_owned(), (64 << 10).to_string()];
@@ -297,12 +249,10 @@ fn errors_at_the_nth_call_end_the_node_or_are_survived() {
     nodes.stop(VICTIM);
     let injections = injections();
     let mut fates = Vec::new();
-    let mut durable_hits = 0;
     for injection in &injections {
         let began = Instant::now();
-        let (fate, hits_durable) = inject(&mut nodes, *injection, &mut written);
+        let fate = inject(&mut nodes, *injection, &mut written);
         fates.push(fate);
-        durable_hits += usize::from(hits_durable);
         let Injection { call, outcome, when } = injection;
         eprintln!("{call} {outcome} at call {when}: {fate:?}, {:.1?}", began.elapsed());
     }
@@ -312,7 +262,6 @@ fn errors_at_the_nth_call_end_the_node_or_are_survived() {
         eprintln!("{fate:?}: {count} of {}", fates.len());
         assert!(count > 0, "none of the injections had this end: {fate:?}");
     }
-    assert!(durable_hits > 0, "no injection hit a write with RWF_DSYNC");
     nodes.start_node(VICTIM);
     let mut connection = nodes.redis(VICTIM);
     let answer: Option<Vec<u8>> = wait_for("the victim is back", || connection.get("key-0").ok());
