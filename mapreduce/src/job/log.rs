@@ -6,7 +6,7 @@ use std::time::Duration;
 use oarlock_raft::{OpenError, Options, PeerId, Peers, Replicated, ReplicatedOptions};
 use oarlock_storage::{DiskOptions, DiskPersister, MemoryPersister, Persister, StorageError};
 
-use super::progress::Progress;
+use super::state::Progress;
 
 /// A job's state is small.
 const SEGMENT_BYTES: u64 = 256 << 10;

@@ -9,23 +9,19 @@
 //! - `running`: a job as the program that begins it sees it; `bars`: what a picture of it shows.
 
 mod bars;
-mod collect;
 mod coordinator;
-mod coordinators;
 mod folder;
 mod json_lines;
 mod log;
 mod message;
 mod programs;
-mod progress;
 pub mod rules;
 mod running;
-mod tasks;
+mod state;
 mod transfer;
 mod worker;
 
 pub use bars::bars;
-pub use coordinators::WorkError;
 pub use json_lines::Intermediate;
 pub use log::{JobLog, LogError};
 pub use message::{Description, Recipe};
@@ -33,6 +29,7 @@ pub use programs::{
     Application, Attached, CommandProgram, Commands, Emit, Failure, Index, Input, Mapped, Part,
     Program, Records, TakeRecord, Values, program,
 };
-pub use progress::Progress;
 pub use running::{JobError, JobOptions, Output, RunningJob};
+pub use state::Progress;
+pub use worker::WorkError;
 pub use worker::{Files, WorkerOptions, work};

@@ -12,17 +12,17 @@ use oarlock_rpc::tcp::{Identity, Secret, ServerOptions, TcpServer};
 use serde::{Deserialize, Serialize};
 
 use super::coordinator::{Coordinator, CoordinatorOptions};
-use super::coordinators::{Coordinators, WorkError};
 use super::folder::Folder;
 use super::json_lines::Intermediate;
 use super::log::{JobLog, LogError};
 use super::message::{Description, Inputs, Recipe};
 use super::programs::Program;
-use super::progress::Progress;
 use super::rules::{End, Plan};
-use super::tasks::Tasks;
+use super::state::Progress;
 use super::transfer::Links;
 use super::worker;
+use super::worker::coordinators::{Coordinators, WorkError};
+use super::worker::tasks::Tasks;
 use crate::engine::input::Split;
 
 /// In this time, the coordinators that follow learn of the end: a heartbeat comes every 50 ms.

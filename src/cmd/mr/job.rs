@@ -18,7 +18,7 @@ use oarlock_mapreduce::job::{
 };
 use oarlock_mapreduce::timeline;
 
-use super::several;
+use super::peers;
 use super::workspace::Workspace;
 use crate::cmd::shared::member::check_address;
 use crate::cmd::shared::process::{open_files, output, signals};
@@ -108,7 +108,7 @@ pub(super) fn run(args: &JobArgs, work: Work) -> anyhow::Result<()> {
     let (log, others) = match &args.listen {
         Some(listen) if !args.peers.is_empty() => {
             let log = log.context("several coordinators need --output")?;
-            let (log, listener) = several::open(listen, &args.peers, &log, secret)?;
+            let (log, listener) = peers::open(listen, &args.peers, &log, secret)?;
             (log, Some(listener))
         }
         _ => (JobLog::alone(log.as_deref())?, None),

@@ -2,14 +2,14 @@
 //!
 //! - [`count`]: counts words and fields, on all processors.
 //! - [`run`]: jobs of commands; [`index`]: the files that words are in; [`worker`]: helps with a job.
-//! - [`job`]: the course of a job, from its input to its output; [`workspace`]: the folders of both; [`several`]: a job with
+//! - [`job`]: the course of a job, from its input to its output; [`workspace`]: the folders of both; [`peers`]: a job with
 //!   several coordinators.
 
 mod count;
 mod index;
 mod job;
+mod peers;
 mod run;
-mod several;
 mod worker;
 mod workspace;
 

@@ -2,10 +2,8 @@
 //! [`commands`], with [`blame`] for the line at which one fails.
 
 mod application;
-mod blame;
 mod commands;
 mod index;
-mod running;
 
 use std::fs::File;
 use std::io::{self, BufReader, Write};

@@ -9,13 +9,16 @@ use std::time::Duration;
 
 use oarlock_rpc::tcp::{Identity, Secret, ServerOptions, TcpServer};
 
-use super::coordinators::{Coordinators, WorkError};
+pub(super) mod coordinators;
+pub(super) mod tasks;
 use super::folder::Folder;
 use super::message::{Answer, Ask, Description, Inputs, Report};
 use super::programs::Program;
 use super::rules::{End, WorkerId};
-use super::tasks::Tasks;
 use super::transfer::{FileService, Links};
+use coordinators::Coordinators;
+pub use coordinators::WorkError;
+use tasks::Tasks;
 
 /// How the workers of a process find the job, and where they write.
 #[derive(Clone, Debug)]

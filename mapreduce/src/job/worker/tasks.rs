@@ -8,14 +8,14 @@ use oarlock_rpc::End;
 use tempfile::NamedTempFile;
 
 use super::coordinators::Coordinators;
-use super::folder::{FileName, Folder, Unnamed};
-use super::json_lines::{self, Intermediate};
-use super::message::{Assignment, Ended, Source, Stamp, TaskInput};
-use super::programs::{Failure, Mapped, Part, Program, Records};
-use super::rules::TaskId;
-use super::transfer::{FetchError, Links, fetch};
 use crate::engine::input::{Piece, Split};
 use crate::engine::runs::{Merge, RunReader, RunWriter, Sorter};
+use crate::job::folder::{FileName, Folder, Unnamed};
+use crate::job::json_lines::{self, Intermediate};
+use crate::job::message::{Assignment, Ended, Source, Stamp, TaskInput};
+use crate::job::programs::{Failure, Mapped, Part, Program, Records};
+use crate::job::rules::TaskId;
+use crate::job::transfer::{FetchError, Links, fetch};
 
 /// The memory that the records of a map task take before they are spilled.
 const SORT_BYTES: usize = 64 << 20;
@@ -23,17 +23,17 @@ const SORT_BYTES: usize = 64 << 20;
 const MERGED_MAX: usize = 256;
 
 /// What the workers of a process have in common.
-pub(super) struct Tasks {
-    pub(super) program: Arc<dyn Program>,
-    pub(super) coordinators: Coordinators,
-    pub(super) folder: Folder,
+pub(in crate::job) struct Tasks {
+    pub(in crate::job) program: Arc<dyn Program>,
+    pub(in crate::job) coordinators: Coordinators,
+    pub(in crate::job) folder: Folder,
     /// Whether that is the job's folder, where files without an address are.
-    pub(super) is_job_folder: bool,
+    pub(in crate::job) is_job_folder: bool,
     /// The number of this process.
-    pub(super) process: u64,
-    pub(super) links: Links,
-    pub(super) reduces: u32,
-    pub(super) intermediate: Intermediate,
+    pub(in crate::job) process: u64,
+    pub(in crate::job) links: Links,
+    pub(in crate::job) reduces: u32,
+    pub(in crate::job) intermediate: Intermediate,
 }
 
 /// Why an attempt is not done.
@@ -50,7 +50,7 @@ impl<E: Into<Failure>> From<E> for Stopped {
 
 impl Tasks {
     /// Makes the attempt.
-    pub(super) fn work(&self, assignment: &Assignment) -> Ended {
+    pub(in crate::job) fn work(&self, assignment: &Assignment) -> Ended {
         let Assignment { task, attempt, is_last_try, input } = assignment;
         let done = match (task, input) {
             (TaskId::Map(map), TaskInput::Split(split, stamps)) => {

@@ -10,9 +10,11 @@ use std::thread;
 use md5::{Digest as _, Md5};
 use serde::{Deserialize, Serialize};
 
-use super::blame::{Blame, first_failing_line};
-use super::running::Running;
+mod blame;
+mod process_groups;
 use super::{Failure, Mapped, Part, Program, Records, TakeRecord};
+use blame::{Blame, first_failing_line};
+use process_groups::Running;
 
 /// So much of what a command says on standard error is kept: the last of it.
 const ERROR_BYTES_MAX: usize = 8 << 10;

@@ -14,14 +14,15 @@ use oarlock_raft::{Replicated, SubmitError};
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{ReplySlot, Router, Service, UnknownMethod};
 
-use super::collect::{Collected, Collector};
+mod collect;
 use super::folder::Folder;
 use super::message::{
     Answer, Ask, Assignment, DESCRIBE, Description, Ended, Inputs, NEXT, Report, Source, TaskInput,
 };
-use super::progress::{Command, Progress};
 use super::rules::{Event, Job, Millis, Order, Plan, TaskId, WorkerId};
+use super::state::{Command, Progress};
 use super::transfer::{FileService, Links};
+use collect::{Collected, Collector};
 
 /// How long a worker waits for a task before it must ask again.
 pub(super) const PARKED_MAX: Duration = Duration::from_secs(5);

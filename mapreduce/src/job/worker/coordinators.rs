@@ -10,8 +10,8 @@ use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::tcp::{EndOptions, Identity, Secret, TcpEnd, try_connect};
 use oarlock_rpc::{Completion, End, Method, Service};
 
-use super::coordinator::PARKED_MAX;
-use super::message::{Answer, Ask, DESCRIBE, Description, NEXT};
+use crate::job::coordinator::PARKED_MAX;
+use crate::job::message::{Answer, Ask, DESCRIBE, Description, NEXT};
 
 /// The pause before another coordinator is asked, or the same again.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -43,7 +43,7 @@ pub enum WorkError {
 }
 
 /// The ends that lead to them.
-pub(super) struct Coordinators {
+pub(in crate::job) struct Coordinators {
     /// With their numbers.
     ends: Vec<(u64, Arc<dyn End>)>,
     addresses: String,
@@ -55,7 +55,7 @@ pub(super) struct Coordinators {
 
 impl Coordinators {
     /// The coordinator in this process, which `service` answers for, and the others that the description names.
-    pub(super) fn here(
+    pub(in crate::job) fn here(
         description: &Description,
         service: Arc<dyn Service>,
         secret: Option<&Secret>,
@@ -75,7 +75,7 @@ impl Coordinators {
     }
 
     /// Those of the job of which some listen at `addresses`. To them this process is `process`.
-    pub(super) fn connect(
+    pub(in crate::job) fn connect(
         addresses: &[String],
         process: u64,
         secret: Option<&Secret>,
@@ -96,12 +96,12 @@ impl Coordinators {
     }
 
     /// The end to the coordinator that answered last.
-    pub(super) fn current(&self) -> Arc<dyn End> {
+    pub(in crate::job) fn current(&self) -> Arc<dyn End> {
         Arc::clone(&self.ends[self.current.load(Ordering::Relaxed)].1)
     }
 
     /// Asks until the coordinator that leads has answered.
-    pub(super) fn ask(&self, ask: &Ask) -> Result<Answer, WorkError> {
+    pub(in crate::job) fn ask(&self, ask: &Ask) -> Result<Answer, WorkError> {
         let mut silent_since = Instant::now();
         loop {
             let nth = self.current.load(Ordering::Relaxed);

@@ -3,9 +3,9 @@
 use std::fs;
 use std::io;
 
-use super::folder::{FileName, Folder};
-use super::rules::{Job, TaskId};
-use super::transfer::{FetchError, Links, fetch};
+use crate::job::folder::{FileName, Folder};
+use crate::job::rules::{Job, TaskId};
+use crate::job::transfer::{FetchError, Links, fetch};
 
 pub(super) struct Collector {
     pub(super) folder: Folder,
