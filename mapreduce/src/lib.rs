@@ -1,5 +1,8 @@
-//! MapReduce: [`engine`] does the work of one task, and [`job`] has many workers do the tasks of a job. [`timeline`] draws who did
-//! what when.
+//! MapReduce, in three parts:
+//!
+//! - [`engine`] does the work of one task: it reads input, counts, sorts and merges.
+//! - [`job`] spreads the tasks of a job over workers, on this machine and on others.
+//! - [`timeline`] draws which worker ran which task, and when.
 
 pub mod engine;
 pub mod job;

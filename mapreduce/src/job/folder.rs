@@ -1,7 +1,8 @@
-//! The folder that tasks write into, and the names there.
+//! The folder that tasks write into, and the names of the files in it.
 //!
-//! A file appears by rename when it is whole. Each attempt has files of its own, so that a reduce task reads what one attempt
-//! at each map task wrote, whatever others write meanwhile.
+//! A file is written under a temporary name, and renamed once it is complete. Each attempt has its
+//! own file names, so a reduce task reads the output of exactly one attempt at each map task, even
+//! while other attempts are still writing.
 
 use std::fs::{self, File};
 use std::io::{self, Seek as _};
@@ -9,40 +10,39 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-/// A file of a job that others may read.
+/// A file of a job that other processes may fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum FileName {
-    /// Piece `piece` of the input of a map task.
+    /// The input file that holds piece number `piece` of a map task.
     Input { map: u32, piece: u32 },
-    /// What an attempt at a map task wrote for a reduce task.
+    /// The records that an attempt at a map task wrote for one reduce task.
     Intermediate { map: u32, attempt: u32, reduce: u32 },
-    /// What an attempt at a reduce task wrote.
+    /// The output of an attempt at a reduce task.
     Output { reduce: u32, attempt: u32 },
 }
 
-/// Where the tasks of a process write.
+/// The folder that the tasks of one process write into.
 #[derive(Clone, Debug)]
 pub(super) struct Folder(PathBuf);
 
 impl Folder {
-    /// The folder at `path`, which is made if it is not there.
+    /// Opens the folder at `path`, and creates it if it is missing.
     pub(super) fn new(path: impl Into<PathBuf>) -> io::Result<Self> {
         let path = path.into();
         fs::create_dir_all(&path)?;
         Ok(Self(path))
     }
 
-    /// Where it is.
     pub(super) fn path(&self) -> &Path {
         &self.0
     }
 
-    /// Where an output file is once the job is done: `mr-out-Y`.
+    /// The path of a reduce task's output once the job is done: `mr-out-Y`.
     pub(super) fn output(&self, reduce: u32) -> PathBuf {
         self.0.join(format!("mr-out-{reduce}"))
     }
 
-    /// Where a file is that a task wrote here.
+    /// The path of a file that a task has published in this folder.
     pub(super) fn file(&self, name: FileName) -> PathBuf {
         let name = match name {
             FileName::Intermediate { map, attempt: 0, reduce } => format!("mr-{map}-{reduce}"),
@@ -55,48 +55,50 @@ impl Folder {
         self.0.join(name)
     }
 
-    /// A new file that [`publish`](Self::publish) gives its name.
-    pub(super) fn begin(&self, name: FileName) -> io::Result<Unnamed> {
-        let mut partial = self.file(name).into_os_string();
-        partial.push(format!(".{}.partial", std::process::id()));
-        let partial = PathBuf::from(partial);
-        // A combined file is read before it is published.
+    /// Creates a file under a temporary name. [`PartialFile::publish`] renames it to `name`.
+    pub(super) fn create(&self, name: FileName) -> io::Result<PartialFile> {
+        let final_path = self.file(name);
+        let mut temporary_path = final_path.clone().into_os_string();
+        temporary_path.push(format!(".{}.partial", std::process::id()));
+
+        // Opened for reading too, because a combiner reads the file before it is published.
         let mut options = File::options();
-        let file = options.read(true).write(true).create(true).truncate(true).open(&partial)?;
-        Ok(Unnamed { file, partial, path: self.file(name) })
+        options.read(true).write(true).create(true).truncate(true);
+        let file = options.open(&temporary_path)?;
+
+        Ok(PartialFile { file, temporary_path: temporary_path.into(), final_path })
     }
 }
 
-/// A file that is being written. Dropped, it is removed.
-pub(super) struct Unnamed {
+/// A file that is being written. It is removed if it is dropped before it is published.
+pub(super) struct PartialFile {
     pub(super) file: File,
-    partial: PathBuf,
-    path: PathBuf,
+    temporary_path: PathBuf,
+    final_path: PathBuf,
 }
 
-impl Unnamed {
-    /// The file, to be read from its beginning. It is never published.
+impl PartialFile {
+    /// Removes the file's name and returns the open file, positioned at its start.
     pub(super) fn read_back(self) -> io::Result<File> {
         let mut file = self.file.try_clone()?;
         file.rewind()?;
         Ok(file)
     }
 
-    /// Gives the file its name: it is whole.
-    pub(super) fn publish(self) -> io::Result<PathBuf> {
-        fs::rename(&self.partial, &self.path)?;
-        Ok(self.path.clone())
+    /// Gives the complete file its final name.
+    pub(super) fn publish(self) -> io::Result<()> {
+        fs::rename(&self.temporary_path, &self.final_path)
     }
 }
 
-impl Drop for Unnamed {
+impl Drop for PartialFile {
     fn drop(&mut self) {
-        // After a rename there is none.
-        let _ = fs::remove_file(&self.partial);
+        // Fails if the file was published, which is fine.
+        let _ = fs::remove_file(&self.temporary_path);
     }
 }
 
-impl io::Write for Unnamed {
+impl io::Write for PartialFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.file.write(bytes)
     }

@@ -1,7 +1,7 @@
-//! Intermediate files as the lab has them: a line `{"Key":"oar","Value":"1"}` for each record.
+//! The lab's format for intermediate files: one line `{"Key":"oar","Value":"1"}` for each record.
 //!
-//! Tasks sort and merge the engine's runs in either format. A map task converts its runs before it publishes them, and a
-//! reduce task converts them back.
+//! Tasks always sort and merge the engine's binary runs. In a job with this format, a map task
+//! converts its runs before it publishes them, and a reduce task converts them back.
 
 use std::io::{self, BufReader, BufWriter, Read, Write};
 
@@ -16,7 +16,8 @@ pub enum Intermediate {
     /// The engine's [runs](crate::engine::runs), with checksums.
     #[default]
     Binary,
-    /// The lab's JSON lines: slower, and people can read them. Bytes that are not UTF-8 are an array of numbers.
+    /// The lab's JSON lines, which are slower but readable. A key or value that is not UTF-8 is
+    /// written as an array of numbers.
     JsonLines,
 }
 
@@ -38,7 +39,8 @@ fn text_or_numbers<S: serde::Serializer>(bytes: &[u8], out: S) -> Result<S::Ok, 
 
 /// Writes the records of a run as JSON lines.
 pub(super) fn from_run(run: impl Read, lines: impl Write) -> io::Result<()> {
-    let (mut run, mut lines) = (RunReader::new(run), BufWriter::new(lines));
+    let mut run = RunReader::new(run);
+    let mut lines = BufWriter::new(lines);
     while run.advance()? {
         let line = Line { key: run.key().to_vec(), value: run.value().to_vec() };
         serde_json::to_writer(&mut lines, &line)?;
@@ -62,14 +64,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_bytes_come_back_and_text_stays_readable() {
+    fn any_bytes_survive_the_round_trip_and_text_stays_readable() {
         let mut run = RunWriter::new(Vec::new()).unwrap();
         run.add("\"\u{e5}r\"\n".as_bytes(), b"").unwrap();
         run.add(b"\xff\0", b"1").unwrap();
-        let (run, mut lines, mut back) = (run.finish().unwrap(), Vec::new(), Vec::new());
+        let run = run.finish().unwrap();
+
+        let mut lines = Vec::new();
         from_run(&*run, &mut lines).unwrap();
         let expected = [r#"{"Key":"\"år\"\n","Value":""}"#, r#"{"Key":[255,0],"Value":"1"}"#, ""];
         assert_eq!(str::from_utf8(&lines).unwrap(), expected.join("\n"));
+
+        let mut back = Vec::new();
         to_run(&*lines, &mut back).unwrap();
         assert_eq!(back, run);
         to_run(&lines[..lines.len() - 2], io::sink()).expect_err("the last line is cut off");

@@ -1,73 +1,85 @@
-//! The log that a job's state is in: of one member in this process, or of several coordinators.
+//! The Raft log that holds a job's state. It has one member for each coordinator of the job.
 
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
 use oarlock_raft::{OpenError, Options, PeerId, Peers, Replicated, ReplicatedOptions};
 use oarlock_storage::{DiskOptions, DiskPersister, MemoryPersister, Persister, StorageError};
 
-use super::state::Progress;
+use super::state::JobState;
 
-/// A job's state is small.
+/// Segments are small, because a job writes few and short entries.
 const SEGMENT_BYTES: u64 = 256 << 10;
 
-/// One coordinator's part of a job's log.
+const LONE_NODE_ID: u64 = 1;
+const LONE_CLUSTER_ID: u64 = 1;
+
+/// A lone coordinator has no rival in the election, so it need not wait long before it leads.
+const LONE_ELECTION_TIMEOUT: RangeInclusive<Duration> =
+    Duration::from_millis(10)..=Duration::from_millis(20);
+const LONE_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(5);
+
+/// One coordinator's replica of a job's log.
 pub struct JobLog {
-    /// The number of this coordinator; not 0.
+    /// The id of this coordinator; not 0.
     pub node_id: u64,
-    /// The number of the coordinators' cluster; not 0.
+    /// The id of the coordinators' cluster; not 0.
     pub cluster_id: u64,
-    /// All coordinators and their addresses, if there are several.
+    /// The ids and addresses of all coordinators. Empty if there is only one.
     pub coordinators: Vec<(u64, String)>,
-    /// This member of the log, which applies it to `progress`.
-    pub replicated: Replicated<Progress>,
-    /// The state.
-    pub progress: Progress,
+    /// The Raft peer, which applies the log to `progress`.
+    pub replicated: Replicated<JobState>,
+    /// The job's state at this coordinator.
+    pub progress: JobState,
 }
 
-/// The log cannot be opened.
+/// Why a job's log cannot be opened.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LogError {
-    /// Its folder is in use, damaged, or cannot be written.
+    /// The log's folder is in use, damaged, or cannot be written.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// What it holds cannot be taken over.
+    /// The Raft peer cannot start from the contents of the log.
     #[error(transparent)]
     Open(#[from] OpenError),
 }
 
 impl JobLog {
-    /// The cluster of a lone coordinator.
-    const LONE: u64 = 1;
-
-    /// A log in `folder`, or in memory: then a job begins anew when its coordinator does.
+    /// Opens the log of a job with one coordinator, in `folder`.
+    ///
+    /// Without a folder the log is in memory, and the job starts over when its coordinator does.
     pub fn alone(folder: Option<&Path>) -> Result<Self, LogError> {
-        let node_id = 1;
         let persister: Box<dyn Persister> = match folder {
             Some(folder) => {
-                let usual = DiskOptions::new(node_id);
                 let options = DiskOptions {
-                    cluster_id: Some(Self::LONE),
+                    cluster_id: Some(LONE_CLUSTER_ID),
                     segment_bytes: SEGMENT_BYTES,
                     prepare_spares: false,
-                    ..usual
+                    ..DiskOptions::new(LONE_NODE_ID)
                 };
                 Box::new(DiskPersister::open(folder, options)?)
             }
             None => Box::new(MemoryPersister::new()),
         };
-        let progress = Progress::default();
-        // There is no other candidate to wait for.
+
         let raft = Options {
-            heartbeat_interval: Duration::from_millis(5),
-            election_timeout: Duration::from_millis(10)..=Duration::from_millis(20),
+            heartbeat_interval: LONE_HEARTBEAT_INTERVAL,
+            election_timeout: LONE_ELECTION_TIMEOUT,
             ..Options::default()
         };
         let options = ReplicatedOptions { raft, ..ReplicatedOptions::default() };
-        let machine = progress.clone();
-        let replicated =
-            Replicated::open(PeerId(node_id), Peers::new(), persister, machine, options)?;
-        Ok(Self { node_id, cluster_id: Self::LONE, coordinators: Vec::new(), replicated, progress })
+        let state = JobState::default();
+        let me = PeerId(LONE_NODE_ID);
+        let replicated = Replicated::open(me, Peers::new(), persister, state.clone(), options)?;
+
+        Ok(Self {
+            node_id: LONE_NODE_ID,
+            cluster_id: LONE_CLUSTER_ID,
+            coordinators: Vec::new(),
+            replicated,
+            progress: state,
+        })
     }
 }

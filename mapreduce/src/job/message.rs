@@ -1,6 +1,7 @@
-//! What workers and coordinators say to each other.
+//! The messages between the workers and the coordinators of a job.
 
-use std::path::PathBuf;
+use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
 
 use oarlock_rpc::Method;
 use oarlock_rpc::codec::Wire;
@@ -12,159 +13,198 @@ use super::programs::Commands;
 use super::rules::{End, TaskId, WorkerId};
 use crate::engine::input::Split;
 
-/// Asks a coordinator for its [`Description`].
+/// Asks a coordinator for the job's [`Description`].
 pub(super) const DESCRIBE: Method = Method::urgent("Job.Describe");
-/// An [`Ask`]; the answer is an [`Answer`], and may take [`PARKED_MAX`](super::coordinator::PARKED_MAX).
+
+/// Sends a [`TaskRequest`]. The [`TaskReply`] may take up to [`PARKED_MAX`].
 pub(super) const NEXT: Method = Method::urgent("Job.Next");
-/// A [`Read`]; the answer is the bytes, fewer than asked for at the end of the file alone.
+
+/// Sent from one coordinator to another, which replies once it knows that the job has ended.
+pub(super) const AWAIT_END: Method = Method::urgent("Job.AwaitEnd");
+
+/// Sends a [`ReadRequest`]. The reply is the bytes, which are fewer only at the end of the file.
 pub(super) const READ: Method = Method::bulk("Files.Read");
 
-/// What a worker must know of a job.
+/// How long a coordinator holds back its reply to a worker for which it has no task.
+pub(super) const PARKED_MAX: Duration = Duration::from_secs(5);
+
+/// Everything that a worker must know about a job before it asks for a task.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Description {
-    /// The coordinators' cluster.
+    /// The id of the coordinators' cluster.
     pub(super) cluster_id: u64,
-    /// The number of the coordinator that answers.
+    /// The id of the coordinator that sends this description.
     pub(super) node_id: u64,
-    /// All coordinators: their numbers and addresses. A lone one need not know how others reach it.
+    /// The ids and addresses of all coordinators. Empty if there is only one, which need not know
+    /// the address by which workers reach it.
     pub(super) coordinators: Vec<(u64, String)>,
-    /// How many reduce tasks there are.
+    /// The number of reduce tasks.
     pub(super) reduces: u32,
     pub(super) intermediate: Intermediate,
-    /// What the tasks do.
+    /// The program that the tasks run.
     pub recipe: Recipe,
 }
 
-/// What the tasks of a job do.
+impl Description {
+    pub(super) fn has_several_coordinators(&self) -> bool {
+        self.coordinators.len() > 1
+    }
+
+    /// The address of a coordinator, if the job has several.
+    pub(super) fn address_of(&self, node_id: u64) -> Option<&str> {
+        let found = self.coordinators.iter().find(|(id, _)| *id == node_id);
+        found.map(|(_, address)| address.as_str())
+    }
+
+    /// The ids and addresses of the coordinators other than the sender of this description.
+    pub(super) fn other_coordinators(&self) -> impl Iterator<Item = &(u64, String)> {
+        self.coordinators.iter().filter(|(id, _)| *id != self.node_id)
+    }
+}
+
+/// Tells a worker which program the tasks of a job run.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Recipe {
-    /// What the program says that is the worker, too.
+    /// A program that is compiled into the worker, as it is into the coordinator.
     Own,
-    /// List the files that each word is in.
+    /// The built-in index, which lists the files that each word is in.
     Index,
-    /// Run these commands.
+    /// These shell commands.
     Commands(Commands),
 }
 
-/// A worker has nothing to do.
+/// A worker asks for its next task.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Ask {
+pub(super) struct TaskRequest {
     pub(super) worker: WorkerId,
-    /// The machine of its process.
+    /// The host name of the worker's machine.
     pub(super) name: String,
-    /// Where its files are served; `None`: they are in the job's folder.
+    /// The address at which the worker serves its files. `None` if they are in the job's folder.
     pub(super) address: Option<String>,
-    /// How its last task ended, until that was heard.
+    /// The result of the worker's last attempt. It is repeated until a leader has replied.
     pub(super) report: Option<Report>,
 }
 
-/// How an attempt ended.
+/// A worker's report on one attempt.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Report {
     pub(super) task: TaskId,
     pub(super) attempt: u32,
-    pub(super) ended: Ended,
+    pub(super) result: AttemptResult,
 }
 
+/// How an attempt ended.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) enum Ended {
+pub(super) enum AttemptResult {
+    /// The attempt has published its files.
     Done,
-    /// The user's code failed, or the input cannot be read.
+    /// The user's code failed, or a file could not be read or written.
     Failed(String),
-    /// The files of this process cannot be fetched.
-    Missed(u64),
+    /// The worker could not fetch intermediate files from the process with this id.
+    FetchFailed(u64),
 }
 
+/// A coordinator's reply to a [`TaskRequest`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) enum Answer {
-    /// Another coordinator does, if it is known which.
+pub(super) enum TaskReply {
+    /// This coordinator does not lead. It names the leader, if it knows one.
     NotLeader(Option<u64>),
-    /// There is nothing to do for now: ask again.
+    /// There is no task yet: ask again.
     Wait,
+    /// Make this attempt.
     Work(Assignment),
+    /// The job has ended.
     Leave(End),
 }
 
+/// An attempt that a worker is to make.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Assignment {
     pub(super) task: TaskId,
     pub(super) attempt: u32,
-    /// Whether another failure ends the job.
+    /// Whether the job fails if this attempt does.
     pub(super) is_last_try: bool,
     pub(super) input: TaskInput,
 }
 
+/// The input of a task.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum TaskInput {
-    /// Of a map task, with a stamp for each piece.
-    Split(Split, Vec<Stamp>),
-    /// Of a reduce task: a file of each map task.
-    Sources(Vec<Source>),
+    /// A map task reads a split. Each of its pieces comes with the stamp of its file.
+    Split(Split, Vec<FileStamp>),
+    /// A reduce task reads one file of each map task.
+    MapOutputs(Vec<MapOutput>),
 }
 
-/// What tells a file from another with the same path, on this machine or another.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Stamp {
+/// The length and age of a file. A worker compares stamps to see whether the file that it finds at
+/// an input's path is the coordinator's file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct FileStamp {
     bytes: u64,
-    /// In nanoseconds since 1970.
+    /// The time of the last change, in nanoseconds since 1970.
     modified: u64,
 }
 
-impl Stamp {
-    /// Of the file at `path`, if there is one.
-    pub(super) fn of(path: &std::path::Path) -> Option<Self> {
+impl FileStamp {
+    /// The stamp of the file at `path`, if there is such a file.
+    pub(super) fn of(path: &Path) -> Option<Self> {
         let metadata = std::fs::metadata(path).ok()?;
-        let modified = metadata.modified().ok()?.duration_since(std::time::UNIX_EPOCH).ok()?;
+        let modified = metadata.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
         Some(Self { bytes: metadata.len(), modified: modified.as_nanos() as u64 })
     }
 }
 
-/// Where the files of a map task are.
+/// Where the intermediate files of a finished map task are.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Source {
+pub(super) struct MapOutput {
     pub(super) map: u32,
     pub(super) attempt: u32,
-    /// The process that wrote them.
+    /// The process that wrote the files.
     pub(super) process: u64,
-    /// Where it serves them; `None`: they are in the job's folder.
+    /// The address at which that process serves them. `None` if they are in the job's folder.
     pub(super) address: Option<String>,
 }
 
-/// Asks for a part of a file.
+/// Asks for a range of bytes of a file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Read {
+pub(super) struct ReadRequest {
     pub(super) file: FileName,
     pub(super) offset: u64,
     pub(super) len: u32,
 }
 
-/// Files that scripts need travel in the description.
+/// A description carries the scripts of the job and the files that they need.
 impl Wire for Description {
     const MAX_BYTES: usize = 64 << 20;
 }
-impl Wire for Ask {}
-/// A reduce task of thousands of map tasks has as many sources.
-impl Wire for Answer {
+
+impl Wire for TaskRequest {}
+
+/// The assignment of a reduce task names every map task, and there may be thousands.
+impl Wire for TaskReply {
     const MAX_BYTES: usize = 16 << 20;
 }
-impl Wire for Read {}
 
-/// The input of a job, as coordinators know it.
+impl Wire for ReadRequest {}
+
+/// The input of a job, from which a coordinator makes the assignments of map tasks.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Inputs {
-    /// The work of each map task.
+    /// One split for each map task.
     pub(super) splits: Vec<Split>,
-    /// For each piece of each split.
-    pub(super) stamps: Vec<Vec<Stamp>>,
+    /// For each split, the stamps of the files of its pieces.
+    pub(super) stamps: Vec<Vec<FileStamp>>,
 }
 
 impl Inputs {
-    /// The input that these splits make.
+    /// Takes the stamps of the input files as they are now.
     pub(super) fn new(splits: Vec<Split>) -> Self {
-        let stamp = |path: &PathBuf| Stamp::of(path).unwrap_or(Stamp { bytes: 0, modified: 0 });
-        let stamps =
-            splits.iter().map(|split| split.pieces.iter().map(|p| stamp(&p.path)).collect());
-        Self { stamps: stamps.collect(), splits }
+        let stamps_of = |split: &Split| {
+            let paths = split.pieces.iter().map(|piece| &piece.path);
+            paths.map(|path| FileStamp::of(path).unwrap_or_default()).collect()
+        };
+        let stamps = splits.iter().map(stamps_of).collect();
+        Self { splits, stamps }
     }
 }

@@ -1,12 +1,20 @@
-//! Jobs: a coordinator hands out tasks, and workers in this process, on this machine and on others do them.
+//! MapReduce jobs: a coordinator hands out tasks, and workers run them. The workers may be in the
+//! coordinator's process, in other processes, or on other machines.
 //!
-//! - [`rules`]: what the coordinator decides, as a value that is stepped. `progress` is its state on Oarlock's own log,
-//!   `log` the log.
-//! - `coordinator`: the thread that answers workers, and `collect`, which gathers the output at the end.
-//! - `worker`: the threads that do tasks, `tasks` one attempt, `coordinators` the way to the coordinator that leads.
-//! - `folder`: the names of files; `json_lines`: the lab's format; `transfer`: files between processes; `message`: all that is said.
-//! - `programs`: what tasks do, in Rust or as commands.
-//! - `running`: a job as the program that begins it sees it; `bars`: what a picture of it shows.
+//! [`RunningJob::start`] begins a job, and [`work`] lets another process help with it. An
+//! [`Application`] or a [`CommandProgram`] says what the tasks compute.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`rules`] | the coordinator's decisions, as a value that is stepped with events |
+//! | `state`, `log` | that value as a state machine, and the Raft log that feeds it |
+//! | `coordinator` | the thread that answers workers, and the collection of the output |
+//! | `worker` | the threads that ask for tasks and run them |
+//! | `programs` | map and reduce functions, written in Rust or as shell commands |
+//! | `message`, `transfer` | the messages between processes, and the copying of files |
+//! | `folder`, `json_lines` | the names of a job's files, and the lab's format for them |
+//! | `running` | a job as the program that starts it sees it |
+//! | `bars` | a job's attempts as the bars of a timeline |
 
 mod bars;
 mod coordinator;
@@ -30,6 +38,8 @@ pub use programs::{
     Program, Records, TakeRecord, Values, program,
 };
 pub use running::{JobError, JobOptions, Output, RunningJob};
-pub use state::Progress;
-pub use worker::WorkError;
-pub use worker::{Files, WorkerOptions, work};
+pub use state::JobState;
+pub use worker::{Files, WorkError, WorkerOptions, work};
+
+/// Another name for [`JobState`].
+pub type Progress = JobState;

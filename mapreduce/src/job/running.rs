@@ -1,9 +1,9 @@
-//! A job as the program that begins it sees it: a coordinator, and workers in the same process.
+//! A job as the program that starts it sees it: a coordinator, and workers in the same process.
 
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::Duration;
 
 use oarlock_rpc::Service;
@@ -11,44 +11,40 @@ use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::tcp::{Identity, Secret, ServerOptions, TcpServer};
 use serde::{Deserialize, Serialize};
 
-use super::coordinator::{Coordinator, CoordinatorOptions};
+use super::coordinator::{Coordinator, CoordinatorOptions, await_end_at_peers};
 use super::folder::Folder;
 use super::json_lines::Intermediate;
 use super::log::{JobLog, LogError};
 use super::message::{Description, Inputs, Recipe};
 use super::programs::Program;
-use super::rules::{End, Plan};
-use super::state::Progress;
-use super::transfer::Links;
-use super::worker;
-use super::worker::coordinators::{Coordinators, WorkError};
-use super::worker::tasks::Tasks;
+use super::rules::{End, Plan, TaskId};
+use super::state::JobState;
+use super::worker::{WorkerPool, bound_address};
 use crate::engine::input::Split;
-
-/// In this time, the coordinators that follow learn of the end: a heartbeat comes every 50 ms.
-const HEARTBEATS: Duration = Duration::from_secs(1);
 
 /// How a job is run.
 #[derive(Clone, Debug)]
 pub struct JobOptions {
-    /// The files of the job, `mr-out-0` and so on at its end.
+    /// The folder for the job's files. In the end it holds the output: `mr-out-0`, `mr-out-1` and
+    /// so on.
     pub folder: PathBuf,
-    /// How many reduce tasks there are, and files of output. Default: 4.
+    /// The number of reduce tasks, and of output files. Default: 4.
     pub reduces: u32,
     /// The format of the files between map and reduce tasks. Default: binary.
     pub intermediate: Intermediate,
-    /// How many tasks this process does at the same time; it may leave all to others. Default: one for each processor core.
+    /// The number of tasks that this process runs at the same time; 0 leaves all tasks to other
+    /// processes. Default: one for each processor core.
     pub workers: usize,
-    /// After this time another worker that has nothing else to do gets a task, too. Default: 10 s.
+    /// Once a task has run for this long, an idle worker starts a backup attempt. Default: 10 s.
     pub deadline: Duration,
-    /// So many failures of one task end the job. Default: 3.
+    /// The job fails when one task has failed this often. Default: 3.
     pub failures_max: u32,
-    /// What all processes of the job have in common, if what they say is to be encrypted. Default: none.
+    /// The secret that all processes of the job share, to encrypt their messages. Default: none.
     pub secret: Option<Secret>,
 }
 
 impl JobOptions {
-    /// The usual options for a job in `folder`.
+    /// The default options for a job in `folder`.
     pub fn new(folder: impl Into<PathBuf>) -> Self {
         Self {
             folder: folder.into(),
@@ -62,34 +58,34 @@ impl JobOptions {
     }
 }
 
-/// Why there is no output.
+/// Why a job has no output.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum JobError {
-    /// The user's code failed too often, or files cannot be read or written.
+    /// The user's code has failed too often, or files cannot be read or written.
     #[error("{task} failed: {reason}")]
     Failed {
-        /// At this task.
-        task: super::rules::TaskId,
-        /// What it said the last time.
+        /// The task that failed.
+        task: TaskId,
+        /// The reason for its last failure.
         reason: String,
     },
-    /// The log has another job: other files, another number of tasks, or other commands.
+    /// The log holds a job with other files, other commands, or another number of tasks.
     #[error(
         "another job has begun in {}, or at the other coordinators: they need the same command and the same files",
         folder.display()
     )]
     OtherJob {
-        /// The folder.
+        /// The job's folder.
         folder: PathBuf,
     },
-    /// The coordinator has stopped, perhaps since its disk failed.
+    /// The coordinator has stopped, for example because its disk has failed.
     #[error("the job's log has stopped: {reason}; the same job goes on from here")]
     Stopped {
-        /// What it said.
+        /// Why the coordinator has stopped.
         reason: String,
     },
-    /// The job's log cannot be used.
+    /// The job's log cannot be opened.
     #[error(transparent)]
     Log(#[from] LogError),
     /// The system has no room for a file, a thread or a socket.
@@ -102,39 +98,53 @@ pub enum JobError {
 pub enum Output {
     /// In these files, in the order of the reduce tasks.
     Here(Vec<PathBuf>),
-    /// With the coordinator at this address.
+    /// At the coordinator with this address.
     At(String),
 }
 
-/// A job that has begun, or goes on.
+/// A job that has been started or resumed.
 pub struct RunningJob {
     coordinator: Coordinator,
     description: Description,
     program: Arc<dyn Program>,
+    /// The fingerprint of the job that was asked for. The log may hold another job.
     fingerprint: u64,
     folder: Folder,
-    identity: Identity,
     secret: Option<Secret>,
     server: Option<TcpServer>,
-    workers: Option<JoinHandle<Result<End, WorkError>>>,
 }
 
-/// What makes one job another than the next.
+/// The fields that identify a job. Their checksum is the job's fingerprint.
 #[derive(Serialize, Deserialize)]
-struct Content {
+struct Definition {
     splits: Vec<Split>,
     reduces: u32,
     intermediate: Intermediate,
     recipe: Recipe,
 }
 
-impl Wire for Content {
+impl Wire for Definition {
     const MAX_BYTES: usize = usize::MAX;
 }
 
+impl Definition {
+    fn plan(&self, options: &JobOptions) -> io::Result<Plan> {
+        let encoded = codec::of_state(|| codec::encode(self)).map_err(io::Error::other)?;
+        Ok(Plan {
+            maps: self.splits.len() as u32,
+            reduces: self.reduces,
+            deadline: options.deadline.as_millis() as u64,
+            failures_max: options.failures_max.max(1),
+            fingerprint: u64::from(crc32fast::hash(&encoded)),
+        })
+    }
+}
+
 impl RunningJob {
-    /// Begins the job, or goes on with it if the log has a part of it. `recipe` is what other processes are told; `program` does
-    /// the same here.
+    /// Begins the job, or resumes it if `log` holds an earlier part of it.
+    ///
+    /// The workers of this process run `program`. Workers that join get `recipe`, which must stand
+    /// for the same program.
     pub fn start(
         log: JobLog,
         splits: Vec<Split>,
@@ -143,140 +153,120 @@ impl RunningJob {
         options: &JobOptions,
     ) -> Result<Self, JobError> {
         let folder = Folder::new(&options.folder)?;
-        let JobLog { node_id, cluster_id, coordinators, replicated, progress } = log;
-        let (reduces, intermediate) = (options.reduces.max(1), options.intermediate);
-        let content = Content { splits, reduces, intermediate, recipe };
-        let bytes = codec::of_state(|| codec::encode(&content)).map_err(io::Error::other)?;
-        let plan = Plan {
-            maps: content.splits.len() as u32,
-            reduces,
-            deadline: options.deadline.as_millis() as u64,
-            failures_max: options.failures_max.max(1),
-            fingerprint: u64::from(crc32fast::hash(&bytes)),
-        };
+        let reduces = options.reduces.max(1);
+        let definition = Definition { splits, reduces, intermediate: options.intermediate, recipe };
+        let plan = definition.plan(options)?;
+        let fingerprint = plan.fingerprint;
+
         let description = Description {
-            cluster_id,
-            node_id,
-            coordinators,
+            cluster_id: log.cluster_id,
+            node_id: log.node_id,
+            coordinators: log.coordinators,
             reduces,
-            intermediate,
-            recipe: content.recipe,
+            intermediate: definition.intermediate,
+            recipe: definition.recipe,
         };
-        let own = description.coordinators.iter().find(|(id, _)| *id == node_id);
-        let address = own.map(|(_, address)| address.clone());
         let coordinator = Coordinator::start(CoordinatorOptions {
-            replicated,
-            progress,
-            plan: plan.clone(),
-            inputs: Arc::new(Inputs::new(content.splits)),
-            description: description.clone(),
+            replicated: log.replicated,
+            state: log.progress,
+            plan,
+            inputs: Arc::new(Inputs::new(definition.splits)),
+            description: &description,
             folder: folder.clone(),
             secret: options.secret.clone(),
         })?;
+
         let secret = options.secret.clone();
-        let mut job = Self {
-            identity: Identity { cluster_id, node_id },
-            description: description.clone(),
-            program: Arc::clone(&program),
-            fingerprint: plan.fingerprint,
-            coordinator,
-            folder: folder.clone(),
-            secret: secret.clone(),
-            server: None,
-            workers: None,
-        };
+        let job =
+            Self { coordinator, description, program, fingerprint, folder, secret, server: None };
         if options.workers > 0 {
-            let service = job.coordinator.service();
-            let coordinators = Coordinators::here(&description, service, secret.as_ref())?;
-            let tasks = Arc::new(Tasks {
-                program,
-                coordinators,
-                folder,
-                is_job_folder: true,
-                process: node_id,
-                links: Links::new(secret),
-                reduces,
-                intermediate,
-            });
-            let workers = options.workers;
-            let thread = thread::Builder::new().name("job-workers".to_owned());
-            let run =
-                move || worker::run(&tasks, &worker::machine_name(), address.as_deref(), workers);
-            job.workers = Some(thread.spawn(run)?);
+            job.start_workers(options.workers)?;
         }
         Ok(job)
     }
 
-    /// Listens for workers on `address`, `host:port`, and returns where: with port 0, the system has chosen one.
-    pub fn listen(&mut self, address: &str) -> io::Result<String> {
-        let service = self.coordinator.service();
-        let mut options = ServerOptions::new(self.identity)
-            .serve_peers(Arc::clone(&service))
-            .serve_clients(service);
-        options.secret.clone_from(&self.secret);
-        let server = TcpServer::bind(address, options)?;
-        let port = server.local_addr().map_or(0, |address| address.port());
-        self.server = Some(server);
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        Ok(format!("{host}:{port}"))
+    /// Starts the workers of this process. They end by themselves when the job does.
+    fn start_workers(&self, count: usize) -> io::Result<()> {
+        let pool = WorkerPool::of_coordinator(
+            &self.description,
+            self.service(),
+            Arc::clone(&self.program),
+            self.folder.clone(),
+            self.secret.as_ref(),
+        )?;
+        thread::Builder::new().name("job-workers".to_owned()).spawn(move || pool.run(count))?;
+        Ok(())
     }
 
-    /// Keeps a server for as long as workers need it: for programs that listen themselves.
+    /// Listens for workers at `address`, which is `host:port`. Returns the address with the actual
+    /// port, which the system chooses if the requested port is 0.
+    pub fn listen(&mut self, address: &str) -> io::Result<String> {
+        let Description { cluster_id, node_id, .. } = self.description;
+        let mut options = ServerOptions::new(Identity { cluster_id, node_id })
+            .serve_peers(self.service())
+            .serve_clients(self.service());
+        options.secret.clone_from(&self.secret);
+
+        let server = TcpServer::bind(address, options)?;
+        let address = bound_address(address, &server);
+        self.keep(server);
+        Ok(address)
+    }
+
+    /// Keeps `server` open until the workers no longer need it. For programs that serve
+    /// [`service`](Self::service) themselves.
     pub fn keep(&mut self, server: TcpServer) {
         self.server = Some(server);
     }
 
-    /// What answers workers, for programs that listen themselves.
+    /// The service that workers call. For programs that run their own server.
     pub fn service(&self) -> Arc<dyn Service> {
         self.coordinator.service()
     }
 
     /// The job's state.
-    pub fn progress(&self) -> &Progress {
-        self.coordinator.progress()
+    pub fn progress(&self) -> &JobState {
+        self.coordinator.state()
     }
 
     /// Waits until the job has ended, and returns where its output is.
     pub fn wait(mut self) -> Result<Output, JobError> {
-        let fingerprint = self.fingerprint;
-        let end = self.progress().wait_for(None, |job| {
-            let is_other = job.plan().fingerprint != fingerprint;
-            if is_other { Some(None) } else { job.end().cloned().map(Some) }
-        });
-        let end = match end {
-            Some(Some(end)) => end,
-            Some(None) => {
-                return Err(JobError::OtherJob { folder: self.folder.path().to_owned() });
-            }
-            None => {
-                let reason = self.progress().stopped().unwrap_or_default();
-                return Err(JobError::Stopped { reason });
-            }
-        };
+        let end = self.wait_for_end()?;
+
         self.program.stop();
         self.coordinator.dismiss_workers();
-        if self.description.coordinators.len() > 1 {
-            thread::sleep(HEARTBEATS);
-        }
+        await_end_at_peers(&self.description, self.secret.as_ref());
         self.server = None;
+
         match end {
-            End::Done { by } if by == self.identity.node_id => {
+            End::Done { by } if by == self.description.node_id => {
                 let reduces = 0..self.description.reduces;
                 Ok(Output::Here(reduces.map(|reduce| self.folder.output(reduce)).collect()))
             }
             End::Done { by } => {
-                let others = self.description.coordinators.iter();
-                let address =
-                    others.into_iter().find(|(id, _)| *id == by).map(|(_, at)| at.clone());
-                Ok(Output::At(address.unwrap_or_default()))
+                Ok(Output::At(self.description.address_of(by).unwrap_or_default().to_owned()))
             }
             End::Failed { task, reason } => Err(JobError::Failed { task, reason }),
         }
     }
 
-    /// Ends what the workers of this process run. The job goes on where it is when it is started again.
+    fn wait_for_end(&self) -> Result<End, JobError> {
+        let state = self.progress();
+        let end = state.wait_for(None, |job| {
+            if job.plan().fingerprint == self.fingerprint {
+                job.end().cloned().map(Ok)
+            } else {
+                Some(Err(JobError::OtherJob { folder: self.folder.path().to_owned() }))
+            }
+        });
+        end.unwrap_or_else(|| {
+            Err(JobError::Stopped { reason: state.stopped().unwrap_or_default() })
+        })
+    }
+
+    /// Stops the coordinator and the tasks of this process. Starting the job again resumes it.
     pub fn abandon(self) {
-        // Before the commands end: that is no failure of theirs.
+        // The coordinator stops first, so that it does not count the killed tasks as failures.
         drop(self.coordinator);
         self.program.stop();
     }

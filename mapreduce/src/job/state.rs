@@ -1,4 +1,4 @@
-//! A job's state as the state machine on the coordinators' log.
+//! A job's state, as the state machine that a coordinator applies the job's log to.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -10,16 +10,16 @@ use serde::{Deserialize, Serialize};
 
 use super::rules::{Event, Job, Millis, Order, Plan};
 
-/// What a coordinator puts into the log: the plan, and then an entry for all that happened since the last one.
+/// An entry of a job's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Begins the job, unless it has begun.
+    /// Begins the job. Has no effect if the job has begun already.
     Begin(Plan),
-    /// Takes these events.
+    /// Steps the job with all events since the previous entry.
     Step {
-        /// When, by the clock of the coordinator that leads.
+        /// The time by the clock of the leading coordinator.
         now: Millis,
-        /// What happened.
+        /// The events, in the order of their arrival.
         events: Vec<Event>,
     },
 }
@@ -28,74 +28,87 @@ impl Wire for Command {
     const MAX_BYTES: usize = 8 << 20;
 }
 
-/// A handle on the state of a job at one coordinator, which applies the log to it.
+/// A handle on the state of a job at one coordinator. All clones share the same state.
 #[derive(Clone, Default)]
-pub struct Progress(Arc<Shared>);
+pub struct JobState(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
-    state: Mutex<State>,
+    applied: Mutex<Applied>,
     changed: Condvar,
 }
 
+/// The result of all entries that were applied so far.
 #[derive(Default)]
-struct State {
+struct Applied {
+    /// `None` until the job has begun.
     job: Option<Job>,
-    /// Why nothing is applied any more.
+    /// The reason why this coordinator has stopped, if it has.
     stopped: Option<String>,
 }
 
-impl Progress {
-    /// Looks at the state; there is none before the job has begun. `f` should be short: nothing is applied meanwhile.
+impl JobState {
+    /// Calls `f` with the job, or with `None` if the job has not begun.
+    ///
+    /// `f` should be quick, because no entry is applied while it runs.
     pub fn look<R>(&self, f: impl FnOnce(Option<&Job>) -> R) -> R {
-        f(self.0.state.lock().job.as_ref())
+        f(self.0.applied.lock().job.as_ref())
     }
 
-    /// Waits until `f` finds something in the state, at the latest until `deadline`. `None` if it does not, or if this coordinator
-    /// has [`stopped`](Self::stopped).
+    /// Calls `f` after each change of the job, until it returns a value.
+    ///
+    /// Returns `None` if `deadline` passes first, or if this coordinator has
+    /// [`stopped`](Self::stopped).
     pub fn wait_for<R>(
         &self,
         deadline: Option<Instant>,
         mut f: impl FnMut(&Job) -> Option<R>,
     ) -> Option<R> {
-        let mut state = self.0.state.lock();
+        let mut applied = self.0.applied.lock();
+        let mut has_timed_out = false;
         loop {
-            let found = state.job.as_ref().and_then(&mut f);
-            if found.is_some() || state.stopped.is_some() {
+            let found = applied.job.as_ref().and_then(&mut f);
+            if found.is_some() || applied.stopped.is_some() || has_timed_out {
                 return found;
             }
             match deadline {
-                None => self.0.changed.wait(&mut state),
-                Some(deadline) if self.0.changed.wait_until(&mut state, deadline).timed_out() => {
-                    return state.job.as_ref().and_then(&mut f);
-                }
-                Some(_) => {}
+                Some(at) => has_timed_out = self.0.changed.wait_until(&mut applied, at).timed_out(),
+                None => self.0.changed.wait(&mut applied),
             }
         }
     }
 
-    /// Why this coordinator has stopped, if it has: its disk may have failed.
+    /// The reason why this coordinator has stopped, if it has; for example a failed disk.
     pub fn stopped(&self) -> Option<String> {
-        self.0.state.lock().stopped.clone()
+        self.0.applied.lock().stopped.clone()
     }
 
-    /// Nothing is applied any more.
+    /// Records that this coordinator has stopped, and wakes all waiters. The first reason is kept.
     pub(super) fn stop(&self, reason: String) {
-        self.0.state.lock().stopped.get_or_insert(reason);
+        self.0.applied.lock().stopped.get_or_insert(reason);
         self.0.changed.notify_all();
+    }
+
+    /// Whether the job has begun and `is_true` holds for it.
+    pub(super) fn holds(&self, is_true: impl FnOnce(&Job) -> bool) -> bool {
+        self.look(|job| job.is_some_and(is_true))
+    }
+
+    pub(super) fn has_begun(&self) -> bool {
+        self.holds(|_| true)
     }
 }
 
-impl StateMachine for Progress {
+impl StateMachine for JobState {
     type Command = Command;
-    /// An answer to each event.
+    /// One order for each event of the entry.
     type Output = Vec<Order>;
 
     fn apply(&mut self, _id: EntryId, command: Command) -> Vec<Order> {
-        let mut state = self.0.state.lock();
-        let orders = match (command, state.job.as_mut()) {
+        let mut applied = self.0.applied.lock();
+        let orders = match (command, applied.job.as_mut()) {
             (Command::Begin(plan), None) => {
-                state.job = Some(Job::new(plan));
+                applied.job = Some(Job::new(plan));
                 Vec::new()
             }
             (Command::Step { now, events }, Some(job)) => {
@@ -108,11 +121,11 @@ impl StateMachine for Progress {
     }
 
     fn snapshot(&self) -> Vec<u8> {
-        codec::encode(&self.0.state.lock().job).expect("plain data can be encoded")
+        codec::encode(&self.0.applied.lock().job).expect("plain data can be encoded")
     }
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
-        self.0.state.lock().job = codec::decode(snapshot)?;
+        self.0.applied.lock().job = codec::decode(snapshot)?;
         self.0.changed.notify_all();
         Ok(())
     }
@@ -125,13 +138,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_coordinator_that_has_stopped_is_not_waited_for() {
-        let progress = Progress::default();
+    fn stopping_the_coordinator_ends_the_wait_for_the_job() {
+        let state = JobState::default();
         thread::scope(|scope| {
-            let waits = scope.spawn(|| progress.wait_for(None, |job| job.end().cloned()));
-            progress.stop("the disk has failed".to_owned());
-            assert_eq!(waits.join().unwrap(), None);
+            let waiter = scope.spawn(|| state.wait_for(None, |job| job.end().cloned()));
+            state.stop("the disk has failed".to_owned());
+            assert_eq!(waiter.join().unwrap(), None);
         });
-        assert_eq!(progress.stopped().as_deref(), Some("the disk has failed"));
+        assert_eq!(state.stopped().as_deref(), Some("the disk has failed"));
     }
 }

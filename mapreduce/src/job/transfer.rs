@@ -1,11 +1,13 @@
-//! Files between processes: each serves those that its tasks wrote, and a coordinator the input, too.
+//! Copies files between the processes of a job.
+//!
+//! Each process serves the files that its own tasks wrote. A coordinator also serves the input.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 use std::thread;
-use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use oarlock_rpc::tcp::{EndOptions, Secret, TcpEnd};
@@ -13,27 +15,30 @@ use oarlock_rpc::{End, ReplySlot, Service, UnknownMethod, codec};
 use parking_lot::Mutex;
 
 use super::folder::{FileName, Folder};
-use super::message::{Inputs, READ, Read};
+use super::message::{Inputs, READ, ReadRequest};
 
-/// So much is asked for at once.
+/// The most bytes that one request asks for.
 const CHUNK_BYTES: u32 = 4 << 20;
-/// Threads that read for others.
-const READERS: usize = 2;
-/// How often a process is asked for a piece, and the pause in between. A dead one refuses at once.
-const TRIES: u32 = 5;
-const PAUSE: Duration = Duration::from_millis(100);
 
-/// Serves the files of a folder by their names, and nothing else.
-pub(super) struct FileService(Sender<(Read, ReplySlot)>);
+/// The number of threads that read files for other processes.
+const READER_THREADS: usize = 2;
+
+/// How often a chunk is requested before its file counts as missing.
+const TRIES: u32 = 5;
+
+/// Serves the files of a job. A request holds a [`FileName`], so it cannot reach any other path.
+pub(super) struct FileService(Sender<(ReadRequest, ReplySlot)>);
 
 impl FileService {
+    /// Starts the reader threads, which end when the service is dropped.
     pub(super) fn start(folder: &Folder, inputs: Arc<Inputs>) -> io::Result<Self> {
-        let (sender, receiver) = unbounded();
-        for _ in 0..READERS {
-            let (receiver, folder) = (receiver.clone(), folder.clone());
+        let (sender, requests) = unbounded();
+        for _ in 0..READER_THREADS {
+            let requests = requests.clone();
+            let folder = folder.clone();
             let inputs = Arc::clone(&inputs);
             let thread = thread::Builder::new().name("job-files".to_owned());
-            thread.spawn(move || serve(&receiver, &folder, &inputs))?;
+            thread.spawn(move || serve(&requests, &folder, &inputs))?;
         }
         Ok(Self(sender))
     }
@@ -44,39 +49,41 @@ impl Service for FileService {
         if method != READ.name {
             return Err(UnknownMethod(method.to_owned()));
         }
-        match codec::decode::<Read>(args) {
-            // The readers go with the service.
-            Ok(read) => drop(self.0.send((read, reply))),
+        match codec::decode::<ReadRequest>(args) {
+            // The send cannot fail: the readers live as long as the service.
+            Ok(request) => drop(self.0.send((request, reply))),
             Err(error) => log::warn!(target: "JOB", "a request for a file cannot be read: {error}"),
         }
         Ok(())
     }
 }
 
-fn serve(requests: &Receiver<(Read, ReplySlot)>, folder: &Folder, inputs: &Inputs) {
-    for (read, reply) in requests {
-        match read_part(&read, folder, inputs) {
+/// The body of a reader thread.
+fn serve(requests: &Receiver<(ReadRequest, ReplySlot)>, folder: &Folder, inputs: &Inputs) {
+    for (request, reply) in requests {
+        match read_chunk(&request, folder, inputs) {
             Ok(bytes) => reply.reply(bytes),
-            // Without a reply, the file counts as lost.
-            Err(error) => log::warn!(target: "JOB", "{:?} cannot be read: {error}", read.file),
+            // The caller gets no reply, and treats the file as lost.
+            Err(error) => log::warn!(target: "JOB", "{:?} cannot be read: {error}", request.file),
         }
     }
 }
 
-fn read_part(read: &Read, folder: &Folder, inputs: &Inputs) -> io::Result<Vec<u8>> {
-    let path = match read.file {
+fn read_chunk(request: &ReadRequest, folder: &Folder, inputs: &Inputs) -> io::Result<Vec<u8>> {
+    let path = match request.file {
         FileName::Input { map, piece } => {
             let split = inputs.splits.get(map as usize);
             let piece = split.and_then(|split| split.pieces.get(piece as usize));
             piece.ok_or(io::ErrorKind::NotFound)?.path.clone()
         }
-        own => folder.file(own),
+        written_by_task => folder.file(written_by_task),
     };
     let file = File::open(path)?;
-    let mut bytes = vec![0; read.len.min(CHUNK_BYTES) as usize];
+
+    let mut bytes = vec![0; request.len.min(CHUNK_BYTES) as usize];
     let mut filled = 0;
     while filled < bytes.len() {
-        match file.read_at(&mut bytes[filled..], read.offset + filled as u64)? {
+        match file.read_at(&mut bytes[filled..], request.offset + filled as u64)? {
             0 => break,
             count => filled += count,
         }
@@ -85,77 +92,109 @@ fn read_part(read: &Read, folder: &Folder, inputs: &Inputs) -> io::Result<Vec<u8
     Ok(bytes)
 }
 
-/// Why a file is not here.
+/// Why a file could not be fetched.
 #[derive(Debug)]
 pub(super) enum FetchError {
-    /// The process that has it does not answer, or has it no more.
+    /// The process that should have the file does not answer, or has lost the file.
     Missing,
-    /// It cannot be written here.
-    Here(io::Error),
+    /// This process cannot write the copy, or cannot start a connection.
+    Local(io::Error),
 }
 
 impl From<io::Error> for FetchError {
     fn from(error: io::Error) -> Self {
-        Self::Here(error)
+        Self::Local(error)
     }
 }
 
-/// Copies the bytes of `file` from `start` on, up to `end` or its own end, to the same place of `to`.
-pub(super) fn fetch(
-    from: &dyn End,
-    file: FileName,
-    (start, end): (u64, Option<u64>),
-    to: &File,
-) -> Result<(), FetchError> {
-    let mut offset = start;
-    loop {
-        let room = end.map_or(u64::from(CHUNK_BYTES), |end| end - offset);
-        let len = room.min(CHUNK_BYTES.into()) as u32;
-        let bytes = ask(from, &Read { file, offset, len }).ok_or(FetchError::Missing)?;
-        to.write_all_at(&bytes, offset)?;
-        offset += bytes.len() as u64;
-        if bytes.len() < len as usize || end == Some(offset) {
-            return Ok(());
-        }
+/// The process that a file is fetched from.
+#[derive(Clone, Copy)]
+pub(super) enum Origin<'a> {
+    /// The coordinator in this process.
+    Local(&'a dyn End),
+    /// The process that listens at this address.
+    Remote(&'a str),
+}
+
+/// A range of the bytes of a file.
+#[derive(Clone, Copy)]
+pub(super) struct FileRange {
+    pub(super) file: FileName,
+    pub(super) start: u64,
+    /// `None` stands for the end of the file.
+    pub(super) end: Option<u64>,
+}
+
+impl FileRange {
+    pub(super) fn whole(file: FileName) -> Self {
+        Self { file, start: 0, end: None }
     }
 }
 
-fn ask(from: &dyn End, read: &Read) -> Option<Vec<u8>> {
-    let args = codec::encode(read).expect("it is short");
-    for nth in 1..=TRIES {
-        if let Some(bytes) = from.call(READ, args.clone()).wait() {
-            return Some(bytes);
-        }
-        if nth < TRIES {
-            thread::sleep(PAUSE);
-        }
-    }
-    None
-}
-
-/// Connections to the processes that have files.
-#[derive(Default)]
-pub(super) struct Links {
+/// Fetches files, and keeps one connection to each process that it has fetched from.
+pub(super) struct Fetcher {
     secret: Option<Secret>,
-    ends: Mutex<Vec<(String, Arc<TcpEnd>)>>,
+    /// The connections, by address.
+    connections: Mutex<BTreeMap<String, Arc<TcpEnd>>>,
 }
 
-impl Links {
+impl Fetcher {
     pub(super) fn new(secret: Option<Secret>) -> Self {
-        Self { secret, ends: Mutex::default() }
+        Self { secret, connections: Mutex::default() }
     }
 
-    /// The end that leads to `address`.
-    pub(super) fn to(&self, address: &str) -> io::Result<Arc<TcpEnd>> {
-        let mut ends = self.ends.lock();
-        if let Some((_, end)) = ends.iter().find(|(known, _)| known == address) {
-            return Ok(Arc::clone(end));
+    /// Copies `range` to the same offsets of the file `copy`.
+    pub(super) fn fetch(
+        &self,
+        origin: Origin<'_>,
+        range: FileRange,
+        copy: &File,
+    ) -> Result<(), FetchError> {
+        let mut offset = range.start;
+        loop {
+            let remaining = range.end.map_or(u64::MAX, |end| end - offset);
+            let len = remaining.min(CHUNK_BYTES.into()) as u32;
+            let bytes = self.request(origin, &ReadRequest { file: range.file, offset, len })?;
+
+            copy.write_all_at(&bytes, offset)?;
+            offset += bytes.len() as u64;
+            if bytes.len() < len as usize || range.end == Some(offset) {
+                return Ok(());
+            }
         }
+    }
+
+    /// Requests one chunk. Each retry takes a new connection, on which the call waits for the
+    /// dial; a connection that has broken would fail the call at once.
+    fn request(&self, origin: Origin<'_>, request: &ReadRequest) -> Result<Vec<u8>, FetchError> {
+        let args = codec::encode(request).expect("plain data can be encoded");
+        let address = match origin {
+            Origin::Local(end) => return end.call(READ, args).wait().ok_or(FetchError::Missing),
+            Origin::Remote(address) => address,
+        };
+
+        for _ in 0..TRIES {
+            let connection = self.connection(address)?;
+            if let Some(bytes) = connection.call(READ, args.clone()).wait() {
+                return Ok(bytes);
+            }
+            // Dropped outside the lock, because dropping a connection joins its threads.
+            let broken = self.connections.lock().remove(address);
+            drop(broken);
+        }
+        Err(FetchError::Missing)
+    }
+
+    fn connection(&self, address: &str) -> io::Result<Arc<TcpEnd>> {
+        let mut connections = self.connections.lock();
+        if let Some(connection) = connections.get(address) {
+            return Ok(Arc::clone(connection));
+        }
+
         let mut options = EndOptions::client(address);
         options.secret.clone_from(&self.secret);
-        options.backoff_max = PAUSE;
-        let end = Arc::new(TcpEnd::connect(options)?);
-        ends.push((address.to_owned(), Arc::clone(&end)));
-        Ok(end)
+        let connection = Arc::new(TcpEnd::connect(options)?);
+        connections.insert(address.to_owned(), Arc::clone(&connection));
+        Ok(connection)
     }
 }

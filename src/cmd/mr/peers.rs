@@ -1,62 +1,65 @@
-//! A job with several coordinators: the state of the job is on all of them, and one leads.
+//! A job with several coordinators (`--peer`), which replicate the job's state with Raft.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
 use oarlock::{Site, SiteListener, SiteOptions};
-use oarlock_mapreduce::job::{JobLog, Progress, RunningJob};
+use oarlock_mapreduce::job::{JobLog, JobState, RunningJob};
 use oarlock_raft::{PeerId, Replicated, ReplicatedOptions};
-use oarlock_rpc::tcp::{Secret, TcpServer};
+use oarlock_rpc::tcp::Secret;
 use oarlock_rpc::{Router, Service};
 
-/// A job's state is small.
+/// Segments are small, because a job writes few and short entries.
 const SEGMENT_BYTES: u64 = 256 << 10;
 
-/// The address of a coordinator that does not answer yet.
+/// The socket of a coordinator, bound but not yet served.
 pub(super) struct CoordinatorListener {
     listener: SiteListener,
     raft: Arc<dyn Service>,
     address: String,
 }
 
-/// Opens this coordinator's part of the log. All coordinators are told the same addresses, and number them alike.
+/// Opens this coordinator's replica of the job's log, in the folder `log`.
 pub(super) fn open(
-    own: &str,
-    others: &[String],
+    own_address: &str,
+    peers: &[String],
     log: &Path,
     secret: Option<Secret>,
 ) -> anyhow::Result<(JobLog, CoordinatorListener)> {
-    let mut addresses: Vec<&str> = others.iter().map(String::as_str).chain([own]).collect();
-    addresses.sort_unstable();
-    // The list may name this machine, too.
-    addresses.dedup();
-    let members: BTreeMap<PeerId, String> =
-        (1..).map(PeerId).zip(addresses.iter().map(|&address| address.to_owned())).collect();
-    let (&id, _) = members.iter().find(|(_, address)| *address == own).expect("it is among them");
+    // Numbering the sorted addresses gives every coordinator the same ids. The list of peers may
+    // name this machine too.
+    let mut addresses: BTreeSet<String> = peers.iter().cloned().collect();
+    addresses.insert(own_address.to_owned());
+    let members: BTreeMap<PeerId, String> = (1..).map(PeerId).zip(addresses).collect();
+
+    let own = members.iter().find(|(_, address)| *address == own_address);
+    let (&id, _) = own.expect("the own address was inserted");
     let coordinators = members.iter().map(|(id, address)| (id.0, address.clone())).collect();
+
     let mut site = SiteOptions::new(id, members, log);
     site.secret = secret;
     site.segment_bytes = Some(SEGMENT_BYTES);
     let (cluster, persister, listener) = Site::prepare(&site)?.split();
-    let progress = Progress::default();
-    let (machine, options) = (progress.clone(), ReplicatedOptions::default());
-    let replicated = Replicated::open_in(id, cluster, Box::new(persister), machine, options)?;
+
+    let state = JobState::default();
+    let options = ReplicatedOptions::default();
+    let replicated = Replicated::open_in(id, cluster, Box::new(persister), state.clone(), options)?;
+
     let raft = replicated.service();
     let cluster_id = listener.identity().cluster_id;
-    let log = JobLog { node_id: id.0, cluster_id, coordinators, replicated, progress };
-    Ok((log, CoordinatorListener { listener, raft, address: own.to_owned() }))
+    let log = JobLog { node_id: id.0, cluster_id, coordinators, replicated, progress: state };
+    Ok((log, CoordinatorListener { listener, raft, address: own_address.to_owned() }))
 }
 
 impl CoordinatorListener {
-    /// Begins to answer the other coordinators, and workers. Returns the address, and what ends it when it is dropped.
+    /// Answers workers and the other coordinators for as long as `job` runs. Returns the address.
     pub(super) fn serve(self, job: &mut RunningJob) -> anyhow::Result<String> {
-        let service = job.service();
-        let to_peers = Router::new()
+        let for_peers = Router::new()
             .with("Raft", self.raft)
-            .with("Job", Arc::clone(&service))
-            .with("Files", Arc::clone(&service));
-        let server: TcpServer = self.listener.serve_with_clients(Arc::new(to_peers), service)?;
+            .with("Job", job.service())
+            .with("Files", job.service());
+        let server = self.listener.serve_with_clients(Arc::new(for_peers), job.service())?;
         job.keep(server);
         Ok(self.address)
     }

@@ -1,60 +1,53 @@
-//! Collects the output of all reduce tasks in the folder of the coordinator that leads.
+//! Collects the output of all reduce tasks in the folder of the leading coordinator.
 
 use std::fs;
-use std::io;
+use std::io::ErrorKind;
 
 use crate::job::folder::{FileName, Folder};
-use crate::job::rules::{Job, TaskId};
-use crate::job::transfer::{FetchError, Links, fetch};
+use crate::job::rules::{Event, Job, TaskId};
+use crate::job::transfer::{FetchError, Fetcher, FileRange, Origin};
 
 pub(super) struct Collector {
     pub(super) folder: Folder,
-    pub(super) links: Links,
-    /// The number of this coordinator.
+    pub(super) fetcher: Fetcher,
+    /// The id of this coordinator.
     pub(super) node_id: u64,
 }
 
-/// What came of it.
-pub(super) enum Collected {
-    All,
-    /// The process does not answer, or has lost a file.
-    Missed(u64),
-    /// A file cannot be written here.
-    Failed(TaskId, String),
-}
-
 impl Collector {
-    /// Gives the output of each reduce task its final name. What has it already stays.
-    pub(super) fn run(&self, job: &Job) -> Collected {
+    /// Gives the output of each reduce task its final name, and returns the event that tells the
+    /// rules how this went. All reduce tasks must be done.
+    pub(super) fn run(&self, job: &Job) -> Event {
         for (reduce, task) in (0..).zip(job.reduces()) {
-            let attempt = task.done().expect("all tasks are done");
-            let process = task.attempts[attempt as usize].worker.process;
-            let address = job.processes().get(&process).and_then(|known| known.address.as_deref());
-            let address = address.filter(|_| process != self.node_id);
-            let name = FileName::Output { reduce, attempt };
-            match self.take(address, name, reduce) {
+            let (attempt, process) = task.winner().expect("all reduce tasks are done");
+            let address = job.address_of(process).filter(|_| process != self.node_id);
+
+            match self.collect(reduce, attempt, address) {
                 Ok(()) => {}
-                Err(FetchError::Missing) => return Collected::Missed(process),
-                Err(FetchError::Here(error)) => {
-                    return Collected::Failed(TaskId::Reduce(reduce), error.to_string());
+                Err(FetchError::Missing) => return Event::OutputMissed(process),
+                Err(FetchError::Local(error)) => {
+                    return Event::OutputFailed(TaskId::Reduce(reduce), error.to_string());
                 }
             }
         }
-        Collected::All
+        Event::Collected { by: self.node_id }
     }
 
-    fn take(&self, address: Option<&str>, name: FileName, reduce: u32) -> Result<(), FetchError> {
-        let output = self.folder.output(reduce);
+    /// Renames the output of one attempt. If it has an `address`, it is fetched from there first.
+    fn collect(&self, reduce: u32, attempt: u32, address: Option<&str>) -> Result<(), FetchError> {
+        let name = FileName::Output { reduce, attempt };
         if let Some(address) = address {
-            let copy = self.folder.begin(name)?;
-            fetch(&*self.links.to(address)?, name, (0, None), &copy.file)?;
+            let copy = self.folder.create(name)?;
+            self.fetcher.fetch(Origin::Remote(address), FileRange::whole(name), &copy.file)?;
             copy.file.sync_all()?;
             copy.publish()?;
         }
+
+        let output = self.folder.output(reduce);
         match fs::rename(self.folder.file(name), &output) {
-            // This coordinator was killed after it had renamed it.
-            Err(error) if error.kind() == io::ErrorKind::NotFound && output.exists() => Ok(()),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Err(FetchError::Missing),
+            // An earlier run of this coordinator has renamed the file, and was then killed.
+            Err(error) if error.kind() == ErrorKind::NotFound && output.exists() => Ok(()),
+            Err(error) if error.kind() == ErrorKind::NotFound => Err(FetchError::Missing),
             renamed => Ok(renamed?),
         }
     }

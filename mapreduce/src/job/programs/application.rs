@@ -1,19 +1,20 @@
-//! Applications in Rust: `map`, `reduce`, and perhaps `combine`.
+//! Jobs written in Rust: an [`Application`] has `map`, `reduce`, and perhaps `combine`.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::Path;
+use std::sync::Arc;
 
-use super::{Failure, Mapped, Part, Program, Records, TakeRecord};
+use super::program::{Failure, Mapped, Part, Program, Records, TakeRecord};
 use crate::engine::input::Text;
 
-/// What a job computes. Keys and values are bytes; text is bytes, too.
+/// The map and reduce functions of a job. Keys and values are bytes.
 ///
-/// A task may be done more than once, on several machines, and must come to the same each time.
+/// A task may run more than once, on several machines, and must give the same result each time.
 pub trait Application: Send + Sync + 'static {
-    /// Makes pairs of a part of the input: a file, or some lines of a large one.
+    /// Emits pairs for one part of the input: a file, or some lines of a large file.
     fn map(&self, input: &mut Input<'_>, emit: &mut Emit<'_>) -> io::Result<()>;
 
-    /// Makes pairs for the output of all values of a key. They come sorted.
+    /// Emits the output for one key. `values` yields all values of that key, sorted.
     fn reduce(&self, key: &[u8], values: &mut Values<'_>, emit: &mut Emit<'_>);
 
     /// Whether [`combine`](Self::combine) is to be called. Default: no.
@@ -21,16 +22,21 @@ pub trait Application: Send + Sync + 'static {
         false
     }
 
-    /// Makes fewer pairs of the values that one map task made for a key; the key must stay. Default: what
-    /// [`reduce`](Self::reduce) makes of them.
+    /// Shrinks the values that one map task has emitted for `key`. Every pair that this emits must
+    /// have the same key. Default: calls [`reduce`](Self::reduce).
     fn combine(&self, key: &[u8], values: &mut Values<'_>, emit: &mut Emit<'_>) {
         self.reduce(key, values, emit);
     }
 
-    /// What stands between key and value in the output. Default: a space.
+    /// The text between key and value in the output. Default: a space.
     fn separator(&self) -> &'static str {
         " "
     }
+}
+
+/// Wraps an application as the program of a job.
+pub fn program(application: impl Application) -> Arc<dyn Program> {
+    Arc::new(ApplicationProgram(application))
 }
 
 /// A part of the input, to be read as a whole or line by line.
@@ -40,17 +46,19 @@ pub struct Input<'a> {
 }
 
 impl Input<'_> {
-    /// The file, as it was named when the job began.
+    /// The input file, as the user named it.
     pub fn name(&self) -> &Path {
         self.name
     }
 
-    /// All of it. What is not UTF-8 is replaced by `�`.
+    /// Reads the rest of the part. Bytes that are not UTF-8 are replaced by `�`.
     pub fn text(&mut self) -> io::Result<String> {
         let mut bytes = Vec::new();
         self.text.read_to_end(&mut bytes)?;
-        Ok(String::from_utf8(bytes)
-            .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned()))
+        match String::from_utf8(bytes) {
+            Ok(text) => Ok(text),
+            Err(invalid) => Ok(String::from_utf8_lossy(invalid.as_bytes()).into_owned()),
+        }
     }
 }
 
@@ -70,29 +78,29 @@ impl BufRead for Input<'_> {
     }
 }
 
-/// Takes pairs.
+/// Takes the pairs that an application emits.
 pub struct Emit<'a> {
-    to: &'a mut TakeRecord<'a>,
-    /// The first error: the task fails with it.
-    error: io::Result<()>,
+    sink: &'a mut TakeRecord<'a>,
+    /// The sink's first error. Later pairs are dropped, and the task fails.
+    result: io::Result<()>,
 }
 
 impl<'a> Emit<'a> {
-    fn new(to: &'a mut TakeRecord<'a>) -> Self {
-        Self { to, error: Ok(()) }
+    fn new(sink: &'a mut TakeRecord<'a>) -> Self {
+        Self { sink, result: Ok(()) }
     }
 
-    /// Takes a pair.
+    /// Emits one pair.
     pub fn pair(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
-        if self.error.is_ok() {
-            self.error = (self.to)(key.as_ref(), value.as_ref());
+        if self.result.is_ok() {
+            self.result = (self.sink)(key.as_ref(), value.as_ref());
         }
     }
 }
 
 /// The values of one key, sorted.
 pub struct Values<'a> {
-    groups: &'a mut Groups,
+    records: &'a mut Lookahead,
     key: &'a [u8],
 }
 
@@ -100,62 +108,61 @@ impl Iterator for Values<'_> {
     type Item = Vec<u8>;
 
     fn next(&mut self) -> Option<Vec<u8>> {
-        self.groups.next.take_if(|(key, _)| key == self.key).map(|(_, value)| {
-            self.groups.advance();
-            value
-        })
+        let (_, value) = self.records.next.take_if(|(key, _)| key == self.key)?;
+        self.records.advance();
+        Some(value)
     }
 }
 
-/// Sorted records, one ahead.
-struct Groups {
+/// Reads sorted records one ahead, to see where the values of a key end.
+struct Lookahead {
     records: Records,
     next: Option<(Vec<u8>, Vec<u8>)>,
-    /// The first error: there are no records behind it, and the task fails with it.
-    error: io::Result<()>,
+    /// The first read error. It ends the records, and the task fails.
+    result: io::Result<()>,
 }
 
-impl Groups {
+impl Lookahead {
     fn advance(&mut self) {
         self.next = None;
         match self.records.next() {
-            Ok(record) => {
-                self.next = record.map(|(key, value)| (key.to_vec(), value.to_vec()));
-            }
-            Err(error) => self.error = Err(error),
+            Ok(record) => self.next = record.map(|(key, value)| (key.to_vec(), value.to_vec())),
+            Err(error) => self.result = Err(error),
         }
-    }
-
-    /// Calls `f` for each key.
-    fn each(
-        records: Records,
-        mut f: impl FnMut(&[u8], &mut Values<'_>) -> io::Result<()>,
-    ) -> io::Result<()> {
-        let mut groups = Self { records, next: None, error: Ok(()) };
-        groups.advance();
-        while let Some((key, _)) = &groups.next {
-            let key = key.clone();
-            let mut values = Values { groups: &mut groups, key: &key };
-            f(&key, &mut values)?;
-            // Those that the application did not ask for.
-            values.for_each(drop);
-        }
-        groups.error
     }
 }
 
-/// An application as a program.
-pub(super) struct Applied<A>(pub(super) A);
+/// Calls `f` once for each key of `records`, with the values of that key.
+fn for_each_key(
+    records: Records,
+    mut f: impl FnMut(&[u8], &mut Values<'_>) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut records = Lookahead { records, next: None, result: Ok(()) };
+    records.advance();
 
-impl<A: Application> Program for Applied<A> {
+    while let Some((key, _)) = &records.next {
+        let key = key.clone();
+        let mut values = Values { records: &mut records, key: &key };
+        f(&key, &mut values)?;
+
+        // Skip the values that the application has not read.
+        values.for_each(drop);
+    }
+    records.result
+}
+
+/// Adapts an [`Application`] to [`Program`].
+struct ApplicationProgram<A>(A);
+
+impl<A: Application> Program for ApplicationProgram<A> {
     fn map(&self, part: &Part<'_>, out: &mut Mapped) -> Result<(), Failure> {
-        let mut to = |key: &[u8], value: &[u8]| out.add(hash(key).into(), key, value);
-        let mut emit = Emit::new(&mut to);
         let mut input = Input { name: part.name, text: part.open()? };
-        self.0
-            .map(&mut input, &mut emit)
-            .map_err(|error| Failure(format!("{}: {error}", part.name.display())))?;
-        Ok(emit.error?)
+        let mut add = |key: &[u8], value: &[u8]| out.add(fnv1a(key).into(), key, value);
+        let mut emit = Emit::new(&mut add);
+
+        let mapped = self.0.map(&mut input, &mut emit);
+        mapped.map_err(|error| Failure(format!("{}: {error}", part.name.display())))?;
+        Ok(emit.result?)
     }
 
     fn combines(&self) -> bool {
@@ -163,27 +170,32 @@ impl<A: Application> Program for Applied<A> {
     }
 
     fn combine(&self, records: Records, out: &mut TakeRecord<'_>) -> Result<(), Failure> {
-        Ok(Groups::each(records, |key, values| {
+        for_each_key(records, |key, values| {
             let mut emit = Emit::new(out);
             self.0.combine(key, values, &mut emit);
-            emit.error
-        })?)
+            emit.result
+        })?;
+        Ok(())
     }
 
     fn reduce(&self, records: Records, _: bool, out: &mut dyn Write) -> Result<(), Failure> {
         let separator = self.0.separator().as_bytes();
-        Ok(Groups::each(records, |key, values| {
-            let mut to = |key: &[u8], value: &[u8]| {
-                [key, separator, value, b"\n"].iter().try_for_each(|bytes| out.write_all(bytes))
-            };
-            let mut emit = Emit::new(&mut to);
+        let mut write_line = |key: &[u8], value: &[u8]| {
+            [key, separator, value, b"\n"].iter().try_for_each(|bytes| out.write_all(bytes))
+        };
+
+        for_each_key(records, |key, values| {
+            let mut emit = Emit::new(&mut write_line);
             self.0.reduce(key, values, &mut emit);
-            emit.error
-        })?)
+            emit.result
+        })?;
+        Ok(())
     }
 }
 
-/// FNV-1a with 32 bits: the same on every machine.
-fn hash(key: &[u8]) -> u32 {
-    key.iter().fold(0x811c_9dc5, |hash, &byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
+/// The 32-bit FNV-1a hash, which assigns a key to the same reduce task on every machine.
+fn fnv1a(key: &[u8]) -> u32 {
+    const OFFSET_BASIS: u32 = 0x811c_9dc5;
+    const PRIME: u32 = 0x0100_0193;
+    key.iter().fold(OFFSET_BASIS, |hash, &byte| (hash ^ u32::from(byte)).wrapping_mul(PRIME))
 }

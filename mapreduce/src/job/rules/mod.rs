@@ -1,15 +1,22 @@
-//! What the coordinator decides: which worker does which task, what is done again, and when the job is over.
+//! The coordinator's decisions: which worker gets which task, which tasks run again, and when the
+//! job is over.
 //!
-//! No clock, no lock, no I/O: the time is an argument, and the same events lead to the same state at every coordinator.
+//! This module has no clock, lock or I/O. The time is an argument, so the same events lead to the
+//! same state at every coordinator.
 //!
-//! - A worker does one task at a time. If it asks while it should be at one, it never heard of that, and is told again.
-//! - Reduce tasks begin when all map tasks are done.
-//! - A worker without a task to begin gets one that others have been at for the *deadline*, and for twice as long as such tasks
-//!   took so far. The first attempt that is done counts.
-//! - The attempts of a process that is gone are given up at once. What it finished counts until its files are missed; then all
-//!   of that is done again, as far as a reduce task still needs it.
-//! - A task that fails [`Plan::failures_max`] times ends the job. A worker that is gone is no failure.
+//! - A worker runs one task at a time. If it asks for a task while it should be running one, the
+//!   assignment was lost and is repeated.
+//! - Reduce tasks begin once all map tasks are done.
+//! - When no task is idle, an idle worker starts a *backup attempt* at a slow task: one that has run
+//!   for [`Plan::deadline`], and for twice the mean time of the finished tasks of its phase. The
+//!   first attempt to finish counts.
+//! - When a process disconnects, its running attempts are given up at once. Its finished tasks
+//!   count until one of its files cannot be fetched. Then all of them that are still needed run
+//!   again.
+//! - A task that fails [`Plan::failures_max`] times ends the job. The loss of a worker does not
+//!   count as a failure.
 
+mod events;
 mod task;
 #[cfg(test)]
 mod tests;
@@ -19,104 +26,37 @@ use std::collections::BTreeMap;
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
 
-pub use task::{Attempt, Outcome, Task, TaskId};
+pub use events::{End, Event, Order};
+/// Another name for [`AttemptState`].
+pub use task::AttemptState as Outcome;
+pub use task::{Attempt, AttemptState, Millis, Task, TaskId, WorkerId};
 
-/// Milliseconds since 1970, by the clock of the coordinator that leads.
-pub type Millis = u64;
+/// A task is slow once it has run this many times as long as the finished tasks of its phase.
+const SLOW_TASK_FACTOR: u64 = 2;
 
-/// A thread that does tasks, one at a time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct WorkerId {
-    /// Its process. Processes draw a number; the workers of coordinator `n` have `n`, which stays when it starts again.
-    pub process: u64,
-    /// Its number in there.
-    pub slot: u32,
-}
-
-/// The size of a job, and its rules.
+/// The size of a job, and its limits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
-    /// How many map tasks there are.
+    /// The number of map tasks.
     pub maps: u32,
-    /// How many reduce tasks.
+    /// The number of reduce tasks.
     pub reduces: u32,
-    /// After this time another worker that has nothing else to do gets a task, too.
+    /// A task runs for at least this long before an idle worker starts a backup attempt.
     pub deadline: Millis,
-    /// So many failures of one task end the job.
+    /// The job fails when one task has failed this often.
     pub failures_max: u32,
-    /// A checksum of what the tasks are. Coordinators of one job must agree on it.
+    /// A checksum of the job's input and program. All its coordinators must have the same.
     pub fingerprint: u64,
-}
-
-/// How a job ended.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum End {
-    /// Coordinator `by` has the whole output.
-    Done {
-        /// Its number.
-        by: u64,
-    },
-    /// The user's code failed too often.
-    Failed {
-        /// At this task.
-        task: TaskId,
-        /// For this reason, the last time.
-        reason: String,
-    },
-}
-
-/// What the coordinator learns.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Event {
-    /// A process has workers. Their files lie in the job's folder, or are served at `address`.
-    Joined {
-        /// Its number.
-        process: u64,
-        /// The machine, as people know it.
-        name: String,
-        /// Where others fetch its files.
-        address: Option<String>,
-    },
-    /// A worker has nothing to do.
-    Asks(WorkerId),
-    /// A worker has done an attempt.
-    Done(WorkerId, TaskId, u32),
-    /// The user's code failed.
-    Failed(WorkerId, TaskId, u32, String),
-    /// A worker could not fetch what it needed for this attempt from the process.
-    Missed(WorkerId, TaskId, u32, u64),
-    /// The connection of a process has ended.
-    Gone(u64),
-    /// A coordinator could not fetch output from the process.
-    OutputMissed(u64),
-    /// The coordinator that leads cannot write this output.
-    OutputFailed(TaskId, String),
-    /// A coordinator has the whole output.
-    Collected {
-        /// Its number.
-        by: u64,
-    },
-}
-
-/// What a worker is to do.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Order {
-    /// This attempt.
-    Do(TaskId, u32),
-    /// Nothing yet.
-    Wait,
-    /// The job has ended.
-    Leave(End),
 }
 
 /// A process with workers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Process {
-    /// The machine, as people know it.
+    /// The host name of its machine.
     pub name: String,
-    /// Where others fetch its files; `None`: they lie in the job's folder.
+    /// The address at which it serves its files. `None` if they are in the job's folder.
     pub address: Option<String>,
-    /// Whether its connection has ended since it was heard last.
+    /// Whether it has disconnected and not come back.
     pub is_gone: bool,
 }
 
@@ -134,14 +74,14 @@ pub struct Job {
 impl Wire for Job {}
 
 impl Job {
-    /// A job of which nothing is done.
+    /// A job in which no task has begun.
     pub fn new(plan: Plan) -> Self {
-        let tasks = |count| vec![Task::default(); count as usize];
-        let (maps, reduces) = (tasks(plan.maps), tasks(plan.reduces));
+        let maps = vec![Task::default(); plan.maps as usize];
+        let reduces = vec![Task::default(); plan.reduces as usize];
         Self { plan, maps, reduces, processes: BTreeMap::new(), now: 0, end: None }
     }
 
-    /// Its size and rules.
+    /// The job's size and limits.
     pub fn plan(&self) -> &Plan {
         &self.plan
     }
@@ -156,92 +96,81 @@ impl Job {
         &self.reduces
     }
 
-    /// The processes that have, or had, workers.
+    /// All tasks: the map tasks, then the reduce tasks.
+    pub fn tasks(&self) -> impl Iterator<Item = (TaskId, &Task)> {
+        let maps = (0..).map(TaskId::Map).zip(&self.maps);
+        let reduces = (0..).map(TaskId::Reduce).zip(&self.reduces);
+        maps.chain(reduces)
+    }
+
+    /// Every process that has ever joined, by its id.
     pub fn processes(&self) -> &BTreeMap<u64, Process> {
         &self.processes
     }
 
-    /// When the last event came.
+    /// The time of the last event.
     pub fn now(&self) -> Millis {
         self.now
     }
 
-    /// How it ended, if it has.
+    /// How the job has ended, if it has.
     pub fn end(&self) -> Option<&End> {
         self.end.as_ref()
     }
 
-    /// Whether all tasks are done, and the output can be collected.
+    /// Whether all tasks are done, and only the output remains to be collected.
     pub fn is_worked_off(&self) -> bool {
-        self.end.is_none() && self.reduces.iter().all(|task| task.done().is_some())
+        self.end.is_none() && all_done(&self.reduces)
     }
 
-    /// Whether another failure of the task ends the job.
+    /// Whether one more failure of this task ends the job.
     pub fn is_last_try(&self, id: TaskId) -> bool {
-        let task = match id {
-            TaskId::Map(nth) => self.maps.get(nth as usize),
-            TaskId::Reduce(nth) => self.reduces.get(nth as usize),
-        };
-        task.is_some_and(|task| task.failures() + 1 >= self.plan.failures_max as usize)
+        self.task(id).is_some_and(|task| task.failures() + 1 >= self.plan.failures_max as usize)
     }
 
-    /// Whether the worker should be at a task: if it asks for one, it never heard of it.
+    /// Whether `worker` has been assigned an attempt and has not reported on it.
     pub fn is_busy(&self, worker: WorkerId) -> bool {
-        self.tasks().any(|(_, task)| task.running_at(worker).is_some())
+        self.running_attempt_of(worker).is_some()
     }
 
-    /// How many workers that wait would get a task.
+    /// How many idle workers would get a task if they asked at the time `now`.
+    ///
+    /// Once the job has ended there is no limit, because every worker gets the order to leave.
     pub fn startable(&self, now: Millis) -> usize {
         if self.end.is_some() {
             return usize::MAX;
         }
-        let spare_after = self.spare_after();
-        let is_due = |task: &&Task| {
-            task.is_idle()
-                || task.done().is_none()
-                    && task.running_since().is_some_and(|since| since + spare_after <= now)
-        };
-        self.phase().iter().filter(is_due).count()
+        let backup_after = self.backup_after();
+        let is_slow =
+            |task: &Task| task.running_since().is_some_and(|since| since + backup_after <= now);
+        self.phase().iter().filter(|task| task.is_idle() || is_slow(task)).count()
     }
 
-    /// When a task is next due to be given to another worker, too.
+    /// The earliest time at which a running task is due for a backup attempt.
     pub fn next_due(&self) -> Option<Millis> {
-        let spare_after = self.spare_after();
-        let running = self.phase().iter().filter(|task| task.done().is_none());
-        running.filter_map(Task::running_since).map(|since| since + spare_after).min()
+        self.next_backup().map(|(due, _)| due)
     }
 
-    /// Takes one event. The answer is for the worker that it comes from.
+    /// Applies one event, and returns the order for the worker that the event came from.
     pub fn step(&mut self, event: Event, now: Millis) -> Order {
-        // Another coordinator's clock may be behind.
+        // The clock of a new leader may be behind that of the previous one.
         self.now = self.now.max(now);
-        let now = self.now;
+
         match event {
             Event::Joined { process, name, address } => {
                 self.processes.insert(process, Process { name, address, is_gone: false });
             }
-            Event::Asks(worker) => return self.next(worker),
-            Event::Done(worker, task, nth) => {
-                self.end_attempt(worker, task, nth, Outcome::Done);
+            Event::Asks(worker) => return self.assign(worker),
+            Event::Done(worker, task, attempt) => {
+                self.end_attempt(worker, task, attempt, AttemptState::Done);
             }
-            Event::Failed(worker, id, nth, reason) => {
-                let failures_max = self.plan.failures_max as usize;
-                let task = self.end_attempt(worker, id, nth, Outcome::Failed);
-                let is_hopeless = task
-                    .is_some_and(|task| task.done().is_none() && task.failures() >= failures_max);
-                if is_hopeless {
-                    self.end.get_or_insert(End::Failed { task: id, reason });
-                }
+            Event::Failed(worker, task, attempt, reason) => {
+                self.fail_attempt(worker, task, attempt, reason);
             }
-            Event::Missed(worker, task, nth, process) => self.miss(worker, (task, nth), process),
-            Event::Gone(process) => {
-                for task in self.maps.iter_mut().chain(&mut self.reduces) {
-                    task.give_up(process, now);
-                }
-                if let Some(process) = self.processes.get_mut(&process) {
-                    process.is_gone = true;
-                }
+            Event::Missed(worker, task, attempt, process) => {
+                self.fail_fetch(worker, task, attempt, process);
             }
+            Event::Gone(process) => self.disconnect(process),
             Event::OutputMissed(process) => self.lose_files(process),
             Event::OutputFailed(task, reason) => {
                 self.end.get_or_insert(End::Failed { task, reason });
@@ -255,30 +184,67 @@ impl Job {
         Order::Wait
     }
 
-    /// All tasks.
-    pub fn tasks(&self) -> impl Iterator<Item = (TaskId, &Task)> {
-        let maps = (0..).map(TaskId::Map).zip(&self.maps);
-        maps.chain((0..).map(TaskId::Reduce).zip(&self.reduces))
+    /// The host name of the machine that `process` runs on.
+    pub(super) fn machine_of(&self, process: u64) -> &str {
+        self.processes.get(&process).map_or("?", |process| &process.name)
     }
 
-    /// The tasks that can be worked at now.
-    fn phase(&self) -> &[Task] {
-        if self.is_mapping() { &self.maps } else { &self.reduces }
+    /// The address at which `process` serves its files. `None` if they are in the job's folder.
+    pub(super) fn address_of(&self, process: u64) -> Option<&str> {
+        self.processes.get(&process)?.address.as_deref()
     }
 
-    fn is_mapping(&self) -> bool {
-        self.reduces.iter().any(|task| task.done().is_none())
-            && self.maps.iter().any(|task| task.done().is_none())
+    /// Whether `process` has joined, and has not disconnected since.
+    pub(super) fn is_connected(&self, process: u64) -> bool {
+        self.processes.get(&process).is_some_and(|process| !process.is_gone)
+    }
+
+    fn task(&self, id: TaskId) -> Option<&Task> {
+        match id {
+            TaskId::Map(number) => self.maps.get(number as usize),
+            TaskId::Reduce(number) => self.reduces.get(number as usize),
+        }
     }
 
     fn task_mut(&mut self, id: TaskId) -> Option<&mut Task> {
         match id {
-            TaskId::Map(nth) => self.maps.get_mut(nth as usize),
-            TaskId::Reduce(nth) => self.reduces.get_mut(nth as usize),
+            TaskId::Map(number) => self.maps.get_mut(number as usize),
+            TaskId::Reduce(number) => self.reduces.get_mut(number as usize),
         }
     }
 
-    fn next(&mut self, worker: WorkerId) -> Order {
+    /// Whether the job is in its map phase. It returns there when map output is lost that a reduce
+    /// task still needs.
+    fn is_mapping(&self) -> bool {
+        !all_done(&self.reduces) && !all_done(&self.maps)
+    }
+
+    /// The tasks of the current phase.
+    fn phase(&self) -> &[Task] {
+        if self.is_mapping() { &self.maps } else { &self.reduces }
+    }
+
+    fn running_attempt_of(&self, worker: WorkerId) -> Option<(TaskId, u32)> {
+        self.tasks().find_map(|(id, task)| Some((id, task.running_at(worker)?)))
+    }
+
+    /// How long a task of the current phase may run before it gets a backup attempt.
+    fn backup_after(&self) -> Millis {
+        let durations = || self.phase().iter().filter_map(Task::duration);
+        let total: Millis = durations().sum();
+        let finished = durations().count().max(1) as u64;
+        self.plan.deadline.max(SLOW_TASK_FACTOR * total / finished)
+    }
+
+    /// When the next backup attempt is due, and the index of its task in the current phase.
+    fn next_backup(&self) -> Option<(Millis, usize)> {
+        let tasks = self.phase().iter().enumerate();
+        let running = tasks.filter_map(|(index, task)| Some((task.running_since()?, index)));
+        running.min().map(|(since, index)| (since + self.backup_after(), index))
+    }
+
+    /// Chooses a task for `worker`: the one it should be running, an idle one, or a slow one.
+    fn assign(&mut self, worker: WorkerId) -> Order {
         if let Some(end) = &self.end {
             return Order::Leave(end.clone());
         }
@@ -286,79 +252,92 @@ impl Job {
         if let Some(process) = self.processes.get_mut(&worker.process) {
             process.is_gone = false;
         }
-        let held = self.tasks().find_map(|(id, task)| Some((id, task.running_at(worker)?)));
-        if let Some((id, nth)) = held {
-            let task = self.task_mut(id).expect("it was found");
-            task.attempts[nth as usize].began = now;
-            return Order::Do(id, nth);
+
+        if let Some((id, attempt)) = self.running_attempt_of(worker) {
+            let task = self.task_mut(id).expect("the attempt belongs to a task");
+            task.attempts[attempt as usize].began = now;
+            return Order::Do(id, attempt);
         }
-        let is_mapping = self.is_mapping();
-        let id = if is_mapping { TaskId::Map } else { TaskId::Reduce };
-        let spare_after = self.spare_after();
-        let tasks = if is_mapping { &mut self.maps } else { &mut self.reduces };
-        let idle = tasks.iter().position(Task::is_idle);
-        let overdue = || {
-            let running = (0..).zip(tasks.iter()).filter(|(_, task)| task.done().is_none());
-            let since = running.filter_map(|(nth, task)| Some((task.running_since()?, nth)));
-            since.min().filter(|(since, _)| since + spare_after <= now).map(|(_, nth)| nth)
-        };
-        match idle.or_else(overdue) {
-            Some(nth) => Order::Do(id(nth as u32), tasks[nth].begin(worker, now)),
-            None => Order::Wait,
+
+        let idle = self.phase().iter().position(Task::is_idle);
+        let slow = || self.next_backup().filter(|&(due, _)| due <= now).map(|(_, index)| index);
+        let Some(index) = idle.or_else(slow) else { return Order::Wait };
+
+        if self.is_mapping() {
+            Order::Do(TaskId::Map(index as u32), self.maps[index].begin(worker, now))
+        } else {
+            Order::Do(TaskId::Reduce(index as u32), self.reduces[index].begin(worker, now))
         }
     }
 
+    /// Records the end of an attempt, if it is `worker`'s. Returns the task, if the attempt exists.
     fn end_attempt(
         &mut self,
         worker: WorkerId,
         id: TaskId,
-        nth: u32,
-        outcome: Outcome,
+        attempt: u32,
+        state: AttemptState,
     ) -> Option<&Task> {
         let now = self.now;
         let task = self.task_mut(id)?;
-        if task.attempts.get(nth as usize)?.worker == worker {
-            task.end(nth, outcome, now);
+        if task.attempts.get(attempt as usize)?.worker == worker {
+            task.end(attempt, state, now);
         }
         Some(task)
     }
 
-    /// `worker` could not fetch files from `process`. If that is there all the same, the two cannot reach each other: such a
-    /// job would never end, so this counts as a failure.
-    fn miss(&mut self, worker: WorkerId, (id, nth): (TaskId, u32), process: u64) {
-        let known = self.processes.get(&process);
-        let is_gone = known.is_none_or(|process| process.is_gone);
-        let name = |of: u64| self.processes.get(&of).map_or("?", |process| &process.name);
-        let reason = format!(
-            "the worker on {} cannot fetch files from the one on {} ({}): let workers reach each other's ports",
-            name(worker.process),
-            name(process),
-            known.and_then(|process| process.address.as_deref()).unwrap_or("the job's folder"),
-        );
-        if is_gone {
-            self.end_attempt(worker, id, nth, Outcome::Lost);
+    /// Records a failure, and ends the job if the task has now failed too often.
+    fn fail_attempt(&mut self, worker: WorkerId, id: TaskId, attempt: u32, reason: String) {
+        let failures_max = self.plan.failures_max as usize;
+        let task = self.end_attempt(worker, id, attempt, AttemptState::Failed);
+        if task.is_some_and(|task| !task.is_done() && task.failures() >= failures_max) {
+            self.end.get_or_insert(End::Failed { task: id, reason });
+        }
+    }
+
+    /// Records that `worker` could not fetch files from `process`.
+    ///
+    /// If that process is still connected, the two cannot reach each other. Such a job would never
+    /// end, so the attempt counts as a failure.
+    fn fail_fetch(&mut self, worker: WorkerId, id: TaskId, attempt: u32, process: u64) {
+        if self.is_connected(process) {
+            let reason = format!(
+                "the worker on {} cannot fetch files from the one on {} ({}): let workers reach \
+                 each other's ports",
+                self.machine_of(worker.process),
+                self.machine_of(process),
+                self.address_of(process).unwrap_or("the job's folder"),
+            );
+            self.fail_attempt(worker, id, attempt, reason);
         } else {
-            self.step(Event::Failed(worker, id, nth, reason), self.now);
+            self.end_attempt(worker, id, attempt, AttemptState::Lost);
         }
         self.lose_files(process);
     }
 
-    /// The files of `process` are gone: what they are still needed for is done again.
+    /// Gives up the running attempts of a process whose connection has ended.
+    fn disconnect(&mut self, process: u64) {
+        for task in self.maps.iter_mut().chain(&mut self.reduces) {
+            task.give_up(process, self.now);
+        }
+        if let Some(process) = self.processes.get_mut(&process) {
+            process.is_gone = true;
+        }
+    }
+
+    /// Makes the tasks that `process` has finished run again, as far as their files are needed.
     fn lose_files(&mut self, process: u64) {
         for task in &mut self.reduces {
             task.lose_files(process);
         }
-        if self.reduces.iter().any(|task| task.done().is_none()) {
+        if !all_done(&self.reduces) {
             for task in &mut self.maps {
                 task.lose_files(process);
             }
         }
     }
+}
 
-    /// How long a task may run before another worker gets it, too.
-    fn spare_after(&self) -> Millis {
-        let took = self.phase().iter().filter_map(Task::took);
-        let (count, sum) = took.fold((0, 0), |(count, sum), took| (count + 1, sum + took));
-        self.plan.deadline.max(2 * sum / Millis::max(count, 1))
-    }
+fn all_done(tasks: &[Task]) -> bool {
+    tasks.iter().all(Task::is_done)
 }

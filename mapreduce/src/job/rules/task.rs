@@ -1,124 +1,157 @@
-//! One task and its attempts.
+//! One task of a job, and the attempts that workers have made at it.
 
 use serde::{Deserialize, Serialize};
 
-use super::{Millis, WorkerId};
+/// Milliseconds since 1970, by the clock of the leading coordinator.
+pub type Millis = u64;
+
+/// A worker: a thread that runs one task at a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct WorkerId {
+    /// The id of the worker's process. A worker process draws a random id. A coordinator's process
+    /// has the coordinator's id, which survives a restart.
+    pub process: u64,
+    /// The number of the thread within its process.
+    pub slot: u32,
+}
 
 /// A task of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum TaskId {
-    /// Reads one piece of the input, and writes a file for each reduce task.
+    /// Reads one split of the input, and writes a file for each reduce task.
     Map(u32),
-    /// Reads its file of every map task, and writes one of the output.
+    /// Reads one file of each map task, and writes one file of the output.
     Reduce(u32),
 }
 
 impl std::fmt::Display for TaskId {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Map(nth) => write!(f, "map {nth}"),
-            Self::Reduce(nth) => write!(f, "reduce {nth}"),
+            Self::Map(number) => write!(f, "map {number}"),
+            Self::Reduce(number) => write!(f, "reduce {number}"),
         }
     }
 }
 
-/// How an attempt stands.
+/// The state of an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Outcome {
-    /// A worker is at it, as far as the coordinator knows.
+pub enum AttemptState {
+    /// The worker is running it, as far as the coordinator knows.
     Running,
-    /// Its files count.
+    /// It finished first, so its files are the task's result.
     Done,
     /// The user's code failed.
     Failed,
-    /// The worker is gone, or files are: its own, or those it needed.
+    /// Its worker is gone, or its own files are, or the files that it needed to read.
     Lost,
-    /// Another attempt was done before.
+    /// It ended after another attempt had finished the task.
     Late,
 }
 
-/// One attempt at a task. Its number is its place in [`Task::attempts`].
+/// One attempt at a task. Its number is its index in [`Task::attempts`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attempt {
-    /// The worker that makes it.
+    /// The worker that makes the attempt.
     pub worker: WorkerId,
-    /// When it was given out.
+    /// When the coordinator assigned it.
     pub began: Millis,
-    /// When the coordinator learned how it ended.
+    /// When the coordinator learned that it had ended.
     pub ended: Option<Millis>,
-    /// How it stands.
-    pub outcome: Outcome,
+    /// Its state.
+    pub outcome: AttemptState,
 }
 
-/// A task with all its attempts. At most one of them is [`Outcome::Done`].
+/// A task with all its attempts. At most one of them is [`AttemptState::Done`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Task {
-    /// The first to the last.
+    /// The attempts, oldest first.
     pub attempts: Vec<Attempt>,
 }
 
 impl Task {
-    /// The number of the attempt that is done, if one is.
+    /// The number of the attempt that has finished the task, if one has.
     pub fn done(&self) -> Option<u32> {
-        self.attempts.iter().position(|a| a.outcome == Outcome::Done).map(|nth| nth as u32)
+        self.attempts_in(AttemptState::Done).map(|(number, _)| number).next()
     }
 
-    /// When the latest of the attempts that are running began.
-    pub(super) fn running_since(&self) -> Option<Millis> {
-        let running = self.attempts.iter().filter(|a| a.outcome == Outcome::Running);
-        running.map(|attempt| attempt.began).max()
+    /// The number of the attempt that has finished the task, and the process that has its files.
+    pub(in crate::job) fn winner(&self) -> Option<(u32, u64)> {
+        let (number, attempt) = self.attempts_in(AttemptState::Done).next()?;
+        Some((number, attempt.worker.process))
     }
 
-    /// The number of the attempt that `worker` is at.
-    pub(super) fn running_at(&self, worker: WorkerId) -> Option<u32> {
-        let is_its = |a: &Attempt| a.outcome == Outcome::Running && a.worker == worker;
-        self.attempts.iter().position(is_its).map(|nth| nth as u32)
+    pub(super) fn is_done(&self) -> bool {
+        self.done().is_some()
     }
 
+    /// Whether the task needs a worker: it is not done, and no attempt is running.
     pub(super) fn is_idle(&self) -> bool {
-        !self.attempts.iter().any(|a| matches!(a.outcome, Outcome::Running | Outcome::Done))
+        !self.is_done() && self.attempts_in(AttemptState::Running).next().is_none()
+    }
+
+    /// When the newest running attempt began. `None` if the task is idle or done.
+    pub(super) fn running_since(&self) -> Option<Millis> {
+        let running = self.attempts_in(AttemptState::Running);
+        running.map(|(_, attempt)| attempt.began).max().filter(|_| !self.is_done())
+    }
+
+    /// The number of the attempt that `worker` is running.
+    pub(super) fn running_at(&self, worker: WorkerId) -> Option<u32> {
+        let mut running = self.attempts_in(AttemptState::Running);
+        running.find(|(_, attempt)| attempt.worker == worker).map(|(number, _)| number)
     }
 
     pub(super) fn failures(&self) -> usize {
-        self.attempts.iter().filter(|a| a.outcome == Outcome::Failed).count()
+        self.attempts_in(AttemptState::Failed).count()
     }
 
-    /// How long the attempt took that is done.
-    pub(super) fn took(&self) -> Option<Millis> {
-        let done = self.attempts.iter().find(|a| a.outcome == Outcome::Done)?;
-        Some(done.ended?.saturating_sub(done.began))
+    /// How long the attempt took that finished the task.
+    pub(super) fn duration(&self) -> Option<Millis> {
+        let (_, attempt) = self.attempts_in(AttemptState::Done).next()?;
+        Some(attempt.ended?.saturating_sub(attempt.began))
     }
 
-    /// Begins an attempt and returns its number.
+    /// Begins an attempt, and returns its number.
     pub(super) fn begin(&mut self, worker: WorkerId, now: Millis) -> u32 {
-        self.attempts.push(Attempt { worker, began: now, ended: None, outcome: Outcome::Running });
-        self.attempts.len() as u32 - 1
+        let number = self.attempts.len() as u32;
+        let attempt = Attempt { worker, began: now, ended: None, outcome: AttemptState::Running };
+        self.attempts.push(attempt);
+        number
     }
 
-    /// Notes how an attempt ended. What is done stays done, and an attempt that was given up may still be the first.
-    pub(super) fn end(&mut self, nth: u32, outcome: Outcome, now: Millis) {
-        let is_done = self.done().is_some();
-        let Some(attempt) = self.attempts.get_mut(nth as usize) else { return };
-        if matches!(attempt.outcome, Outcome::Running | Outcome::Lost) {
-            attempt.outcome = if is_done { Outcome::Late } else { outcome };
+    /// Records how attempt `number` has ended.
+    ///
+    /// A finished task stays finished. An attempt that was given up as lost may still finish it.
+    pub(super) fn end(&mut self, number: u32, state: AttemptState, now: Millis) {
+        let is_done = self.is_done();
+        let Some(attempt) = self.attempts.get_mut(number as usize) else { return };
+        if matches!(attempt.outcome, AttemptState::Running | AttemptState::Lost) {
+            attempt.outcome = if is_done { AttemptState::Late } else { state };
             attempt.ended = Some(now);
         }
     }
 
-    /// Gives up the attempts of `process` that are running.
+    /// Marks the running attempts of `process` as lost.
     pub(super) fn give_up(&mut self, process: u64, now: Millis) {
         for attempt in &mut self.attempts {
-            if attempt.worker.process == process && attempt.outcome == Outcome::Running {
-                attempt.outcome = Outcome::Lost;
+            if attempt.worker.process == process && attempt.outcome == AttemptState::Running {
+                attempt.outcome = AttemptState::Lost;
                 attempt.ended = Some(now);
             }
         }
     }
 
-    /// The files of the attempt that is done are gone, if `process` made it.
-    pub(super) fn lose_files(&mut self, process: u64) -> bool {
-        let is_its = |a: &&mut Attempt| a.worker.process == process && a.outcome == Outcome::Done;
-        let done = self.attempts.iter_mut().find(is_its);
-        done.map(|attempt| attempt.outcome = Outcome::Lost).is_some()
+    /// Makes the task unfinished again, if `process` had its files.
+    pub(super) fn lose_files(&mut self, process: u64) {
+        for attempt in &mut self.attempts {
+            if attempt.worker.process == process && attempt.outcome == AttemptState::Done {
+                attempt.outcome = AttemptState::Lost;
+            }
+        }
+    }
+
+    /// The attempts in `state`, each with its number.
+    fn attempts_in(&self, state: AttemptState) -> impl Iterator<Item = (u32, &Attempt)> {
+        (0..).zip(&self.attempts).filter(move |(_, attempt)| attempt.outcome == state)
     }
 }

@@ -1,9 +1,11 @@
-//! The rules in virtual time: workers that are slow, die, lose files and answers, under seeded schedules.
+//! Tests of the rules in virtual time: scripted scenes, and a seeded simulation in which workers are
+//! slow, die, and lose files and replies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use oarlock_rpc::codec;
 
+use super::TaskId::{Map, Reduce};
 use super::*;
 
 const DEADLINE: Millis = 10_000;
@@ -20,16 +22,15 @@ fn worker(process: u64) -> WorkerId {
 fn job(maps: u32, reduces: u32) -> Job {
     let mut job = Job::new(plan(maps, reduces));
     for process in [1, 2] {
-        let (name, address) = (format!("m{process}"), Some(format!("m{process}:1")));
+        let name = format!("m{process}");
+        let address = Some(format!("m{process}:1"));
         job.step(Event::Joined { process, name, address }, 0);
     }
     job
 }
 
-use TaskId::{Map, Reduce};
-
 #[test]
-fn a_task_that_is_not_done_by_the_deadline_is_given_to_another_worker_and_counts_once() {
+fn a_slow_task_gets_a_backup_attempt_and_counts_once() {
     let mut job = job(1, 1);
     assert_eq!(job.step(Event::Asks(worker(1)), 0), Order::Do(Map(0), 0));
     assert_eq!(job.step(Event::Asks(worker(2)), DEADLINE - 1), Order::Wait);
@@ -39,11 +40,11 @@ fn a_task_that_is_not_done_by_the_deadline_is_given_to_another_worker_and_counts
     job.step(Event::Done(worker(1), Map(0), 0), DEADLINE + 1);
     job.step(Event::Done(worker(2), Map(0), 1), DEADLINE + 2);
     assert_eq!(job.maps()[0].done(), Some(0));
-    assert_eq!(job.maps()[0].attempts[1].outcome, Outcome::Late);
+    assert_eq!(job.maps()[0].attempts[1].outcome, AttemptState::Late);
 }
 
 #[test]
-fn a_worker_that_did_not_hear_of_its_task_is_told_again() {
+fn a_lost_assignment_is_repeated() {
     let mut job = job(2, 1);
     assert_eq!(job.step(Event::Asks(worker(1)), 0), Order::Do(Map(0), 0));
     assert_eq!(job.step(Event::Asks(worker(1)), 5), Order::Do(Map(0), 0));
@@ -51,7 +52,7 @@ fn a_worker_that_did_not_hear_of_its_task_is_told_again() {
 }
 
 #[test]
-fn tasks_of_a_worker_that_is_gone_are_done_again_and_the_others_are_not() {
+fn only_the_tasks_of_a_lost_worker_run_again() {
     let mut job = job(3, 2);
     for (process, nth) in [(1, 0), (2, 1), (1, 2)] {
         job.step(Event::Asks(worker(process)), 0);
@@ -63,12 +64,12 @@ fn tasks_of_a_worker_that_is_gone_are_done_again_and_the_others_are_not() {
     job.step(Event::Missed(worker(2), Reduce(1), 0, 1), 4);
     let done = |job: &Job| job.maps().iter().map(Task::done).collect::<Vec<_>>();
     assert_eq!(done(&job), [None, Some(0), None]);
-    assert_eq!(job.reduces()[1].failures(), 0, "it is not the fault of the task");
+    assert_eq!(job.reduces()[1].failures(), 0, "a lost worker is no failure of the task");
     assert_eq!(job.step(Event::Asks(worker(2)), 5), Order::Do(Map(0), 1));
 }
 
 #[test]
-fn files_of_a_worker_that_is_there_and_cannot_be_reached_end_the_job_with_both_names() {
+fn workers_that_cannot_reach_each_other_fail_the_job_and_are_named() {
     let mut job = job(1, 1);
     for nth in 0..3 {
         assert_eq!(job.step(Event::Asks(worker(1)), 0), Order::Do(Map(0), nth));
@@ -94,33 +95,35 @@ fn the_third_failure_of_one_task_ends_the_job() {
 
 /// A worker of the simulation.
 #[derive(Default)]
-struct Simulated {
-    /// What it does, and until when.
+struct SimulatedWorker {
+    /// The task and attempt that the worker runs, and when it will finish.
     busy: Option<(TaskId, u32, Millis)>,
 }
 
-/// Plays a job with `seed`; returns how often a map task was done whose files were not lost.
+/// Runs one job to its end, under the schedule that `seed` determines.
 fn play(seed: u64) {
     let mut random = fastrand::Rng::with_seed(seed);
-    let (maps, reduces) = (random.u32(1..12), random.u32(1..6));
+    let maps = random.u32(1..12);
+    let reduces = random.u32(1..6);
     let mut job = Job::new(plan(maps, reduces));
-    let mut workers: BTreeMap<u64, Simulated> = BTreeMap::new();
+    let mut workers: BTreeMap<u64, SimulatedWorker> = BTreeMap::new();
     let mut next_process = 1;
-    // Whose files can be fetched.
+    // The processes whose files can be fetched.
     let mut alive = BTreeSet::new();
     let mut now = 0;
     while job.end().is_none() {
         assert!(now < 3_600_000, "seed {seed}: no end after an hour: {job:#?}");
         now += random.u64(1..200);
         while workers.len() < 3 {
-            let (process, address) = (next_process, Some(format!("m{next_process}:1")));
+            let process = next_process;
+            let address = Some(format!("m{process}:1"));
             job.step(Event::Joined { process, name: String::new(), address }, now);
-            workers.insert(process, Simulated::default());
+            workers.insert(process, SimulatedWorker::default());
             alive.insert(process);
             next_process += 1;
         }
         if random.u32(0..20) == 0 {
-            // The next coordinator reads the state from its log.
+            // A new leader restores the state from a snapshot.
             job = codec::decode(&codec::encode(&job).unwrap()).unwrap();
         }
         let process = *random.choice(workers.keys().collect::<Vec<_>>()).unwrap();
@@ -144,10 +147,10 @@ fn play(seed: u64) {
     check_attempts(&job, seed);
 }
 
-/// One move of one worker.
+/// Lets one worker ask for a task, or report on the one that it has finished.
 fn step(
     job: &mut Job,
-    simulated: &mut Simulated,
+    simulated: &mut SimulatedWorker,
     process: u64,
     alive: &BTreeSet<u64>,
     now: Millis,
@@ -158,8 +161,8 @@ fn step(
         let expected = job.startable(now) > 0 || job.is_busy(me);
         match job.step(Event::Asks(me), now) {
             Order::Do(task, nth) => {
-                assert!(expected, "a worker that waits is not asked in vain");
-                // The answer may be lost.
+                assert!(expected, "`startable` did not foresee this assignment");
+                // One assignment in ten is lost on its way.
                 if random.u32(0..10) > 0 {
                     let took = if random.u32(0..8) == 0 { 60_000 } else { random.u64(100..3000) };
                     simulated.busy = Some((task, nth, now + took));
@@ -187,23 +190,24 @@ fn step(
     job.step(Event::Done(me, task, nth), now);
 }
 
-/// At most one attempt of a task counts, and a task is begun again for a reason only.
+/// Checks that at most one attempt at each task counts, and that a task ran again only because the
+/// previous attempt was slow or had been given up.
 fn check_attempts(job: &Job, seed: u64) {
     for (id, task) in job.tasks() {
-        let done = task.attempts.iter().filter(|a| a.outcome == Outcome::Done).count();
+        let done = task.attempts.iter().filter(|a| a.outcome == AttemptState::Done).count();
         assert!(done <= 1, "seed {seed}: {id} counts {done} times");
         for pair in task.attempts.windows(2) {
             let [before, after] = pair else { unreachable!() };
             let is_overdue = after.began >= before.began + DEADLINE;
             let had_ended = before.ended.is_some_and(|ended| ended <= after.began);
-            let was_given_up = had_ended && before.outcome != Outcome::Done;
+            let was_given_up = had_ended && before.outcome != AttemptState::Done;
             assert!(is_overdue || was_given_up, "seed {seed}: {id}: {before:?} {after:?}");
         }
     }
 }
 
 #[test]
-fn jobs_end_whatever_happens_to_their_workers() {
+fn jobs_finish_although_workers_are_slow_and_die() {
     for seed in 0..500 {
         play(seed);
     }

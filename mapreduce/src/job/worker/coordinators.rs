@@ -1,40 +1,45 @@
-//! The coordinators of a job as a worker sees them: it asks the one that leads, and looks for another when that is gone.
+//! A worker's connections to the coordinators of its job.
+//!
+//! A worker sends its requests to the leading coordinator, and looks for the new leader when that
+//! one fails.
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::tcp::{EndOptions, Identity, Secret, TcpEnd, try_connect};
 use oarlock_rpc::{Completion, End, Method, Service};
+use parking_lot::{Condvar, Mutex};
 
-use crate::job::coordinator::PARKED_MAX;
-use crate::job::message::{Answer, Ask, DESCRIBE, Description, NEXT};
+use crate::job::message::{DESCRIBE, Description, NEXT, PARKED_MAX, TaskReply, TaskRequest};
+use crate::job::transfer::Origin;
 
-/// The pause before another coordinator is asked, or the same again.
-const PAUSE: Duration = Duration::from_millis(20);
-/// The workers of a coordinator's process end so long after it.
-const HERE_PATIENCE: Duration = Duration::from_secs(30);
-/// A coordinator that holds a question back for [`PARKED_MAX`] answers within this time.
+/// The back-off after a round in which no coordinator led or accepted a connection. A process that
+/// does not listen yet cannot wake a worker, so the worker has to dial again.
+const BACKOFF: Duration = Duration::from_millis(20);
+
+/// The patience of the workers that run in a coordinator's own process.
+const LOCAL_PATIENCE: Duration = Duration::from_secs(30);
+
+/// The time-out of a request, well above the time for which a coordinator may park it.
 const CALL_TIMEOUT: Duration = PARKED_MAX.saturating_mul(3);
 
-/// Why a worker ends before its job.
+/// Why a worker has ended before its job did.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum WorkError {
-    /// No coordinator has answered for as long as a worker waits.
+    /// No coordinator has answered within the worker's patience.
     #[error("no coordinator has answered at {addresses} for {waited:.0?}: {reason}")]
     CoordinatorsGone {
-        /// Where they were.
+        /// The addresses that were tried.
         addresses: String,
-        /// What came of the last attempt to connect.
+        /// Why the last attempt to connect failed.
         reason: String,
-        /// How long.
+        /// How long the worker has waited.
         waited: Duration,
     },
-    /// The job asks for what this process does not do.
+    /// This process cannot or may not run the job's program.
     #[error("{0}")]
     Refused(String),
     /// The system has no room for a thread, a socket or a folder.
@@ -42,148 +47,178 @@ pub enum WorkError {
     Io(#[from] io::Error),
 }
 
-/// The ends that lead to them.
-pub(in crate::job) struct Coordinators {
-    /// With their numbers.
-    ends: Vec<(u64, Arc<dyn End>)>,
-    addresses: String,
-    /// Which of them answered last.
-    current: AtomicUsize,
-    /// How long none may answer before they count as gone.
+/// The connection to one coordinator.
+struct Connection {
+    node_id: u64,
+    /// `None` for the coordinator in this process.
+    address: Option<String>,
+    end: Box<dyn End>,
+}
+
+/// The connections that the workers of one process share.
+pub(super) struct Coordinators {
+    connections: Vec<Connection>,
+    /// The index of the connection that last gave a leader's reply.
+    leader: Mutex<usize>,
+    /// Wakes the workers that are backing off when another worker has reached the leader.
+    leader_found: Condvar,
+    /// The workers give up when no coordinator has answered for this long.
     patience: Duration,
 }
 
 impl Coordinators {
-    /// The coordinator in this process, which `service` answers for, and the others that the description names.
-    pub(in crate::job) fn here(
+    /// Connects to the coordinator in this process, through its `service`, and to its peers.
+    pub(super) fn local(
         description: &Description,
         service: Arc<dyn Service>,
         secret: Option<&Secret>,
     ) -> io::Result<Self> {
-        let own = description.node_id;
-        let mut ends: Vec<(u64, Arc<dyn End>)> = vec![(own, Arc::new(Here(service)))];
-        for (node_id, address) in &description.coordinators {
-            if *node_id != own {
-                ends.push((
-                    *node_id,
-                    dial(description.cluster_id, own, (*node_id, address), secret)?,
-                ));
-            }
+        let node_id = description.node_id;
+        let me = Identity { cluster_id: description.cluster_id, node_id };
+
+        let mut connections =
+            vec![Connection { node_id, address: None, end: Box::new(LocalEnd(service)) }];
+        for (peer, address) in description.other_coordinators() {
+            connections.push(dial(me, *peer, address, secret)?);
         }
-        let addresses = "this process".to_owned();
-        Ok(Self { ends, addresses, current: AtomicUsize::new(0), patience: HERE_PATIENCE })
+        Ok(Self::new(connections, LOCAL_PATIENCE))
     }
 
-    /// Those of the job of which some listen at `addresses`. To them this process is `process`.
-    pub(in crate::job) fn connect(
+    /// Gets the job's description from one of `addresses`, and connects to all coordinators that
+    /// it names. They know this process by the id `process`.
+    pub(super) fn join(
         addresses: &[String],
         process: u64,
         secret: Option<&Secret>,
         patience: Duration,
     ) -> Result<(Self, Description), WorkError> {
-        let (asked, description) = describe(addresses, secret, patience)?;
-        let mut ends: Vec<(u64, Arc<dyn End>)> = Vec::new();
-        let lone = vec![(description.node_id, asked)];
-        let known =
-            if description.coordinators.len() > 1 { &description.coordinators } else { &lone };
-        for (node_id, address) in known {
-            let end = dial(description.cluster_id, process, (*node_id, address), secret)?;
-            ends.push((*node_id, end));
-        }
-        let addresses = known.iter().map(|(_, address)| address.as_str()).collect::<Vec<_>>();
-        let addresses = addresses.join(", ");
-        Ok((Self { ends, addresses, current: AtomicUsize::new(0), patience }, description))
-    }
+        let (address, description) = describe(addresses, secret, patience)?;
+        let me = Identity { cluster_id: description.cluster_id, node_id: process };
 
-    /// The end to the coordinator that answered last.
-    pub(in crate::job) fn current(&self) -> Arc<dyn End> {
-        Arc::clone(&self.ends[self.current.load(Ordering::Relaxed)].1)
-    }
-
-    /// Asks until the coordinator that leads has answered.
-    pub(in crate::job) fn ask(&self, ask: &Ask) -> Result<Answer, WorkError> {
-        let mut silent_since = Instant::now();
-        loop {
-            let nth = self.current.load(Ordering::Relaxed);
-            let answer = call(&*self.ends[nth].1, NEXT, ask);
-            let leader = match answer {
-                Some(Answer::NotLeader(leader)) => {
-                    silent_since = Instant::now();
-                    leader
-                }
-                Some(answer) => return Ok(answer),
-                None => None,
-            };
-            let waited = silent_since.elapsed();
-            if waited > self.patience {
-                let (addresses, reason) =
-                    (self.addresses.clone(), "the connection is gone".to_owned());
-                return Err(WorkError::CoordinatorsGone { addresses, reason, waited });
+        let mut connections = Vec::new();
+        if description.has_several_coordinators() {
+            for (node_id, address) in &description.coordinators {
+                connections.push(dial(me, *node_id, address, secret)?);
             }
-            let named = self.ends.iter().position(|(node_id, _)| Some(*node_id) == leader);
-            let next = named.unwrap_or((nth + 1) % self.ends.len());
-            // Another worker of this process may have found the leader meanwhile.
-            let _ = self.current.compare_exchange(nth, next, Ordering::Relaxed, Ordering::Relaxed);
-            thread::sleep(PAUSE);
+        } else {
+            connections.push(dial(me, description.node_id, &address, secret)?);
         }
+        Ok((Self::new(connections, patience), description))
+    }
+
+    fn new(connections: Vec<Connection>, patience: Duration) -> Self {
+        Self { connections, leader: Mutex::new(0), leader_found: Condvar::new(), patience }
+    }
+
+    /// The coordinator that led last, as a place to fetch files from.
+    pub(super) fn leader(&self) -> Origin<'_> {
+        let connection = &self.connections[*self.leader.lock()];
+        match &connection.address {
+            Some(address) => Origin::Remote(address),
+            None => Origin::Local(&*connection.end),
+        }
+    }
+
+    /// Sends `request` to one coordinator after another, until the leader has replied.
+    pub(super) fn ask(&self, request: &TaskRequest) -> Result<TaskReply, WorkError> {
+        let mut last_heard = Instant::now();
+        let mut index = *self.leader.lock();
+        loop {
+            for _ in &self.connections {
+                let hint = match call(&*self.connections[index].end, NEXT, request) {
+                    Some(TaskReply::NotLeader(hint)) => {
+                        last_heard = Instant::now();
+                        hint
+                    }
+                    Some(reply) => {
+                        *self.leader.lock() = index;
+                        self.leader_found.notify_all();
+                        return Ok(reply);
+                    }
+                    None => None,
+                };
+                let hinted = self.connections.iter().position(|known| Some(known.node_id) == hint);
+                index = hinted.unwrap_or((index + 1) % self.connections.len());
+            }
+
+            let waited = last_heard.elapsed();
+            if waited > self.patience {
+                return Err(self.all_gone(waited));
+            }
+            let mut leader = self.leader.lock();
+            if !self.leader_found.wait_for(&mut leader, BACKOFF).timed_out() {
+                index = *leader;
+            }
+        }
+    }
+
+    fn all_gone(&self, waited: Duration) -> WorkError {
+        let addresses = self.connections.iter().map(|connection| connection.address.as_deref());
+        let addresses: Vec<_> = addresses.map(|known| known.unwrap_or("this process")).collect();
+        let reason = "the connection is gone".to_owned();
+        WorkError::CoordinatorsGone { addresses: addresses.join(", "), reason, waited }
     }
 }
 
-/// Process `process` dials a coordinator. As a peer, it is missed when its connection ends.
+/// Dials a coordinator as a peer, so that the coordinator notices when the connection ends.
 fn dial(
-    cluster_id: u64,
-    process: u64,
-    (node_id, address): (u64, &str),
+    me: Identity,
+    node_id: u64,
+    address: &str,
     secret: Option<&Secret>,
-) -> io::Result<Arc<dyn End>> {
-    let mut options = EndOptions::peer(address, Identity { cluster_id, node_id: process }, node_id);
+) -> io::Result<Connection> {
+    let mut options = EndOptions::peer(address, me, node_id);
     options.secret = secret.cloned();
     options.call_timeout = CALL_TIMEOUT;
-    Ok(Arc::new(TcpEnd::connect(options)?))
+    let end = Box::new(TcpEnd::connect(options)?);
+    Ok(Connection { node_id, address: Some(address.to_owned()), end })
 }
 
-/// Asks whichever coordinator answers first what the job is; returns its address, too.
+/// Returns the address of the first coordinator that answers, and its description of the job.
 fn describe(
     addresses: &[String],
     secret: Option<&Secret>,
     patience: Duration,
 ) -> Result<(String, Description), WorkError> {
     let began = Instant::now();
-    let mut ends = Vec::new();
+    let mut candidates = Vec::new();
     for address in addresses {
         let mut options = EndOptions::client(address);
         options.secret = secret.cloned();
-        options.backoff_max = PAUSE;
-        ends.push((options.clone(), TcpEnd::connect(options)?));
+        options.backoff_max = BACKOFF;
+        candidates.push((options.clone(), TcpEnd::connect(options)?));
     }
+
     loop {
-        for (options, end) in &ends {
+        for (options, end) in &candidates {
             if let Some(description) = call(end, DESCRIBE, &()) {
                 return Ok((options.address.clone(), description));
             }
         }
-        let waited = began.elapsed();
-        if waited > patience {
-            let reasons = ends.iter().filter_map(|(options, _)| try_connect(options).err());
-            let reason = reasons.map(|reason| reason.to_string()).next().unwrap_or_default();
-            let addresses = addresses.join(", ");
-            return Err(WorkError::CoordinatorsGone { addresses, reason, waited });
+        if began.elapsed() > patience {
+            break;
         }
-        thread::sleep(PAUSE);
+        std::thread::sleep(BACKOFF);
     }
+
+    let waited = began.elapsed();
+    let reason = candidates.iter().find_map(|(options, _)| try_connect(options).err());
+    let reason = reason.map(|reason| reason.to_string()).unwrap_or_default();
+    Err(WorkError::CoordinatorsGone { addresses: addresses.join(", "), reason, waited })
 }
 
+/// Makes one call. Returns `None` if there is no reply, or none that can be decoded.
 fn call<T: Wire>(end: &dyn End, method: Method, args: &impl Wire) -> Option<T> {
     let args = codec::encode(args).expect("plain data can be encoded");
-    let answer = end.call(method, args).wait()?;
-    let decoded = codec::decode(&answer);
-    decoded.map_err(|error| log::warn!(target: "JOB", "an answer cannot be read: {error}")).ok()
+    let reply = end.call(method, args).wait()?;
+    let decoded = codec::decode(&reply);
+    decoded.map_err(|error| log::warn!(target: "JOB", "a reply cannot be read: {error}")).ok()
 }
 
-/// Calls a service in this process.
-struct Here(Arc<dyn Service>);
+/// Calls a service in this process, without a socket.
+struct LocalEnd(Arc<dyn Service>);
 
-impl End for Here {
+impl End for LocalEnd {
     fn start(&self, method: Method, args: Vec<u8>, done: Completion) {
         if let Err(error) = self.0.handle_owned(method.name, args, done) {
             log::error!(target: "JOB", "{error}");

@@ -1,5 +1,12 @@
-//! Workers: threads that ask for tasks and do them until the job has ended.
+//! Workers: threads that ask a coordinator for tasks, and run them until the job has ended.
+//!
+//! - `coordinators` finds the leading coordinator and sends it the requests.
+//! - `tasks` makes one attempt at a task.
 
+mod coordinators;
+mod tasks;
+
+use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
 use std::path::PathBuf;
@@ -7,52 +14,54 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use oarlock_rpc::Service;
 use oarlock_rpc::tcp::{Identity, Secret, ServerOptions, TcpServer};
 
-pub(super) mod coordinators;
-pub(super) mod tasks;
 use super::folder::Folder;
-use super::message::{Answer, Ask, Description, Inputs, Report};
+use super::message::{Description, Inputs, Report, TaskReply, TaskRequest};
 use super::programs::Program;
 use super::rules::{End, WorkerId};
-use super::transfer::{FileService, Links};
+use super::transfer::{Fetcher, FileService};
 use coordinators::Coordinators;
 pub use coordinators::WorkError;
-use tasks::Tasks;
+use tasks::TaskRunner;
 
-/// How the workers of a process find the job, and where they write.
+/// Set in the random id of a worker process, so that it differs from the small ids of coordinators.
+const WORKER_PROCESS_BIT: u64 = 1 << 63;
+
+/// How the workers of a process find their job, and where they write.
 #[derive(Clone, Debug)]
 pub struct WorkerOptions {
-    /// Where coordinators listen; one is enough.
+    /// The addresses of the job's coordinators. One is enough: it names the others.
     pub coordinators: Vec<String>,
-    /// What all processes of the job have in common, if what they say is to be encrypted. Default: none.
+    /// The secret that all processes of the job share, to encrypt their messages. Default: none.
     pub secret: Option<Secret>,
-    /// How many tasks are done at the same time. Default: one for each processor core.
+    /// The number of tasks that run at the same time. Default: one for each processor core.
     pub workers: usize,
-    /// How long no coordinator may answer before the workers give up. Default: 10 s.
+    /// The workers give up when no coordinator has answered for this long. Default: 10 s.
     pub patience: Duration,
-    /// Where the files are written, and how others get them.
+    /// Where the tasks write their files.
     pub files: Files,
 }
 
-/// Where the files of a process are written, and how others get them.
+/// Where the tasks of a process write their files, and how other processes get them.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Files {
-    /// In the job's folder, on the machine of the coordinator.
+    /// In the job's own folder, which this process shares with the coordinator.
     Shared(PathBuf),
-    /// In a folder of this process, which serves them.
+    /// In a folder of this process, which serves the files over TCP.
     Served {
         /// The folder.
         folder: PathBuf,
-        /// `host:port`, as the others reach this machine. `None`: the address by which this machine reaches the coordinator, with
-        /// any port.
+        /// The `host:port` at which the other processes reach this one. `None` takes the address
+        /// by which this machine reaches the coordinator, and any free port.
         listen: Option<String>,
     },
 }
 
 impl WorkerOptions {
-    /// Workers for the job whose coordinator listens at `coordinator`.
+    /// The default options for the job whose coordinator listens at `coordinator`.
     pub fn new(coordinator: impl Into<String>, files: Files) -> Self {
         Self {
             coordinators: vec![coordinator.into()],
@@ -64,131 +73,169 @@ impl WorkerOptions {
     }
 }
 
-/// Does tasks until the job has ended, and returns how. `choose` gives the program for what the job asks for.
+/// Joins a job, runs its tasks until it has ended, and returns how it ended.
+///
+/// `choose` gets the job's description, and returns the program that the tasks are to run.
 pub fn work(
     options: &WorkerOptions,
     choose: impl FnOnce(&Description) -> Result<Arc<dyn Program>, WorkError>,
 ) -> Result<End, WorkError> {
-    // The numbers of coordinators are small.
-    let process = 1 << 63 | random();
+    let process = WORKER_PROCESS_BIT | RandomState::new().build_hasher().finish();
     let secret = options.secret.as_ref();
     let (coordinators, description) =
-        Coordinators::connect(&options.coordinators, process, secret, options.patience)?;
+        Coordinators::join(&options.coordinators, process, secret, options.patience)?;
     let program = choose(&description)?;
-    let (folder, server) = match &options.files {
-        Files::Shared(folder) => (Folder::new(folder)?, None),
-        Files::Served { folder, listen } => {
-            let folder = Folder::new(folder)?;
-            let listen = match listen {
-                Some(listen) => listen.clone(),
-                None => own_address(&options.coordinators)?,
-            };
-            let service = FileService::start(&folder, Arc::new(Inputs::default()))?;
+
+    let (Files::Shared(folder) | Files::Served { folder, .. }) = &options.files;
+    let folder = Folder::new(folder)?;
+    let (_server, address) = match &options.files {
+        Files::Shared(_) => None,
+        Files::Served { listen, .. } => {
+            let listen = listen.clone().map_or_else(|| own_address(&options.coordinators), Ok)?;
             let identity = Identity { cluster_id: description.cluster_id, node_id: process };
-            let mut serving = ServerOptions::new(identity).serve_clients(Arc::new(service));
-            serving.secret = secret.cloned();
-            let server = TcpServer::bind(&*listen, serving)?;
-            (folder, Some((server, listen)))
+            Some(serve_files(&folder, &listen, identity, secret)?)
         }
-    };
-    let address = server.as_ref().map(|(server, listen)| {
-        let port = server.local_addr().map_or(0, |address| address.port());
-        let host = listen.rsplit_once(':').map_or(&**listen, |(host, _)| host);
-        format!("{host}:{port}")
-    });
-    let links = Links::new(options.secret.clone());
-    let (reduces, intermediate) = (description.reduces, description.intermediate);
-    let is_job_folder = address.is_none();
-    let tasks = Tasks {
+    }
+    .unzip();
+
+    let runner = TaskRunner {
         program,
         coordinators,
+        fetcher: Fetcher::new(options.secret.clone()),
         folder,
-        is_job_folder,
+        is_job_folder: address.is_none(),
         process,
-        links,
-        reduces,
-        intermediate,
+        reduces: description.reduces,
+        intermediate: description.intermediate,
     };
-    run(&Arc::new(tasks), &machine_name(), address.as_deref(), options.workers)
+    WorkerPool { runner, address }.run(options.workers)
 }
 
-/// The workers of a process: threads that end with the job.
-pub(super) fn run(
-    tasks: &Arc<Tasks>,
-    name: &str,
-    address: Option<&str>,
-    workers: usize,
-) -> Result<End, WorkError> {
-    let mut threads = Vec::new();
-    for slot in 0..workers.max(1) as u32 {
-        let (tasks, name) = (Arc::clone(tasks), name.to_owned());
-        let address = address.map(str::to_owned);
-        let thread = thread::Builder::new().name(format!("job-worker-{slot}"));
-        threads.push(thread.spawn(move || work_in_slot(&tasks, slot, name, address))?);
-    }
-    let ended = threads.into_iter().map(|thread| {
-        thread.join().unwrap_or_else(|_| {
-            Err(WorkError::Io(io::Error::other("a worker ended by a panic, as it says above")))
-        })
-    });
-    ended.reduce(Result::and).expect("there is a worker")
-}
-
-fn work_in_slot(
-    tasks: &Tasks,
-    slot: u32,
-    name: String,
+/// The worker threads of one process.
+pub(super) struct WorkerPool {
+    runner: TaskRunner,
+    /// The address at which this process serves its files, if it does.
     address: Option<String>,
-) -> Result<End, WorkError> {
-    let worker = WorkerId { process: tasks.process, slot };
-    let mut ask = Ask { worker, name, address, report: None };
-    loop {
-        let answer = tasks.coordinators.ask(&ask)?;
-        ask.report = match answer {
-            Answer::Work(assignment) => {
-                let ended = tasks.work(&assignment);
-                Some(Report { task: assignment.task, attempt: assignment.attempt, ended })
-            }
-            Answer::Leave(end) => {
-                // Other workers of this process may still be at a task that another was quicker at.
-                tasks.program.stop();
-                return Ok(end);
-            }
-            Answer::Wait | Answer::NotLeader(_) => None,
-        };
-    }
 }
 
-/// The address by which this machine reaches a coordinator: others are likely to reach it by the same. The system chooses the
-/// port.
-fn own_address(coordinators: &[String]) -> io::Result<String> {
-    let mut failed = io::Error::other("there is no coordinator");
-    for coordinator in coordinators {
-        match address_towards(coordinator) {
-            Ok(ip) => return Ok(SocketAddr::new(ip, 0).to_string()),
-            Err(error) => failed = error,
+impl WorkerPool {
+    /// The workers in a coordinator's own process. They call its `service` directly, and write
+    /// into the job's folder.
+    pub(super) fn of_coordinator(
+        description: &Description,
+        service: Arc<dyn Service>,
+        program: Arc<dyn Program>,
+        folder: Folder,
+        secret: Option<&Secret>,
+    ) -> io::Result<Self> {
+        let runner = TaskRunner {
+            program,
+            coordinators: Coordinators::local(description, service, secret)?,
+            fetcher: Fetcher::new(secret.cloned()),
+            folder,
+            is_job_folder: true,
+            process: description.node_id,
+            reduces: description.reduces,
+            intermediate: description.intermediate,
+        };
+        let address = description.address_of(description.node_id).map(str::to_owned);
+        Ok(Self { runner, address })
+    }
+
+    /// Starts `count` worker threads, and waits until all of them have ended.
+    pub(super) fn run(self, count: usize) -> Result<End, WorkError> {
+        let pool = Arc::new(self);
+        let mut threads = Vec::new();
+        for slot in 0..count.max(1) as u32 {
+            let pool = Arc::clone(&pool);
+            let thread = thread::Builder::new().name(format!("job-worker-{slot}"));
+            threads.push(thread.spawn(move || pool.run_worker(slot))?);
+        }
+
+        let panicked = || io::Error::other("a worker ended by a panic, as it says above").into();
+        let ends =
+            threads.into_iter().map(|thread| thread.join().unwrap_or_else(|_| Err(panicked())));
+        ends.reduce(Result::and).expect("there is at least one worker")
+    }
+
+    /// The body of one worker thread. Each request carries the report on the previous task.
+    fn run_worker(&self, slot: u32) -> Result<End, WorkError> {
+        let mut request = TaskRequest {
+            worker: WorkerId { process: self.runner.process, slot },
+            name: host_name(),
+            address: self.address.clone(),
+            report: None,
+        };
+        loop {
+            request.report = match self.runner.coordinators.ask(&request)? {
+                TaskReply::Work(assignment) => {
+                    let result = self.runner.run(&assignment);
+                    Some(Report { task: assignment.task, attempt: assignment.attempt, result })
+                }
+                TaskReply::Leave(end) => {
+                    // Other threads of this process may still be running superfluous attempts.
+                    self.runner.program.stop();
+                    return Ok(end);
+                }
+                TaskReply::Wait | TaskReply::NotLeader(_) => None,
+            };
         }
     }
-    Err(failed)
 }
 
-fn address_towards(coordinator: &str) -> io::Result<IpAddr> {
-    let to = coordinator.to_socket_addrs()?.next().ok_or(io::ErrorKind::NotFound)?;
+/// Serves the files of `folder` at `listen`. Returns the server and its address.
+fn serve_files(
+    folder: &Folder,
+    listen: &str,
+    identity: Identity,
+    secret: Option<&Secret>,
+) -> io::Result<(TcpServer, String)> {
+    let service = FileService::start(folder, Arc::new(Inputs::default()))?;
+    let mut options = ServerOptions::new(identity).serve_clients(Arc::new(service));
+    options.secret = secret.cloned();
+
+    let server = TcpServer::bind(listen, options)?;
+    let address = bound_address(listen, &server);
+    Ok((server, address))
+}
+
+/// The host of `requested` with the port that `server` listens on, which the system chooses if the
+/// requested port is 0.
+pub(super) fn bound_address(requested: &str, server: &TcpServer) -> String {
+    let host = requested.rsplit_once(':').map_or(requested, |(host, _)| host);
+    let port = server.local_addr().map_or(0, |address| address.port());
+    format!("{host}:{port}")
+}
+
+/// The address from which this machine reaches a coordinator, with port 0. Other workers are
+/// likely to reach this machine at the same address.
+fn own_address(coordinators: &[String]) -> io::Result<String> {
+    let mut last_error = io::Error::other("there is no coordinator");
+    for coordinator in coordinators {
+        match source_ip_towards(coordinator) {
+            Ok(ip) => return Ok(SocketAddr::new(ip, 0).to_string()),
+            Err(error) => last_error = error,
+        }
+    }
+    Err(last_error)
+}
+
+fn source_ip_towards(coordinator: &str) -> io::Result<IpAddr> {
+    let target = coordinator.to_socket_addrs()?.next().ok_or(io::ErrorKind::NotFound)?;
     let any: IpAddr =
-        if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    // Nothing is sent: the system looks up by which of its addresses it would be.
+        if target.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+
+    // Connecting a UDP socket sends nothing. It only makes the system choose a source address.
     let socket = UdpSocket::bind((any, 0))?;
-    socket.connect(to)?;
+    socket.connect(target)?;
     Ok(socket.local_addr()?.ip())
 }
 
-/// This machine, as people know it.
-pub(super) fn machine_name() -> String {
+/// The name of this machine, for messages and the timeline.
+fn host_name() -> String {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    if name.trim().is_empty() { "localhost".to_owned() } else { name.trim().to_owned() }
-}
-
-fn random() -> u64 {
-    use std::hash::{BuildHasher as _, Hasher as _, RandomState};
-    RandomState::new().build_hasher().finish()
+    match name.trim() {
+        "" => "localhost".to_owned(),
+        name => name.to_owned(),
+    }
 }

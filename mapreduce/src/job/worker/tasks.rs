@@ -1,139 +1,156 @@
-//! One attempt at a task: fetches its input, has the program work on it, and publishes the files.
+//! Makes one attempt at a task: fetches its input, runs the program on it, and publishes the files
+//! that result.
 
 use std::fs::File;
-use std::io::{self, BufReader, BufWriter, ErrorKind, Seek as _, Write as _};
+use std::io::{self, BufReader, BufWriter, ErrorKind, Seek as _};
 use std::sync::Arc;
 
-use oarlock_rpc::End;
-use tempfile::NamedTempFile;
+use tempfile::{NamedTempFile, TempPath};
 
 use super::coordinators::Coordinators;
 use crate::engine::input::{Piece, Split};
 use crate::engine::runs::{Merge, RunReader, RunWriter, Sorter};
-use crate::job::folder::{FileName, Folder, Unnamed};
+use crate::job::folder::{FileName, Folder, PartialFile};
 use crate::job::json_lines::{self, Intermediate};
-use crate::job::message::{Assignment, Ended, Source, Stamp, TaskInput};
+use crate::job::message::{Assignment, AttemptResult, FileStamp, MapOutput, TaskInput};
 use crate::job::programs::{Failure, Mapped, Part, Program, Records};
 use crate::job::rules::TaskId;
-use crate::job::transfer::{FetchError, Links, fetch};
+use crate::job::transfer::{FetchError, Fetcher, FileRange, Origin};
 
-/// The memory that the records of a map task take before they are spilled.
+/// The memory that a map task fills with records before it spills them to a file.
 const SORT_BYTES: usize = 64 << 20;
-/// So many files are merged at once; of more, each so many are merged into one before.
-const MERGED_MAX: usize = 256;
 
-/// What the workers of a process have in common.
-pub(in crate::job) struct Tasks {
-    pub(in crate::job) program: Arc<dyn Program>,
-    pub(in crate::job) coordinators: Coordinators,
-    pub(in crate::job) folder: Folder,
-    /// Whether that is the job's folder, where files without an address are.
-    pub(in crate::job) is_job_folder: bool,
-    /// The number of this process.
-    pub(in crate::job) process: u64,
-    pub(in crate::job) links: Links,
-    pub(in crate::job) reduces: u32,
-    pub(in crate::job) intermediate: Intermediate,
+/// The merge fan-in. A reduce task with more input files merges them in two passes.
+const MERGE_FAN_IN: usize = 256;
+
+/// Runs tasks. All worker threads of a process share one runner.
+pub(super) struct TaskRunner {
+    pub(super) program: Arc<dyn Program>,
+    pub(super) coordinators: Coordinators,
+    pub(super) fetcher: Fetcher,
+    /// The folder that this process writes into.
+    pub(super) folder: Folder,
+    /// Whether `folder` is the job's folder, which holds the map outputs that have no address.
+    pub(super) is_job_folder: bool,
+    /// The id of this process.
+    pub(super) process: u64,
+    /// The number of reduce tasks.
+    pub(super) reduces: u32,
+    pub(super) intermediate: Intermediate,
 }
 
-/// Why an attempt is not done.
-enum Stopped {
+/// Why an attempt has produced no files.
+enum AttemptError {
     Failed(Failure),
-    Missed(u64),
+    /// A map output could not be fetched from the process with this id.
+    FetchFailed(u64),
 }
 
-impl<E: Into<Failure>> From<E> for Stopped {
+impl<E: Into<Failure>> From<E> for AttemptError {
     fn from(error: E) -> Self {
         Self::Failed(error.into())
     }
 }
 
-impl Tasks {
-    /// Makes the attempt.
-    pub(in crate::job) fn work(&self, assignment: &Assignment) -> Ended {
-        let Assignment { task, attempt, is_last_try, input } = assignment;
-        let done = match (task, input) {
+impl TaskRunner {
+    /// Makes the attempt that a coordinator has assigned.
+    pub(super) fn run(&self, assignment: &Assignment) -> AttemptResult {
+        let result = match (assignment.task, &assignment.input) {
             (TaskId::Map(map), TaskInput::Split(split, stamps)) => {
-                self.map((*map, *attempt), *is_last_try, split, stamps)
+                self.map(map, assignment, split, stamps)
             }
-            (TaskId::Reduce(reduce), TaskInput::Sources(sources)) => {
-                self.reduce((*reduce, *attempt), *is_last_try, sources)
+            (TaskId::Reduce(reduce), TaskInput::MapOutputs(outputs)) => {
+                self.reduce(reduce, assignment, outputs)
             }
-            _ => Err(Failure(format!("{task} came with the input of another kind")).into()),
+            (task, _) => Err(Failure(format!("{task} came with the input of another kind")).into()),
         };
-        match done {
-            Ok(()) => Ended::Done,
-            Err(Stopped::Failed(Failure(reason))) => Ended::Failed(reason),
-            Err(Stopped::Missed(process)) => Ended::Missed(process),
+        match result {
+            Ok(()) => AttemptResult::Done,
+            Err(AttemptError::Failed(Failure(reason))) => AttemptResult::Failed(reason),
+            Err(AttemptError::FetchFailed(process)) => AttemptResult::FetchFailed(process),
         }
     }
 
+    /// Maps the pieces of `split`, and publishes one sorted file for each reduce task.
     fn map(
         &self,
-        (map, attempt): (u32, u32),
-        is_last_try: bool,
+        map: u32,
+        assignment: &Assignment,
         split: &Split,
-        stamps: &[Stamp],
-    ) -> Result<(), Stopped> {
+        stamps: &[FileStamp],
+    ) -> Result<(), AttemptError> {
+        let &Assignment { attempt, is_last_try, .. } = assignment;
         let sorter = Sorter::new(self.folder.path(), SORT_BYTES);
         let mut mapped = Mapped { sorter, partitions: self.reduces };
-        for ((nth, piece), stamp) in (0..).zip(&split.pieces).zip(stamps) {
-            let copy = if Stamp::of(&piece.path) == Some(*stamp) {
-                None
-            } else {
-                Some(self.copy_input(FileName::Input { map, piece: nth }, piece)?)
-            };
-            let path = copy.as_ref().map_or(&*piece.path, |copy| copy.path()).to_owned();
-            let here = Piece { path, ..piece.clone() };
-            let part = Part { name: &piece.path, piece: &here, is_last_try };
+
+        for ((index, piece), stamp) in (0..).zip(&split.pieces).zip(stamps) {
+            let name = FileName::Input { map, piece: index };
+            let local = self.local_piece(name, piece, *stamp)?;
+            let part = Part { name: &piece.path, piece: &local.piece, is_last_try };
             self.program.map(&part, &mut mapped)?;
         }
+
         let name = |reduce| FileName::Intermediate { map, attempt, reduce };
-        let files = mapped.sorter.finish(self.reduces, |reduce| self.folder.begin(name(reduce)))?;
-        for (reduce, file) in (0..).zip(files) {
-            let file =
-                if self.program.combines() { self.combine(file, name(reduce))? } else { file };
-            self.encode(file, name(reduce))?.publish()?;
+        let runs = mapped.sorter.finish(self.reduces, |reduce| self.folder.create(name(reduce)))?;
+        for (reduce, mut run) in (0..).zip(runs) {
+            if self.program.combines() {
+                run = self.combine(run, name(reduce))?;
+            }
+            self.encode(run, name(reduce))?.publish()?;
         }
         Ok(())
     }
 
-    /// The input file is not here, or another one is: copies what is needed of it.
-    fn copy_input(&self, name: FileName, piece: &Piece) -> Result<NamedTempFile, Failure> {
-        let copy = NamedTempFile::new_in(self.folder.path())?;
-        let from = self.coordinators.current();
-        match fetch(&*from, name, (piece.start, piece.end), copy.as_file()) {
-            Ok(()) => Ok(copy),
-            Err(FetchError::Here(error)) => Err(error.into()),
+    /// Makes `piece` readable on this machine. If its file is missing here or differs from the
+    /// coordinator's, the piece is fetched into a temporary file.
+    fn local_piece(
+        &self,
+        name: FileName,
+        piece: &Piece,
+        stamp: FileStamp,
+    ) -> Result<LocalPiece, Failure> {
+        if FileStamp::of(&piece.path) == Some(stamp) {
+            return Ok(LocalPiece { piece: piece.clone(), _copy: None });
+        }
+
+        let (file, path) = NamedTempFile::new_in(self.folder.path())?.into_parts();
+        let range = FileRange { file: name, start: piece.start, end: piece.end };
+        match self.fetcher.fetch(self.coordinators.leader(), range, &file) {
+            Ok(()) => {
+                let piece = Piece { path: path.to_path_buf(), ..piece.clone() };
+                Ok(LocalPiece { piece, _copy: Some(path) })
+            }
+            Err(FetchError::Local(error)) => Err(error.into()),
             Err(FetchError::Missing) => {
                 Err(Failure(format!("{} cannot be read at the coordinator", piece.path.display())))
             }
         }
     }
 
-    fn combine(&self, file: Unnamed, name: FileName) -> Result<Unnamed, Failure> {
-        let records = file.read_back()?;
-        let mut out = RunWriter::new(self.folder.begin(name)?)?;
-        let records = merge(vec![records])?;
-        self.program.combine(records, &mut |key, value| out.add(key, value))?;
-        Ok(out.finish()?)
+    /// Replaces a sorted run by the shorter one that the program's combiner makes of it.
+    fn combine(&self, run: PartialFile, name: FileName) -> Result<PartialFile, Failure> {
+        let records = merge(vec![run.read_back()?])?;
+        let mut combined = RunWriter::new(self.folder.create(name)?)?;
+        self.program.combine(records, &mut |key, value| combined.add(key, value))?;
+        Ok(combined.finish()?)
     }
 
-    /// A run in the job's intermediate format.
-    fn encode(&self, run: Unnamed, name: FileName) -> io::Result<Unnamed> {
+    /// Converts a run to the job's intermediate format.
+    fn encode(&self, run: PartialFile, name: FileName) -> io::Result<PartialFile> {
         if self.intermediate == Intermediate::Binary {
             return Ok(run);
         }
         let run = run.read_back()?;
-        let mut lines = self.folder.begin(name)?;
+        let mut lines = self.folder.create(name)?;
         json_lines::from_run(run, &mut lines)?;
+
         // JSON lines have no end mark, so a reader would not notice that a power cut shortened them.
         lines.file.sync_all()?;
         Ok(lines)
     }
 
-    /// The run in an intermediate file.
-    fn decode(&self, file: File) -> Result<File, Stopped> {
+    /// Converts a file in the job's intermediate format to a run.
+    fn decode(&self, file: File) -> io::Result<File> {
         if self.intermediate == Intermediate::Binary {
             return Ok(file);
         }
@@ -143,71 +160,84 @@ impl Tasks {
         Ok(run)
     }
 
+    /// Merges this task's file of every map task, reduces the records, and publishes the output.
     fn reduce(
         &self,
-        (reduce, attempt): (u32, u32),
-        is_last_try: bool,
-        sources: &[Source],
-    ) -> Result<(), Stopped> {
-        let mut files = Vec::new();
-        for some in sources.chunks(MERGED_MAX) {
-            let opened = some.iter().map(|source| self.decode(self.open(source, reduce)?));
-            let opened = opened.collect::<Result<Vec<_>, _>>()?;
-            if sources.len() <= MERGED_MAX {
-                files = opened;
-            } else {
-                files.push(self.merge_to_file(opened)?);
+        reduce: u32,
+        assignment: &Assignment,
+        map_outputs: &[MapOutput],
+    ) -> Result<(), AttemptError> {
+        let &Assignment { attempt, is_last_try, .. } = assignment;
+
+        let mut runs = Vec::new();
+        if map_outputs.len() <= MERGE_FAN_IN {
+            runs = self.open_runs(map_outputs, reduce)?;
+        } else {
+            for group in map_outputs.chunks(MERGE_FAN_IN) {
+                runs.push(self.merge_to_file(self.open_runs(group, reduce)?)?);
             }
         }
-        let records = merge(files)?;
-        let mut out = BufWriter::new(self.folder.begin(FileName::Output { reduce, attempt })?);
-        self.program.reduce(records, is_last_try, &mut out)?;
-        out.flush()?;
-        let out = out.into_inner().map_err(io::IntoInnerError::into_error)?;
-        // The input is needed no more once the job is done.
-        out.file.sync_all()?;
-        out.publish()?;
-        Ok(())
+
+        let mut output = BufWriter::new(self.folder.create(FileName::Output { reduce, attempt })?);
+        self.program.reduce(merge(runs)?, is_last_try, &mut output)?;
+        let output = output.into_inner().map_err(io::IntoInnerError::into_error)?;
+
+        // The output must be durable, because the user may delete the input once the job is done.
+        output.file.sync_all()?;
+        Ok(output.publish()?)
     }
 
-    /// Makes one run of several, so that few files are open at once.
-    fn merge_to_file(&self, files: Vec<File>) -> io::Result<File> {
+    /// Merges several runs into one temporary file, so that few files are open at a time.
+    fn merge_to_file(&self, runs: Vec<File>) -> io::Result<File> {
         let mut merged = RunWriter::new(tempfile::tempfile_in(self.folder.path())?)?;
-        let mut records = merge(files)?;
+        let mut records = merge(runs)?;
         while let Some((key, value)) = records.next()? {
             merged.add(key, value)?;
         }
+
         let mut merged = merged.finish()?;
         merged.rewind()?;
         Ok(merged)
     }
 
-    /// What an attempt at a map task wrote for `reduce`.
-    fn open(&self, source: &Source, reduce: u32) -> Result<File, Stopped> {
-        let &Source { map, attempt, process, .. } = source;
+    /// Opens the runs that these map tasks wrote for task `reduce`.
+    fn open_runs(&self, outputs: &[MapOutput], reduce: u32) -> Result<Vec<File>, AttemptError> {
+        outputs.iter().map(|output| Ok(self.decode(self.open(output, reduce)?)?)).collect()
+    }
+
+    /// Opens the file that one map task wrote for task `reduce`, and fetches it if necessary.
+    fn open(&self, output: &MapOutput, reduce: u32) -> Result<File, AttemptError> {
+        let &MapOutput { map, attempt, process, .. } = output;
         let name = FileName::Intermediate { map, attempt, reduce };
-        let from: Arc<dyn End> = match &source.address {
-            Some(address) if process != self.process => self.links.to(address)?,
-            None if !self.is_job_folder => self.coordinators.current(),
+
+        let origin = match &output.address {
+            Some(address) if process != self.process => Origin::Remote(address),
+            None if !self.is_job_folder => self.coordinators.leader(),
             _ => {
                 return File::open(self.folder.file(name)).map_err(|error| match error.kind() {
-                    ErrorKind::NotFound => Stopped::Missed(process),
+                    ErrorKind::NotFound => AttemptError::FetchFailed(process),
                     _ => error.into(),
                 });
             }
         };
-        let mut copy = tempfile::tempfile_in(self.folder.path())?;
-        match fetch(&*from, name, (0, None), &copy) {
-            Ok(()) => {
-                copy.rewind()?;
-                Ok(copy)
-            }
-            Err(FetchError::Here(error)) => Err(error.into()),
-            Err(FetchError::Missing) => Err(Stopped::Missed(process)),
+
+        // Fetching writes at offsets, so the copy's position stays at its start.
+        let copy = tempfile::tempfile_in(self.folder.path())?;
+        match self.fetcher.fetch(origin, FileRange::whole(name), &copy) {
+            Ok(()) => Ok(copy),
+            Err(FetchError::Local(error)) => Err(error.into()),
+            Err(FetchError::Missing) => Err(AttemptError::FetchFailed(process)),
         }
     }
 }
 
-fn merge(files: Vec<File>) -> io::Result<Records> {
-    Merge::new(files.into_iter().map(|file| RunReader::new(BufReader::new(file))).collect())
+/// A piece of the input whose path can be read on this machine.
+struct LocalPiece {
+    piece: Piece,
+    /// The temporary file, if the piece was fetched. Dropping this removes the file.
+    _copy: Option<TempPath>,
+}
+
+fn merge(runs: Vec<File>) -> io::Result<Records> {
+    Merge::new(runs.into_iter().map(|run| RunReader::new(BufReader::new(run))).collect())
 }

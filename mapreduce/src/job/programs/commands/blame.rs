@@ -1,41 +1,49 @@
-//! Finds the line of the input at which a command fails.
+//! Finds the input line at which a command fails, by running it on prefixes of its input.
 
 use std::time::{Duration, Instant};
 
-/// The search ends after this time.
+/// The search gives up after this time.
 const SEARCH_MAX: Duration = Duration::from_secs(20);
 
-/// What a failure is due to.
+/// The search gives up when the command succeeds on this many lines: more than any input has.
+const LINES_MAX: u64 = 1 << 40;
+
+/// The cause of a command's failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Blame {
-    /// It did not happen again, or the search took too long.
+    /// The failure did not happen again, or the search took too long.
     Unknown,
-    /// The command fails without input, too.
+    /// The command also fails on empty input.
     NoInput,
-    /// The shortest beginning of the input that makes it fail ends with this line, counted from 1.
+    /// The shortest prefix on which the command fails ends with this line, counted from 1.
     Line(u64),
 }
 
-/// Searches with `fails`, which tells whether the command fails at so many lines of its input.
-pub(super) fn first_failing_line(mut fails: impl FnMut(u64) -> bool) -> Blame {
-    let began = Instant::now();
-    if fails(0) {
+/// Searches for the cause. `fails_on(count)` runs the command on the first `count` lines.
+pub(super) fn first_failing_line(mut fails_on: impl FnMut(u64) -> bool) -> Blame {
+    let deadline = Instant::now() + SEARCH_MAX;
+    if fails_on(0) {
         return Blame::NoInput;
     }
-    // It succeeds at `good` lines and fails at `bad`.
-    let (mut good, mut bad) = (0, 1);
-    while !fails(bad) {
-        if began.elapsed() > SEARCH_MAX || bad >= 1 << 40 {
+
+    // Double the prefix until the command fails on it.
+    let mut good = 0;
+    let mut bad = 1;
+    while !fails_on(bad) {
+        if Instant::now() > deadline || bad >= LINES_MAX {
             return Blame::Unknown;
         }
-        (good, bad) = (bad, bad * 2);
+        good = bad;
+        bad *= 2;
     }
+
+    // Bisect: the command succeeds on `good` lines, and fails on `bad` lines.
     while good + 1 < bad {
-        if began.elapsed() > SEARCH_MAX {
+        if Instant::now() > deadline {
             return Blame::Unknown;
         }
-        let middle = good + (bad - good) / 2;
-        if fails(middle) { bad = middle } else { good = middle }
+        let middle = u64::midpoint(good, bad);
+        if fails_on(middle) { bad = middle } else { good = middle }
     }
     Blame::Line(bad)
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 mod blame;
 mod process_groups;
-use super::{Failure, Mapped, Part, Program, Records, TakeRecord};
+use super::program::{Failure, Mapped, Part, Program, Records, TakeRecord};
 use blame::{Blame, first_failing_line};
 use process_groups::Running;
 

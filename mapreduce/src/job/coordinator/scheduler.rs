@@ -1,0 +1,321 @@
+//! The coordinator's thread: it writes the workers' reports to the log, and hands out the tasks
+//! that the rules choose.
+//!
+//! All events that arrive while one entry is being committed share the next entry. A worker for
+//! which there is no task is parked: it gets its reply as soon as a task can start.
+
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use crossbeam_channel::{Receiver, Sender};
+use oarlock_raft::{Replicated, SubmitError};
+use oarlock_rpc::ReplySlot;
+
+use super::collect::Collector;
+use super::workers::{OpenRequest, Workers};
+use crate::job::message::{
+    Assignment, AttemptResult, Inputs, MapOutput, Report, TaskInput, TaskReply, TaskRequest,
+};
+use crate::job::rules::{Event, Job, Millis, Order, Plan, Task, TaskId};
+use crate::job::state::{Command, JobState};
+
+/// The time after which an entry is submitted again. A leader refuses entries while it
+/// bootstraps its cluster.
+const RETRY_AFTER: Duration = Duration::from_millis(10);
+
+/// A message to the scheduler's thread.
+pub(super) enum Notice {
+    /// A worker asks for a task.
+    Request(TaskRequest, ReplySlot),
+    /// The connection of this process has ended.
+    Disconnected(u64),
+    /// This coordinator has become the leader, or has ceased to be.
+    Leads(bool),
+    /// The collector has finished, with this event as its result.
+    Collected(Event),
+    /// Another coordinator wants a reply once this one knows that the job has ended.
+    AwaitEnd(ReplySlot),
+    /// The program is about to exit. The sender is dropped once the workers know of the job's end.
+    Dismiss(Sender<()>),
+}
+
+/// The parts of a scheduler that never change.
+pub(super) struct Setup {
+    pub(super) node_id: u64,
+    pub(super) has_peers: bool,
+    pub(super) replicated: Replicated<JobState>,
+    pub(super) state: JobState,
+    /// Submitted if the log holds no job yet.
+    pub(super) plan: Plan,
+    pub(super) inputs: Arc<Inputs>,
+    pub(super) collector: Arc<Collector>,
+    /// The scheduler's own channel, for the collector's result.
+    pub(super) notices: Sender<Notice>,
+}
+
+pub(super) struct Scheduler {
+    setup: Setup,
+    workers: Workers,
+    is_leader: bool,
+    is_collecting: bool,
+    /// When to try again, if the log has refused the last entry.
+    retry_at: Option<Instant>,
+    /// Whether the user has been warned that the log refuses entries.
+    has_warned: bool,
+    /// The open [`Notice::AwaitEnd`] calls of other coordinators.
+    awaiting_end: Vec<ReplySlot>,
+}
+
+/// The events of the next log entry.
+#[derive(Default)]
+struct Batch {
+    events: Vec<Event>,
+    /// The requests that the entry answers, each with the index of its [`Event::Asks`].
+    requests: Vec<(usize, OpenRequest)>,
+}
+
+impl Batch {
+    fn add_request(&mut self, request: OpenRequest) {
+        let index = self.events.len();
+        self.events.push(Event::Asks(request.worker));
+        self.requests.push((index, request));
+    }
+
+    fn into_requests(self) -> Vec<OpenRequest> {
+        self.requests.into_iter().map(|(_, request)| request).collect()
+    }
+}
+
+impl Scheduler {
+    pub(super) fn new(setup: Setup) -> Self {
+        Self {
+            setup,
+            workers: Workers::default(),
+            is_leader: false,
+            is_collecting: false,
+            retry_at: None,
+            has_warned: false,
+            awaiting_end: Vec::new(),
+        }
+    }
+
+    /// The body of the thread. It returns when the log has stopped.
+    pub(super) fn run(mut self, notices: &Receiver<Notice>) {
+        if !self.setup.has_peers {
+            // A lone coordinator is about to elect itself. Requests wait in the channel until then.
+            self.is_leader = self.setup.replicated.leadership().next().flatten().is_some();
+        }
+
+        loop {
+            if let Some(reason) = self.setup.replicated.raft().stopped() {
+                return self.setup.state.stop(reason.to_string());
+            }
+
+            let first = match self.next_deadline() {
+                Some(deadline) => notices.recv_deadline(deadline).ok(),
+                None => notices.recv().ok(),
+            };
+            let mut batch = Batch::default();
+            for notice in first.into_iter().chain(notices.try_iter()) {
+                self.receive(notice, &mut batch);
+            }
+            self.schedule(batch);
+
+            let state = &self.setup.state;
+            self.workers.expire(Instant::now(), |worker| state.holds(|job| job.is_busy(worker)));
+        }
+    }
+
+    /// The time at which the thread must wake even if no notice arrives.
+    fn next_deadline(&self) -> Option<Instant> {
+        let now = Instant::now();
+        let could_start_backup = self.is_leader && self.workers.has_parked();
+        let backup_due = self.setup.state.look(|job| job.and_then(Job::next_due));
+        let backup_due = backup_due
+            .filter(|_| could_start_backup)
+            .map(|due| now + Duration::from_millis(due.saturating_sub(wall_clock())));
+
+        [backup_due, self.workers.next_expiry(now), self.retry_at].into_iter().flatten().min()
+    }
+
+    fn receive(&mut self, notice: Notice, batch: &mut Batch) {
+        match notice {
+            Notice::Request(request, reply) => self.receive_request(request, reply, batch),
+            Notice::Disconnected(process) => self.workers.disconnect(process),
+            Notice::Leads(is_leader) => self.is_leader = is_leader,
+            Notice::Collected(event) => {
+                self.is_collecting = false;
+                batch.events.push(event);
+            }
+            Notice::AwaitEnd(reply) => self.awaiting_end.push(reply),
+            Notice::Dismiss(done) => self.workers.begin_dismissal(done),
+        }
+    }
+
+    fn receive_request(&mut self, request: TaskRequest, reply: ReplySlot, batch: &mut Batch) {
+        let TaskRequest { worker, name, address, report } = request;
+        let request = self.workers.open_request(worker, reply);
+        let state = &self.setup.state;
+
+        let has_joined = state.holds(|job| {
+            job.processes().get(&worker.process).is_some_and(|known| known.address == address)
+        });
+        let joins_in_batch = batch.events.iter().any(
+            |event| matches!(event, Event::Joined { process, .. } if *process == worker.process),
+        );
+        if !has_joined && !joins_in_batch {
+            batch.events.push(Event::Joined { process: worker.process, name, address });
+        }
+
+        if let Some(Report { task, attempt, result }) = report {
+            batch.events.push(match result {
+                AttemptResult::Done => Event::Done(worker, task, attempt),
+                AttemptResult::Failed(reason) => Event::Failed(worker, task, attempt, reason),
+                AttemptResult::FetchFailed(from) => Event::Missed(worker, task, attempt, from),
+            });
+            batch.add_request(request);
+        } else if state.holds(|job| job.is_busy(worker)) {
+            // The worker never received its assignment. The rules will repeat it.
+            batch.add_request(request);
+        } else {
+            self.workers.park(request);
+        }
+    }
+
+    /// Commits the batch and replies to its workers. Then does the same for parked workers, as
+    /// long as there are tasks for them.
+    fn schedule(&mut self, mut batch: Batch) {
+        self.retry_at = None;
+        if self.announce_end(&mut batch) {
+            return;
+        }
+        if !self.is_leader {
+            return self.defer_to_leader(batch);
+        }
+        let state = self.setup.state.clone();
+        if !state.has_begun() && self.submit(&Command::Begin(self.setup.plan.clone())).is_none() {
+            return;
+        }
+
+        for process in self.workers.disconnected() {
+            if state.holds(|job| job.is_connected(process)) {
+                batch.events.push(Event::Gone(process));
+            }
+        }
+
+        while !self.announce_end(&mut batch) {
+            let now = wall_clock();
+            let startable = state.look(|job| job.map_or(0, |job| job.startable(now)));
+            for request in self.workers.unpark(startable) {
+                batch.add_request(request);
+            }
+            if batch.events.is_empty() {
+                return self.start_collector();
+            }
+
+            let Batch { events, requests } = std::mem::take(&mut batch);
+            // If the log refuses the entry, the workers get no reply and repeat their reports.
+            let Some(orders) = self.submit(&Command::Step { now, events }) else { return };
+            for (index, request) in requests {
+                self.pass_on(orders[index].clone(), request);
+            }
+        }
+    }
+
+    /// If the job has ended, says so to every caller that waits, and returns true. This takes no
+    /// log entry: the end is final, and the other coordinators may have exited already.
+    fn announce_end(&mut self, batch: &mut Batch) -> bool {
+        let Some(end) = self.setup.state.look(|job| job.and_then(Job::end).cloned()) else {
+            return false;
+        };
+        self.workers.reply_to_all(std::mem::take(batch).into_requests(), &TaskReply::Leave(end));
+        for coordinator in self.awaiting_end.drain(..) {
+            coordinator.reply(Vec::new());
+        }
+        true
+    }
+
+    /// Sends the workers on to the coordinator that leads, if one is known.
+    fn defer_to_leader(&mut self, batch: Batch) {
+        let (_, leader) = self.setup.replicated.leader();
+        let leader = leader.map(|leader| leader.0).filter(|&id| id != self.setup.node_id);
+        self.workers.redirect(batch.into_requests(), leader);
+    }
+
+    /// Commits an entry, and returns the orders that applying it has produced.
+    fn submit(&mut self, command: &Command) -> Option<Vec<Order>> {
+        let error = match self.setup.replicated.submit(command) {
+            Ok(orders) => return Some(orders),
+            Err(error) => error,
+        };
+        self.retry_at = Some(Instant::now() + RETRY_AFTER);
+
+        let is_routine =
+            matches!(error, SubmitError::NotLeader { .. } | SubmitError::Stopped { .. });
+        if !is_routine && !self.has_warned {
+            self.has_warned = true;
+            log::warn!(target: "JOB", "the job waits: its log took no entry: {error}");
+        }
+        None
+    }
+
+    /// Sends an order of the rules to the worker that it is for.
+    fn pass_on(&mut self, order: Order, request: OpenRequest) {
+        let reply = match order {
+            Order::Do(task, attempt) => TaskReply::Work(self.assignment(task, attempt)),
+            Order::Leave(end) => TaskReply::Leave(end),
+            Order::Wait => return self.workers.park(request),
+        };
+        self.workers.reply(request, &reply);
+    }
+
+    fn assignment(&self, task: TaskId, attempt: u32) -> Assignment {
+        let inputs = &self.setup.inputs;
+        self.setup.state.look(|job| {
+            let job = job.expect("a job that gives orders has begun");
+            let input = match task {
+                TaskId::Map(map) => {
+                    let split = inputs.splits[map as usize].clone();
+                    TaskInput::Split(split, inputs.stamps[map as usize].clone())
+                }
+                TaskId::Reduce(_) => TaskInput::MapOutputs(map_outputs(job)),
+            };
+            Assignment { task, attempt, is_last_try: job.is_last_try(task), input }
+        })
+    }
+
+    /// Starts a thread that collects the output, once all tasks are done.
+    fn start_collector(&mut self) {
+        if self.is_collecting {
+            return;
+        }
+        let finished = self.setup.state.look(|job| job.filter(|job| job.is_worked_off()).cloned());
+        let Some(job) = finished else { return };
+
+        let collector = Arc::clone(&self.setup.collector);
+        let notices = self.setup.notices.clone();
+        let collect = move || drop(notices.send(Notice::Collected(collector.run(&job))));
+        // The thread ends by itself, so it is never joined.
+        match thread::Builder::new().name("job-collector".to_owned()).spawn(collect) {
+            Ok(_) => self.is_collecting = true,
+            Err(error) => log::warn!(target: "JOB", "no thread to collect the output: {error}"),
+        }
+    }
+}
+
+/// Where the files of each finished map task are.
+fn map_outputs(job: &Job) -> Vec<MapOutput> {
+    let output = |(map, task): (u32, &Task)| {
+        let (attempt, process) = task.winner()?;
+        let address = job.address_of(process).map(str::to_owned);
+        Some(MapOutput { map, attempt, process, address })
+    };
+    (0..).zip(job.maps()).filter_map(output).collect()
+}
+
+/// The time in the unit of the rules.
+fn wall_clock() -> Millis {
+    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    since_1970.as_millis() as Millis
+}

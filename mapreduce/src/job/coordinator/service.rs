@@ -1,0 +1,44 @@
+//! The `Job.…` methods of a coordinator. They pass the requests on to the scheduler's thread.
+
+use crossbeam_channel::Sender;
+use oarlock_rpc::{ReplySlot, Service, UnknownMethod, codec};
+
+use super::scheduler::Notice;
+use crate::job::message::{AWAIT_END, DESCRIBE, NEXT};
+
+pub(super) struct JobService {
+    pub(super) scheduler: Sender<Notice>,
+    /// The job's description, encoded.
+    pub(super) description: Vec<u8>,
+}
+
+impl JobService {
+    fn notify(&self, notice: Notice) {
+        // Once the scheduler has ended the notice is dropped, and its caller gets no reply.
+        let _ = self.scheduler.send(notice);
+    }
+}
+
+impl Service for JobService {
+    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+        if method == DESCRIBE.name {
+            reply.reply(self.description.clone());
+        } else if method == NEXT.name {
+            match codec::decode(args) {
+                Ok(request) => self.notify(Notice::Request(request, reply)),
+                Err(error) => {
+                    log::warn!(target: "JOB", "a worker's request cannot be read: {error}");
+                }
+            }
+        } else if method == AWAIT_END.name {
+            self.notify(Notice::AwaitEnd(reply));
+        } else {
+            return Err(UnknownMethod(method.to_owned()));
+        }
+        Ok(())
+    }
+
+    fn hung_up(&self, process: u64) {
+        self.notify(Notice::Disconnected(process));
+    }
+}

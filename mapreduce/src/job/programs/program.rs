@@ -1,0 +1,93 @@
+//! [`Program`], the interface between a worker and the user's code, and the types that it uses.
+
+use std::fs::File;
+use std::io::{self, BufReader, Write};
+use std::path::Path;
+
+use crate::engine;
+use crate::engine::input::{Piece, Text};
+use crate::engine::runs::{Merge, RunReader, Sorter};
+
+/// The code that the tasks of a job run.
+pub trait Program: Send + Sync + 'static {
+    /// Turns a part of the input into records.
+    fn map(&self, part: &Part<'_>, out: &mut Mapped) -> Result<(), Failure>;
+
+    /// Whether the program has a combiner. Default: no.
+    fn combines(&self) -> bool {
+        false
+    }
+
+    /// Shrinks the sorted records that one map task has made for one reduce task. The result must
+    /// be sorted too.
+    fn combine(&self, records: Records, out: &mut TakeRecord<'_>) -> Result<(), Failure> {
+        let _ = (records, out);
+        Ok(())
+    }
+
+    /// Ends the running tasks, because the job has ended or was abandoned. Default: does nothing.
+    fn stop(&self) {}
+
+    /// Turns the records of a reduce task into its output. `is_last_try` is as in [`Part`].
+    fn reduce(
+        &self,
+        records: Records,
+        is_last_try: bool,
+        out: &mut dyn Write,
+    ) -> Result<(), Failure>;
+}
+
+/// Why a task has failed, in words for the user.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failure(pub String);
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Self(error.to_string())
+    }
+}
+
+impl From<engine::Error> for Failure {
+    fn from(error: engine::Error) -> Self {
+        Self(error.to_string())
+    }
+}
+
+/// A part of an input file, in whole lines.
+pub struct Part<'a> {
+    /// The file, as the user named it.
+    pub name: &'a Path,
+    /// Where the bytes are on this machine, which may be in a copy of the file.
+    pub piece: &'a Piece,
+    /// Whether the job fails if this attempt does. It is then worth some time to find the cause.
+    pub is_last_try: bool,
+}
+
+impl Part<'_> {
+    /// Opens the part's text, decompressed.
+    pub fn open(&self) -> Result<BufReader<Text>, Failure> {
+        Ok(self.piece.open()?)
+    }
+}
+
+/// The records of a reduce task, sorted by key and then by value.
+pub type Records = Merge<RunReader<BufReader<File>>>;
+
+/// A function that takes one record: a key and a value.
+pub type TakeRecord<'a> = dyn FnMut(&[u8], &[u8]) -> io::Result<()> + 'a;
+
+/// Collects the records that a map task makes.
+pub struct Mapped {
+    pub(in crate::job) sorter: Sorter,
+    /// The number of reduce tasks.
+    pub(in crate::job) partitions: u32,
+}
+
+impl Mapped {
+    /// Adds a record. It goes to the reduce task whose number is `hash` modulo the number of
+    /// reduce tasks.
+    pub fn add(&mut self, hash: u128, key: &[u8], value: &[u8]) -> io::Result<()> {
+        let partition = hash % u128::from(self.partitions);
+        self.sorter.add(partition as u32, key, value)
+    }
+}
