@@ -33,6 +33,8 @@ mod groups;
 mod load;
 #[path = "clusters/nodes.rs"]
 mod nodes;
+#[path = "clusters/reads.rs"]
+mod reads;
 #[path = "clusters/shapes.rs"]
 mod shapes;
 #[path = "clusters/skeleton.rs"]
@@ -56,6 +58,7 @@ type Part = (&'static str, fn(&Plan) -> String);
 
 const PARTS: &[Part] = &[
     ("puts", versus::puts_and_gets),
+    ("reads", reads::at_leader_and_follower),
     ("floors", floors::beside_a_skeleton),
     ("pings", shapes::pings_and_pipelines),
     ("latency", shapes::latency_at_half_the_peak),
