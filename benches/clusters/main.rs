@@ -10,45 +10,45 @@
 //! `target/`; `OARLOCK_BENCH_DIR` moves it to the disk that is to be measured. `stages` is there with the
 //! feature of that name (`--features stages`).
 
-#[path = "clusters/bare.rs"]
+#[path = "harness/bare_writer.rs"]
 mod bare;
-#[path = "clusters/distance.rs"]
+#[path = "parts/distance.rs"]
 mod distance;
-#[path = "document.rs"]
+#[path = "../document.rs"]
 mod document;
-#[path = "clusters/expiry.rs"]
+#[path = "parts/expiry.rs"]
 mod expiry;
-#[path = "clusters/failover.rs"]
+#[path = "parts/failover.rs"]
 mod failover;
-#[path = "storage/floor.rs"]
+#[path = "../storage/baseline.rs"]
 mod floor;
-#[path = "clusters/floors.rs"]
+#[path = "parts/versus_null.rs"]
 mod floors;
 #[cfg(feature = "stages")]
-#[path = "clusters/ground.rs"]
+#[path = "harness/baseline.rs"]
 mod ground;
-#[path = "clusters/groups.rs"]
+#[path = "parts/groups.rs"]
 mod groups;
-#[path = "clusters/load.rs"]
+#[path = "harness/load.rs"]
 mod load;
-#[path = "clusters/nodes.rs"]
+#[path = "harness/nodes.rs"]
 mod nodes;
-#[path = "clusters/reads.rs"]
+#[path = "parts/reads.rs"]
 mod reads;
-#[path = "clusters/shapes.rs"]
+#[path = "parts/shapes.rs"]
 mod shapes;
-#[path = "clusters/skeleton.rs"]
+#[path = "harness/null_server.rs"]
 mod skeleton;
 #[cfg(feature = "stages")]
-#[path = "clusters/stages.rs"]
+#[path = "parts/stages.rs"]
 mod stages;
-#[path = "clusters/state.rs"]
+#[path = "parts/state.rs"]
 mod state;
-#[path = "clusters/turns.rs"]
+#[path = "parts/large_state.rs"]
 mod turns;
-#[path = "clusters/versus.rs"]
+#[path = "parts/versus.rs"]
 mod versus;
-#[path = "clusters/way.rs"]
+#[path = "harness/delay_proxy.rs"]
 mod way;
 
 use std::path::PathBuf;

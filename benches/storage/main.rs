@@ -13,19 +13,15 @@
     reason = "no figure has more than four digits worth reading"
 )]
 
-#[path = "storage/append.rs"]
 mod append;
-#[path = "document.rs"]
+#[path = "../document.rs"]
 mod document;
-#[path = "storage/floor.rs"]
+#[path = "baseline.rs"]
 mod floor;
-#[path = "storage/group.rs"]
+#[path = "group_commit.rs"]
 mod group;
-#[path = "storage/open.rs"]
 mod open;
-#[path = "storage/rotation.rs"]
 mod rotation;
-#[path = "storage/snapshot.rs"]
 mod snapshot;
 
 use std::path::PathBuf;
