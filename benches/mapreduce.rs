@@ -14,21 +14,23 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
+use document::median;
 use fastrand::Rng;
 
-/// One kind of input, and what is counted in it.
+/// One kind of input, and how `oarlock mr count` and the other program count it.
 struct Case {
     what: &'static str,
     megabytes: u32,
-    /// Makes one line of the input.
+    /// Generates one line of the input.
     line: fn(&mut Words) -> String,
     flags: &'static str,
     threads: &'static [u32],
     rounds: usize,
-    peer: Peer,
+    rival: Rival,
 }
 
-enum Peer {
+/// The program that Oarlock is compared with.
+enum Rival {
     /// The query that selects the keys, as `key`.
     ClickHouse(&'static str),
     Sort,
@@ -42,7 +44,7 @@ const CASES: [Case; 3] = [
         flags: "",
         threads: &[1, 2],
         rounds: 5,
-        peer: Peer::ClickHouse(
+        rival: Rival::ClickHouse(
             "SELECT arrayJoin(splitByNonAlpha(line)) key FROM file('input', LineAsString)",
         ),
     },
@@ -50,13 +52,14 @@ const CASES: [Case; 3] = [
         what: "a column of CSV",
         megabytes: 200,
         line: |words| {
-            let (id, bytes) = (words.random.u64(..), words.random.u16(..));
+            let id = words.random.u64(..);
+            let bytes = words.random.u16(..);
             format!("{id},/{},{bytes},\"GET, cached\"", words.pick())
         },
         flags: "--csv 2",
         threads: &[1, 2],
         rounds: 5,
-        peer: Peer::ClickHouse(
+        rival: Rival::ClickHouse(
             "SELECT key FROM file('input', CSV, 'a String, key String, b String, c String')",
         ),
     },
@@ -67,7 +70,7 @@ const CASES: [Case; 3] = [
         flags: "--lines --memory 256M --temporary .",
         threads: &[2],
         rounds: 1,
-        peer: Peer::Sort,
+        rival: Rival::Sort,
     },
 ];
 
@@ -95,8 +98,8 @@ impl Words {
     }
 }
 
-impl Peer {
-    /// Its name, if it is installed.
+impl Rival {
+    /// The program's name, or `None` if it is not installed.
     fn name(&self) -> Option<&'static str> {
         match self {
             Self::ClickHouse(_) => {
@@ -107,7 +110,7 @@ impl Peer {
         }
     }
 
-    /// Does the same job, compares the output with ours, and returns the seconds.
+    /// Runs the same job, checks that the output equals Oarlock's, and returns the seconds.
     fn run(&self, dir: &Path, threads: u32) -> f64 {
         let Self::ClickHouse(keys) = self else {
             let sort = format!("LC_ALL=C sort -S 256M --parallel {threads} -T . -o theirs input");
@@ -115,6 +118,7 @@ impl Peer {
             shell(dir, "cut -f1 ours | cmp - theirs");
             return seconds;
         };
+
         let query = format!(
             "SELECT key, count() FROM ({keys}) GROUP BY key ORDER BY key \
              INTO OUTFILE 'theirs' TRUNCATE FORMAT TSV SETTINGS max_threads = {threads}"
@@ -122,11 +126,11 @@ impl Peer {
         let timed = "import chdb, sys, timeit; print(timeit.timeit(lambda: chdb.query(sys.argv[1]), number=1))";
         let (_, printed) =
             shell(dir, &format!("python3 -c '{timed}' \"{query}\" && cmp ours theirs"));
-        printed.trim().parse().expect("it prints the seconds")
+        printed.trim().parse().expect("Python prints the seconds")
     }
 }
 
-/// Runs a command that must succeed. Returns the seconds, and what it printed.
+/// Runs a command that must succeed. Returns its seconds and its standard output.
 fn shell(dir: &Path, script: &str) -> (f64, String) {
     let mut command = Command::new("sh");
     command.args(["-c", script]).current_dir(dir).env("OARLOCK", env!("CARGO_BIN_EXE_oarlock"));
@@ -138,7 +142,8 @@ fn shell(dir: &Path, script: &str) -> (f64, String) {
 
 fn write_input(dir: &Path, case: &Case, bytes: usize) -> std::io::Result<()> {
     let mut file = BufWriter::new(File::create(dir.join("input"))?);
-    let (mut words, mut written) = (Words::new(), 0);
+    let mut words = Words::new();
+    let mut written = 0;
     while written < bytes {
         let line = (case.line)(&mut words);
         writeln!(file, "{line}")?;
@@ -147,33 +152,34 @@ fn write_input(dir: &Path, case: &Case, bytes: usize) -> std::io::Result<()> {
     file.into_inner()?.sync_all()
 }
 
-fn median(mut values: Vec<f64>) -> f64 {
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
-}
-
 fn main() {
     let has = |flag: &str| std::env::args().any(|word| word == flag);
     let parent =
         std::env::var_os("OARLOCK_BENCH_DIR").unwrap_or(env!("CARGO_TARGET_TMPDIR").into());
     let folder = tempfile::tempdir_in(parent).expect("a folder for data");
     let dir = folder.path();
+
     let mut table = document::machine();
-    table += "\n\n| counted | MB | threads | rounds | Oarlock | beside it | times |\n|---|---|---|---|---|---|---|\n";
+    table += "\n\n| counted | MB | threads | rounds | Oarlock, s | the other, s | speed-up |\n|---|---|---|---|---|---|---|\n";
     for case in &CASES {
-        let Case { what, flags, peer, .. } = case;
+        let Case { what, flags, rival, .. } = case;
         eprintln!("{what}");
-        let (unit, rounds) = if has("--test") { (1000, 1) } else { (1_000_000, case.rounds) };
+        let unit = if has("--test") { 1000 } else { 1_000_000 };
+        let rounds = if has("--test") { 1 } else { case.rounds };
         write_input(dir, case, case.megabytes as usize * unit).expect("the disk has room");
-        let name = peer.name();
+
+        let name = rival.name();
         for &threads in case.threads {
             let count = format!("\"$OARLOCK\" mr count {flags} --threads {threads} input > ours");
-            let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+            let mut ours = Vec::new();
+            let mut theirs = Vec::new();
             for _ in 0..rounds {
                 ours.push(shell(dir, &count).0);
-                theirs.extend(name.map(|_| peer.run(dir, threads)));
+                theirs.extend(name.map(|_| rival.run(dir, threads)));
             }
-            let (ours, megabytes) = (median(ours), document::grouped(case.megabytes.into()));
+
+            let ours = median(ours);
+            let megabytes = document::grouped(case.megabytes.into());
             let beside = name.map_or("|".to_owned(), |name| {
                 let theirs = median(theirs);
                 format!("{name} {theirs:.2} | {:.1}", theirs / ours)
@@ -184,6 +190,7 @@ fn main() {
             );
         }
     }
+
     println!("{table}");
     if has("--write") {
         document::write("mapreduce", &table);

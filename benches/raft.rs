@@ -1,6 +1,6 @@
-//! One write, from `submit` to its answer, and one read, through three peers in one process: on memory and on
-//! disk, over the simulated network without faults, so that what is measured is ours. Further what a
-//! call over that network takes by itself, and how several groups in one process share the machine.
+//! Criterion benchmarks of the library, with three peers in one process: writes with logs in memory
+//! and on disk, reads, a bare call over the simulated network, and several groups side by side.
+//! The network has no faults and no delays, so the figures are those of Oarlock's own code.
 //!
 //! `cargo bench --bench raft`
 
@@ -15,10 +15,10 @@ use oarlock::storage::{DiskOptions, DiskPersister, MemoryPersister, Persister};
 use oarlock::{EntryId, PeerId, Replicated, ReplicatedOptions, RestoreError, StateMachine, Wire};
 use oarlock_labrpc::Network;
 
-/// What a small value of a key-value store looks like.
+/// The size of a small value in a key-value store.
 const COMMAND_BYTES: usize = 256;
 const CALLERS: [u64; 3] = [1, 16, 64];
-/// How many groups of three peers share the process, and how many callers each of them has.
+/// The numbers of groups that share the process.
 const GROUPS: [usize; 3] = [1, 2, 4];
 const CALLERS_OF_A_GROUP: u64 = 16;
 
@@ -26,7 +26,7 @@ const CALLERS_OF_A_GROUP: u64 = 16;
 struct Put(Vec<u8>);
 impl Wire for Put {}
 
-/// Keeps the last command only: the bench is about what is before it.
+/// A state machine that keeps only the last command, so that applying costs almost nothing.
 #[derive(Default)]
 struct Last(Vec<u8>);
 
@@ -55,7 +55,7 @@ enum Medium {
     Disk,
 }
 
-/// Three peers and whatever they stand on.
+/// Three peers with their network and their directories.
 struct Cluster {
     peers: Vec<Replicated<Last>>,
     _network: Network,
@@ -85,7 +85,8 @@ impl Cluster {
                 Medium::Disk => {
                     let dir = tempfile::tempdir().expect("a temporary directory");
                     let options = DiskOptions { cluster_id: Some(1), ..DiskOptions::new(id.0) };
-                    let persister = DiskPersister::open(dir.path(), options).expect("an empty one");
+                    let persister =
+                        DiskPersister::open(dir.path(), options).expect("a new directory opens");
                     dirs.push(dir);
                     Box::new(persister)
                 }
@@ -104,7 +105,7 @@ impl Cluster {
         let deadline = Instant::now() + Duration::from_secs(10);
         let (_, leader) = self.peers[0].wait_for_leader((0, None), deadline);
         let leader = &self.peers[leader.expect("a leader within 10 s").0 as usize - 1];
-        // A leader knows that it leads once it takes commands: a cluster on new disks is founded first.
+        // A new leader first bootstraps the cluster, and reports that it leads only after that.
         leader.wait_for_leader((0, None), deadline);
         leader
     }
@@ -164,7 +165,7 @@ fn reads(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// Answers with what it was asked.
+/// Replies with the bytes of the request.
 struct Echo;
 
 impl Service for Echo {
@@ -189,7 +190,7 @@ fn calls(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// Groups that know nothing of each other: whatever they share limits them together.
+/// Independent groups, which share only the processors, the allocator and the disk.
 fn groups(criterion: &mut Criterion) {
     for medium in [Medium::Memory, Medium::Disk] {
         let name = format!("groups/{medium:?}").to_lowercase();
@@ -199,7 +200,7 @@ fn groups(criterion: &mut Criterion) {
         for count in GROUPS {
             let clusters: Vec<Cluster> = (0..count).map(|_| Cluster::start(medium)).collect();
             let leaders: Vec<_> = clusters.iter().map(Cluster::leader).collect();
-            // Of each of them: the rate is that of all together.
+            // One iteration is one write in each group, so the rate is the sum over all groups.
             group.throughput(Throughput::Elements(count as u64));
             group.bench_function(BenchmarkId::from_parameter(count), |bencher| {
                 bencher.iter_custom(|writes| {

@@ -1,51 +1,41 @@
-//! Appending: batches of several sizes, from one writer and from four that share syncs.
+//! Appends of several sizes, by one writer and by four writers that share syncs.
 //!
-//! The floor begins anew at the end of its file, on blocks that it has; so the log lets go of its
-//! entries when it is as long, outside the clock, and may use their blocks again, as it does in use.
+//! The baseline starts over at the end of its file, on blocks that it already has. The log is
+//! compacted just as often, outside the timing, so that it can reuse its segments as it does in a node.
 
 use std::time::{Duration, Instant};
 
-use oarlock_storage::{Batch, DiskOptions, DiskPersister, Entry, EntryId, Persister, SnapshotMeta};
+use oarlock_storage::DiskOptions;
 
-use super::document::grouped;
-use super::floor::Floor;
-use super::group;
-use super::{Plan, directory, median};
+use crate::baseline::DiskBaseline;
+use crate::document::{grouped, median};
+use crate::group_commit;
+use crate::log::{KEPT_BYTES, Log};
+use crate::plan::{Plan, Round, directory, seconds};
 
-const BATCHES: [u64; 3] = [1, 16, 256];
-const VALUES: [usize; 2] = [256, 4096];
-/// How long one side goes on before it is the other's turn.
+const ENTRIES_A_BATCH: [u64; 3] = [1, 16, 256];
+const VALUE_BYTES: [usize; 2] = [256, 4096];
+/// The length of one turn of the baseline and one of the log together.
 const TURN: Duration = Duration::from_millis(20);
-/// How long a round takes, both sides together: many segments, so that none decides.
-pub(crate) const ROUND: Duration = Duration::from_secs(3);
-/// After so many bytes the floor begins anew, and the log is compacted.
-pub(crate) const KEPT_BYTES: u64 = 64 << 20;
-
-/// Seconds that each side took for the same work, in one round.
-#[derive(Default)]
-pub(crate) struct Round {
-    pub(crate) batches: u64,
-    pub(crate) floor: f64,
-    pub(crate) ours: f64,
-}
 
 pub(crate) fn run(plan: &Plan) -> String {
     let mut table = "\
-        | writers | entries a batch | value | raw floor | Oarlock | ratio | p50 |\n\
+        | writers | entries a batch | value | baseline | Oarlock | ratio | ratio of median batches |\n\
         |---|---|---|---|---|---|---|\n"
         .to_owned();
     for writers in [1, 4] {
-        for value in VALUES {
-            for entries in BATCHES {
+        for value in VALUE_BYTES {
+            for entries in ENTRIES_A_BATCH {
                 let rounds = if writers == 1 {
                     one_writer(plan, entries, value)
                 } else {
-                    group::run(plan, writers, entries, value)
+                    (group_commit::run(plan, writers, entries, value), None)
                 };
                 table += &line(writers, entries, value, rounds);
             }
         }
     }
+
     let amplification = amplification(plan);
     format!("{table}\nWrite amplification at 256 × 256 B: {amplification:.3}.\n")
 }
@@ -60,110 +50,58 @@ fn line(
         let rate = |round: &Round| (round.batches * entries) as f64 / seconds(round);
         grouped(median(rounds.iter().map(rate).collect()))
     };
-    let ratio = median(rounds.iter().map(|round| round.floor / round.ours).collect());
+    let ratio = median(rounds.iter().map(|round| round.baseline / round.ours).collect());
     let p50 = p50.map_or(String::new(), |p50| format!("{p50:.2}"));
-    let (floor, ours) = (rate(|round| round.floor), rate(|round| round.ours));
-    format!("| {writers} | {entries} | {value} B | {floor} | {ours} | {ratio:.2} | {p50} |\n")
+    let baseline = rate(|round| round.baseline);
+    let ours = rate(|round| round.ours);
+    format!("| {writers} | {entries} | {value} B | {baseline} | {ours} | {ratio:.2} | {p50} |\n")
 }
 
-/// A log that is appended to.
-pub(crate) struct Log {
-    persister: DiskPersister,
-    next_index: u64,
-    entry: Entry,
-    /// How many bytes of values it keeps.
-    kept_bytes: u64,
-}
-
-impl Log {
-    pub(crate) fn open(dir: &std::path::Path, options: DiskOptions, value: usize) -> Self {
-        let mut persister = DiskPersister::open(dir, options).expect("a new directory");
-        persister.load();
-        // No sector of zeros, no run that anything could shorten.
-        let data: Vec<u8> = (0..value).map(|at| (at * 31 % 251) as u8 + 1).collect();
-        let entry = Entry { id: EntryId::new(0, 1), tag: 0, data: data.into() };
-        Self { persister, next_index: 1, entry, kept_bytes: 0 }
-    }
-
-    /// A batch of `count` entries that share their data.
-    pub(crate) fn batch(&self, count: u64) -> Batch {
-        Batch { entries: vec![self.entry.clone(); count as usize], ..Batch::default() }
-    }
-
-    /// Gives the entries their places and makes them durable. The places are not the engine's work,
-    /// but cost next to nothing.
-    pub(crate) fn append(&mut self, batch: &mut Batch) {
-        for entry in &mut batch.entries {
-            entry.id.index = self.next_index;
-            self.next_index += 1;
-        }
-        self.persister.persist(batch).expect("a disk that works");
-        self.kept_bytes += (batch.entries.len() * self.entry.data.len()) as u64;
-    }
-
-    /// Lets go of all entries, if they are many: what stands for them is a small snapshot.
-    pub(crate) fn compact_if_due(&mut self) {
-        if self.kept_bytes < KEPT_BYTES {
-            return;
-        }
-        let last_included = EntryId::new(self.next_index - 1, self.entry.id.term);
-        let meta = SnapshotMeta { last_included, ..SnapshotMeta::default() };
-        let staged = self.persister.snapshot_stage().write_all(meta, &[7; 1024]);
-        let staged = staged.expect("room for a snapshot");
-        let saved = self.persister.save_state_and_snapshot(&Batch::default(), staged);
-        saved.expect("a disk that works");
-        self.kept_bytes = 0;
-    }
-}
-
-/// One writer that waits for each batch. Also the ratio of the median batches.
+/// Measures one writer that waits for each batch. Returns the rounds, and the baseline's median
+/// time for a batch divided by the log's.
 fn one_writer(plan: &Plan, entries: u64, value: usize) -> (Vec<Round>, Option<f64>) {
     let dir = directory();
-    let mut floor = Floor::new(dir.path(), KEPT_BYTES);
+    let mut baseline = DiskBaseline::new(dir.path(), KEPT_BYTES);
     let mut log = Log::open(&dir.path().join("log"), DiskOptions::new(1), value);
     let raw = vec![7; entries as usize * value];
     let mut batch = log.batch(entries);
-    let mut rounds = Vec::new();
-    let (mut floor_times, mut our_times) = (Vec::new(), Vec::new());
-    // As many as fit a turn; the first ones warm up.
+
+    // The warm-up also finds out how many batches fit into a turn.
     let warm_up = Instant::now();
-    let mut a_turn = 0;
+    let mut batches_a_turn = 0;
     while warm_up.elapsed() < TURN {
-        floor.append(&raw);
+        baseline.append(&raw);
         log.append(&mut batch);
-        a_turn += 1;
+        batches_a_turn += 1;
     }
-    for _ in 0..plan.rounds() {
-        let mut round = Round::default();
-        let began = Instant::now();
-        while round.batches == 0 || (began.elapsed() < ROUND && !plan.is_test) {
-            round.floor += timed(a_turn, &mut floor_times, || floor.append(&raw));
-            round.ours += timed(a_turn, &mut our_times, || log.append(&mut batch));
-            log.compact_if_due();
-            round.batches += a_turn;
-        }
-        rounds.push(round);
-    }
-    (rounds, Some(median(floor_times) / median(our_times)))
+
+    let mut baseline_times = Vec::new();
+    let mut our_times = Vec::new();
+    let rounds = plan.run_rounds(|round| {
+        round.baseline += timed(batches_a_turn, &mut baseline_times, || baseline.append(&raw));
+        round.ours += timed(batches_a_turn, &mut our_times, || log.append(&mut batch));
+        log.compact_if_due();
+        round.batches += batches_a_turn;
+    });
+    (rounds, Some(median(baseline_times) / median(our_times)))
 }
 
-/// Does `work` `count` times; returns the seconds of all, and adds those of each to `times`.
+/// Runs `work` `count` times. Pushes the seconds of each run to `times`, and returns their sum.
 fn timed(count: u64, times: &mut Vec<f64>, mut work: impl FnMut()) -> f64 {
     let mut sum = 0.0;
     for _ in 0..count {
-        let began = Instant::now();
-        work();
-        let seconds = began.elapsed().as_secs_f64();
-        times.push(seconds);
-        sum += seconds;
+        let took = seconds(&mut work);
+        times.push(took);
+        sum += took;
     }
     sum
 }
 
-/// How many bytes the log holds for each byte of payload: heads and seals, but not the zeros that segments
-/// are filled with ahead of time.
+/// The bytes in the log for each byte of payload. Headers and seals count; the zeros with which
+/// segments are filled in advance do not.
 fn amplification(plan: &Plan) -> f64 {
-    let (entries, value) = (256, 256);
+    let entries = 256;
+    let value = 256;
     let dir = directory();
     let mut log = Log::open(dir.path(), DiskOptions::new(1), value);
     let mut batch = log.batch(entries);
@@ -172,6 +110,7 @@ fn amplification(plan: &Plan) -> f64 {
         log.append(&mut batch);
     }
     drop(log);
+
     let payload = batches * entries * value as u64;
     let mut used = 0;
     for item in std::fs::read_dir(dir.path()).expect("the log's directory") {

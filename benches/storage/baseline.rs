@@ -1,31 +1,32 @@
-//! The raw floor: what the disk and the file system take, whatever is built on them.
+//! The disk baseline: what a durable write costs on this disk and file system without any engine.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-/// A file full of zeros that batches are written into, each with one write and one `fdatasync`. At
-/// its end it begins anew, on blocks it already has.
-pub(crate) struct Floor {
+/// A file that was filled with zeros. Each batch takes one write and one `fdatasync`. At the end of
+/// the file, writing starts over on the blocks that the file already has.
+pub(crate) struct DiskBaseline {
     file: File,
     file_bytes: u64,
     at: u64,
 }
 
-impl Floor {
+impl DiskBaseline {
     pub(crate) fn new(dir: &Path, file_bytes: u64) -> Self {
         let mut options = OpenOptions::new();
         let file = options.read(true).write(true).create(true).truncate(true);
-        let file = file.open(dir.join("floor")).expect("a file");
+        let file = file.open(dir.join("baseline")).expect("a file");
+
         let zeros = vec![0; 1 << 20];
         for at in (0..file_bytes).step_by(zeros.len()) {
-            file.write_all_at(&zeros, at).expect("room for the floor");
+            file.write_all_at(&zeros, at).expect("room for the baseline");
         }
         file.sync_all().expect("a disk that syncs");
         Self { file, file_bytes, at: 0 }
     }
 
-    /// One batch.
+    /// Makes one batch durable.
     pub(crate) fn append(&mut self, batch: &[u8]) {
         let len = batch.len() as u64;
         if self.at + len > self.file_bytes {

@@ -1,5 +1,4 @@
-//! Opening a long log, in a process of its own, beside reading the same files and adding up their
-//! checksums.
+//! Opening a long log in a fresh process, beside reading the same files with one checksum each.
 
 use std::fs::File;
 use std::io::Read;
@@ -9,11 +8,11 @@ use std::time::Instant;
 
 use oarlock_storage::{DiskOptions, DiskPersister, Entry, Persister};
 
-use super::append::Log;
-use super::document::grouped;
-use super::{Plan, directory, median};
+use crate::document::{grouped, median};
+use crate::log::Log;
+use crate::plan::{Plan, directory};
 
-/// Names the directory that a process started by this one is to open.
+/// The environment variable that tells a child process which directory to open.
 pub(crate) const CHILD: &str = "OARLOCK_BENCH_OPEN";
 
 const ENTRIES: u64 = 256;
@@ -30,9 +29,10 @@ pub(crate) fn run(plan: &Plan) -> String {
         log.append(&mut batch);
     }
     drop(log);
-    let (mut scans, mut opens, mut reports) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut scan_cpus, mut cpus) = (Vec::new(), Vec::new());
-    // The first one reads what the disk still has to fetch, and does not count.
+
+    let [mut scans, mut scan_cpus, mut opens, mut cpus]: [Vec<f64>; 4] = Default::default();
+    let mut reports = Vec::new();
+    // Round 0 fills the page cache and does not count.
     for round in 0..=plan.rounds() {
         let before = processor_seconds();
         let scan = raw_scan(&log_dir);
@@ -46,27 +46,29 @@ pub(crate) fn run(plan: &Plan) -> String {
             reports.push(report);
         }
     }
+
     let report = reports.pop().expect("there was a round");
     let expected = (batches * ENTRIES) as f64;
-    assert!((report.entries - expected).abs() < 0.5, "all of the log was found");
-    let (scan, open) = (median(scans), median(opens));
-    let (scan_cpu, cpu) = (median(scan_cpus), median(cpus));
-    let (entries, anonymous) = (grouped(report.entries), report.anonymous / MIB);
+    assert!((report.entries - expected).abs() < 0.5, "the child did not find the whole log");
+
+    let [scan, scan_cpu, open, cpu] = [scans, scan_cpus, opens, cpus].map(median);
+    let entries = grouped(report.entries);
+    let anonymous = report.anonymous / MIB;
     let index = report.entries * size_of::<Entry>() as f64 / MIB;
     format!(
         "{entries} entries of {VALUE} B, {} MiB, in batches of {ENTRIES}.\n\n\
-         | | raw checked scan | open |\n\
+         | | baseline | Oarlock |\n\
          |---|---|---|\n\
          | time | {scan:.2} s | {open:.2} s |\n\
          | processor time | {scan_cpu:.2} s | {cpu:.2} s, on two threads |\n\
-         | memory of its own afterwards | | {anonymous:.0} MiB, of which {index:.0} the entries |\n\
-         | the most memory, files' pages included | | {:.0} MiB |\n",
+         | anonymous memory afterwards | | {anonymous:.0} MiB, of which {index:.0} for the entries' index |\n\
+         | peak memory, mapped files included | | {:.0} MiB |\n",
         plan.log_mib,
         report.peak / MIB,
     )
 }
 
-/// Reads every segment, piece by piece, and checks it as a whole.
+/// Reads every file in pieces and computes one checksum over each. Returns the seconds.
 fn raw_scan(dir: &Path) -> f64 {
     let began = Instant::now();
     let mut buffer = vec![0; 256 * 1024];
@@ -87,21 +89,21 @@ fn raw_scan(dir: &Path) -> f64 {
     began.elapsed().as_secs_f64()
 }
 
-/// What a process found and took.
+/// The figures that a child process prints.
 struct Report {
     seconds: f64,
-    /// Seconds of all its threads.
+    /// The processor time of all its threads, in seconds.
     processor: f64,
     entries: f64,
-    /// Memory that is not a file's, once all is open, in bytes.
+    /// Its anonymous memory after opening, in bytes.
     anonymous: f64,
-    /// The most memory it ever had, its files' included.
+    /// Its peak resident memory, mapped files included, in bytes.
     peak: f64,
 }
 
 fn open_in_child(dir: &Path) -> Report {
-    let program = std::env::current_exe().expect("our own name");
-    let output = Command::new(program).env(CHILD, dir).output().expect("a process");
+    let program = std::env::current_exe().expect("the bench knows its own path");
+    let output = Command::new(program).env(CHILD, dir).output().expect("the child starts");
     let text = String::from_utf8_lossy(&output.stdout);
     let numbers: Vec<f64> = text.split_whitespace().filter_map(|word| word.parse().ok()).collect();
     let [seconds, processor, entries, anonymous, peak] = numbers[..] else {
@@ -110,18 +112,20 @@ fn open_in_child(dir: &Path) -> Report {
     Report { seconds, processor, entries, anonymous, peak }
 }
 
-/// The other side of [`open_in_child`].
+/// The child's side of [`open_in_child`]: opens the log and prints a [`Report`].
 pub(crate) fn in_child(dir: &Path) {
     let began = Instant::now();
     let mut persister =
         DiskPersister::open(dir, DiskOptions::new(1)).expect("a log without damage");
     let found = persister.load();
     let seconds = began.elapsed().as_secs_f64();
-    let (processor, entries) = (processor_seconds(), found.entries.len());
+
+    let processor = processor_seconds();
+    let entries = found.entries.len();
     println!("{seconds} {processor} {entries} {} {}", memory("RssAnon:"), memory("VmHWM:"));
 }
 
-/// A field of the process's memory, in bytes; 0 where the system does not say.
+/// A memory field of `/proc/self/status` in bytes, or 0 if it is missing.
 fn memory(field: &str) -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix(field));
@@ -129,12 +133,11 @@ fn memory(field: &str) -> u64 {
     kib.unwrap_or(0) * 1024
 }
 
-/// What this process has taken of the processors so far, in seconds; 0 where the system does not say.
-/// Unlike the time on the clock, it does not depend on who else wants them.
+/// The processor time of this process so far, in seconds, or 0 if `/proc` does not have it.
 fn processor_seconds() -> f64 {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    let behind_name = stat.rsplit(')').next().unwrap_or_default();
-    let fields = behind_name.split_whitespace().skip(11).take(2);
-    // In hundredths, on every Linux that people run.
+    let after_name = stat.rsplit(')').next().unwrap_or_default();
+    let fields = after_name.split_whitespace().skip(11).take(2);
+    // Linux counts in hundredths of a second.
     fields.filter_map(|field| field.parse::<f64>().ok()).sum::<f64>() / 100.0
 }

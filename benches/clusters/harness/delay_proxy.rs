@@ -1,9 +1,7 @@
-//! The way between nodes that are far from each other: whatever comes is passed on after the time the
-//! way takes. It delays and does not limit: as many bytes as may be are on the way at once.
+//! A TCP proxy that delays every byte, to simulate nodes that are far apart.
 //!
-//! One thread relays everything, so that the load on the machine is small. What it does not do is
-//! delay the making of a connection, lose anything, or slow down at the start as TCP does over a
-//! real distance.
+//! It does not limit the bandwidth, lose data, delay the opening of a connection, or imitate TCP's
+//! slow start. One thread relays all connections, so that it adds little load to the machine.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -16,90 +14,94 @@ use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 use rustix::fd::OwnedFd;
 
-/// What one read takes at most, in bytes.
+/// The most bytes that one read takes.
 const READ_BYTES: usize = 64 << 10;
 
-/// The token of the call to end; sockets have the small ones.
-const OVER: u64 = u64::MAX;
+/// The epoll token of the stop signal. Listeners have the first tokens, and sockets the next.
+const STOP_TOKEN: u64 = u64::MAX;
 
-/// Ways to some ports of this machine; they end with this value.
-pub(crate) struct Ways {
-    /// Where each begins, in the order of the ports they lead to.
+/// A running proxy. Dropping it stops the proxy and closes its connections.
+pub(crate) struct DelayProxy {
+    /// The port to connect to for each target, in the order of the targets.
     pub(crate) ports: Vec<u16>,
-    over: Arc<OwnedFd>,
+    stop: Arc<OwnedFd>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Ways {
-    /// Makes a way to each of `targets`, which takes as long as `delay` in each direction.
+impl DelayProxy {
+    /// Opens a port for each local port in `targets`. Each direction is delayed by `delay`.
     pub(crate) fn start(targets: &[u16], delay: Duration) -> io::Result<Self> {
-        let list = epoll::create(CreateFlags::CLOEXEC)?;
-        let over = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
-        epoll::add(&list, &over, EventData::new_u64(OVER), EventFlags::IN)?;
-        let (mut doors, mut ports) = (Vec::new(), Vec::new());
+        let epoll = epoll::create(CreateFlags::CLOEXEC)?;
+        let stop = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
+        epoll::add(&epoll, &stop, EventData::new_u64(STOP_TOKEN), EventFlags::IN)?;
+
+        let mut routes = Vec::new();
+        let mut ports = Vec::new();
         for &target in targets {
             let listener = TcpListener::bind("127.0.0.1:0")?;
             listener.set_nonblocking(true)?;
-            epoll::add(&list, &listener, EventData::new_u64(doors.len() as u64), EventFlags::IN)?;
+            epoll::add(&epoll, &listener, EventData::new_u64(routes.len() as u64), EventFlags::IN)?;
             ports.push(listener.local_addr()?.port());
-            doors.push(Door { listener, target });
+            routes.push(Route { listener, target });
         }
-        let relay = Relay { list, doors, pairs: Vec::new(), delay, buffer: vec![0; READ_BYTES] };
-        let thread = std::thread::Builder::new().name("ways".to_owned()).spawn(move || {
-            if let Err(error) = relay.run() {
-                eprintln!("the ways between the nodes have broken down: {error}");
-            }
-        })?;
-        Ok(Self { ports, over, thread: Some(thread) })
+
+        let relay = Relay { epoll, routes, pairs: Vec::new(), delay, buffer: vec![0; READ_BYTES] };
+        let thread =
+            std::thread::Builder::new().name("delay-proxy".to_owned()).spawn(move || {
+                if let Err(error) = relay.run() {
+                    eprintln!("the delay proxy failed: {error}");
+                }
+            })?;
+        Ok(Self { ports, stop, thread: Some(thread) })
     }
 }
 
-impl Drop for Ways {
+impl Drop for DelayProxy {
     fn drop(&mut self) {
-        // A counter that is full is as good a call.
-        _ = rustix::io::write(&self.over, &1u64.to_ne_bytes());
+        // The write fails only if the counter is full, which wakes the thread as well.
+        _ = rustix::io::write(&self.stop, &1u64.to_ne_bytes());
         _ = self.thread.take().map(JoinHandle::join);
     }
 }
 
-/// Where connections come in, and where they are to go.
-struct Door {
+/// A listener, and the port to which its connections are forwarded.
+struct Route {
     listener: TcpListener,
     target: u16,
 }
 
 struct Relay {
-    list: OwnedFd,
-    doors: Vec<Door>,
-    /// `None` once it has ended.
+    epoll: OwnedFd,
+    routes: Vec<Route>,
+    /// `None` for a connection that has closed.
     pairs: Vec<Option<Pair>>,
     delay: Duration,
     buffer: Vec<u8>,
 }
 
-/// A connection: both its sockets, and what is on its way to each.
+/// A proxied connection: its two sockets, and the delayed bytes for each of them.
 struct Pair {
     sides: [TcpStream; 2],
-    to: [Flow; 2],
+    to: [DelayQueue; 2],
 }
 
-/// What is on its way to a socket.
+/// The delayed bytes for one socket.
 #[derive(Default)]
-struct Flow {
-    /// When it arrives, oldest first; nothing at all is the end of the stream.
+struct DelayQueue {
+    /// Each piece with the time when it is due, oldest first. An empty piece ends the stream.
     pieces: VecDeque<(Instant, Vec<u8>)>,
-    /// So much of the first is written.
+    /// How many bytes of the first piece are written.
     written: usize,
-    /// The socket takes no more for now.
+    /// The socket's send buffer is full.
     is_full: bool,
 }
 
-impl Flow {
+impl DelayQueue {
     fn due(&self) -> Option<Instant> {
         self.pieces.front().filter(|_| !self.is_full).map(|(due, _)| *due)
     }
 
-    /// Writes what has arrived. False once the stream has ended.
+    /// Writes the pieces that are due. Returns `false` once the stream has ended.
     fn deliver(&mut self, mut socket: &TcpStream, now: Instant) -> io::Result<bool> {
         while self.due().is_some_and(|due| due <= now) {
             let Some((_, piece)) = self.pieces.front() else { break };
@@ -128,14 +130,15 @@ impl Relay {
             self.wait()?;
             events.clear();
             let at_once = Timespec { tv_sec: 0, tv_nsec: 0 };
-            epoll::wait(&self.list, rustix::buffer::spare_capacity(&mut events), Some(&at_once))?;
+            epoll::wait(&self.epoll, rustix::buffer::spare_capacity(&mut events), Some(&at_once))?;
             for event in &events {
-                let (flags, data) = (event.flags, event.data);
+                let flags = event.flags;
+                let data = event.data;
                 let Ok(token) = usize::try_from(data.u64()) else { return Ok(()) };
-                if data.u64() == OVER {
+                if data.u64() == STOP_TOKEN {
                     return Ok(());
                 }
-                match token.checked_sub(self.doors.len()) {
+                match token.checked_sub(self.routes.len()) {
                     None => self.accept(token),
                     Some(socket) => self.ready(socket / 2, socket % 2, flags),
                 }
@@ -144,23 +147,25 @@ impl Relay {
         }
     }
 
-    /// Waits for a socket, or for something to arrive. `epoll` itself counts in whole milliseconds.
+    /// Waits until a socket is ready or a piece is due. Uses `poll` on the epoll descriptor,
+    /// because `epoll` rounds its time-out to milliseconds.
     fn wait(&self) -> io::Result<()> {
-        let dues = self.pairs.iter().flatten().flat_map(|pair| &pair.to).filter_map(Flow::due);
+        let dues =
+            self.pairs.iter().flatten().flat_map(|pair| &pair.to).filter_map(DelayQueue::due);
         let wait = dues.min().map(|due| due.saturating_duration_since(Instant::now()));
         let timeout = wait.map(|wait| Timespec {
             tv_sec: i64::try_from(wait.as_secs()).unwrap_or(i64::MAX),
             tv_nsec: i64::from(wait.subsec_nanos()),
         });
-        match poll(&mut [PollFd::new(&self.list, PollFlags::IN)], timeout.as_ref()) {
+        match poll(&mut [PollFd::new(&self.epoll, PollFlags::IN)], timeout.as_ref()) {
             Ok(_) | Err(rustix::io::Errno::INTR) => Ok(()),
             Err(error) => Err(error.into()),
         }
     }
 
-    fn accept(&mut self, door: usize) {
-        let Door { listener, target } = &self.doors[door];
-        // One that is gone again, or finds no listener, is the caller's to try again.
+    fn accept(&mut self, route: usize) {
+        let Route { listener, target } = &self.routes[route];
+        // If either step fails, the connection is dropped and the node dials again.
         let Ok((from, _)) = listener.accept() else { return };
         let Ok(to) = TcpStream::connect(("127.0.0.1", *target)) else { return };
         let pair = Pair { sides: [from, to], to: Default::default() };
@@ -173,9 +178,9 @@ impl Relay {
         for (side, socket) in pair.sides.iter().enumerate() {
             socket.set_nonblocking(true)?;
             socket.set_nodelay(true)?;
-            let token = self.doors.len() + self.pairs.len() * 2 + side;
+            let token = self.routes.len() + self.pairs.len() * 2 + side;
             let flags = EventFlags::IN | EventFlags::OUT | EventFlags::ET;
-            epoll::add(&self.list, socket, EventData::new_u64(token as u64), flags)?;
+            epoll::add(&self.epoll, socket, EventData::new_u64(token as u64), flags)?;
         }
         Ok(())
     }
@@ -183,7 +188,7 @@ impl Relay {
     fn ready(&mut self, pair: usize, side: usize, flags: EventFlags) {
         let Some(Pair { sides, to }) = &mut self.pairs[pair] else { return };
         to[side].is_full &= !flags.contains(EventFlags::OUT);
-        // Told once for all that has come, so all is to be read.
+        // The socket is edge-triggered, so it must be read until it is empty.
         loop {
             let read = (&sides[side]).read(&mut self.buffer);
             if read.as_ref().is_err_and(|error| error.kind() == ErrorKind::WouldBlock) {
@@ -202,8 +207,8 @@ impl Relay {
         let now = Instant::now();
         for slot in &mut self.pairs {
             let Some(Pair { sides, to }) = slot else { continue };
-            let both = sides.iter().zip(to).map(|(socket, flow)| flow.deliver(socket, now));
-            // An end in one direction ends both: no client here goes on after it.
+            let both = sides.iter().zip(to).map(|(socket, queue)| queue.deliver(socket, now));
+            // Closing one direction closes both: no node uses a half-closed connection.
             if both.fold(false, |ends, goes_on| ends | !goes_on.unwrap_or(false)) {
                 *slot = None;
             }

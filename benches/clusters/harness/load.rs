@@ -1,34 +1,21 @@
-//! One measurement: `oarlock bench`, in a process of its own.
+//! One measurement: a run of `oarlock bench` in a process of its own.
 
 use std::io::{BufRead as _, BufReader};
-use std::process::{Command, Output, Stdio};
-use std::time::Duration;
+use std::process::Stdio;
 
-use crate::Plan;
-use crate::nodes::Nodes;
+use super::nodes::Nodes;
+use crate::document::median;
+use crate::plan::Plan;
 
-/// What one measurement came to.
+/// The result of one measurement. A `kind` of request is `set`, `get` or `ping`.
 #[derive(Clone, Debug)]
 pub(crate) struct Figures {
     json: serde_json::Value,
-    /// Processor time that the nodes used for each answer, in microseconds.
+    /// The nodes' processor time for each answer, in microseconds.
     pub(crate) server_us: f64,
 }
 
 impl Figures {
-    /// What a load printed, if it succeeded; the nodes used so much processor time for it.
-    pub(crate) fn of(output: &Output, used: Duration) -> Option<Self> {
-        if !output.status.success() {
-            return None;
-        }
-        let json: serde_json::Value =
-            serde_json::from_slice(&output.stdout).expect("one line of JSON");
-        let count = |kind: &str| json[kind]["count"].as_f64().unwrap_or(0.0);
-        let answered = count("set") + count("get") + count("ping");
-        let server_us = used.as_secs_f64() * 1e6 / answered.max(1.0);
-        Some(Self { json, server_us })
-    }
-
     fn number(&self, kind: &str, name: &str) -> f64 {
         self.json[kind][name].as_f64().unwrap_or(0.0)
     }
@@ -37,7 +24,7 @@ impl Figures {
         self.number(kind, "per_second")
     }
 
-    /// A percentile's latency, by its name, in milliseconds.
+    /// The latency in milliseconds at a `percentile` such as `p99_ms`.
     pub(crate) fn latency(&self, kind: &str, percentile: &str) -> f64 {
         self.number(kind, percentile)
     }
@@ -48,42 +35,56 @@ impl Figures {
     }
 }
 
-/// Runs a load; `None` if it could not be, or an answer was wrong. What the nodes do before all keys are
-/// there is not counted.
+/// Runs the load. Returns `None` if it failed or an answer was wrong.
+///
+/// The nodes' processor time counts from the moment when the load has created its keys.
 pub(crate) fn run(nodes: &Nodes, flags: &[&str]) -> Option<Figures> {
-    let mut before = nodes.cpu();
-    let mut command = command(nodes, flags);
+    let mut cpu_before = nodes.cpu();
+    let mut command = nodes.bench_command(flags);
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-    let mut child = child.expect("the program starts");
-    let said = BufReader::new(child.stderr.take().expect("it is piped"));
-    for line in said.lines().map_while(Result::ok) {
+    let mut child = child.expect("`oarlock bench` starts");
+
+    let stderr = BufReader::new(child.stderr.take().expect("standard error is piped"));
+    for line in stderr.lines().map_while(Result::ok) {
         if line.ends_with("keys are written") {
-            before = nodes.cpu();
+            cpu_before = nodes.cpu();
         }
     }
-    let output = child.wait_with_output().expect("it is ours");
-    let used = nodes.cpu().saturating_sub(before);
-    Figures::of(&output, used)
-}
-
-/// The command of a load.
-pub(crate) fn command(nodes: &Nodes, flags: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_oarlock"));
-    // To remove the keys is no part of the load.
-    command.args(["bench", "--json", "--keep"]).args(flags);
-    if !flags.contains(&"--addr") {
-        for addr in nodes.addrs() {
-            command.args(["--addr", &addr]);
-        }
+    let output = child.wait_with_output().expect("`oarlock bench` exits");
+    let cpu_used = nodes.cpu().saturating_sub(cpu_before);
+    if !output.status.success() {
+        return None;
     }
-    command.args(["--protocol", nodes.system.speaks()]);
-    command
+
+    let json: serde_json::Value =
+        serde_json::from_slice(&output.stdout).expect("`oarlock bench` prints JSON");
+    let count = |kind: &str| json[kind]["count"].as_f64().unwrap_or(0.0);
+    let answered = count("set") + count("get") + count("ping");
+    let server_us = cpu_used.as_secs_f64() * 1e6 / answered.max(1.0);
+    Some(Figures { json, server_us })
 }
 
-/// Runs a load that must do, for the plan's time, without a warm-up: all that it costs is counted.
+/// Runs the load for one turn of the plan, and panics if it fails. There is no warm-up, so the
+/// processor time and the answers cover the same period.
 pub(crate) fn measure(plan: &Plan, nodes: &Nodes, flags: &[&str]) -> Figures {
     let seconds = plan.seconds.to_string();
     let all = [&["--seconds", &seconds, "--warmup", "0"], flags].concat();
     let figures = run(nodes, &all);
     figures.unwrap_or_else(|| panic!("{:?} gave wrong answers, or none: {flags:?}", nodes.system))
+}
+
+/// The flags for a closed loop over 1,000 keys.
+pub(crate) fn closed_loop<'a>(clients: &'a str, reads_percent: &'a str) -> [&'a str; 6] {
+    ["--clients", clients, "--reads", reads_percent, "--keys", "1000"]
+}
+
+/// The median of one figure over the rounds.
+pub(crate) fn median_of(rounds: &[Figures], figure: impl Fn(&Figures) -> f64) -> f64 {
+    median(rounds.iter().map(figure).collect())
+}
+
+/// Divides the rate of `ours` by the rate of `theirs` in each round, and returns the median.
+pub(crate) fn median_ratio(ours: &[Figures], theirs: &[Figures], kind: &str) -> f64 {
+    let rounds = ours.iter().zip(theirs);
+    median(rounds.map(|(ours, theirs)| ours.per_second(kind) / theirs.per_second(kind)).collect())
 }

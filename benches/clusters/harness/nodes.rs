@@ -1,4 +1,4 @@
-//! Clusters of processes: Oarlock's, etcd's, ZooKeeper's, and the skeleton's.
+//! Starts, stops and observes a cluster of processes on this machine.
 
 use std::fmt::Write as _;
 use std::fs::OpenOptions;
@@ -7,92 +7,30 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::skeleton;
-use crate::way::Ways;
+use rustix::process::{Pid, Signal, kill_process};
 
-/// How long a cluster may take to answer.
+use super::delay_proxy::DelayProxy;
+use super::null_server;
+use super::procfs::{self, Resident};
+use super::system::{System, zookeeper_program};
+
+/// How long a new cluster may take to answer.
 const READY_WITHIN: Duration = Duration::from_secs(60);
 
-/// The library that Debian's package has, which names all others that it needs.
-const ZOOKEEPER_JAR: &str = "/usr/share/java/zookeeper.jar";
-
-/// Whose nodes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum System {
-    Oarlock,
-    Etcd,
-    ZooKeeper,
-    /// No store, but what one cannot do without.
-    Skeleton,
-}
-
-impl System {
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Oarlock => "Oarlock",
-            Self::Etcd => "etcd",
-            Self::ZooKeeper => "ZooKeeper",
-            Self::Skeleton => "skeleton",
-        }
-    }
-
-    /// What its nodes speak, by the load's name for that.
-    pub(crate) fn speaks(self) -> &'static str {
-        match self {
-            Self::Oarlock | Self::Skeleton => "redis",
-            Self::Etcd => "etcd",
-            Self::ZooKeeper => "zookeeper",
-        }
-    }
-
-    /// The version that is installed, if it is.
-    pub(crate) fn version(self) -> Option<String> {
-        let mut command = match self {
-            Self::Oarlock => Command::new(env!("CARGO_BIN_EXE_oarlock")),
-            Self::Etcd => Command::new("etcd"),
-            Self::ZooKeeper => java("org.apache.zookeeper.version.VersionInfoMain"),
-            Self::Skeleton => return None,
-        };
-        if self != Self::ZooKeeper {
-            command.arg("--version");
-        }
-        let output = command.output().ok().filter(|output| output.status.success())?;
-        let text = String::from_utf8_lossy(&output.stdout);
-        let line = text.lines().next()?;
-        let line = line.replace("etcd Version: ", "etcd ");
-        // When it was built stands behind.
-        let line = line.replace("Apache ZooKeeper, version ", "ZooKeeper ");
-        Some(line.split(' ').take(2).collect::<Vec<_>>().join(" "))
-    }
-}
-
-/// One of ZooKeeper's programs, with the class path that Debian's scripts have.
-fn java(class: &str) -> Command {
-    let mut command = Command::new("java");
-    command.args(["-cp", ZOOKEEPER_JAR, class]);
-    command
-}
-
-/// A running cluster; killed with this value.
+/// A running cluster. Dropping it kills the nodes and removes their directories.
 pub(crate) struct Nodes {
     pub(crate) system: System,
     dir: PathBuf,
-    clients: Vec<u16>,
-    peers: Vec<u16>,
-    /// Where ZooKeeper's nodes elect, which they do apart.
-    elections: Vec<u16>,
+    client_ports: Vec<u16>,
+    peer_ports: Vec<u16>,
+    /// ZooKeeper holds its elections on separate ports.
+    election_ports: Vec<u16>,
+    /// `None` for a node that is stopped.
     children: Vec<Option<Child>>,
-    /// The ways from each node to each, by pairs, if they are far from each other.
-    ways: Option<Ways>,
-    /// Further arguments of each node.
+    /// Delays the traffic between nodes. It has one port for each ordered pair of nodes.
+    proxy: Option<DelayProxy>,
+    /// Extra arguments for each node.
     flags: Vec<String>,
-}
-
-/// The memory that a process takes, as `/proc` counts it.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Resident {
-    pub(crate) own_bytes: u64,
-    pub(crate) file_bytes: u64,
 }
 
 impl Nodes {
@@ -101,13 +39,13 @@ impl Nodes {
         Self::start_apart(system, size, dir, Duration::ZERO)
     }
 
-    /// Starts a cluster of three of Oarlock's, each with further arguments.
+    /// Starts three Oarlock nodes, each with the extra arguments `flags`.
     pub(crate) fn start_with(flags: &[&str], dir: &Path) -> Self {
         let flags = flags.iter().map(ToString::to_string).collect();
         Self::start_as(System::Oarlock, 3, dir, Duration::ZERO, flags)
     }
 
-    /// The same, where a message takes as long as `delay` from one node to another.
+    /// Starts a cluster in which a message from one node to another takes `delay`.
     pub(crate) fn start_apart(system: System, size: usize, dir: &Path, delay: Duration) -> Self {
         Self::start_as(system, size, dir, delay, Vec::new())
     }
@@ -119,54 +57,58 @@ impl Nodes {
         delay: Duration,
         flags: Vec<String>,
     ) -> Self {
-        let mut ports = free_ports(size * 3);
-        let elections = ports.split_off(size * 2);
-        let peers = ports.split_off(size);
-        let dir = dir.join(format!("{}-{}", system.name(), ports[0]));
-        std::fs::create_dir_all(&dir).expect("a folder for data");
+        let mut client_ports = free_ports(size * 3);
+        let election_ports = client_ports.split_off(size * 2);
+        let peer_ports = client_ports.split_off(size);
+
+        let dir = dir.join(format!("{}-{}", system.name(), client_ports[0]));
+        std::fs::create_dir_all(&dir).expect("the data directory can be created");
+
+        let targets = peer_ports.repeat(size);
+        let proxy = (delay > Duration::ZERO).then(|| DelayProxy::start(&targets, delay));
+        let proxy = proxy.transpose().expect("the delay proxy starts");
+
         let children = (0..size).map(|_| None).collect();
-        let targets: Vec<u16> = (0..size).flat_map(|_| peers.iter().copied()).collect();
-        let ways = (delay > Duration::ZERO).then(|| Ways::start(&targets, delay));
-        let ways = ways.transpose().expect("there are ports and threads");
         let mut nodes =
-            Self { system, dir, clients: ports, peers, elections, children, ways, flags };
+            Self { system, dir, client_ports, peer_ports, election_ports, children, proxy, flags };
         (0..size).for_each(|node| nodes.start_node(node));
         nodes.wait_until_ready();
         nodes
     }
 
-    /// Starts a node, for the first time or again.
+    /// Starts or restarts a node.
     pub(crate) fn start_node(&mut self, node: usize) {
         let mut command = match self.system {
             System::Oarlock => self.oarlock(node),
             System::Etcd => self.etcd(node),
             System::ZooKeeper => self.zookeeper(node),
-            System::Skeleton => {
+            System::NullServer => {
                 let dir = self.dir.join(node.to_string());
-                skeleton::command(node, self.clients[0], &self.peers, &dir)
+                null_server::command(node, self.client_ports[0], &self.peer_ports, &dir)
             }
         };
         command.args(&self.flags);
         let path = self.dir.join(format!("{node}.log"));
-        let log = OpenOptions::new().create(true).append(true).open(path).expect("a log");
+        let log =
+            OpenOptions::new().create(true).append(true).open(path).expect("the log file opens");
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-        self.children[node] = Some(command.spawn().expect("it is installed"));
+        self.children[node] = Some(command.spawn().expect("the node starts"));
     }
 
-    /// Stops all nodes of Oarlock's, and starts them again with these further arguments.
+    /// Stops all Oarlock nodes and restarts them with the extra arguments `flags`.
     pub(crate) fn start_again_with(&mut self, flags: &[&str]) {
         self.flags = flags.iter().map(ToString::to_string).collect();
         let size = self.children.len();
-        (0..size).for_each(|node| self.end(node, rustix::process::Signal::TERM));
+        (0..size).for_each(|node| self.end(node, Signal::TERM));
         (0..size).for_each(|node| self.start_node(node));
         self.wait_until_ready();
     }
 
-    /// Where a node finds another.
+    /// The port by which `node` reaches `other`.
     fn port_from(&self, node: usize, other: usize) -> u16 {
-        match &self.ways {
-            Some(ways) => ways.ports[node * self.peers.len() + other],
-            None => self.peers[other],
+        match &self.proxy {
+            Some(proxy) => proxy.ports[node * self.peer_ports.len() + other],
+            None => self.peer_ports[other],
         }
     }
 
@@ -175,13 +117,13 @@ impl Nodes {
         let mut command = Command::new(env!("CARGO_BIN_EXE_oarlock"));
         command.args(["serve", "--id", &(node + 1).to_string(), "--dir"]);
         command.arg(self.dir.join(node.to_string()));
-        command.args(["--client-addr", &address(self.clients[node])]);
-        command.args(["--peer-addr", &address(self.peers[node])]);
-        // Of a build that notes stages.
+        command.args(["--client-addr", &address(self.client_ports[node])]);
+        command.args(["--peer-addr", &address(self.peer_ports[node])]);
+        // Only a build with the feature `stages` reads this variable.
         command.env("OARLOCK_STAGES", self.stages_of(node));
-        // Each may know the others by addresses of its own.
+        // Behind the proxy the lists of peers differ, so the cluster id cannot be derived from them.
         command.args(["--cluster-id", "7"]);
-        for other in (0..self.peers.len()).filter(|&other| other != node) {
+        for other in (0..self.peer_ports.len()).filter(|&other| other != node) {
             let port = self.port_from(node, other);
             command.args(["--peer", &format!("{}={}", other + 1, address(port))]);
         }
@@ -191,8 +133,10 @@ impl Nodes {
     fn etcd(&self, node: usize) -> Command {
         let url = |port: u16| format!("http://127.0.0.1:{port}");
         let member = |(node, &port): (usize, &u16)| format!("m{node}={}", url(port));
-        let all: Vec<_> = self.peers.iter().enumerate().map(member).collect();
-        let (client, peer) = (url(self.clients[node]), url(self.peers[node]));
+        let all: Vec<_> = self.peer_ports.iter().enumerate().map(member).collect();
+        let client = url(self.client_ports[node]);
+        let peer = url(self.peer_ports[node]);
+
         let mut command = Command::new("etcd");
         command.args(["--name", &format!("m{node}"), "--log-level", "error", "--data-dir"]);
         command.arg(self.dir.join(node.to_string()));
@@ -202,71 +146,89 @@ impl Nodes {
         command
     }
 
-    /// With the settings of the example that comes with it; but as many clients of one address as come,
-    /// and no server for administrators, who would want a port more.
+    /// Uses ZooKeeper's sample settings, with two changes: no limit on the clients of one address,
+    /// and no admin server, which would need another port.
     fn zookeeper(&self, node: usize) -> Command {
         let dir = self.dir.join(node.to_string());
-        std::fs::create_dir_all(&dir).expect("a folder for data");
-        std::fs::write(dir.join("myid"), (node + 1).to_string()).expect("its number");
+        std::fs::create_dir_all(&dir).expect("the data directory can be created");
+        std::fs::write(dir.join("myid"), (node + 1).to_string()).expect("myid is written");
         let mut settings = format!(
             "tickTime=2000\ninitLimit=10\nsyncLimit=5\nmaxClientCnxns=0\nadmin.enableServer=false\n\
              dataDir={}\nclientPortAddress=127.0.0.1\nclientPort={}\n",
             dir.display(),
-            self.clients[node]
+            self.client_ports[node]
         );
-        for (nth, (peer, election)) in self.peers.iter().zip(&self.elections).enumerate() {
+        for (nth, (peer, election)) in self.peer_ports.iter().zip(&self.election_ports).enumerate()
+        {
             _ = writeln!(settings, "server.{}=127.0.0.1:{peer}:{election}", nth + 1);
         }
         let path = dir.join("zoo.cfg");
-        std::fs::write(&path, settings).expect("its settings");
-        let mut command = java("org.apache.zookeeper.server.quorum.QuorumPeerMain");
+        std::fs::write(&path, settings).expect("zoo.cfg is written");
+        let mut command = zookeeper_program("org.apache.zookeeper.server.quorum.QuorumPeerMain");
         command.arg(path);
+        command
+    }
+
+    /// The `oarlock bench` command for this cluster. Its clients are spread over all nodes, unless
+    /// `flags` has an `--addr`.
+    pub(crate) fn bench_command(&self, flags: &[&str]) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_oarlock"));
+        // Without `--keep`, the removal of the keys would count as load.
+        command.args(["bench", "--json", "--keep"]).args(flags);
+        if !flags.contains(&"--addr") {
+            for addr in self.addrs() {
+                command.args(["--addr", &addr]);
+            }
+        }
+        command.args(["--protocol", self.system.protocol()]);
         command
     }
 
     fn wait_until_ready(&self) {
         let deadline = Instant::now() + READY_WITHIN;
-        // As many keys as clients: some systems have them all created first.
+        // Few keys, because the load creates every key first if the store is ZooKeeper.
         let flags = ["--seconds", "0.05", "--warmup", "0", "--clients", "3", "--keys", "3"];
-        while crate::load::run(self, &flags).is_none() {
+        let mut probe = self.bench_command(&flags);
+        while !probe.output().expect("`oarlock bench` starts").status.success() {
             assert!(Instant::now() < deadline, "{:?} does not answer", self.system);
             std::thread::sleep(Duration::from_millis(50));
         }
     }
 
-    /// Where a node writes when each write passed each stage, if it was built to.
+    /// The file in which a node built with the feature `stages` records its timestamps.
     pub(crate) fn stages_of(&self, node: usize) -> PathBuf {
         self.dir.join(format!("{node}.stages"))
     }
 
-    /// Where clients connect: anywhere, but to the skeleton's first node.
+    /// The client addresses of all nodes. Of the null server, only the first node takes clients.
     pub(crate) fn addrs(&self) -> impl Iterator<Item = String> + '_ {
-        let open = if self.system == System::Skeleton { 1 } else { self.clients.len() };
+        let open = if self.system == System::NullServer { 1 } else { self.client_ports.len() };
         (0..open).map(|node| self.addr(node))
     }
 
-    /// Where a node's clients connect.
+    /// The client address of a node.
     pub(crate) fn addr(&self, node: usize) -> String {
-        format!("127.0.0.1:{}", self.clients[node])
+        format!("127.0.0.1:{}", self.client_ports[node])
     }
 
-    /// Processor time that all nodes have used.
+    /// The processor time that all nodes have used so far.
     pub(crate) fn cpu(&self) -> Duration {
-        self.children.iter().flatten().map(|child| cpu_of(child.id())).sum()
+        self.children.iter().flatten().map(|child| procfs::cpu_time(child.id())).sum()
     }
 
-    /// The memory of the node that takes the most.
+    /// The resident memory of the largest node.
     pub(crate) fn resident(&self) -> Resident {
-        let all = self.children.iter().flatten().map(|child| resident_of(child.id()));
-        all.max_by_key(|resident| resident.own_bytes + resident.file_bytes).unwrap_or_default()
+        let all = self.children.iter().flatten().map(|child| procfs::resident(child.id()));
+        all.max_by_key(|resident| resident.anonymous_bytes + resident.file_bytes)
+            .unwrap_or_default()
     }
 
-    /// How much all of them have had written to the disk.
+    /// The bytes that all nodes have written to disk so far.
     pub(crate) fn written_bytes(&self) -> u64 {
-        self.children.iter().flatten().map(|child| written_by(child.id())).sum()
+        self.children.iter().flatten().map(|child| procfs::written_bytes(child.id())).sum()
     }
 
-    /// Whether one of Oarlock's writes a snapshot now: aside, under a name that ends so.
+    /// Whether an Oarlock node is writing a snapshot, judged by its temporary file.
     pub(crate) fn are_writing_snapshots(&self) -> bool {
         (0..self.children.len()).any(|node| {
             let files = std::fs::read_dir(self.dir.join(node.to_string()));
@@ -278,16 +240,33 @@ impl Nodes {
         })
     }
 
-    /// Which node leads, by the account of any of Oarlock's.
+    /// Waits until no node has written a snapshot for a second.
+    pub(crate) fn wait_until_idle(&self) {
+        const POLL_EVERY: Duration = Duration::from_millis(10);
+        const IDLE_POLLS: u32 = 100;
+        const POLLS_MAX: u32 = 30_000;
+
+        let mut idle_polls = 0;
+        for _ in 0..POLLS_MAX {
+            idle_polls = if self.are_writing_snapshots() { 0 } else { idle_polls + 1 };
+            if idle_polls == IDLE_POLLS {
+                return;
+            }
+            std::thread::sleep(POLL_EVERY);
+        }
+        panic!("the nodes keep writing snapshots although no client writes");
+    }
+
+    /// The index of the leader of an Oarlock cluster.
     pub(crate) fn leader(&self) -> usize {
         self.leadership().0
     }
 
-    /// Which node leads, and its term.
+    /// The index and the term of the leader. Waits for an election if need be.
     pub(crate) fn leadership(&self) -> (usize, u64) {
         let deadline = Instant::now() + READY_WITHIN;
         loop {
-            if let Some(leads) = self.addrs().find_map(|addr| leadership_by(&addr)) {
+            if let Some(leads) = self.addrs().find_map(|addr| leadership_seen_by(&addr)) {
                 return leads;
             }
             assert!(Instant::now() < deadline, "no node leads");
@@ -295,19 +274,18 @@ impl Nodes {
         }
     }
 
-    /// Sends a node a signal, by its name, and waits for its end.
-    pub(crate) fn end(&mut self, node: usize, signal: rustix::process::Signal) {
-        let mut child = self.children[node].take().expect("it runs");
-        rustix::process::kill_process(rustix::process::Pid::from_child(&child), signal)
-            .expect("it is ours");
-        child.wait().expect("it is ours");
+    /// Sends a signal to a node and waits until its process has exited.
+    pub(crate) fn end(&mut self, node: usize, signal: Signal) {
+        let mut child = self.children[node].take().expect("the node is running");
+        kill_process(Pid::from_child(&child), signal).expect("the node can be signalled");
+        child.wait().expect("the node exits");
     }
 }
 
 impl Drop for Nodes {
     fn drop(&mut self) {
         for child in self.children.iter_mut().flatten() {
-            // One that has ended by itself is what we want.
+            // These calls fail only if the node has exited already.
             _ = child.kill();
             _ = child.wait();
         }
@@ -315,8 +293,8 @@ impl Drop for Nodes {
     }
 }
 
-/// Who leads, and in which term, as the node at `addr` has it.
-fn leadership_by(addr: &str) -> Option<(usize, u64)> {
+/// The index and the term of the leader, according to the node at `addr`.
+fn leadership_seen_by(addr: &str) -> Option<(usize, u64)> {
     let mut command = Command::new(env!("CARGO_BIN_EXE_oarlock"));
     let status = command.args(["status", "--json", "--addr", addr]).output().ok()?;
     let status: serde_json::Value = serde_json::from_slice(&status.stdout).ok()?;
@@ -329,29 +307,4 @@ fn free_ports(count: usize) -> Vec<u16> {
     let listeners: Vec<_> =
         (0..count).map(|_| TcpListener::bind("127.0.0.1:0").expect("a free port")).collect();
     listeners.iter().map(|listener| listener.local_addr().expect("bound").port()).collect()
-}
-
-/// The system counts in hundredths of a second: fields 14 and 15 of `stat`, behind the name.
-fn cpu_of(pid: u32) -> Duration {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
-    let ticks = fields.split_whitespace().skip(11).take(2).filter_map(|f| f.parse::<u64>().ok());
-    Duration::from_millis(ticks.sum::<u64>() * 10)
-}
-
-/// Lines of `status`: a name, a colon, a number of KiB.
-fn resident_of(pid: u32) -> Resident {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let bytes = |name: &str| {
-        let line = status.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
-        let kib = line.split_whitespace().next().and_then(|number| number.parse::<u64>().ok());
-        kib.unwrap_or(0) << 10
-    };
-    Resident { own_bytes: bytes("RssAnon:"), file_bytes: bytes("RssFile:") }
-}
-
-fn written_by(pid: u32) -> u64 {
-    let io = std::fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
-    let bytes = io.lines().find_map(|line| line.strip_prefix("write_bytes: "));
-    bytes.and_then(|bytes| bytes.parse().ok()).unwrap_or(0)
 }

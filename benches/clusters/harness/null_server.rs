@@ -1,9 +1,9 @@
-//! A store without any protocol: what the disk, the loopback device and a thread for each connection
-//! make when nothing is agreed on. Three processes: the first writes and syncs each batch while the two
-//! others do, and answers when one of them has done so as well. There are no terms and no elections, and
-//! nothing can be recovered. A get is answered from a map, and no other process is asked whether that is the newest.
+//! A null server: the baseline for whole clusters. It replicates and syncs, but runs no protocol.
 //!
-//! What whole clusters stand beside, as a floor.
+//! There are three processes. The leader has a thread for each client. It writes and syncs each
+//! batch of puts while the two followers do, and answers when one follower has finished as well.
+//! A get is answered from a map, without a check that the process still leads. There are no terms,
+//! no elections and no recovery.
 
 use std::collections::HashMap;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
@@ -14,21 +14,21 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, RwLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::floor::Floor as Disk;
+use crate::disk_baseline::DiskBaseline;
 
-/// The first word of the command line of such a process.
-const WORD: &str = "skeleton";
-/// Where a batch begins in the file anew.
+/// With this first argument, the bench's own program runs as a node of the null server.
+const SUBCOMMAND: &str = "--as-null-server";
+/// The size of the file. At its end, writing starts over.
 const FILE_BYTES: u64 = 64 << 20;
 const BLOCK_BYTES: usize = 4096;
-/// More than any command of the load has.
-const PART_BYTES_MAX: usize = 1 << 20;
+/// No argument of the load's commands is longer.
+const ARGUMENT_BYTES_MAX: usize = 1 << 20;
 const CONNECTED_WITHIN: Duration = Duration::from_secs(10);
 
-/// The command of one process: the first of `peers`, which has the clients, or one of the others.
+/// The command that starts a node. Node 0 leads, and serves clients at the port `client`.
 pub(crate) fn command(node: usize, client: u16, peers: &[u16], dir: &Path) -> Command {
     let mut command = Command::new(std::env::current_exe().expect("this program has a file"));
-    command.arg(WORD).arg(dir);
+    command.arg(SUBCOMMAND).arg(dir);
     if node == 0 {
         command.arg(client.to_string()).args(peers[1..].iter().map(ToString::to_string));
     } else {
@@ -37,28 +37,28 @@ pub(crate) fn command(node: usize, client: u16, peers: &[u16], dir: &Path) -> Co
     command
 }
 
-/// If the command line is that of such a process, is one; it ends when it is killed.
-pub(crate) fn run_if_asked(words: &[String]) {
-    let [first, dir, port, followers @ ..] = words else { return };
-    if first != WORD {
+/// Runs a node until it is killed, if `args` came from [`command`]. Otherwise does nothing.
+pub(crate) fn run_if_asked(args: &[String]) {
+    let [first, dir, port, followers @ ..] = args else { return };
+    if first != SUBCOMMAND {
         return;
     }
-    std::fs::create_dir_all(dir).expect("a folder for data");
-    let disk = Disk::new(Path::new(dir), FILE_BYTES);
+    std::fs::create_dir_all(dir).expect("the data directory can be created");
+    let disk = DiskBaseline::new(Path::new(dir), FILE_BYTES);
     let listener = TcpListener::bind(format!("127.0.0.1:{port}")).expect("the port is free");
     if followers.is_empty() {
-        let (leader, _) = listener.accept().expect("the leader comes");
+        let (leader, _) = listener.accept().expect("the leader connects");
         follow(leader, disk);
     } else {
         lead(&listener, disk, followers);
     }
 }
 
-/// Writes what comes, and says so.
-fn follow(mut leader: TcpStream, mut disk: Disk) {
-    leader.set_nodelay(true).expect("it is a socket");
-    let (mut len, mut batch) = ([0; 4], Vec::new());
-    // The end of the leader is the end of this.
+/// Syncs each batch from the leader and acknowledges it, until the leader disconnects.
+fn follow(mut leader: TcpStream, mut disk: DiskBaseline) {
+    leader.set_nodelay(true).expect("TCP_NODELAY can be set");
+    let mut len = [0; 4];
+    let mut batch = Vec::new();
     while leader.read_exact(&mut len).is_ok() {
         batch.resize(u32::from_le_bytes(len) as usize, 0);
         leader.read_exact(&mut batch).expect("a batch comes whole");
@@ -67,29 +67,29 @@ fn follow(mut leader: TcpStream, mut disk: Disk) {
     }
 }
 
-/// What the threads of connections, the writer and the followers' readers share.
+/// The leader's state, shared by the client threads, the writer and the followers' readers.
 #[derive(Default)]
 struct Shared {
     state: Mutex<State>,
-    /// There is something to write.
-    asked: Condvar,
-    /// A follower has written a batch.
+    /// The next batch is no longer empty.
+    queued: Condvar,
+    /// A follower has acknowledged a batch.
     written: Condvar,
-    /// A batch counts.
+    /// A batch is on the disks of the leader and of one follower.
     done: Condvar,
     map: RwLock<HashMap<Vec<u8>, Vec<u8>>>,
 }
 
 #[derive(Default)]
 struct State {
-    /// What is to be written next.
+    /// The next batch to write.
     batch: Vec<u8>,
-    /// The number of that batch, from 0 on.
+    /// The number of the next batch, counted from 0.
     number: u64,
-    /// How many batches count.
-    count: u64,
-    /// How many each follower has written.
-    by: [u64; 2],
+    /// How many batches are committed.
+    committed: u64,
+    /// How many batches each follower has acknowledged.
+    acknowledged: [u64; 2],
 }
 
 impl Shared {
@@ -98,14 +98,15 @@ impl Shared {
     }
 }
 
-fn lead(listener: &TcpListener, disk: Disk, followers: &[String]) {
+fn lead(listener: &TcpListener, disk: DiskBaseline, followers: &[String]) {
     let shared = Arc::new(Shared::default());
     let streams: Vec<TcpStream> = followers.iter().map(|port| connect(port)).collect();
     for (nth, stream) in streams.iter().enumerate() {
-        let (shared, mut stream) = (Arc::clone(&shared), stream.try_clone().expect("a handle"));
+        let shared = Arc::clone(&shared);
+        let mut stream = stream.try_clone().expect("the socket can be cloned");
         thread::spawn(move || {
             while stream.read_exact(&mut [0]).is_ok() {
-                shared.state().by[nth] += 1;
+                shared.state().acknowledged[nth] += 1;
                 shared.written.notify_all();
             }
         });
@@ -113,8 +114,9 @@ fn lead(listener: &TcpListener, disk: Disk, followers: &[String]) {
     let writer = Arc::clone(&shared);
     thread::spawn(move || write(&writer, disk, streams));
     for stream in listener.incoming() {
-        let (shared, stream) = (Arc::clone(&shared), stream.expect("a connection"));
-        // A client that is gone is not answered any more.
+        let shared = Arc::clone(&shared);
+        let stream = stream.expect("a client connects");
+        // An error means that the client has disconnected.
         thread::spawn(move || drop(answer(&shared, stream)));
     }
 }
@@ -124,7 +126,7 @@ fn connect(port: &str) -> TcpStream {
     loop {
         match TcpStream::connect(format!("127.0.0.1:{port}")) {
             Ok(stream) => {
-                stream.set_nodelay(true).expect("it is a socket");
+                stream.set_nodelay(true).expect("TCP_NODELAY can be set");
                 return stream;
             }
             Err(error) => assert!(Instant::now() < deadline, "no follower at {port}: {error}"),
@@ -133,34 +135,38 @@ fn connect(port: &str) -> TcpStream {
     }
 }
 
-/// Batch after batch: whatever was asked while the last one was written.
-fn write(shared: &Shared, mut disk: Disk, mut followers: Vec<TcpStream>) {
+/// The leader's writer. Each batch holds the puts that arrived while the previous one was written.
+fn write(shared: &Shared, mut disk: DiskBaseline, mut followers: Vec<TcpStream>) {
     loop {
         let mut state = shared.state();
         while state.batch.is_empty() {
-            state = shared.asked.wait(state).expect("no thread panics");
+            state = shared.queued.wait(state).expect("no thread panics");
         }
         let mut batch = std::mem::take(&mut state.batch);
         state.number += 1;
         let number = state.number;
         drop(state);
+
         batch.resize(batch.len().next_multiple_of(BLOCK_BYTES), 0);
         let len = u32::try_from(batch.len()).expect("a batch is small");
         for follower in &mut followers {
-            follower.write_all(&[&len.to_le_bytes(), &*batch].concat()).expect("it follows");
+            follower
+                .write_all(&[&len.to_le_bytes(), &*batch].concat())
+                .expect("the follower listens");
         }
         disk.append(&batch);
+
         let mut state = shared.state();
-        while state.by.iter().all(|&by| by < number) {
+        while state.acknowledged.iter().all(|&count| count < number) {
             state = shared.written.wait(state).expect("no thread panics");
         }
-        state.count = number;
+        state.committed = number;
         drop(state);
         shared.done.notify_all();
     }
 }
 
-/// The commands of one client, one after the other: `SET` and `GET`.
+/// Answers the `SET` and `GET` commands of one client, one at a time.
 fn answer(shared: &Shared, stream: TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let mut out = stream.try_clone()?;
@@ -173,8 +179,8 @@ fn answer(shared: &Shared, stream: TcpStream) -> io::Result<()> {
                 state.batch.extend_from_slice(key);
                 state.batch.extend_from_slice(value);
                 let number = state.number;
-                shared.asked.notify_one();
-                while state.count <= number {
+                shared.queued.notify_one();
+                while state.committed <= number {
                     state = shared.done.wait(state).expect("no thread panics");
                 }
                 drop(state);
@@ -198,7 +204,7 @@ fn answer(shared: &Shared, stream: TcpStream) -> io::Result<()> {
     }
 }
 
-/// A command as clients send it: an array of strings.
+/// Reads one command in the Redis protocol: an array of bulk strings.
 fn read_command(input: &mut BufReader<TcpStream>) -> io::Result<Vec<Vec<u8>>> {
     let count = read_number(input, b'*')?;
     (0..count)
@@ -211,11 +217,11 @@ fn read_command(input: &mut BufReader<TcpStream>) -> io::Result<Vec<Vec<u8>>> {
         .collect()
 }
 
-/// A line of a sign and a number.
+/// Reads a line such as `*3` or `$256`.
 fn read_number(input: &mut BufReader<TcpStream>, sign: u8) -> io::Result<usize> {
     let mut line = String::new();
     input.read_line(&mut line)?;
     let digits = line.strip_prefix(char::from(sign)).map(str::trim_end);
-    let number = digits.and_then(|digits| digits.parse().ok()).filter(|&n| n <= PART_BYTES_MAX);
+    let number = digits.and_then(|digits| digits.parse().ok()).filter(|&n| n <= ARGUMENT_BYTES_MAX);
     number.ok_or_else(|| io::ErrorKind::InvalidData.into())
 }

@@ -5,21 +5,21 @@ use std::time::{Duration, Instant};
 
 use redis::{Commands as _, Connection};
 
-use crate::Plan;
-use crate::nodes::{Nodes, System};
+use crate::harness::nodes::Nodes;
+use crate::harness::system::System;
+use crate::plan::Plan;
 
-/// The longest wait of one client that writes and reads by turns.
+/// Returns the table: how long the removal takes, and the longest wait of one client meanwhile.
 pub(crate) fn waits(plan: &Plan) -> String {
     let nodes = Nodes::start(System::Oarlock, 3, &plan.dir);
     let client = redis::Client::open(format!("redis://{}/", nodes.addr(nodes.leader())));
-    let redis = &mut client.and_then(|client| client.get_connection()).expect("it listens");
+    let redis = &mut client.and_then(|client| client.get_connection()).expect("the leader listens");
     let keys = if plan.is_test { 2000 } else { 1_000_000 };
-    let mut table = format!(
-        "### Many keys go at once\n\nOne client writes and reads by turns.\n\n\
-         | {keys} keys | removed after s | longest wait ms |\n|---|---|---|\n"
-    );
+
+    let mut table = format!("| {keys} keys | removed after s | longest wait ms |\n|---|---|---|\n");
     let mut row = |name, (took, longest): (Duration, Duration)| {
-        let (took, longest) = (took.as_secs_f64(), longest.as_secs_f64() * 1e3);
+        let took = took.as_secs_f64();
+        let longest = longest.as_secs_f64() * 1e3;
         _ = writeln!(table, "| {name} | {took:.1} | {longest:.1} |");
     };
 
@@ -35,7 +35,7 @@ pub(crate) fn waits(plan: &Plan) -> String {
     table
 }
 
-/// Sets keys that expire in the second from `due`.
+/// Sets keys that expire within one second after `due`.
 fn fill(redis: &mut Connection, keys: u64, due: Instant) {
     for batch in 0..keys / 1000 {
         let millis = due.saturating_duration_since(Instant::now()).as_millis() as u64;
@@ -43,21 +43,25 @@ fn fill(redis: &mut Connection, keys: u64, due: Instant) {
         for n in 1..=1000 {
             pipeline.pset_ex(format!("session:{batch}:{n}"), "0123456789abcdef", millis + n);
         }
-        pipeline.exec(redis).expect("it takes writes");
+        pipeline.exec(redis).expect("the writes succeed");
     }
 }
 
-/// How long the keys take to go after the command `first`, and the longest wait until a second later.
+/// Sends the command `first`, then writes and reads until a second after the keys are gone.
+/// Returns the time until they were gone, and the longest wait for an answer.
 fn until_empty(redis: &mut Connection, first: &str) -> (Duration, Duration) {
     let began = Instant::now();
-    redis::cmd(first).exec(redis).expect("it answers");
-    let (mut took, mut longest) = (began.elapsed(), began.elapsed());
+    redis::cmd(first).exec(redis).expect("the command succeeds");
+    let mut took = began.elapsed();
+    let mut longest = took;
+
+    // The one key that remains is the probe.
     let mut keys = u64::MAX;
     while keys > 1 || began.elapsed() < took + Duration::from_secs(1) {
         let asked = Instant::now();
-        let () = redis.set("probe", "v").expect("it takes writes");
+        let () = redis.set("probe", "v").expect("the writes succeed");
         let between = Instant::now();
-        keys = redis::cmd("DBSIZE").query(redis).expect("it answers");
+        keys = redis::cmd("DBSIZE").query(redis).expect("the command succeeds");
         longest = longest.max(between - asked).max(between.elapsed());
         if keys > 1 {
             took = began.elapsed();

@@ -2,11 +2,11 @@
 
 use std::fmt::Write as _;
 
-use crate::Plan;
 use crate::document::grouped;
-use crate::load::{Figures, measure};
-use crate::nodes::{Nodes, System};
-use crate::versus::{flags, of, ratio};
+use crate::harness::load::{Figures, closed_loop, measure, median_of, median_ratio};
+use crate::harness::nodes::Nodes;
+use crate::harness::system::System;
+use crate::plan::Plan;
 
 const CLIENTS: [&str; 2] = ["1", "64"];
 
@@ -22,7 +22,7 @@ pub(crate) fn at_leader_and_follower(plan: &Plan) -> String {
     for clients in CLIENTS {
         let gets_at = |node: usize| {
             let addr = nodes.addr(node);
-            measure(plan, &nodes, &[&flags(clients, "100")[..], &["--addr", &addr]].concat())
+            measure(plan, &nodes, &[&closed_loop(clients, "100")[..], &["--addr", &addr]].concat())
         };
         let mut at_leader = Vec::new();
         let mut at_follower = Vec::new();
@@ -31,7 +31,7 @@ pub(crate) fn at_leader_and_follower(plan: &Plan) -> String {
             at_follower.push(gets_at(follower));
         }
 
-        let share = ratio(&at_follower, &at_leader, "get");
+        let share = median_ratio(&at_follower, &at_leader, "get");
         _ = writeln!(
             table,
             "| {clients} | {} | {} | {share:.2} |",
@@ -46,7 +46,7 @@ pub(crate) fn at_leader_and_follower(plan: &Plan) -> String {
 
 /// Two cells of the table: the median rate and the median latency.
 fn rate_and_latency(rounds: &[Figures]) -> String {
-    let rate = of(rounds, |figures| figures.per_second("get"));
-    let latency = of(rounds, |figures| figures.latency("get", "p50_ms"));
+    let rate = median_of(rounds, |figures| figures.per_second("get"));
+    let latency = median_of(rounds, |figures| figures.latency("get", "p50_ms"));
     format!("{} | {latency:.3}", grouped(rate))
 }

@@ -1,5 +1,6 @@
-//! Where the time of one put goes, stage by stage, and what the machine takes for the same road with
-//! nothing built on it. Needs the feature `stages`, which has the nodes note when a write passes what.
+//! Where the time of one put goes, stage by stage, beside the machine's baseline for the same steps.
+//!
+//! Needs the feature `stages`, with which each node records when a write passes each stage.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -7,110 +8,119 @@ use std::path::PathBuf;
 
 use rustix::process::Signal;
 
-use crate::ground::{Floor, Ground};
-use crate::load::measure;
-use crate::nodes::{Nodes, System};
-use crate::{Plan, median};
+use crate::document::median;
+use crate::harness::baseline::{Baseline, Probe};
+use crate::harness::load::measure;
+use crate::harness::nodes::Nodes;
+use crate::harness::system::System;
+use crate::plan::Plan;
 
-/// The stages on a write's road in their order, and whether the leader notes them or a follower.
-const ROAD: [(&str, &str, Whose); 8] = [
-    ("asked of the store: commands put together", "Submitted", Whose::Leaders),
-    ("the message to the follower made", "Sent", Whose::Leaders),
-    ("received there", "Received", Whose::Followers),
-    ("on disk there", "Synced", Whose::Followers),
-    ("the leader has heard of it", "Replied", Whose::Leaders),
-    ("committed", "Committed", Whose::Leaders),
-    ("applied", "Applied", Whose::Leaders),
-    ("the answer written to the client", "Answered", Whose::Leaders),
+/// The stages of a write in their order: the row's title, the name in the nodes' records, and the
+/// node that records it.
+const STAGES: [(&str, &str, Role); 8] = [
+    ("batched and submitted", "Submitted", Role::Leader),
+    ("sent to the follower", "Sent", Role::Leader),
+    ("received by the follower", "Received", Role::Follower),
+    ("synced by the follower", "Synced", Role::Follower),
+    ("acknowledged to the leader", "Replied", Role::Leader),
+    ("committed", "Committed", Role::Leader),
+    ("applied", "Applied", Role::Leader),
+    ("answered to the client", "Answered", Role::Leader),
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Whose {
-    Leaders,
-    Followers,
+enum Role {
+    Leader,
+    Follower,
 }
 
-/// When each stage was passed, by a node: an index, and the nanoseconds.
+/// The records of one node: for each stage, pairs of a log index and a time in nanoseconds.
 type Marks = BTreeMap<String, Vec<(u64, u64)>>;
 
-/// A median and the slowest hundredth, in microseconds.
+/// A median and a 99th percentile, in microseconds.
 type Spread = [f64; 2];
 
-/// What a load came to.
-struct Budget {
-    /// The stages of the road, and all of it.
+/// The times of the puts of one load.
+struct Breakdown {
+    /// One for each stage, and a last one for all stages together.
     stages: Vec<Spread>,
-    /// What the leader's own log writer let it wait, and took.
+    /// The wait for the leader's own log writer, and its write.
     own_disk: [Spread; 2],
-    /// What the client saw: the median, in microseconds.
+    /// The median latency at the client, in microseconds.
     seen_us: f64,
-    floor: Floor,
+    baseline: Baseline,
 }
 
-/// A line of the second table.
-type Of = fn(&Budget) -> f64;
+/// Computes a cell of the baseline table.
+type Cell = fn(&Breakdown) -> f64;
 
-/// A budget for one client, and for 64.
-pub(crate) fn budget(plan: &Plan) -> String {
-    let mut ground = Ground::new(&plan.dir);
-    let [one, many] = [1, 64].map(|clients| run(plan, &mut ground, clients));
+/// Returns the tables of stages and of the baseline, for one client and for 64.
+pub(crate) fn tables(plan: &Plan) -> String {
+    let mut probe = Probe::new(&plan.dir);
+    let [one, many] = [1, 64].map(|clients| run(plan, &mut probe, clients));
+
     let mut text = "### Where the time of a put goes\n\nThree nodes, clients at the leader, \
-                    256-byte values. Each line is the time since the line before, by the follower \
-                    that is first; the leader's own disk works meanwhile. Medians in µs, and the \
-                    slowest hundredth.\n\n\
-                    | until it is | 1 client | p99 | 64 clients | p99 |\n|---|---|---|---|---|\n"
+                    256-byte values. Each row is the time since the row above, in µs: the median and \
+                    the 99th percentile. The follower is the one that syncs first.\n\n\
+                    | until the put is | 1 client | p99 | 64 clients | p99 |\n|---|---|---|---|---|\n"
         .to_owned();
-    let names = ROAD.iter().map(|(name, _, _)| *name).chain([
-        "**all of it, in the leader**",
-        "meanwhile: taken by the leader's log writer",
-        "and on its disk",
+    let names = STAGES.iter().map(|(name, _, _)| *name).chain([
+        "**all stages**",
+        "in parallel: taken by the leader's log writer",
+        "in parallel: synced by the leader",
     ]);
-    let column = |budget: &Budget| [&budget.stages[..], &budget.own_disk[..]].concat();
+    let column = |times: &Breakdown| [&times.stages[..], &times.own_disk[..]].concat();
     for ((name, one), many) in names.zip(column(&one)).zip(column(&many)) {
         let [[median, slow], [median_64, slow_64]] = [one, many];
         _ = writeln!(text, "| {name} | {median:.0} | {slow:.0} | {median_64:.0} | {slow_64:.0} |");
     }
+
     _ = writeln!(
         text,
-        "| **as the client sees it** | {:.0} | | {:.0} | |\n\nThe ground, measured behind each load \
-         with a batch of a put from each client, medians in µs:\n\n\
-         | | behind 1 client | behind 64 |\n|---|---|---|",
+        "| **as the client sees it** | {:.0} | | {:.0} | |\n\nThe baseline is measured after each load, \
+         with batches of one put a client. Medians in µs:\n\n\
+         | | 1 client | 64 clients |\n|---|---|---|",
         one.seen_us, many.seen_us
     );
-    let lines: [(&str, Of); 5] = [
-        ("the batch written and synced", |budget| budget.floor.sync),
-        ("the same, by three at once", |budget| budget.floor.crowded),
-        ("the batch over the loopback device, and an answer back", |budget| budget.floor.trip),
-        ("from one thread to another", |budget| budget.floor.hand_over),
-        ("**floor**: such a sync, two trips, three hand-overs", |budget| budget.floor.of_a_put()),
+    let lines: [(&str, Cell); 5] = [
+        ("write and sync a batch", |times| times.baseline.sync),
+        ("the same, by three threads at once", |times| times.baseline.shared_sync),
+        ("round trip over the loopback device", |times| times.baseline.round_trip),
+        ("wake another thread", |times| times.baseline.wake_up),
+        ("**baseline**: a shared sync, two round trips, three wake-ups", |times| {
+            times.baseline.of_a_put()
+        }),
     ];
-    for (name, of) in lines {
-        _ = writeln!(text, "| {name} | {:.0} | {:.0} |", of(&one), of(&many));
+    for (name, cell) in lines {
+        _ = writeln!(text, "| {name} | {:.0} | {:.0} |", cell(&one), cell(&many));
     }
-    let times = |budget: &Budget| budget.seen_us / budget.floor.of_a_put();
-    _ = writeln!(text, "| **a put, in floors** | {:.1} | {:.1} |", times(&one), times(&many));
+    let ratio = |times: &Breakdown| times.seen_us / times.baseline.of_a_put();
+    _ = writeln!(text, "| **a put ÷ baseline** | {:.1} | {:.1} |", ratio(&one), ratio(&many));
     text
 }
 
-/// Puts by so many clients at the leader.
-fn run(plan: &Plan, ground: &mut Ground, clients: usize) -> Budget {
+/// Runs `clients` clients that put at the leader, and evaluates the nodes' records.
+fn run(plan: &Plan, probe: &mut Probe, clients: usize) -> Breakdown {
     let mut nodes = Nodes::start(System::Oarlock, 3, &plan.dir);
     let leader = nodes.leader();
     let addr = nodes.addr(leader);
     let figures = measure(plan, &nodes, &["--addr", &addr, "--clients", &clients.to_string()]);
-    // The others first: no node leads then, so nothing is passed on.
+
+    // The followers stop first, so that the leader cannot transfer its leadership.
     let order = (0..3).filter(|&node| node != leader).chain([leader]);
     order.for_each(|node| nodes.end(node, Signal::TERM));
+
     let marks: Vec<Marks> = (0..3).map(|node| read(nodes.stages_of(node))).collect();
     let writes = writes(&marks, leader);
-    Budget {
-        stages: (0..=ROAD.len()).map(|stage| spread(&writes, stage)).collect(),
+    Breakdown {
+        stages: (0..=STAGES.len()).map(|stage| spread(&writes, stage)).collect(),
         own_disk: own_disk(&marks[leader]),
         seen_us: figures.latency("set", "p50_ms") * 1e3,
-        floor: ground.measure(clients, plan.is_test),
+        baseline: probe.measure(clients, plan.is_test),
     }
 }
 
+/// Reads a node's records: lines of a stage, a log index and a time.
 fn read(path: PathBuf) -> Marks {
     let text = std::fs::read_to_string(&path).expect("a build with the feature `stages`");
     let mut marks = Marks::new();
@@ -124,7 +134,7 @@ fn read(path: PathBuf) -> Marks {
         marks.entry(stage.to_owned()).or_default().push((number(index), number(nanos)));
     }
     for marks in marks.values_mut() {
-        // What is noted for an index holds for those before it.
+        // A record for an index also covers all earlier indexes.
         marks.sort_unstable();
         let mut earliest = u64::MAX;
         for (_, nanos) in marks.iter_mut().rev() {
@@ -135,25 +145,25 @@ fn read(path: PathBuf) -> Marks {
     marks
 }
 
-/// When an index passed a stage.
+/// The time when the entry at `index` passed `stage`.
 fn passed(marks: &Marks, stage: &str, index: u64) -> Option<u64> {
     let marks = marks.get(stage)?;
     let at = marks.partition_point(|(noted, _)| *noted < index);
     marks.get(at).map(|(_, nanos)| *nanos)
 }
 
-/// The writes that passed every stage: the moments, from the reading of the client's bytes on.
+/// For each write that passed all stages: the time when it was read, and the time of each stage.
 fn writes(marks: &[Marks], leader: usize) -> Vec<Vec<u64>> {
     let read = marks[leader].get("Read").map_or(&[][..], Vec::as_slice);
-    // The first find a cluster that has just begun.
+    // The first fifth of the writes is the warm-up.
     let settled = &read[read.len() / 5..];
     let moments = settled.iter().filter_map(|&(index, read_at)| {
         let first = (0..marks.len())
             .filter(|&node| node != leader)
             .min_by_key(|&node| passed(&marks[node], "Synced", index).unwrap_or(u64::MAX))?;
         let mut moments = vec![read_at];
-        for (_, stage, whose) in ROAD {
-            let node = if whose == Whose::Leaders { leader } else { first };
+        for (_, stage, role) in STAGES {
+            let node = if role == Role::Leader { leader } else { first };
             moments.push(passed(&marks[node], stage, index)?);
         }
         Some(moments)
@@ -161,28 +171,28 @@ fn writes(marks: &[Marks], leader: usize) -> Vec<Vec<u64>> {
     moments.collect()
 }
 
-/// A stage, or all of them.
+/// The time of one stage, or of all stages if `stage` is `STAGES.len()`.
 fn spread(writes: &[Vec<u64>], stage: usize) -> Spread {
     let took = |moments: &Vec<u64>| match moments.get(stage + 1) {
         Some(&to) => micros(moments[stage], to),
-        None => micros(moments[0], moments[ROAD.len()]),
+        None => micros(moments[0], moments[STAGES.len()]),
     };
-    of_all(writes.iter().map(took).collect())
+    spread_of(writes.iter().map(took).collect())
 }
 
-/// From one moment to another; the clocks of processes are the same to some microseconds.
+/// The microseconds between two times. Clocks of processes differ slightly, so it can be negative.
 fn micros(from: u64, to: u64) -> f64 {
     let nanos = |nanos: u64| std::time::Duration::from_nanos(nanos).as_secs_f64();
     (nanos(to.saturating_sub(from)) - nanos(from.saturating_sub(to))) * 1e6
 }
 
-fn of_all(mut values: Vec<f64>) -> Spread {
+fn spread_of(mut values: Vec<f64>) -> Spread {
     values.sort_by(f64::total_cmp);
     let slow = values.get(values.len() * 99 / 100).copied().unwrap_or(f64::NAN);
     [if values.is_empty() { f64::NAN } else { median(values) }, slow]
 }
 
-/// How long the leader's log writer let a write wait, and how long it took.
+/// How long a write waited for the leader's log writer, and how long that took to write it.
 fn own_disk(marks: &Marks) -> [Spread; 2] {
     let submitted = marks.get("Submitted").map_or(&[][..], Vec::as_slice);
     let both = submitted[submitted.len() / 5..].iter().filter_map(|&(index, at)| {
@@ -190,5 +200,5 @@ fn own_disk(marks: &Marks) -> [Spread; 2] {
         Some([micros(at, taken), micros(taken, synced)])
     });
     let (waits, writes): (Vec<f64>, Vec<f64>) = both.map(|[waits, writes]| (waits, writes)).unzip();
-    [of_all(waits), of_all(writes)]
+    [spread_of(waits), spread_of(writes)]
 }

@@ -1,37 +1,39 @@
-//! Oarlock beside a skeleton without a protocol: how far whole clusters are from what this machine allows.
+//! Oarlock beside the null server: how close a cluster comes to the limits of this machine.
 
 use std::fmt::Write as _;
 
-use crate::Plan;
+use super::versus::{CLIENTS, REQUESTS, take_turns};
 use crate::document::grouped;
-use crate::load::{Figures, measure};
-use crate::nodes::{Nodes, System};
-use crate::versus::{CLIENTS, KINDS, flags, of, ratio};
+use crate::harness::load::{closed_loop, median_of, median_ratio};
+use crate::harness::nodes::Nodes;
+use crate::harness::system::System;
+use crate::plan::Plan;
 
-/// Rates, what they cost, and the medians of the ratios within a round.
-pub(crate) fn beside_a_skeleton(plan: &Plan) -> String {
-    let clusters = [System::Oarlock, System::Skeleton].map(|s| Nodes::start(s, 3, &plan.dir));
-    let mut table = "### Beside a skeleton\n\n256-byte values; a closed loop; turns, and medians of \
-                     the rounds.\n\n\
-                     | request | clients | Oarlock | skeleton | times skeleton | server CPU, µs each | \
-                     skeleton's |\n|---|---|---|---|---|---|---|\n"
-        .to_owned();
-    for (name, kind, reads) in KINDS {
+const HEAD: &str = "### Beside a null server\n\n\
+    The null server replicates and syncs puts without a consensus protocol, and answers gets from a \
+    map. Values have 256 bytes, and each client waits for its answer.\n\n\
+    | request | clients | Oarlock | null server | ratio | Oarlock's CPU, µs each | null server's |\n\
+    |---|---|---|---|---|---|---|\n";
+
+/// Returns the table of rates and processor times.
+pub(crate) fn puts_and_gets(plan: &Plan) -> String {
+    let clusters =
+        [System::Oarlock, System::NullServer].map(|system| Nodes::start(system, 3, &plan.dir));
+
+    let mut table = HEAD.to_owned();
+    for (name, kind, reads) in REQUESTS {
         for clients in CLIENTS {
-            let mut found: [Vec<Figures>; 2] = Default::default();
-            for _ in 0..plan.rounds {
-                for (cluster, figures) in clusters.iter().zip(&mut found) {
-                    figures.push(measure(plan, cluster, &flags(clients, reads)));
-                }
-            }
+            let by_system = take_turns(plan, &clusters, &closed_loop(clients, reads));
+            let ours = &by_system[0];
+            let null = &by_system[1];
             _ = writeln!(
                 table,
                 "| {name} | {clients} | {} | {} | {:.2} | {:.0} | {:.0} |",
-                grouped(of(&found[0], |f| f.per_second(kind))),
-                grouped(of(&found[1], |f| f.per_second(kind))),
-                ratio(&found[0], &found[1], kind),
-                of(&found[0], |f| f.server_us),
-                of(&found[1], |f| f.server_us),
+                grouped(median_of(ours, |f| f.per_second(kind))),
+                grouped(median_of(null, |f| f.per_second(kind))),
+                median_ratio(ours, null, kind),
+                median_of(ours, |f| f.server_us),
+                median_of(null, |f| f.server_us),
             );
         }
     }

@@ -1,4 +1,4 @@
-//! Several logs taking turns with the same work.
+//! Runs the same appends on several logs in turn, and scores them.
 
 use std::ops::Range;
 use std::path::Path;
@@ -6,21 +6,23 @@ use std::sync::{Arc, Barrier};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::Log;
+use crate::document::median;
+use crate::log::Log;
 
-/// After so many bytes of entries a log that is compacted lets go of them.
+/// A log is compacted after this many bytes of entries, if the workload compacts at all.
 const COMPACTED_BYTES: u64 = 64 << 20;
 
-/// One writer's batches of one entry are nothing but a write and a flush, so the logs differ by little:
-/// there are so many times as many rounds,
-const ROUNDS_ALONE: usize = 4;
-/// and in each, so many turns of one batch each, so that all meet the disk in the same mood.
-const TURNS_ALONE: usize = 1500;
+/// With one writer and one entry a batch, every log does little more than a write and a sync. To
+/// resolve the small differences, this workload has this many times as many rounds.
+const SINGLE_ENTRY_ROUNDS_FACTOR: usize = 4;
+/// Its turns are one batch long, so that all logs see the disk in the same state. A round has this many.
+const SINGLE_ENTRY_TURNS: usize = 1500;
 
-/// How long everything takes.
+/// The number and length of rounds and turns.
+#[derive(Clone, Copy)]
 pub struct Plan {
     pub rounds: usize,
-    /// How often everybody has a turn in a round.
+    /// The turns of each log in a round.
     pub turns: usize,
     pub turn: Duration,
 }
@@ -30,13 +32,13 @@ impl Plan {
         Self { rounds: 5, turns: 8, turn: Duration::from_millis(50) }
     }
 
-    /// Everything once, to see that it runs.
+    /// One short turn, to see that the bench works.
     pub fn small() -> Self {
         Self { rounds: 1, turns: 1, turn: Duration::from_millis(5) }
     }
 }
 
-/// What is appended.
+/// A workload.
 #[derive(Clone, Copy)]
 pub struct Work {
     pub writers: usize,
@@ -47,30 +49,33 @@ pub struct Work {
     pub compacts: bool,
 }
 
-/// Makes a log in a directory, for values of so many bytes.
+/// Creates a log in a directory, for values of the given length.
 pub type Open = fn(&Path, usize) -> Box<dyn Log>;
 
-/// How one of the logs did.
+/// The result of one log.
 pub struct Score {
     /// Entries a second, the median of the rounds.
     pub rate: f64,
-    /// To the first log in the same round, likewise.
+    /// The rate divided by the first log's rate in the same round: the median of the rounds.
     pub ratio: f64,
-    /// The median of all batches, seconds.
+    /// The median time of a batch, in seconds.
     pub p50: f64,
-    /// In how many of the rounds its median batch took longer than that of the one that is `compared`.
+    /// The number of rounds in which this log's median batch was slower than the reference log's.
     pub behind: usize,
     pub rounds: usize,
 }
 
-/// The scores of `sides`, each beside the first of them and the one that is `compared`.
+/// Scores each of `sides`. The first is the baseline, and `compared` is the index of the reference log.
 pub fn run(plan: &Plan, parent: &Path, work: Work, sides: &[Open], compared: usize) -> Vec<Score> {
-    let is_alone = work.writers == 1 && work.entries == 1 && plan.turns > 1;
-    let (rounds, turns, turn) = if is_alone {
-        (plan.rounds * ROUNDS_ALONE, TURNS_ALONE, Duration::ZERO)
+    let is_single_entry = work.writers == 1 && work.entries == 1 && plan.turns > 1;
+    let plan = if is_single_entry {
+        let rounds = plan.rounds * SINGLE_ENTRY_ROUNDS_FACTOR;
+        Plan { rounds, turns: SINGLE_ENTRY_TURNS, turn: Duration::ZERO }
     } else {
-        (plan.rounds, plan.turns, plan.turn)
+        *plan
     };
+    let rounds = plan.rounds;
+
     let dir = tempfile::tempdir_in(parent).expect("a directory for the bench");
     let barrier = Arc::new(Barrier::new(work.writers));
     let writers: Vec<_> = (0..work.writers)
@@ -80,11 +85,12 @@ pub fn run(plan: &Plan, parent: &Path, work: Work, sides: &[Open], compared: usi
             let logs: Vec<Box<dyn Log>> =
                 sides.iter().map(|open| open(&own, work.value_bytes)).collect();
             let barrier = Arc::clone(&barrier);
-            thread::spawn(move || write(work, logs, &barrier, (rounds, turns, turn)))
+            thread::spawn(move || write(work, logs, &barrier, plan))
         })
         .collect();
-    let writers: Vec<Vec<Vec<Done>>> =
+    let writers: Vec<Vec<Vec<Appends>>> =
         writers.into_iter().map(|writer| writer.join().expect("a writer that ends")).collect();
+
     let rate = |side: usize, round: usize| -> f64 {
         writers.iter().map(|rounds| rounds[round][side].rate()).sum()
     };
@@ -104,45 +110,47 @@ pub fn run(plan: &Plan, parent: &Path, work: Work, sides: &[Open], compared: usi
         .collect()
 }
 
-/// What a writer did in a round with one of its logs.
+/// The appends of one writer to one log in one round.
 #[derive(Clone, Default)]
-struct Done {
+struct Appends {
     entries: u64,
-    /// The time that each batch took, seconds.
+    /// The time that each batch took, in seconds.
     batches: Vec<f64>,
 }
 
-impl Done {
+impl Appends {
     fn rate(&self) -> f64 {
         self.entries as f64 / self.batches.iter().sum::<f64>()
     }
 }
 
-/// One writer, for each round and each of its logs.
+/// The thread of one writer. Returns its appends by round, and within a round by log.
 fn write(
     work: Work,
     mut logs: Vec<Box<dyn Log>>,
     barrier: &Barrier,
-    (rounds, turns, turn): (usize, usize, Duration),
-) -> Vec<Vec<Done>> {
+    Plan { rounds, turns, turn }: Plan,
+) -> Vec<Vec<Appends>> {
     let mut kept_bytes = vec![0; logs.len()];
     let mut all = Vec::new();
     for round in 0..=rounds {
-        let mut done = vec![Done::default(); logs.len()];
-        // The library that comes behind one with much to clear away is another one each time.
+        let mut done = vec![Appends::default(); logs.len()];
+        // A log may leave the disk busy after its turn. The order rotates, to spread that over all logs.
         let sides = logs.len();
         for nth in (0..turns).flat_map(|first| (0..sides).map(move |step| first + step)) {
             let side = nth % sides;
             let log = &mut logs[side];
             barrier.wait();
             let began = Instant::now();
-            let (mut entries, mut until_now) = (0, Duration::ZERO);
+            let mut entries = 0;
+            let mut until_now = Duration::ZERO;
             while entries == 0 || until_now < turn {
                 log.append(work.entries);
                 entries += work.entries;
                 let before = std::mem::replace(&mut until_now, began.elapsed());
                 done[side].batches.push(until_now.saturating_sub(before).as_secs_f64());
             }
+
             done[side].entries += entries;
             kept_bytes[side] += entries * work.value_bytes as u64;
             if work.compacts && kept_bytes[side] >= COMPACTED_BYTES {
@@ -156,11 +164,4 @@ fn write(
         }
     }
     all
-}
-
-/// The middle of `values`.
-fn median(mut values: Vec<f64>) -> f64 {
-    assert!(!values.is_empty(), "there is something to take the middle of");
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
 }

@@ -1,39 +1,26 @@
-//! Oarlock beside others, in one run, taking turns: its log (`logs`), and its replicated state machine
-//! (`library`, which is `memory`, `disk`, `groups` and `failover`).
+//! Compares Oarlock with other libraries in one run: its log (`logs`) with raft-engine and okaywal,
+//! and its replicated state machine (`library`) with raft-rs and openraft.
 //!
-//! `cargo run --release --manifest-path benches/compare/Cargo.toml -- [logs] [library] [--write] [--test]`
+//! `cargo run --release --manifest-path benches/compare/Cargo.toml -- [PART …] [--write] [--test]`
 //!
-//! Prints tables in Markdown; `--write` puts them in `docs/performance.md`, between the two lines
-//! that mark their place, and leaves those of other parts as they are. `--test` runs everything once,
-//! in small. Files go to a temporary directory; `OARLOCK_BENCH_DIR` moves them to the disk that is to
-//! be measured.
+//! `library` stands for the parts `memory`, `disk`, `groups` and `failover`. `--write` puts each table
+//! into `docs/performance.md`. `--test` runs everything once, briefly. Files go to a temporary
+//! directory, or into `OARLOCK_BENCH_DIR`.
 
+mod baseline;
 mod contest;
 #[path = "../../document.rs"]
 mod document;
-mod floor;
 mod library;
-mod okay;
+mod log;
+mod okaywal_log;
 mod ours;
 mod raft_engine_log;
 mod table;
 
 use std::path::{Path, PathBuf};
 
-/// One way to make batches durable. A batch is on stable storage when `append` returns.
-pub trait Log: Send {
-    /// Makes one batch of `count` entries durable.
-    fn append(&mut self, count: u64);
-    /// Lets go of everything written so far. Not timed.
-    fn compact(&mut self);
-}
-
-/// What the entries hold: no zeros, and nothing that repeats soon.
-pub fn value(bytes: usize) -> Vec<u8> {
-    (0..bytes).map(|at| (at * 31 % 251) as u8 + 1).collect()
-}
-
-/// What can be measured, by the names that choose it; everything without any.
+/// The parts. If the command line names none, all of them run.
 const PARTS: [&str; 5] = ["logs", "memory", "disk", "groups", "failover"];
 
 fn main() {
@@ -41,11 +28,13 @@ fn main() {
     let is_wanted = |word: &str| args.iter().any(|arg| arg == word);
     for arg in &args {
         let flags = ["--write", "--test", "library"];
-        assert!(flags.iter().chain(&PARTS).any(|known| arg == known), "what is {arg:?}?");
+        assert!(flags.iter().chain(&PARTS).any(|known| arg == known), "unknown argument {arg:?}");
     }
+
     let is_test = is_wanted("--test");
     let parent = std::env::var_os("OARLOCK_BENCH_DIR").map(PathBuf::from);
     let parent = parent.unwrap_or_else(std::env::temp_dir);
+
     let all = args.iter().all(|arg| arg.starts_with("--"));
     for part in PARTS {
         if !(all || is_wanted(part) || (part != "logs" && is_wanted("library"))) {

@@ -1,18 +1,18 @@
-//! okaywal: a batch is one entry with a chunk for each of ours, committed.
+//! okaywal. A batch is one committed entry, with one chunk for each of Oarlock's entries.
 //!
-//! Segments are as long as ours, and handed back for reuse when three quarters are full, which is the
-//! proportion of its defaults.
+//! Its segments are as large as Oarlock's. They are checkpointed for reuse when three quarters full,
+//! as in its default configuration.
 
 use std::io;
 use std::path::Path;
 
 use okaywal::{Configuration, Entry, EntryId, LogManager, Recovery, SegmentReader, WriteAheadLog};
 
-use crate::{Log, value};
+use crate::log::{Log, value};
 
 const SEGMENT_BYTES: u32 = 16 << 20;
 
-/// Nothing is kept of what it checkpoints.
+/// Discards the entries of a checkpoint.
 #[derive(Debug)]
 struct Forget;
 
@@ -35,13 +35,13 @@ impl LogManager for Forget {
     }
 }
 
-/// A log that is appended to.
-pub struct Okay {
+/// An open okaywal log.
+pub struct Okaywal {
     log: WriteAheadLog,
     value: Vec<u8>,
 }
 
-impl Okay {
+impl Okaywal {
     pub fn open(dir: &Path, value_bytes: usize) -> Self {
         let log = Configuration::default_for(dir.join("okaywal"))
             .preallocate_bytes(SEGMENT_BYTES)
@@ -52,7 +52,7 @@ impl Okay {
     }
 }
 
-impl Log for Okay {
+impl Log for Okaywal {
     fn append(&mut self, count: u64) {
         let mut entry = self.log.begin_entry().expect("a log that works");
         for _ in 0..count {
@@ -61,6 +61,6 @@ impl Log for Okay {
         entry.commit().expect("a disk that works");
     }
 
-    /// It does so of its own accord.
+    /// okaywal checkpoints by itself.
     fn compact(&mut self) {}
 }

@@ -1,15 +1,15 @@
-//! Oarlock's persister as it comes.
+//! Oarlock's log, with its default options.
 
 use std::path::Path;
 
 use oarlock_storage::{Batch, DiskOptions, DiskPersister, Entry, EntryId, Persister, SnapshotMeta};
 
-use crate::{Log, value};
+use crate::log::{Log, value};
 
-/// What a state machine would save; its writing is not what is measured.
+/// The snapshot that replaces the entries at a compaction. Writing it is not timed.
 const SNAPSHOT: &[u8] = &[7; 1024];
 
-/// A log that is appended to.
+/// An open `DiskPersister`.
 pub struct Ours {
     persister: DiskPersister,
     batch: Batch,

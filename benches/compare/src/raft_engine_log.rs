@@ -1,18 +1,18 @@
-//! raft-engine: a batch is one write of as many entries, synced.
+//! raft-engine. A batch is one synced write of all its entries.
 //!
-//! Compression is off, because the values would compress to nothing; files are as long as our
-//! segments, and purged ones are used again, which is its default.
+//! Compression is off, because the repeated values would compress to nothing. Its files are as large
+//! as Oarlock's segments, and it reuses purged files, as it does by default.
 
 use std::path::Path;
 
 use protobuf::well_known_types::BytesValue;
 use raft_engine::{Config, Engine, LogBatch, MessageExt, ReadableSize};
 
-use crate::{Log, value};
+use crate::log::{Log, value};
 
 const GROUP: u64 = 1;
 
-/// Tells it the index of an entry, which is in its first bytes.
+/// Tells raft-engine the index of an entry, which is in the entry's first bytes.
 struct Indexed;
 
 impl MessageExt for Indexed {
@@ -24,7 +24,7 @@ impl MessageExt for Indexed {
     }
 }
 
-/// A log that is appended to.
+/// An open raft-engine.
 pub struct RaftEngine {
     engine: Engine,
     batch: LogBatch,

@@ -1,31 +1,32 @@
-//! The tables, in Markdown, printed line by line as they come.
+//! The tables that compare logs. Each row is printed as soon as it is measured.
 
 use std::path::Path;
 
+use crate::baseline::Baseline;
 use crate::contest::{self, Open, Plan, Score, Work};
 use crate::document::{grouped, machine};
-use crate::floor::Floor;
-use crate::okay::Okay;
+use crate::okaywal_log::Okaywal;
 use crate::ours::Ours;
 use crate::raft_engine_log::RaftEngine;
 
-const FLOOR: (&str, Open) = ("raw floor", |dir, bytes| Box::new(Floor::reused(dir, bytes)));
-const GROWING: (&str, Open) = ("raw, growing", |dir, bytes| Box::new(Floor::growing(dir, bytes)));
+const BASELINE: (&str, Open) = ("baseline", |dir, bytes| Box::new(Baseline::reused(dir, bytes)));
+const GROWING: (&str, Open) =
+    ("growing baseline", |dir, bytes| Box::new(Baseline::growing(dir, bytes)));
 const OURS: (&str, Open) = ("Oarlock", |dir, bytes| Box::new(Ours::open(dir, bytes)));
 const RAFT_ENGINE: (&str, Open) =
     ("raft-engine 0.4.2", |dir, bytes| Box::new(RaftEngine::open(dir, bytes)));
-const OKAYWAL: (&str, Open) = ("okaywal 0.3.1", |dir, bytes| Box::new(Okay::open(dir, bytes)));
+const OKAYWAL: (&str, Open) = ("okaywal 0.3.1", |dir, bytes| Box::new(Okaywal::open(dir, bytes)));
 
-/// Runs everything; returns what it printed.
+/// Measures all three tables, and returns them.
 pub fn all(plan: &Plan, parent: &Path) -> String {
     let mut text = String::new();
     say(&mut text, &machine());
     say(&mut text, "\nOne writer, logs compacted every 64 MiB:\n");
-    table(&mut text, plan, parent, (1, true), &[FLOOR, OURS, RAFT_ENGINE, OKAYWAL]);
-    say(&mut text, "\nFour writers, each with a directory of its own, compacted likewise:\n");
-    table(&mut text, plan, parent, (4, true), &[FLOOR, OURS]);
+    table(&mut text, plan, parent, (1, true), &[BASELINE, OURS, RAFT_ENGINE, OKAYWAL]);
+    say(&mut text, "\nFour writers, each with a log of its own, compacted every 64 MiB:\n");
+    table(&mut text, plan, parent, (4, true), &[BASELINE, OURS]);
     say(&mut text, "\nOne writer, never compacted:\n");
-    table(&mut text, plan, parent, (1, false), &[FLOOR, GROWING, OURS, RAFT_ENGINE]);
+    table(&mut text, plan, parent, (1, false), &[BASELINE, GROWING, OURS, RAFT_ENGINE]);
     text
 }
 
@@ -39,6 +40,7 @@ fn table(
     let names: Vec<&str> = sides.iter().map(|(name, _)| *name).collect();
     say(text, &format!("| entries a batch | value | {} |", names.join(" | ")));
     say(text, &format!("|---|---|{}", "---|".repeat(names.len())));
+
     let ours = names.iter().position(|name| *name == OURS.0).expect("Oarlock is in every table");
     let opens: Vec<Open> = sides.iter().map(|(_, open)| *open).collect();
     for value_bytes in [256, 4096] {
@@ -72,7 +74,7 @@ fn table(
     }
 }
 
-/// Prints a line, and keeps it.
+/// Prints a line, and appends it to `text`.
 pub fn say(text: &mut String, line: &str) {
     println!("{line}");
     text.push_str(line);

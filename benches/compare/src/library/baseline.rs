@@ -1,7 +1,7 @@
-//! The floor: three threads that hand commands over, and nothing else. No protocol, no log, no codec.
+//! The baseline of the library: three threads that pass commands on, without protocol, log or codec.
 //!
-//! The first takes what callers have put into its inbox, hands it to the two others as one batch, and
-//! answers the callers when one of the two has handed it back. The next batch does not wait for that.
+//! The leader takes all commands from its inbox and sends them to both followers as one batch. It
+//! answers the callers when one follower has acknowledged the batch. Batches are pipelined.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,17 +9,17 @@ use std::thread::{self, JoinHandle};
 
 use oarlock_rpc::{Promise, promise};
 
+use super::System;
 use super::command::{Answer, Applied, Tally, command};
 use super::inbox::Inbox;
 use super::window::Window;
-use super::System;
 
 type Commands = Arc<Vec<Vec<u8>>>;
 
 enum Input {
     Command(Vec<u8>, Promise<Answer>),
     Commands(Vec<Vec<u8>>, Arc<Window>),
-    HandedBack(u64),
+    Acknowledged(u64),
 }
 
 enum Waiter {
@@ -32,39 +32,41 @@ struct Batch {
     waiters: Vec<Waiter>,
 }
 
-/// Three threads.
-pub struct Floor {
+/// A leader thread and two follower threads.
+pub struct Baseline {
     leader: Arc<Inbox<Input>>,
-    others: Vec<Arc<Inbox<(u64, Commands)>>>,
+    followers: Vec<Arc<Inbox<(u64, Commands)>>>,
     applied: Vec<Arc<Applied>>,
     threads: Vec<JoinHandle<()>>,
 }
 
-impl Floor {
-    /// Starts them.
+impl Baseline {
+    /// Starts the threads.
     pub fn start() -> Self {
         let leader = Arc::new(Inbox::new());
         let applied: Vec<Arc<Applied>> = (0..3).map(|_| Arc::default()).collect();
-        let mut others = Vec::new();
+        let mut followers = Vec::new();
         let mut threads = Vec::new();
         for applied in &applied[1..] {
-            let (inbox, back) = (Arc::new(Inbox::new()), Arc::clone(&leader));
-            others.push(Arc::clone(&inbox));
+            let inbox = Arc::new(Inbox::new());
+            let to_leader = Arc::clone(&leader);
+            followers.push(Arc::clone(&inbox));
             let mut tally = Tally::new(Arc::clone(applied));
-            threads.push(thread::spawn(move || follow(&inbox, &back, &mut tally)));
+            threads.push(thread::spawn(move || follow(&inbox, &to_leader, &mut tally)));
         }
         let mut tally = Tally::new(Arc::clone(&applied[0]));
-        let (inbox, to) = (Arc::clone(&leader), others.clone());
+        let inbox = Arc::clone(&leader);
+        let to = followers.clone();
         threads.push(thread::spawn(move || lead(&inbox, &to, &mut tally)));
-        Self { leader, others, applied, threads }
+        Self { leader, followers, applied, threads }
     }
 }
 
-fn follow(inbox: &Inbox<(u64, Commands)>, back: &Inbox<Input>, tally: &mut Tally) {
+fn follow(inbox: &Inbox<(u64, Commands)>, to_leader: &Inbox<Input>, tally: &mut Tally) {
     let mut batches = Vec::new();
     while inbox.take(&mut batches, None) {
         let Some(&(last, _)) = batches.last() else { continue };
-        back.push(Input::HandedBack(last));
+        to_leader.push(Input::Acknowledged(last));
         for (_, commands) in batches.drain(..) {
             for command in commands.iter() {
                 tally.apply(command);
@@ -73,17 +75,15 @@ fn follow(inbox: &Inbox<(u64, Commands)>, back: &Inbox<Input>, tally: &mut Tally
     }
 }
 
-fn lead(
-    inbox: &Inbox<Input>,
-    others: &[Arc<Inbox<(u64, Commands)>>],
-    tally: &mut Tally,
-) {
+fn lead(inbox: &Inbox<Input>, followers: &[Arc<Inbox<(u64, Commands)>>], tally: &mut Tally) {
     let mut inputs = Vec::new();
     let mut waiting: VecDeque<Batch> = VecDeque::new();
-    let (mut sent, mut answered) = (0, 0);
+    let mut sent = 0;
+    let mut answered = 0;
     while inbox.take(&mut inputs, None) {
-        let (mut commands, mut waiters) = (Vec::new(), Vec::new());
-        let mut back = answered;
+        let mut commands = Vec::new();
+        let mut waiters = Vec::new();
+        let mut acknowledged = answered;
         for input in inputs.drain(..) {
             match input {
                 Input::Command(command, promise) => {
@@ -94,20 +94,22 @@ fn lead(
                     waiters.push(Waiter::Window(window, more.len()));
                     commands.extend(more);
                 }
-                Input::HandedBack(last) => back = back.max(last),
+                Input::Acknowledged(last) => acknowledged = acknowledged.max(last),
             }
         }
+
         if !commands.is_empty() {
             sent += 1;
             let commands = Arc::new(commands);
-            for inbox in others {
+            for inbox in followers {
                 inbox.push((sent, Arc::clone(&commands)));
             }
             waiting.push_back(Batch { commands, waiters });
         }
-        while answered < back {
+
+        while answered < acknowledged {
             answered += 1;
-            let batch = waiting.pop_front().expect("what is handed back was sent");
+            let batch = waiting.pop_front().expect("an acknowledged batch was sent");
             answer(batch, tally);
         }
     }
@@ -123,7 +125,7 @@ fn answer(Batch { commands, waiters }: Batch, tally: &mut Tally) {
     }
 }
 
-impl System for Floor {
+impl System for Baseline {
     fn submit(&self, number: u64) -> Answer {
         let (promise, answer) = promise();
         self.leader.push(Input::Command(command(number), promise));
@@ -140,12 +142,15 @@ impl System for Floor {
     }
 }
 
-impl Drop for Floor {
+impl Drop for Baseline {
     fn drop(&mut self) {
         self.leader.close();
-        self.others.iter().for_each(|inbox| inbox.close());
+        self.followers.iter().for_each(|inbox| inbox.close());
         for thread in self.threads.drain(..) {
-            assert!(thread.join().is_ok() || thread::panicking(), "a thread of the floor panicked");
+            assert!(
+                thread.join().is_ok() || thread::panicking(),
+                "a thread of the baseline panicked"
+            );
         }
     }
 }

@@ -1,21 +1,21 @@
-//! What is replicated, and the state machine that all systems replicate.
+//! The commands and the state machine that all systems replicate.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What a small value of a key-value store looks like.
+/// The size of a small value in a key-value store.
 pub const COMMAND_BYTES: usize = 256;
 
-/// What a command's answer says.
+/// The answer to a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Answer {
     /// The number of the command.
     pub number: u64,
-    /// How many commands have been applied, with this one.
+    /// How many commands have been applied, including this one.
     pub count: u64,
 }
 
-/// A command: its number, and bytes that make it as long as it is to be.
+/// A command: its number, padded to [`COMMAND_BYTES`].
 pub fn command(number: u64) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(COMMAND_BYTES);
     bytes.extend_from_slice(&number.to_le_bytes());
@@ -23,14 +23,14 @@ pub fn command(number: u64) -> Vec<u8> {
     bytes
 }
 
-/// The state: how many commands were applied, and which, in which order, as a digest.
+/// The state: the count of applied commands, and a digest of their numbers in order.
 pub struct Tally {
     count: u64,
     digest: u64,
     applied: Arc<Applied>,
 }
 
-/// What is seen from outside of a state. Written by the thread that applies; exact once nothing is applied.
+/// A copy of the state for other threads. It is exact while no command is being applied.
 #[derive(Debug, Default)]
 pub struct Applied {
     count: AtomicU64,
@@ -38,12 +38,12 @@ pub struct Applied {
 }
 
 impl Tally {
-    /// Nothing was applied yet.
+    /// An empty state that publishes itself to `applied`.
     pub fn new(applied: Arc<Applied>) -> Self {
         Self { count: 0, digest: 0, applied }
     }
 
-    /// Takes a command.
+    /// Applies a command.
     pub fn apply(&mut self, command: &[u8]) -> Answer {
         assert_eq!(command.len(), COMMAND_BYTES, "a command arrives whole");
         let number = command.first_chunk().expect("a command begins with its number");
@@ -60,11 +60,12 @@ impl Tally {
         [self.count.to_le_bytes(), self.digest.to_le_bytes()].concat()
     }
 
-    /// Takes the state over; `false` if these bytes are none.
+    /// Restores the state from [`Self::to_bytes`]. Returns `false` if the bytes have another length.
     pub fn restore(&mut self, bytes: &[u8]) -> bool {
         let (numbers, rest) = bytes.as_chunks();
         let &[count, digest] = numbers else { return false };
-        (self.count, self.digest) = (u64::from_le_bytes(count), u64::from_le_bytes(digest));
+        self.count = u64::from_le_bytes(count);
+        self.digest = u64::from_le_bytes(digest);
         self.applied.digest.store(self.digest, Ordering::Relaxed);
         self.applied.count.store(self.count, Ordering::Release);
         rest.is_empty()
@@ -77,7 +78,7 @@ impl Applied {
         self.count.load(Ordering::Acquire)
     }
 
-    /// Which, and in which order.
+    /// A digest of the applied commands, which depends on their order.
     pub fn digest(&self) -> u64 {
         self.digest.load(Ordering::Relaxed)
     }

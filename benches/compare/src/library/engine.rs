@@ -1,5 +1,5 @@
-//! raft-engine with a thread that writes: whatever has come up goes into one write, with one sync, and
-//! is acknowledged behind it.
+//! raft-engine behind a writer thread. All queued jobs go into one synced write, and are acknowledged
+//! after it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::inbox::Inbox;
 
 const GROUP: u64 = 1;
 
-/// The usual engine: no compression, files as long as our segments.
+/// Opens raft-engine without compression, with files as large as Oarlock's segments.
 pub fn open(dir: &Path) -> Engine {
     let config = Config {
         dir: dir.to_str().expect("a path that is text").to_owned(),
@@ -53,7 +53,7 @@ enum Job<T> {
     Compact(u64),
 }
 
-/// The thread, which acknowledges values of this type.
+/// The writer thread. It passes a token of type `T` to its callback when an append is durable.
 pub struct Writer<T> {
     inbox: Arc<Inbox<Job<T>>>,
     thread: Option<JoinHandle<()>>,
@@ -74,19 +74,21 @@ impl<T: Send + 'static> Writer<T> {
         self.inbox.push(Job::Append(records, done));
     }
 
-    /// Writes a vote. It is there before what comes behind it is acknowledged.
+    /// Writes a vote. It is durable before any later append is acknowledged.
     pub fn save_vote(&self, vote: Vec<u8>) {
         self.inbox.push(Job::Vote(vote));
     }
 
-    /// Lets go of what is before and at `index`.
+    /// Drops the entries up to and including `index`.
     pub fn compact(&self, index: u64) {
         self.inbox.push(Job::Compact(index));
     }
 }
 
 fn write<T>(engine: &Engine, inbox: &Inbox<Job<T>>, done: impl Fn(T)) {
-    let (mut jobs, mut batch, mut written) = (Vec::new(), LogBatch::default(), Vec::new());
+    let mut jobs = Vec::new();
+    let mut batch = LogBatch::default();
+    let mut written = Vec::new();
     while inbox.take(&mut jobs, None) {
         let mut compacted = None;
         for job in jobs.drain(..) {
@@ -102,6 +104,7 @@ fn write<T>(engine: &Engine, inbox: &Inbox<Job<T>>, done: impl Fn(T)) {
                 Job::Compact(index) => compacted = Some(index),
             }
         }
+
         engine.write(&mut batch, true).expect("a disk that works");
         written.drain(..).for_each(&done);
         if let Some(index) = compacted {

@@ -1,4 +1,4 @@
-//! How long it takes until another leader has something committed, after the leader was isolated.
+//! The time from the isolation of a leader until a new leader has committed a command.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ const HEARTBEAT: Duration = Duration::from_millis(50);
 const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(150);
 const ELECTION_TIMEOUT_MAX: Duration = Duration::from_millis(300);
 
-/// The median and the longest.
+/// Isolates the leaders of several new clusters. Returns the median and the longest time.
 pub fn isolate(plan: Plan) -> (Duration, Duration) {
     let mut times: Vec<Duration> = (0..plan.failovers)
         .map(|_| {

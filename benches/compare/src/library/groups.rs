@@ -1,26 +1,27 @@
-//! Several groups of three peers in one process, that know nothing of each other: what they make
-//! together, and so what one of them is limited by.
+//! The total rate of several independent groups in one process, beside the rate of one group.
+//!
+//! The groups share only the processors, the allocator and the disk.
 
 use std::fmt::Write as _;
 use std::path::Path;
 use std::thread;
 
 use super::ours::Ours;
-use super::table::{median, ratios};
+use super::table::ratios;
 use super::turns::{Contender, Load, Plan};
-use crate::document::{grouped, machine};
+use crate::document::{grouped, machine, median};
 use crate::table::say;
 
-/// How many groups there are. They stand beside one.
+/// The numbers of groups that are compared with one group.
 const COUNTS: [usize; 2] = [2, 4];
-/// How many callers each of them has.
+/// The numbers of callers of each group.
 const CALLERS: [u64; 3] = [1, 4, 16];
 
 /// Commands a second of one group, and of several at once.
 pub fn groups(plan: Plan, parent: &Path) -> String {
     let mut text = String::new();
     say(&mut text, &machine());
-    let columns = COUNTS.map(|count| format!(" {count} groups | times one |")).concat();
+    let columns = COUNTS.map(|count| format!(" {count} groups | ÷ one group |")).concat();
     say(&mut text, &format!("\n| logs | callers of each | one group |{columns}"));
     say(&mut text, &format!("|---|---|---|{}", "---|".repeat(2 * COUNTS.len())));
     for (medium, on_disk) in [("in memory", false), ("on disk", true)] {
@@ -35,11 +36,11 @@ pub fn groups(plan: Plan, parent: &Path) -> String {
             };
             let mut sides: Vec<_> = [1].into_iter().chain(COUNTS).map(start).collect();
             let rates = take_turns(plan, callers, &mut sides);
-            let mut line = format!("| {medium} | {callers} | {} |", grouped(median(&rates[0])));
+            let mut line =
+                format!("| {medium} | {callers} | {} |", grouped(median(rates[0].clone())));
             for several in &rates[1..] {
-                let times = median(&ratios(several, &rates[0]));
-                write!(line, " {} | {times:.2} |", grouped(median(several)))
-                    .expect("a string takes everything");
+                let times = median(ratios(several, &rates[0]));
+                _ = write!(line, " {} | {times:.2} |", grouped(median(several.clone())));
             }
             say(&mut text, &line);
         }

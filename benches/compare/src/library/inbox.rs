@@ -1,10 +1,10 @@
-//! How a thread is handed things to do: a list that it takes as a whole, and one wake-up if it sleeps.
+//! A queue whose one receiver takes all items at once, and is woken only if it sleeps.
 
 use std::time::Instant;
 
 use parking_lot::{Condvar, Mutex};
 
-/// What others hand to one thread.
+/// The queued work of one thread.
 pub struct Inbox<T> {
     state: Mutex<State<T>>,
     filled: Condvar,
@@ -17,13 +17,13 @@ struct State<T> {
 }
 
 impl<T> Inbox<T> {
-    /// An empty one.
+    /// An empty inbox.
     pub fn new() -> Self {
         let state = State { items: Vec::new(), sleeps: false, closed: false };
         Self { state: Mutex::new(state), filled: Condvar::new() }
     }
 
-    /// Hands things over.
+    /// Queues several items.
     pub fn extend(&self, items: impl IntoIterator<Item = T>) {
         let mut state = self.state.lock();
         state.items.extend(items);
@@ -34,19 +34,19 @@ impl<T> Inbox<T> {
         }
     }
 
-    /// Hands one thing over.
+    /// Queues one item.
     pub fn push(&self, item: T) {
         self.extend([item]);
     }
 
-    /// The thread is to end.
+    /// Tells the receiver to end.
     pub fn close(&self) {
         self.state.lock().closed = true;
         self.filled.notify_all();
     }
 
-    /// Waits for something to do, at the latest until `deadline`, and puts it into `items`, which is
-    /// empty. `false` once the thread is to end.
+    /// Waits for work or until `deadline`, and moves the work into the empty `items`. Returns `false`
+    /// once the inbox is closed.
     pub fn take(&self, items: &mut Vec<T>, deadline: Option<Instant>) -> bool {
         let mut state = self.state.lock();
         while state.items.is_empty() && !state.closed {

@@ -1,16 +1,17 @@
-//! Replicated state machines within one process: Oarlock beside others, and beside a floor of threads
-//! that hand things over.
+//! Compares replicated state machines within one process: Oarlock, raft-rs, openraft, and a baseline
+//! of threads that only pass commands on.
 //!
-//! Every system has three peers, each with what it would have of its own: threads, a log, a state
-//! machine. All get the same commands, from threads that wait for each answer, or from one thread
-//! that always has a thousand on their way. They take short turns, and what they
-//! answer is checked: each answer names its command and how many were applied before it, and in the
-//! end all peers of a system must have applied as many as it was given, in the same order.
+//! Every system has three peers, each with its own threads, log and state machine. The commands come
+//! from threads that wait for each answer, or from one thread that keeps a thousand in flight. The
+//! systems take short turns.
+//!
+//! Answers are checked: each names its command, and how many commands were applied up to it. In the
+//! end, all peers of a system must have applied all its commands, in the same order.
 
+mod baseline;
 mod command;
 mod engine;
 mod failover;
-mod floor;
 mod groups;
 mod inbox;
 mod openraft;
@@ -31,10 +32,10 @@ use self::window::Window;
 
 /// Three peers that replicate commands.
 pub trait System: Send + Sync {
-    /// Replicates a command, and waits until it is applied where it came in.
+    /// Replicates a command, and waits until the leader has applied it.
     fn submit(&self, number: u64) -> Answer;
-    /// Replicates commands of the numbers `first` and behind it, which have room in `window`, and does
-    /// not wait: the window is told of each answer.
+    /// Submits `count` commands, numbered from `first`, without waiting. The caller has taken room
+    /// for them in `window`, which receives the answers.
     fn submit_all(&self, first: u64, count: u64, window: &Arc<Window>);
     /// What each peer has applied.
     fn applied(&self) -> Vec<Arc<Applied>>;

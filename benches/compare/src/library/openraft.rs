@@ -1,9 +1,8 @@
-//! openraft: three nodes on one tokio runtime with as many threads as there are processors. A message
-//! is a call of the other node, without an encoding.
+//! openraft: three nodes on one tokio runtime with one thread for each processor. A message is a direct
+//! call of the other node, without encoding.
 //!
-//! Callers are threads that block on their write. The log is in memory; where it is to be durable,
-//! a thread for each node writes all that has come up meanwhile to raft-engine, with one sync, and says
-//! so; it is read from memory.
+//! Callers are threads that block on their write. The log is in memory. For a durable log, a thread of
+//! each node writes all queued entries to raft-engine with one sync; entries are still read from memory.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -30,10 +29,10 @@ use self::machine::Machine;
 use self::network::Network;
 
 const ELECTED_MAX: Duration = Duration::from_secs(10);
-/// After so many entries a snapshot is taken, and the log is cut.
+/// After this many entries a snapshot is taken and the log is compacted.
 const COMPACTED_ENTRIES: u64 = 1 << 16;
 
-/// A command, shared.
+/// A command whose clones share its bytes.
 #[derive(Clone, Debug)]
 pub struct Command(Arc<[u8]>);
 
@@ -44,7 +43,7 @@ impl std::fmt::Display for Command {
 }
 
 openraft::declare_raft_types!(
-    /// What it is about.
+    /// The types of commands and answers.
     pub Types:
         D = Command,
         R = Option<Answer>,
@@ -82,7 +81,8 @@ impl OpenRaft {
         let known: Nodes = Arc::default();
         let started = (0..3).map(|me: usize| {
             let dir = dir.map(|dir| dir.join(format!("openraft-{me}")));
-            let (network, log) = (Network::new(Arc::clone(&known)), Log::open(dir.as_deref()));
+            let network = Network::new(Arc::clone(&known));
+            let log = Log::open(dir.as_deref());
             let machine = Machine::new(Arc::clone(&applied[me]));
             let node = Node::new(me as u64, Arc::clone(&config), network, log, machine);
             runtime.block_on(node).expect("an empty node starts")
@@ -114,10 +114,11 @@ impl System for OpenRaft {
     fn submit_all(&self, first: u64, count: u64, window: &Arc<Window>) {
         let commands = (first..first + count).map(|number| Command(command(number).into()));
         let commands: Vec<Command> = commands.collect();
-        let (node, window) = (self.nodes[self.leader].clone(), Arc::clone(window));
+        let node = self.nodes[self.leader].clone();
+        let window = Arc::clone(window);
         let written = self.runtime.block_on(node.client_write_many(commands));
         let mut written = written.expect("a node that runs").ready_chunks(1000);
-        // One after the other: the answers of two batches would overtake each other.
+        // Each task waits for the previous one, so that the window gets the answers in order.
         let before = self.collecting.lock().take();
         let collecting = self.runtime.spawn(async move {
             if let Some(before) = before {

@@ -1,5 +1,5 @@
-//! Oarlock: three peers over `oarlock-labrpc` without faults, which is the network that it ships for
-//! peers within one process. Commands and messages go through the codec, as they do between machines.
+//! Oarlock: three peers over `oarlock-labrpc`, its network for peers in one process, without faults.
+//! Commands and messages are encoded and decoded, as they are between machines.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -26,7 +26,7 @@ const ELECTED_MAX: Duration = Duration::from_secs(10);
 struct Command(#[serde(with = "serde_bytes")] Vec<u8>);
 impl Wire for Command {}
 
-/// A [`Command`] as it lies in an entry.
+/// A [`Command`] that borrows the bytes of its entry.
 #[derive(serde::Deserialize)]
 struct BorrowedCommand<'a>(&'a [u8]);
 
@@ -40,7 +40,7 @@ impl StateMachine for Machine {
         self.0.apply(&command.0)
     }
 
-    /// Looks at the command where it lies, as those of the other systems do.
+    /// Reads the command without copying it, as the state machines of the other systems do.
     fn apply_encoded(&mut self, _id: EntryId, bytes: &Payload) -> Result<Answer, CodecError> {
         let BorrowedCommand(command) = codec::decode_as::<Command, _>(bytes)?;
         Ok(self.0.apply(command))
@@ -56,7 +56,7 @@ impl StateMachine for Machine {
     }
 }
 
-/// Three peers, and who leads them.
+/// Three peers, and the index of their leader.
 pub struct Ours {
     peers: Vec<Replicated<Machine>>,
     leader: usize,
@@ -65,16 +65,18 @@ pub struct Ours {
 }
 
 impl Ours {
-    /// Peers with the default options, but for time-outs so long that a busy machine elects no new leader,
-    /// as for all systems. Their logs are in directories in `dir`, or in memory.
+    /// Starts peers with logs below `dir`, or in memory. The options are the defaults, except that
+    /// all systems get election time-outs so long that a busy machine causes no election.
     pub fn start(dir: Option<&Path>) -> Self {
         let election_timeout = Duration::from_secs(1)..=Duration::from_secs(2);
         Self::start_with(dir, &Options { election_timeout, ..Options::default() })
     }
 
-    /// Peers in memory, with time-outs of their own.
-    pub fn start_paced(heartbeat: Duration, election: RangeInclusive<Duration>) -> Self {
-        let (heartbeat_interval, election_timeout) = (heartbeat, election);
+    /// Starts peers with logs in memory and the given time-outs.
+    pub fn start_paced(
+        heartbeat_interval: Duration,
+        election_timeout: RangeInclusive<Duration>,
+    ) -> Self {
         Self::start_with(
             None,
             &Options { heartbeat_interval, election_timeout, ..Options::default() },
@@ -83,7 +85,8 @@ impl Ours {
 
     fn start_with(dir: Option<&Path>, options: &Options) -> Self {
         let network = Network::new(1);
-        let (mut peers, mut applied) = (Vec::new(), Vec::new());
+        let mut peers = Vec::new();
+        let mut applied = Vec::new();
         for id in IDS {
             let to_others = IDS.into_iter().filter(|&to| to != id);
             let ends: BTreeMap<_, _> = to_others.map(|to| (to, end(&network, id, to))).collect();
@@ -109,9 +112,9 @@ impl Ours {
         Self { peers, leader, applied, network }
     }
 
-    /// Cuts the leader off, and returns how long it took until another one had a command committed.
+    /// Isolates the leader, and returns the time until a new leader has committed a command.
     pub fn isolate_leader(self) -> Duration {
-        // All have heard from it, and know that it leads.
+        // After this command, every follower knows the leader.
         self.submit(0);
         std::thread::sleep(Duration::from_millis(500));
         let led = self.peers[self.leader].leader();
@@ -124,7 +127,7 @@ impl Ours {
         let (_, leader) = rest.wait_for_leader(led, began + ELECTED_MAX);
         let leader = leader.expect("another leader in time");
         let answer = self.peers[position(leader)].submit(&Command(command(1)));
-        assert_eq!(answer.expect("it leads").number, 1);
+        assert_eq!(answer.expect("the new leader commits").number, 1);
         began.elapsed()
     }
 }

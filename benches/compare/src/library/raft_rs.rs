@@ -1,9 +1,9 @@
-//! raft-rs: three nodes, each a thread that takes all its inbox holds, proposes or steps it, and then
-//! deals with what is ready as a whole.
+//! raft-rs: three nodes with one thread each. A thread proposes or steps everything in its inbox, and
+//! then handles one `Ready` for all of it.
 //!
-//! Messages go from thread to thread as they are, without an encoding. The log is its own in memory;
-//! where it is to be durable, every batch goes to raft-engine first, with one sync, and is read from
-//! memory. What a leader may send before its own write leaves before it.
+//! Messages pass between the threads without being encoded. The log is raft-rs's `MemStorage`. For a
+//! durable log, each batch is first written to raft-engine with one sync, and is still read from
+//! memory. A leader sends its entries before it writes them.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,10 +13,10 @@ use std::time::{Duration, Instant};
 use oarlock_rpc::{Promise, promise};
 use raft::eraftpb::Message;
 
+use super::System;
 use super::command::{Answer, Applied, command};
 use super::inbox::Inbox;
 use super::window::Window;
-use super::System;
 
 mod disk;
 mod node;
@@ -25,14 +25,14 @@ use self::node::Node;
 
 const ELECTED_MAX: Duration = Duration::from_secs(10);
 
-/// What a node is given.
+/// An item in a node's inbox.
 pub enum Input {
     Message(Message),
     Command(Vec<u8>, Promise<Answer>),
     Commands(Vec<Vec<u8>>, Arc<Window>),
 }
 
-/// The ways to the nodes, whose ids begin with 1.
+/// The inboxes of all nodes. The node at index 0 has the id 1.
 pub type Inboxes = Arc<Vec<Inbox<Input>>>;
 
 /// Three nodes.
@@ -51,7 +51,8 @@ impl RaftRs {
         let leads: Arc<Mutex<Option<usize>>> = Arc::default();
         let threads = (0..3)
             .map(|me: usize| {
-                let (inboxes, applied) = (Arc::clone(&inboxes), Arc::clone(&applied[me]));
+                let inboxes = Arc::clone(&inboxes);
+                let applied = Arc::clone(&applied[me]);
                 let leads = Arc::clone(&leads);
                 let dir: Option<PathBuf> = dir.map(|dir| dir.join(format!("raft-rs-{me}")));
                 let on_leading = move || {

@@ -1,4 +1,4 @@
-//! The systems taking turns with the same work.
+//! Runs the same load on several systems in turn.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Barrier};
@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 use super::System;
 use super::window::Window;
 
-/// One thread has so many commands on their way.
+/// The commands in flight under [`Load::InFlight`].
 const IN_FLIGHT: u64 = 1000;
-/// How long a system may take to bring all its peers level.
+/// How long the followers may take to catch up at the end.
 const SETTLE_MAX: Duration = Duration::from_secs(30);
 
-/// How long everything takes.
+/// The number and length of rounds.
 #[derive(Clone, Copy)]
 pub struct Plan {
     pub rounds: usize,
@@ -27,18 +27,18 @@ impl Plan {
         Self { rounds: 21, turn: Duration::from_millis(150), failovers: 20 }
     }
 
-    /// Everything once, to see that it runs.
+    /// One short round, to see that the bench works.
     pub fn small() -> Self {
         Self { rounds: 1, turn: Duration::from_millis(30), failovers: 1 }
     }
 }
 
-/// What is asked of a system.
+/// How commands are submitted.
 #[derive(Clone, Copy)]
 pub enum Load {
-    /// So many threads that each wait for their answers.
+    /// This many threads that each wait for their answers.
     Callers(u64),
-    /// One thread that does not wait.
+    /// One thread that keeps [`IN_FLIGHT`] commands in flight.
     InFlight,
 }
 
@@ -53,7 +53,7 @@ impl Contender {
         Self { system: Arc::new(system), given: 0 }
     }
 
-    /// Commands a second, in a turn of so long.
+    /// Runs one turn, and returns the commands a second.
     pub fn turn(&mut self, load: Load, turn: Duration) -> f64 {
         let (given, elapsed) = match load {
             Load::Callers(callers) => closed_loop(&self.system, callers, turn),
@@ -66,7 +66,7 @@ impl Contender {
     /// Waits until every peer has applied everything.
     ///
     /// # Panics
-    /// If they do not, or not the same.
+    /// If a peer does not catch up in time, or the peers applied different commands.
     pub fn check(&self) {
         let applied = self.system.applied();
         let deadline = Instant::now() + SETTLE_MAX;
@@ -98,8 +98,8 @@ pub fn run(plan: Plan, load: Load, contenders: &mut [Contender]) -> Vec<Vec<f64>
     rates
 }
 
-/// In which order they take their turns: by turns forwards and backwards, and another one begins each
-/// second time. So each comes behind each other as often, who may leave the disk something to do.
+/// The order of the turns in a round. A system may leave the disk busy, so each should follow each
+/// other equally often: the direction alternates, and the first system changes every second round.
 fn order(count: usize, round: usize) -> Vec<usize> {
     let first = round / 2;
     let nth = |step| if round.is_multiple_of(2) { first + step } else { first + count - step };
@@ -108,25 +108,31 @@ fn order(count: usize, round: usize) -> Vec<usize> {
 
 /// Threads that each wait for their answers.
 fn closed_loop(system: &Arc<dyn System>, callers: u64, turn: Duration) -> (u64, Duration) {
-    let (ends, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+    let ends = Arc::new(AtomicBool::new(false));
+    let done = Arc::new(AtomicU64::new(0));
     let barrier = Arc::new(Barrier::new(callers as usize + 1));
     let threads: Vec<_> = (0..callers)
         .map(|caller| {
-            let (system, ends, done) = (Arc::clone(system), Arc::clone(&ends), Arc::clone(&done));
+            let system = Arc::clone(system);
+            let ends = Arc::clone(&ends);
+            let done = Arc::clone(&done);
             let barrier = Arc::clone(&barrier);
             thread::spawn(move || {
                 barrier.wait();
-                let (mut number, mut count) = (caller << 32, 0);
+                let mut number = caller << 32;
+                let mut count = 0;
                 while !ends.load(Ordering::Relaxed) {
                     let answer = system.submit(number);
                     assert_eq!(answer.number, number, "an answer is to its command");
                     assert!(answer.count > count, "every command is applied once");
-                    (number, count) = (number + 1, answer.count);
+                    number += 1;
+                    count = answer.count;
                 }
                 done.fetch_add(number - (caller << 32), Ordering::Relaxed);
             })
         })
         .collect();
+
     barrier.wait();
     let began = Instant::now();
     thread::sleep(turn);
@@ -137,7 +143,7 @@ fn closed_loop(system: &Arc<dyn System>, callers: u64, turn: Duration) -> (u64, 
     (done.load(Ordering::Relaxed), began.elapsed())
 }
 
-/// One thread that fills its window again as soon as half of it is free.
+/// One thread that refills its window as soon as a quarter of it is free.
 fn flood(system: &dyn System, turn: Duration) -> (u64, Duration) {
     let window = Arc::new(Window::new(IN_FLIGHT, 0));
     let began = Instant::now();

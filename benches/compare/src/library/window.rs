@@ -1,36 +1,36 @@
-//! One thread with many commands on their way: how many more may leave, and whether the answers are
-//! right.
+//! Limits the commands in flight of a thread that does not wait for answers, and checks the answers.
 
 use parking_lot::{Condvar, Mutex};
 
 use super::command::Answer;
 
-/// Room for commands on their way.
+/// A sliding window of commands in flight.
 pub struct Window {
     state: Mutex<State>,
     changed: Condvar,
 }
 
 struct State {
-    /// How many more may leave now.
+    /// How many more commands may be submitted now.
     room: u64,
     in_flight_max: u64,
-    /// The number whose answer comes next: they come in order.
+    /// The number of the command whose answer must come next.
     next: u64,
-    /// How many commands had been applied with the last one that was answered.
+    /// The count of applied commands in the latest answer.
     count: u64,
+    /// The room that the submitting thread waits for, if it sleeps.
     sleeps_below: Option<u64>,
 }
 
 impl Window {
-    /// Room for so many, the first of which has the number `first`.
+    /// An empty window. The first command has the number `first`.
     pub fn new(in_flight_max: u64, first: u64) -> Self {
         let state =
             State { room: in_flight_max, in_flight_max, next: first, count: 0, sleeps_below: None };
         Self { state: Mutex::new(state), changed: Condvar::new() }
     }
 
-    /// Waits for room for at least `least`, and takes what there is.
+    /// Waits until there is room for `least` commands, then takes all the room.
     pub fn take(&self, least: u64) -> u64 {
         let mut state = self.state.lock();
         while state.room < least {
@@ -47,10 +47,10 @@ impl Window {
         self.take(all);
     }
 
-    /// Commands were answered.
+    /// Checks the answers, and frees their room.
     ///
     /// # Panics
-    /// If an answer is not the next one, or counts no more than the one before.
+    /// If an answer is out of order, or its count has not grown.
     pub fn answered(&self, answers: impl IntoIterator<Item = Answer>) {
         let mut state = self.state.lock();
         for answer in answers {

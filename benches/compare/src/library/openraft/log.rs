@@ -1,4 +1,4 @@
-//! The log of a node: in memory, and on raft-engine behind it if it is to be durable.
+//! The log of a node: in memory, and also in raft-engine if it is to be durable.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -29,7 +29,7 @@ pub struct Log {
 struct State {
     vote: Option<VoteOf<Types>>,
     purged: Option<LogIdOf<Types>>,
-    /// Behind what is purged, without a gap.
+    /// The entries that follow `purged`, without a gap.
     entries: VecDeque<Entry>,
 }
 
@@ -41,7 +41,7 @@ impl State {
 }
 
 impl Log {
-    /// An empty one.
+    /// An empty log, durable if `dir` is given.
     pub fn open(dir: Option<&Path>) -> Self {
         let done = |flushed: IOFlushed<Types>| flushed.io_completed(Ok(()));
         let disk = dir.map(|dir| Arc::new(Writer::start(dir, done)));
@@ -136,7 +136,7 @@ impl RaftLogStorage<Types> for Log {
     }
 }
 
-/// What is written of an entry: its index comes first.
+/// The record that raft-engine stores for an entry.
 fn record(entry: &Entry) -> Record {
     let command: &[u8] = match &entry.payload {
         EntryPayload::Normal(command) => &command.0,

@@ -11,7 +11,7 @@ use openraft::{EntryPayload, RaftSnapshotBuilder, Snapshot, SnapshotMeta, Stored
 use super::Types;
 use crate::library::command::{Applied, Tally};
 
-/// The state, and how far it has come.
+/// The state, with its last applied entry and its latest snapshot.
 pub struct Machine {
     tally: Tally,
     last_applied: Option<LogIdOf<Types>>,
@@ -26,7 +26,7 @@ impl Machine {
     }
 }
 
-/// The state as it was at some moment.
+/// Returns a snapshot that was taken when the builder was created.
 pub struct Builder(SnapshotOf<Types, Vec<u8>>);
 
 impl RaftSnapshotBuilder<Types> for Builder {

@@ -1,4 +1,4 @@
-//! The way to another node of the same process: a call.
+//! openraft's network within one process: a message is a direct call of the other node.
 
 use std::future::Future;
 
@@ -12,7 +12,7 @@ use openraft::{AnyError, BasicNode, RaftNetworkFactory, RaftNetworkV2};
 
 use super::{Nodes, Types};
 
-/// Knows all nodes.
+/// Creates connections to all nodes.
 pub struct Network(Nodes);
 
 impl Network {
@@ -21,21 +21,21 @@ impl Network {
     }
 }
 
-/// The way to one.
-pub struct Way {
+/// The connection to one node.
+pub struct Connection {
     nodes: Nodes,
     to: usize,
 }
 
 impl RaftNetworkFactory<Types> for Network {
-    type Network = Way;
+    type Network = Connection;
 
-    async fn new_client(&mut self, target: u64, _node: &BasicNode) -> Way {
-        Way { nodes: self.0.clone(), to: target as usize }
+    async fn new_client(&mut self, target: u64, _node: &BasicNode) -> Connection {
+        Connection { nodes: self.0.clone(), to: target as usize }
     }
 }
 
-impl Way {
+impl Connection {
     fn node(&self) -> &super::Node {
         &self.nodes.get().expect("nodes are started before they are initialized")[self.to]
     }
@@ -45,7 +45,7 @@ fn failed(error: impl std::fmt::Display) -> NetworkError<Types> {
     NetworkError::new(&AnyError::error(error))
 }
 
-impl RaftNetworkV2<Types> for Way {
+impl RaftNetworkV2<Types> for Connection {
     type SnapshotData = Vec<u8>;
 
     async fn append_entries(

@@ -11,7 +11,7 @@ use raft_engine::{Engine, LogBatch, MessageExt};
 use crate::library::engine;
 
 const GROUP: u64 = 1;
-/// After so many entries the log is compacted.
+/// After this many entries the log is compacted.
 const COMPACTED_ENTRIES: u64 = 1 << 17;
 
 struct Indexed;
@@ -24,7 +24,7 @@ impl MessageExt for Indexed {
     }
 }
 
-/// A log on disk, and a thread that removes what is no longer needed of it.
+/// A log on disk, and a thread that purges shared_engine compacted files.
 pub struct Disk {
     engine: Arc<Engine>,
     batch: LogBatch,
@@ -33,15 +33,15 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// A new one, in a directory of its own.
+    /// Creates a log in a directory of shared_engine own.
     pub fn open(dir: &Path) -> Self {
         let engine = Arc::new(engine::open(dir));
         let (sender, receiver) = channel();
-        let its = Arc::clone(&engine);
+        let shared_engine = Arc::clone(&engine);
         let purger = thread::spawn(move || {
             for index in receiver {
-                its.compact_to(GROUP, index);
-                its.purge_expired_files().expect("files that can be removed");
+                shared_engine.compact_to(GROUP, index);
+                shared_engine.purge_expired_files().expect("files that can be removed");
             }
         });
         Self { engine, batch: LogBatch::default(), compacted: 0, purger: Some((sender, purger)) }
@@ -59,7 +59,7 @@ impl Disk {
         self.engine.write(&mut self.batch, sync).expect("a disk that works");
     }
 
-    /// Everything up to `index` was applied.
+    /// Compacts the log from time to time, given that all entries up to `index` are applied.
     pub fn applied(&mut self, index: u64) {
         if index >= self.compacted + COMPACTED_ENTRIES {
             self.compacted = index;

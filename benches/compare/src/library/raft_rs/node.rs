@@ -1,4 +1,4 @@
-//! One node: its loop.
+//! The event loop of one raft-rs node.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -16,11 +16,10 @@ use crate::library::command::{Answer, Applied, Tally};
 use crate::library::window::Window;
 
 const TICK: Duration = Duration::from_millis(10);
-/// Heartbeats and election time-outs in ticks, as for all systems: so long that a busy machine
-/// elects no new leader.
+/// The same time-outs as for all systems, long enough that a busy machine causes no election.
 const HEARTBEAT_TICKS: usize = 5;
 const ELECTION_TICKS: usize = 100;
-/// After so many entries the log in memory is compacted, but for as many.
+/// The log in memory is compacted in steps of this many entries, and keeps at least as many.
 const COMPACTED_ENTRIES: u64 = 1 << 16;
 
 enum Waiter {
@@ -35,19 +34,14 @@ pub struct Node {
     raw: RawNode<MemStorage>,
     disk: Option<Disk>,
     tally: Tally,
-    /// Who waits for which entry, in order; a window for all of a run.
+    /// The index of each proposed entry with its waiter, in order.
     waiting: VecDeque<(u64, Waiter)>,
     compacted: u64,
 }
 
 impl Node {
     /// A node of three, with an empty log.
-    pub fn new(
-        me: usize,
-        inboxes: Inboxes,
-        applied: Arc<Applied>,
-        dir: Option<PathBuf>,
-    ) -> Self {
+    pub fn new(me: usize, inboxes: Inboxes, applied: Arc<Applied>, dir: Option<PathBuf>) -> Self {
         let config = Config {
             id: me as u64 + 1,
             heartbeat_tick: HEARTBEAT_TICKS,
@@ -63,11 +57,12 @@ impl Node {
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let raw = RawNode::new(&config, storage, &logger).expect("a configuration that is right");
         let disk = dir.map(|dir| Disk::open(&dir));
-        let (tally, waiting) = (Tally::new(applied), VecDeque::new());
+        let tally = Tally::new(applied);
+        let waiting = VecDeque::new();
         Self { me, inboxes, raw, disk, tally, waiting, compacted: 0 }
     }
 
-    /// Runs until its inbox is closed; says once that it leads.
+    /// Runs until the inbox is closed. Calls `on_leading` when the node first becomes leader.
     pub fn run(mut self, on_leading: impl FnOnce()) {
         let mut on_leading = Some(on_leading);
         let mut inputs = Vec::new();
@@ -84,7 +79,7 @@ impl Node {
                 tick_at = now + TICK;
             }
             while self.raw.has_ready() {
-                self.deal_with_ready();
+                self.handle_ready();
             }
             if self.raw.raft.state == StateRole::Leader
                 && let Some(on_leading) = on_leading.take()
@@ -96,7 +91,7 @@ impl Node {
 
     fn accept(&mut self, input: Input) {
         match input {
-            // A message of an older term is refused, which is no error of ours.
+            // raft-rs may refuse a stale message, which does no harm.
             Input::Message(message) => drop(self.raw.step(message)),
             Input::Command(command, promise) => {
                 self.propose(command);
@@ -119,7 +114,7 @@ impl Node {
         self.waiting.push_back((self.raw.raft.raft_log.last_index(), waiter));
     }
 
-    fn deal_with_ready(&mut self) {
+    fn handle_ready(&mut self) {
         let mut ready = self.raw.ready();
         self.send(ready.take_messages());
         self.apply(ready.take_committed_entries());
@@ -172,7 +167,7 @@ impl Node {
                 None => {}
             }
         }
-        // There is one window at a time, and it is told once.
+        // Only one window is in use at a time. It gets all its answers in one call.
         if let Some(window) = window {
             window.answered(answers);
         }
@@ -183,7 +178,7 @@ impl Node {
         if let Some(disk) = &mut self.disk {
             disk.applied(applied);
         }
-        // Whatever another node may still ask for stays.
+        // Keep the recent entries, which a follower may still need.
         if applied >= self.compacted + 2 * COMPACTED_ENTRIES {
             self.compacted += COMPACTED_ENTRIES;
             self.raw.store().wl().compact(self.compacted).expect("it was applied");

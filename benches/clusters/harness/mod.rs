@@ -1,0 +1,11 @@
+//! The clusters, the load and the baselines that the parts measure with.
+
+pub(crate) mod bare_writer;
+#[cfg(feature = "stages")]
+pub(crate) mod baseline;
+pub(crate) mod delay_proxy;
+pub(crate) mod load;
+pub(crate) mod nodes;
+pub(crate) mod null_server;
+pub(crate) mod procfs;
+pub(crate) mod system;

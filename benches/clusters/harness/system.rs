@@ -1,0 +1,64 @@
+//! The stores that can be measured, and whether they are installed.
+
+use std::process::Command;
+
+/// Debian's ZooKeeper library. Its manifest names the other libraries that it needs.
+const ZOOKEEPER_JAR: &str = "/usr/share/java/zookeeper.jar";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum System {
+    Oarlock,
+    Etcd,
+    ZooKeeper,
+    /// Replicates and syncs without a consensus protocol: see [`super::null_server`].
+    NullServer,
+}
+
+impl System {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Oarlock => "Oarlock",
+            Self::Etcd => "etcd",
+            Self::ZooKeeper => "ZooKeeper",
+            Self::NullServer => "null-server",
+        }
+    }
+
+    /// The client protocol, as `oarlock bench --protocol` names it.
+    pub(crate) fn protocol(self) -> &'static str {
+        match self {
+            Self::Oarlock | Self::NullServer => "redis",
+            Self::Etcd => "etcd",
+            Self::ZooKeeper => "zookeeper",
+        }
+    }
+
+    /// The name and version, such as `etcd 3.4.23`, or `None` if the store is not installed.
+    pub(crate) fn version(self) -> Option<String> {
+        let mut command = match self {
+            Self::Oarlock => Command::new(env!("CARGO_BIN_EXE_oarlock")),
+            Self::Etcd => Command::new("etcd"),
+            Self::ZooKeeper => zookeeper_program("org.apache.zookeeper.version.VersionInfoMain"),
+            Self::NullServer => return None,
+        };
+        if self != Self::ZooKeeper {
+            command.arg("--version");
+        }
+
+        let output = command.output().ok().filter(|output| output.status.success())?;
+        let text = String::from_utf8_lossy(&output.stdout);
+        let line = text.lines().next()?;
+        let line = line.replace("etcd Version: ", "etcd ");
+        let line = line.replace("Apache ZooKeeper, version ", "ZooKeeper ");
+
+        // ZooKeeper prints its build date after the version.
+        Some(line.split(' ').take(2).collect::<Vec<_>>().join(" "))
+    }
+}
+
+/// The command that runs one of ZooKeeper's main classes, with the class path of Debian's scripts.
+pub(crate) fn zookeeper_program(class: &str) -> Command {
+    let mut command = Command::new("java");
+    command.args(["-cp", ZOOKEEPER_JAR, class]);
+    command
+}

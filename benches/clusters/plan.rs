@@ -1,0 +1,22 @@
+//! How long and how often the parts measure.
+
+use std::path::PathBuf;
+
+/// The settings of one run, from the command line.
+pub(crate) struct Plan {
+    /// Run everything once and briefly, to see that it works.
+    pub(crate) is_test: bool,
+    pub(crate) rounds: usize,
+    /// The length of one measurement.
+    pub(crate) seconds: f64,
+    /// The parent of the nodes' directories.
+    pub(crate) dir: PathBuf,
+}
+
+impl Plan {
+    /// The same total time in measurements three times as long, for effects that show slowly.
+    pub(crate) fn with_long_turns(&self) -> Self {
+        let rounds = self.rounds.div_ceil(3);
+        Self { rounds, seconds: self.seconds * 3.0, dir: self.dir.clone(), ..*self }
+    }
+}
