@@ -1,4 +1,4 @@
-//! What stops the engine, with the file it happened at and what helps.
+//! The errors of the engine. Each names the file, the cause and, where there is one, the cure.
 
 use std::io;
 use std::path::PathBuf;
@@ -12,21 +12,29 @@ pub enum Error {
     Input {
         /// The input.
         path: PathBuf,
-        /// What the system said.
+        /// The error of the operating system.
         error: io::Error,
     },
-    /// A packed input is damaged or was cut off.
-    #[error("{}: the {packing} data are damaged or cut off ({error}); `{packing} -t` checks the file, and a new copy may help", path.display())]
+    /// A compressed input is damaged or was cut off.
+    #[error(
+        "{}: the {packing} data are damaged or cut off ({error}); \
+         `{packing} -t` checks the file, and a new copy may help",
+        path.display()
+    )]
     Damaged {
         /// The input.
         path: PathBuf,
-        /// The program that packed it: `gzip` or `zstd`.
+        /// The program that compressed the input: `gzip`, `zstd`, `bzip2` or `xz`.
         packing: &'static str,
-        /// What the decoder said.
+        /// The error of the decompressor.
         error: io::Error,
     },
-    /// A text in UTF-16, as Windows saves some: each of its letters has a zero beside it.
-    #[error("{}: the text is UTF-16; `iconv -f UTF-16 -t UTF-8` makes a copy that can be read", path.display())]
+    /// An input is in UTF-16, and its reader takes bytes as they are. Cutting such a text at the
+    /// byte `\n` would cut its characters in two.
+    #[error(
+        "{}: the text is UTF-16; `iconv -f UTF-16 -t UTF-8` makes a copy that can be read",
+        path.display()
+    )]
     Utf16 {
         /// The input.
         path: PathBuf,
@@ -37,22 +45,41 @@ pub enum Error {
         /// The input.
         path: PathBuf,
     },
-    /// A record that cannot be read.
+    /// A record of an input cannot be read.
     #[error("{}, {place}: {why}", path.display())]
     Record {
         /// The input.
         path: PathBuf,
-        /// The line, or the byte of inputs that cannot be read twice.
+        /// The number of the line, or the offset in bytes if the input cannot be read twice.
         place: String,
-        /// What is wrong, and what helps.
+        /// The cause and the cure.
         why: String,
     },
     /// An intermediate file cannot be written or read.
     #[error("intermediate data in {}: {error}", path.display())]
     Intermediate {
-        /// The file, or the folder of files without a name.
+        /// The file, or its folder if the file has no name.
         path: PathBuf,
-        /// What the system said.
+        /// The error of the operating system.
         error: io::Error,
     },
+    /// An input is sound, but in a format that is not read: an archive or a workbook, for example.
+    #[error("{}: {why}", path.display())]
+    Unsupported {
+        /// The input.
+        path: PathBuf,
+        /// The format, and how to convert it.
+        why: String,
+    },
+    /// No record of any input has the field or the JSON path that is to be counted.
+    #[error("{}: {why}", path.display())]
+    NoMatch {
+        /// One of the inputs.
+        path: PathBuf,
+        /// The missing field or path, and a record of this input as an example.
+        why: String,
+    },
+    /// The operating system refused to start a thread.
+    #[error("a thread cannot be started ({0}); --threads asks for fewer")]
+    Thread(io::Error),
 }

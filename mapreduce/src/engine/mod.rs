@@ -1,9 +1,10 @@
 //! The work of one task on one machine: reading inputs, counting, combining, sorting and merging.
-#![expect(clippy::inline_always, reason = "the loops over bytes must each become one function")]
+#![expect(clippy::inline_always, reason = "each loop over bytes must compile to one function")]
 
 pub mod count;
 pub mod error;
 pub mod input;
+pub mod memory;
 pub mod runs;
 mod simd;
 

@@ -1,45 +1,87 @@
-//! A block of whole records, in which keys are found.
+//! A block of whole records: the unit in which threads read text and find keys.
 
 use super::table::PADDING;
 
-/// How the columns of a file lie.
+/// How the records of an input are laid out. The head of the input decides.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Layout {
-    /// The column that is counted, from 0.
-    pub(super) column: usize,
-    pub(super) delimiter: u8,
+    /// Whether lines end with carriage returns alone.
+    pub(super) has_return_ends: bool,
+    pub(super) csv: CsvLayout,
+    pub(super) json: JsonFraming,
 }
 
-/// Some whole records, and behind them keys that are not written there as they are.
+/// The shape of a table of CSV.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct CsvLayout {
+    /// The column that is counted, from 0.
+    pub(super) column: usize,
+    /// The byte between fields. A table of one column has a line feed here.
+    pub(super) delimiter: u8,
+    /// The number of fields in the header. A row with more is suspect.
+    pub(super) width: usize,
+    /// Whether blanks around fields are padding, as in `1, Oslo`.
+    pub(super) is_padded: bool,
+}
+
+/// How the records of JSON are separated.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum JsonFraming {
+    /// Each line is a value.
+    #[default]
+    Lines,
+    /// Values follow each other, and may span lines.
+    Values,
+    /// The records are the elements of an array, or of several arrays in a row.
+    Elements {
+        /// Whether the text at this point is between the brackets of such an array.
+        is_in_array: bool,
+    },
+}
+
+/// A record that is wrong or suspect.
+pub(super) struct Flaw {
+    /// The offset of the record in the text that was examined.
+    pub(super) at: usize,
+    /// The cause and the cure.
+    pub(super) why: String,
+}
+
+/// Whole records, followed by the keys that had to be rewritten, for example to undo escapes.
 #[derive(Default)]
 pub(super) struct Block {
-    /// All that keys may lie in.
+    /// The records and the rewritten keys. At least [`PADDING`] bytes follow them.
     pub(super) bytes: Vec<u8>,
+    /// The end of the records.
     pub(super) text_end: usize,
-    /// Where the next key is added.
+    /// The end of the rewritten keys.
     pub(super) end: usize,
+    /// The layout at the beginning of the block.
     pub(super) layout: Layout,
-    /// Where it begins in the text of its piece.
+    /// The offset of the block in the decoded text of its piece.
     pub(super) offset: u64,
 }
 
 impl Block {
+    /// The records.
     pub(super) fn text(&self) -> &[u8] {
         &self.bytes[..self.text_end]
     }
 
-    /// Adds a key, and gives back where it lies.
-    pub(super) fn add(&mut self, key: &[u8]) -> (usize, usize) {
+    /// Appends a rewritten key, and returns its span.
+    pub(super) fn add(&mut self, key: &[u8]) -> [u32; 2] {
         let start = self.end;
         self.end += key.len();
-        self.make_room(self.end + PADDING);
+        self.make_room(self.end);
         self.bytes[start..self.end].copy_from_slice(key);
-        (start, self.end)
+        [start as u32, self.end as u32]
     }
 
+    /// Makes room for `bytes` bytes and the padding after them.
     pub(super) fn make_room(&mut self, bytes: usize) {
-        if self.bytes.len() < bytes {
-            self.bytes.resize(bytes.next_multiple_of(64 << 10), 0);
+        const GROWTH_BYTES: usize = 64 << 10;
+        if self.bytes.len() < bytes + PADDING {
+            self.bytes.resize((bytes + PADDING).next_multiple_of(GROWTH_BYTES), 0);
         }
     }
 }

@@ -9,6 +9,7 @@ use std::thread;
 
 use super::spill::Spill;
 use super::table::{Key, Sorted};
+use crate::engine::input::Warning;
 use crate::engine::runs::{From, Merge, Records, RunReader, read_number, write_number};
 
 /// There is a sample of the keys for about as many entries.
@@ -22,6 +23,7 @@ pub struct Counts {
     pub(super) threads: usize,
     /// How many keys were counted, the same ones as often as they occur.
     pub total: u64,
+    pub(super) warnings: Vec<Warning>,
 }
 
 /// The counts of one thread, or a part of them.
@@ -31,6 +33,11 @@ pub(super) enum Run {
 }
 
 impl Counts {
+    /// The guesses that were made about the inputs, and the doubts about them, sorted by file.
+    pub fn warnings(&self) -> &[Warning] {
+        &self.warnings
+    }
+
     /// Writes a line for each key, in the order of their bytes: the key, a tab, and its count. Line ends inside a key are written
     /// as `\n`.
     pub fn write(&self, out: &mut dyn Write) -> io::Result<()> {

@@ -1,47 +1,52 @@
-//! Hands the pieces of the input to threads, block by block.
+//! Hands the pieces of the input to the threads, block by block.
 //!
-//! A thread takes a text, reads its next block, gives the text back and counts the block. So several threads count even one
-//! packed file, while each in turn unpacks a block. No more texts are open than there are threads.
+//! A thread takes a reader, reads one block, gives the reader back, and only then counts the block.
+//! So several threads count even a single compressed file, and take turns at decompressing it. No
+//! more readers are open than there are threads.
 
 use std::collections::VecDeque;
 
 use parking_lot::{Condvar, Mutex};
 
-use super::reader::Blocks;
+use super::reader::BlockReader;
 use crate::engine::Error;
-use crate::engine::input::Piece;
+use crate::engine::input::{Encoding, Piece};
 
 pub(super) struct Feed {
+    encoding: Encoding,
     state: Mutex<State>,
-    /// A text was given back, ended, or all is over.
+    /// Signalled when a reader is given back or has ended, and when the feed is stopped.
     changed: Condvar,
 }
 
 struct State {
-    open: Vec<Blocks>,
+    /// The open readers that no thread has.
+    idle: Vec<BlockReader>,
+    /// The pieces that are not open yet.
     waiting: VecDeque<Piece>,
-    /// How many threads have a text.
+    /// The number of threads that have a reader.
     reading: usize,
     is_stopped: bool,
 }
 
 impl Feed {
-    pub(super) fn new(pieces: impl Iterator<Item = Piece>) -> Self {
+    pub(super) fn new(pieces: Vec<Piece>, encoding: Encoding) -> Self {
         let state =
-            State { open: Vec::new(), waiting: pieces.collect(), reading: 0, is_stopped: false };
-        Self { state: Mutex::new(state), changed: Condvar::new() }
+            State { idle: Vec::new(), waiting: pieces.into(), reading: 0, is_stopped: false };
+        Self { encoding, state: Mutex::new(state), changed: Condvar::new() }
     }
 
-    /// The next text to read a block of; none when all is read. The thread gives it back, or says that it has ended.
-    pub(super) fn take(&self) -> Result<Option<Blocks>, Error> {
+    /// The reader of the next block, or `None` when all input has been read. The caller must then
+    /// call [`give_back`](Self::give_back) or [`end`](Self::end).
+    pub(super) fn take(&self) -> Result<Option<BlockReader>, Error> {
         let mut state = self.state.lock();
         let piece = loop {
             if state.is_stopped {
                 return Ok(None);
             }
-            if let Some(text) = state.open.pop() {
+            if let Some(reader) = state.idle.pop() {
                 state.reading += 1;
-                return Ok(Some(text));
+                return Ok(Some(reader));
             }
             if let Some(piece) = state.waiting.pop_front() {
                 state.reading += 1;
@@ -53,34 +58,38 @@ impl Feed {
             self.changed.wait(&mut state);
         };
         drop(state);
-        Blocks::open(piece).map(Some)
+
+        BlockReader::open(piece, self.encoding).map(Some)
     }
 
-    pub(super) fn give_back(&self, text: Blocks) {
+    /// Returns a reader that may have more blocks.
+    pub(super) fn give_back(&self, reader: BlockReader) {
         let mut state = self.state.lock();
         state.reading -= 1;
-        state.open.push(text);
+        state.idle.push(reader);
         self.changed.notify_one();
     }
 
-    /// A text has ended.
+    /// Reports that the caller's reader has no more blocks.
     pub(super) fn end(&self) {
         self.state.lock().reading -= 1;
         self.changed.notify_all();
     }
 
-    /// Stops all threads when it is dropped, unless this one has done its work: it may have a text that others wait for.
-    pub(super) fn stop_unless_done(&self) -> Stop<'_> {
-        Stop { feed: self, is_done: false }
+    /// A guard that stops all threads if its own thread fails or panics. That thread may hold a
+    /// reader for which the others would wait for ever.
+    pub(super) fn stop_unless_done(&self) -> StopGuard<'_> {
+        StopGuard { feed: self, is_done: false }
     }
 }
 
-pub(super) struct Stop<'a> {
+/// Stops the feed when it is dropped, unless `is_done` was set.
+pub(super) struct StopGuard<'a> {
     feed: &'a Feed,
     pub(super) is_done: bool,
 }
 
-impl Drop for Stop<'_> {
+impl Drop for StopGuard<'_> {
     fn drop(&mut self) {
         if !self.is_done {
             self.feed.state.lock().is_stopped = true;

@@ -1,41 +1,80 @@
-//! Cuts a text into blocks of whole records.
+//! Cuts the decoded text of a piece into blocks of whole records.
 
-use std::io::{BufRead as _, Read as _};
+use std::io::Read as _;
 use std::sync::Arc;
 
-use super::block::{Block, Layout};
-use super::keys::{Keys, Wrong};
-use super::table::PADDING;
+use super::block::{Block, Flaw, Layout};
+use super::keys::Keys;
 use crate::engine::Error;
-use crate::engine::input::{Piece, Text};
+use crate::engine::input::{Decoded, Encoding, InputFile, Piece, Warning};
 
-/// How much is read at once: little enough to stay in the processor's cache until it is counted.
-const BLOCK_BYTES: usize = 128 << 10;
-
-/// What is still to be read of a piece.
-pub(super) struct Blocks {
-    pub(super) piece: Arc<Piece>,
-    text: Text,
-    layout: Option<Layout>,
-    /// The beginning of a record that the last block had no more of.
-    rest: Vec<u8>,
-    offset: u64,
-    is_at_end: bool,
+/// A piece of an input, with all that is needed to read it again.
+pub(super) struct Source {
+    pub(super) piece: Piece,
+    encoding: Encoding,
 }
 
-impl Blocks {
-    pub(super) fn open(piece: Piece) -> Result<Self, Error> {
-        let text = piece.open_unbuffered()?;
-        let (piece, layout, rest) = (Arc::new(piece), None, Vec::new());
-        Ok(Self { piece, text, layout, rest, offset: 0, is_at_end: false })
+/// Reads a piece block by block.
+pub(super) struct BlockReader {
+    pub(super) source: Arc<Source>,
+    text: Decoded,
+    /// `None` until the head of the file has been read.
+    layout: Option<Layout>,
+    /// The incomplete record that followed the previous block.
+    rest: Vec<u8>,
+    /// The offset of `rest` in the decoded text.
+    offset: u64,
+    /// The bytes of the file that were reported as read.
+    taken: u64,
+    /// The texts of the warnings about the piece as a whole.
+    warnings: Vec<String>,
+}
+
+impl BlockReader {
+    pub(super) fn open(piece: Piece, encoding: Encoding) -> Result<Self, Error> {
+        let text = Decoded::open(&piece, encoding)?;
+        // Only files with the default layout are cut into pieces.
+        let layout = (piece.start > 0).then(Layout::default);
+        let source = Arc::new(Source { piece, encoding });
+        Ok(Self {
+            source,
+            text,
+            layout,
+            rest: Vec::new(),
+            offset: 0,
+            taken: 0,
+            warnings: Vec::new(),
+        })
     }
 
-    /// How many bytes of the file were read.
-    pub(super) fn taken(&self) -> u64 {
-        self.text.taken()
+    /// Whether `file` may be cut at any line feed, judging by its head.
+    pub(super) fn may_cut(
+        file: &InputFile,
+        keys: &Keys,
+        encoding: Encoding,
+    ) -> Result<bool, Error> {
+        let mut text = Decoded::open(&file.whole(), encoding)?;
+        let mut head = Vec::new();
+        let end = text.append(&mut head, 0)?;
+        Ok(text.is_unchanged() && keys.end_at_line_feeds(&head[..end]))
     }
 
-    /// Reads the next records, if there are some; one at least, which may have `record_bytes_max`.
+    /// The number of bytes read from the file since the previous call.
+    pub(super) fn newly_taken(&mut self) -> u64 {
+        let before = std::mem::replace(&mut self.taken, self.text.taken());
+        self.taken - before
+    }
+
+    /// The warnings about the piece, after its last block.
+    pub(super) fn into_warnings(mut self) -> Vec<Warning> {
+        let path = &self.source.piece.path;
+        let mut warnings = self.text.take_warnings();
+        warnings.extend(self.warnings.into_iter().map(|text| Warning::new(path, text)));
+        warnings
+    }
+
+    /// Fills `block` with the next records, and returns `false` if there are none. A record that
+    /// is longer than `record_bytes_max` is an error.
     pub(super) fn read(
         &mut self,
         block: &mut Block,
@@ -43,99 +82,139 @@ impl Blocks {
         record_bytes_max: usize,
     ) -> Result<bool, Error> {
         let mut filled = self.rest.len();
-        block.make_room(filled + BLOCK_BYTES + PADDING);
+        block.make_room(filled);
         block.bytes[..filled].copy_from_slice(&self.rest);
         self.rest.clear();
-        let mut aim = filled + BLOCK_BYTES;
-        let (start, end) = loop {
-            while filled < aim && !self.is_at_end {
-                match self.text.read(&mut block.bytes[filled..aim]) {
-                    Ok(0) => self.is_at_end = true,
-                    Ok(read) => filled += read,
-                    Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
-                    Err(error) => return Err(Text::error(error)),
-                }
+
+        let mut wanted = filled + 1;
+        let end = loop {
+            filled = self.fill(block, filled, wanted)?;
+            if filled == 0 {
+                let unfinished = self.layout.and_then(Keys::unfinished_at_end);
+                let last_byte = self.offset.saturating_sub(1);
+                return unfinished.map_or(Ok(false), |why| Err(self.source.error(last_byte, why)));
             }
-            if self.is_at_end {
-                if filled == 0 {
-                    return Ok(false);
-                }
-                if block.bytes[filled - 1] != b'\n' {
-                    block.bytes[filled] = b'\n';
-                    filled += 1;
-                }
+
+            if let Some(end) = self.find_records(block, &mut filled, keys)? {
+                break end;
             }
-            let text = &block.bytes[..filled];
-            let mut start = 0;
-            if self.layout.is_none() && memchr::memchr(b'\n', text).is_some() {
-                let is_whole = self.is_at_end && self.piece.start == 0;
-                if is_whole && *keys != Keys::Words && has_no_line_ends(text) {
-                    let why = "lines end with carriage returns alone; `tr '\\r' '\\n'` makes a copy that can be read";
-                    return Err(record_error(&self.piece, 0, Wrong { at: 0, why: why.to_owned() }));
-                }
-                let (layout, begin) =
-                    keys.begin(text).map_err(|wrong| record_error(&self.piece, 0, wrong))?;
-                self.layout = Some(layout);
-                start = begin;
-            }
-            let layout = self.layout.unwrap_or_default();
-            match keys.last_end(&text[start..], layout) {
-                Some(end) => break (start, start + end),
-                None if start == filled => break (start, start),
-                None if self.is_at_end => {
-                    let why = "a quote is opened here and never closed".to_owned();
-                    return Err(record_error(&self.piece, self.offset, Wrong { at: start, why }));
-                }
-                None => {}
+            if self.text.is_exhausted() {
+                return Err(self.source.error(self.offset, keys.unfinished_record()));
             }
             if filled > record_bytes_max {
                 let why = format!(
-                    "a record of more than {} MB begins here; more memory lets it through, up to 2 GB",
+                    "a record of more than {} MB begins here; \
+                     a larger --memory or fewer --threads let it through, up to 1 GB",
                     record_bytes_max >> 20
                 );
-                return Err(record_error(&self.piece, self.offset, Wrong { at: start, why }));
+                return Err(self.source.error(self.offset, why));
             }
-            aim = filled * 2;
-            block.make_room(aim + PADDING);
+            // Doubling keeps the repeated search for the record's end linear in its length.
+            wanted = (2 * filled).min(record_bytes_max + 1);
         };
+
         self.rest.extend_from_slice(&block.bytes[end..filled]);
-        if start > 0 {
-            block.bytes.copy_within(start..end, 0);
-        }
-        block.text_end = end - start;
-        block.end = block.text_end;
-        block.layout = self.layout.unwrap_or_default();
-        block.offset = self.offset + start as u64;
+        block.text_end = end;
+        block.end = end;
+        block.offset = self.offset;
         self.offset += end as u64;
         Ok(true)
     }
-}
 
-/// Whether `text`, which ends with a line end, has no other, but carriage returns in its midst, as old programs for the Mac
-/// write them.
-fn has_no_line_ends(text: &[u8]) -> bool {
-    let inside = text.trim_ascii_end();
-    memchr::memchr(b'\r', inside).is_some() && memchr::memchr(b'\n', inside).is_none()
-}
+    /// Reads until `block` has `wanted` bytes or the text ends, and returns how many it has. Adds
+    /// the line end that the last line may lack.
+    fn fill(
+        &mut self,
+        block: &mut Block,
+        mut filled: usize,
+        wanted: usize,
+    ) -> Result<usize, Error> {
+        while filled < wanted && !self.text.is_exhausted() {
+            filled = self.text.append(&mut block.bytes, filled)?;
+        }
+        block.make_room(filled + 1);
 
-/// The error of a record, `offset` being where the text begins that it was found in. It names the line, if `piece` can be read
-/// once more.
-pub(super) fn record_error(piece: &Piece, offset: u64, wrong: Wrong) -> Error {
-    let at = offset + wrong.at as u64;
-    let place = match line_at(piece, at) {
-        Some(line) => format!("line {line}"),
-        None => format!("byte {at}"),
-    };
-    Error::Record { path: piece.path.clone(), place, why: wrong.why }
-}
-
-fn line_at(piece: &Piece, offset: u64) -> Option<u64> {
-    piece.end?;
-    let from_beginning = Piece { start: 0, ..piece.clone() };
-    let mut before = from_beginning.open().ok()?.take(piece.start + offset);
-    let mut lines = 1;
-    while before.skip_until(b'\n').ok()? > 0 {
-        lines += 1;
+        if self.text.is_exhausted() && filled > 0 && block.bytes[filled - 1] != b'\n' {
+            block.bytes[filled] = b'\n';
+            filled += 1;
+        }
+        Ok(filled)
     }
-    Some(lines)
+
+    /// Returns where the last whole record among the `filled` bytes of `block` ends, or `None` if
+    /// more text is needed. At the head of a file, it finds the layout and removes the header.
+    fn find_records(
+        &mut self,
+        block: &mut Block,
+        filled: &mut usize,
+        keys: &Keys,
+    ) -> Result<Option<usize>, Error> {
+        let warning = keys.convert_line_ends(&mut block.bytes[..*filled], self.layout);
+        if let Some(warning) = warning.filter(|new| !self.warnings.iter().any(|old| old == new)) {
+            self.warnings.push(warning.to_owned());
+        }
+
+        if self.layout.is_none() {
+            let head = keys.read_head(&mut block.bytes[..*filled]);
+            let head = head.map_err(|Flaw { at, why }| self.source.error(at as u64, why))?;
+            let Some(head) = head else { return Ok(None) };
+
+            self.layout = Some(head.layout);
+            self.warnings.extend(head.warnings);
+            block.bytes.copy_within(head.records_start..*filled, 0);
+            *filled -= head.records_start;
+            self.offset += head.records_start as u64;
+        }
+
+        let layout = self.layout.as_mut().expect("the head has been read");
+        block.layout = *layout;
+        if *filled == 0 {
+            return Ok(Some(0));
+        }
+        Ok(keys.last_end(&block.bytes[..*filled], layout))
+    }
+}
+
+impl Source {
+    /// The error of the record at `offset` in the decoded text.
+    pub(super) fn error(&self, offset: u64, why: impl Into<String>) -> Error {
+        Error::Record { path: self.piece.path.clone(), place: self.place(offset), why: why.into() }
+    }
+
+    /// Names the line at `offset` in the decoded text, or the byte if the input cannot be read
+    /// again. Lines are counted only now, so that counting keys does not pay for it.
+    pub(super) fn place(&self, offset: u64) -> String {
+        match self.line_at(offset) {
+            Some(line) => format!("line {line}"),
+            None if offset == 0 => "line 1".to_owned(),
+            None => format!("byte {offset}"),
+        }
+    }
+
+    fn line_at(&self, offset: u64) -> Option<usize> {
+        self.piece.end?;
+        let mut line_feeds = 0;
+        let mut returns = 0;
+        let mut count_in = |bytes: &[u8]| {
+            line_feeds += memchr::memchr_iter(b'\n', bytes).count();
+            returns += memchr::memchr_iter(b'\r', bytes).count();
+        };
+
+        let mut buffer = vec![0; 64 << 10];
+        let mut earlier_pieces = std::fs::File::open(&self.piece.path).ok()?.take(self.piece.start);
+        while let read @ 1.. = earlier_pieces.read(&mut buffer).ok()? {
+            count_in(&buffer[..read]);
+        }
+
+        let mut text = Decoded::open(&self.piece, self.encoding).ok()?;
+        let mut left = usize::try_from(offset).ok()?;
+        while left > 0 && !text.is_exhausted() {
+            let length = text.append(&mut buffer, 0).ok()?.min(left);
+            count_in(&buffer[..length]);
+            left -= length;
+        }
+
+        // Whichever kind of line end the file has, its lines are the larger number.
+        Some(1 + line_feeds.max(returns))
+    }
 }

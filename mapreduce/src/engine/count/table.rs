@@ -212,7 +212,7 @@ impl Table {
     }
 
     /// Gives its counts, in the order of their keys, to `write`, and is empty then.
-    pub(super) fn empty<T>(&mut self, write: impl FnOnce(&Sorted) -> T) -> T {
+    pub(super) fn drain<T>(&mut self, write: impl FnOnce(&Sorted) -> T) -> T {
         let count = self.slots.len();
         let sorted = self.take_sorted();
         let written = write(&sorted);

@@ -1,84 +1,103 @@
-//! How a file is packed, and its unpacked bytes.
+//! Detects the compression of an input by its first bytes, and decompresses the input.
 
-use std::io::{self, BufRead, BufReader, ErrorKind, Read};
+use std::io::{self, BufRead, BufReader, Read};
 
+use bzip2::bufread::MultiBzDecoder;
 use flate2::bufread::GzDecoder;
-use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
-use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
+use lzma_rust2::XzReader;
 use serde::{Deserialize, Serialize};
 
-/// How a file is packed. Its first bytes tell, not its name.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum Packing {
-    /// Not at all.
-    #[default]
-    Plain,
-    /// By gzip, in one member or several, as `cat a.gz b.gz` makes them.
-    Gzip,
-    /// By zstd, in one frame or several.
-    Zstd,
-}
+use super::zstd::ZstdFrames;
 
-const GZIP: &[u8] = &[0x1f, 0x8b, 0x08];
-const ZSTD: &[u8] = &[0x28, 0xb5, 0x2f, 0xfd];
+/// [`Compression::of`] needs this many bytes to tell all formats apart.
+pub(super) const MAGIC_BYTES: usize = 10;
 
-/// How much of a packed file is read at once.
+/// A compressed file is read in portions of this size.
 const READ_BYTES: usize = 128 << 10;
 
-impl Packing {
-    /// Of a file that begins with `start`; four bytes are enough.
+/// How a file is compressed. The file's first bytes decide, not its name.
+///
+/// In each format a file may consist of several streams, as `cat a.gz b.gz` makes them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Compression {
+    /// Not compressed.
+    #[default]
+    Plain,
+    /// By gzip.
+    Gzip,
+    /// By zstd.
+    Zstd,
+    /// By bzip2.
+    Bzip2,
+    /// By xz.
+    Xz,
+}
+
+impl Compression {
+    /// The compression of a file that begins with `start`. Four bytes are enough for gzip and zstd,
+    /// and ten for all formats.
     pub fn of(start: &[u8]) -> Self {
-        if start.starts_with(GZIP) {
-            Self::Gzip
-        } else if start.starts_with(ZSTD) {
-            Self::Zstd
-        } else {
-            Self::Plain
+        match start {
+            [0x1f, 0x8b, 0x08, ..] => Self::Gzip,
+            // The second pattern is a skippable frame, with which pzstd begins its files.
+            [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Self::Zstd,
+            [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => Self::Xz,
+            // A text could begin with `BZh9`, so the mark of a block or of the end must follow.
+            [b'B', b'Z', b'h', b'1'..=b'9', rest @ ..]
+                if rest.starts_with(b"1AY&SY") || rest.starts_with(b"\x17rE8P\x90") =>
+            {
+                Self::Bzip2
+            }
+            _ => Self::Plain,
         }
     }
 
-    /// The program that packs so.
+    /// The program that writes this format.
     pub fn name(self) -> &'static str {
         match self {
             Self::Plain => "cat",
             Self::Gzip => "gzip",
             Self::Zstd => "zstd",
+            Self::Bzip2 => "bzip2",
+            Self::Xz => "xz",
         }
     }
 
-    /// The unpacked bytes of `packed`.
-    pub(super) fn unpack(self, packed: impl Read + Send + 'static) -> Box<dyn Read + Send> {
-        let buffered = |packed| BufReader::with_capacity(READ_BYTES, packed);
+    /// A reader of the decompressed bytes.
+    pub(super) fn decompress(self, source: impl Read + Send + 'static) -> Box<dyn Read + Send> {
+        let buffered = |source| BufReader::with_capacity(READ_BYTES, source);
         match self {
-            Self::Plain => Box::new(packed),
-            Self::Gzip => Box::new(Gzip::Between(buffered(packed))),
-            Self::Zstd => Box::new(Zstd {
-                packed: buffered(packed),
-                decoder: FrameDecoder::new(),
-                in_frame: false,
-            }),
+            Self::Plain => Box::new(source),
+            Self::Gzip => Box::new(GzipMembers::Between(buffered(source))),
+            Self::Zstd => Box::new(ZstdFrames::new(buffered(source))),
+            Self::Bzip2 => Box::new(MultiBzDecoder::new(buffered(source))),
+            Self::Xz => {
+                let allow_multiple_streams = true;
+                Box::new(XzReader::new(buffered(source), allow_multiple_streams))
+            }
         }
     }
 }
 
-/// Members of gzip, one behind the other. Zeros may follow the last, as tapes leave them.
-enum Gzip<R> {
+/// Decompresses all members of a gzip file. Unlike flate2's reader of several members, it accepts
+/// the zeros with which tape programs pad a file.
+enum GzipMembers<R> {
     Between(BufReader<R>),
     Member(Box<GzDecoder<BufReader<R>>>),
     End,
 }
 
-impl<R: Read> Read for Gzip<R> {
+impl<R: Read> Read for GzipMembers<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             match std::mem::replace(self, Self::End) {
                 Self::End => return Ok(0),
-                Self::Between(mut packed) => {
-                    if is_at_end(&mut packed)? {
+                Self::Between(mut source) => {
+                    if !skip_zeros(&mut source)? {
                         return Ok(0);
                     }
-                    *self = Self::Member(Box::new(GzDecoder::new(packed)));
+                    *self = Self::Member(Box::new(GzDecoder::new(source)));
                 }
                 Self::Member(mut member) => {
                     let read = member.read(buffer)?;
@@ -93,77 +112,15 @@ impl<R: Read> Read for Gzip<R> {
     }
 }
 
-/// Whether nothing but zeros follows.
-fn is_at_end(packed: &mut impl BufRead) -> io::Result<bool> {
+/// Skips zeros, and returns whether another byte follows them.
+fn skip_zeros(source: &mut impl BufRead) -> io::Result<bool> {
     loop {
-        let bytes = packed.fill_buf()?;
-        let Some(&first) = bytes.first() else { return Ok(true) };
+        let bytes = source.fill_buf()?;
+        let Some(&first) = bytes.first() else { return Ok(false) };
         if first != 0 {
-            return Ok(false);
+            return Ok(true);
         }
         let zeros = bytes.iter().take_while(|&&byte| byte == 0).count();
-        packed.consume(zeros);
-    }
-}
-
-/// Frames of zstd, one behind the other.
-struct Zstd<R> {
-    packed: BufReader<R>,
-    decoder: FrameDecoder,
-    in_frame: bool,
-}
-
-impl<R: Read> Zstd<R> {
-    /// Goes to the next frame, if there is one.
-    fn begin_frame(&mut self) -> io::Result<bool> {
-        while !self.packed.fill_buf()?.is_empty() {
-            match self.decoder.init(&mut self.packed) {
-                Ok(()) => return Ok(true),
-                // Notes that some programs put between the frames.
-                Err(FrameDecoderError::ReadFrameHeaderError(ReadFrameHeaderError::SkipFrame {
-                    length,
-                    ..
-                })) => {
-                    let length = u64::from(length);
-                    if io::copy(&mut (&mut self.packed).take(length), &mut io::sink())? < length {
-                        return Err(ErrorKind::UnexpectedEof.into());
-                    }
-                }
-                Err(error) => return Err(damaged(error)),
-            }
-        }
-        Ok(false)
-    }
-
-    fn check(&self) -> io::Result<()> {
-        match (self.decoder.get_checksum_from_data(), self.decoder.get_calculated_checksum()) {
-            (Some(noted), Some(found)) if noted != found => Err(damaged("wrong checksum")),
-            _ => Ok(()),
-        }
-    }
-}
-
-fn damaged(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
-    io::Error::new(ErrorKind::InvalidData, error)
-}
-
-impl<R: Read> Read for Zstd<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        loop {
-            if !self.in_frame && !self.begin_frame()? {
-                return Ok(0);
-            }
-            self.in_frame = true;
-            while self.decoder.can_collect() == 0 && !self.decoder.is_finished() {
-                let some = BlockDecodingStrategy::UptoBlocks(1);
-                self.decoder.decode_blocks(&mut self.packed, some).map_err(damaged)?;
-            }
-            let read = self.decoder.read(buffer)?;
-            if read > 0 || buffer.is_empty() {
-                return Ok(read);
-            }
-            self.check()?;
-            self.in_frame = false;
-        }
+        source.consume(zeros);
     }
 }

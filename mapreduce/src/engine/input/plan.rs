@@ -1,95 +1,134 @@
-//! Cuts files into splits of about equal work: large ones at line ends, small ones together.
+//! Divides the input into splits of about equal work: a large file is cut at line ends, and small
+//! files share a split.
 
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
-use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::{InputFile, Packing};
+use super::compression::Compression;
+use super::decoded::Decoded;
+use super::encoding::Encoding;
+use super::file::{InputFile, Piece};
 use crate::engine::Error;
 
-/// The work of one map task.
+/// The search for a line end reads this much first, and twice as much each further time.
+const SEARCH_BYTES_MIN: usize = 4 << 10;
+const SEARCH_BYTES_MAX: usize = 1 << 20;
+
+/// The input of one map task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Split {
-    /// What to read, in this order. Never empty in a plan.
+    /// The pieces to read, in order. A split of a plan has at least one.
     pub pieces: Vec<Piece>,
 }
 
 impl Split {
-    /// How many bytes are to be read; see [`Piece::work`].
+    /// An estimate of the bytes to be read; see [`Piece::work`].
     pub fn work(&self) -> u64 {
         self.pieces.iter().map(Piece::work).sum()
     }
 }
 
-/// Whole lines of a file.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Piece {
-    /// The file; `-` is standard input.
-    #[serde(with = "path_bytes")]
-    pub path: PathBuf,
-    /// Where it begins: at the beginning of the file or behind a line end.
-    pub start: u64,
-    /// Where it ends: behind a line end or at the end of the file. Without it the file is a pipe or a device, and is read as
-    /// long as there is something.
-    pub end: Option<u64>,
-    /// How these bytes are packed. Packed files are one piece.
-    pub packing: Packing,
-}
-
-impl Piece {
-    /// How many bytes are likely to be read from it, unpacked: text is usually packed to a fifth.
-    pub fn work(&self) -> u64 {
-        let bytes = self.end.map_or(0, |end| end - self.start);
-        match self.packing {
-            Packing::Plain => bytes,
-            Packing::Gzip | Packing::Zstd => bytes.saturating_mul(5),
-        }
-    }
-}
-
-/// Splits of about `split_bytes` bytes each. The files stay in order. A line is never cut, however long it is.
+/// Plans splits of about `split_bytes` each; see [`Planner::plan`].
 pub fn plan(files: &[InputFile], split_bytes: u64) -> Result<Vec<Split>, Error> {
-    let split_bytes = split_bytes.max(1);
-    let mut splits = Vec::new();
-    let mut last = Split::default();
-    for file in files {
-        for piece in pieces(file, split_bytes)? {
-            if !last.pieces.is_empty() && last.work() + piece.work() > split_bytes {
-                splits.push(std::mem::take(&mut last));
+    Planner::new(split_bytes).plan(files)
+}
+
+/// The settings of a plan.
+#[derive(Clone, Copy, Debug)]
+pub struct Planner {
+    split_bytes: u64,
+    file_weight: u64,
+    /// The encoding, if the tasks decode their input.
+    encoding: Option<Encoding>,
+}
+
+impl Planner {
+    /// Aims at `split_bytes` of text in each split.
+    pub fn new(split_bytes: u64) -> Self {
+        Self { split_bytes: split_bytes.max(1), file_weight: 0, encoding: None }
+    }
+
+    /// Counts each file as at least `bytes` long. A task that starts a process for each file pays
+    /// for the file as well as for its bytes, so many small files should make many tasks.
+    #[must_use]
+    pub fn file_weight(self, bytes: u64) -> Self {
+        Self { file_weight: bytes, ..self }
+    }
+
+    /// Plans for tasks that decode their input. A file that does not begin as UTF-8 is not cut, so
+    /// that one decoder and one guess serve all of it.
+    #[must_use]
+    pub fn decoding(self, encoding: Encoding) -> Self {
+        Self { encoding: Some(encoding), ..self }
+    }
+
+    /// The splits. The files stay in order, and a line is never cut, however long it is.
+    pub fn plan(&self, files: &[InputFile]) -> Result<Vec<Split>, Error> {
+        let mut splits = Vec::new();
+        let mut split = Split::default();
+        let mut split_weight: u64 = 0;
+
+        for file in files {
+            for piece in cut(file, self.split_bytes, || self.may_cut(file))? {
+                let weight = piece.work().max(self.file_weight);
+                let is_full = split_weight.saturating_add(weight) > self.split_bytes;
+                if is_full && !split.pieces.is_empty() {
+                    splits.push(std::mem::take(&mut split));
+                    split_weight = 0;
+                }
+                split.pieces.push(piece);
+                split_weight = split_weight.saturating_add(weight);
             }
-            last.pieces.push(piece);
         }
+
+        if !split.pieces.is_empty() {
+            splits.push(split);
+        }
+        Ok(splits)
     }
-    if !last.pieces.is_empty() {
-        splits.push(last);
+
+    fn may_cut(&self, file: &InputFile) -> Result<bool, Error> {
+        let Some(encoding) = self.encoding else { return Ok(true) };
+        let mut text = Decoded::open(&file.whole(), encoding)?;
+        text.append(&mut Vec::new(), 0)?;
+        Ok(text.is_unchanged())
     }
-    Ok(splits)
 }
 
 /// Cuts `file` into pieces of equal length, each at most a line longer than `piece_bytes`.
-fn pieces(file: &InputFile, piece_bytes: u64) -> Result<Vec<Piece>, Error> {
-    let piece = |start, end| Piece { path: file.path.clone(), start, end, packing: file.packing };
-    let bytes = match file.bytes {
-        Some(bytes) if file.packing == Packing::Plain && bytes > piece_bytes => bytes,
-        bytes => return Ok(vec![piece(0, bytes)]),
-    };
+/// `may_cut` is asked only about an uncompressed file that is longer than one piece.
+pub(in crate::engine) fn cut(
+    file: &InputFile,
+    piece_bytes: u64,
+    may_cut: impl FnOnce() -> Result<bool, Error>,
+) -> Result<Vec<Piece>, Error> {
+    let bytes = file.bytes.unwrap_or(0);
+    if bytes <= piece_bytes || file.packing != Compression::Plain || !may_cut()? {
+        return Ok(vec![file.whole()]);
+    }
+
     let failed = |error| Error::Input { path: file.path.clone(), error };
-    let open = File::open(&file.path).map_err(failed)?;
+    let opened = File::open(&file.path).map_err(failed)?;
     let count = bytes.div_ceil(piece_bytes);
     let mut pieces = Vec::new();
     let mut start = 0;
+
     for number in 1..=count {
-        // Without overflow: `bytes * number` may not fit.
-        let aim = bytes / count * number + bytes % count * number / count;
-        if aim <= start {
+        // This is `bytes * number / count`, whose product may overflow.
+        let ideal_end = bytes / count * number + bytes % count * number / count;
+        if ideal_end <= start {
+            // A long line has carried the previous piece past this one.
             continue;
         }
-        let end =
-            if number == count { bytes } else { line_end(&open, aim, bytes).map_err(failed)? };
-        pieces.push(piece(start, Some(end)));
+        let end = if number == count {
+            bytes
+        } else {
+            next_line_start(&opened, ideal_end, bytes).map_err(failed)?
+        };
+        pieces.push(Piece { start, end: Some(end), ..file.whole() });
         start = end;
         if end == bytes {
             break;
@@ -98,39 +137,21 @@ fn pieces(file: &InputFile, piece_bytes: u64) -> Result<Vec<Piece>, Error> {
     Ok(pieces)
 }
 
-/// The first place at or behind `aim` where a line begins, or the end of the file.
-fn line_end(file: &File, aim: u64, bytes: u64) -> io::Result<u64> {
-    let mut buffer = vec![0; 4 << 10];
-    let mut at = aim - 1;
-    while at < bytes {
-        let read = file.read_at(&mut buffer, at)?;
+/// The first offset from `from` on at which a line begins, or `file_bytes` if there is none.
+fn next_line_start(file: &File, from: u64, file_bytes: u64) -> io::Result<u64> {
+    let mut buffer = vec![0; SEARCH_BYTES_MIN];
+    let mut offset = from - 1;
+
+    while offset < file_bytes {
+        let read = file.read_at(&mut buffer, offset)?;
         if read == 0 {
             break;
         }
         if let Some(newline) = memchr::memchr(b'\n', &buffer[..read]) {
-            return Ok((at + newline as u64 + 1).min(bytes));
+            return Ok((offset + newline as u64 + 1).min(file_bytes));
         }
-        at += read as u64;
-        // A very long line.
-        buffer.resize((buffer.len() * 2).min(1 << 20), 0);
+        offset += read as u64;
+        buffer.resize((buffer.len() * 2).min(SEARCH_BYTES_MAX), 0);
     }
-    Ok(bytes)
-}
-
-/// Paths of any bytes; as text, those that are not UTF-8 could not be sent.
-mod path_bytes {
-    use std::ffi::OsString;
-    use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
-
-    use serde::{Deserialize as _, Deserializer, Serialize as _, Serializer};
-
-    use super::{Path, PathBuf};
-
-    pub(super) fn serialize<S: Serializer>(path: &Path, to: S) -> Result<S::Ok, S::Error> {
-        path.as_os_str().as_bytes().serialize(to)
-    }
-
-    pub(super) fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<PathBuf, D::Error> {
-        Ok(OsString::from_vec(Vec::deserialize(from)?).into())
-    }
+    Ok(file_bytes)
 }

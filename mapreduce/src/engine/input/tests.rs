@@ -1,13 +1,17 @@
-//! Inputs as people have them.
+//! Lists, plans and reads inputs as people have them.
 
-use std::io::{Read as _, Write as _};
+use std::fs;
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
 
-use flate2::Compression;
 use flate2::write::GzEncoder;
 
+use super::compression::MAGIC_BYTES;
 use super::*;
+use crate::engine::Error;
 
-/// All that the pieces of a plan hold.
+/// The bytes of all pieces of a plan.
 fn read_all(splits: &[Split]) -> Result<Vec<u8>, Error> {
     let mut all = Vec::new();
     for piece in splits.iter().flat_map(|split| &split.pieces) {
@@ -20,7 +24,7 @@ fn planned(paths: &[PathBuf], split_bytes: u64) -> Vec<Split> {
     plan(&expand(paths).unwrap(), split_bytes).unwrap()
 }
 
-/// What is read of one file with these bytes.
+/// Writes `bytes` to a file, and reads that as an input.
 fn read_file(bytes: &[u8]) -> Result<Vec<u8>, Error> {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("f");
@@ -29,7 +33,7 @@ fn read_file(bytes: &[u8]) -> Result<Vec<u8>, Error> {
 }
 
 fn gzip(bytes: &[u8]) -> Vec<u8> {
-    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    let mut encoder = GzEncoder::new(Vec::new(), flate2::Compression::fast());
     encoder.write_all(bytes).unwrap();
     encoder.finish().unwrap()
 }
@@ -70,7 +74,7 @@ fn small_files_go_together_and_a_folder_stands_for_its_files_in_order() {
     for (name, text) in [("2", "two\n"), ("1", "one\n"), ("3/a", "three\n"), (".hidden", "no\n")] {
         fs::write(folder.path().join(name), text).unwrap();
     }
-    std::os::unix::fs::symlink(folder.path(), folder.path().join("circle")).unwrap();
+    symlink(folder.path(), folder.path().join("circle")).unwrap();
     let splits = planned(&[folder.path().to_owned()], 10);
     assert_eq!(splits.iter().map(|split| split.pieces.len()).collect::<Vec<_>>(), [2, 1]);
     assert_eq!(read_all(&splits).unwrap(), b"one\ntwo\nthree\n");
@@ -80,7 +84,7 @@ fn small_files_go_together_and_a_folder_stands_for_its_files_in_order() {
 }
 
 #[test]
-fn packed_files_are_known_by_their_first_bytes() {
+fn compressed_files_are_known_by_their_first_bytes() {
     let members = [gzip(b"one\n"), gzip(b""), gzip(b"two\n"), vec![0; 600]].concat();
     assert_eq!(read_file(&members).unwrap(), b"one\ntwo\n");
     // `echo three | zstd`, and a frame that programs skip.
@@ -100,18 +104,18 @@ fn packed_files_are_known_by_their_first_bytes() {
 }
 
 #[test]
-fn packed_files_that_are_cut_off_or_damaged_are_refused_by_name() {
+fn compressed_files_that_are_cut_off_or_damaged_are_refused_by_name() {
     let text: Vec<u8> = (0..9000_u32).flat_map(|n| format!("{}\n", n * n).into_bytes()).collect();
-    let packed = gzip(&text);
-    for end in [5, 11, packed.len() / 2, packed.len() - 1] {
-        let error = read_file(&packed[..end]).unwrap_err();
+    let compressed = gzip(&text);
+    for end in [5, 11, compressed.len() / 2, compressed.len() - 1] {
+        let error = read_file(&compressed[..end]).unwrap_err();
         assert!(matches!(error, Error::Damaged { packing: "gzip", .. }), "{end}: {error}");
     }
-    let mut damaged = packed.clone();
-    damaged[packed.len() / 2] ^= 1;
+    let mut damaged = compressed.clone();
+    damaged[compressed.len() / 2] ^= 1;
     let error = read_file(&damaged).unwrap_err();
     assert!(matches!(error, Error::Damaged { .. }), "{error}");
-    let error = read_file(&[packed, b"rest".to_vec()].concat()).unwrap_err();
+    let error = read_file(&[compressed, b"rest".to_vec()].concat()).unwrap_err();
     assert!(matches!(error, Error::Damaged { .. }), "{error}");
 }
 
@@ -134,4 +138,116 @@ fn a_file_that_grew_is_read_as_planned_and_one_that_shrank_is_an_error() {
     assert_eq!(read_all(&splits).unwrap(), b"one\ntwo\n");
     fs::write(&path, "one\n").unwrap();
     assert!(matches!(read_all(&splits), Err(Error::Shrunk { .. })));
+}
+
+/// `echo apple | xz`.
+const XZ: &[u8] =
+    b"\xfd\x37\x7a\x58\x5a\x00\x00\x04\xe6\xd6\xb4\x46\x02\x00\x21\x01\x0c\x00\x00\x00\x8f\x98\
+    \x41\x9c\x01\x00\x05\x61\x70\x70\x6c\x65\x0a\x00\x00\x00\x2c\x3a\x91\x7a\xdc\xf9\xa4\xd7\
+    \x00\x01\x1e\x06\xc1\x2f\xa4\x1d\x1f\xb6\xf3\x7d\x01\x00\x00\x00\x00\x04\x59\x5a";
+
+/// `echo apple | zstd --long=31 --no-check`.
+const ZSTD_LONG: &[u8] = b"\x28\xb5\x2f\xfd\x00\xa8\x31\0\0apple\n";
+
+fn bzip2(bytes: &[u8]) -> Vec<u8> {
+    let mut encoder = bzip2::write::BzEncoder::new(Vec::new(), bzip2::Compression::fast());
+    encoder.write_all(bytes).unwrap();
+    encoder.finish().unwrap()
+}
+
+#[test]
+fn every_compression_is_read_in_several_streams_and_nested() {
+    let pzstd = [b"\x50\x2a\x4d\x18\x04\0\0\0\x0f\0\0\0", ZSTD_LONG].concat();
+    for compressed in [XZ, ZSTD_LONG, &pzstd, &bzip2(b"apple\n")] {
+        assert_eq!(read_file(&compressed.repeat(2)).unwrap(), b"apple\napple\n");
+        assert_eq!(read_file(&bzip2(&gzip(compressed))).unwrap(), b"apple\n");
+
+        let stream = read(io::Cursor::new(gzip(compressed)), Path::new("-")).unwrap();
+        assert_eq!(io::read_to_string(stream).unwrap(), "apple\n");
+    }
+    assert_eq!(read_file(&bzip2(b"")).unwrap(), b"");
+
+    let too_deep = (0..9).fold(b"apple".to_vec(), |bytes, _| gzip(&bytes));
+    assert!(matches!(read_file(&too_deep), Err(Error::Unsupported { .. })));
+}
+
+#[test]
+fn an_error_names_the_layer_that_is_cut_off() {
+    for (name, compressed) in [("xz", XZ), ("bzip2", &bzip2(b"apple\n")), ("zstd", ZSTD_LONG)] {
+        for end in MAGIC_BYTES..compressed.len() {
+            let error = read_file(&gzip(&compressed[..end])).unwrap_err();
+            assert!(matches!(error, Error::Damaged { packing, .. } if packing == name), "{error}");
+        }
+    }
+}
+
+#[test]
+fn links_are_followed_once_and_skipped_names_are_recorded() {
+    let root = tempfile::tempdir().unwrap();
+    let at = |name: &str| root.path().join(name);
+    for name in ["in/2024/a", "in/.data/b", "in/_SUCCESS", "in/_notes", "in/out/c", "real/d"] {
+        fs::create_dir_all(at(name).parent().unwrap()).unwrap();
+        fs::write(at(name), "x").unwrap();
+    }
+    for (link, target) in [
+        ("in/data", ".data"),
+        ("in/latest", "2024"),
+        ("in/march", "../real"),
+        ("in/may", "../real"),
+        ("in/up", ".."),
+    ] {
+        symlink(target, at(link)).unwrap();
+    }
+    let _socket = std::os::unix::net::UnixListener::bind(at("in/socket")).unwrap();
+
+    let listing = list(&[at("in")], &[&at("in/out")]).unwrap();
+
+    let files: Vec<_> = listing.files.into_iter().map(|file| file.path).collect();
+    assert_eq!(files, ["in/2024/a", "in/_notes", "in/data/b", "in/march/d"].map(at));
+    let skipped: Vec<_> = listing.skipped.into_iter().map(|it| (it.path, it.reason)).collect();
+    let expected = [
+        ("in/.data", SkipReason::Hidden),
+        ("in/_SUCCESS", SkipReason::SuccessMarker),
+        ("in/latest", SkipReason::RepeatedFolder),
+        ("in/may", SkipReason::RepeatedFolder),
+        ("in/out", SkipReason::Output),
+        ("in/socket", SkipReason::Special),
+        ("in/up", SkipReason::RepeatedFolder),
+    ];
+    assert_eq!(skipped, expected.map(|(name, reason)| (at(name), reason)));
+}
+
+/// A plan that summed up its split for each file would take minutes here.
+#[test]
+fn many_small_files_are_planned_in_linear_time_and_spread_by_their_weight() {
+    let file = InputFile { path: "f".into(), bytes: Some(5), packing: Compression::Plain };
+    let files = vec![file; 200_000];
+    assert_eq!(plan(&files, 1 << 20).unwrap().len(), 1);
+    assert_eq!(Planner::new(1 << 20).file_weight(1 << 10).plan(&files).unwrap().len(), 196);
+}
+
+#[test]
+fn a_plan_for_decoding_does_not_cut_utf16() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("f");
+    let planner = Planner::new(4).decoding(Encoding::default());
+    for (text, splits) in [(&b"abc\nabc\n"[..], 2), (b"\xff\xfea\0\n\0b\0\n\0", 1)] {
+        fs::write(&path, text).unwrap();
+        assert_eq!(planner.plan(&[InputFile::at(&path).unwrap()]).unwrap().len(), splits);
+    }
+}
+
+#[test]
+fn files_for_commands_are_checked_after_decompression() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("f");
+    let check = |bytes: &[u8]| {
+        fs::write(&path, gzip(bytes)).unwrap();
+        check_bytes(&[InputFile::at(&path).unwrap()]).map_err(|error| error.to_string())
+    };
+
+    assert_eq!(check(b"M\xfcller\r\n"), Ok(Vec::new()));
+    assert!(check(b"a\rb\r").unwrap()[0].text.contains("carriage returns alone"));
+    assert!(check(b"PK\x03\x04").unwrap_err().contains("zip archive"));
+    assert!(check(b"a\0b\0\n\0").unwrap_err().contains("iconv -f UTF-16LE"));
 }

@@ -1,36 +1,56 @@
-//! The built-in index: the files that each word is in.
+//! The built-in inverted index: for each word, the files that contain it.
 
-use std::collections::BTreeSet;
-use std::io::{self, BufRead as _};
+use std::collections::{BTreeSet, HashSet};
+use std::io::{self, BufRead as _, Write};
 use std::os::unix::ffi::OsStrExt as _;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::application::{Application, Emit, Input, Values};
+use super::{Failure, Mapped, Part, Program, Records, program};
+use crate::engine::count::words;
+use crate::engine::input::{Decoded, Encoding, Warning};
 
-/// Lists the files that each word is in, separated by tabs. Words are runs of letters.
+/// A map task remembers this many words, so as not to emit them again. Then it starts afresh.
+const SEEN_WORDS_MAX: usize = 500_000;
+
+/// Of each kind of warning, this many files are named.
+const WARNED_FILES_MAX: usize = 3;
+
+/// Lists the files that each word is in, separated by tabs. Words are those of
+/// [`Keys::Words`](crate::engine::count::Keys::Words).
+///
+/// As an [`Application`] it reads UTF-8. [`Index::program`] reads other encodings, too.
 pub struct Index;
+
+impl Index {
+    /// The index as a program that decodes its input and refuses binary files. Plan its splits with
+    /// [`Planner::decoding`](crate::engine::input::Planner::decoding). Guesses are logged as
+    /// warnings with the target `JOB`.
+    pub fn program(encoding: Encoding) -> Arc<dyn Program> {
+        Arc::new(DecodingIndex { encoding, reducer: program(Self), logged: Mutex::default() })
+    }
+}
 
 impl Application for Index {
     fn map(&self, input: &mut Input<'_>, emit: &mut Emit<'_>) -> io::Result<()> {
-        let name = input.name().as_os_str().as_bytes().to_vec();
-        let mut words = BTreeSet::new();
+        let file = input.name().as_os_str().as_bytes().to_vec();
+        let mut words = NewWords::default();
         let mut line = Vec::new();
+
         while input.read_until(b'\n', &mut line)? > 0 {
-            let text = String::from_utf8_lossy(&line);
-            for word in text.split(|c: char| !c.is_alphabetic() || c == '\u{fffd}') {
-                if !word.is_empty() && !words.contains(word) {
-                    words.insert(word.to_owned());
-                }
-            }
+            words.each(&line, |word| {
+                emit.pair(word, &file);
+                Ok(())
+            })?;
             line.clear();
-        }
-        for word in words {
-            emit.pair(word, &name);
         }
         Ok(())
     }
 
     fn reduce(&self, word: &[u8], files: &mut Values<'_>, emit: &mut Emit<'_>) {
-        // A large file is mapped in parts.
+        // A large file is mapped in parts, and each part may emit the word.
         let mut files: Vec<_> = files.collect();
         files.dedup();
         emit.pair(word, files.join(&b'\t'));
@@ -38,5 +58,99 @@ impl Application for Index {
 
     fn separator(&self) -> &'static str {
         "\t"
+    }
+}
+
+/// [`Index`] with a decoder in front of its map function.
+struct DecodingIndex {
+    encoding: Encoding,
+    reducer: Arc<dyn Program>,
+    /// The warnings that were logged. A file may be mapped in parts, or more than once.
+    logged: Mutex<BTreeSet<Warning>>,
+}
+
+impl Program for DecodingIndex {
+    fn map(&self, part: &Part<'_>, out: &mut Mapped) -> Result<(), Failure> {
+        let file = part.name.as_os_str().as_bytes();
+        let mut text = Decoded::open(part.piece, self.encoding)?;
+        let mut words = NewWords::default();
+        let mut buffer = Vec::new();
+        let mut filled = 0;
+
+        while !text.is_exhausted() {
+            let chunk_start = filled;
+            filled = text.append(&mut buffer, chunk_start)?;
+
+            // The last word may continue in the next chunk.
+            let end = if text.is_exhausted() {
+                filled
+            } else {
+                words::last_end(&buffer[chunk_start..filled]).map_or(0, |end| chunk_start + end)
+            };
+            words.each(&buffer[..end], |word| out.add(crc32fast::hash(word).into(), word, file))?;
+            buffer.copy_within(end..filled, 0);
+            filled -= end;
+        }
+
+        for mut warning in text.take_warnings() {
+            part.name.clone_into(&mut warning.path);
+            self.log(warning);
+        }
+        Ok(())
+    }
+
+    fn reduce(
+        &self,
+        records: Records,
+        is_last_try: bool,
+        out: &mut dyn Write,
+    ) -> Result<(), Failure> {
+        self.reducer.reduce(records, is_last_try, out)
+    }
+}
+
+impl DecodingIndex {
+    fn log(&self, warning: Warning) {
+        let mut logged = self.logged.lock();
+        let earlier_files = logged.iter().filter(|other| other.text == warning.text).count();
+        if earlier_files > WARNED_FILES_MAX || !logged.insert(warning.clone()) {
+            return;
+        }
+        drop(logged);
+
+        if earlier_files < WARNED_FILES_MAX {
+            log::warn!(target: "JOB", "{warning}");
+        } else {
+            log::warn!(target: "JOB", "{warning} (further files of this kind are not named)");
+        }
+    }
+}
+
+/// Finds the words of a file that have not occurred in it lately.
+#[derive(Default)]
+struct NewWords {
+    seen: HashSet<Box<[u8]>>,
+    edges: Vec<u32>,
+}
+
+impl NewWords {
+    fn each(
+        &mut self,
+        text: &[u8],
+        mut on_word: impl FnMut(&[u8]) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let count = words::find(text, &mut self.edges);
+        for &[start, end] in self.edges[..count].as_chunks().0 {
+            let word = &text[start as usize..end as usize];
+            if self.seen.contains(word) {
+                continue;
+            }
+            if self.seen.len() == SEEN_WORDS_MAX {
+                self.seen.clear();
+            }
+            self.seen.insert(word.into());
+            on_word(word)?;
+        }
+        Ok(())
     }
 }

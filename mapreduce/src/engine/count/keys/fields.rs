@@ -1,43 +1,103 @@
-//! A field of each line, as `awk` takes it.
+//! Finds a field of each line, as `awk` does. Quotes have no meaning here.
 
-use super::lines::without_return;
+use super::lines::{DELIMITERS, delimiter_option, excerpt, without_return};
 
-/// Finds field `number` (from 1) of each line of `text`, which ends with a line end.
+/// This many lines at the head of a file decide whether the file looks like a table.
+const SAMPLE_LINES: usize = 20;
+
+/// Appends the span of field `number` (from 1) of each line of `text`, which ends with a line feed.
 pub(super) fn find(text: &[u8], number: usize, delimiter: Option<u8>, spans: &mut Vec<u32>) {
     let mut start = 0;
-    for newline in memchr::memchr_iter(b'\n', text) {
-        let line = &text[start..without_return(text, start, newline)];
-        let (from, to) = match delimiter {
-            Some(delimiter) => delimited(line, number, delimiter),
-            None => between_blanks(line, number),
-        };
+    for line_feed in memchr::memchr_iter(b'\n', text) {
+        let line = &text[start..without_return(text, start, line_feed)];
+        let (from, to) = field(line, number, delimiter).unwrap_or((line.len(), line.len()));
         spans.extend_from_slice(&[(start + from) as u32, (start + to) as u32]);
-        start = newline + 1;
+        start = line_feed + 1;
     }
 }
 
-fn delimited(line: &[u8], number: usize, delimiter: u8) -> (usize, usize) {
+/// Whether a line of `text` has field `number`.
+pub(super) fn has_match(text: &[u8], number: usize, delimiter: Option<u8>) -> bool {
+    filled_lines(text).any(|line| field(line, number, delimiter).is_some())
+}
+
+/// The error if no line has field `number`, or `None` if all lines of `text` are blank.
+pub(super) fn mismatch(text: &[u8], number: usize) -> Option<String> {
+    let line = filled_lines(text).next()?;
+    let fits = |&delimiter: &u8| delimited(line, number, delimiter).is_some();
+    let cure = match DELIMITERS.into_iter().find(fits) {
+        Some(delimiter) => format!("try {}, or --csv {number}", delimiter_option(delimiter)),
+        None => "fields count from 1, and --delimiter names the character between them".to_owned(),
+    };
+    Some(format!("no line has a field {number}; one line is `{}`; {cure}", excerpt(line)))
+}
+
+/// Warns if `head` looks like a table with a delimiter, and splitting it at blanks gives another
+/// field `number` than the table has.
+pub(super) fn warn_of_table(head: &[u8], number: usize) -> Option<String> {
+    let whole_lines = &head[..memchr::memrchr(b'\n', head)?];
+    let lines: Vec<&[u8]> = filled_lines(whole_lines).take(SAMPLE_LINES).collect();
+    let [first, _, ..] = lines[..] else { return None };
+
+    let is_table = |&delimiter: &u8| {
+        let count_in = |line: &[u8]| memchr::memchr_iter(delimiter, line).count();
+        let is_regular =
+            count_in(first) > 0 && lines.iter().all(|l| count_in(l) == count_in(first));
+        // Each line of a log may have one comma, too, but it also has blanks.
+        is_regular && (delimiter == b'\t' || !first.iter().any(is_blank))
+    };
+    let delimiter = DELIMITERS.into_iter().find(is_table)?;
+
+    let differs = |line: &&[u8]| {
+        let text_of = |(from, to)| &line[from..to];
+        let in_table = delimited(line, number, delimiter).map(text_of);
+        in_table.is_some_and(|cell| cell != between_blanks(line, number).map_or(&[][..], text_of))
+    };
+    lines.iter().any(differs).then(|| {
+        let option = delimiter_option(delimiter);
+        format!("it looks like a table, but was split at blanks; {option} reads its columns")
+    })
+}
+
+/// The lines of `text` that are not blank, without their line ends.
+fn filled_lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let lines = text.split(|&byte| byte == b'\n').filter(|line| !line.trim_ascii().is_empty());
+    lines.map(|line| &line[..without_return(line, 0, line.len())])
+}
+
+/// The span of field `number` in `line`.
+#[inline(always)]
+fn field(line: &[u8], number: usize, delimiter: Option<u8>) -> Option<(usize, usize)> {
+    match delimiter {
+        Some(delimiter) => delimited(line, number, delimiter),
+        None => between_blanks(line, number),
+    }
+}
+
+#[inline(always)]
+fn delimited(line: &[u8], number: usize, delimiter: u8) -> Option<(usize, usize)> {
     let mut start = 0;
     for _ in 1..number {
-        match memchr::memchr(delimiter, &line[start..]) {
-            Some(at) => start += at + 1,
-            None => return (line.len(), line.len()),
-        }
+        start += memchr::memchr(delimiter, &line[start..])? + 1;
     }
     let length = memchr::memchr(delimiter, &line[start..]);
-    (start, length.map_or(line.len(), |length| start + length))
+    Some((start, length.map_or(line.len(), |length| start + length)))
 }
 
-fn between_blanks(line: &[u8], number: usize) -> (usize, usize) {
-    let is_blank = |&byte: &u8| byte == b' ' || byte == b'\t';
+#[inline(always)]
+fn between_blanks(line: &[u8], number: usize) -> Option<(usize, usize)> {
     let mut end = 0;
-    for field in 1.. {
-        let Some(blanks) = line[end..].iter().position(|byte| !is_blank(byte)) else { break };
-        let start = end + blanks;
+    for field in 1..=number {
+        let start = end + line[end..].iter().position(|byte| !is_blank(byte))?;
         end = line[start..].iter().position(is_blank).map_or(line.len(), |length| start + length);
         if field == number {
-            return (start, end);
+            return Some((start, end));
         }
     }
-    (line.len(), line.len())
+    None
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "iterators over bytes hand out references")]
+fn is_blank(byte: &u8) -> bool {
+    matches!(byte, b' ' | b'\t')
 }

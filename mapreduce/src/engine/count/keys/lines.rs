@@ -1,19 +1,53 @@
-//! Whole lines, without their ends.
+//! Finds whole lines, without their line ends.
 
-use super::super::super::simd::{self, Scan, Vectors};
+use crate::engine::input::line_ends::without_last_returns;
+use crate::engine::simd::{self, Scan, Vectors};
 
-/// Finds the lines of `text`, which ends with a line end.
+/// The delimiters that are detected in tables.
+pub(super) const DELIMITERS: [u8; 4] = *b",;\t|";
+
+/// Where the last whole line of `text` ends.
+pub(super) fn last_end(text: &[u8]) -> Option<usize> {
+    memchr::memrchr(b'\n', text).map(|at| at + 1)
+}
+
+/// Appends the span of each line of `text`, which ends with a line feed.
 pub(super) fn find(text: &[u8], spans: &mut Vec<u32>) {
     simd::scan(text, &mut Lines { text, start: 0, spans });
 }
 
-/// `text` without the carriage return that Windows puts before a line end.
-pub(super) fn without_return(text: &[u8], start: usize, end: usize) -> usize {
-    end - usize::from(end > start && text[end - 1] == b'\r')
+/// Where the line `text[start..line_feed]` ends without the carriage return of Windows.
+#[inline(always)]
+pub(super) fn without_return(text: &[u8], start: usize, line_feed: usize) -> usize {
+    if line_feed > start && text[line_feed - 1] == b'\r' {
+        start + without_last_returns(&text[start..line_feed]).len()
+    } else {
+        line_feed
+    }
+}
+
+/// The beginning of `line`, fit for a message.
+pub(super) fn excerpt(line: &[u8]) -> String {
+    const CHARACTERS_MAX: usize = 120;
+
+    let line = line.trim_ascii();
+    let start = String::from_utf8_lossy(&line[..line.len().min(4 * CHARACTERS_MAX + 4)]);
+    let mut characters = start.chars().map(|c| if c.is_control() && c != '\t' { ' ' } else { c });
+    let mut excerpt: String = characters.by_ref().take(CHARACTERS_MAX).collect();
+    if characters.next().is_some() {
+        excerpt.push('…');
+    }
+    excerpt
+}
+
+/// The option that names `delimiter`, as it is typed in a shell.
+pub(super) fn delimiter_option(delimiter: u8) -> String {
+    format!("--delimiter '{}'", delimiter.escape_ascii())
 }
 
 struct Lines<'a> {
     text: &'a [u8],
+    /// The beginning of the current line.
     start: usize,
     spans: &'a mut Vec<u32>,
 }
@@ -21,13 +55,13 @@ struct Lines<'a> {
 impl Scan for Lines<'_> {
     #[inline(always)]
     fn look<V: Vectors>(&mut self, at: usize, bytes: &[u8; 64]) {
-        let mut newlines = V::equal(bytes, b'\n');
-        while newlines != 0 {
-            let newline = at + newlines.trailing_zeros() as usize;
-            let end = without_return(self.text, self.start, newline);
+        let mut line_feeds = V::equal(bytes, b'\n');
+        while line_feeds != 0 {
+            let line_feed = at + line_feeds.trailing_zeros() as usize;
+            let end = without_return(self.text, self.start, line_feed);
             self.spans.extend_from_slice(&[self.start as u32, end as u32]);
-            self.start = newline + 1;
-            newlines &= newlines - 1;
+            self.start = line_feed + 1;
+            line_feeds &= line_feeds - 1;
         }
     }
 }

@@ -1,97 +1,203 @@
-//! What is counted, and where it lies in a block of text.
+//! The kinds of keys that can be counted, and how each kind is found in a block of text.
+//!
+//! A key is given as a *span*: the offsets of its beginning and its end in the block.
 
 mod csv;
 mod fields;
 mod json;
 mod lines;
-mod words;
+pub(crate) mod words;
 
-use super::block::{Block, Layout};
+pub use self::csv::Column;
+pub use self::json::EACH_ELEMENT;
+use super::block::{Block, Flaw, JsonFraming, Layout};
+use crate::engine::input::line_ends;
+
+const MOSTLY_LINE_FEEDS: &str = "carriage returns inside its lines were kept as part of the lines; \
+                                 `tr '\\r' '\\n'` turns them into line ends";
+const MOSTLY_RETURNS: &str = "it has both lone carriage returns and line feeds; \
+                              both were read as line ends";
 
 /// What is counted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Keys {
-    /// Words: runs of letters of any alphabet, in UTF-8.
+    /// Words: runs of letters of any alphabet, with the combining marks that follow a letter.
     Words,
     /// Whole lines.
     Lines,
-    /// A field of each line, counted from 1. A line without it counts as empty, as with `awk`.
+    /// A field of each line. As in `awk`, a line that lacks the field has an empty one. It is an
+    /// error if all lines lack it.
     Field {
-        /// Which one.
+        /// The number of the field, from 1.
         number: usize,
-        /// The byte between two fields; without it any number of blanks.
+        /// The byte between two fields. `None` stands for any run of blanks and tabs.
         delimiter: Option<u8>,
     },
-    /// A column of CSV, with quoted fields that may hold delimiters, line ends and doubled quotes.
+    /// A column of CSV. Quoted fields may hold delimiters, line ends and doubled quotes.
     Csv {
-        /// Which one.
+        /// The column.
         column: Column,
-        /// The byte between two fields; without it a comma, or the one with which the header has the column.
+        /// The byte between two fields. With `None`, the first rows of each file decide among
+        /// comma, semicolon, tab and `|`.
         delimiter: Option<u8>,
     },
-    /// A value of JSON lines: the names on the way to it; numbers go into arrays. What is not there counts as `null`, as with
-    /// `jq`.
+    /// A value of each JSON record: of each line, of each value in a sequence, or of each element
+    /// of an array. As in `jq`, a record that lacks the value has `null`. It is an error if all
+    /// records lack it.
     Json {
-        /// The names.
+        /// The steps to the value. In an array, a number selects one element, [`EACH_ELEMENT`]
+        /// selects all, and a name is looked up in each element.
         path: Vec<String>,
     },
 }
 
-/// A column of a table.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Column {
-    /// Its name in the first row, which is not counted.
-    Name(String),
-    /// Its number from 1. All rows are counted.
-    Number(usize),
+/// What the head of a file tells about the file.
+#[derive(Default)]
+pub(super) struct Head {
+    pub(super) layout: Layout,
+    /// The offset of the first record, after any titles and the header.
+    pub(super) records_start: usize,
+    pub(super) warnings: Vec<String>,
 }
 
-/// Why a text cannot be counted; its place is that of a record in it.
-pub(super) struct Wrong {
-    pub(super) at: usize,
-    pub(super) why: String,
+/// The result of a search for keys.
+pub(super) struct Found {
+    /// How many numbers were written to the spans: two for each key.
+    pub(super) span_numbers: usize,
+    /// The first record that may have been misread.
+    pub(super) suspect: Option<Flaw>,
 }
 
 impl Keys {
-    /// Whether a line end always ends a record.
-    pub(super) fn ends_at_lines(&self) -> bool {
-        !matches!(self, Self::Csv { .. })
+    /// Whether every line feed ends a record in a file that begins with `head`.
+    pub(super) fn end_at_line_feeds(&self, head: &[u8]) -> bool {
+        match self {
+            Self::Words => true,
+            Self::Lines | Self::Field { .. } => !line_ends::mostly_returns(head),
+            Self::Csv { .. } => false,
+            Self::Json { path } => json::framing(head, path) == JsonFraming::Lines,
+        }
     }
 
-    /// Where the last whole record of `text` ends.
-    pub(super) fn last_end(&self, text: &[u8], layout: Layout) -> Option<usize> {
+    /// Turns the carriage returns of `text` that end a record into line feeds. `layout` is `None`
+    /// at the head of a file. Returns a warning if the line ends are mixed.
+    pub(super) fn convert_line_ends(
+        &self,
+        text: &mut [u8],
+        layout: Option<Layout>,
+    ) -> Option<&'static str> {
+        match (self, layout) {
+            (Self::Csv { delimiter, .. }, _) => {
+                csv::replace_lone_returns(text, *delimiter);
+                None
+            }
+            (Self::Lines | Self::Field { .. }, Some(layout)) if layout.has_return_ends => {
+                line_ends::replace_lone_returns(text);
+                None
+            }
+            (Self::Lines | Self::Field { .. }, Some(_)) => {
+                line_ends::has_lone_return(text).then_some(MOSTLY_LINE_FEEDS)
+            }
+            _ => None,
+        }
+    }
+
+    /// Examines the head of a file, and converts its line ends once their kind is known. Returns
+    /// `None` if more text is needed.
+    pub(super) fn read_head(&self, text: &mut [u8]) -> Result<Option<Head>, Flaw> {
+        let mut head = Head::default();
+        match self {
+            Self::Words => {}
+            Self::Lines | Self::Field { .. } => {
+                head.layout.has_return_ends = line_ends::mostly_returns(text);
+                if head.layout.has_return_ends && text.trim_ascii_end().contains(&b'\n') {
+                    head.warnings.push(MOSTLY_RETURNS.to_owned());
+                }
+                let warning = self.convert_line_ends(text, Some(head.layout));
+                head.warnings.extend(warning.map(str::to_owned));
+
+                if let Self::Field { number, delimiter: None } = self {
+                    head.warnings.extend(fields::warn_of_table(text, *number));
+                }
+            }
+            Self::Csv { column, delimiter } => {
+                let Some(table) = csv::find_table(text, column, *delimiter)? else {
+                    return Ok(None);
+                };
+                head.layout.csv = table.layout;
+                head.records_start = table.rows_start;
+                head.warnings = table.warnings;
+            }
+            Self::Json { path } => head.layout.json = json::framing(text, path),
+        }
+        Ok(Some(head))
+    }
+
+    /// Where the last whole record of `text` ends. Advances `layout` to that point.
+    pub(super) fn last_end(&self, text: &[u8], layout: &mut Layout) -> Option<usize> {
         match self {
             Self::Words => words::last_end(text),
-            Self::Csv { .. } => csv::last_end(text, layout),
-            _ => memchr::memrchr(b'\n', text).map(|at| at + 1),
+            Self::Lines | Self::Field { .. } => lines::last_end(text),
+            Self::Csv { .. } => csv::last_end(text, layout.csv),
+            Self::Json { .. } => json::last_end(text, &mut layout.json),
         }
     }
 
-    /// Looks at the beginning of a file: how its columns lie, and where its first record begins.
-    pub(super) fn begin(&self, text: &[u8]) -> Result<(Layout, usize), Wrong> {
+    /// The error for an input that ends inside a record.
+    pub(super) fn unfinished_record(&self) -> &'static str {
         match self {
-            Self::Csv { column, delimiter } => csv::begin(text, column, *delimiter),
-            _ => Ok((Layout::default(), 0)),
+            Self::Json { .. } => "the JSON value that begins here never ends",
+            _ => "a quote is opened here and never closed",
         }
     }
 
-    /// Finds the keys of `block` and writes where they begin and end, by turns, to the front of `spans`. Gives back how many
-    /// numbers these are.
-    pub(super) fn find(&self, block: &mut Block, spans: &mut Vec<u32>) -> Result<usize, Wrong> {
-        if *self == Self::Words {
-            return Ok(words::find(block.text(), spans));
+    /// The error for an input that ends after a whole record with this `layout`, if that is one.
+    pub(super) fn unfinished_at_end(layout: Layout) -> Option<&'static str> {
+        let is_in_array = layout.json == JsonFraming::Elements { is_in_array: true };
+        is_in_array.then_some("the JSON array is never closed; the file may be cut off")
+    }
+
+    /// Finds the keys of `block`, and writes their spans to the front of `spans`.
+    pub(super) fn find(&self, block: &mut Block, spans: &mut Vec<u32>) -> Result<Found, Flaw> {
+        // The search for words overwrites old spans, which is faster than to push new ones.
+        if *self != Self::Words {
+            spans.clear();
         }
-        spans.clear();
+
+        let mut suspect = None;
         match self {
-            Self::Words | Self::Lines => lines::find(block.text(), spans),
+            Self::Words => {
+                return Ok(Found { span_numbers: words::find(block.text(), spans), suspect });
+            }
+            Self::Lines => lines::find(block.text(), spans),
             Self::Field { number, delimiter } => {
                 fields::find(block.text(), *number, *delimiter, spans);
             }
-            Self::Csv { .. } => csv::find(block, spans),
+            Self::Csv { .. } => suspect = csv::find(block, spans),
             Self::Json { path } => json::find(block, path, spans)?,
         }
-        Ok(spans.len())
+        Ok(Found { span_numbers: spans.len(), suspect })
+    }
+
+    /// Whether a record of `block` has the field or the path that is counted.
+    pub(super) fn has_match(&self, block: &Block) -> bool {
+        match self {
+            Self::Field { number, delimiter } => {
+                fields::has_match(block.text(), *number, *delimiter)
+            }
+            Self::Json { path } => json::has_match(block, path),
+            _ => true,
+        }
+    }
+
+    /// Explains why `block` has no match, with one of its records as an example. Returns `None` if
+    /// the block has no records.
+    pub(super) fn mismatch(&self, block: &Block) -> Option<String> {
+        match self {
+            Self::Field { number, .. } => fields::mismatch(block.text(), *number),
+            Self::Json { path } => json::mismatch(block, path),
+            _ => None,
+        }
     }
 }

@@ -1,52 +1,80 @@
-//! Words: runs of letters of any alphabet, as the labs' word count takes them, with accents that are characters of their own.
+//! Finds words. `mr count` and `mr index` both use this rule.
+//!
+//! A word begins with a letter of any alphabet. It continues with letters, combining marks (accents,
+//! viramas, tone marks), and the invisible characters that stand inside words: the joiners of
+//! Persian and the Indic scripts, and the soft hyphen. Bytes that are not UTF-8 separate words.
 
-use super::super::super::simd::{self, Scan, Vectors};
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory as _};
 
-/// Where the last word of `text` has certainly ended: behind an ASCII character that is no letter.
-pub(super) fn last_end(text: &[u8]) -> Option<usize> {
-    let is_end = |byte: &u8| byte.is_ascii() && !byte.is_ascii_alphabetic();
-    text.iter().rposition(is_end).map(|at| at + 1)
+use crate::engine::simd::{self, Scan, Vectors};
+
+/// A text is scanned in parts of this length, so that a long record needs little room for edges.
+const PART_BYTES: usize = 1 << 20;
+
+/// An offset at which a word has certainly ended: after the last ASCII character that is no letter.
+pub(crate) fn last_end(text: &[u8]) -> Option<usize> {
+    let is_separator = |byte: &u8| byte.is_ascii() && !byte.is_ascii_alphabetic();
+    text.iter().rposition(is_separator).map(|at| at + 1)
 }
 
-/// Finds the words of `text` and writes their beginnings and ends, by turns, to the front of `edges`. Gives back how many
-/// numbers these are. Bytes that are not UTF-8 separate words.
-pub(super) fn find(text: &[u8], edges: &mut Vec<u32>) -> usize {
-    // A number more than bytes, and room to write 64 where fewer are needed.
-    let room = text.len() + 1 + 64;
-    if edges.len() < room {
-        edges.resize(room, 0);
+/// Writes the beginning and the end of each word of `text` to the front of `edges`, and returns how
+/// many numbers it wrote.
+pub(crate) fn find(text: &[u8], edges: &mut Vec<u32>) -> usize {
+    let mut count = 0;
+    let mut in_word = 0;
+    let mut non_ascii = NonAscii::default();
+
+    for (number, part) in text.chunks(PART_BYTES).enumerate() {
+        // Each byte may be an edge, as may the end. The scan also writes up to 64 spare numbers.
+        let room = count + part.len() + 1 + 64;
+        if edges.len() < room {
+            edges.resize(room, 0);
+        }
+
+        let part_start = number * PART_BYTES;
+        let mut words = Words { text, part_start, edges, count, in_word, non_ascii };
+        simd::scan(part, &mut words);
+        Words { count, in_word, non_ascii, .. } = words;
     }
-    let mut words = Words { text, edges, count: 0, in_word: 0, wide: Wide::default() };
-    simd::scan(text, &mut words);
-    if words.in_word == 1 && text.len().is_multiple_of(64) {
-        words.edges[words.count] = text.len() as u32;
-        words.count += 1;
+
+    // The zeros that pad the last 64 bytes end the last word, unless there are none.
+    if in_word == 1 {
+        edges[count] = text.len() as u32;
+        count += 1;
     }
-    words.count
+    count
 }
 
 struct Words<'a> {
     text: &'a [u8],
+    /// The offset in `text` of the part that is being scanned.
+    part_start: usize,
     edges: &'a mut [u32],
+    /// The number of edges found.
     count: usize,
-    /// 1 if the last byte is a letter.
+    /// 1 if the previous byte belongs to a word.
     in_word: u64,
-    wide: Wide,
+    non_ascii: NonAscii,
 }
 
 impl Scan for Words<'_> {
     #[inline(always)]
     fn look<V: Vectors>(&mut self, at: usize, bytes: &[u8; 64]) {
-        let beyond = V::beyond_ascii(bytes);
-        let mut letters = V::letters(bytes);
-        if beyond | self.wide.bytes != 0 {
-            letters |= self.wide.letters(self.text, at, beyond);
+        let at = self.part_start + at;
+        let beyond_ascii = V::beyond_ascii(bytes);
+        let mut in_words = V::letters(bytes);
+        if beyond_ascii != 0 {
+            let text = &self.text[at..];
+            in_words = self.non_ascii.add_to_words(text, beyond_ascii, in_words, self.in_word);
         }
-        let mut edges = letters ^ (letters << 1 | self.in_word);
-        self.in_word = letters >> 63;
+
+        let mut edges = in_words ^ (in_words << 1 | self.in_word);
+        self.in_word = in_words >> 63;
+
+        // Writing whole groups of eight, with garbage after the last edge, is faster than a loop
+        // whose end the processor cannot predict.
         let count = edges.count_ones() as usize;
         let room: &mut [u32; 64] = (&mut self.edges[self.count..][..64]).try_into().expect("64");
-        // Whole groups, whatever they hold at the end, are faster than to stop at the last edge.
         for (group, places) in room.chunks_exact_mut(8).enumerate() {
             if group >= 2 && count <= group * 8 {
                 break;
@@ -60,46 +88,66 @@ impl Scan for Words<'_> {
     }
 }
 
-/// Characters beyond ASCII take several bytes, and may reach into the next 64.
-#[derive(Default)]
-struct Wide {
-    /// How many of the next bytes belong to a character that was looked at.
-    bytes: u64,
-    /// Whether that is a letter.
-    is_letter: bool,
+/// Classifies characters beyond ASCII. They take several bytes, and may reach into the next 64.
+#[derive(Clone, Copy, Default)]
+struct NonAscii {
+    /// How many of the next 64 bytes belong to a character that has been classified.
+    carried_bytes: u32,
 }
 
-impl Wide {
-    /// The letters among `beyond`, the bytes from `at` on that are not ASCII.
+impl NonAscii {
+    /// Adds the word characters among the bytes `beyond_ascii` to the mask `in_words`. Both masks
+    /// are of the first 64 bytes of `text`. `in_word` is 1 if the byte before is in a word.
     #[cold]
-    fn letters(&mut self, text: &[u8], at: usize, mut beyond: u64) -> u64 {
-        let begun = (1 << self.bytes) - 1;
-        let mut letters = if self.is_letter { begun } else { 0 };
-        beyond &= !begun;
-        *self = Self::default();
-        while beyond != 0 {
-            let first = beyond.trailing_zeros();
-            let (bytes, is_letter) = character(&text[at + first as usize..]);
-            let taken = ((1_u128 << bytes) - 1) << first;
-            if is_letter {
-                letters |= taken as u64;
+    fn add_to_words(
+        &mut self,
+        text: &[u8],
+        mut beyond_ascii: u64,
+        mut in_words: u64,
+        in_word: u64,
+    ) -> u64 {
+        let carried = (1 << std::mem::take(&mut self.carried_bytes)) - 1;
+        in_words |= carried * in_word;
+        beyond_ascii &= !carried;
+
+        while beyond_ascii != 0 {
+            let first = beyond_ascii.trailing_zeros();
+            let character = first_character(&text[first as usize..]);
+            let length = character.map_or(1, char::len_utf8) as u32;
+            let its_bytes = ((1 << length) - 1) << first;
+
+            let follows_word = || (in_words << 1 | in_word) >> first & 1 == 1;
+            if character.is_some_and(|c| c.is_alphabetic() || (follows_word() && continues_word(c)))
+            {
+                in_words |= its_bytes;
             }
-            beyond &= !(taken as u64);
-            self.bytes = u64::from((first + bytes).saturating_sub(64));
-            self.is_letter = is_letter;
+            beyond_ascii &= !its_bytes;
+            self.carried_bytes = (first + length).saturating_sub(64);
         }
-        letters
+        in_words
     }
 }
 
-/// The length of the character at the beginning of `text`, which is not ASCII, and whether it is a letter. A byte that is not
-/// UTF-8 is none.
-fn character(text: &[u8]) -> (u32, bool) {
-    let bytes = text[0].leading_ones();
-    let character = text.get(..bytes as usize).and_then(|bytes| str::from_utf8(bytes).ok());
-    match character.and_then(|character| character.chars().next()) {
-        Some(accent @ '\u{300}'..='\u{36f}') => (accent.len_utf8() as u32, true),
-        Some(character) => (bytes, character.is_alphabetic()),
-        None => (1, false),
+/// The character beyond ASCII at the beginning of `text`, or `None` if the bytes are not UTF-8.
+#[inline(always)]
+fn first_character(text: &[u8]) -> Option<char> {
+    let length = text[0].leading_ones() as usize;
+    str::from_utf8(text.get(..length)?).ok()?.chars().next()
+}
+
+/// Whether `character`, which is no letter, belongs to the word before it.
+fn continues_word(character: char) -> bool {
+    const SOFT_HYPHEN: char = '\u{ad}';
+    const NON_JOINER: char = '\u{200c}';
+    const JOINER: char = '\u{200d}';
+
+    match character {
+        SOFT_HYPHEN | NON_JOINER | JOINER | '\u{300}'..='\u{36f}' => true,
+        // Quotes, dashes and Chinese punctuation are frequent, and need no look-up.
+        ..'\u{300}'
+        | '\u{2000}'..='\u{206f}'
+        | '\u{3000}'..='\u{3020}'
+        | '\u{ff00}'..='\u{ffff}' => false,
+        _ => character.general_category_group() == GeneralCategoryGroup::Mark,
     }
 }

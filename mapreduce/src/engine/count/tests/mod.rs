@@ -1,4 +1,8 @@
-//! Counts files and compares with plain references.
+//! Counts files and compares the results with those of simple reference implementations.
+
+mod encodings;
+mod json;
+mod tables;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -6,21 +10,33 @@ use std::path::Path;
 
 use parking_lot::Mutex;
 
+use super::counts::Run;
 use super::*;
 
 type Expected = BTreeMap<Vec<u8>, u64>;
 
-/// Counts `texts`, a file each, and gives back the lines of the result.
-fn counted(texts: &[&[u8]], options: &Options) -> Result<Vec<u8>, String> {
+/// Counts `texts`, each as a file. Returns the lines of the result and the warnings.
+fn count_texts(
+    texts: &[&[u8]],
+    encoding: &str,
+    options: &Options,
+) -> Result<(Vec<u8>, Vec<String>), String> {
     let folder = tempfile::tempdir().unwrap();
     for (number, text) in texts.iter().enumerate() {
         fs::write(folder.path().join(format!("{number:04}")), text).unwrap();
     }
     let files = input::expand(&[folder.path().to_owned()]).unwrap();
-    let counts = count(&files, options).map_err(|error| error.to_string())?;
+
+    let counts = count_encoded(&files, encoding.parse().unwrap(), options);
+    let counts = counts.map_err(|error| error.to_string())?;
     let mut lines = Vec::new();
     counts.write(&mut lines).unwrap();
-    Ok(lines)
+    Ok((lines, counts.warnings().iter().map(ToString::to_string).collect()))
+}
+
+/// The lines of the result, with all bytes taken as they are.
+fn counted(texts: &[&[u8]], options: &Options) -> Result<Vec<u8>, String> {
+    count_texts(texts, "utf-8", options).map(|(lines, _)| lines)
 }
 
 fn options(keys: Keys) -> Options<'static> {
@@ -35,10 +51,33 @@ fn lines(expected: &Expected) -> Vec<u8> {
     lines
 }
 
+/// Checks the counts of `text`, and that there is no warning. In `expected`, a blank stands for
+/// each line end.
 #[track_caller]
-fn check(keys: Keys, text: &str, expected: &str) {
-    let counted = counted(&[text.as_bytes()], &options(keys)).unwrap();
-    assert_eq!(String::from_utf8(counted).unwrap().replace('\n', " ").trim_end(), expected);
+fn check(keys: Keys, text: impl AsRef<[u8]>, expected: &str) {
+    let warnings = check_counts(keys, text.as_ref(), "auto", expected);
+    assert!(warnings.is_empty(), "{warnings:?}");
+}
+
+/// Checks the counts of `text`, and that there is one warning, which contains `warning`.
+#[track_caller]
+fn check_warned(keys: Keys, text: impl AsRef<[u8]>, expected: &str, warning: &str) {
+    let warnings = check_counts(keys, text.as_ref(), "auto", expected);
+    assert!(warnings.len() == 1 && warnings[0].contains(warning), "{warnings:?}");
+}
+
+#[track_caller]
+fn check_counts(keys: Keys, text: &[u8], encoding: &str, expected: &str) -> Vec<String> {
+    let (lines, warnings) = count_texts(&[text], encoding, &options(keys)).unwrap();
+    assert_eq!(String::from_utf8_lossy(&lines).replace('\n', " ").trim_end(), expected);
+    warnings
+}
+
+/// Checks that `text` is refused with an error that contains `error`.
+#[track_caller]
+fn check_refused(keys: Keys, text: impl AsRef<[u8]>, error: &str) {
+    let found = count_texts(&[text.as_ref()], "auto", &options(keys)).unwrap_err();
+    assert!(found.contains(error), "{found}");
 }
 
 /// Text of ASCII, of letters and signs that take two to four bytes, and of bytes that are not UTF-8.
@@ -83,6 +122,24 @@ fn words_are_runs_of_letters_of_any_alphabet() {
         let counted = counted(&[&text], &options(Keys::Words)).unwrap();
         assert_eq!(counted, lines(&words_of(&text)), "round {round}: {}", text.escape_ascii());
     }
+}
+
+#[test]
+fn marks_and_joiners_belong_to_the_word_before_them() {
+    for word in ["हिन्दी", "தமிழ்", "น้ำ", "မြန်မာ", "తెలుగు", "Vie\u{323}\u{302}t", "می\u{200c}خواهم"]
+    {
+        // The blanks move the word across the border between two times 64 bytes.
+        for blanks in 40..66 {
+            check(Keys::Words, format!("{:blanks$}{word}.", ""), &format!("{word}\t1"));
+        }
+    }
+    check(Keys::Words, "I \u{2764}\u{fe0f} 1\u{fe0f}\u{20e3} \u{301} 👩\u{200d}🚀", "I\t1");
+}
+
+#[test]
+fn a_word_longer_than_a_megabyte_stays_whole() {
+    let word = "añ".repeat(400_000);
+    check(Keys::Words, format!("x {word} x"), &format!("{word}\t1 x\t2"));
 }
 
 #[test]
@@ -152,117 +209,48 @@ fn lines_are_whole_with_any_line_end() {
 }
 
 #[test]
+fn lines_may_end_with_carriage_returns_alone() {
+    check(Keys::Lines, "a\rb\r\ra\r", "\t1 a\t2 b\t1");
+    check(Keys::Lines, "a\r\r\nb\r\r\n", "a\t1 b\t1");
+    check(Keys::Field { number: 2, delimiter: None }, "a x\rb x", "x\t2");
+    check(Keys::Lines, "abcd\r".repeat(100_000), "abcd\t100000");
+    check(Keys::Lines, "abc\r\n".repeat(100_000), "abc\t100000");
+
+    check_warned(Keys::Lines, "a\rb\ra\nb\r", "a\t2 b\t2", "both were read as line ends");
+    check_warned(Keys::Lines, "1%\r2%\nok\nok\n", "1%\r2%\t1 ok\t2", "were kept");
+}
+
+#[test]
+fn a_field_that_no_line_has_is_an_error_and_a_table_split_at_blanks_a_warning() {
+    let field = |number| Keys::Field { number, delimiter: None };
+    check_refused(
+        field(2),
+        "a;b\nc;d\n",
+        "no line has a field 2; one line is `a;b`; try --delimiter ';'",
+    );
+    check_warned(field(1), "New York\t1\nOslo\t2\n", "New\t1 Oslo\t1", "--delimiter '\\t'");
+    check(field(1), "Rome\t1\nOslo\t2\n", "Oslo\t1 Rome\t1");
+    check(field(2), format!("{}a b\n", "a\n".repeat(200_000)), "\t200000 b\t1");
+}
+
+#[test]
 fn fields_are_those_of_awk() {
     let field = |number, delimiter| Keys::Field { number, delimiter };
     check(field(2, None), " a  x y\r\na\tx\na\n\n", "\t2 x\t2");
     check(field(2, Some(b':')), "a:x:y\na::y\na\nb:x\r\n", "\t2 x\t2");
 }
 
-fn csv(column: &str) -> Keys {
-    let column = column.parse().map_or_else(|_| Column::Name(column.to_owned()), Column::Number);
-    Keys::Csv { column, delimiter: None }
-}
-
 #[test]
-fn csv_has_quotes_line_ends_in_them_and_any_delimiter() {
-    let table =
-        "id,name,note\r\n1,\"Eve, \"\"E\"\"\",\"two\nlines\"\r\n2,,x\r\n\r\n3\r\n4,\"plain\",";
-    check(csv("name"), table, "\t2 Eve, \"E\"\t1 plain\t1");
-    check(csv("note"), table, "\t2 two\\nlines\t1 x\t1");
-    check(csv("1"), table, "1\t1 2\t1 3\t1 4\t1 id\t1");
-    check(csv("name"), "id;\"Name\"\n1;a,b\n", "a,b\t1");
-    check(
-        csv("size"),
-        "size,id\n5\" pipe,1\n\"6\"\" pipe\",2\n5\" pipe,\"3\n\"",
-        "5\" pipe\t2 6\" pipe\t1",
-    );
-    check(
-        csv("id"),
-        "size,id\n5\" pipe,1\n\"6\"\" pipe\",2\n5\" pipe,\"3\n\"",
-        "1\t1 2\t1 3\\n\t1",
-    );
-}
-
-#[test]
-fn titles_above_the_header_and_blank_lines_are_no_rows() {
-    for title in ["sep=;\n", "Report;;\n;;\n", "# Exported today\n\n", "People;;Notes\n"] {
-        check(csv("name"), &format!("{title}id;name;note\n1;Eve;x\n  \n"), "Eve\t1");
-    }
-    for (column, key) in [("id", "1"), ("name", "Eve"), ("note", "x")] {
-        check(csv(column), "id;name;note\r\n;;\r\n1;Eve;x\r\n;\r\n", &format!("{key}\t1"));
-    }
-}
-
-#[test]
-fn csv_that_cannot_be_read_is_refused_with_the_place() {
-    for (column, table, error) in [
-        ("size", "id,name\n", "line 1: no column is named `size` in the first row, `id,name`"),
-        ("Eve", "id,name\n1,Eve\n2,Bob\n", "line 1: no column is named `Eve`"),
-        ("3", "id,name\n", "line 1: there is no column 3"),
-        ("id", "id,name\r1,a\r2,b\r", "line 1: lines end with carriage returns alone"),
-        ("id", "id,name\n1,a\n2,\"b\n3,c\n", "line 3: a quote is opened here and never closed"),
-    ] {
-        let found = counted(&[table.as_bytes()], &options(csv(column))).unwrap_err();
-        assert!(found.contains(error), "{found}");
-    }
-}
-
-/// Both ways to read CSV, and one that is as plain as can be.
-#[test]
-fn random_csv_is_read_like_a_plain_reader_does() {
-    let mut random = fastrand::Rng::with_seed(6);
-    for round in 0..400 {
-        let mut table = String::from("a,b,c\n");
-        let mut expected = Expected::new();
-        let has_stray_quotes = round % 4 == 0;
-        for _ in 0..random.usize(1..60) {
-            let field = |random: &mut fastrand::Rng| -> String {
-                (0..random.usize(1..9))
-                    .map(|_| random.choice(['x', 'y', 'z', ',', '\n', '"', ' ']).unwrap())
-                    .collect()
-            };
-            let fields = [(); 3].map(|()| field(&mut random));
-            *expected.entry(fields[1].clone().into()).or_default() += 1;
-            let written = fields.map(|field| {
-                let is_plain = !field.contains([',', '\n']) && !field.starts_with('"');
-                if is_plain && (has_stray_quotes || !field.contains('"')) && random.bool() {
-                    field
-                } else {
-                    format!("\"{}\"", field.replace('"', "\"\""))
-                }
-            });
-            table += &(written.join(",") + if random.bool() { "\n" } else { "\r\n" });
-        }
-        let counted = counted(&[table.as_bytes()], &options(csv("b"))).unwrap();
-        assert_eq!(counted, lines(&expected), "round {round}: {table}");
-    }
-}
-
-#[test]
-fn json_values_are_those_of_jq() {
-    let json = |path: &str| Keys::Json { path: path.split('.').map(str::to_owned).collect() };
-    let text = r#"{"a": {"b": "x\ty"}, "n": 1.50, "l": [1, {"z": null}]}
-        {"a": {"b": "é"}, "n": 1.50}
-
-        {"a": 3, "\u006e": true}"#;
-    check(json("a.b"), text, "null\t1 x\ty\t1 é\t1");
-    check(json("n"), text, "1.50\t2 true\t1");
-    check(json("l.1.z"), text, "null\t3");
-    check(json("l.0"), text, "1\t1 null\t2");
-    let found = counted(&[b"{\"a\": 1}\n{\"a\": \n"], &options(json("a"))).unwrap_err();
-    assert!(found.contains("line 2: the JSON value does not end on its line"), "{found}");
-}
-
-#[test]
-fn a_packed_file_is_counted_by_all_threads_and_a_damaged_one_is_refused() {
+fn a_compressed_file_is_counted_by_all_threads_and_a_damaged_one_is_refused() {
     use std::io::Write as _;
     let text = random_text(&mut fastrand::Rng::with_seed(8), 2_000_000);
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     encoder.write_all(&text).unwrap();
-    let packed = encoder.finish().unwrap();
+    let compressed = encoder.finish().unwrap();
     let options = Options { threads: 3, ..options(Keys::Words) };
-    assert!(counted(&[&packed], &options).unwrap() == lines(&words_of(&text)));
-    let found = counted(&[&text, &packed[..packed.len() / 2], &text], &options).unwrap_err();
+    assert!(counted(&[&compressed], &options).unwrap() == lines(&words_of(&text)));
+    let found =
+        counted(&[&text, &compressed[..compressed.len() / 2], &text], &options).unwrap_err();
     assert!(found.contains("0001: the gzip data are damaged or cut off"), "{found}");
 }
 

@@ -1,0 +1,175 @@
+//! Reads the first rows of a table with each possible delimiter, and rates how well each one fits.
+
+use std::borrow::Cow;
+use std::cmp::Reverse;
+
+use super::split::{each_field, unquoted};
+use crate::engine::count::block::CsvLayout;
+use crate::engine::count::keys::lines::DELIMITERS;
+
+/// The number of rows that a sample has at most.
+const SAMPLE_ROWS: usize = 40;
+
+/// The delimiter of a table with one column. It splits no row.
+pub(super) const NO_DELIMITER: u8 = b'\n';
+
+/// A row that is not blank.
+pub(super) struct Row<'a> {
+    /// The fields, with their quotes and blanks.
+    pub(super) fields: Vec<&'a [u8]>,
+    pub(super) start: usize,
+    /// The offset after the row's line feed.
+    pub(super) end: usize,
+}
+
+/// The first rows of a table, read with one delimiter.
+pub(super) struct Sample<'a> {
+    pub(super) delimiter: u8,
+    is_padded: bool,
+    pub(super) rows: Vec<Row<'a>>,
+    /// The most frequent number of fields among the rows that have several, or else 1.
+    pub(super) width: usize,
+}
+
+/// How well a delimiter fits. A greater rating is better, and earlier fields weigh more.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Rating {
+    /// It makes a regular table, and does not look like punctuation or a decimal comma.
+    is_convincing: bool,
+    /// The rows that have the table's width.
+    fitting_rows: usize,
+    /// The fields with a quote in their middle, which a wrong delimiter leaves.
+    stray_quotes: Reverse<usize>,
+    /// Values hardly ever contain tabs.
+    is_tab: bool,
+}
+
+/// One sample for each delimiter that may be the table's: the `given` one, or the usual ones that
+/// split a row of `text`.
+pub(super) fn samples(text: &[u8], given: Option<u8>) -> Vec<Sample<'_>> {
+    if let Some(delimiter) = given {
+        return vec![Sample::new(text, delimiter)];
+    }
+    let present = DELIMITERS.into_iter().filter(|&byte| memchr::memchr(byte, text).is_some());
+    present.map(|delimiter| Sample::new(text, delimiter)).filter(|it| it.width > 1).collect()
+}
+
+impl Row<'_> {
+    /// The values of the fields, without quotes and blanks.
+    pub(super) fn cells(&self) -> impl Iterator<Item = Cow<'_, str>> {
+        self.fields.iter().map(|field| match field.trim_ascii() {
+            quoted @ [b'"', ..] => {
+                String::from_utf8_lossy(&unquoted(quoted)).trim().to_owned().into()
+            }
+            plain => match String::from_utf8_lossy(plain) {
+                Cow::Borrowed(text) => text.trim().into(),
+                owned @ Cow::Owned(_) => owned,
+            },
+        })
+    }
+
+    pub(super) fn filled_cells(&self) -> usize {
+        self.cells().filter(|cell| !cell.is_empty()).count()
+    }
+
+    pub(super) fn is_comment(&self) -> bool {
+        self.fields[0].starts_with(b"# ")
+    }
+
+    /// Whether a blank follows each delimiter that has a value after it.
+    fn is_padded(&self) -> bool {
+        let mut later_values =
+            self.fields[1..].iter().filter(|it| !it.trim_ascii().is_empty()).peekable();
+        later_values.peek().is_some() && later_values.all(|field| field.starts_with(b" "))
+    }
+}
+
+impl<'a> Sample<'a> {
+    /// Reads the first rows of `text`, and decides whether blanks after `delimiter` are padding.
+    pub(super) fn new(text: &'a [u8], delimiter: u8) -> Self {
+        let strict = Self::read(text, delimiter, false);
+        let has_blank = |row: &Row| row.fields[1..].iter().any(|field| field.starts_with(b" "));
+        if delimiter == b' ' || !strict.rows.iter().any(has_blank) {
+            return strict;
+        }
+
+        let padded = Self::read(text, delimiter, true);
+        let padded_rows = padded.fitting_rows().filter(|row| row.is_padded()).count();
+        let fitting_rows = padded.fitting_rows().count();
+        let is_mostly_padded = padded_rows * 2 > fitting_rows;
+        // This is so with a row such as `1, "Berg, Anna",Oslo`.
+        let fits_better = fitting_rows > strict.fitting_rows().count();
+
+        if is_mostly_padded || fits_better { padded } else { strict }
+    }
+
+    fn read(text: &'a [u8], delimiter: u8, is_padded: bool) -> Self {
+        let mut rows = Vec::new();
+        let mut fields = Vec::new();
+        let mut row_start = 0;
+        each_field(text, delimiter, is_padded, |start, end, ends_row| {
+            fields.push(&text[start..end]);
+            if ends_row {
+                let row =
+                    Row { fields: std::mem::take(&mut fields), start: row_start, end: end + 1 };
+                row_start = row.end;
+                if row.fields.iter().any(|field| !field.trim_ascii().is_empty()) {
+                    rows.push(row);
+                }
+            }
+            rows.len() < SAMPLE_ROWS
+        });
+
+        let widths = || rows.iter().map(|row| row.fields.len()).filter(|&width| width > 1);
+        let frequency = |width: usize| widths().filter(|&other| other == width).count();
+        let width = widths().max_by_key(|&width| (frequency(width), width)).unwrap_or(1);
+        Self { delimiter, is_padded, rows, width }
+    }
+
+    /// The layout for counting `column` in a table of `width` columns.
+    pub(super) fn layout(&self, column: usize, width: usize) -> CsvLayout {
+        CsvLayout { column, delimiter: self.delimiter, width, is_padded: self.is_padded }
+    }
+
+    pub(super) fn fitting_rows(&self) -> impl Iterator<Item = &Row<'a>> {
+        self.rows.iter().filter(|row| row.fields.len() == self.width)
+    }
+
+    /// Whether most rows have the table's width.
+    pub(super) fn is_regular(&self) -> bool {
+        let rows = self.rows.iter().filter(|row| !row.is_comment()).count();
+        self.fitting_rows().count() * 2 > rows
+    }
+
+    pub(super) fn rating(&self) -> Rating {
+        let has_stray_quote = |field: &&&[u8]| match field.trim_ascii() {
+            [b'"', .., b'"'] => false,
+            field => field.contains(&b'"'),
+        };
+        let fields = self.rows.iter().flat_map(|row| &row.fields);
+
+        Rating {
+            is_convincing: self.is_regular() && !self.looks_like_text(),
+            fitting_rows: self.fitting_rows().count(),
+            stray_quotes: Reverse(fields.filter(has_stray_quote).count()),
+            is_tab: self.delimiter == b'\t',
+        }
+    }
+
+    /// Whether each occurrence of the delimiter could be part of a value: punctuation before a
+    /// blank, or a comma between digits.
+    fn looks_like_text(&self) -> bool {
+        let is_digit = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_digit);
+        let mut neighbours = self.rows.iter().flat_map(|row| row.fields.windows(2));
+
+        neighbours.all(|pair| {
+            let is_in_number = is_digit(pair[0].last()) && is_digit(pair[1].first());
+            let is_punctuation = pair[1].starts_with(b" ");
+            match self.delimiter {
+                b',' => is_in_number || is_punctuation,
+                b';' => is_punctuation,
+                _ => false,
+            }
+        })
+    }
+}

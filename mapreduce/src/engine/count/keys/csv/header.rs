@@ -1,0 +1,302 @@
+//! Finds the counted column at the head of a table, and the row at which counting begins.
+
+use super::dialect::{self, NO_DELIMITER, Row, Sample};
+use crate::engine::count::block::{CsvLayout, Flaw};
+use crate::engine::count::keys::lines::{delimiter_option, excerpt};
+
+/// This many rows of titles and comments may stand above the header.
+const TITLE_ROWS_MAX: usize = 20;
+
+/// A column of a table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Column {
+    /// The column's name in the header, which is not counted. An exact match comes before one that
+    /// differs in case.
+    Name(String),
+    /// The column's number, from 1. The table has no header, so all rows are counted.
+    Number(usize),
+    /// Digits that are the column's name if the header has that name, and otherwise its number.
+    NameOrNumber {
+        /// The digits, such as `2020`.
+        digits: String,
+        /// Whether the table is known to have a header. If not, the first row is taken for a
+        /// header only if it has the name.
+        has_header: bool,
+    },
+}
+
+/// A table whose counted column has been found.
+pub(in super::super) struct Table {
+    pub(in super::super) layout: CsvLayout,
+    /// The offset of the first row to count.
+    pub(in super::super) rows_start: usize,
+    pub(in super::super) warnings: Vec<String>,
+}
+
+/// The head of a file, read with each possible delimiter.
+struct Samples<'a> {
+    text: &'a [u8],
+    /// Whether the user or the file has named the delimiter.
+    is_delimiter_given: bool,
+    /// The readings that split rows, the best one first.
+    split: Vec<Sample<'a>>,
+    /// The reading as a single column.
+    whole: Sample<'a>,
+}
+
+/// A row that has the name of the column.
+struct Header<'a> {
+    sample: &'a Sample<'a>,
+    /// The index of the row in the sample.
+    index: usize,
+    column: usize,
+}
+
+/// Finds `column` at the head of `text`. Returns `None` if `text` has no whole row yet.
+pub(in super::super) fn find_table(
+    text: &[u8],
+    column: &Column,
+    delimiter: Option<u8>,
+) -> Result<Option<Table>, Flaw> {
+    let (announced, skipped) = announced_delimiter(text).unzip();
+    let skipped = skipped.unwrap_or(0);
+    let samples = Samples::new(&text[skipped..], delimiter.or(announced));
+
+    if samples.split.iter().chain([&samples.whole]).all(|sample| sample.rows.is_empty()) {
+        let is_blank = text[skipped..].trim_ascii().is_empty() && text.ends_with(b"\n");
+        let layout = samples.whole.layout(0, usize::MAX);
+        let empty = Table { layout, rows_start: text.len(), warnings: Vec::new() };
+        return Ok(is_blank.then_some(empty));
+    }
+
+    let table = match column {
+        Column::Name(name) => samples.by_name(name.trim()),
+        Column::Number(number) => samples.by_number(*number, false),
+        Column::NameOrNumber { digits, has_header } => samples.by_digits(digits, *has_header),
+    };
+    let mut table = table.map_err(|why| Flaw { at: skipped, why })?;
+    table.rows_start += skipped;
+    Ok(Some(table))
+}
+
+/// Reads a first line such as `sep=;`, which tells Excel the delimiter. Returns the delimiter and
+/// the length of the line.
+fn announced_delimiter(text: &[u8]) -> Option<(u8, usize)> {
+    let length = memchr::memchr(b'\n', text)? + 1;
+    match text[..length].strip_prefix(b"sep=")? {
+        [delimiter, b'\n'] | [delimiter, b'\r', b'\n'] => Some((*delimiter, length)),
+        _ => None,
+    }
+}
+
+impl<'a> Samples<'a> {
+    fn new(text: &'a [u8], delimiter: Option<u8>) -> Self {
+        let mut split = dialect::samples(text, delimiter);
+        split.sort_by_cached_key(|sample| std::cmp::Reverse(sample.rating()));
+        let whole = Sample::new(text, NO_DELIMITER);
+        Self { text, is_delimiter_given: delimiter.is_some(), split, whole }
+    }
+
+    fn by_name(&self, name: &str) -> Result<Table, String> {
+        let Some(header) = self.header(name) else {
+            return Err(format!(
+                "no column is named `{name}` in the first row, `{}`; a table without a header \
+                 needs the column's number, and an unusual delimiter needs --delimiter",
+                self.first_row()
+            ));
+        };
+        let mut table = header.table();
+
+        let cells: Vec<_> = header.row().cells().collect();
+        if cells.iter().filter(|cell| **cell == cells[header.column]).count() > 1 {
+            let number = header.column + 1;
+            table.warnings.push(format!(
+                "several columns are named `{name}`, and column {number} was counted; \
+                 --csv NUMBER --header counts another"
+            ));
+        }
+
+        let is_single_column = header.sample.delimiter == NO_DELIMITER;
+        let splits_rows_below =
+            |sample: &&Sample| sample.fitting_rows().count() * 2 >= sample.rows.len();
+        if let Some(other) = self.split.iter().find(splits_rows_below).filter(|_| is_single_column)
+        {
+            table.warnings.push(format!(
+                "its header has one column, so whole lines were counted, although they contain `{}`",
+                other.delimiter.escape_ascii()
+            ));
+        }
+        Ok(table)
+    }
+
+    /// The header that has `name`. A row of several columns comes before a line that is the name
+    /// alone, since that line may be a title.
+    fn header(&self, name: &str) -> Option<Header<'_>> {
+        let headers = self.split.iter().filter_map(|sample| Header::find(sample, name));
+        let headers = headers.filter(|header| self.is_delimiter_given || header.width() > 1);
+        headers.min_by_key(|header| header.row().start).or_else(|| Header::find(&self.whole, name))
+    }
+
+    fn by_digits(&self, digits: &str, has_header: bool) -> Result<Table, String> {
+        let number = digits.parse().unwrap_or(usize::MAX);
+        let header = self.header(digits).filter(Header::is_first_row_of_table);
+        let Some(header) = header else { return self.by_number(number, has_header) };
+
+        let is_also_a_number = (1..=header.width()).contains(&number);
+        if has_header || !is_also_a_number {
+            return self.by_name(digits);
+        }
+
+        let (mut table, warning) = if header.looks_like_data(number) {
+            let warning = format!(
+                "`{digits}` was taken for the number of a column, although the first row has it, \
+                 too; --header takes it for a name, and --no-header confirms the number"
+            );
+            (self.by_number(number, false)?, warning)
+        } else {
+            let warning = format!(
+                "`{digits}` was taken for the name of column {}, since the first row has it; \
+                 --header confirms that, and --no-header takes it for a number",
+                header.column + 1
+            );
+            (header.table(), warning)
+        };
+        table.warnings.push(warning);
+        Ok(table)
+    }
+
+    fn by_number(&self, number: usize, has_header: bool) -> Result<Table, String> {
+        let sample = self.best_sample(number)?;
+        if number == 0 || sample.rows.iter().all(|row| row.fields.len() < number) {
+            return Err(format!(
+                "there is no column {number} in the first row, `{}`; columns count from 1, \
+                 and an unusual delimiter needs --delimiter",
+                self.first_row()
+            ));
+        }
+
+        let is_title = |row: &&Row| {
+            // Spreadsheets pad a title to the width of the table.
+            let is_padded_title = has_header && row.filled_cells() == 1 && sample.width > 2;
+            row.fields.len() == 1 || row.is_comment() || is_padded_title
+        };
+        let titles = sample.rows.iter().take_while(is_title).count();
+        let is_table = |rows: &[Row]| rows.iter().all(|row| row.fields.len() == sample.width);
+        let has_titles =
+            titles > 0 && titles < sample.rows.len() && is_table(&sample.rows[titles..]);
+
+        let rows = &sample.rows[if has_titles { titles } else { 0 }..];
+        let width = if is_table(rows) { sample.width } else { usize::MAX };
+        let rows_start = if has_header { rows[0].end } else { rows[0].start };
+        let warning = has_titles.then(|| {
+            format!(
+                "the lines above the table were not counted; the first is `{}`",
+                self.first_row()
+            )
+        });
+        let layout = sample.layout(number - 1, width);
+        Ok(Table { layout, rows_start, warnings: warning.into_iter().collect() })
+    }
+
+    /// The reading of a table without a header to go by.
+    fn best_sample(&self, number: usize) -> Result<&Sample<'a>, String> {
+        // A few semicolons in a list of values do not make a table, unless a later column is wanted.
+        let is_plausible = |sample: &&Sample| {
+            self.is_delimiter_given || sample.delimiter == b',' || sample.is_regular() || number > 1
+        };
+        let mut plausible = self.split.iter().filter(is_plausible);
+        let Some(best) = plausible.next() else { return Ok(&self.whole) };
+
+        match plausible.next().filter(|second| second.rating() == best.rating()) {
+            None => Ok(best),
+            Some(second) => Err(format!(
+                "two delimiters fit `{}` equally well; add {} or {}",
+                self.first_row(),
+                delimiter_option(best.delimiter),
+                delimiter_option(second.delimiter)
+            )),
+        }
+    }
+
+    fn first_row(&self) -> String {
+        let text = self.text.trim_ascii_start();
+        excerpt(&text[..memchr::memchr(b'\n', text).unwrap_or(text.len())])
+    }
+}
+
+impl<'a> Header<'a> {
+    /// Finds the header that has `name` among the first rows of `sample`.
+    ///
+    /// A header fills more cells than each row above it. That tells it from a row of data that
+    /// happens to have `name` as a value, and from a title that happens to be `name`.
+    fn find(sample: &'a Sample<'a>, name: &str) -> Option<Self> {
+        let lowercase_name = name.to_lowercase();
+        let mut found: Option<Self> = None;
+        let mut filled_above = 0;
+
+        for (index, row) in sample.rows.iter().enumerate().take(TITLE_ROWS_MAX + 1) {
+            let filled = row.filled_cells();
+            if filled > filled_above {
+                let column = row
+                    .cells()
+                    .position(|cell| cell == name)
+                    .or_else(|| row.cells().position(|cell| cell.to_lowercase() == lowercase_name));
+                let has_table_width = row.fields.len() == sample.width;
+                if let Some(column) = column.filter(|_| found.is_none() || has_table_width) {
+                    found = Some(Self { sample, index, column });
+                    if has_table_width && filled > 1 {
+                        break;
+                    }
+                }
+            }
+            if !row.is_comment() {
+                filled_above = filled_above.max(filled);
+            }
+        }
+        found
+    }
+
+    fn row(&self) -> &Row<'a> {
+        &self.sample.rows[self.index]
+    }
+
+    fn width(&self) -> usize {
+        self.row().fields.len()
+    }
+
+    fn table(&self) -> Table {
+        let layout = self.sample.layout(self.column, self.width());
+        Table { layout, rows_start: self.row().end, warnings: Vec::new() }
+    }
+
+    /// Whether all rows above are narrower or have a single value, as titles are.
+    fn is_first_row_of_table(&self) -> bool {
+        let is_title = |row: &Row| row.fields.len() < self.width() || row.filled_cells() == 1;
+        self.sample.rows[..self.index].iter().all(is_title)
+    }
+
+    /// Whether this row, which has `number` in a cell, is more likely data than a header.
+    fn looks_like_data(&self, number: usize) -> bool {
+        let cells: Vec<_> = self.row().cells().collect();
+        let rows_below = &self.sample.rows[self.index + 1..];
+        let below =
+            |column: usize| rows_below.iter().filter_map(move |row| row.cells().nth(column));
+        let is_number = |cell: &str| cell.parse::<f64>().is_ok();
+
+        // A number above a column of words is a name. So are numbers that count upwards.
+        let stands_above_words =
+            below(self.column).any(|cell| !cell.is_empty() && !is_number(&cell));
+        let numbers: Vec<u64> = cells.iter().filter_map(|cell| cell.parse().ok()).collect();
+        let counts_upwards = numbers.windows(2).all(|pair| pair[0].checked_add(1) == Some(pair[1]));
+        if stands_above_words || (numbers.len() > 1 && counts_upwards && !is_number(&cells[0])) {
+            return false;
+        }
+
+        let has_recurring_word = cells.iter().enumerate().any(|(column, cell)| {
+            !cell.is_empty() && !is_number(cell) && below(column).any(|other| other == *cell)
+        });
+        // If name and number mean the same column, a header would only lose the first row.
+        self.column + 1 == number || has_recurring_word || is_number(&cells[0])
+    }
+}

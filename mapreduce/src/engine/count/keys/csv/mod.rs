@@ -1,0 +1,163 @@
+//! Finds a column of CSV.
+//!
+//! - `dialect` detects the delimiter from the first rows, and `header` finds the column there.
+//! - `split` cuts text into fields.
+//! - This file picks the column from each row, and takes off quotes and padding.
+
+mod dialect;
+mod header;
+mod split;
+
+pub use self::header::Column;
+pub(super) use self::header::find_table;
+pub(super) use self::split::replace_lone_returns;
+use self::split::{FieldEnds, each_field, unquoted};
+use super::lines::{self, without_return};
+use crate::engine::count::block::{Block, CsvLayout, Flaw};
+use crate::engine::simd;
+
+const WIDE_ROW: &str = "this row has more fields than the first row of the table, so its columns \
+                        may be shifted; a value that contains the delimiter needs quotes";
+
+/// Where the last whole row of `text` ends.
+pub(super) fn last_end(text: &[u8], layout: CsvLayout) -> Option<usize> {
+    if memchr::memchr(b'"', text).is_none() {
+        return lines::last_end(text);
+    }
+
+    let mut ends = FieldEnds::new(layout.delimiter, |_, _, _| ());
+    simd::scan(text, &mut ends);
+    if !ends.has_stray_quote {
+        return ends.last_row_end;
+    }
+
+    let mut last_row_end = None;
+    each_field(text, layout.delimiter, layout.is_padded, |_, end, ends_row| {
+        if ends_row {
+            last_row_end = Some(end + 1);
+        }
+        true
+    });
+    last_row_end
+}
+
+/// Appends the span of the counted column in each row of `block`. Returns the first row that is
+/// wider than the header.
+///
+/// Blank lines are no rows. Nor are lines of delimiters alone, which is how spreadsheets save an
+/// empty row.
+pub(super) fn find(block: &mut Block, spans: &mut Vec<u32>) -> Option<Flaw> {
+    let layout = block.layout.csv;
+    let text = block.text();
+
+    let mut picker = ColumnPicker::new(text, layout, spans);
+    let on_field = |start, end, ends_row| picker.on_field(start, end, ends_row);
+    let mut ends = FieldEnds::new(layout.delimiter, on_field);
+    simd::scan(text, &mut ends);
+
+    if ends.has_stray_quote {
+        spans.clear();
+        picker = ColumnPicker::new(text, layout, spans);
+        each_field(text, layout.delimiter, layout.is_padded, |start, end, ends_row| {
+            picker.on_field(start, end, ends_row);
+            true
+        });
+    }
+    let wide_row = picker.wide_row;
+
+    if layout.is_padded {
+        trim(text, spans);
+    }
+    unquote(block, spans);
+    wide_row.map(|at| Flaw { at, why: WIDE_ROW.to_owned() })
+}
+
+/// Is told of each field, and keeps those of one column.
+struct ColumnPicker<'a> {
+    text: &'a [u8],
+    layout: CsvLayout,
+    row_start: usize,
+    /// The column of the next field.
+    column: usize,
+    spans: &'a mut Vec<u32>,
+    /// The beginning of the first row that has a value to the right of the header.
+    wide_row: Option<usize>,
+}
+
+impl<'a> ColumnPicker<'a> {
+    fn new(text: &'a [u8], layout: CsvLayout, spans: &'a mut Vec<u32>) -> Self {
+        Self { text, layout, row_start: 0, column: 0, spans, wide_row: None }
+    }
+
+    #[inline(always)]
+    fn on_field(&mut self, start: usize, end: usize, ends_row: bool) {
+        let wanted = self.layout.column;
+        let column = self.column;
+        self.column += 1;
+        if !ends_row {
+            if column == wanted {
+                self.spans.extend_from_slice(&[start as u32, end as u32]);
+            }
+            return;
+        }
+
+        self.column = 0;
+        let row_start = std::mem::replace(&mut self.row_start, end + 1);
+        let end = without_return(self.text, start, end);
+        if column >= self.layout.width {
+            self.check_width(row_start, start, end, column);
+        }
+
+        let are_earlier_fields_empty = start - row_start == column;
+        if are_earlier_fields_empty && self.text[start..end].trim_ascii().is_empty() {
+            // The row is empty, so its span is taken back.
+            if column > wanted {
+                self.spans.truncate(self.spans.len() - 2);
+            }
+        } else if column <= wanted {
+            // A row that is too short has an empty key.
+            let start = if column < wanted { end } else { start };
+            self.spans.extend_from_slice(&[start as u32, end as u32]);
+        }
+    }
+
+    /// Records a row that is wider than the header, unless its extra fields are empty. Its last
+    /// field is `start..end`, in `column`.
+    #[cold]
+    fn check_width(&mut self, row_start: usize, start: usize, end: usize, column: usize) {
+        let other_extra_fields = column - self.layout.width;
+        let extra = &self.text[start - 1 - other_extra_fields..end];
+        if extra.iter().any(|&byte| byte != self.layout.delimiter && byte != b' ') {
+            self.wide_row.get_or_insert(row_start);
+        }
+    }
+}
+
+/// Takes the blanks off both ends of each span.
+fn trim(text: &[u8], spans: &mut [u32]) {
+    for [start, end] in spans.as_chunks_mut().0 {
+        let field = &text[*start as usize..*end as usize];
+        *start += (field.len() - field.trim_ascii_start().len()) as u32;
+        *end = *start + field.trim_ascii().len() as u32;
+    }
+}
+
+/// Takes the quotes off the fields that have them.
+fn unquote(block: &mut Block, spans: &mut [u32]) {
+    if memchr::memchr(b'"', block.text()).is_none() {
+        return;
+    }
+
+    for span in spans.as_chunks_mut().0 {
+        let [start, end] = *span;
+        let field = &block.text()[start as usize..end as usize];
+        let [b'"', inner @ ..] = field else { continue };
+
+        let has_only_closing_quote = memchr::memchr(b'"', inner) == inner.len().checked_sub(1);
+        *span = if has_only_closing_quote && !inner.is_empty() {
+            [start + 1, end - 1]
+        } else {
+            block.add(&unquoted(field))
+        };
+    }
+}

@@ -1,0 +1,168 @@
+//! Cuts CSV into fields.
+//!
+//! A quote has a meaning only at the beginning of a field, as in RFC 4180. The field then runs to
+//! the next quote that is not doubled. If all quotes are of this kind, a byte is quoted exactly if
+//! an odd number of quotes precede it, and [`FieldEnds`] computes that for 64 bytes at once. Text
+//! with a stray quote, such as `5" pipe`, is read byte by byte by [`each_field`].
+
+use crate::engine::count::keys::lines::DELIMITERS;
+use crate::engine::input::line_ends;
+use crate::engine::simd::{Scan, Vectors};
+
+/// The position of a byte within its field.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Position {
+    FieldStart,
+    Unquoted,
+    Quoted,
+    /// After a quote that either closed the field or is the first of a doubled quote.
+    AfterQuote,
+}
+
+impl Position {
+    /// The position after `byte`. An unquoted byte that `is_separator` begins the next field.
+    #[inline(always)]
+    fn after(self, byte: u8, is_separator: bool) -> Self {
+        match (self, byte) {
+            (Self::Quoted, b'"') => Self::AfterQuote,
+            (Self::Quoted, _) | (Self::FieldStart | Self::AfterQuote, b'"') => Self::Quoted,
+            _ if is_separator => Self::FieldStart,
+            _ => Self::Unquoted,
+        }
+    }
+}
+
+/// Calls `on_field` with the beginning and the end of each field, and with whether the field ends
+/// its row, until `on_field` returns `false`. If the text `is_padded`, blanks may precede a quote.
+pub(super) fn each_field(
+    text: &[u8],
+    delimiter: u8,
+    is_padded: bool,
+    mut on_field: impl FnMut(usize, usize, bool) -> bool,
+) {
+    let mut start = 0;
+    let mut position = Position::FieldStart;
+
+    for (at, &byte) in text.iter().enumerate() {
+        if is_padded && byte == b' ' && position == Position::FieldStart {
+            continue;
+        }
+        position = position.after(byte, byte == delimiter || byte == b'\n');
+        if position == Position::FieldStart {
+            if !on_field(start, at, byte == b'\n') {
+                return;
+            }
+            start = at + 1;
+        }
+    }
+}
+
+/// Turns the lone carriage returns that end rows into line feeds, and leaves quoted ones alone.
+/// Without a `delimiter`, a quote may open a field after any of the usual delimiters.
+pub(in super::super) fn replace_lone_returns(text: &mut [u8], delimiter: Option<u8>) {
+    if !line_ends::has_lone_return(text) {
+        return;
+    }
+
+    let delimiters = delimiter.as_ref().map_or(&DELIMITERS[..], std::slice::from_ref);
+    let mut position = Position::FieldStart;
+    for at in 0..text.len() {
+        let byte = text[at];
+        if byte == b' ' && position == Position::FieldStart {
+            continue;
+        }
+        let is_separator = byte == b'\n' || byte == b'\r' || delimiters.contains(&byte);
+        position = position.after(byte, is_separator);
+
+        // A carriage return before another one becomes a blank line, which is no row.
+        let is_lone = byte == b'\r' && text.get(at + 1).is_some_and(|&next| next != b'\n');
+        if is_lone && position == Position::FieldStart {
+            text[at] = b'\n';
+        }
+    }
+}
+
+/// `field` without its quotes, and with one quote for each doubled one.
+pub(super) fn unquoted(field: &[u8]) -> Vec<u8> {
+    let [b'"', inner @ ..] = field else { return field.to_vec() };
+
+    let mut text = Vec::new();
+    let mut is_quoted = true;
+    let mut bytes = inner.iter().copied().peekable();
+    while let Some(byte) = bytes.next() {
+        if is_quoted && byte == b'"' && bytes.next_if_eq(&b'"').is_none() {
+            is_quoted = false;
+        } else {
+            text.push(byte);
+        }
+    }
+    text
+}
+
+/// Calls `on_field` for each field as [`each_field`] does, but looks at 64 bytes at a time.
+pub(super) struct FieldEnds<F> {
+    delimiter: u8,
+    on_field: F,
+    field_start: usize,
+    /// The end of the last whole row.
+    pub(super) last_row_end: Option<usize>,
+    /// All ones if the previous byte was quoted, and otherwise 0.
+    quoted: u64,
+    /// 1 if a quote may follow the previous byte: if that was a separator or a quote.
+    allows_quote: u64,
+    /// Whether a quote was found inside an unquoted field. All results are void then.
+    pub(super) has_stray_quote: bool,
+}
+
+impl<F> FieldEnds<F> {
+    pub(super) fn new(delimiter: u8, on_field: F) -> Self {
+        Self {
+            delimiter,
+            on_field,
+            field_start: 0,
+            last_row_end: None,
+            quoted: 0,
+            allows_quote: 1,
+            has_stray_quote: false,
+        }
+    }
+}
+
+impl<F: FnMut(usize, usize, bool)> Scan for FieldEnds<F> {
+    #[inline(always)]
+    fn look<V: Vectors>(&mut self, at: usize, bytes: &[u8; 64]) {
+        let line_feeds = V::equal(bytes, b'\n');
+        let quotes = V::equal(bytes, b'"');
+        let mut ends = line_feeds | V::equal(bytes, self.delimiter);
+        let allow_quote = ends | quotes;
+
+        if quotes | self.quoted != 0 {
+            let quoted = prefix_parity(quotes) ^ self.quoted;
+            let opening_quotes = quotes & quoted;
+            self.has_stray_quote |= opening_quotes & !(allow_quote << 1 | self.allows_quote) != 0;
+            ends &= !quoted;
+            self.quoted = 0_u64.wrapping_sub(quoted >> 63);
+        }
+        self.allows_quote = allow_quote >> 63;
+
+        while ends != 0 {
+            let bit = ends.trailing_zeros();
+            let end = at + bit as usize;
+            let ends_row = line_feeds >> bit & 1 == 1;
+            (self.on_field)(self.field_start, end, ends_row);
+
+            self.field_start = end + 1;
+            self.last_row_end = if ends_row { Some(end + 1) } else { self.last_row_end };
+            ends &= ends - 1;
+        }
+    }
+}
+
+/// Sets each bit that has an odd number of ones at or below it in `bits`.
+#[inline(always)]
+fn prefix_parity(mut bits: u64) -> u64 {
+    for shift in [1, 2, 4, 8, 16, 32] {
+        bits ^= bits << shift;
+    }
+    bits
+}

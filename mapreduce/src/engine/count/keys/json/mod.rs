@@ -1,0 +1,128 @@
+//! Finds a value of each JSON record, as `jq -r` writes it.
+//!
+//! `records` cuts the text into records, and `path` follows the path inside one record.
+
+mod path;
+mod records;
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use serde::de::IgnoredAny;
+use serde_json::value::RawValue;
+
+pub use self::path::EACH_ELEMENT;
+use self::records::Records;
+pub(super) use self::records::{framing, last_end};
+use super::lines::excerpt;
+use crate::engine::count::block::{Block, Flaw, JsonFraming};
+
+/// The key of a record that lacks the value.
+const NULL: &str = "null";
+
+/// Appends the span of the value at `path` in each record of `block`.
+pub(super) fn find(block: &mut Block, path: &[String], spans: &mut Vec<u32>) -> Result<(), Flaw> {
+    let text = block.text();
+    let framing = block.layout.json;
+    // The keys that differ from their text, each with the index of its span.
+    let mut rewritten = Vec::new();
+
+    for record in Records::new(text, framing) {
+        let mut add = |value: Option<&RawValue>| {
+            let key = value.map_or(Ok(Cow::Borrowed(NULL)), |value| key_of(value, framing))?;
+            let start = key.as_ptr().addr().wrapping_sub(text.as_ptr().addr());
+            if start < text.len() {
+                spans.extend_from_slice(&[start as u32, (start + key.len()) as u32]);
+            } else {
+                rewritten.push((spans.len(), key.into_owned()));
+                spans.extend_from_slice(&[0, 0]);
+            }
+            Ok(())
+        };
+        let value = serde_json::from_slice(&text[record.clone()]);
+        let followed = value.and_then(|value| path::follow(value, path, &mut add));
+        followed.map_err(|error| flaw(text, record.start, &error))?;
+    }
+
+    for (index, key) in rewritten {
+        spans[index..index + 2].copy_from_slice(&block.add(key.as_bytes()));
+    }
+    Ok(())
+}
+
+/// Whether a record of `block` has a value at `path`, even if that value is `null`.
+pub(super) fn has_match(block: &Block, path: &[String]) -> bool {
+    let text = block.text();
+    Records::new(text, block.layout.json).any(|record| {
+        let mut has_value = false;
+        let mut has_gap = false;
+        let mut note = |value: Option<&RawValue>| {
+            *(if value.is_some() { &mut has_value } else { &mut has_gap }) = true;
+            Ok(())
+        };
+        let value = serde_json::from_slice(&text[record]);
+        let is_sound = value.and_then(|value| path::follow(value, path, &mut note)).is_ok();
+        // An empty array on the way gives neither a value nor a gap.
+        is_sound && (has_value || !has_gap)
+    })
+}
+
+/// The error if no record has a value at `path`, or `None` if `block` has no records.
+pub(super) fn mismatch(block: &Block, path: &[String]) -> Option<String> {
+    let record = &block.text()[Records::new(block.text(), block.layout.json).next()?];
+    let path = path.join(".");
+
+    let names: BTreeMap<String, IgnoredAny> = serde_json::from_slice(record).unwrap_or_default();
+    let hint = if names.contains_key(&path) {
+        format!("a name with a dot or a bracket is written as `/{path}`")
+    } else if names.is_empty() {
+        format!("one record is `{}`", excerpt(record))
+    } else {
+        let names = names.into_keys().collect::<Vec<_>>().join(", ");
+        format!("one record has the names `{}`", excerpt(names.as_bytes()))
+    };
+    Some(format!("no JSON record has a value at `{path}`; {hint}"))
+}
+
+/// A string without its quotes and escapes, or the text of any other value.
+fn key_of(value: &RawValue, framing: JsonFraming) -> serde_json::Result<Cow<'_, str>> {
+    let text = value.get();
+    match text.as_bytes()[0] {
+        b'"' if text.contains('\\') => serde_json::from_str(text).map(Cow::Owned),
+        b'"' => Ok(Cow::Borrowed(&text[1..text.len() - 1])),
+        b'[' | b'{' if framing != JsonFraming::Lines => Ok(Cow::Owned(compact(text))),
+        _ => Ok(Cow::Borrowed(text)),
+    }
+}
+
+/// `json` without the white space between its tokens, so that indentation makes no other key.
+fn compact(json: &str) -> String {
+    let mut is_in_string = false;
+    let mut is_escaped = false;
+    let is_kept = |&character: &char| {
+        is_in_string ^= character == '"' && !is_escaped;
+        is_escaped = character == '\\' && !is_escaped;
+        is_in_string || !character.is_ascii_whitespace()
+    };
+    json.chars().filter(is_kept).collect()
+}
+
+/// Places and words an error in the record that begins at `record_start`.
+fn flaw(text: &[u8], record_start: usize, error: &serde_json::Error) -> Flaw {
+    if error.is_eof() {
+        let why = "the JSON value does not end on its line; `jq -c .` writes each on one line";
+        return Flaw { at: record_start, why: why.to_owned() };
+    }
+
+    // The error counts lines and columns from the beginning of the record.
+    let mut line_feeds = memchr::memchr_iter(b'\n', &text[record_start..]);
+    let line_feed = error.line().checked_sub(2).and_then(|nth| line_feeds.nth(nth));
+    let line_start = record_start + line_feed.map_or(0, |at| at + 1);
+    let line = text[line_start..].split(|&byte| byte == b'\n').next().unwrap_or_default();
+
+    let message = error.to_string();
+    let cause = message.rsplit_once(" at line ").map_or(&*message, |(cause, _)| cause);
+    let why =
+        format!("it is not JSON: {cause} at character {} of `{}`", error.column(), excerpt(line));
+    Flaw { at: line_start, why }
+}

@@ -1,0 +1,142 @@
+//! Cuts JSON text into records. This only matches brackets and quotes; the parser checks each
+//! record afterwards. An array of any length is thus read in little memory.
+
+use std::ops::Range;
+
+use super::path::EACH_ELEMENT;
+use crate::engine::count::block::JsonFraming;
+use crate::engine::count::keys::lines;
+
+/// Decides by the `head` of a file how its records are separated.
+pub(in super::super) fn framing(head: &[u8], path: &[String]) -> JsonFraming {
+    let head = head.trim_ascii_start();
+    let first_end = value_length(head);
+    let (first, rest) = head.split_at(first_end.unwrap_or(head.len()));
+
+    if let [b'[', inside @ ..] = first {
+        let is_whole_file = rest.trim_ascii().is_empty();
+        let has_arrays_inside = inside.trim_ascii_start().starts_with(b"[");
+        // A path that begins with an index or with `[]` is meant for the array itself, unless the
+        // array is a table whose rows are arrays.
+        let is_for_elements = match path.first() {
+            Some(step) if step == EACH_ELEMENT => false,
+            Some(step) if step.parse::<usize>().is_ok() => is_whole_file && has_arrays_inside,
+            Some(_) => is_whole_file || first.contains(&b'\n'),
+            None => is_whole_file,
+        };
+        if is_for_elements {
+            return JsonFraming::Elements { is_in_array: false };
+        }
+    }
+
+    let rest_of_line = rest.split(|&byte| byte == b'\n').next().unwrap_or_default();
+    let is_one_line = first_end.is_some() && !first.contains(&b'\n');
+    if is_one_line && rest_of_line.trim_ascii().is_empty() {
+        JsonFraming::Lines
+    } else {
+        JsonFraming::Values
+    }
+}
+
+/// Where the last whole record of `text` ends, with the separators after it. Advances `framing` to
+/// that point.
+pub(in super::super) fn last_end(text: &[u8], framing: &mut JsonFraming) -> Option<usize> {
+    if *framing == JsonFraming::Lines {
+        return lines::last_end(text);
+    }
+
+    let mut records = Records::new(text, *framing);
+    records.by_ref().for_each(drop);
+    *framing = records.framing;
+    (records.offset > 0).then_some(records.offset)
+}
+
+/// The ranges of the whole records of a text.
+pub(super) struct Records<'a> {
+    text: &'a [u8],
+    /// The beginning of the text that has not been consumed.
+    offset: usize,
+    framing: JsonFraming,
+}
+
+impl<'a> Records<'a> {
+    pub(super) fn new(text: &'a [u8], framing: JsonFraming) -> Self {
+        Self { text, offset: 0, framing }
+    }
+
+    fn next_line(&mut self) -> Option<Range<usize>> {
+        loop {
+            let start = self.offset;
+            let end = start + memchr::memchr(b'\n', &self.text[start..])?;
+            self.offset = end + 1;
+            if !self.text[start..end].trim_ascii().is_empty() {
+                return Some(start..end);
+            }
+        }
+    }
+
+    fn next_value(&mut self) -> Option<Range<usize>> {
+        loop {
+            match (&mut self.framing, *self.text.get(self.offset)?) {
+                (_, b' ' | b'\t' | b'\r' | b'\n' | b',') => {}
+                (JsonFraming::Elements { is_in_array: inside @ false }, b'[') => *inside = true,
+                (JsonFraming::Elements { is_in_array: inside @ true }, b']') => *inside = false,
+                _ => break,
+            }
+            self.offset += 1;
+        }
+
+        let start = self.offset;
+        self.offset += value_length(&self.text[start..])?;
+        Some(start..self.offset)
+    }
+}
+
+impl Iterator for Records<'_> {
+    type Item = Range<usize>;
+
+    fn next(&mut self) -> Option<Range<usize>> {
+        if self.framing == JsonFraming::Lines { self.next_line() } else { self.next_value() }
+    }
+}
+
+/// The length of the value at the beginning of `text`, or `None` if the value is incomplete.
+fn value_length(text: &[u8]) -> Option<usize> {
+    if !matches!(text.first()?, b'"' | b'[' | b'{') {
+        let ends_scalar = |byte: &u8| byte.is_ascii_whitespace() || b",]".contains(byte);
+        return text[1..].iter().position(ends_scalar).map(|at| at + 1);
+    }
+
+    let mut depth: usize = 0;
+    let mut at = 0;
+    loop {
+        match *text.get(at)? {
+            b'[' | b'{' => depth += 1,
+            b']' | b'}' => depth -= 1,
+            b'"' => {
+                at = string_end(text, at)?;
+                // No string has a line feed. The parser reports that, with the right line.
+                if text[at] == b'\n' {
+                    return Some(at + 1);
+                }
+            }
+            _ => {}
+        }
+        at += 1;
+        if depth == 0 {
+            return Some(at);
+        }
+    }
+}
+
+/// The offset of the quote or the line feed that ends the string whose first quote is at `start`.
+fn string_end(text: &[u8], start: usize) -> Option<usize> {
+    let mut at = start + 1;
+    loop {
+        at += memchr::memchr3(b'"', b'\\', b'\n', text.get(at..)?)?;
+        if text[at] != b'\\' {
+            return Some(at);
+        }
+        at += 2;
+    }
+}

@@ -1,0 +1,69 @@
+//! Finds carriage returns that end a line on their own, as in files from classic Mac OS and in
+//! Excel's "CSV (Macintosh)".
+//!
+//! A carriage return is *lone* unless a line feed follows it. Several carriage returns before a
+//! line feed all belong to that line end.
+
+use crate::engine::simd::{self, Scan, Vectors};
+
+/// Whether `text` has a lone carriage return. One at the very end does not count, because the next
+/// byte may be a line feed.
+pub(in crate::engine) fn has_lone_return(text: &[u8]) -> bool {
+    let text = without_last_returns(text);
+    let Some(first) = memchr::memchr(b'\r', text) else { return false };
+
+    let mut scan = LoneReturns { follows_return: 0, found: 0 };
+    simd::scan(&text[first..], &mut scan);
+    scan.found != 0
+}
+
+/// Whether the lines of a file that begins with `head` end with lone carriage returns: whether
+/// those are more frequent than line feeds.
+pub(in crate::engine) fn mostly_returns(head: &[u8]) -> bool {
+    let head = head.trim_ascii_end();
+    if !has_lone_return(head) {
+        return false;
+    }
+    let is_lone = |&at: &usize| !matches!(head.get(at + 1), Some(b'\r' | b'\n'));
+    let lone_returns = memchr::memchr_iter(b'\r', head).filter(is_lone).count();
+    lone_returns > memchr::memchr_iter(b'\n', head).count()
+}
+
+/// Turns the lone carriage returns of `text` into line feeds, except for those at the very end.
+pub(in crate::engine) fn replace_lone_returns(text: &mut [u8]) {
+    let end = without_last_returns(text).len();
+    let mut from = 0;
+    while let Some(distance) = memchr::memchr(b'\r', &text[from..end]) {
+        let first = from + distance;
+        from = first + text[first..].iter().take_while(|&&byte| byte == b'\r').count();
+        if text[from] != b'\n' {
+            text[first..from].fill(b'\n');
+        }
+    }
+}
+
+/// `text` without the carriage returns at its end.
+#[inline(always)]
+pub(in crate::engine) fn without_last_returns(mut text: &[u8]) -> &[u8] {
+    while let [rest @ .., b'\r'] = text {
+        text = rest;
+    }
+    text
+}
+
+struct LoneReturns {
+    /// 1 if the previous 64 bytes ended with a carriage return.
+    follows_return: u64,
+    /// Not 0 once a lone carriage return was found.
+    found: u64,
+}
+
+impl Scan for LoneReturns {
+    #[inline(always)]
+    fn look<V: Vectors>(&mut self, _: usize, bytes: &[u8; 64]) {
+        let returns = V::equal(bytes, b'\r');
+        let line_feeds = V::equal(bytes, b'\n');
+        self.found |= (returns << 1 | self.follows_return) & !(returns | line_feeds);
+        self.follows_return = returns >> 63;
+    }
+}
