@@ -91,11 +91,11 @@ fn what_cannot_be_read_is_refused_by_name() {
     let folder = tempfile::tempdir().expect("a folder");
     fs::write(folder.path().join("good"), "word").expect("a file");
     fs::write(folder.path().join("cut.gz"), [0x1f, 0x8b, 8, 0, 0]).expect("a file");
-    fs::write(folder.path().join("excel"), b"\xff\xfea\0").expect("a file");
+    fs::write(folder.path().join("excel"), b"PK\x03\x04xl/workbook.xml").expect("a file");
     for (name, error) in [
         ("missing", "oarlock: missing: No such file"),
         ("cut.gz", "oarlock: cut.gz: the gzip data are damaged or cut off"),
-        ("excel", "oarlock: excel: the text is UTF-16; `iconv"),
+        ("excel", "oarlock: excel: it is a workbook"),
     ] {
         let found = refused(folder.path(), &["count", "good", name]);
         assert!(found.starts_with(error) && found.lines().count() == 1, "{found}");

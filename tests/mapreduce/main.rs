@@ -2,6 +2,7 @@
 //!
 //! - `program`: starts it; `folder`: input and scripts for jobs (no tests).
 //! - `count`: `oarlock mr count`.
+//! - `inputs`: encodings, skipped files and outputs among the input, for `count` and `index`.
 //! - `commands`: jobs of commands on one machine, and what goes wrong with them.
 //! - `killed`: a job whose coordinator is killed again and again.
 //! - `machines`: workers that join, and several coordinators.
@@ -9,6 +10,7 @@
 mod commands;
 mod count;
 mod folder;
+mod inputs;
 mod killed;
 mod machines;
 #[path = "../server/ports.rs"]

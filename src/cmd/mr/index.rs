@@ -1,10 +1,15 @@
-//! `oarlock mr index`: the files that each word is in.
+//! `oarlock mr index`: lists the files that each word is in.
 
-use oarlock_mapreduce::job::{Index, Recipe, program};
+use oarlock_mapreduce::engine::input::Encoding;
+use oarlock_mapreduce::job::{Index, Recipe};
 
+use super::inputs::ENCODING_HELP;
 use super::job::{self, JobArgs, Work};
 
-/// List the files that each word is in: a line for each word, sorted, with tabs between word and files. Words are runs of letters.
+/// List the files that each word is in.
+///
+/// Writes a line for each word, sorted, with tabs between the word and its files. Words are those
+/// that `oarlock mr count` counts.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -13,9 +18,12 @@ Examples:
 pub(crate) struct Args {
     #[command(flatten)]
     job: JobArgs,
+    #[arg(long, value_name = "NAME", default_value = "auto", help = ENCODING_HELP)]
+    encoding: Encoding,
 }
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
-    // One file of output, sorted as a whole.
-    job::run(&args.job, Work { recipe: Recipe::Index, program: program(Index), reduces: 1 })
+    let program = Index::program(args.encoding);
+    // A single reduce task makes one output file, sorted as a whole.
+    job::run(&args.job, Work { recipe: Recipe::Index, program, reduces: 1 })
 }

@@ -7,6 +7,7 @@
 
 mod count;
 mod index;
+mod inputs;
 mod job;
 mod peers;
 mod run;

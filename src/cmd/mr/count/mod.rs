@@ -1,5 +1,6 @@
-//! `oarlock mr count`: its command line, and its course from the files to the result.
+//! `oarlock mr count`: its options, and its steps from the files to the result.
 
+mod keys;
 mod memory;
 mod output;
 mod timeline;
@@ -7,44 +8,36 @@ mod timeline;
 use std::fs;
 use std::io::IsTerminal as _;
 use std::num::NonZeroUsize;
-use std::path::PathBuf;
+use std::path::{self, Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
-use oarlock_mapreduce::engine::count::{self, Column, Counts, Keys, Options};
-use oarlock_mapreduce::engine::input::{self, STANDARD_INPUT};
+use anyhow::{Context as _, ensure};
+use oarlock_mapreduce::engine::count::{self, Counts, Keys, Options, Step};
+use oarlock_mapreduce::engine::input::{Encoding, InputFile, STANDARD_INPUT};
 
+use self::keys::KeyArgs;
 use self::output::Output;
 use self::timeline::Timeline;
+use super::inputs::{self, ENCODING_HELP};
 use crate::cmd::shared::progress::{ProgressReporter, Stream};
 
 /// Count words, lines or fields, as `sort | uniq -c` does, and faster.
 ///
-/// Writes a line for each key, in the order of `LC_ALL=C sort`: the key, a tab, and how often it occurs. With --top the most
-/// frequent come first.
+/// Writes a line for each key, in the order of `LC_ALL=C sort`: the key, a tab, and how often the
+/// key occurs. With --top, the most frequent keys come first.
 ///
-/// A word is a run of letters of any alphabet, in UTF-8; large and small letters differ. Files packed by gzip or zstd are
-/// unpacked; the ends of lines may be those of Windows.
+/// A word is a run of letters of any alphabet, with their accents and other marks; upper and lower
+/// case differ. Files may be compressed by gzip, zstd, bzip2 or xz, be in UTF-16 or a legacy
+/// encoding, and have the line ends of any system. The result is UTF-8.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Files, folders with all that is in them, or `-` for standard input, which is read if there are none
+    /// Files, folders with all that is in them, or `-` for standard input [default: -]
     files: Vec<PathBuf>,
-    /// Count whole lines
-    #[arg(long, group = "keys")]
-    lines: bool,
-    /// Count field N of each line, from 1; blanks separate fields, unless there is a --delimiter
-    #[arg(long, value_name = "N", group = "keys")]
-    field: Option<NonZeroUsize>,
-    /// Count a column of CSV, by its name in the header row, or by its number if there is no such row
-    #[arg(long, value_name = "COLUMN", group = "keys")]
-    csv: Option<String>,
-    /// Count a value of JSON lines, such as `user.name` or `tags.0`; a name with a dot is written as in `/user.name/x`
-    #[arg(long, value_name = "PATH", group = "keys")]
-    json: Option<String>,
-    /// The character between fields (`\t` is a tab); that of CSV is found in its first row
-    #[arg(long, short, value_name = "CHAR", value_parser = delimiter)]
-    delimiter: Option<u8>,
+    #[command(flatten)]
+    keys: KeyArgs,
+    #[arg(long, value_name = "NAME", default_value = "auto", help = ENCODING_HELP)]
+    encoding: Encoding,
     /// Write only the N most frequent keys
     #[arg(long, value_name = "N")]
     top: Option<usize>,
@@ -57,30 +50,69 @@ pub(crate) struct Args {
     /// How many threads count [default: one for each processor]
     #[arg(long, value_name = "N")]
     threads: Option<NonZeroUsize>,
-    /// How much memory to take, such as `256M` or `4G`; what does not fit goes through files [default: half of what is free]
+    /// How much memory to take, such as `256M` or `4G`; counts that do not fit go through temporary
+    /// files [default: half of what is free]
     #[arg(long, value_name = "SIZE", value_parser = memory::parse)]
     memory: Option<usize>,
-    /// Write a page that shows which thread did what when
-    #[arg(long, value_name = "FILE")]
-    timeline: Option<PathBuf>,
-    /// Where these files go [default: $TMPDIR, or /tmp]
+    /// The folder for those temporary files [default: $TMPDIR, or /tmp]
     #[arg(long, value_name = "FOLDER")]
     temporary: Option<PathBuf>,
+    /// Write a web page that shows which thread did what when
+    #[arg(long, value_name = "FILE")]
+    timeline: Option<PathBuf>,
 }
 
 pub(crate) fn run(mut args: Args) -> anyhow::Result<()> {
-    let keys = keys(&args)?;
+    let keys = args.keys.keys()?;
+    let output = Output::new(args.output.as_deref(), args.force)?;
+    check_other_paths(&args, &output)?;
+
     if args.files.is_empty() {
-        if std::io::stdin().is_terminal() {
-            bail!(
-                "no files were given, and standard input is a terminal; `-` reads it all the same"
-            );
-        }
+        ensure!(
+            !std::io::stdin().is_terminal(),
+            "no files were given, and standard input is a terminal; `-` reads it all the same"
+        );
         args.files.push(STANDARD_INPUT.into());
     }
-    let output = Output::new(args.output.as_deref(), args.force)?;
-    let files = input::expand(&args.files)?;
+    let outputs: Vec<&Path> = output.path().into_iter().chain(args.timeline.as_deref()).collect();
+    let files = inputs::list(&args.files, &outputs)?;
 
+    let timeline = args.timeline.is_some().then(Timeline::new);
+    let counts = count_files(&files, keys, &args, timeline.as_ref())?;
+    inputs::report_warnings(counts.warnings());
+
+    let written = write(&counts, args.top, &output);
+    if let Some((path, timeline)) = args.timeline.zip(timeline) {
+        fs::write(&path, timeline.page()).with_context(|| path.display().to_string())?;
+    }
+    written
+}
+
+/// Checks the timeline and the temporary folder now, although they are needed only later.
+fn check_other_paths(args: &Args, output: &Output) -> anyhow::Result<()> {
+    if let Some(timeline) = &args.timeline {
+        inputs::check_timeline(timeline)?;
+        let output = output.path().map(path::absolute).transpose()?;
+        ensure!(
+            output != Some(path::absolute(timeline)?),
+            "--timeline and --output both name {}",
+            timeline.display()
+        );
+    }
+    if let Some(folder) = &args.temporary {
+        let cannot_write = || format!("temporary files cannot be written to {}", folder.display());
+        inputs::check_writable(folder).with_context(cannot_write)?;
+    }
+    Ok(())
+}
+
+/// Counts, and shows the progress meanwhile.
+fn count_files(
+    files: &[InputFile],
+    keys: Keys,
+    args: &Args,
+    timeline: Option<&Timeline>,
+) -> anyhow::Result<Counts> {
     // The length of a pipe is not known, and does not count.
     let bytes_total: u64 = files.iter().filter_map(|file| file.bytes).sum();
     let bytes_read = AtomicU64::new(0);
@@ -91,26 +123,24 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<()> {
             progress.update(|| progress_line(read, bytes_total, progress.elapsed()));
         }
     };
+    let on_step = |step: Step| {
+        if let Some(timeline) = timeline {
+            timeline.add(&step);
+        }
+    };
 
-    let timeline = Timeline::new();
     let defaults = Options::default();
-    let counts = count::count(
-        &files,
-        &Options {
-            keys,
-            threads: args.threads.map_or(defaults.threads, usize::from),
-            memory: args.memory.unwrap_or(defaults.memory),
-            folder: args.temporary.unwrap_or(defaults.folder),
-            on_read: &on_read,
-            on_step: &|step| timeline.add(&step),
-        },
-    );
+    let options = Options {
+        keys,
+        threads: args.threads.map_or(defaults.threads, usize::from),
+        memory: args.memory.unwrap_or(defaults.memory),
+        folder: args.temporary.clone().unwrap_or(defaults.folder),
+        on_read: &on_read,
+        on_step: &on_step,
+    };
+    let counts = count::count_encoded(files, args.encoding, &options);
     progress.erase();
-    let written = write(&counts?, args.top, output);
-    if let Some(path) = &args.timeline {
-        fs::write(path, timeline.page()).with_context(|| path.display().to_string())?;
-    }
-    written
+    Ok(counts?)
 }
 
 fn progress_line(bytes_read: u64, bytes_total: u64, elapsed: Duration) -> String {
@@ -119,55 +149,14 @@ fn progress_line(bytes_read: u64, bytes_total: u64, elapsed: Duration) -> String
     format!("{percent} %: read {read_mb} of {total_mb} MB in {} s", elapsed.as_secs())
 }
 
-fn write(counts: &Counts, top: Option<usize>, mut output: Output) -> anyhow::Result<()> {
+fn write(counts: &Counts, top: Option<usize>, output: &Output) -> anyhow::Result<()> {
     let Some(top) = top else { return output.write_whole(|out| counts.write(out)) };
+
     let mut lines = Vec::new();
     for (key, count) in counts.top(top).context("the counts cannot be merged")? {
         count::write_line(&mut lines, &key, count);
     }
     output.write_whole(|out| out.write_all(&lines))
-}
-
-fn keys(args: &Args) -> anyhow::Result<Keys> {
-    let delimiter = args.delimiter;
-    if delimiter.is_some() && args.field.is_none() && args.csv.is_none() {
-        bail!("--delimiter goes with --field or --csv");
-    }
-    Ok(if args.lines {
-        Keys::Lines
-    } else if let Some(number) = args.field {
-        Keys::Field { number: number.get(), delimiter }
-    } else if let Some(column) = &args.csv {
-        let column = column.parse().map_or_else(|_| Column::Name(column.clone()), Column::Number);
-        Keys::Csv { column, delimiter }
-    } else if let Some(path) = &args.json {
-        Keys::Json { path: names(path) }
-    } else {
-        Keys::Words
-    })
-}
-
-/// The names in `a.b`, in `.a.b` as `jq` writes it, and in the JSON pointer `/a/b`.
-fn names(path: &str) -> Vec<String> {
-    let names = |path: &str, separator| path.split(separator).map(str::to_owned).collect();
-    match path.strip_prefix('/') {
-        Some(pointer) => {
-            let names: Vec<String> = names(pointer, '/');
-            names.iter().map(|name| name.replace("~1", "/").replace("~0", "~")).collect()
-        }
-        None => match path.strip_prefix('.').unwrap_or(path) {
-            "" => Vec::new(),
-            path => names(path, '.'),
-        },
-    }
-}
-
-fn delimiter(text: &str) -> Result<u8, String> {
-    match text.as_bytes() {
-        [byte] if byte.is_ascii() && !b"\n\"".contains(byte) => Ok(*byte),
-        b"\\t" => Ok(b'\t'),
-        _ => Err("one ASCII character, such as `;` or `\\t`".to_owned()),
-    }
 }
 
 #[cfg(test)]
@@ -178,21 +167,5 @@ mod tests {
     fn the_progress_line_says_how_much_was_read() {
         let line = progress_line(500_000_000, 2_000_000_000, Duration::from_millis(3900));
         assert_eq!(line, "25 %: read 500 of 2000 MB in 3 s");
-    }
-
-    #[test]
-    fn paths_into_json_are_written_in_three_ways() {
-        assert_eq!(names("a.0.b"), ["a", "0", "b"]);
-        assert_eq!(names(".a.b"), ["a", "b"]);
-        assert_eq!(names("/a.b/c~1d"), ["a.b", "c/d"]);
-        assert!(names(".").is_empty());
-    }
-
-    #[test]
-    fn a_delimiter_is_one_character() {
-        assert_eq!([delimiter(";"), delimiter("\\t"), delimiter("\t")], [Ok(b';'), Ok(9), Ok(9)]);
-        for wrong in ["", "ab", "é", "\"", "\n"] {
-            assert!(delimiter(wrong).is_err(), "{wrong}");
-        }
     }
 }

@@ -1,0 +1,139 @@
+//! The options of `oarlock mr count` that say what is counted.
+
+use std::num::NonZeroUsize;
+
+use anyhow::{bail, ensure};
+use oarlock_mapreduce::engine::count::{Column, EACH_ELEMENT, Keys};
+
+#[derive(clap::Args)]
+pub(super) struct KeyArgs {
+    /// Count whole lines
+    #[arg(long, group = "keys")]
+    lines: bool,
+    /// Count field N of each line, from 1; blanks separate fields, unless there is a --delimiter
+    #[arg(long, value_name = "N", group = "keys")]
+    field: Option<NonZeroUsize>,
+    /// Count a column of CSV or TSV, by its name in the header or else by its number, from 1
+    #[arg(long, value_name = "COLUMN", group = "keys")]
+    csv: Option<String>,
+    /// Count a value of JSON lines or of a JSON array, such as `user.name`, `tags[0]` or `tags[]`;
+    /// a name with a dot is written as in `/user.name/x`
+    #[arg(long, value_name = "PATH", group = "keys")]
+    json: Option<String>,
+    /// The character between fields (`\t` is a tab) [default for --csv: found in the first rows]
+    #[arg(long, short, value_name = "CHAR", value_parser = delimiter)]
+    delimiter: Option<u8>,
+    /// With --csv NUMBER: the table has a header, which is not counted
+    #[arg(long, requires = "csv")]
+    header: bool,
+    /// With --csv NUMBER: the table has no header, even if its first row contains that number
+    #[arg(long, requires = "csv", conflicts_with = "header")]
+    no_header: bool,
+}
+
+impl KeyArgs {
+    pub(super) fn keys(&self) -> anyhow::Result<Keys> {
+        let delimiter = self.delimiter;
+        if delimiter.is_some() && self.field.is_none() && self.csv.is_none() {
+            bail!("--delimiter goes with --field or --csv");
+        }
+
+        Ok(if self.lines {
+            Keys::Lines
+        } else if let Some(number) = self.field {
+            Keys::Field { number: number.get(), delimiter }
+        } else if let Some(column) = &self.csv {
+            Keys::Csv { column: self.column(column)?, delimiter }
+        } else if let Some(path) = &self.json {
+            Keys::Json { path: json_path(path) }
+        } else {
+            Keys::Words
+        })
+    }
+
+    fn column(&self, text: &str) -> anyhow::Result<Column> {
+        let Ok(number) = text.parse() else {
+            ensure!(!self.no_header, "with --no-header, --csv takes the number of a column");
+            return Ok(Column::Name(text.to_owned()));
+        };
+
+        Ok(if self.no_header {
+            Column::Number(number)
+        } else {
+            Column::NameOrNumber { digits: text.to_owned(), has_header: self.header }
+        })
+    }
+}
+
+/// The steps of a path: of `a.0.b`, of `.a[0].b` as `jq` writes it, or of the JSON pointer `/a/0/b`.
+fn json_path(text: &str) -> Vec<String> {
+    if let Some(pointer) = text.strip_prefix('/') {
+        return pointer.split('/').map(|name| name.replace("~1", "/").replace("~0", "~")).collect();
+    }
+
+    let mut steps = Vec::new();
+    let text = text.strip_prefix('.').unwrap_or(text);
+    for part in text.split('.').filter(|_| !text.is_empty()) {
+        let (name, subscripts) = split_subscripts(part);
+        if !name.is_empty() || subscripts.is_empty() {
+            steps.push(name.to_owned());
+        }
+        steps.extend(subscripts.into_iter().map(str::to_owned));
+    }
+
+    // A name is looked up in each element of an array anyway. Without the `[]` before it, a file
+    // that is one large array is read element by element, in little memory.
+    if let [first, second, ..] = &steps[..]
+        && first == EACH_ELEMENT
+        && second != EACH_ELEMENT
+        && second.parse::<usize>().is_err()
+    {
+        steps.remove(0);
+    }
+    steps
+}
+
+/// Splits `tags[0][]` into its name and the steps `0` and `[]`. Other brackets are part of the name.
+fn split_subscripts(mut part: &str) -> (&str, Vec<&str>) {
+    let mut subscripts = Vec::new();
+    while let Some((name, index)) = part.strip_suffix(']').and_then(|part| part.rsplit_once('[')) {
+        if !index.bytes().all(|byte| byte.is_ascii_digit()) {
+            break;
+        }
+        subscripts.insert(0, if index.is_empty() { EACH_ELEMENT } else { index });
+        part = name;
+    }
+    (part, subscripts)
+}
+
+fn delimiter(text: &str) -> Result<u8, String> {
+    match text.as_bytes() {
+        [byte] if byte.is_ascii() && !b"\n\"".contains(byte) => Ok(*byte),
+        b"\\t" => Ok(b'\t'),
+        _ => Err("one ASCII character, such as `;` or `\\t`".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn json_paths_are_written_with_dots_with_brackets_or_as_pointers() {
+        assert_eq!(json_path("a.0.b"), ["a", "0", "b"]);
+        assert_eq!(json_path(".a[0].b"), ["a", "0", "b"]);
+        assert_eq!(json_path(".a[][1]"), ["a", "[]", "1"]);
+        assert_eq!(json_path(".[].a"), ["a"]);
+        assert_eq!(json_path("size[cm]"), ["size[cm]"]);
+        assert_eq!(json_path("/a.b/c~1d"), ["a.b", "c/d"]);
+        assert!(json_path(".").is_empty());
+    }
+
+    #[test]
+    fn a_delimiter_is_one_character() {
+        assert_eq!([delimiter(";"), delimiter("\\t"), delimiter("\t")], [Ok(b';'), Ok(9), Ok(9)]);
+        for wrong in ["", "ab", "é", "\"", "\n"] {
+            assert!(delimiter(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! What `count`, `index` and `run` do with their files before the work begins: list them, say which
+//! are skipped, and make sure that no input is overwritten.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read as _};
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail, ensure};
+use oarlock_mapreduce::engine::input::{self, InputFile, SkipReason, Skipped, Warning};
+use oarlock_mapreduce::timeline;
+use rustix::fs::Access;
+
+use crate::cmd::shared::process::output;
+
+/// A message about many files names this many of them.
+const NAMED_FILES_MAX: usize = 3;
+
+/// This many different warnings are printed.
+const WARNINGS_MAX: usize = 20;
+
+/// The help of `--encoding`.
+pub(super) const ENCODING_HELP: &str = "The encoding of text that is not UTF-8, such as \
+    windows-1252, shift_jis or utf-16le; `auto` guesses it and says so, `utf-8` takes all bytes as \
+    they are";
+
+/// The files that `paths` stand for. `outputs` are the files and folders that the command writes:
+/// they are skipped inside a folder, and refused if they are named as input.
+pub(super) fn list(paths: &[PathBuf], outputs: &[&Path]) -> anyhow::Result<Vec<InputFile>> {
+    refuse_named_outputs(paths, outputs)?;
+    let listing = input::list(paths, outputs)?;
+    report_skipped(&listing.skipped);
+
+    if listing.files.is_empty() {
+        bail!("there are no files in {}", names(paths.iter().map(PathBuf::as_path).collect()));
+    }
+    Ok(listing.files)
+}
+
+/// Refuses files that commands cannot read as text, and warns of unusual line ends.
+#[allow(dead_code, reason = "`mr run` is about to call it")]
+pub(super) fn check_for_commands(files: &[InputFile]) -> anyhow::Result<()> {
+    report_warnings(&input::check_bytes(files)?);
+    Ok(())
+}
+
+/// Checks that the timeline can be written to `path`, and would replace nothing but an earlier
+/// timeline. In `--timeline *.txt`, where the value was forgotten, `path` is the first input.
+pub(super) fn check_timeline(path: &Path) -> anyhow::Result<()> {
+    let shown = path.display();
+    let cannot_write = || format!("the timeline cannot be written to {shown}");
+
+    let metadata = match fs::metadata(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            return check_writable(folder_of(path)).with_context(cannot_write);
+        }
+        metadata => metadata.with_context(cannot_write)?,
+    };
+
+    ensure!(!metadata.is_dir(), "{shown} is a folder; --timeline takes a file, as in `page.html`");
+    // Writing to an empty file, a pipe or a terminal destroys nothing.
+    if metadata.len() > 0 {
+        ensure!(
+            is_timeline(path).with_context(cannot_write)?,
+            "{shown} is there already and is no timeline page; \
+             --timeline takes the name of the page to write, as in `--timeline page.html`"
+        );
+    }
+    check_writable(path).with_context(cannot_write)
+}
+
+fn is_timeline(path: &Path) -> io::Result<bool> {
+    // All our pages are the same up to this beginning of their titles.
+    const TITLE: &str = "oarlock mr";
+    let page = timeline::page(TITLE, &[]);
+    let beginning = &page[..page.find(TITLE).expect("the page has its title") + TITLE.len()];
+
+    let mut found = Vec::new();
+    File::open(path)?.take(beginning.len() as u64).read_to_end(&mut found)?;
+    Ok(found == beginning.as_bytes())
+}
+
+/// Checks that the file or folder at `path` exists and may be written.
+pub(super) fn check_writable(path: &Path) -> io::Result<()> {
+    Ok(rustix::fs::access(path, Access::WRITE_OK)?)
+}
+
+/// The folder that has `path` in it.
+pub(super) fn folder_of(path: &Path) -> &Path {
+    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// Refuses an input that the output would replace, or that collects standard output.
+fn refuse_named_outputs(paths: &[PathBuf], outputs: &[&Path]) -> anyhow::Result<()> {
+    let outputs: Vec<_> = outputs.iter().filter_map(|path| path.canonicalize().ok()).collect();
+    let stdout = io::stdout().as_fd().try_clone_to_owned().and_then(|fd| File::from(fd).metadata());
+    let stdout = stdout.ok().filter(|stdout| stdout.is_file() && stdout.len() > 0);
+    if outputs.is_empty() && stdout.is_none() {
+        return Ok(());
+    }
+
+    for path in paths {
+        let Ok(canonical) = path.canonicalize() else { continue };
+        let is_stdout = stdout.as_ref().is_some_and(|stdout| {
+            fs::metadata(path).is_ok_and(|it| it.dev() == stdout.dev() && it.ino() == stdout.ino())
+        });
+        ensure!(
+            !is_stdout && !outputs.iter().any(|output| canonical.starts_with(output)),
+            "{} is both input and output; leave it out of the input, or write somewhere else",
+            path.display()
+        );
+    }
+    Ok(())
+}
+
+/// Prints one line for each reason for which files were skipped.
+fn report_skipped(skipped: &[Skipped]) {
+    let mut by_reason: BTreeMap<SkipReason, Vec<&Path>> = BTreeMap::new();
+    for Skipped { path, reason, .. } in skipped {
+        by_reason.entry(*reason).or_default().push(path);
+    }
+
+    for (reason, paths) in by_reason {
+        let why = match reason {
+            SkipReason::Hidden => "a name that begins with a dot is read only if you give it",
+            SkipReason::SuccessMarker => "this name marks the output of a finished job",
+            SkipReason::Output => "this command writes there",
+            SkipReason::RepeatedFolder => "the link leads to a folder of the input, or above one",
+            _ => "a pipe, socket or device is read only if you give its name",
+        };
+        output::remark(format!("oarlock: skipped {}: {why}", names(paths)));
+    }
+}
+
+/// Prints `warnings`. Files with the same warning share a line.
+pub(super) fn report_warnings(warnings: &[Warning]) {
+    let mut by_text: BTreeMap<&str, Vec<&Warning>> = BTreeMap::new();
+    for warning in warnings {
+        by_text.entry(&warning.text).or_default().push(warning);
+    }
+
+    for (text, warnings) in by_text.iter().take(WARNINGS_MAX) {
+        let name = |warning: &&Warning| match &warning.place {
+            Some(place) => format!("{}, {place}", warning.path.display()),
+            None => warning.path.display().to_string(),
+        };
+        output::remark(format!("oarlock: {}: {text}", abridged(warnings.iter().map(name))));
+    }
+    if by_text.len() > WARNINGS_MAX {
+        output::remark(format!("oarlock: {} more warnings", by_text.len() - WARNINGS_MAX));
+    }
+}
+
+fn names(paths: Vec<&Path>) -> String {
+    abridged(paths.iter().map(|path| path.display().to_string()))
+}
+
+/// `a, b, c and 7 more`.
+fn abridged(names: impl ExactSizeIterator<Item = String>) -> String {
+    let unnamed = names.len().saturating_sub(NAMED_FILES_MAX);
+    let named = names.take(NAMED_FILES_MAX).collect::<Vec<_>>().join(", ");
+    if unnamed == 0 { named } else { format!("{named} and {unnamed} more") }
+}

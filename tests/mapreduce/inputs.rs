@@ -1,0 +1,128 @@
+//! The files that people have, given to `oarlock mr count` and `oarlock mr index`.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::process::Command;
+
+use tempfile::TempDir;
+
+use crate::program::{mr, printed, printed_of, refused};
+
+fn folder_with(files: &[(&str, &[u8])]) -> TempDir {
+    let folder = tempfile::tempdir().expect("a folder");
+    for (name, bytes) in files {
+        let path = folder.path().join(name);
+        fs::create_dir_all(path.parent().expect("a folder")).expect("a folder");
+        fs::write(path, bytes).expect("a file");
+    }
+    folder
+}
+
+/// Runs `oarlock mr`, which must succeed. Returns its standard output and its standard error.
+#[track_caller]
+fn printed_and_said(folder: &Path, args: &[&str]) -> (String, String) {
+    let output = mr(folder, args).output().expect("the program starts");
+    let said = String::from_utf8(output.stderr).expect("text");
+    assert!(output.status.success(), "{said}");
+    (String::from_utf8(output.stdout).expect("text"), said)
+}
+
+#[test]
+fn count_and_index_decode_alike_and_say_their_guess() {
+    let folder = folder_with(&[
+        ("in/latin", b"M\xfcller\n"),
+        ("in/utf16", b"\xff\xfeM\0\xfc\0l\0l\0e\0r\0"),
+        ("in/utf8", "हिन्दी u\u{308}ber".as_bytes()),
+    ]);
+
+    let (counts, said) = printed_and_said(folder.path(), &["count", "in"]);
+    assert_eq!(counts, "Müller\t2\nu\u{308}ber\t1\nहिन्दी\t1\n");
+    assert!(said.contains("in/latin: text that is not UTF-8 was read as windows-1252"), "{said}");
+
+    let (index, said) = printed_and_said(folder.path(), &["index", "in"]);
+    assert_eq!(index, "Müller\tin/latin\tin/utf16\nu\u{308}ber\tin/utf8\nहिन्दी\tin/utf8\n");
+    assert!(said.contains("in/latin: text that is not UTF-8 was read as windows-1252"), "{said}");
+
+    let named = |command| printed(folder.path(), &[command, "in/latin", "--encoding", "cp1251"]);
+    assert_eq!(named("count"), "Mьller\t1\n");
+    assert_eq!(named("index"), "Mьller\tin/latin\n");
+}
+
+#[test]
+fn files_with_the_same_warning_share_a_line() {
+    let names = ["1", "2", "3", "4", "5"];
+    let folder = folder_with(&names.map(|name| (name, &b"caf\xe9"[..])));
+    let (_, said) = printed_and_said(folder.path(), &[&["count"], &names[..]].concat());
+    assert!(
+        said.starts_with("oarlock: 1, 2, 3 and 2 more: ") && said.lines().count() == 1,
+        "{said}"
+    );
+}
+
+#[test]
+fn the_header_options_decide_between_a_name_and_a_number() {
+    let folder = folder_with(&[]);
+    let count =
+        |option| printed_of(b"id,1\nA,5\n", folder.path(), &["count", "--csv", "1", option]);
+    assert_eq!(count("--header"), "5\t1\n");
+    assert_eq!(count("--no-header"), "A\t1\nid\t1\n");
+}
+
+#[test]
+fn the_output_is_never_read_as_input() {
+    let folder = folder_with(&[("in/a", b"apple"), ("in/result", b"apple\t1\n")]);
+    let result = folder.path().join("in/result");
+    let read = || fs::read_to_string(&result).expect("the result");
+
+    let (_, said) = printed_and_said(folder.path(), &["count", "in", "-o", "in/result", "--force"]);
+    assert_eq!(read(), "apple\t1\n");
+    assert_eq!(said, "oarlock: skipped in/result: this command writes there\n");
+
+    let appended = File::options().append(true).open(&result).expect("the result");
+    mr(folder.path(), &["count", "in"]).stdout(appended).output().expect("the program starts");
+    assert_eq!(read(), "apple\t1\napple\t1\n");
+
+    let error = refused(folder.path(), &["count", "in/a", "-o", "in/a", "--force"]);
+    assert!(error.contains("in/a is both input and output"), "{error}");
+}
+
+#[test]
+fn a_folder_without_files_to_read_is_refused() {
+    let folder = folder_with(&[("in/.hidden", b"a"), ("in/_SUCCESS", b"")]);
+    let error = refused(folder.path(), &["count", "in"]);
+    assert!(error.starts_with("oarlock: skipped in/.hidden: "), "{error}");
+    assert!(error.ends_with("oarlock: there are no files in in\n"), "{error}");
+}
+
+#[test]
+fn a_timeline_replaces_only_a_timeline() {
+    let page = b"<!DOCTYPE html>\n<html lang=\"en\"><meta charset=\"utf-8\"><title>Mine</title>";
+    let folder = folder_with(&[("a.txt", b"apple"), ("b.txt", b"pear"), ("mine.html", page)]);
+
+    for name in ["a.txt", "mine.html"] {
+        let before = fs::read(folder.path().join(name)).expect("the file");
+        let error = refused(folder.path(), &["count", "--timeline", name, "b.txt"]);
+        assert!(error.contains("is no timeline page"), "{error}");
+        assert_eq!(fs::read(folder.path().join(name)).expect("the file"), before);
+    }
+    refused(folder.path(), &["count", "--timeline", "missing/page.html", "b.txt"]);
+
+    for _ in 0..2 {
+        printed(folder.path(), &["count", "--timeline", "page.html", "b.txt"]);
+    }
+}
+
+#[test]
+fn a_limit_on_address_space_is_heeded() {
+    let long_line = vec![b'x'; 40 << 20];
+    let folder = folder_with(&[("long", &long_line)]);
+    let script = r#"ulimit -c 0; ulimit -v 200000; exec "$0" mr count --lines --threads 8 long"#;
+
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-c", script, env!("CARGO_BIN_EXE_oarlock")]).current_dir(folder.path());
+    let output = shell.output().expect("the shell starts");
+
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{error}");
+    assert!(error.contains("long, line 1: a record of more than"), "{error}");
+}
