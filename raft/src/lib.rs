@@ -7,7 +7,8 @@
 //! - `rules`: the paper's Figure 2 and its neighbours as plain methods on plain state.
 //! - `log`, `mutation`, `message`, `configuration`, `change`: what the rules are written in.
 //!
-//! The tests of a module are in `MODULE/tests.rs`, tests with whole peers in `tests/`, clusters in virtual time in `rules/sim/`.
+//! The tests of a module are in `MODULE/tests.rs`, and tests with whole peers in `tests/`. Clusters
+//! in virtual time are tested by the crate `oarlock-simulation`.
 //!
 //! **Boundary:** nothing here knows what a command means, which network carries the messages, or
 //! what a disk looks like.

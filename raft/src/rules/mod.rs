@@ -24,8 +24,6 @@ mod membership;
 mod peer_headers;
 mod reads;
 mod replication;
-#[cfg(test)]
-mod sim;
 #[cfg(feature = "simulation")]
 mod simulation;
 mod snapshots;

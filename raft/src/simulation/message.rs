@@ -46,7 +46,7 @@ enum ReplyKind {
 
 /// What a request asks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Asked {
+pub enum RequestSummary {
     /// `RequestVote`.
     Vote {
         /// Only a question.
@@ -66,7 +66,7 @@ pub enum Asked {
         commit: Index,
     },
     /// `InstallSnapshot`.
-    Piece {
+    SnapshotChunk {
         /// What the snapshot covers.
         last_included: EntryId,
         /// Where the piece belongs.
@@ -78,32 +78,32 @@ pub enum Asked {
 
 /// What a reply says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Said {
+pub struct ReplySummary {
     /// The replier's term.
     pub term: Term,
     /// And what became of the request.
-    pub outcome: Outcome,
+    pub result: ReplyResult,
 }
 
 /// What became of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum ReplyResult {
     /// The vote was given, or would be.
-    Granted,
+    VoteGranted,
     /// It was not.
-    Refused,
+    VoteRefused,
     /// The logs match up to this index, durably.
     Matched(Index),
     /// They do not match where the leader thought.
     Conflict,
     /// The sender's term is over.
-    Stale,
+    StaleTerm,
     /// This offset of the snapshot is wanted next.
-    Wants(u64),
+    WantsOffset(u64),
     /// The snapshot is installed, or was not needed.
     Installed,
     /// The wish to be succeeded was heard.
-    Heard,
+    TimeoutNowReceived,
 }
 
 impl Request {
@@ -158,22 +158,23 @@ impl Request {
     }
 
     /// What it asks.
-    pub fn asked(&self) -> Asked {
+    pub fn summary(&self) -> RequestSummary {
         match &self.kind {
-            Kind::Vote(args) => Asked::Vote {
+            Kind::Vote(args) => RequestSummary::Vote {
                 pre_vote: args.pre_vote,
                 candidate: args.candidate_id,
                 last: args.last_log,
             },
-            Kind::Append(args) => Asked::Append {
+            Kind::Append(args) => RequestSummary::Append {
                 prev: args.prev_log,
                 count: args.entries.len() as u64,
                 commit: args.leader_commit,
             },
-            Kind::Piece(args) => {
-                Asked::Piece { last_included: args.last_included, offset: args.offset }
-            }
-            Kind::TimeoutNow(_) => Asked::TimeoutNow,
+            Kind::Piece(args) => RequestSummary::SnapshotChunk {
+                last_included: args.last_included,
+                offset: args.offset,
+            },
+            Kind::TimeoutNow(_) => RequestSummary::TimeoutNow,
         }
     }
 
@@ -208,25 +209,31 @@ impl Request {
 
 impl Reply {
     /// What it says.
-    pub fn said(&self) -> Said {
+    pub fn summary(&self) -> ReplySummary {
         match &self.kind {
-            ReplyKind::Vote(reply) => Said {
+            ReplyKind::Vote(reply) => ReplySummary {
                 term: reply.term,
-                outcome: if reply.vote_granted { Outcome::Granted } else { Outcome::Refused },
-            },
-            ReplyKind::Append(reply) => Said {
-                term: reply.term,
-                outcome: match reply.outcome {
-                    AppendOutcome::Matched { index } => Outcome::Matched(index),
-                    AppendOutcome::Conflict { .. } => Outcome::Conflict,
-                    AppendOutcome::StaleTerm => Outcome::Stale,
+                result: if reply.vote_granted {
+                    ReplyResult::VoteGranted
+                } else {
+                    ReplyResult::VoteRefused
                 },
             },
-            ReplyKind::Piece(reply) => Said {
+            ReplyKind::Append(reply) => ReplySummary {
                 term: reply.term,
-                outcome: reply.wants.map_or(Outcome::Installed, Outcome::Wants),
+                result: match reply.outcome {
+                    AppendOutcome::Matched { index } => ReplyResult::Matched(index),
+                    AppendOutcome::Conflict { .. } => ReplyResult::Conflict,
+                    AppendOutcome::StaleTerm => ReplyResult::StaleTerm,
+                },
             },
-            ReplyKind::TimeoutNow(reply) => Said { term: reply.term, outcome: Outcome::Heard },
+            ReplyKind::Piece(reply) => ReplySummary {
+                term: reply.term,
+                result: reply.wants.map_or(ReplyResult::Installed, ReplyResult::WantsOffset),
+            },
+            ReplyKind::TimeoutNow(reply) => {
+                ReplySummary { term: reply.term, result: ReplyResult::TimeoutNowReceived }
+            }
         }
     }
 }

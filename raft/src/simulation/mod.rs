@@ -1,11 +1,11 @@
-//! A peer without threads, locks or clock, for the simulation of whole clusters: the rules, the real
-//! log writer, and the real applier, moved by its owner.
+//! A peer without threads, locks or a clock, for the simulation of whole clusters. It consists of
+//! the rules, the real log writer and the real applier, and its owner steps it.
 //!
-//! What `threads` do is done here by [`Peer`], one step at a time and in an order drawn from
-//! a seed. A thread that sleeps is looked at again only when a step wakes it or its deadline has come,
-//! just as on a condition variable: a wake-up that the rules forget is missing here too.
+//! [`Peer`] does the work of the peer's threads one step at a time, in an order that a seed decides.
+//! A sleeping thread runs again only when a step wakes it or its deadline has come, as on a
+//! condition variable. So a wake-up that the rules forget is missing here too.
 //!
-//! Not for users: it may change with any version.
+//! This module is not public API, and may change with any version.
 
 mod message;
 mod view;
@@ -16,8 +16,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use oarlock_storage::{Persister, SnapshotStage, StorageError};
+use oarlock_sync::random::SplitMix64;
 
-pub use message::{Asked, Outcome, Reply, Request, Said};
+pub use message::{Reply, ReplyResult, ReplySummary, Request, RequestSummary};
 
 use crate::change::{Change, ChangeError, ChangeState};
 use crate::configuration::Configuration;
@@ -37,8 +38,8 @@ use work::{Sleeping, Thread};
 /// What a peer wants done after a step.
 #[derive(Debug)]
 pub enum Output {
-    /// Ask another peer; what comes back goes to [`Peer::on_outcome`], once.
-    Call {
+    /// Ask another peer; what comes back goes to [`Peer::on_call_ended`], once.
+    Request {
         /// The peer to ask.
         to: PeerId,
         /// The number of the call, at this peer.
@@ -47,23 +48,23 @@ pub enum Output {
         request: Request,
     },
     /// Answer the request that [`Peer::handle`] was given under this number.
-    Answer {
+    Reply {
         /// The caller's number.
         reply_to: u64,
         /// What.
         reply: Reply,
     },
     /// The request that [`Peer::handle`] was given under this number will never be answered.
-    Silence {
+    NoReply {
         /// The caller's number.
         reply_to: u64,
     },
     /// The log writer has something to write: [`Peer::finish_write`] does it.
-    Write,
+    WriteLog,
     /// The snapshot thread has something to write: [`Peer::finish_snapshot`] does it.
-    WriteState,
+    WriteSnapshot,
     /// What came of [`Peer::change_members`].
-    Changed {
+    ChangeEnded {
         /// The number given there.
         number: u64,
         /// As [`crate::Raft::change_membership`] returns it.
@@ -76,11 +77,11 @@ pub enum Output {
 /// The configuration that an entry of the log holds, if it is of that kind.
 pub fn configuration_of(entry: &Entry) -> Option<Configuration> {
     let is_one = EntryKind::from_tag(entry.tag) == Some(EntryKind::Configuration);
-    is_one.then(|| configuration_from(&entry.data))
+    is_one.then(|| decode_configuration(&entry.data))
 }
 
 /// Whether the cluster is founded, and every voter's directory is known.
-pub fn is_complete(configuration: &Configuration) -> bool {
+pub fn is_bootstrapped(configuration: &Configuration) -> bool {
     configuration.bootstrap().is_done() && configuration.has_all_storage_ids()
 }
 
@@ -89,7 +90,7 @@ pub fn is_complete(configuration: &Configuration) -> bool {
 /// # Panics
 ///
 /// If these are no bytes of one.
-pub fn configuration_from(bytes: &[u8]) -> Configuration {
+pub fn decode_configuration(bytes: &[u8]) -> Configuration {
     Configuration::decode(bytes).expect("a peer encoded it")
 }
 
@@ -142,7 +143,8 @@ pub struct Peer<M: StateMachine> {
     change: Option<WaitingChange>,
     /// The members thread has seen that this peer was removed.
     is_removed: bool,
-    order: u64,
+    /// Decides which of several ready threads runs first.
+    order: SplitMix64,
     outputs: Vec<Output>,
 }
 
@@ -177,14 +179,14 @@ impl<M: StateMachine> Peer<M> {
             outbox: Vec::new(),
             calls: BTreeMap::new(),
             next_call: 0,
-            order: options.order_seed | 1,
+            order: SplitMix64::new(options.order_seed),
             outputs: Vec::new(),
         };
         peer.settle(now);
         Ok(peer)
     }
 
-    /// A request came; its answer will be an [`Output::Answer`] to `reply_to`.
+    /// A request came; its answer will be an [`Output::Reply`] to `reply_to`.
     pub fn handle(&mut self, reply_to: u64, request: &Request, now: Instant) {
         let AfterDurable { value, until } = request.handle(&mut self.rules, now);
         self.outbox.push(AfterDurable { value: (reply_to, value), until });
@@ -192,7 +194,7 @@ impl<M: StateMachine> Peer<M> {
     }
 
     /// What came of a call: a reply, or nothing. Only the first outcome counts.
-    pub fn on_outcome(&mut self, call: u64, reply: Option<&Reply>, now: Instant) {
+    pub fn on_call_ended(&mut self, call: u64, reply: Option<&Reply>, now: Instant) {
         let Some((peer, sent)) = self.calls.remove(&call) else { return };
         message::on_reply(&mut self.rules, peer, &sent, reply, now);
         self.settle(now);
@@ -214,7 +216,7 @@ impl<M: StateMachine> Peer<M> {
         if is_stalled {
             // Their callers may wait for entries that never get room. They ask again.
             let given_up = self.outbox.drain(..).map(|answer| answer.value.0);
-            self.outputs.extend(given_up.map(|reply_to| Output::Silence { reply_to }));
+            self.outputs.extend(given_up.map(|reply_to| Output::NoReply { reply_to }));
         }
         self.set(Thread::Writer, Sleeping::Ready);
         self.settle(now);
@@ -254,12 +256,12 @@ impl<M: StateMachine> Peer<M> {
     }
 
     /// Whether the snapshot thread is at work.
-    pub fn is_writing_state(&self) -> bool {
+    pub fn is_writing_snapshot(&self) -> bool {
         self.frozen.is_some()
     }
 
     /// Whether the log writer is at work.
-    pub fn is_writing(&self) -> bool {
+    pub fn is_writing_log(&self) -> bool {
         self.writing.is_some()
     }
 
@@ -327,7 +329,11 @@ impl<M: StateMachine> Peer<M> {
     }
 
     /// As [`crate::Raft::pursue_change`].
-    pub fn pursue(&mut self, change: &Change, now: Instant) -> Result<ChangeState, ChangeError> {
+    pub fn pursue_change(
+        &mut self,
+        change: &Change,
+        now: Instant,
+    ) -> Result<ChangeState, ChangeError> {
         let state = self.rules.advance_membership_change(change, now);
         self.settle(now);
         state

@@ -95,9 +95,19 @@ impl<M: StateMachine> Peer<M> {
         &mut self.served.machine
     }
 
-    /// When it campaigns, and how long it waits before it does.
-    pub fn election_timer(&self) -> (Instant, Duration) {
-        self.rules.election_timer()
+    /// When the peer campaigns, unless its election timer is reset first.
+    pub fn election_deadline(&self) -> Instant {
+        self.rules.election_timer().0
+    }
+
+    /// The peer's current random election time-out.
+    pub fn election_timeout(&self) -> Duration {
+        self.rules.election_timer().1
+    }
+
+    /// Whether the peer leads and has no reason to refuse a command.
+    pub fn accepts_commands(&self) -> bool {
+        self.rules.refusal().is_none()
     }
 
     /// How far a leader knows the log of `peer` to match its own, and when it last heard from there.

@@ -96,7 +96,7 @@ impl<M: StateMachine> Peer<M> {
                 break;
             }
             assert_eq!(self.rules.contradiction(), None, "S{}", self.rules.me());
-            let thread = ready[self.draw() as usize % ready.len()];
+            let thread = ready[self.order.below(ready.len() as u64) as usize];
             self.run(thread, now);
         }
         self.rules.check_invariants();
@@ -116,7 +116,7 @@ impl<M: StateMachine> Peer<M> {
                 if let Some(work) = self.found(thread, due, now) {
                     self.writing = Some(work);
                     self.set(thread, Sleeping::OnDisk);
-                    self.outputs.push(Output::Write);
+                    self.outputs.push(Output::WriteLog);
                 }
             }
             Thread::Applier => {
@@ -141,7 +141,7 @@ impl<M: StateMachine> Peer<M> {
                 if let Some(result) = self.found(thread, due, now)
                     && let Some(WaitingChange { number, .. }) = self.change.take()
                 {
-                    self.outputs.push(Output::Changed { number, result });
+                    self.outputs.push(Output::ChangeEnded { number, result });
                 }
             }
             Thread::To(peer) => {
@@ -224,7 +224,7 @@ impl<M: StateMachine> Peer<M> {
         let rules = &self.rules;
         let answers = self.outbox.extract_if(.., |answer| rules.mutations().has(answer.until));
         let answers = answers.map(|answer| answer.value);
-        self.outputs.extend(answers.map(|(reply_to, reply)| Output::Answer { reply_to, reply }));
+        self.outputs.extend(answers.map(|(reply_to, reply)| Output::Reply { reply_to, reply }));
     }
 
     /// Lets the election thread go on if its own vote is on disk.
@@ -251,7 +251,7 @@ impl<M: StateMachine> Peer<M> {
         let call = self.next_call;
         self.next_call += 1;
         self.calls.insert(call, (to, sent));
-        self.outputs.push(Output::Call { to, call, request });
+        self.outputs.push(Output::Request { to, call, request });
     }
 
     fn apply(&mut self, work: ApplyWork, now: Instant) {
@@ -299,16 +299,8 @@ impl<M: StateMachine> Peer<M> {
             },
             CapturedState::Large(state) => {
                 self.frozen = Some(FrozenState { meta, why, state });
-                self.outputs.push(Output::WriteState);
+                self.outputs.push(Output::WriteSnapshot);
             }
         }
-    }
-
-    /// The next number that decides an order (Marsaglia's xorshift, 2003).
-    fn draw(&mut self) -> u64 {
-        self.order ^= self.order << 13;
-        self.order ^= self.order >> 7;
-        self.order ^= self.order << 17;
-        self.order
     }
 }

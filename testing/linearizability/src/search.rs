@@ -25,6 +25,8 @@
 use std::collections::HashSet;
 use std::time::Instant;
 
+use oarlock_sync::random::{SplitMix64, mix};
+
 use crate::call::{Event, Span, Step};
 use crate::problem::Problem;
 use crate::tally::Tally;
@@ -339,17 +341,11 @@ impl<'a> Search<'a> {
     }
 }
 
-/// The mark of a call in the set of those done: 128 bits from a number (`SplitMix64`'s; Steele,
-/// Lea and Flood, 2014).
+/// A pseudo-random 128-bit hash of a call. A set of calls is identified by the XOR of their marks.
 fn mark(call: usize) -> u128 {
-    let mix = |seed: u64| {
-        let mut z = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15);
-        z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        z ^ (z >> 31)
-    };
-    let i = 2 * call as u64;
-    u128::from(mix(i + 1)) << 64 | u128::from(mix(i + 2))
+    let half = |number: u64| u128::from(mix(number.wrapping_mul(SplitMix64::INCREMENT)));
+    let first = 2 * call as u64 + 1;
+    half(first) << 64 | half(first + 1)
 }
 
 #[cfg(test)]

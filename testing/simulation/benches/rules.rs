@@ -135,7 +135,7 @@ impl Trio {
     fn perform(&mut self, at: usize, output: Output) {
         let now = self.now;
         match output {
-            Output::Call { to, call, request } => {
+            Output::Request { to, call, request } => {
                 self.last_call += 1;
                 self.calls.insert(self.last_call, (at, call));
                 let to = usize::try_from(to.0).expect("a small number") - 1;
@@ -145,22 +145,22 @@ impl Trio {
                     self.longest = Some(request);
                 }
             }
-            Output::Answer { reply_to, reply } => {
+            Output::Reply { reply_to, reply } => {
                 if let Some((caller, call)) = self.calls.remove(&reply_to) {
-                    self.peers[caller].on_outcome(call, Some(&reply), now);
+                    self.peers[caller].on_call_ended(call, Some(&reply), now);
                 }
             }
-            Output::Write => self.peers[at].finish_write(now).expect("memory takes everything"),
-            Output::WriteState => self.peers[at].finish_snapshot(now),
-            Output::Silence { .. } | Output::Changed { .. } | Output::Removed => {}
+            Output::WriteLog => self.peers[at].finish_write(now).expect("memory takes everything"),
+            Output::WriteSnapshot => self.peers[at].finish_snapshot(now),
+            Output::NoReply { .. } | Output::ChangeEnded { .. } | Output::Removed => {}
         }
     }
 }
 
 /// How many entries a request brings.
 fn entries(request: &Request) -> u64 {
-    match request.asked() {
-        oarlock_raft::simulation::Asked::Append { count, .. } => count,
+    match request.summary() {
+        oarlock_raft::simulation::RequestSummary::Append { count, .. } => count,
         _ => 0,
     }
 }

@@ -1,125 +1,208 @@
-//! Running seeds: one, or many on several threads.
+//! Runs seeds of either simulation: one seed, or many on several threads.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::ops::Range;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Once;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
 use parking_lot::Mutex;
 
-use crate::counts::Counts;
-use crate::mistake::Mistake;
-use crate::world::World;
+use crate::cluster::world::Cluster;
+use crate::engine::Simulation;
+use crate::engine::counters::{Counter, Counters};
+use crate::engine::invariant::{Checks, Invariant};
+use crate::mutant::Mutant;
+use crate::shards::world::ShardedStore;
 
-/// A run that came to its end.
-#[derive(Clone, Debug)]
-pub struct Finished {
-    /// What happened.
-    pub counts: Counts,
-    /// The fingerprint of everything that happened, in order.
-    pub trace: u64,
+/// The system that a run simulates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Subject {
+    /// One Raft cluster with its disks and the key-value service.
+    Cluster,
+    /// Several groups between which slots migrate.
+    Shards,
+}
+
+impl Subject {
+    /// The subject that contains the code of `mutant`.
+    pub fn of(mutant: Mutant) -> Self {
+        match mutant {
+            #[cfg(feature = "mistakes")]
+            Mutant::Raft(_) => Self::Cluster,
+            Mutant::Service(_) => Self::Cluster,
+            #[cfg(feature = "mistakes")]
+            Mutant::Shards(_) => Self::Shards,
+        }
+    }
+
+    /// The invariants that its runs check.
+    pub fn invariants(self) -> &'static [Invariant] {
+        match self {
+            Self::Cluster => Invariant::OF_CLUSTER,
+            Self::Shards => Invariant::OF_SHARDS,
+        }
+    }
+}
+
+/// Everything about a run but its seed.
+#[derive(Clone, Copy, Debug)]
+pub struct RunOptions {
+    /// The system to simulate.
+    pub subject: Subject,
+    /// The bug to switch on.
+    pub mutant: Option<Mutant>,
+    /// Whether to print every event on standard output.
+    pub show: bool,
+}
+
+impl RunOptions {
+    /// A silent run of the unmodified code.
+    pub fn new(subject: Subject) -> Self {
+        Self { subject, mutant: None, show: false }
+    }
+
+    /// A silent run with `mutant`, of the subject that can find it.
+    pub fn with_mutant(mutant: Mutant) -> Self {
+        Self { mutant: Some(mutant), ..Self::new(Subject::of(mutant)) }
+    }
+}
+
+/// A run in which every invariant held.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PassedRun {
+    /// How often each kind of event happened.
+    pub counters: Counters,
+    /// How often each invariant was checked.
+    pub checks: Checks,
+    /// The fingerprint of the whole trace.
+    pub fingerprint: u64,
 }
 
 /// A run that broke an invariant, or an assertion of the code under test.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
-    /// The seed that does it again.
+pub struct FailedRun {
+    /// The seed that replays the failure.
     pub seed: u64,
-    /// What is wrong, and where that was found.
-    pub what: String,
-    /// The fingerprint of everything that happened until then.
-    pub trace: u64,
-    /// How many events that were.
+    /// The panic's location and message, on one line.
+    pub message: String,
+    /// The fingerprint of the trace up to the failure.
+    pub fingerprint: u64,
+    /// How many events were handled up to the failure.
     pub events: u64,
 }
 
-thread_local! {
-    /// What the last panic of this thread said.
-    static LAST_PANIC: RefCell<String> = const { RefCell::new(String::new()) };
-    /// Whether panics of this thread are noted instead of printed.
-    static QUIET: RefCell<bool> = const { RefCell::new(false) };
+/// Runs one seed.
+pub fn run_seed(seed: u64, options: RunOptions) -> Result<PassedRun, FailedRun> {
+    match options.subject {
+        Subject::Cluster => {
+            let mutant = match options.mutant {
+                Some(Mutant::Service(mutant)) => Some(mutant),
+                _ => None,
+            };
+            run(seed, Cluster::random(seed, mutant, options.show))
+        }
+        Subject::Shards => {
+            // The switch belongs to the thread, so every run sets it or clears it.
+            #[cfg(feature = "mistakes")]
+            oarlock_shards::Mistake::make(match options.mutant {
+                Some(Mutant::Shards(mutant)) => Some(mutant),
+                _ => None,
+            });
+            run(seed, ShardedStore::random(seed, options.show))
+        }
+    }
 }
 
-/// Panics of a run are what it found: they are noted, not printed.
-fn note_panics() {
-    static ONCE: Once = Once::new();
-    ONCE.call_once(|| {
+fn run(seed: u64, mut simulation: impl Simulation) -> Result<PassedRun, FailedRun> {
+    let result = catch_panic(|| simulation.run());
+
+    let engine = simulation.engine();
+    let fingerprint = engine.trace.fingerprint();
+    if let Err(message) = result {
+        let events = engine.counters.get(Counter::Events);
+        // The panic interrupted a step. Destructors could panic again on the half-changed state.
+        std::mem::forget(simulation);
+        return Err(FailedRun { seed, message, fingerprint, events });
+    }
+
+    engine.count(Counter::Seeds);
+    engine.counters.add(Counter::SimulatedMillis, engine.elapsed().as_millis() as u64);
+    Ok(PassedRun { counters: engine.counters.clone(), checks: engine.checks.clone(), fingerprint })
+}
+
+/// Runs `work`, and returns the location and message of its panic instead of printing them.
+fn catch_panic(work: impl FnOnce()) -> Result<(), String> {
+    thread_local! {
+        static IS_CATCHING: Cell<bool> = const { Cell::new(false) };
+        static LAST_PANIC: RefCell<String> = const { RefCell::new(String::new()) };
+    }
+    static INSTALL_HOOK: Once = Once::new();
+
+    INSTALL_HOOK.call_once(|| {
         let print = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
-            if QUIET.with_borrow(|quiet| *quiet) {
+            if IS_CATCHING.get() {
                 LAST_PANIC.set(info.to_string());
             } else {
                 print(info);
             }
         }));
     });
+
+    IS_CATCHING.set(true);
+    let result = panic::catch_unwind(AssertUnwindSafe(work));
+    IS_CATCHING.set(false);
+    result.map_err(|_| LAST_PANIC.take().replace('\n', " "))
 }
 
-/// Runs one seed; with `prints`, shows everything that happens on standard output.
-///
-/// # Errors
-///
-/// If an invariant is broken.
-pub fn run_seed(seed: u64, mistake: Option<Mistake>, prints: bool) -> Result<Finished, Failure> {
-    note_panics();
-    QUIET.set(true);
-    let mut world = World::new(seed, mistake, prints);
-    let result = panic::catch_unwind(AssertUnwindSafe(|| world.run()));
-    QUIET.set(false);
-    let trace = world.trace.hash();
-    if result.is_ok() {
-        return Ok(Finished { counts: world.counts, trace });
-    }
-    let events = world.counts.events;
-    let what = LAST_PANIC.with_borrow(|said| said.replace('\n', " "));
-    // Half a step was done: nothing is to be believed, not even in being dropped.
-    std::mem::forget(world);
-    Err(Failure { seed, what, trace, events })
-}
-
-/// What many runs came to.
+/// The combined results of many runs.
 #[derive(Debug, Default)]
 pub struct Campaign {
-    /// All of them together.
-    pub counts: Counts,
-    /// Those that failed, by seed.
-    pub failures: Vec<Failure>,
+    /// The counters of the runs that passed.
+    pub counters: Counters,
+    /// The checks of the runs that passed.
+    pub checks: Checks,
+    /// The runs that failed, in the order of their seeds.
+    pub failures: Vec<FailedRun>,
 }
 
-/// Runs `seeds` on `threads` threads; stops after `failures_max` failures.
-pub fn run_campaign(
+/// Runs `seeds` on `threads` threads, and calls `on_failure` as soon as a run fails. No further
+/// seed begins once `failures_max` runs have failed.
+pub fn run_seeds(
     seeds: Range<u64>,
+    options: RunOptions,
     threads: usize,
-    mistake: Option<Mistake>,
     failures_max: usize,
-    told: impl Fn(&Result<Finished, Failure>) + Sync,
+    on_failure: impl Fn(&FailedRun) + Sync,
 ) -> Campaign {
-    let next = AtomicU64::new(seeds.start);
-    let enough = AtomicBool::new(false);
+    let seeds = Mutex::new(seeds);
+    let next_seed = || seeds.lock().next();
     let campaign = Mutex::new(Campaign::default());
+
+    let work = || {
+        while let Some(seed) = next_seed() {
+            let result = run_seed(seed, options).inspect_err(&on_failure);
+
+            let mut campaign = campaign.lock();
+            match result {
+                Ok(passed) => {
+                    campaign.counters.merge(&passed.counters);
+                    campaign.checks.merge(&passed.checks);
+                }
+                Err(failed) => campaign.failures.push(failed),
+            }
+            if campaign.failures.len() >= failures_max {
+                *seeds.lock() = Range::default();
+            }
+        }
+    };
     thread::scope(|scope| {
         for _ in 0..threads {
-            scope.spawn(|| {
-                while !enough.load(Ordering::Relaxed) {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= seeds.end {
-                        break;
-                    }
-                    let result = run_seed(seed, mistake, false);
-                    told(&result);
-                    let mut campaign = campaign.lock();
-                    match result {
-                        Ok(finished) => campaign.counts.add(&finished.counts),
-                        Err(failure) => campaign.failures.push(failure),
-                    }
-                    let failures = campaign.failures.len();
-                    enough.fetch_or(failures >= failures_max, Ordering::Relaxed);
-                }
-            });
+            scope.spawn(work);
         }
     });
+
     let mut campaign = campaign.into_inner();
     campaign.failures.sort_by_key(|failure| failure.seed);
     campaign

@@ -1,30 +1,34 @@
-//! Whole clusters of Oarlock in one thread and in virtual time.
+//! Deterministic simulation of Oarlock, in one thread and in virtual time.
 //!
-//! Everything that decides is the real thing: Raft's rules, the log writer, the storage engine with
-//! its recovery, the applier, the key-value state machine and its sessions. Everything that it stands
-//! on is simulated: threads, clock, network, disks, and clerks that use it. All of it follows from one
-//! seed, so a run that fails can be seen again, step by step.
+//! The code that makes decisions is the shipped code. Threads, clocks, the network, disks and
+//! clients are simulated, and every random choice follows from one seed. A run that fails can
+//! therefore be replayed event by event.
 //!
-//! [`run_seed`] runs one world: thirty seconds of faults, then none. After every step the
-//! [`Invariant`]s are checked, and at the end progress is demanded.
+//! There are two simulations, named by [`Subject`], on one engine. Imports run downwards:
+//! - `driver`: runs one seed ([`run_seed`]) or many ([`run_seeds`]).
+//! - `cluster`: one Raft cluster with its disks and the key-value service, under random faults.
+//!   A [`Scene`] is the same cluster under the control of a test.
+//! - `shards`: several groups between which slots migrate.
+//! - `mutant`: bugs that can be switched on, to show that the simulations find them.
+//! - `engine`: the event queue and its clock, the network, the trace, and the [`Invariant`]s.
+//!
+//! ```
+//! use oarlock_simulation::{RunOptions, Subject, run_seed};
+//!
+//! let options = RunOptions::new(Subject::Shards);
+//! let first = run_seed(7, options).expect("every invariant holds");
+//! let second = run_seed(7, options).expect("every invariant holds");
+//! assert_eq!(first.fingerprint, second.fingerprint);
+//! ```
 
-mod actors;
-mod character;
-mod checks;
-mod counts;
-mod faults;
-mod fingerprint;
-mod mistake;
-mod node;
-mod random;
-mod run;
-mod schedule;
-pub mod shards;
-mod store;
-mod trace;
-mod world;
+mod cluster;
+mod driver;
+mod engine;
+mod mutant;
+mod shards;
 
-pub use checks::invariant::{Checks, Invariant};
-pub use counts::Counts;
-pub use mistake::Mistake;
-pub use run::{Campaign, Failure, Finished, run_campaign, run_seed};
+pub use cluster::scene::{Scene, SceneConfig};
+pub use driver::{Campaign, FailedRun, PassedRun, RunOptions, Subject, run_seed, run_seeds};
+pub use engine::counters::{Counter, Counters};
+pub use engine::invariant::{Checks, Invariant};
+pub use mutant::{Mutant, ServiceMutant};

@@ -1,16 +1,16 @@
-//! `oarlock-sim`: runs seeds, replays one, and tries the museum of mistakes.
+//! `oarlock-sim`: runs seeds, replays one seed, and tests the simulations with mutants.
 
-mod exhibits;
-mod museum;
+mod mutation;
 
-use std::path::PathBuf;
-use std::process::ExitCode;
+use std::env;
+use std::process::{self, ExitCode};
 use std::time::Instant;
 
-use clap::{Parser, Subcommand};
-use oarlock_simulation::{Invariant, Mistake, run_campaign, run_seed, shards};
+use anyhow::{Context, ensure};
+use clap::{Args, Parser, Subcommand};
+use oarlock_simulation::{Counter, Mutant, RunOptions, Subject, run_seed, run_seeds};
 
-/// Whole clusters in one thread and virtual time, from a seed.
+/// Deterministic simulation of Oarlock, in one thread and in virtual time.
 #[derive(Parser)]
 #[command(name = "oarlock-sim")]
 struct Arguments {
@@ -20,129 +20,126 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run many seeds.
-    Run {
-        /// How many.
-        #[arg(long, default_value_t = 1000)]
-        seeds: u64,
-        /// The first.
-        #[arg(long, default_value_t = 1)]
-        from: u64,
-        /// How many threads, each with whole seeds.
-        #[arg(long, default_value_t = 2)]
-        threads: usize,
-        /// How many failures end it.
-        #[arg(long, default_value_t = 10)]
-        failures: usize,
-        /// A mistake of the disk or the service to make.
-        #[arg(long)]
-        mistake: Option<Mistake>,
-    },
-    /// Make each mistake in turn and see which seed finds it; prints a table, and fails if one is not
-    /// found.
-    Museum {
-        /// How many seeds each gets at most.
-        #[arg(long, default_value_t = 6000)]
-        seeds: u64,
-        /// Leave out the mistakes that take hundreds of seeds.
-        #[arg(long)]
-        quick: bool,
-        /// How many processes at once.
-        #[arg(long, default_value_t = 2)]
-        jobs: usize,
-        /// A document whose table is replaced.
-        #[arg(long)]
-        into: Option<PathBuf>,
-    },
-    /// Run seeds of a sharded store, whose groups come and go, up to the first that fails.
-    Shards {
-        /// How many.
-        #[arg(long, default_value_t = 1000)]
-        seeds: u64,
-        /// The first.
-        #[arg(long, default_value_t = 1)]
-        from: u64,
-        /// Show everything that happens.
-        #[arg(long)]
-        show: bool,
-    },
-    /// Run one seed and show everything that happens.
+    /// Run many seeds of a Raft cluster under faults.
+    Run(RunArguments),
+    /// Run many seeds of a sharded store whose groups join and leave.
+    Shards(RunArguments),
+    /// Run one seed and print every event.
     Replay {
-        /// Which.
+        /// The seed to run.
         seed: u64,
-        /// A mistake of the disk or the service to make.
+        /// Simulate the sharded store instead of a Raft cluster.
         #[arg(long)]
-        mistake: Option<Mistake>,
+        shards: bool,
+        /// Switch this bug on.
+        #[arg(long, alias = "mistake")]
+        mutant: Option<Mutant>,
     },
+    /// Switch on each planted bug in turn, and print the first seed that finds it. Fails if a bug
+    /// is not found.
+    #[command(alias = "museum")]
+    Mutants(mutation::Arguments),
+}
+
+#[derive(Args)]
+struct RunArguments {
+    /// How many seeds to run.
+    #[arg(long, default_value_t = 1000)]
+    seeds: u64,
+    /// The first seed.
+    #[arg(long, default_value_t = 1)]
+    from: u64,
+    /// How many seeds run at once.
+    #[arg(long, default_value_t = 2)]
+    threads: usize,
+    /// Stop after this many seeds have failed.
+    #[arg(long, default_value_t = 10)]
+    failures: usize,
+    /// Switch this bug on.
+    #[arg(long, alias = "mistake")]
+    mutant: Option<Mutant>,
+    /// Print every event. The seeds then run one at a time.
+    #[arg(long)]
+    show: bool,
 }
 
 fn main() -> ExitCode {
-    match Arguments::parse().command {
-        Command::Run { seeds, from, threads, failures, mistake } => {
-            run(from..from + seeds, threads, failures, mistake)
+    let passed = match Arguments::parse().command {
+        Command::Run(arguments) => run(Subject::Cluster, &arguments),
+        Command::Shards(arguments) => run(Subject::Shards, &arguments),
+        Command::Replay { seed, shards, mutant } => {
+            let subject = if shards { Subject::Shards } else { Subject::Cluster };
+            with_mutant(RunOptions { subject, mutant, show: true }, |options| replay(seed, options))
         }
-        Command::Museum { seeds, quick, jobs, into } => {
-            museum::run(seeds, quick, jobs, into.as_deref()).unwrap_or_else(|error| {
-                eprintln!("{error:#}");
-                ExitCode::FAILURE
-            })
-        }
-        Command::Shards { seeds, from, show } => run_shards(from..from.saturating_add(seeds), show),
-        Command::Replay { seed, mistake } => replay(seed, mistake),
-    }
-}
-
-fn run_shards(seeds: std::ops::Range<u64>, show: bool) -> ExitCode {
-    let began = Instant::now();
-    match shards::run_seeds(seeds, show) {
-        Ok(counts) => {
-            println!("{counts}no failure, in {:.1?}", began.elapsed());
-            ExitCode::SUCCESS
-        }
-        Err((seed, what)) => {
-            println!("seed {seed}: {what}");
+        Command::Mutants(arguments) => mutation::run(&arguments),
+    };
+    match passed {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(error) => {
+            eprintln!("{error:#}");
             ExitCode::FAILURE
         }
     }
 }
 
-fn replay(seed: u64, mistake: Option<Mistake>) -> ExitCode {
-    match run_seed(seed, mistake, true) {
-        Ok(finished) => {
-            println!("{}\ntrace {:016x}", finished.counts, finished.trace);
-            ExitCode::SUCCESS
+/// Calls `command` with the mutant of `options` active, and returns whether it passed. If the mutant
+/// needs an environment variable, this program starts itself again with that variable.
+fn with_mutant(
+    options: RunOptions,
+    command: impl FnOnce(RunOptions) -> bool,
+) -> anyhow::Result<bool> {
+    let Some(mutant) = options.mutant else { return Ok(command(options)) };
+    let subject = Subject::of(mutant);
+    ensure!(subject == options.subject, "{mutant} is a mutant of the {subject:?} simulation");
+
+    match mutant.environment() {
+        Some((variable, value)) if env::var(variable).as_ref() != Ok(&value) => {
+            let status = process::Command::new(env::current_exe()?)
+                .args(env::args_os().skip(1))
+                .env(variable, value)
+                .status()
+                .context("cannot start this program again")?;
+            Ok(status.success())
         }
-        Err(failure) => {
-            println!("seed {seed} fails after {} events: {}", failure.events, failure.what);
-            println!("trace {:016x}", failure.trace);
-            ExitCode::FAILURE
-        }
+        _ => Ok(command(options)),
     }
 }
 
-fn run(
-    seeds: std::ops::Range<u64>,
-    threads: usize,
-    failures: usize,
-    mistake: Option<Mistake>,
-) -> ExitCode {
-    let began = Instant::now();
-    let campaign = run_campaign(seeds, threads, mistake, failures, |result| {
-        if let Err(failure) = result {
-            println!("seed {}: {}", failure.seed, failure.what);
+fn run(subject: Subject, arguments: &RunArguments) -> anyhow::Result<bool> {
+    let RunArguments { seeds, from, threads, failures, mutant, show } = *arguments;
+    let seeds = from..from.saturating_add(seeds);
+    let threads = if show { 1 } else { threads };
+
+    with_mutant(RunOptions { subject, mutant, show }, |options| {
+        let began = Instant::now();
+        // `mutation` parses this line.
+        let campaign = run_seeds(seeds, options, threads, failures, |failure| {
+            println!("seed {}: {}", failure.seed, failure.message);
+        });
+
+        for &invariant in subject.invariants() {
+            let checks = campaign.checks.of(invariant);
+            println!("{checks:>12} checks of invariant {} ({invariant:?})", invariant.number());
         }
-    });
-    for invariant in Invariant::ALL {
-        let checked = campaign.counts.checks.of(*invariant);
-        println!("{:>3} {:<26} {checked:>12}", invariant.number(), format!("{invariant:?}"));
+        print!("{}", campaign.counters);
+        let passed = campaign.counters.get(Counter::Seeds);
+        let failed = campaign.failures.len();
+        println!("{passed} seeds passed, {failed} failed, in {:.1?}", began.elapsed());
+        failed == 0
+    })
+}
+
+fn replay(seed: u64, options: RunOptions) -> bool {
+    match run_seed(seed, options) {
+        Ok(passed) => {
+            println!("{}trace {:016x}", passed.counters, passed.fingerprint);
+            true
+        }
+        Err(failed) => {
+            println!("seed {seed} fails after {} events: {}", failed.events, failed.message);
+            println!("trace {:016x}", failed.fingerprint);
+            false
+        }
     }
-    let counts = &campaign.counts;
-    println!("{counts}");
-    println!(
-        "{} seeds in {:.1?}, {} failures",
-        counts.seeds,
-        began.elapsed(),
-        campaign.failures.len()
-    );
-    if campaign.failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -1,68 +1,114 @@
-//! Mistakes of the disk and the service, made on purpose to see whether they are found. Those of the
-//! rules are in `oarlock-raft`, behind its feature `mistakes`.
+//! Mutants: bugs that can be switched on, to show that the simulations find them.
+//!
+//! The mutants of Raft's rules and of the shards are planted in those crates, behind their feature
+//! `mistakes`. The mutants of storage and of the key-value service are made by the simulation.
 
+use std::fmt;
 use std::str::FromStr;
 
 use oarlock_storage::SimUnmade;
 
-macro_rules! mistakes {
-    ($($(#[doc = $what:literal])+ $name:ident,)+) => {
-        /// One way to get storage, or the service, wrong.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Mistake {
-            $($(#[doc = $what])+ $name,)+
-        }
-
-        impl Mistake {
-            /// All of them.
-            pub const ALL: &[Self] = &[$(Self::$name,)+];
-
-            /// What goes wrong.
-            pub fn text(self) -> &'static str {
-                match self {
-                    $(Self::$name => concat!($($what,)+).trim_ascii(),)+
-                }
-            }
-        }
-    };
+/// A bug that a run has on purpose.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mutant {
+    /// A bug in Raft's rules. It is active only in a process that was started with
+    /// [its environment variable](Self::environment).
+    #[cfg(feature = "mistakes")]
+    Raft(oarlock_raft::Mistake),
+    /// A bug in storage or in the key-value service.
+    Service(ServiceMutant),
+    /// A bug in the migration of slots.
+    #[cfg(feature = "mistakes")]
+    Shards(oarlock_shards::Mistake),
 }
 
-mistakes! {
-    /// A file is renamed, or made, without a sync of its directory.
+impl Mutant {
+    /// Every mutant of this build.
+    pub fn all() -> Vec<Self> {
+        let mut all = Vec::new();
+        #[cfg(feature = "mistakes")]
+        all.extend(oarlock_raft::Mistake::ALL.iter().copied().map(Self::Raft));
+        all.extend(ServiceMutant::ALL.map(Self::Service));
+        #[cfg(feature = "mistakes")]
+        all.extend(oarlock_shards::Mistake::ALL.iter().copied().map(Self::Shards));
+        all
+    }
+
+    /// The name and value of the environment variable that switches the mutant on, if it needs one.
+    pub fn environment(self) -> Option<(&'static str, String)> {
+        #[cfg(feature = "mistakes")]
+        if let Self::Raft(_) = self {
+            return Some((oarlock_raft::MISTAKE_VARIABLE, self.to_string()));
+        }
+        None
+    }
+}
+
+impl fmt::Display for Mutant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            #[cfg(feature = "mistakes")]
+            Self::Raft(name) => write!(f, "{name:?}"),
+            Self::Service(name) => write!(f, "{name:?}"),
+            #[cfg(feature = "mistakes")]
+            Self::Shards(name) => write!(f, "{name:?}"),
+        }
+    }
+}
+
+impl FromStr for Mutant {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, Self::Err> {
+        let all = Self::all();
+        all.iter().copied().find(|mutant| mutant.to_string() == name).ok_or_else(|| {
+            let names: Vec<String> = all.iter().map(Self::to_string).collect();
+            format!("no such mutant; this build has {}", names.join(", "))
+        })
+    }
+}
+
+/// A bug in storage or in the key-value service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServiceMutant {
+    /// A file is created or renamed without a sync of its directory.
     NoDirectorySync,
-    /// A batch of the log is acknowledged without a sync.
+    /// A write to the log is acknowledged without a sync.
     NoLogSync,
     /// A snapshot is made current without a sync.
     NoSnapshotSync,
-    /// A request that comes twice is executed twice.
+    /// A request that arrives twice is executed twice.
     AppliesDuplicates,
-    /// Snapshots do not remember which requests were executed.
+    /// Snapshots do not record which requests were executed.
     SnapshotWithoutSessions,
-    /// A retried request gets a new number.
+    /// A clerk retries a request under a new sequence number.
     RetriesUnderNewNumber,
-    /// A read is served by any peer, leader or not.
-    ReadsFromAnybody,
+    /// Any peer serves reads from its local state, leader or not.
+    ReadsFromAnyPeer,
     /// A leader measures times to live by its wall clock.
     ExpiresByWallClock,
 }
 
-impl Mistake {
-    /// The syncs that are left out.
-    pub(crate) fn unmade(self) -> Option<SimUnmade> {
+impl ServiceMutant {
+    /// All of them. They need no cargo feature.
+    pub const ALL: [Self; 8] = [
+        Self::NoDirectorySync,
+        Self::NoLogSync,
+        Self::NoSnapshotSync,
+        Self::AppliesDuplicates,
+        Self::SnapshotWithoutSessions,
+        Self::RetriesUnderNewNumber,
+        Self::ReadsFromAnyPeer,
+        Self::ExpiresByWallClock,
+    ];
+
+    /// The syncs that the simulated disk ignores under this mutant.
+    pub(crate) fn ignored_syncs(self) -> Option<SimUnmade> {
         match self {
             Self::NoDirectorySync => Some(SimUnmade::OfDirectories),
             Self::NoLogSync => Some(SimUnmade::OfFiles("wal-")),
             Self::NoSnapshotSync => Some(SimUnmade::OfFiles("snapshot-")),
             _ => None,
         }
-    }
-}
-
-impl FromStr for Mistake {
-    type Err = String;
-
-    fn from_str(name: &str) -> Result<Self, Self::Err> {
-        let found = Self::ALL.iter().copied().find(|mistake| format!("{mistake:?}") == name);
-        found.ok_or_else(|| format!("no such mistake; there are {:?}", Self::ALL))
     }
 }

@@ -1,122 +1,207 @@
-//! What one seed's world is like: how large, how bad, how slow.
+//! The parameters of one run. Each seed draws its own, so that seeds stress different code.
 
 use std::time::Duration;
 
 use oarlock_kvserver::Limits;
+use oarlock_raft::Options;
+use oarlock_sync::random::SplitMix64;
 
-use crate::random::Random;
+use crate::engine::network::NetworkConfig;
+use crate::engine::random::{Draw, millis};
 
-/// The constants of one run.
-#[derive(Clone, Debug)]
-pub(crate) struct Character {
-    /// How many peers.
-    pub(crate) size: u64,
-    /// How many clerks, and how many requests each has under way at most.
-    pub(crate) clerks: usize,
-    pub(crate) window: usize,
-    /// The longest pause of a clerk between requests.
-    pub(crate) think: Duration,
-    /// Out of a thousand messages, so many are lost, doubled, or slow.
-    pub(crate) lost: u64,
-    pub(crate) doubled: u64,
-    pub(crate) slow: u64,
-    /// The longest delay of a slow message, and of any other.
-    pub(crate) slow_max: Duration,
-    pub(crate) delay_max: Duration,
-    /// When a call that is not answered is over for its caller.
-    pub(crate) call_timeout: Duration,
-    /// The longest a write to the disk takes that does not stall.
-    pub(crate) write_max: Duration,
-    /// Out of a thousand writes, so many stall, for this long at most.
-    pub(crate) stalls: u64,
-    pub(crate) stall_max: Duration,
-    /// The longest pause between two faults.
-    pub(crate) fault_gap: Duration,
-    /// How long commands wait for each other at a leader.
-    pub(crate) linger: Duration,
-    /// Whether a new leader appends an entry of its own. Where it does not, reads may wait for the
-    /// next write for ever, so no clerk reads.
-    pub(crate) no_op_on_election: bool,
-    /// The most bytes of entries in a message to a peer that may not be there; an entry has 60 to 100.
-    pub(crate) probe_bytes_max: usize,
-    /// What can go wrong: parts of each kind, in the order of [`crate::faults`].
-    pub(crate) faults: [u64; 13],
-    pub(crate) segment_bytes: u64,
-    pub(crate) snapshot_log_bytes: u64,
-    pub(crate) limits: Limits,
-    /// How many disks may die for good: fewer than half.
-    pub(crate) dead_disks_max: usize,
-    /// The longest pause between two changes of the members, if they ever change.
-    pub(crate) changes_gap: Option<Duration>,
-    /// Whether who asks for one waits at that node until it is done, instead of asking again.
-    pub(crate) changes_wait: bool,
-    /// How many voters are most often asked for. Changes are the most dangerous where an even number
-    /// votes: half of them are no majority, and one voter less makes it one.
-    pub(crate) voters_aimed: usize,
-    /// Out of a thousand leaders, so many are asked for a change as soon as they lead.
-    pub(crate) eager: u64,
-    /// Out of a thousand configurations that a leader appends, so many are followed by a fault.
-    pub(crate) strikes: u64,
-    /// Out of a thousand times a clerk thinks of something, so many it thinks of a read at once.
-    pub(crate) mostly_reads: u64,
-    /// Whether there are keys that expire, and scripts.
-    pub(crate) has_locks: bool,
+/// Separates the random numbers of the parameters from those of the run itself.
+const SEED_SALT: u64 = 0x00c0_ffee;
+
+/// A fault that can hit a random node.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum FaultKind {
+    Kill,
+    PowerCut,
+    /// The machine crashes during one of its next disk operations.
+    CrashInDiskOperation,
+    Isolate,
+    CutOneWay,
+    /// The nodes are split into two sides.
+    Partition,
+    /// Some pairs of nodes are disconnected, although other nodes reach both.
+    PartialPartition,
+    Pause,
+    DiskError,
+    DiskFull,
+    /// Not a failure, but it comes as unexpectedly.
+    LeadershipTransfer,
+    LoseDirectory,
+    RollBackDirectory,
 }
 
-impl Character {
-    pub(crate) fn of(seed: u64) -> Self {
-        let mut random = Random::new(seed ^ 0x00c0_ffee);
-        let random = &mut random;
-        let tiny_sessions = random.chance(150);
-        let ms = Duration::from_millis;
-        let changes_gap =
-            random.pick(&[None, None, None, Some(300), Some(1000), Some(3000)]).map(ms);
-        let size = random.pick(&[1, 2, 3, 3, 3, 4, 5, 5]);
-        let disks_die = random.chance(100) && changes_gap.is_none();
-        let mut character = Self {
-            size,
-            clerks: random.pick(&[1, 2, 4, 6]),
-            window: random.pick(&[1, 1, 4]),
-            think: ms(random.pick(&[20, 100, 400])),
-            lost: random.pick(&[0, 10, 50, 100]),
-            doubled: random.pick(&[0, 30, 100]),
-            slow: random.pick(&[0, 20, 80, 200]),
-            slow_max: ms(random.pick(&[200, 700, 3000])),
-            delay_max: ms(random.pick(&[1, 5, 30])),
-            call_timeout: ms(random.pick(&[400, 1000, 5000, 5000])),
-            write_max: ms(random.pick(&[1, 5, 25])),
-            stalls: random.pick(&[0, 5, 20]),
-            stall_max: ms(random.pick(&[300, 900, 3000])),
-            fault_gap: ms(random.pick(&[300, 1000, 3000])),
-            linger: ms(random.pick(&[0, 0, 0, 1])),
-            no_op_on_election: random.chance(700) || changes_gap.is_some(),
-            probe_bytes_max: random.pick(&[64, 512]),
-            faults: std::array::from_fn(|_| random.pick(&[0, 1, 1, 3])),
-            segment_bytes: random.pick(&[8 << 10, 16 << 10, 64 << 10]),
-            snapshot_log_bytes: random.pick(&[300, 1000, 4000, 20_000]),
-            limits: if tiny_sessions {
-                Limits { sessions: 3, answers_per_session: 8, ..Limits::default() }
-            } else {
-                Limits::default()
-            },
-            dead_disks_max: if disks_die { (size as usize - 1) / 2 } else { 0 },
-            changes_gap,
-            changes_wait: random.chance(500),
-            voters_aimed: random.pick(&[3, 4, 4]),
-            eager: random.pick(&[0, 400, 900]),
-            strikes: random.pick(&[0, 300, 800]),
-            mostly_reads: 0,
-            has_locks: false,
-        };
-        if character.no_op_on_election {
-            character.mostly_reads = random.pick(&[0, 0, 0, 900]);
+impl FaultKind {
+    const ALL: [Self; 13] = [
+        Self::Kill,
+        Self::PowerCut,
+        Self::CrashInDiskOperation,
+        Self::Isolate,
+        Self::CutOneWay,
+        Self::Partition,
+        Self::PartialPartition,
+        Self::Pause,
+        Self::DiskError,
+        Self::DiskFull,
+        Self::LeadershipTransfer,
+        Self::LoseDirectory,
+        Self::RollBackDirectory,
+    ];
+}
+
+/// The parameters of one run.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SimulationConfig {
+    /// How many nodes bootstrap the cluster.
+    pub(super) size: u64,
+    /// The options of every peer, except for its seed.
+    pub(super) raft: Options,
+    /// How long a peer waits for the reply to a request.
+    pub(super) call_timeout: Duration,
+    /// A peer takes a snapshot when its log is longer than this.
+    pub(super) snapshot_log_bytes: u64,
+    pub(super) session_limits: Limits,
+    pub(super) network: NetworkConfig,
+    pub(super) disk: DiskConfig,
+    pub(super) faults: FaultConfig,
+    pub(super) workload: WorkloadConfig,
+    pub(super) membership: MembershipConfig,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct DiskConfig {
+    /// The longest duration of a write that does not stall.
+    pub(super) write_max: Duration,
+    pub(super) stall_permille: u64,
+    pub(super) stall_max: Duration,
+    pub(super) segment_bytes: u64,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct FaultConfig {
+    /// The longest time between two faults.
+    pub(super) interval_max: Duration,
+    /// Each fault is drawn from this list, in which a kind may occur several times or never.
+    pub(super) kinds: Vec<FaultKind>,
+    /// How many disks may fail for good: fewer than half.
+    pub(super) dead_disks_max: usize,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct WorkloadConfig {
+    pub(super) clerks: usize,
+    /// How many operations a clerk has open at most.
+    pub(super) open_max: usize,
+    /// The longest pause of a clerk between two operations.
+    pub(super) think_time_max: Duration,
+    /// The share of operations that are reads, on top of the reads of the usual mix.
+    pub(super) extra_reads_permille: u64,
+    /// Whether a client takes locks that expire, some of them by scripts.
+    pub(super) has_locks: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct MembershipConfig {
+    /// The longest time between two membership changes; `None` if the members never change.
+    pub(super) interval_max: Option<Duration>,
+    /// Whether the administrator waits at a node until the change is done, or else polls.
+    pub(super) administrator_waits: bool,
+    /// The number of voters that most changes aim for. An even number is the most dangerous: half
+    /// of the voters are no majority, but become one when a single voter leaves.
+    pub(super) preferred_voters: usize,
+    /// The share of new leaders that are asked for a change at once.
+    pub(super) early_change_permille: u64,
+    /// The share of new configurations after which a fault hits the leader at once.
+    pub(super) fault_after_change_permille: u64,
+}
+
+impl SimulationConfig {
+    /// The parameters of `seed`. Changing the order of the draws changes every seed's run.
+    pub(super) fn random(seed: u64) -> Self {
+        let random = &mut SplitMix64::new(seed ^ SEED_SALT);
+        let mut config = Self { raft: small_raft_options(), ..Self::default() };
+        let raft = &mut config.raft;
+        let network = &mut config.network;
+        let disk = &mut config.disk;
+        let faults = &mut config.faults;
+        let workload = &mut config.workload;
+        let membership = &mut config.membership;
+
+        let evicts_sessions = random.permille(150);
+        if evicts_sessions {
+            config.session_limits =
+                Limits { sessions: 3, answers_per_session: 8, ..Limits::default() };
         }
-        character.has_locks = !tiny_sessions && random.chance(700);
-        character
+        let change_intervals = [None, None, None, Some(300), Some(1000), Some(3000)];
+        membership.interval_max = random.pick(&change_intervals).map(millis);
+        let members_change = membership.interval_max.is_some();
+        config.size = random.pick(&[1, 2, 3, 3, 3, 4, 5, 5]);
+        if random.permille(100) && !members_change {
+            faults.dead_disks_max = (config.size as usize - 1) / 2;
+        }
+
+        workload.clerks = random.pick(&[1, 2, 4, 6]);
+        workload.open_max = random.pick(&[1, 1, 4]);
+        workload.think_time_max = millis(random.pick(&[20, 100, 400]));
+
+        network.lost_permille = random.pick(&[0, 10, 50, 100]);
+        network.duplicated_permille = random.pick(&[0, 30, 100]);
+        network.slow_permille = random.pick(&[0, 20, 80, 200]);
+        network.slow_delay_max = millis(random.pick(&[200, 700, 3000]));
+        network.delay_max = millis(random.pick(&[1, 5, 30]));
+        config.call_timeout = millis(random.pick(&[400, 1000, 5000, 5000]));
+
+        disk.write_max = millis(random.pick(&[1, 5, 25]));
+        disk.stall_permille = random.pick(&[0, 5, 20]);
+        disk.stall_max = millis(random.pick(&[300, 900, 3000]));
+        faults.interval_max = millis(random.pick(&[300, 1000, 3000]));
+
+        raft.linger = millis(random.pick(&[0, 0, 0, 1]));
+        raft.no_op_on_election = random.permille(700) || members_change;
+        // An entry has 60 to 100 bytes.
+        raft.probe_bytes_max = random.pick(&[64, 512]);
+
+        for kind in FaultKind::ALL {
+            let weight = random.pick(&[0, 1, 1, 3]);
+            faults.kinds.extend(std::iter::repeat_n(kind, weight));
+        }
+        disk.segment_bytes = random.pick(&[8 << 10, 16 << 10, 64 << 10]);
+        config.snapshot_log_bytes = random.pick(&[300, 1000, 4000, 20_000]);
+
+        membership.administrator_waits = random.permille(500);
+        membership.preferred_voters = random.pick(&[3, 4, 4]);
+        membership.early_change_permille = random.pick(&[0, 400, 900]);
+        membership.fault_after_change_permille = random.pick(&[0, 300, 800]);
+
+        if raft.no_op_on_election {
+            workload.extra_reads_permille = random.pick(&[0, 0, 0, 900]);
+        }
+        workload.has_locks = !evicts_sessions && random.permille(700);
+        config
     }
 
     /// Whether sessions may be evicted, so that requests are refused.
-    pub(crate) fn evicts(&self) -> bool {
-        self.limits != Limits::default()
+    pub(super) fn evicts_sessions(&self) -> bool {
+        self.session_limits != Limits::default()
+    }
+
+    /// Whether clerks read. If a new leader appends no entry of its own, a read may wait for the
+    /// next write for ever.
+    pub(super) fn allows_reads(&self) -> bool {
+        self.raft.no_op_on_election
+    }
+}
+
+/// Options with small limits, so that a short run reaches them often.
+pub(super) fn small_raft_options() -> Options {
+    Options {
+        append_entries_max: 8,
+        in_flight_max: 4,
+        snapshot_chunk_bytes: 256,
+        probe_bytes_max: 64,
+        ..Options::default()
     }
 }

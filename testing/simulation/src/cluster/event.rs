@@ -1,148 +1,109 @@
-//! Events and their order in virtual time.
+//! The events of the cluster simulation: messages that arrive, work that completes, and timers.
 
-use std::collections::BinaryHeap;
 use std::rc::Rc;
 use std::time::Instant;
 
 use oarlock_kvserver::{ClockReport, KvReply, Request as KvRequest};
 use oarlock_raft::simulation::{Reply, Request};
-use oarlock_raft::{Change, EntryId, PeerId};
+use oarlock_raft::{Change, ChangeError, ChangeState, EntryId, PeerId};
 
-use crate::actors::administrator::Answer;
+/// One process of a node, from a start to the next stop. Events of a dead process are dropped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ProcessId {
+    pub(crate) node: PeerId,
+    pub(crate) incarnation: u64,
+}
 
-/// The node that asked a leader for a read index.
+/// A remote call from one peer to another.
+#[derive(Clone, Debug)]
+pub(crate) struct RaftCall {
+    pub(crate) caller: ProcessId,
+    pub(crate) callee: PeerId,
+    /// Identifies the call within the calling process.
+    pub(crate) number: u64,
+    /// When the call times out.
+    pub(crate) deadline: Instant,
+    pub(crate) request: Rc<Request>,
+}
+
+/// One attempt of a clerk to have an operation executed.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct PassedOn {
-    pub(crate) via: PeerId,
-    /// The life in which it asked; another knows nothing of it.
-    pub(crate) life: u64,
+pub(crate) struct Attempt {
+    /// The operation's number, which is unique in the run.
+    pub(crate) operation: u64,
+    /// Rises with each retry of the operation.
+    pub(crate) number: u32,
 }
 
-/// A read of a node that asked a leader for the read index.
-#[derive(Debug)]
-pub(crate) struct Left {
-    pub(crate) by: PassedOn,
-    pub(crate) op: u64,
-    pub(crate) attempt: u32,
+/// A node's reply to a clerk.
+#[derive(Clone, Debug)]
+pub(crate) struct ClerkReply {
+    pub(crate) node: PeerId,
+    pub(crate) attempt: Attempt,
+    pub(crate) reply: KvReply,
+}
+
+/// A read that `reader` serves from its own state, once a leader has given it the read index.
+#[derive(Clone, Debug)]
+pub(crate) struct FollowerRead {
+    pub(crate) reader: ProcessId,
+    pub(crate) attempt: Attempt,
     pub(crate) request: KvRequest,
-    /// Up to where that node must have applied the log; not known yet to a new leader.
-    pub(crate) read_index: Option<EntryId>,
 }
 
-/// Something that happens to the world.
+/// A node's answer to a request for a membership change.
+pub(crate) type ChangeAnswer = Result<ChangeState, ChangeError>;
+
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
-    /// A request arrives at `to`; its caller waits until `until`.
-    Request { from: PeerId, to: PeerId, life: u64, call: u64, until: Instant, request: Rc<Request> },
-    /// The outcome of a call arrives at its caller `to`.
-    Outcome {
-        from: PeerId,
-        to: PeerId,
-        life: u64,
-        call: u64,
-        request: Rc<Request>,
-        reply: Option<Reply>,
-    },
-    /// The disk is done.
-    Written { node: PeerId, life: u64 },
-    /// The snapshot thread is done.
-    StateWritten { node: PeerId, life: u64 },
-    /// A thread of a peer wakes by itself.
-    Timer { node: PeerId, life: u64 },
-    /// A clerk thinks of something to ask.
-    ClerkActs { clerk: usize },
+    /// A peer's request arrives at the callee.
+    RaftRequest(RaftCall),
+    /// The caller gets the reply, or learns that none will come.
+    RaftCallEnded { call: RaftCall, reply: Option<Reply> },
+    /// The disk completes the write of the log writer.
+    LogWritten(ProcessId),
+    /// The snapshot thread completes its snapshot.
+    SnapshotWritten(ProcessId),
+    /// The deadline of one of the peer's threads has come.
+    Timer(ProcessId),
+
+    /// A clerk's think time is over.
+    ClerkWakes { clerk: usize },
     /// A clerk's request arrives at a node.
-    Asked { node: PeerId, op: u64, attempt: u32, request: Rc<KvRequest>, by: Option<PassedOn> },
-    /// A clerk's request arrives at `via`, which passes it on to a node.
-    AskedToPassOn { via: PeerId, node: PeerId, op: u64, attempt: u32, request: Rc<KvRequest> },
-    /// A leader's read index arrives at the node that asked for it.
-    ReadIndexGiven { left: Rc<Left>, read_index: EntryId },
+    ClerkRequest { node: PeerId, attempt: Attempt, request: Rc<KvRequest> },
+    /// A clerk's read arrives at `node`, which will ask `leader` for the read index.
+    FollowerReadRequest { node: PeerId, leader: PeerId, attempt: Attempt, request: Rc<KvRequest> },
+    /// The request for a read index arrives at the supposed leader.
+    ReadIndexRequest { leader: PeerId, read: Rc<FollowerRead> },
+    /// The read index arrives at the reader.
+    ReadIndexReply { read: Rc<FollowerRead>, read_index: EntryId },
     /// A node's reply arrives at a clerk.
-    Answered { node: PeerId, op: u64, attempt: u32, reply: KvReply },
-    /// A clerk has waited long enough.
-    Impatient { op: u64, attempt: u32 },
-    /// The administrator thinks of a change of the members.
-    AdministratorActs,
-    /// It asks for the change again.
-    AskForChange { attempt: u64 },
-    /// Its question arrives at a node.
-    ChangeAsked { node: PeerId, number: u64, change: Rc<Change> },
-    /// A node's answer arrives.
-    ChangeAnswered { number: u64, answer: Answer },
-    /// The nodes look at their clocks.
-    KeepTime,
-    /// A report of the time arrives.
-    TimeTold { from: PeerId, to: PeerId, report: ClockReport },
-    /// Something goes wrong.
+    ClerkReply(ClerkReply),
+    /// A clerk stops waiting for the reply to an attempt.
+    ClerkTimeout(Attempt),
+
+    /// The administrator considers a new membership change.
+    AdministratorWakes,
+    /// The administrator repeats its request, unless it has made a later attempt meanwhile.
+    AdministratorTimeout { attempt: u64 },
+    /// A request for a membership change arrives at a node.
+    ChangeRequest { node: PeerId, change_id: u64, change: Rc<Change> },
+    /// A node's answer arrives at the administrator.
+    ChangeReply { change_id: u64, answer: ChangeAnswer },
+
+    /// Every node reads its clocks.
+    ClockTick,
+    /// One node's report of the time arrives at another.
+    ClockReport { from: PeerId, to: PeerId, report: ClockReport },
+
+    /// A random fault hits a random node.
     Fault,
-    /// Something goes wrong with a leader that has just changed the members.
-    Strike { victim: PeerId },
-    /// A node starts, if it is down.
-    Start { node: PeerId },
-    /// A disk that was full no longer is.
-    Room { node: PeerId },
+    /// A fault hits a leader that has just appended a configuration.
+    FaultAfterChange { leader: PeerId },
+    /// A node starts, unless it is running.
+    Start(PeerId),
+    /// A full disk has room again.
+    DiskHasRoom(PeerId),
     /// Every cut link works again.
     Reconnect,
-}
-
-struct Scheduled {
-    at: Instant,
-    number: u64,
-    event: Event,
-}
-
-impl PartialEq for Scheduled {
-    fn eq(&self, other: &Self) -> bool {
-        self.number == other.number
-    }
-}
-
-impl Eq for Scheduled {}
-
-impl PartialOrd for Scheduled {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Scheduled {
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        // The heap gives the greatest: the earliest, and among those the first scheduled.
-        (other.at, other.number).cmp(&(self.at, self.number))
-    }
-}
-
-/// What is still to happen.
-#[derive(Default)]
-pub(crate) struct Schedule {
-    heap: BinaryHeap<Scheduled>,
-    next: u64,
-}
-
-impl Schedule {
-    pub(crate) fn at(&mut self, at: Instant, event: Event) {
-        self.next += 1;
-        self.heap.push(Scheduled { at, number: self.next, event });
-    }
-
-    /// What `peer` has answered, and is on its way, is lost.
-    pub(crate) fn lose_answers_of(&mut self, peer: PeerId) {
-        let mut all = std::mem::take(&mut self.heap).into_vec();
-        for scheduled in &mut all {
-            if let Event::Outcome { from, reply, .. } = &mut scheduled.event
-                && *from == peer
-            {
-                *reply = None;
-            }
-        }
-        self.heap = all.into();
-    }
-
-    /// The next event, if it is not after `end`.
-    pub(crate) fn pop(&mut self, end: Instant) -> Option<(Instant, Event)> {
-        if self.heap.peek()?.at > end {
-            return None;
-        }
-        self.heap.pop().map(|next| (next.at, next.event))
-    }
 }

@@ -1,267 +1,253 @@
-//! After the faults: progress, within bounded time, and everything in its place. Invariants 29 to 34,
-//! 40 and 41.
+//! The course of a random run: thirty seconds of faults, then healing, after which the cluster must
+//! make progress within bounded time (invariants 29, 31, 32, 41 and 45).
 
+use std::ops::Range;
 use std::time::Duration;
 
-use oarlock_kvserver::{Answer, Op};
-use oarlock_linearizability::{Verdict, check};
-use oarlock_raft::{Index, PeerId, Term};
+use oarlock_kvserver::Op;
+use oarlock_raft::simulation::Peer;
+use oarlock_raft::{PeerId, Term};
 
-use crate::actors::clerk::keys;
-use crate::actors::expiry::TTL_MAX;
-use crate::checks::invariant::Invariant;
-use crate::node::Node;
-use crate::world::World;
+use super::event::Event;
+use super::state::clerks::all_keys;
+use super::state::node::Node;
+use super::trackers::locks::TTL_MAX;
+use super::world::Cluster;
+use crate::engine::Simulation;
+use crate::engine::counters::Counter;
+use crate::engine::invariant::Invariant;
+use crate::engine::random::{millis, secs};
 
-/// How long faults go on.
-pub(crate) const FAULTS_LAST: Duration = Duration::from_secs(30);
-/// How long a healed cluster may be without a leader that everybody knows.
-const LEADER_WITHIN: Duration = Duration::from_secs(5);
-/// How long the change of members may take that is under way then.
-const CHANGED_WITHIN: Duration = Duration::from_secs(6);
-/// How long it may take until every request is answered and everything is applied everywhere.
-const SETTLED_WITHIN: Duration = Duration::from_secs(6);
+const NODE_START: Range<Duration> = Duration::ZERO..millis(20);
+const CLERK_START: Range<Duration> = Duration::ZERO..millis(200);
+const FAULTS_LAST: Duration = secs(30);
+
+/// After healing, all members must know the same leader within this time.
+const LEADER_WITHIN: Duration = secs(5);
+/// Then the pending membership change must end within this time.
+const CHANGED_WITHIN: Duration = secs(6);
+/// Then every request must be answered, and every entry applied everywhere, within this time.
+const SETTLED_WITHIN: Duration = secs(6);
 /// How late a key may expire.
-const EXPIRED_WITHIN: Duration = Duration::from_secs(1);
-/// How long the last messages of the time before are on their way, at most.
-const OLD_MESSAGES: Duration = Duration::from_millis(3_500);
-/// How long the clerks ask as fast as they can.
-const BURST_LASTS: Duration = Duration::from_millis(400);
-/// How long nothing is asked, and nothing may change.
-const QUIET_LASTS: Duration = Duration::from_millis(1_500);
-/// How often it is looked whether something has come about.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// How long a history may be thought about.
-const THINK_MAX: Duration = Duration::from_secs(2);
+const EXPIRED_WITHIN: Duration = secs(1);
+/// How often the run looks whether such a condition has become true.
+const POLL_INTERVAL: Duration = millis(20);
 
-impl World {
-    /// Thirty seconds of faults, and then none.
-    pub(crate) fn run(&mut self) {
-        self.run_until(self.start + FAULTS_LAST);
-        self.end_faults();
-        self.note("HEAL", &[], format_args!("faults end"));
-        self.counts.leader_after =
-            self.wait(Invariant::LeaderAfterHealing, LEADER_WITHIN, |world| {
-                world.agreed_leader().is_some()
-            });
-        self.wait(Invariant::ChangesAreDone, CHANGED_WITHIN, |world| {
-            world.administrator.is_content()
-        });
-        for clerk in &mut self.clerks {
-            clerk.rests = true;
-        }
-        self.counts.settled_after = self.settle();
-        self.wait(Invariant::KeysExpire, TTL_MAX + EXPIRED_WITHIN, |world| {
-            world.locks.are_all_free()
-        });
-        self.run_until(self.now + OLD_MESSAGES);
-        self.settle();
-        let leader = self.agreed_leader();
-        self.burst();
-        self.ask_every_key();
-        self.settle();
-        self.run_until(self.now + QUIET_LASTS);
-        let still = self.agreed_leader();
-        self.checks.require(
-            Invariant::LeaderAfterHealing,
-            leader.is_some() && leader == still,
-            || format!("without any fault the leader changes from {leader:?} to {still:?}"),
-        );
-        self.check_ends();
-        self.check_members();
-        self.check_lost();
-        self.check_history();
-        self.count();
+/// After this time, no message from before the healing is in flight.
+const OLD_MESSAGES_LAST: Duration = millis(3_500);
+/// How long the clerks issue operations as fast as they can, and their think time meanwhile.
+const BURST_LASTS: Duration = millis(400);
+const BURST_THINK_TIME: Duration = millis(2);
+/// A burst may send a quarter more entries than necessary, and this many on top.
+const BURST_SPARE_ENTRIES: u64 = 40;
+/// How long the cluster is idle at the end. The leader must not change meanwhile.
+const IDLE_LASTS: Duration = millis(1_500);
+
+impl Cluster {
+    pub(super) fn run_phases(&mut self) {
+        self.schedule_first_events();
+        self.run_for(FAULTS_LAST);
+
+        self.heal();
+        self.engine.record("HEAL", &[], format_args!("faults end"));
+        self.demand_recovery();
+        self.demand_steady_state();
+
+        self.check_final_state();
+        self.count_totals();
     }
 
-    /// Runs until `done`, which must come within `limit`; returns how long it took.
-    fn wait(
+    fn schedule_first_events(&mut self) {
+        for id in self.nodes.ids() {
+            self.engine.schedule_within(NODE_START, Event::Start(id));
+        }
+        for clerk in 0..self.clerks.all.len() {
+            self.engine.schedule_within(CLERK_START, Event::ClerkWakes { clerk });
+        }
+        self.engine.schedule(Duration::ZERO, Event::Fault);
+        self.engine.schedule(Duration::ZERO, Event::AdministratorWakes);
+        if self.config.workload.has_locks {
+            self.engine.schedule(Duration::ZERO, Event::ClockTick);
+        }
+    }
+
+    /// The cluster must elect a leader and finish all work that the faults have interrupted.
+    fn demand_recovery(&mut self) {
+        let took = self.wait_for(Invariant::LeaderAfterHealing, LEADER_WITHIN, |cluster| {
+            cluster.agreed_leader().is_some()
+        });
+        self.engine.counters.add(Counter::LeaderAfterHealingMillis, took.as_millis() as u64);
+
+        self.wait_for(Invariant::ChangesAreDone, CHANGED_WITHIN, |cluster| {
+            cluster.administrator.pending.is_none()
+        });
+
+        self.clerks.are_resting = true;
+        let began = self.engine.now;
+        self.settle();
+        let took = self.engine.now - began;
+        self.engine.counters.add(Counter::SettledAfterHealingMillis, took.as_millis() as u64);
+
+        self.wait_for(Invariant::KeysExpire, TTL_MAX + EXPIRED_WITHIN, |cluster| {
+            cluster.locks.are_all_free()
+        });
+    }
+
+    /// Once the old messages are gone, one leader must stay, both under load and when idle.
+    fn demand_steady_state(&mut self) {
+        self.run_for(OLD_MESSAGES_LAST);
+        self.settle();
+        let first = self.agreed_leader();
+
+        self.run_burst();
+        self.touch_every_key();
+        self.settle();
+        self.run_for(IDLE_LASTS);
+
+        let last = self.agreed_leader();
+        self.engine.require(
+            Invariant::LeaderAfterHealing,
+            first.is_some() && first == last,
+            || format!("without any fault, the term and leader change from {first:?} to {last:?}"),
+        );
+    }
+
+    /// Runs until `is_done`, and returns how long that took. Breaks `invariant` after `limit`.
+    fn wait_for(
         &mut self,
         invariant: Invariant,
         limit: Duration,
-        done: impl Fn(&Self) -> bool,
+        is_done: impl Fn(&Self) -> bool,
     ) -> Duration {
-        let began = self.now;
-        while !done(self) {
-            let waited = self.now - began;
-            let state = |world: &Self| world.describe();
-            let text = (waited >= limit).then(|| state(self));
-            self.checks.require(invariant, text.is_none(), || {
-                format!("not within {limit:?}: {}", text.clone().unwrap_or_default())
-            });
-            self.run_until(self.now + LOOK_EVERY);
+        let began = self.engine.now;
+        while !is_done(self) {
+            let is_in_time = self.engine.now < began + limit;
+            let state = if is_in_time { String::new() } else { self.describe() };
+            self.engine.require(invariant, is_in_time, || format!("not within {limit:?}: {state}"));
+            self.run_for(POLL_INTERVAL);
         }
-        self.checks.require(invariant, true, String::new);
-        self.now - began
+        self.engine.checks.passed(invariant);
+        self.engine.now - began
     }
 
-    fn settle(&mut self) -> Duration {
-        let began = self.now;
-        let is_settled = |world: &Self| {
-            world.asking.is_empty()
-                && world.is_caught_up()
-                && world.members().all(|node| !node.is_taking_snapshot())
-                && world.book.configurations.is_settled()
-        };
+    /// Runs until no operation is open and every live member has applied every committed entry.
+    fn settle(&mut self) {
+        // A leader commits the entries of earlier terms only with one of its own (section 5.4.2).
+        // If it appends no such entry itself, clerks must write: again for each new leader, which
+        // a message from before the healing can still bring about.
+        let needs_writes = !self.config.raft.no_op_on_election;
         loop {
-            if !self.character.no_op_on_election {
-                // What earlier leaders left is committed with the first entry of this one (section
-                // 5.4.2).
-                self.ask_every_key();
+            if needs_writes {
+                self.touch_every_key();
             }
-            let term = self.latest_term();
-            self.wait(Invariant::ProgressAfterHealing, SETTLED_WITHIN, |world| {
-                let next_leader = !world.character.no_op_on_election && world.latest_term() > term;
-                is_settled(world) || next_leader
+            let term = self.highest_term();
+            self.wait_for(Invariant::ProgressAfterHealing, SETTLED_WITHIN, |cluster| {
+                cluster.is_settled() || (needs_writes && cluster.highest_term() > term)
             });
-            if is_settled(self) {
-                return self.now - began;
-            }
-            // A message of the time before has made another lead, which needs an entry too.
-        }
-    }
-
-    fn latest_term(&self) -> Term {
-        let running = self.nodes.values().filter_map(|node| node.running.as_ref());
-        running.map(|running| running.peer.current_term()).max().unwrap_or(0)
-    }
-
-    /// The members that work.
-    pub(crate) fn members(&self) -> impl Iterator<Item = &Node> {
-        let members = self.book.configurations.committed().members();
-        members.into_iter().map(|id| &self.nodes[&id]).filter(|node| !node.is_dead)
-    }
-
-    /// The term and the leader that all members know.
-    fn agreed_leader(&self) -> Option<(Term, PeerId)> {
-        let mut known = None;
-        for node in self.members() {
-            let peer = &node.running.as_ref()?.peer;
-            let here = (peer.current_term(), peer.leader()?);
-            if *known.get_or_insert(here) != here {
-                return None;
+            if self.is_settled() {
+                return;
             }
         }
-        known
     }
 
-    fn is_caught_up(&self) -> bool {
-        let through = self.book.committed_through();
-        let caught_up = |applied: Index| applied == through;
-        self.members()
-            .all(|node| node.running.as_ref().is_some_and(|r| caught_up(r.peer.applied())))
-    }
-
-    fn describe(&self) -> String {
-        let of_node = |node: &Node| match &node.running {
-            Some(running) => format!(
-                "S{} T{} {:?} of {:?} applied={} last={} in {}",
-                node.id,
-                running.peer.current_term(),
-                running.peer.role(),
-                running.peer.leader().map(|leader| leader.0),
-                running.peer.applied(),
-                running.peer.last(),
-                running.configuration
-            ),
-            None => format!("S{} down, dead={}", node.id, node.is_dead),
+    fn is_settled(&self) -> bool {
+        let is_idle = |peer: &Peer<_>| {
+            peer.applied() == self.logs.commit_index() && !peer.is_taking_snapshot()
         };
-        let nodes: Vec<String> = self.nodes.values().map(of_node).collect();
-        let (open, commit) = (self.asking.len(), self.book.committed_through());
-        let members = self.book.configurations.committed();
-        format!("{open} requests open, commit={commit}, members={members}; {}", nodes.join("; "))
+        self.clerks.open.is_empty()
+            && !self.committed_configuration().is_joint()
+            && self.live_members().all(|node| node.peer().is_some_and(is_idle))
     }
 
-    /// Many requests at once: each entry must travel about once.
-    fn burst(&mut self) {
-        let (sent, committed) = (self.counts.entries_sent, self.book.committed_through());
-        for clerk in &mut self.clerks {
-            clerk.rests = false;
-            clerk.think = Duration::from_millis(2);
-        }
-        self.run_until(self.now + BURST_LASTS);
-        for clerk in &mut self.clerks {
-            clerk.rests = true;
-        }
+    fn highest_term(&self) -> Term {
+        self.nodes.peers().map(Peer::current_term).max().unwrap_or(0)
+    }
+
+    /// The term and the leader, if all live members run and agree on them.
+    fn agreed_leader(&self) -> Option<(Term, PeerId)> {
+        let mut views = self.live_members().map(|node| {
+            let peer = node.peer()?;
+            Some((peer.current_term(), peer.leader()?))
+        });
+        let first = views.next()??;
+        views.all(|view| view == Some(first)).then_some(first)
+    }
+
+    /// Issues many operations at once, and checks that each entry is sent about once.
+    fn run_burst(&mut self) {
+        let sent_before = self.engine.counters.get(Counter::EntriesSent);
+        let committed_before = self.logs.commit_index();
+
+        self.clerks.are_resting = false;
+        self.clerks.think_time_max = BURST_THINK_TIME;
+        self.run_for(BURST_LASTS);
+        self.clerks.are_resting = true;
         self.settle();
-        let members = self.book.configurations.committed().members().len() as u64;
-        let alive = self.members().count() as u64;
-        let sent = self.counts.entries_sent - sent;
-        let needed = (self.book.committed_through() - committed) * (alive - 1);
-        if alive == members {
-            let few = sent <= needed + needed / 4 + 40;
-            self.checks.require(Invariant::EntriesSentOnce, few, || {
-                format!("{sent} entries were sent where {needed} were needed")
-            });
+
+        // A leader keeps probing a member whose disk is dead.
+        let members = self.committed_configuration().members().len();
+        if self.live_members().count() < members {
+            return;
         }
+        let sent = self.engine.counters.get(Counter::EntriesSent) - sent_before;
+        let needed = (self.logs.commit_index() - committed_before) * (members as u64 - 1);
+        let sent_max = needed + needed / 4 + BURST_SPARE_ENTRIES;
+        self.engine.require(Invariant::EntriesSentOnce, sent <= sent_max, || {
+            format!("{sent} entries were sent where {needed} were needed")
+        });
     }
 
-    /// Asks for every key once more, or writes to it where no clerk reads.
-    fn ask_every_key(&mut self) {
-        for key in keys() {
+    /// Has the first clerk read every key, or append to every key if clerks do not read.
+    fn touch_every_key(&mut self) {
+        for key in all_keys() {
             let key = key.into();
-            let op = if self.character.no_op_on_election {
+            let op = if self.config.allows_reads() {
                 Op::Get { key }
             } else {
                 Op::Append { key, value: b"end.".to_vec().into() }
             };
-            self.ask(0, op);
+            self.issue(0, op);
         }
     }
 
-    fn check_ends(&mut self) {
-        let limit = self.character.snapshot_log_bytes;
-        let mut first = None;
-        let members = self.book.configurations.committed().members();
-        for node in members.iter().map(|id| &self.nodes[id]).filter(|node| !node.is_dead) {
-            let peer = &node.running.as_ref().expect("it is caught up").peer;
-            let (id, bytes) = (node.id, peer.log_bytes());
-            self.checks.require(Invariant::LogIsCompacted, bytes <= limit, || {
-                format!("the log of S{id} has {bytes} bytes, more than {limit}")
-            });
-            let state = peer.machine().fingerprint();
-            let same = *first.get_or_insert(state) == state;
-            self.checks.require(Invariant::StatesEqual, same, || {
-                format!("S{id} has another state at {} than others", peer.applied())
-            });
-            for key in keys() {
-                let answers = peer.machine().read(&[Op::Get { key: key.clone().into() }]);
-                let found: &[u8] = match &answers[0] {
-                    Answer::Bytes(value) => value,
-                    _ => &[],
-                };
-                let right = found == self.oracle.value(&key);
-                self.checks.require(Invariant::AcknowledgedIsReadable, right, || {
-                    format!("S{id} has {} at {}", found.escape_ascii(), key.escape_ascii())
-                });
-            }
-        }
+    /// The state of all nodes on one line, for a failure's message.
+    pub(super) fn describe(&self) -> String {
+        let describe_node = |node: &Node| match node.peer() {
+            Some(peer) => format!(
+                "S{} T{} {:?} leader={:?} applied={} last={} in {}",
+                node.id,
+                peer.current_term(),
+                peer.role(),
+                peer.leader().map(|leader| leader.0),
+                peer.applied(),
+                peer.last(),
+                peer.configuration()
+            ),
+            None => format!("S{} down, dead={}", node.id, node.disk.is_dead),
+        };
+        let nodes: Vec<String> = self.nodes.iter().map(describe_node).collect();
+        format!(
+            "{} operations open, commit={}, members={}; {}",
+            self.clerks.open.len(),
+            self.logs.commit_index(),
+            self.committed_configuration(),
+            nodes.join("; ")
+        )
     }
 
-    fn check_history(&mut self) {
-        match check(&self.history, THINK_MAX) {
-            Verdict::Linearizable => {
-                self.checks.require(Invariant::HistoryLinearizable, true, String::new);
-            }
-            Verdict::Unknown(_) => self.counts.undecided += 1,
-            Verdict::Illegal(violations) => {
-                self.checks.require(Invariant::HistoryLinearizable, false, || {
-                    violations.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
-                });
-            }
-        }
-    }
+    /// Copies the trackers' totals into the counters, and ends the trace.
+    fn count_totals(&mut self) {
+        let counters = &mut self.engine.counters;
+        counters.add(Counter::Commits, self.logs.commit_index());
+        counters.add(Counter::Configurations, self.logs.configurations.committed_count());
+        counters.add(Counter::Duplicates, self.oracle.duplicate_count);
+        counters.add(Counter::LocksExpired, self.locks.expired_count);
+        counters.add(Counter::LocksReleased, self.locks.released_count);
 
-    fn count(&mut self) {
-        self.counts.seeds = 1;
-        self.counts.simulated = self.now - self.start;
-        self.counts.commits = self.book.committed_through();
-        self.counts.configurations = self.book.configurations.committed_count();
-        self.counts.duplicates = self.oracle.duplicates;
-        self.counts.expired = self.locks.expired;
-        self.counts.released = self.locks.released_by_script;
-        self.counts.checks = self.checks.clone();
-        let end = [self.counts.commits, self.counts.events, self.checks.total()];
-        self.note("END", &end, format_args!("{end:?}"));
+        let commits = self.logs.commit_index();
+        let events = counters.get(Counter::Events);
+        let checks = self.engine.checks.total();
+        let text = format_args!("{commits} commits, {events} events, {checks} checks");
+        self.engine.record("END", &[commits, events, checks], text);
     }
 }

@@ -1,152 +1,146 @@
-//! The simulated network: what a message meets on its way, and what it does when it arrives.
+//! Remote calls between peers, over the engine's network.
+//!
+//! Every call ends at its caller, with a reply or without one. A duplicated request can end a call
+//! twice; only the first end counts.
 
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use oarlock_raft::PeerId;
 use oarlock_raft::simulation::{Reply, Request};
 
-use crate::node::Asked;
-use crate::schedule::Event;
-use crate::world::World;
+use super::checks::messages::{BeforeReply, BeforeRequest};
+use super::event::{Event, RaftCall};
+use super::state::node::IncomingCall;
+use super::world::Cluster;
+use crate::engine::random::Draw;
 
-/// Every so many messages one goes through the codec.
-const THROUGH_CODEC: u64 = 8;
-/// The longest delay on a network without faults, in microseconds.
-const GOOD_DELAY_MAX_US: u64 = 2_000;
+/// One request in so many is encoded and decoded. Doing that to all would slow the simulation.
+const THROUGH_CODEC_EVERY: u64 = 8;
+/// The share of calls to a stopped node that are refused at once. The others time out.
+const REFUSED_PERMILLE: u64 = 500;
 
-impl World {
-    /// How many copies of a message arrive.
-    pub(crate) fn copies(&mut self) -> u64 {
-        if self.is_calm() {
-            return 1;
-        }
-        let (lost, doubled) = (self.character.lost, self.character.doubled);
-        if self.random.chance(lost) { 0 } else { 1 + u64::from(self.random.chance(doubled)) }
-    }
+impl Cluster {
+    pub(super) fn send_request(&mut self, from: PeerId, to: PeerId, number: u64, request: Request) {
+        self.check_request_sent(from, to, &request);
 
-    /// How long a message is on its way.
-    pub(crate) fn delay(&mut self) -> Duration {
-        if self.is_calm() {
-            return self.random.micros(50, GOOD_DELAY_MAX_US);
-        }
-        let slow = self.random.chance(self.character.slow);
-        let max = if slow { self.character.slow_max } else { self.character.delay_max };
-        self.random.micros(50, max.as_micros() as u64)
-    }
+        let is_encoded = number.is_multiple_of(THROUGH_CODEC_EVERY);
+        let call = RaftCall {
+            caller: self.nodes[from].process_id(),
+            callee: to,
+            number,
+            deadline: self.engine.now + self.config.call_timeout,
+            request: Rc::new(if is_encoded { request.through_codec() } else { request }),
+        };
 
-    /// When a message that leaves now arrives; without faults, never before an earlier one.
-    fn arrival(&mut self, from: PeerId, to: PeerId) -> Instant {
-        let at = self.now + self.delay();
-        if !self.healed {
-            return at;
-        }
-        let last = self.last_arrival.entry((from, to)).or_insert(at);
-        *last = at.max(*last);
-        *last
-    }
-
-    /// A peer calls another.
-    pub(crate) fn call(&mut self, from: PeerId, to: PeerId, call: u64, request: Request) {
-        self.see_call(from, to, &request);
-        let life = self.nodes[&from].life;
-        let until = self.now + self.character.call_timeout;
-        let request =
-            if call.is_multiple_of(THROUGH_CODEC) { request.through_codec() } else { request };
-        let request = Rc::new(request);
-        let copies = if self.cut.contains(&(from, to)) { 0 } else { self.copies() };
+        let copies = self.engine.draw_copies_on_link(from, to);
         if copies == 0 {
-            return self.nothing_comes(to, (from, life, call), until, request);
+            return self.time_out(call);
         }
         for _ in 0..copies {
-            let (at, request) = (self.arrival(from, to), Rc::clone(&request));
-            self.schedule.at(at, Event::Request { from, to, life, call, until, request });
+            let arrival = self.engine.draw_arrival(from, to);
+            self.engine.queue.push(arrival, Event::RaftRequest(call.clone()));
         }
     }
 
-    /// The caller hears nothing until it has waited long enough.
-    fn nothing_comes(
-        &mut self,
-        from: PeerId,
-        (to, life, call): (PeerId, u64, u64),
-        until: Instant,
-        request: Rc<Request>,
-    ) {
-        let until = until.max(self.now);
-        self.schedule.at(until, Event::Outcome { from, to, life, call, request, reply: None });
+    pub(super) fn on_raft_request(&mut self, call: RaftCall) {
+        let callee = call.callee;
+        let process = self.nodes[callee].running();
+        let before = BeforeRequest::of(&process.peer);
+
+        let reply_to = process.next_incoming;
+        process.next_incoming += 1;
+        process.peer.handle(reply_to, &call.request, self.engine.now);
+
+        let vote_reset_timer = self.check_request_handled(&call, &before);
+        let incoming = IncomingCall { call, vote_reset_timer };
+        self.nodes[callee].running().incoming.insert(reply_to, incoming);
+        self.after_step(callee);
     }
 
-    pub(crate) fn request_arrives(
-        &mut self,
-        caller: (PeerId, u64, u64),
-        to: PeerId,
-        until: Instant,
-        request: Rc<Request>,
-    ) {
-        let (from, life, call) = caller;
-        if self.nodes[&to].running.is_none() {
-            // Refused at once, or swallowed.
-            let refused = self.random.chance(500) && !self.cut.contains(&(to, from));
-            let until = if refused { self.now } else { until };
-            return self.nothing_comes(to, caller, until, request);
-        }
-        let now = self.now;
-        let before = self.before_request(to);
-        let running = self.running(to);
-        let reply_to = running.next_asked;
-        running.next_asked += 1;
-        let asked =
-            Asked { from, life, call, until, request: Rc::clone(&request), postponed: false };
-        running.asked.insert(reply_to, asked);
-        running.peer.handle(reply_to, &request, now);
-        self.see_request(from, to, reply_to, &request, &before);
-        self.after_step(to);
-    }
-
-    /// A peer answers.
-    pub(crate) fn answer(&mut self, node: PeerId, reply_to: u64, reply: Reply) {
-        let asked = self.running(node).asked.remove(&reply_to).expect("answered once");
-        self.see_answer(node, &asked, &reply);
-        let Asked { from, life, call, until, request, .. } = asked;
-        let copies = if self.cut.contains(&(node, from)) { 0 } else { self.copies() };
-        let caller = (from, life, call);
-        if copies == 0 {
-            return self.nothing_comes(node, caller, until, request);
-        }
-        let at = self.arrival(node, from);
-        if at > until {
-            self.nothing_comes(node, caller, until, request);
+    /// A request has arrived at a node that is down.
+    pub(super) fn fail_call_to_stopped_node(&mut self, call: RaftCall) {
+        let is_refused = self.engine.random.permille(REFUSED_PERMILLE)
+            && !self.engine.network.is_cut(call.callee, call.caller.node);
+        if is_refused {
+            self.fail_call(call, self.engine.now);
         } else {
-            let reply = Some(reply);
-            self.schedule
-                .at(at, Event::Outcome { from: node, to: from, life, call, request, reply });
+            self.time_out(call);
         }
     }
 
-    /// A peer will never answer; its caller learns that soon.
-    pub(crate) fn keep_silent(&mut self, node: PeerId, reply_to: u64) {
-        let asked = self.running(node).asked.remove(&reply_to).expect("not answered yet");
-        let Asked { from, life, call, until, request, .. } = asked;
-        let delay = self.delay();
-        let soon = until.min(self.now + delay);
-        self.nothing_comes(node, (from, life, call), soon, request);
+    pub(super) fn send_reply(&mut self, node: PeerId, reply_to: u64, reply: Reply) {
+        let incoming = self.take_incoming(node, reply_to);
+        self.check_reply_sent(&incoming, &reply);
+
+        let call = incoming.call;
+        if self.engine.draw_copies_on_link(node, call.caller.node) == 0 {
+            return self.time_out(call);
+        }
+        let arrival = self.engine.draw_arrival(node, call.caller.node);
+        if arrival > call.deadline {
+            return self.time_out(call);
+        }
+        self.engine.queue.push(arrival, Event::RaftCallEnded { call, reply: Some(reply) });
     }
 
-    pub(crate) fn outcome_arrives(
-        &mut self,
-        from: PeerId,
-        to: PeerId,
-        call: u64,
-        request: &Request,
-        reply: Option<&Reply>,
-    ) {
-        let now = self.now;
-        let before = self.before_outcome(to, from, call);
-        if !before.is_awaited {
+    /// The peer will never answer a request. The caller learns that after one network delay.
+    pub(super) fn drop_request(&mut self, node: PeerId, reply_to: u64) {
+        let call = self.take_incoming(node, reply_to).call;
+        let arrival = self.engine.now + self.engine.draw_delay();
+        let failure_time = arrival.min(call.deadline);
+        self.fail_call(call, failure_time);
+    }
+
+    pub(super) fn on_raft_call_ended(&mut self, call: &RaftCall, reply: Option<&Reply>) {
+        let caller = call.caller.node;
+        let peer = &mut self.nodes[caller].running().peer;
+        if !peer.awaits(call.number) {
             return;
         }
-        self.running(to).peer.on_outcome(call, reply, now);
-        self.see_outcome(from, to, request, reply, &before);
-        self.after_step(to);
+
+        let before = BeforeReply::of(peer, call);
+        peer.on_call_ended(call.number, reply, self.engine.now);
+        if let Some(reply) = reply {
+            self.check_reply_handled(call, reply, &before);
+        }
+        self.after_step(caller);
+    }
+
+    /// Loses the replies of `node` that are in flight. Their calls end without a reply.
+    pub(super) fn lose_replies_of(&mut self, node: PeerId) {
+        for event in self.engine.queue.iter_mut() {
+            if let Event::RaftCallEnded { call, reply } = event
+                && call.callee == node
+            {
+                *reply = None;
+            }
+        }
+    }
+
+    /// Loses all requests and replies that are in flight from or to `node`.
+    pub(super) fn lose_messages_of(&mut self, node: PeerId) {
+        for event in self.engine.queue.iter_mut() {
+            if let Event::RaftRequest(call) | Event::RaftCallEnded { call, .. } = event
+                && (call.callee == node || call.caller.node == node)
+            {
+                *event = Event::RaftCallEnded { call: call.clone(), reply: None };
+            }
+        }
+    }
+
+    fn take_incoming(&mut self, node: PeerId, reply_to: u64) -> IncomingCall {
+        self.nodes[node].running().incoming.remove(&reply_to).expect("a request is answered once")
+    }
+
+    fn time_out(&mut self, call: RaftCall) {
+        let deadline = call.deadline;
+        self.fail_call(call, deadline);
+    }
+
+    /// Ends `call` without a reply at `time`, or now if that time has passed.
+    fn fail_call(&mut self, call: RaftCall, time: Instant) {
+        let due = time.max(self.engine.now);
+        self.engine.queue.push(due, Event::RaftCallEnded { call, reply: None });
     }
 }

@@ -1,179 +1,125 @@
-//! What a run came to, in numbers.
+//! How often each kind of event happened. Tests use the counts to show that rare paths were taken.
 
 use std::fmt;
-use std::time::Duration;
 
-use crate::checks::invariant::Checks;
+macro_rules! counters {
+    ($($name:ident $label:literal,)+) => {
+        /// A quantity that a simulation counts.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Counter {
+            $(#[doc = concat!("Counts ", $label, ".")] $name,)+
+        }
 
-/// What happened in one run or many.
-#[derive(Clone, Debug, Default)]
-pub struct Counts {
-    /// Seeds run.
-    pub seeds: u64,
-    /// Simulated time.
-    pub simulated: Duration,
-    /// Events.
-    pub events: u64,
-    /// Nodes that stopped, for whatever reason.
-    pub crashes: u64,
-    /// Of these, by losing power.
-    pub power_cuts: u64,
-    /// Of these, in the middle of a write.
-    pub torn_writes: u64,
-    /// Of these, for an error of the disk.
-    pub disk_errors: u64,
-    /// Directories that were lost.
-    pub lost: u64,
-    /// Directories that were set back to an older copy.
-    pub set_back: u64,
-    /// Leaders elected.
-    pub elections: u64,
-    /// Times a leader was asked to pass its leadership on, and had a successor.
-    pub hand_overs: u64,
-    /// Snapshots installed from a leader.
-    pub installs: u64,
-    /// Snapshots written while commands were applied.
-    pub frozen: u64,
-    /// Of these, taken over by the state machine.
-    pub published: u64,
-    /// Of those, with parts of the one before.
-    pub going_on: u64,
-    /// Requests of clerks.
-    pub requests: u64,
-    /// Reads at nodes that a leader gave the read index.
-    pub follower_reads: u64,
-    /// Writes acknowledged to a clerk.
-    pub writes: u64,
-    /// Requests that were in the log more than once.
-    pub duplicates: u64,
-    /// Locks that expired.
-    pub expired: u64,
-    /// Locks that a script released.
-    pub released: u64,
-    /// Times a wall clock was set.
-    pub clock_jumps: u64,
-    /// Entries committed.
-    pub commits: u64,
-    /// Changes of the members that were done.
-    pub changes: u64,
-    /// Changes that were refused for good.
-    pub changes_refused: u64,
-    /// Changes that were withdrawn.
-    pub changes_given_up: u64,
-    /// Configurations committed, those on the way included.
-    pub configurations: u64,
-    /// Peers that stopped because they were removed.
-    pub removed: u64,
-    /// Entries sent to followers.
-    pub entries_sent: u64,
-    /// Messages sent between peers.
-    pub messages: u64,
-    /// The longest it took a leader to be found after healing.
-    pub leader_after: Duration,
-    /// The longest it took every request to be answered after healing.
-    pub settled_after: Duration,
-    /// Histories that could not be decided in time.
-    pub undecided: u64,
-    /// The checks of invariants.
-    pub checks: Checks,
+        impl Counter {
+            const ALL: &[Self] = &[$(Self::$name,)+];
+
+            fn label(self) -> &'static str {
+                match self {
+                    $(Self::$name => $label,)+
+                }
+            }
+        }
+    };
 }
 
-impl Counts {
-    /// Adds another run's.
-    pub fn add(&mut self, other: &Self) {
-        self.seeds += other.seeds;
-        self.simulated += other.simulated;
-        self.events += other.events;
-        self.crashes += other.crashes;
-        self.power_cuts += other.power_cuts;
-        self.torn_writes += other.torn_writes;
-        self.disk_errors += other.disk_errors;
-        self.lost += other.lost;
-        self.set_back += other.set_back;
-        self.elections += other.elections;
-        self.hand_overs += other.hand_overs;
-        self.installs += other.installs;
-        self.frozen += other.frozen;
-        self.published += other.published;
-        self.going_on += other.going_on;
-        self.requests += other.requests;
-        self.follower_reads += other.follower_reads;
-        self.writes += other.writes;
-        self.duplicates += other.duplicates;
-        self.expired += other.expired;
-        self.released += other.released;
-        self.clock_jumps += other.clock_jumps;
-        self.commits += other.commits;
-        self.changes += other.changes;
-        self.changes_refused += other.changes_refused;
-        self.changes_given_up += other.changes_given_up;
-        self.configurations += other.configurations;
-        self.removed += other.removed;
-        self.entries_sent += other.entries_sent;
-        self.messages += other.messages;
-        self.leader_after = self.leader_after.max(other.leader_after);
-        self.settled_after = self.settled_after.max(other.settled_after);
-        self.undecided += other.undecided;
-        self.checks.add(&other.checks);
+counters! {
+    Seeds "seeds",
+    SimulatedMillis "simulated milliseconds",
+    Events "events",
+    Reads "reads answered",
+    Writes "writes acknowledged",
+
+    // The cluster simulation.
+    Crashes "crashes",
+    PowerCuts "crashes by a power cut",
+    TornWrites "crashes in the middle of a write",
+    DiskErrors "crashes by a disk error",
+    DirectoriesLost "data directories lost",
+    DirectoriesRolledBack "data directories replaced by an older copy",
+    Elections "leaders elected",
+    LeadershipTransfers "leadership transfers begun",
+    Messages "requests between peers",
+    EntriesSent "entries sent to followers",
+    Commits "entries committed",
+    SnapshotsInstalled "snapshots installed",
+    SnapshotsFrozen "snapshots written while commands were applied",
+    SnapshotsPublished "snapshots handed back to the state machine",
+    SnapshotsIncremental "snapshots that reuse parts of the previous one",
+    Requests "requests of clerks",
+    FollowerReads "reads with a read index from another node",
+    Duplicates "requests that were in the log twice",
+    Changes "membership changes completed",
+    ChangesRefused "membership changes refused",
+    ChangesAbandoned "membership changes abandoned",
+    Configurations "configurations committed",
+    PeersRemoved "peers that stopped after their removal",
+    LocksExpired "locks expired",
+    LocksReleased "locks released by a script",
+    ClockJumps "jumps of wall clocks",
+    UndecidedHistories "histories that the checker could not decide in time",
+    LeaderAfterHealingMillis "milliseconds from healing to a leader, at most",
+    SettledAfterHealingMillis "milliseconds to answer the open requests after healing, at most",
+
+    // The shards simulation.
+    WritesRepeated "writes repeated at the same group",
+    WritesRepeatedElsewhere "writes repeated at another group",
+    RequestsRejected "requests rejected",
+    ResultsUnknown "results unknown after a session was evicted",
+    Releases "releases of slots",
+    ForcedReleases "releases of slots with dirty keys left",
+    OtherMigrationSteps "other migration steps",
+    DeposedMigratorSteps "steps of deposed migrators",
+    ConfigurationsSettled "configurations settled",
+    GroupSnapshots "snapshots of groups",
+    GroupFailovers "failovers of groups",
+    ControllerSnapshots "snapshots of the controller",
+    ControllerFailovers "failovers of the controller",
+}
+
+/// The value of each [`Counter`], for one run or for many.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Counters([u64; Counter::ALL.len()]);
+
+impl Default for Counters {
+    fn default() -> Self {
+        Self([0; Counter::ALL.len()])
     }
 }
 
-impl fmt::Display for Counts {
+impl Counters {
+    /// The value of `counter`.
+    pub fn get(&self, counter: Counter) -> u64 {
+        self.0[counter as usize]
+    }
+
+    /// Adds `amount` to a sum, or raises a maximum to `amount`.
+    pub(crate) fn add(&mut self, counter: Counter, amount: u64) {
+        let value = &mut self.0[counter as usize];
+        match counter {
+            Counter::LeaderAfterHealingMillis | Counter::SettledAfterHealingMillis => {
+                *value = amount.max(*value);
+            }
+            _ => *value += amount,
+        }
+    }
+
+    /// Adds the counters of another run.
+    pub(crate) fn merge(&mut self, other: &Self) {
+        for &counter in Counter::ALL {
+            self.add(counter, other.get(counter));
+        }
+    }
+}
+
+impl fmt::Display for Counters {
+    /// Writes one line for each counter that is not zero.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let seconds = self.simulated.as_secs();
-        writeln!(f, "{} seeds, {seconds} simulated seconds, {} events", self.seeds, self.events)?;
-        writeln!(
-            f,
-            "{} crashes: {} power cuts, {} in the middle of a write, {} errors of a disk, {} directories lost, \
-             {} set back",
-            self.crashes,
-            self.power_cuts,
-            self.torn_writes,
-            self.disk_errors,
-            self.lost,
-            self.set_back
-        )?;
-        writeln!(
-            f,
-            "{} elections, {} leaders that were to hand over, {} entries committed, {} snapshots installed, \
-             {} messages",
-            self.elections, self.hand_overs, self.commits, self.installs, self.messages
-        )?;
-        writeln!(
-            f,
-            "{} snapshots written while commands were applied, {} of them taken over, {} with parts of \
-             the one before",
-            self.frozen, self.published, self.going_on
-        )?;
-        writeln!(
-            f,
-            "{} requests, {} reads by read index elsewhere than at the leader, {} writes acknowledged, {} requests twice in the log",
-            self.requests, self.follower_reads, self.writes, self.duplicates
-        )?;
-        writeln!(
-            f,
-            "{} changes of the members, {} refused, {} given up, {} configurations, {} peers removed",
-            self.changes,
-            self.changes_refused,
-            self.changes_given_up,
-            self.configurations,
-            self.removed
-        )?;
-        writeln!(
-            f,
-            "{} locks expired, {} released by a script, {} jumps of wall clocks",
-            self.expired, self.released, self.clock_jumps
-        )?;
-        writeln!(
-            f,
-            "after healing: a leader within {:?}, everything settled within {:?}",
-            self.leader_after, self.settled_after
-        )?;
-        write!(
-            f,
-            "{} checks of invariants, {} histories undecided",
-            self.checks.total(),
-            self.undecided
-        )
+        for &counter in Counter::ALL {
+            let value = self.get(counter);
+            if value > 0 {
+                writeln!(f, "{value:>12} {}", counter.label())?;
+            }
+        }
+        Ok(())
     }
 }

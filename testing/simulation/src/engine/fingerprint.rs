@@ -1,15 +1,19 @@
-//! Fingerprints of bytes and numbers: the same in every process, and fast.
+//! A fast hash of numbers and bytes that gives the same result in every process.
 
-/// Mixes one number into a fingerprint.
-pub(crate) fn mix(into: u64, number: u64) -> u64 {
-    let mixed = (into.rotate_left(23) ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    mixed ^ (mixed >> 29)
+use oarlock_sync::random::mix;
+
+/// Returns `fingerprint` extended by one number.
+pub(crate) fn add_number(fingerprint: u64, number: u64) -> u64 {
+    // The rotation makes the result depend on which of the two values is which.
+    mix(fingerprint.rotate_left(23) ^ number)
 }
 
-/// Mixes bytes and their number into a fingerprint.
-pub(crate) fn mix_bytes(into: u64, bytes: &[u8]) -> u64 {
+/// Returns `fingerprint` extended by `bytes` and their length.
+pub(crate) fn add_bytes(mut fingerprint: u64, bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks::<8>();
-    let mixed = words.iter().fold(into, |into, word| mix(into, u64::from_le_bytes(*word)));
-    let last = rest.iter().fold(0, |last, byte| (last << 8) | u64::from(*byte));
-    mix(mix(mixed, last), bytes.len() as u64)
+    for word in words {
+        fingerprint = add_number(fingerprint, u64::from_le_bytes(*word));
+    }
+    let last_word = rest.iter().fold(0, |word, byte| (word << 8) | u64::from(*byte));
+    add_number(add_number(fingerprint, last_word), bytes.len() as u64)
 }

@@ -1,123 +1,201 @@
-//! What must be true after every step: the table of invariants, and how often each was checked.
+//! The table of all invariants, and the count of how often each was checked.
 
 macro_rules! invariants {
-    ($($number:literal $name:ident $text:literal,)+) => {
-        /// Something that must be true at all times.
+    (
+        cluster { $($(#[doc = $cluster_doc:literal])+ $cluster:ident = $cluster_number:literal,)+ }
+        shards { $($(#[doc = $shards_doc:literal])+ $shards:ident = $shards_number:literal,)+ }
+    ) => {
+        /// A property that every run must have. Sections and figures are those of the Raft paper.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Invariant {
-            $(#[doc = $text] $name = $number,)+
+            $($(#[doc = $cluster_doc])+ $cluster = $cluster_number,)+
+            $($(#[doc = $shards_doc])+ $shards = $shards_number,)+
         }
 
         impl Invariant {
-            /// All of them, by number.
-            pub const ALL: &[Self] = &[$(Self::$name,)+];
-
-            /// What it says.
-            pub fn text(self) -> &'static str {
-                match self {
-                    $(Self::$name => $text,)+
-                }
-            }
+            /// The invariants of the cluster simulation, by number.
+            pub const OF_CLUSTER: &[Self] = &[$(Self::$cluster,)+];
+            /// The invariants of the shards simulation, by number.
+            pub const OF_SHARDS: &[Self] = &[$(Self::$shards,)+];
         }
     };
 }
 
 invariants! {
-    1 ElectionSafety "at most one peer leads a term (Figure 3)",
-    2 LeaderAppendOnly "a leader only appends to its log (Figure 3)",
-    3 LogMatching "two logs that hold an entry of one index and term are the same up to it, payloads included (Figure 3)",
-    4 LeaderCompleteness "a leader's log holds every entry that was committed in an earlier term (Figure 3)",
-    5 StateMachineSafety "no two peers apply or commit different entries at one index (Figure 3)",
-    6 AppendDurableBeforeSpoken "what a follower acknowledges is on its disk, with the terms the leader sent",
-    7 VoteDurableBeforeSpoken "a vote that is spoken, a candidate's own included, is on the voter's disk",
-    8 OneVoteATerm "a peer votes for one candidate a term, restarts or not",
-    9 TermNeverFalls "a peer's term never falls, nor below one it has spoken of, restarts or not",
-    10 CommitNeverFalls "a peer's commit index never falls while it runs, and lies between its snapshot and its log's end",
-    11 CommittedByMajority "what a leader commits is on the disks of a majority, of each half of a joint configuration",
-    12 CommittedInOwnTerm "a leader commits by counting only entries of its own term (section 5.4.2)",
-    13 AppliedInOrder "a peer applies every committed index once, in order, and none that is not committed",
-    14 RecoveredAsAcknowledged "what is found at opening is exactly what the disk had acknowledged, with or without the one step under way",
-    15 StartsAfterCrash "a directory opens after every crash",
-    16 SnapshotWithinApplied "a snapshot covers nothing that its peer has not applied or received",
-    17 StatesEqual "states at one index have the same bytes at every peer",
-    18 ExactlyOnce "each numbered request takes effect once, and is answered as that once",
-    19 WritesLinearizable "a write that is answered took effect after it was asked for, behind everything seen before",
-    20 ReadsLinearizable "a read sees everything that was answered, or seen, before it was asked for, and nothing that never was",
-    21 AcknowledgedStays "what a follower acknowledged in a term stays in its log while that term lasts",
-    22 MatchIsTrue "what a leader believes to match on a follower's disk is there",
-    23 TermsAreHeeded "a peer that hears of a higher term in a reply, or from a leader, moves to it (section 5.1)",
-    24 TimersAreHeeded "only a leader of this term or a vote given puts off an election (section 5.2)",
-    25 OldRepliesIgnored "a reply to a request of an older term changes nothing at a leader",
-    26 TimeoutsDiffer "election time-outs are drawn at random (section 5.2)",
-    27 LeaderHearsMajority "a peer that hears no majority of the configuration in force for two election time-outs does not lead",
-    28 ConflictsAreShort "a conflict is found in at most about a message for each term in the two logs (section 5.3)",
-    29 EntriesSentOnce "on a network without faults, entries are sent about once",
-    30 LogIsCompacted "the log behind a snapshot stays within its limit",
-    31 LeaderAfterHealing "once faults end, a leader is found within bounded time, and stays",
-    32 ProgressAfterHealing "once faults end, every request is answered and every peer catches up within bounded time",
-    33 AcknowledgedIsReadable "once faults end, every acknowledged write is there",
-    34 HistoryLinearizable "what the clerks saw can have happened one call at a time",
-    35 ConfigurationOfLog "the configuration in force at a peer is the latest in its log (section 6)",
-    36 ConfigurationOfSnapshot "a snapshot holds the configuration in force at its last entry (section 7)",
-    37 OneChangeAtATime "a leader appends a configuration only when the one before it is committed",
-    38 MajoritiesOverlap "majorities of any two configurations that may be in force have a voter in common (section 6)",
-    39 ElectedByMajority "a leader has the votes of a majority of the configuration in force, of each half of a joint one",
-    40 RemovedPeersLeave "a peer that stops as removed was removed for good, and a removed peer stops once a member can tell it",
-    41 ChangesAreDone "a change that is answered as done is committed and stays, and the last one is done, or refused for a reason",
-    42 LostDirectoriesAreNoticed "a peer whose directory was lost says so, and counts for nothing",
-    43 ForeignDirectoriesRefused "a node does not start from another node's directory",
-    44 NeverEarlyNeverBack "a key lives as long as it was given, whatever wall clocks do; it expires at one entry on all peers, and neither it nor the clock comes back",
-    45 KeysExpire "once faults are over, every key is gone within a second behind the longest time to live",
+    cluster {
+        /// At most one peer leads a term (Figure 3).
+        ElectionSafety = 1,
+        /// A leader only appends to its log (Figure 3).
+        LeaderAppendOnly = 2,
+        /// Two logs that hold an entry with the same index and term are identical up to that
+        /// entry, payloads included (Figure 3).
+        LogMatching = 3,
+        /// A leader's log holds every entry that was committed in an earlier term (Figure 3).
+        LeaderCompleteness = 4,
+        /// No two peers commit or apply different entries at one index (Figure 3).
+        StateMachineSafety = 5,
+        /// A follower acknowledges only entries that are on its disk, with the leader's terms.
+        AppendDurableBeforeReply = 6,
+        /// A term or vote is on disk before a message mentions it, a candidate's own vote included.
+        VoteDurableBeforeSent = 7,
+        /// A peer votes for one candidate a term, also across restarts.
+        OneVoteATerm = 8,
+        /// A peer's term never falls, and a peer never restarts below a term that it has sent.
+        TermNeverFalls = 9,
+        /// A running peer's commit index never falls, and lies between its snapshot and the end
+        /// of its log.
+        CommitNeverFalls = 10,
+        /// A leader commits only entries that are on the disks of a majority, in each half of a
+        /// joint configuration.
+        CommittedByMajority = 11,
+        /// A leader counts replicas only for entries of its own term (section 5.4.2).
+        CommittedInOwnTerm = 12,
+        /// A peer applies every committed entry once and in order, and no other entry.
+        AppliedInOrder = 13,
+        /// Recovery finds exactly the state that the disk had acknowledged, with or without the
+        /// one write that was in progress.
+        RecoveredAsAcknowledged = 14,
+        /// A data directory opens after every crash.
+        StartsAfterCrash = 15,
+        /// A snapshot covers only entries that its peer has applied or received as committed.
+        SnapshotWithinApplied = 16,
+        /// At one index, the state has the same bytes at every peer.
+        StatesEqual = 17,
+        /// Each numbered request takes effect once, and every retry gets the first answer.
+        ExactlyOnce = 18,
+        /// An answered write took effect after every write that was observed before it was issued.
+        WritesLinearizable = 19,
+        /// A read returns a value that was written, and that is no older than any write that was
+        /// observed before the read was issued.
+        ReadsLinearizable = 20,
+        /// An entry that a follower acknowledged in a term stays in its log during that term.
+        AcknowledgedStays = 21,
+        /// A follower's disk holds the entry at the leader's match index for that follower.
+        MatchIsTrue = 22,
+        /// A peer adopts a higher term that it sees in a reply or from a leader (section 5.1).
+        TermsAreHeeded = 23,
+        /// Only the current leader or a granted vote resets the election timer (section 5.2).
+        TimersAreHeeded = 24,
+        /// A reply to a request of an older term changes nothing at a leader.
+        OldRepliesIgnored = 25,
+        /// Election time-outs are drawn at random (section 5.2).
+        TimeoutsDiffer = 26,
+        /// A leader that hears from no majority for two election time-outs steps down.
+        LeaderHearsMajority = 27,
+        /// A leader finds where a follower's log diverges with about one message for each term in
+        /// the two logs (section 5.3).
+        ConflictsAreShort = 28,
+        /// On a network without faults, each entry is sent to each follower about once.
+        EntriesSentOnce = 29,
+        /// The log after the snapshot stays within its size limit.
+        LogIsCompacted = 30,
+        /// Once faults end, a leader is elected within bounded time and stays.
+        LeaderAfterHealing = 31,
+        /// Once faults end, every request is answered and every peer catches up in bounded time.
+        ProgressAfterHealing = 32,
+        /// Once faults end, every member holds every acknowledged write.
+        AcknowledgedIsReadable = 33,
+        /// The history of the clerks' operations is linearizable.
+        HistoryLinearizable = 34,
+        /// A peer uses the latest configuration in its log (section 6).
+        ConfigurationOfLog = 35,
+        /// A snapshot holds the configuration that was in force at its last entry (section 7).
+        ConfigurationOfSnapshot = 36,
+        /// A leader appends a configuration only after the previous one is committed.
+        OneChangeAtATime = 37,
+        /// Majorities of any two configurations that may be in force share a voter (section 6).
+        MajoritiesOverlap = 38,
+        /// A leader has the votes of a majority, in each half of a joint configuration.
+        ElectedByMajority = 39,
+        /// A peer stops as removed only if its removal is committed, and a removed peer does stop
+        /// once a member can tell it.
+        RemovedPeersLeave = 40,
+        /// A membership change that is reported as done is committed and stays. The last change
+        /// completes, or is refused for a valid reason.
+        ChangesAreDone = 41,
+        /// A peer whose data directory was lost reports the loss, and counts in no majority.
+        LostDirectoriesAreNoticed = 42,
+        /// A node refuses to start from another node's data directory.
+        ForeignDirectoriesRefused = 43,
+        /// A key lives for its whole time to live, whatever wall clocks do. It expires at the same
+        /// entry on all peers and does not reappear, and the replicated clock never goes back.
+        NeverEarlyNeverBack = 44,
+        /// Once faults end, every key expires within the longest time to live plus one second.
+        KeysExpire = 45,
+    }
+    shards {
+        /// At any time, at most one group serves a slot.
+        OneOwner = 101,
+        /// The owner of a key holds the result of all executed requests, and answers from it.
+        NothingLost = 102,
+        /// A request or configuration change that is repeated, at any group, changes nothing and
+        /// gets its first answer.
+        NothingTwice = 103,
+        /// When a configuration is settled, each key is served by its owner in that configuration,
+        /// and no other group holds the key.
+        NothingLeftBehind = 104,
+        /// A leader that starts from a snapshot and the log has the state of the previous leader.
+        RecoveredAlike = 105,
+        /// No migration step is refused, and clerks see errors only if sessions are evicted.
+        NoErrors = 106,
+        /// Once faults end, all migrations finish in bounded time while clerks write, and every
+        /// request is answered.
+        MigrationsFinish = 107,
+    }
 }
 
 impl Invariant {
-    /// Its number in the table.
-    pub fn number(self) -> usize {
+    /// The number by which failures and documents name the invariant.
+    pub const fn number(self) -> usize {
         self as usize
     }
 }
 
+const HIGHEST_NUMBER: usize = Invariant::OF_SHARDS[Invariant::OF_SHARDS.len() - 1].number();
+
 /// How often each invariant was checked.
-#[derive(Clone, Debug)]
-pub struct Checks([u64; Invariant::ALL.len()]);
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Checks(Vec<u64>);
 
 impl Default for Checks {
     fn default() -> Self {
-        Self([0; Invariant::ALL.len()])
+        Self(vec![0; HIGHEST_NUMBER + 1])
     }
 }
 
 impl Checks {
-    /// Fails the run unless the invariant holds.
-    ///
-    /// # Panics
-    ///
-    /// Then, with its number, its name and `what`.
+    /// Counts one check of `invariant`. Unless it `holds`, fails the run by a panic whose message
+    /// has the invariant's number and name and the text from `describe`.
     #[track_caller]
     pub(crate) fn require(
         &mut self,
         invariant: Invariant,
         holds: bool,
-        what: impl FnOnce() -> String,
+        describe: impl FnOnce() -> String,
     ) {
-        self.0[invariant.number() - 1] += 1;
-        assert!(holds, "invariant {} ({invariant:?}): {}", invariant.number(), what());
+        self.passed(invariant);
+        assert!(holds, "invariant {} ({invariant:?}): {}", invariant.number(), describe());
+    }
+
+    /// Counts a check that the caller has already decided.
+    pub(crate) fn passed(&mut self, invariant: Invariant) {
+        self.0[invariant.number()] += 1;
     }
 
     /// How often `invariant` was checked.
     pub fn of(&self, invariant: Invariant) -> u64 {
-        self.0[invariant.number() - 1]
+        self.0[invariant.number()]
     }
 
-    /// How many checks there were.
+    /// How many checks there were of all invariants together.
     pub fn total(&self) -> u64 {
         self.0.iter().sum()
     }
 
-    /// Adds another run's.
-    pub fn add(&mut self, other: &Self) {
-        for (mine, theirs) in self.0.iter_mut().zip(other.0) {
-            *mine += theirs;
+    /// Adds the checks of another run.
+    pub(crate) fn merge(&mut self, other: &Self) {
+        for (sum, count) in self.0.iter_mut().zip(&other.0) {
+            *sum += count;
         }
     }
 }
@@ -127,9 +205,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_numbered_without_gaps() {
-        for (place, invariant) in Invariant::ALL.iter().enumerate() {
-            assert_eq!(invariant.number(), place + 1, "{invariant:?}");
+    fn the_invariants_of_each_simulation_are_numbered_without_gaps() {
+        for (first, table) in [(1, Invariant::OF_CLUSTER), (101, Invariant::OF_SHARDS)] {
+            for (number, invariant) in (first..).zip(table) {
+                assert_eq!(invariant.number(), number, "{invariant:?}");
+            }
         }
     }
 }

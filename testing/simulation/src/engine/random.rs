@@ -1,41 +1,45 @@
-//! Where everything that is left to chance comes from: one seed.
+//! Probabilities and durations drawn from the project's generator.
 
+use std::ops::Range;
 use std::time::Duration;
 
-/// A SplitMix64 generator (Steele, Lea and Flood, 2014): a seed means the same run for ever.
-#[derive(Clone, Debug)]
-pub(crate) struct Random(u64);
+use oarlock_sync::random::SplitMix64;
 
-impl Random {
-    pub(crate) fn new(seed: u64) -> Self {
-        Self(seed)
-    }
+pub(crate) const fn micros(count: u64) -> Duration {
+    Duration::from_micros(count)
+}
 
-    pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
+pub(crate) const fn millis(count: u64) -> Duration {
+    Duration::from_millis(count)
+}
 
-    /// A number below `limit`, which is at least 1.
-    pub(crate) fn below(&mut self, limit: u64) -> u64 {
-        self.next() % limit
-    }
+pub(crate) const fn secs(count: u64) -> Duration {
+    Duration::from_secs(count)
+}
 
+/// The draws that simulations need beyond those of [`SplitMix64`]. Each uses one random number.
+pub(crate) trait Draw {
     /// True `permille` times in a thousand.
-    pub(crate) fn chance(&mut self, permille: u64) -> bool {
-        self.below(1000) < permille
+    fn permille(&mut self, permille: u64) -> bool;
+
+    /// A whole number of microseconds from `range`, or its start if the range is empty.
+    fn duration(&mut self, range: Range<Duration>) -> Duration;
+
+    /// An index into a collection of `len` items, which must not be empty.
+    fn index(&mut self, len: usize) -> usize;
+}
+
+impl Draw for SplitMix64 {
+    fn permille(&mut self, permille: u64) -> bool {
+        self.chance(permille, 1000)
     }
 
-    /// A time between two, in microseconds, the first included.
-    pub(crate) fn micros(&mut self, from: u64, to: u64) -> Duration {
-        Duration::from_micros(from + self.below((to - from).max(1)))
+    fn duration(&mut self, range: Range<Duration>) -> Duration {
+        let width = range.end.saturating_sub(range.start).as_micros() as u64;
+        range.start + micros(self.below(width.max(1)))
     }
 
-    /// One of several, which are at least one.
-    pub(crate) fn pick<T: Copy>(&mut self, of: &[T]) -> T {
-        of[self.below(of.len() as u64) as usize]
+    fn index(&mut self, len: usize) -> usize {
+        self.below(len as u64) as usize
     }
 }

@@ -1,41 +1,39 @@
-//! What happened, in order: a fingerprint of every event, and their text if it is asked for.
+//! The trace of a run: a fingerprint of its events in order, and their text on request.
 
 use std::fmt;
 use std::time::Duration;
 
-use crate::fingerprint::{mix, mix_bytes};
+use super::fingerprint::{add_bytes, add_number};
 
-/// The trace of one run.
+/// Two runs with the same fingerprint recorded the same events at the same times.
 #[derive(Debug)]
 pub(crate) struct Trace {
-    hash: u64,
-    prints: bool,
-    pub(crate) events: u64,
+    fingerprint: u64,
+    show: bool,
 }
 
 impl Trace {
-    pub(crate) fn new(prints: bool) -> Self {
-        Self { hash: 0, prints, events: 0 }
+    pub(super) fn new(show: bool) -> Self {
+        Self { fingerprint: 0, show }
     }
 
-    /// Notes an event: `topic` and `numbers` go into the fingerprint, the text is only for readers.
-    pub(crate) fn note(
+    pub(super) fn record(
         &mut self,
-        at: Duration,
+        elapsed: Duration,
         topic: &str,
         numbers: &[u64],
         text: fmt::Arguments<'_>,
     ) {
-        self.events += 1;
-        let hash = mix_bytes(mix(self.hash, at.as_nanos() as u64), topic.as_bytes());
-        self.hash = numbers.iter().fold(hash, |hash, number| mix(hash, *number));
-        if self.prints {
-            println!("{:>12.6} {topic:<5} {text}", at.as_secs_f64());
+        self.fingerprint = add_number(self.fingerprint, elapsed.as_nanos() as u64);
+        self.fingerprint = add_bytes(self.fingerprint, topic.as_bytes());
+        self.fingerprint = numbers.iter().copied().fold(self.fingerprint, add_number);
+
+        if self.show {
+            println!("{:>12.6} {topic:<5} {text}", elapsed.as_secs_f64());
         }
     }
 
-    /// The fingerprint of everything noted so far.
-    pub(crate) fn hash(&self) -> u64 {
-        self.hash
+    pub(crate) fn fingerprint(&self) -> u64 {
+        self.fingerprint
     }
 }

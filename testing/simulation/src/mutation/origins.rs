@@ -1,12 +1,16 @@
-//! What the mistakes of the museum stand for: where each was made, or what teaches that it is one.
+//! What each mutant is modelled on: a bug of a real system, or the text that warns of it.
 
-/// What a mistake stands for, by its name; `None` if it is not listed.
-pub(crate) fn stands_for(mistake: &str) -> Option<&'static str> {
-    STAND_FOR.iter().find(|(name, _)| *name == mistake).map(|(_, what)| *what)
+use oarlock_simulation::Mutant;
+
+/// The origin of `mutant`, if it is listed.
+pub(super) fn of(mutant: Mutant) -> Option<&'static str> {
+    let name = mutant.to_string();
+    ORIGINS.iter().find(|(listed, _)| *listed == name).map(|(_, origin)| *origin)
 }
 
-/// Projects with the numbers of their issues, pages with their section, years where there is no more.
-const STAND_FOR: &[(&str, &str)] = &[
+/// `project#number` is an issue of that project. Sections and figures are those of the Raft paper,
+/// and "dissertation" is Ongaro's.
+const ORIGINS: &[(&str, &str)] = &[
     ("CommitsOlderTerms", "LogCabin#44; Figure 8"),
     (
         "ForgetsVote",
@@ -57,14 +61,14 @@ const STAND_FOR: &[(&str, &str)] = &[
     ("AppliesDuplicates", "section 8"),
     ("SnapshotWithoutSessions", "dissertation, 6.3: sessions are part of the state"),
     ("RetriesUnderNewNumber", "dissertation, 6.3"),
-    ("ReadsFromAnybody", "section 8: reads of a follower are stale"),
+    ("ReadsFromAnyPeer", "section 8: reads of a follower are stale"),
     ("ServesAfterRelease", "kvrocks-controller#210: two nodes served a slot"),
     ("InstallsTwice", "yugabyte-db#32163: a repeated apply hid newer values"),
     ("ObeysOldSteps", "rethinkdb#5289: a late message revived an empty member"),
-    ("DeletesTooEarly", "Valkey 9: a fail-over at a move's last step may lose data"),
+    ("DeletesTooEarly", "Valkey 9: a fail-over at a migration's last step may lose data"),
     ("SettlesAnyConfig", "lab 5C: an old controller comes back"),
     ("LeavesSessions", "lab 4B: a retry at the new group counts again"),
     ("LeavesHorizon", "dissertation, 6.3: sessions expire"),
     ("SkipsDeletions", "a deleted key comes back after a copy"),
-    ("ForgetsChangedKeys", "lab 4B: a restart in the middle of a move"),
+    ("ForgetsChangedKeys", "lab 4B: a restart in the middle of a migration"),
 ];

@@ -1,4 +1,5 @@
-//! A replicated state machine as its clients see it: one log, and leaders that start from its last snapshot.
+//! A stand-in for a Raft group: one state machine, with the log and snapshot from which the next
+//! leader rebuilds it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,21 +10,29 @@ use oarlock_shards::rules::Served;
 
 pub(super) struct Replica<M> {
     pub(super) machine: M,
-    /// There is no leader before this time.
-    pub(super) down_until: Duration,
-    initial: Box<dyn Fn() -> M>,
+    /// The group has no leader until the run has lasted this long.
+    pub(super) leaderless_until: Duration,
+    new_machine: Box<dyn Fn() -> M>,
     snapshot: Option<Snapshot>,
-    /// The entries behind the snapshot.
+    /// The encoded entries after the snapshot.
     log: Vec<(EntryId, Vec<u8>)>,
     last_index: u64,
 }
 
 impl<M: Served> Replica<M> {
-    pub(super) fn new(initial: impl Fn() -> M + 'static) -> Self {
-        let (machine, initial, down_until) = (initial(), Box::new(initial), Duration::ZERO);
-        Self { machine, down_until, initial, snapshot: None, log: Vec::new(), last_index: 0 }
+    /// `new_machine` makes the state machine in its initial state.
+    pub(super) fn new(new_machine: impl Fn() -> M + 'static) -> Self {
+        Self {
+            machine: new_machine(),
+            leaderless_until: Duration::ZERO,
+            new_machine: Box::new(new_machine),
+            snapshot: None,
+            log: Vec::new(),
+            last_index: 0,
+        }
     }
 
+    /// Serves a read, or commits and applies a write at once.
     pub(super) fn execute(&mut self, command: M::Command) -> M::Output {
         if M::is_read(&command) {
             return self.machine.read(&command);
@@ -35,23 +44,26 @@ impl<M: Served> Replica<M> {
     }
 
     pub(super) fn take_snapshot(&mut self) {
-        self.snapshot =
-            Some(Snapshot::new(SnapshotMeta::default(), Arc::new(self.machine.snapshot())));
+        let bytes = Arc::new(self.machine.snapshot());
+        self.snapshot = Some(Snapshot::new(SnapshotMeta::default(), bytes));
         self.log.clear();
     }
 
-    /// The leader dies, and the next is there at `until`. Returns whether both have the same state.
-    pub(super) fn fail_over(&mut self, until: Duration) -> bool {
-        let before = std::mem::replace(&mut self.machine, (self.initial)());
+    /// Replaces the leader by one that starts from the snapshot and the log, and that serves from
+    /// `leaderless_until` on. Returns whether the two leaders have the same state.
+    pub(super) fn fail_over(&mut self, leaderless_until: Duration) -> bool {
+        let old_machine = std::mem::replace(&mut self.machine, (self.new_machine)());
         if let Some(snapshot) = &self.snapshot {
             self.machine.restore_from(snapshot).expect("a snapshot can be restored");
         }
+
         self.machine.set_replaying(true);
         for (id, entry) in &self.log {
-            self.machine.apply(*id, codec::decode(entry).expect("an entry can be read"));
+            self.machine.apply(*id, codec::decode(entry).expect("an entry can be decoded"));
         }
         self.machine.set_replaying(false);
-        self.down_until = until;
-        self.machine.snapshot() == before.snapshot()
+
+        self.leaderless_until = leaderless_until;
+        self.machine.snapshot() == old_machine.snapshot()
     }
 }

@@ -1,5 +1,7 @@
-//! One run: delivers the events, makes the faults, and has the oracle check each entry that a group applies.
+//! One run of the sharded store: delivers the events, injects the faults, and checks each command
+//! that a group or the controller executes.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use oarlock_kvserver::Bytes;
@@ -7,234 +9,308 @@ use oarlock_shards::rules::{
     Command, ControllerCommand, MoveProgress, Output, Release, Request, Response, Step,
 };
 use oarlock_shards::{Controller, Group, GroupId};
+use oarlock_sync::random::SplitMix64;
 
-use super::actors::{Administrator, Clerk, Migrator};
-use super::network::{Actor, Call, Event, Network, Outcome, Serial};
-use super::oracle::{Counts, Invariant, Oracle};
+use super::administrator::Administrator;
+use super::clerk::Clerk;
+use super::migrator::Migrator;
+use super::oracle::Oracle;
 use super::replica::Replica;
-use crate::random::Random;
+use super::rpc::{Actor, Event, OperationId, RpcRequest, Wakeup, random_network};
+use crate::engine::counters::Counter;
+use crate::engine::invariant::Invariant;
+use crate::engine::random::{Draw, micros, millis, secs};
+use crate::engine::{Engine, Simulation};
 
-const FAULTS_END: Duration = Duration::from_secs(4);
-/// The administrator may be some twenty configurations ahead of the migrator.
-const ALL_DONE: Duration = Duration::from_secs(40);
-const BETWEEN_FAULTS_MAX: Duration = Duration::from_millis(250);
+const FAULTS_LAST: Duration = secs(4);
+/// The run must be over by then. The administrator may be some twenty configurations ahead of the
+/// migrator when the faults end.
+const FINISHED_WITHIN: Duration = secs(40);
+const TICK_INTERVAL: Range<Duration> = micros(1)..millis(250);
+/// The longest time before an actor takes its first step.
+const START_DELAY_MAX: Duration = millis(10);
+/// Each failover draws from this list how long there is no leader.
+const ELECTION_DURATIONS: [Duration; 4] = [Duration::ZERO, millis(20), millis(100), millis(500)];
+/// How long a deposed migrator pauses, if it does.
+const MIGRATOR_PAUSE: Range<Duration> = Duration::ZERO..secs(2);
+/// How many hash tags the keys have. Keys with the same tag share a slot.
+const HASH_TAGS: u64 = 40;
 
-pub(super) struct World<'a> {
-    network: Network,
+/// A controller and its groups, with their clients.
+pub(crate) struct ShardedStore {
+    engine: Engine<Event>,
     controller: Replica<Controller>,
     groups: Vec<Replica<Group>>,
     administrator: Administrator,
-    /// The last is that of the present leader.
+    /// One for each leader that the controller has had. The last is that of the current leader.
     migrators: Vec<Migrator>,
     clerks: Vec<Clerk>,
-    /// The keys that clerks use; none once they are to stop.
+    /// The keys that clerks use. Clearing them stops the clerks.
     keys: Vec<Bytes>,
-    evicts: bool,
-    /// Why a step was refused. Told at the end, since what follows from it says more.
-    refusal: Option<String>,
+    /// Whether a group has room for fewer sessions than there are clerks.
+    evicts_sessions: bool,
+    /// Why a migration step was refused. It is reported only at the end, because the refusal's
+    /// consequences usually break a more telling invariant first.
+    step_refusal: Option<String>,
     oracle: Oracle,
-    counts: &'a mut Counts,
-    prints: bool,
 }
 
-impl<'a> World<'a> {
-    pub(super) fn new(seed: u64, prints: bool, counts: &'a mut Counts) -> Self {
-        let mut random = Random::new(seed);
-        let (shards, groups) = (random.pick(&[1, 3, 10, 12, 600]), 2 + random.below(3));
-        let (clerks, sessions_max) = (2 + random.below(4) as usize, random.pick(&[1, 2, 100, 100]));
-        let count = random.pick(&[3, 10, 24]);
-        // Keys with the same tag share a slot.
-        let key = |i| format!("{{{}}}{i}", random.below(40)).as_str().into();
-        let keys: Vec<Bytes> = (0..count).map(key).collect();
-        let group = |id| Replica::new(move || Group::with_sessions_max(GroupId(id), sessions_max));
-        let controller = Replica::new(move || Controller::new(shards).expect("a valid number"));
-        Self {
-            administrator: Administrator::new(groups, controller.machine.query(0).clone()),
-            controller,
-            groups: (0..groups).map(group).collect(),
-            migrators: vec![Migrator::default()],
-            clerks: (0..clerks).map(|me| Clerk::new(me, &mut random)).collect(),
-            oracle: Oracle::new(&keys),
-            keys,
-            evicts: sessions_max < clerks,
-            refusal: None,
-            network: Network::new(random),
-            counts,
-            prints,
-        }
+impl Simulation for ShardedStore {
+    type Event = Event;
+
+    fn engine(&mut self) -> &mut Engine<Event> {
+        &mut self.engine
     }
 
-    pub(super) fn run(mut self) -> Result<(), String> {
+    fn run(&mut self) {
         let clerks = (0..self.clerks.len()).map(Actor::Clerk);
         for actor in clerks.chain([Actor::Administrator, Actor::Migrator(0)]) {
-            self.network.pause(actor, 10);
+            self.engine.sleep(actor, START_DELAY_MAX);
         }
-        self.network.soon(Event::Fault);
-        while let Some(event) = self.network.next() {
-            let now = self.network.now;
-            if self.prints {
-                println!("{:>10.6} {event:?}", now.as_secs_f64());
-            }
-            Invariant::MovesFinish
-                .check(now < ALL_DONE, format_args!("not done after {ALL_DONE:?}"))?;
-            match event {
-                Event::Arrival(call, caller) => {
-                    let outcome = match call {
-                        Call::Group(id, command, serial) => self.call_group(id, command, serial)?,
-                        Call::Controller(command) => self.call_controller(command)?,
-                    };
-                    if let Some(actor) = caller {
-                        self.network.soon(Event::Outcome(actor, outcome));
-                    }
-                }
-                Event::Outcome(actor, outcome) => self.tell(actor, outcome)?,
-                Event::Fault if now < FAULTS_END => self.fault()?,
-                Event::Fault => self.heal(),
-            }
-        }
-        self.counts.note("seeds");
-        let (found, expected) =
-            (self.controller.machine.query(u64::MAX), &self.administrator.config);
-        Invariant::NothingTwice
-            .check(found == expected, format_args!("{found:?}, not {expected:?}"))?;
-        self.oracle.check_settled(&self.controller.machine.placement().settled, &self.groups)?;
-        let is_answered = self.clerks.iter().all(|clerk| clerk.request.is_none());
-        Invariant::MovesFinish.check(is_answered, format_args!("a request has no answer"))?;
-        Invariant::NoErrors.check(self.refusal.is_none(), format_args!("{:?}", self.refusal))
+        self.engine.schedule(Duration::ZERO, Event::Tick);
+        self.run_for(FAULTS_LAST);
+
+        self.engine.healed = true;
+        while self.step(self.engine.start + FINISHED_WITHIN) {}
+        self.check_final_state();
     }
 
-    fn call_group(
+    fn handle(&mut self, event: Event) {
+        self.engine.count(Counter::Events);
+        match event {
+            Event::Request { request, reply_to } => {
+                self.engine.record("RECV", &[], format_args!("{request:?} of {reply_to:?}"));
+                let reply = match request {
+                    RpcRequest::Group(id, command, operation) => {
+                        self.execute_at_group(id, &command, operation)
+                    }
+                    RpcRequest::Controller(command) => self.execute_at_controller(command),
+                };
+                if let Some(caller) = reply_to {
+                    self.engine.reply(caller, reply);
+                }
+            }
+            Event::Wakeup(actor, wakeup) => {
+                self.engine.record("WAKE", &[], format_args!("{actor:?}: {wakeup:?}"));
+                self.wake(actor, wakeup);
+            }
+            Event::Tick if self.engine.healed => self.stop_actors_when_settled(),
+            Event::Tick => self.inject_random_fault(),
+        }
+    }
+}
+
+impl ShardedStore {
+    /// A store whose parameters are drawn from `seed`. No group has joined yet.
+    pub(crate) fn random(seed: u64, show: bool) -> Self {
+        let mut random = SplitMix64::new(seed);
+        let shard_count = random.pick(&[1, 3, 10, 12, 600]);
+        let group_count = 2 + random.below(3);
+        let clerk_count = 2 + random.index(4);
+        let sessions_max = random.pick(&[1, 2, 100, 100]);
+        let key_count = random.pick(&[3, 10, 24]);
+
+        let random_key =
+            |number| format!("{{{}}}{number}", random.below(HASH_TAGS)).as_str().into();
+        let keys: Vec<Bytes> = (0..key_count).map(random_key).collect();
+        let clerks = (0..clerk_count).map(|clerk| Clerk::new(clerk, &mut random)).collect();
+        let network = random_network(&mut random);
+
+        let group = |id| Replica::new(move || Group::with_sessions_max(GroupId(id), sessions_max));
+        let controller =
+            Replica::new(move || Controller::new(shard_count).expect("the shard count is valid"));
+        Self {
+            engine: Engine::new(random, network, show),
+            administrator: Administrator::new(group_count, controller.machine.query(0).clone()),
+            controller,
+            groups: (0..group_count).map(group).collect(),
+            migrators: vec![Migrator::new(0)],
+            clerks,
+            oracle: Oracle::new(&keys),
+            keys,
+            evicts_sessions: sessions_max < clerk_count,
+            step_refusal: None,
+        }
+    }
+
+    fn execute_at_group(
         &mut self,
         id: GroupId,
-        command: Command,
-        serial: Option<Serial>,
-    ) -> Result<Outcome, String> {
+        command: &Command,
+        operation: Option<OperationId>,
+    ) -> Wakeup {
         let group = &mut self.groups[id.0 as usize];
-        if self.network.now < group.down_until {
-            return Ok(Outcome::NotTaken);
+        if self.engine.elapsed() < group.leaderless_until {
+            return Wakeup::NoLeader;
         }
-        let was_owner =
-            matches!(&command, Command::Step(of, _) if group.machine.owns(of.slots.start));
+        let owns_migrating_slots = |group: &Group| match command {
+            Command::Step(migration, _) => group.owns(migration.slots.start),
+            _ => false,
+        };
+        let was_owner = owns_migrating_slots(&group.machine);
         let output = group.execute(command.clone());
-        match (&command, &output, serial) {
+        let has_released = was_owner && !owns_migrating_slots(&group.machine);
+
+        let checks = &mut self.engine.checks;
+        match (command, &output, operation) {
             (
                 Command::Request(Request::Read(ops) | Request::Write(_, ops)),
                 Output::Response(Response::Answers(answers)),
-                Some(serial),
+                Some(operation),
             ) => {
-                let kind =
-                    self.oracle.check_answer((id, &group.machine), serial, &ops[0], &answers[0])?;
-                self.counts.note(kind);
+                let group = (id, &group.machine);
+                let kind = self.oracle.check_answer(group, operation, &ops[0], &answers[0], checks);
+                self.engine.count(kind);
             }
-            (_, Output::Progress(MoveProgress::Refused(why)), _) => {
-                self.refusal = Some(why.clone());
+            (_, Output::Progress(MoveProgress::Refused(reason)), _) => {
+                self.step_refusal = Some(reason.clone());
             }
-            (Command::Step(of, step), ..) => {
-                let has_released = was_owner && !group.machine.owns(of.slots.start);
-                self.counts.note(match step {
-                    Step::Export { release: Release::Now, .. } if has_released => {
-                        "releases with a backlog"
-                    }
-                    _ if has_released => "releases",
-                    _ => "other steps",
+            (Command::Step(_, step), ..) => {
+                self.oracle.check_served_keys(id, &self.groups, checks);
+                self.engine.count(match step {
+                    _ if !has_released => Counter::OtherMigrationSteps,
+                    Step::Export { release: Release::Now, .. } => Counter::ForcedReleases,
+                    _ => Counter::Releases,
                 });
-                self.oracle.check_owner(id, &self.groups)?;
             }
-            _ => self.counts.note("requests turned away"),
+            _ => self.engine.count(Counter::RequestsRejected),
         }
-        Ok(Outcome::Group(output))
+        Wakeup::GroupReply(output)
     }
 
-    fn call_controller(&mut self, command: ControllerCommand) -> Result<Outcome, String> {
-        if self.network.now < self.controller.down_until {
-            return Ok(Outcome::NotTaken);
+    fn execute_at_controller(&mut self, command: ControllerCommand) -> Wakeup {
+        if self.engine.elapsed() < self.controller.leaderless_until {
+            return Wakeup::NoLeader;
         }
-        let settles = matches!(command, ControllerCommand::Settle(_));
-        let before = settles.then(|| self.controller.machine.placement().settled);
+        if !matches!(command, ControllerCommand::Settle(_)) {
+            return Wakeup::ControllerReply(self.controller.execute(command));
+        }
+
+        let settled_before = self.controller.machine.placement().settled;
         let output = self.controller.execute(command);
-        let after = settles.then(|| self.controller.machine.placement().settled);
-        if let Some(settled) = after.as_ref().filter(|_| after != before) {
-            self.counts.note("configurations settled");
-            self.oracle.check_settled(settled, &self.groups)?;
+        let settled = self.controller.machine.placement().settled;
+        if settled != settled_before {
+            self.engine.count(Counter::ConfigurationsSettled);
+            self.oracle.check_settled(&settled, &self.groups, &mut self.engine.checks);
         }
-        Ok(Outcome::Controller(output))
+        Wakeup::ControllerReply(output)
     }
 
-    fn tell(&mut self, actor: Actor, outcome: Outcome) -> Result<(), String> {
-        let network = &mut self.network;
+    fn wake(&mut self, actor: Actor, wakeup: Wakeup) {
+        let engine = &mut self.engine;
         match actor {
-            Actor::Administrator => {
-                self.administrator.step(&outcome, network.now < FAULTS_END, network);
-            }
-            Actor::Clerk(i) => {
-                if let Err(error) = self.clerks[i].step(outcome, &self.keys, network) {
-                    self.counts.note("results unknown after an eviction");
-                    Invariant::NoErrors.check(self.evicts, format_args!("clerk {i}: {error}"))?;
+            Actor::Administrator => self.administrator.step(&wakeup, engine),
+            Actor::Clerk(clerk) => {
+                if let Err(error) = self.clerks[clerk].step(wakeup, &self.keys, engine) {
+                    engine.count(Counter::ResultsUnknown);
+                    engine.require(Invariant::NoErrors, self.evicts_sessions, || {
+                        format!("clerk {clerk} fails: {error}")
+                    });
                 }
             }
-            Actor::Migrator(i) | Actor::Migration(i, _)
-                if network.now < self.migrators[i].silent_until =>
+            Actor::Migrator(migrator) | Actor::Migration { migrator, .. }
+                if engine.elapsed() < self.migrators[migrator].paused_until =>
             {
-                if self.migrators[i].silent_until < Duration::MAX {
-                    network.within(BETWEEN_FAULTS_MAX, Event::Outcome(actor, outcome));
+                // A paused migrator gets the wake-up later, and a dead one never.
+                if self.migrators[migrator].paused_until < Duration::MAX {
+                    engine.schedule_within(TICK_INTERVAL, Event::Wakeup(actor, wakeup));
                 }
             }
-            Actor::Migrator(i) => self.migrators[i].step(i, outcome, network),
-            Actor::Migration(i, migration) => {
-                if self.migrators[i].is_deposed {
-                    self.counts.note("steps of deposed migrators");
+            Actor::Migrator(migrator) => self.migrators[migrator].step(wakeup, engine),
+            Actor::Migration { migrator, migration } => {
+                if self.migrators[migrator].is_deposed {
+                    engine.count(Counter::DeposedMigratorSteps);
                 }
-                self.migrators[i].step_migration(i, migration, outcome, network);
+                self.migrators[migrator].step_migration(migration, wakeup, engine);
             }
         }
-        Ok(())
     }
 
-    fn fault(&mut self) -> Result<(), String> {
-        self.network.within(BETWEEN_FAULTS_MAX, Event::Fault);
-        let Network { now, random, .. } = &mut self.network;
-        let until = *now + Duration::from_millis(random.pick(&[0, 20, 100, 500]));
-        let group = random.below(self.groups.len() as u64) as usize;
-        let mut is_alike = true;
-        let what = match random.below(10) {
+    /// Has a group or the controller take a snapshot or fail over, and schedules the next fault.
+    fn inject_random_fault(&mut self) {
+        self.engine.schedule_within(TICK_INTERVAL, Event::Tick);
+        let leaderless_until = self.engine.elapsed() + self.engine.random.pick(&ELECTION_DURATIONS);
+        let group = self.engine.random.index(self.groups.len());
+
+        match self.engine.random.below(10) {
             0..4 => {
+                self.record_fault(
+                    Counter::GroupSnapshots,
+                    &format!("group {group} takes a snapshot"),
+                );
                 self.groups[group].take_snapshot();
-                "snapshots of groups"
             }
             4..7 => {
-                is_alike = self.groups[group].fail_over(until);
-                "new leaders of groups"
+                self.record_fault(Counter::GroupFailovers, &format!("group {group} fails over"));
+                let is_same = self.groups[group].fail_over(leaderless_until);
+                self.engine.require(Invariant::RecoveredAlike, is_same, || {
+                    format!("the new leader of group {group} has another state")
+                });
             }
             7 => {
+                self.record_fault(Counter::ControllerSnapshots, "the controller takes a snapshot");
                 self.controller.take_snapshot();
-                "snapshots of the controller"
             }
             _ => {
-                is_alike = self.controller.fail_over(until);
-                let later = *now + random.micros(0, 2_000_000);
-                let old = self.migrators.last_mut().expect("there is a migrator");
-                (old.is_deposed, old.silent_until) =
-                    (true, random.pick(&[*now, later, Duration::MAX]));
-                self.network.pause(Actor::Migrator(self.migrators.len()), 1);
-                self.migrators.push(Migrator::default());
-                "new leaders of the controller"
+                self.record_fault(Counter::ControllerFailovers, "the controller fails over");
+                let is_same = self.controller.fail_over(leaderless_until);
+                self.engine.require(Invariant::RecoveredAlike, is_same, || {
+                    "the new leader of the controller has another state".to_owned()
+                });
+                self.replace_migrator();
             }
-        };
-        if self.prints {
-            println!("{:>10} {what} (the group drawn is {group})", "");
         }
-        self.counts.note(what);
-        Invariant::RecoveredAlike.check(is_alike, format_args!("{what} have another state"))
     }
 
-    /// Ends the faults, and once all moves are done, the work of clerks and migrator. Late messages still arrive.
-    fn heal(&mut self) {
-        self.network.trouble = 0;
+    fn record_fault(&mut self, kind: Counter, text: &str) {
+        self.engine.count(kind);
+        self.engine.record("FAULT", &[kind as u64], format_args!("{text}"));
+    }
+
+    /// Starts a new migrator. The old one continues at once, continues after a pause, or dies.
+    fn replace_migrator(&mut self) {
+        let now = self.engine.elapsed();
+        let after_pause = now + self.engine.random.duration(MIGRATOR_PAUSE);
+        let old = self.migrators.last_mut().expect("there is a migrator");
+        old.is_deposed = true;
+        old.paused_until = self.engine.random.pick(&[now, after_pause, Duration::MAX]);
+
+        let id = self.migrators.len();
+        self.migrators.push(Migrator::new(id));
+        self.engine.sleep(Actor::Migrator(id), millis(1));
+    }
+
+    /// Stops the clerks and the migrator once the last configuration is settled. Delayed messages
+    /// still arrive, and the run ends when no event is left.
+    fn stop_actors_when_settled(&mut self) {
         if self.administrator.is_idle() && self.controller.machine.placement().next.is_none() {
             self.keys.clear();
             self.migrators.last_mut().expect("there is a migrator").is_deposed = true;
         } else {
-            self.network.within(BETWEEN_FAULTS_MAX, Event::Fault);
+            self.engine.schedule_within(TICK_INTERVAL, Event::Tick);
         }
+    }
+
+    fn check_final_state(&mut self) {
+        let engine = &mut self.engine;
+        engine.require(Invariant::MigrationsFinish, engine.queue.is_empty(), || {
+            format!("the run is not over after {FINISHED_WITHIN:?}")
+        });
+
+        let newest = self.controller.machine.query(u64::MAX);
+        let expected = &self.administrator.expected_config;
+        engine.require(Invariant::NothingTwice, newest == expected, || {
+            format!("the newest configuration is {newest:?} instead of {expected:?}")
+        });
+        let settled = self.controller.machine.placement().settled;
+        self.oracle.check_settled(&settled, &self.groups, &mut engine.checks);
+
+        engine.require(Invariant::MigrationsFinish, self.clerks.iter().all(Clerk::is_idle), || {
+            "a request has no answer".to_owned()
+        });
+        let refusal = &self.step_refusal;
+        engine.require(Invariant::NoErrors, refusal.is_none(), || {
+            format!("a migration step was refused: {refusal:?}")
+        });
     }
 }

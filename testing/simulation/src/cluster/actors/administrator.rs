@@ -1,375 +1,356 @@
-//! Changes the members, as `oarlock member` does: asks any node, asks again until
-//! it is done or refused, gives up after a while, and then withdraws a change that was only begun.
+//! The administrator changes the members as `oarlock member` does.
+//!
+//! It sends a change to any node, and repeats it until it is done or refused. While there are
+//! faults it gives up after some seconds, and usually removes the new members that were still
+//! catching up.
 
-use std::collections::BTreeSet;
+use std::ops::Range;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use oarlock_raft::{Change, ChangeError, ChangeState, Configuration, PeerId};
 
-use crate::checks::invariant::Invariant;
-use crate::faults::disk::Stop;
-use crate::node::Node;
-use crate::schedule::Event;
-use crate::world::World;
+use crate::cluster::event::{ChangeAnswer, Event};
+use crate::cluster::faults::disk::CrashKind;
+use crate::cluster::state::administrator::PendingChange;
+use crate::cluster::state::node::Node;
+use crate::cluster::world::Cluster;
+use crate::engine::counters::Counter;
+use crate::engine::invariant::Invariant;
+use crate::engine::random::{Draw, micros, millis, secs};
 
-/// The most nodes there ever are, those included that have left.
+/// The most nodes that a run ever has, removed ones included.
 const NODES_MAX: u64 = 24;
-/// The most voters that are asked for.
 const VOTERS_MAX: usize = 5;
-/// How long a node that shall join takes to start, in microseconds.
-const JOINS_WITHIN_US: u64 = 300_000;
-/// How long it takes until the same is asked again, in microseconds.
-const ASK_AGAIN_US: (u64, u64) = (20_000, 400_000);
-/// How long it waits for the answer of a node that is to answer when all is done.
-const WAIT_MAX: Duration = Duration::from_secs(2);
-/// The same without faults: longer than it may take.
-const GOOD_WAIT_MAX: Duration = Duration::from_secs(10);
-/// How long one change is asked for while there are faults.
-const PATIENCE: Duration = Duration::from_secs(4);
-/// A new leader is asked within so many microseconds: before it can have committed anything, or later.
-const EAGER_US: [u64; 2] = [500, 20_000];
+/// How long a new node takes to start.
+const JOIN_DELAY: Range<Duration> = Duration::ZERO..millis(300);
+/// The pause before the administrator repeats a request.
+const POLL_INTERVAL: Range<Duration> = millis(20)..millis(400);
+/// How long the administrator waits at one node for the change to complete.
+const WAIT_MAX: Duration = secs(2);
+/// The same after healing: longer than a change may take.
+const HEALED_WAIT_MAX: Duration = secs(10);
+/// While there are faults, the administrator abandons a change after this time.
+const GIVE_UP_AFTER: Duration = secs(4);
+/// An early change reaches a new leader within one of these times. The first is too short for the
+/// leader to commit anything.
+const EARLY_CHANGE_WITHIN: [Duration; 2] = [micros(500), millis(20)];
+/// The id of early changes, whose sender neither waits nor looks at the answer.
+const EARLY_CHANGE_ID: u64 = 0;
 
-/// What became of a question.
-pub(crate) type Answer = Result<ChangeState, ChangeError>;
+/// The share of removals that hit the leader on purpose.
+const REMOVE_LEADER_PERMILLE: u64 = 300;
+/// The share of time-outs after which the administrator assumes that the leader is down.
+const FORGET_LEADER_PERMILLE: u64 = 300;
+/// The share of abandoned changes whose new members are removed again.
+const WITHDRAW_PERMILLE: u64 = 700;
+/// The share of removed members that the administrator shuts down. The others keep running.
+const SHUT_DOWN_PERMILLE: u64 = 500;
+/// The share of peers that stay down after they stopped as removed. The others are restarted.
+const STAY_DOWN_PERMILLE: u64 = 600;
 
-/// The change that is asked for now.
-#[derive(Debug)]
-struct Goal {
-    change: Rc<Change>,
-    since: Instant,
-    /// Members that it waits for.
-    catching_up: bool,
-}
-
-/// Who changes the members.
-#[derive(Debug, Default)]
-pub(crate) struct Administrator {
-    goal: Option<Goal>,
-    /// The number of the goal, and of the question about it.
-    number: u64,
-    attempt: u64,
-    /// Who is asked next, if a node has said who leads.
-    hint: Option<PeerId>,
-    /// Voters of configurations that were called done, and who had retired.
-    pub(crate) voters: BTreeSet<PeerId>,
-    pub(crate) retired: BTreeSet<PeerId>,
-}
-
-impl Administrator {
-    /// Whether everything that was asked for is done, or was refused.
-    pub(crate) fn is_content(&self) -> bool {
-        self.goal.is_none()
-    }
-}
-
-impl World {
-    /// The administrator thinks of something, and of when to think again.
-    pub(crate) fn administrator_acts(&mut self) {
-        let Some(gap) = self.character.changes_gap else { return };
-        if self.healed {
+// Choosing changes.
+impl Cluster {
+    /// Begins a random change unless one is pending, and schedules the next turn.
+    pub(crate) fn on_administrator_wakes(&mut self) {
+        let Some(interval_max) = self.config.membership.interval_max else { return };
+        if self.engine.healed {
             return;
         }
-        let gap = gap.as_micros() as u64;
-        let pause = self.random.micros(gap / 10, gap);
-        self.after(pause, Event::AdministratorActs);
-        if self.administrator.is_content()
-            && let Some(change) = self.think_of_change()
+        self.engine.schedule_within(interval_max / 10..interval_max, Event::AdministratorWakes);
+
+        if self.administrator.pending.is_none()
+            && let Some(change) = self.random_change()
         {
-            self.pursue(change);
+            self.begin_change(change);
         }
     }
 
-    fn pursue(&mut self, change: Change) {
-        self.note("ADMIN", &[], format_args!("asks for {change:?}"));
-        self.administrator.number += 1;
-        let goal = Goal { change: Rc::new(change), since: self.now, catching_up: false };
-        self.administrator.goal = Some(goal);
-        self.ask_for_change(None);
-    }
+    fn random_change(&mut self) -> Option<Change> {
+        let current = self.apparent_configuration()?;
+        let voters: Vec<PeerId> = current.voters().iter().copied().collect();
+        let preferred = self.config.membership.preferred_voters;
 
-    /// Some change of the members there seem to be.
-    fn think_of_change(&mut self) -> Option<Change> {
-        let view = self.view_of_members()?;
-        let voters: Vec<PeerId> = view.voters().iter().copied().collect();
-        let room = VOTERS_MAX.saturating_sub(voters.len());
-        let aimed = self.character.voters_aimed;
-        let (comes, leaves) = match self.random.below(16) {
-            0..6 if voters.len() < aimed => ((aimed - voters.len()) as u64, 0),
-            0..6 if voters.len() > aimed => (0, 1),
+        let random = &mut self.engine.random;
+        let (additions, removals) = match random.below(16) {
+            0..6 if voters.len() < preferred => (preferred - voters.len(), 0),
+            0..6 if voters.len() > preferred => (0, 1),
             0..6 => (1, 1),
             6..9 => (1, 0),
             9..11 => (0, 1),
-            11 => (self.random.below(3), 0),
-            12 => (0, self.random.below(3)),
-            13 | 14 => (1 + self.random.below(3), 1 + self.random.below(3)),
-            _ => return Some(self.think_of_nonsense(&view)),
+            11 => (random.index(3), 0),
+            12 => (0, random.index(3)),
+            13 | 14 => (1 + random.index(3), 1 + random.index(3)),
+            _ => return Some(self.invalid_change(&current)),
         };
+
         let mut change = Change::default();
-        for _ in 0..leaves {
-            change = change.removing(self.one_who_leaves(&voters));
+        for _ in 0..removals {
+            change = change.removing(self.choose_voter_to_remove(&voters));
         }
-        let left = voters.iter().filter(|voter| !change.remove.contains(voter)).count();
-        for _ in 0..(comes as usize).min(room + voters.len() - left) {
-            let Some(peer) = self.newcomer(&view, &change) else { break };
-            change = change.adding(peer, format!("S{peer}"));
+        let removed = change.remove.len();
+        let additions_max = VOTERS_MAX.saturating_sub(voters.len()) + removed;
+        for _ in 0..additions.min(additions_max) {
+            let Some(id) = self.choose_node_to_add(&current, &change) else { break };
+            change = change.adding(id, format!("S{id}"));
         }
-        let is_empty = left + change.add.len() == 0 || change == Change::default();
-        (!is_empty).then_some(change)
+
+        let leaves_no_voter = voters.len() + change.add.len() == removed;
+        (!leaves_no_voter && change != Change::default()).then_some(change)
     }
 
-    /// What must be refused: a removed member comes again, or no member stays.
-    fn think_of_nonsense(&mut self, view: &Configuration) -> Change {
-        match view.retired().first() {
-            Some(&retired) if self.random.chance(500) => Change::default().adding(retired, ""),
+    /// A change that must be refused: it adds a retired member again, or removes all voters.
+    fn invalid_change(&mut self, current: &Configuration) -> Change {
+        match current.retired().first() {
+            Some(&retired) if self.engine.random.permille(500) => {
+                Change::default().adding(retired, "")
+            }
             _ => {
-                let remove = view.voters().iter().chain(view.outgoing()).copied().collect();
+                let remove = current.voters().iter().chain(current.outgoing()).copied().collect();
                 Change { remove, ..Change::default() }
             }
         }
     }
 
-    /// What some node that runs says of the members, most often a leader.
-    fn view_of_members(&mut self) -> Option<Configuration> {
-        let views = self.nodes.values().filter_map(|node| node.running.as_ref()).map(|running| {
-            let term = running.peer.current_term();
-            (running.peer.is_leader(), term, running.peer.configuration())
-        });
-        let (.., view) = views.max_by_key(|(leads, term, _)| (*leads, *term))?;
-        (!view.voters().is_empty()).then(|| view.clone())
+    /// The configuration of the latest leader, or else of the running peer with the highest term.
+    fn apparent_configuration(&self) -> Option<Configuration> {
+        let peer = self.nodes.peers().max_by_key(|peer| (peer.is_leader(), peer.current_term()))?;
+        let configuration = peer.configuration();
+        (!configuration.voters().is_empty()).then(|| configuration.clone())
     }
 
-    /// Often who leads.
-    fn one_who_leaves(&mut self, voters: &[PeerId]) -> PeerId {
-        let leads = |id: &&PeerId| {
-            self.nodes[id].running.as_ref().is_some_and(|running| running.peer.is_leader())
-        };
-        let leader = voters.iter().find(leads).copied();
-        let any = self.random.pick(voters);
-        leader.filter(|_| self.random.chance(300)).unwrap_or(any)
+    fn choose_voter_to_remove(&mut self, voters: &[PeerId]) -> PeerId {
+        let leader = voters.iter().copied().find(|&id| self.nodes[id].is_leader());
+        let any = self.engine.random.pick(voters);
+        leader.filter(|_| self.engine.random.permille(REMOVE_LEADER_PERMILLE)).unwrap_or(any)
     }
 
-    /// A node that is no member: a new one, or one that was to join and did not.
-    fn newcomer(&mut self, view: &Configuration, change: &Change) -> Option<PeerId> {
-        let is_free = |node: &&Node| {
-            !node.is_gone
-                && !view.is_voter(node.id)
-                && !view.is_retired(node.id)
+    /// A node whose earlier attempt to join failed, or else a new node.
+    fn choose_node_to_add(&mut self, current: &Configuration, change: &Change) -> Option<PeerId> {
+        let is_spare = |node: &&Node| {
+            !node.is_decommissioned
+                && !current.is_voter(node.id)
+                && !current.is_retired(node.id)
                 && !change.add.contains_key(&node.id)
         };
-        let known: Vec<PeerId> = self.nodes.values().filter(is_free).map(|node| node.id).collect();
-        if !known.is_empty() {
-            return Some(self.random.pick(&known));
+        let spares: Vec<PeerId> = self.nodes.iter().filter(is_spare).map(|node| node.id).collect();
+        if !spares.is_empty() {
+            return Some(self.engine.random.pick(&spares));
         }
-        let id = PeerId(self.nodes.len() as u64 + 1);
-        if id.0 > NODES_MAX {
+
+        if self.nodes.next_id().0 > NODES_MAX {
             return None;
         }
-        self.add_node(id);
-        let pause = self.random.micros(0, JOINS_WITHIN_US);
-        self.after(pause, Event::Start { node: id });
+        let id = self.add_node();
+        self.engine.schedule_within(JOIN_DELAY, Event::Start(id));
         Some(id)
     }
 
-    /// Asks, and plans to ask again.
-    fn ask_for_change(&mut self, hint: Option<PeerId>) {
-        let any = self.any_running();
-        let administrator = &mut self.administrator;
-        let Some(goal) = &administrator.goal else { return };
-        administrator.attempt += 1;
-        administrator.hint = hint.or(administrator.hint);
-        // Who is not there any more refuses the connection.
-        let is_there = |id: &PeerId| !self.healed || self.nodes[id].running.is_some();
-        let node = administrator.hint.filter(is_there).unwrap_or(any);
-        let (number, attempt) = (administrator.number, administrator.attempt);
-        let change = Rc::clone(&goal.change);
-        self.send_change(node, number, &change);
-        let pause = if self.character.changes_wait {
-            self.wait_max()
-        } else {
-            self.random.micros(ASK_AGAIN_US.0, ASK_AGAIN_US.1)
-        };
-        self.after(pause, Event::AskForChange { attempt });
-    }
-
-    fn wait_max(&self) -> Duration {
-        if self.healed { GOOD_WAIT_MAX } else { WAIT_MAX }
-    }
-
-    /// Asks again as who does not wait would.
-    fn ask_for_change_soon(&mut self) {
-        if self.character.changes_wait {
-            self.administrator.attempt += 1;
-            let attempt = self.administrator.attempt;
-            let pause = self.random.micros(ASK_AGAIN_US.0, ASK_AGAIN_US.1);
-            self.after(pause, Event::AskForChange { attempt });
-        }
-    }
-
-    fn send_change(&mut self, node: PeerId, number: u64, change: &Rc<Change>) {
-        for _ in 0..self.copies() {
-            let delay = self.delay();
-            let change = Rc::clone(change);
-            self.after(delay, Event::ChangeAsked { node, number, change });
-        }
-    }
-
-    /// It is time to ask again, or to give up.
-    pub(crate) fn ask_for_change_again(&mut self, attempt: u64) {
-        if self.administrator.attempt != attempt {
+    /// Sometimes asks a new leader to remove a voter before the leader has committed anything.
+    /// The request bypasses the administrator, so that independent changes collide.
+    pub(crate) fn maybe_request_early_change(&mut self, leader: PeerId) {
+        let membership = &self.config.membership;
+        if self.engine.healed
+            || membership.interval_max.is_none()
+            || !self.engine.random.permille(membership.early_change_permille)
+        {
             return;
         }
-        let Some(goal) = &self.administrator.goal else { return };
-        if self.healed || self.now < goal.since + PATIENCE {
-            // The supposed leader may be down.
-            if self.random.chance(300) {
-                self.administrator.hint = None;
-            }
-            return self.ask_for_change(None);
-        }
-        self.counts.changes_given_up += 1;
-        let added: BTreeSet<PeerId> = goal.change.add.keys().copied().collect();
-        let withdraws = goal.catching_up && !added.is_empty();
-        self.note("ADMIN", &[], format_args!("gives up {:?}", goal.change.clone()));
-        self.administrator.goal = None;
-        if withdraws && self.random.chance(700) {
-            self.pursue(Change { remove: added, ..Change::default() });
-        }
-    }
-
-    /// A new leader is asked at once, now and then, before it has committed anything. Some other
-    /// administrator asks for what need not wait for members that catch up, and never asks again: so
-    /// changes meet that know nothing of each other.
-    pub(crate) fn administrator_sees_leader(&mut self, leader: PeerId) {
-        let eager = self.character.eager;
-        if self.healed || self.character.changes_gap.is_none() || !self.random.chance(eager) {
-            return;
-        }
-        let peer = &self.nodes[&leader].running.as_ref().expect("it leads").peer;
-        let voters: Vec<PeerId> = peer.configuration().voters().iter().copied().collect();
+        let voters: Vec<PeerId> =
+            self.peer(leader).configuration().voters().iter().copied().collect();
         if voters.len() < 2 {
             return;
         }
-        let leaves = self.random.pick(&voters);
-        let change = Rc::new(Change::default().removing(leaves));
-        let within = self.random.pick(&EAGER_US);
-        let pause = self.random.micros(0, within);
-        self.after(pause, Event::ChangeAsked { node: leader, number: 0, change });
+
+        let change = Rc::new(Change::default().removing(self.engine.random.pick(&voters)));
+        let request = Event::ChangeRequest { node: leader, change_id: EARLY_CHANGE_ID, change };
+        let delay_max = self.engine.random.pick(&EARLY_CHANGE_WITHIN);
+        self.engine.schedule_within(Duration::ZERO..delay_max, request);
+    }
+}
+
+// Pursuing a change.
+impl Cluster {
+    fn begin_change(&mut self, change: Change) {
+        self.engine.record("ADMIN", &[], format_args!("asks for {change:?}"));
+        self.administrator.change_id += 1;
+        self.administrator.pending = Some(PendingChange {
+            change: Rc::new(change),
+            began: self.engine.now,
+            is_catching_up: false,
+        });
+        self.request_change();
     }
 
-    /// A node that runs is asked for a change.
-    pub(crate) fn node_is_asked_for_change(
-        &mut self,
-        node: PeerId,
-        number: u64,
-        change: &Rc<Change>,
-    ) {
-        let now = self.now;
-        // Number 0 is of a caller that does not wait.
-        if self.character.changes_wait && number > 0 {
-            let (until, change) = (now + self.wait_max(), Change::clone(change));
-            self.running(node).peer.change_members(number, change, until, now);
-            return self.after_step(node);
-        }
-        let answer = self.running(node).peer.pursue(change, now);
-        self.note("ADMIN", &[node.0, number], format_args!("S{node} says {answer:?}"));
-        self.check_step(node);
-        if let Ok(ChangeState::Done(configuration)) = &answer {
-            self.check_done(node, change, configuration);
-        }
-        self.after_step(node);
-        self.answer_about_change(number, &answer);
+    /// Sends the pending change to the supposed leader, and schedules the next attempt.
+    fn request_change(&mut self) {
+        let random_node = self.random_contact();
+        let Some(pending) = &self.administrator.pending else { return };
+
+        // After healing, a stopped node refuses the connection, and another is tried at once.
+        let is_reachable = |id: &PeerId| !self.engine.healed || self.nodes[*id].is_running();
+        let node = self.administrator.leader_hint.filter(is_reachable).unwrap_or(random_node);
+        let change_id = self.administrator.change_id;
+        let change = Rc::clone(&pending.change);
+        self.engine.send(Event::ChangeRequest { node, change_id, change });
+
+        let timeout = if self.config.membership.administrator_waits {
+            self.change_wait_max()
+        } else {
+            self.engine.random.duration(POLL_INTERVAL)
+        };
+        self.set_administrator_timeout(timeout);
     }
 
-    /// A node answers the callers that waited there.
-    pub(crate) fn change_ends(
-        &mut self,
-        node: PeerId,
-        number: u64,
-        result: Result<Configuration, ChangeError>,
-    ) {
-        self.note("ADMIN", &[node.0, number], format_args!("S{node} ends with {result:?}"));
-        let goal = self.administrator.goal.as_ref().filter(|_| number == self.administrator.number);
-        if let (Some(goal), Ok(configuration)) = (goal, &result) {
-            let change = Rc::clone(&goal.change);
-            self.check_done(node, &change, configuration);
-        }
-        self.answer_about_change(number, &result.map(ChangeState::Done));
+    fn change_wait_max(&self) -> Duration {
+        if self.engine.healed { HEALED_WAIT_MAX } else { WAIT_MAX }
     }
 
-    fn answer_about_change(&mut self, number: u64, answer: &Answer) {
-        for _ in 0..self.copies() {
-            let (delay, answer) = (self.delay(), answer.clone());
-            self.after(delay, Event::ChangeAnswered { number, answer });
+    /// Replaces the administrator's time-out.
+    fn set_administrator_timeout(&mut self, timeout: Duration) {
+        self.administrator.attempt += 1;
+        let attempt = self.administrator.attempt;
+        self.engine.schedule(timeout, Event::AdministratorTimeout { attempt });
+    }
+
+    /// Shortens the long time-out of an administrator that waits. One that polls retries soon anyway.
+    fn request_change_soon(&mut self) {
+        if self.config.membership.administrator_waits {
+            let timeout = self.engine.random.duration(POLL_INTERVAL);
+            self.set_administrator_timeout(timeout);
         }
     }
 
-    /// An answer arrives.
-    pub(crate) fn administrator_hears(&mut self, number: u64, answer: Answer) {
-        if number != self.administrator.number || self.administrator.goal.is_none() {
+    pub(crate) fn on_administrator_timeout(&mut self, attempt: u64) {
+        if self.administrator.attempt != attempt {
+            return;
+        }
+        let Some(pending) = &self.administrator.pending else { return };
+        if !self.engine.healed && self.engine.now >= pending.began + GIVE_UP_AFTER {
+            return self.abandon_change();
+        }
+        if self.engine.random.permille(FORGET_LEADER_PERMILLE) {
+            self.administrator.leader_hint = None;
+        }
+        self.request_change();
+    }
+
+    fn abandon_change(&mut self) {
+        let PendingChange { change, is_catching_up, .. } = self.take_pending_change();
+        self.engine.count(Counter::ChangesAbandoned);
+        self.engine.record("ADMIN", &[], format_args!("abandons {change:?}"));
+
+        let has_learners = is_catching_up && !change.add.is_empty();
+        if has_learners && self.engine.random.permille(WITHDRAW_PERMILLE) {
+            let remove = change.add.keys().copied().collect();
+            self.begin_change(Change { remove, ..Change::default() });
+        }
+    }
+
+    pub(crate) fn on_change_reply(&mut self, change_id: u64, answer: ChangeAnswer) {
+        let Some(pending) = &mut self.administrator.pending else { return };
+        if change_id != self.administrator.change_id {
             return;
         }
         match answer {
-            Ok(ChangeState::Done(configuration)) => self.change_is_done(&configuration),
-            Ok(state) => {
-                let goal = self.administrator.goal.as_mut().expect("just looked at");
-                goal.catching_up = matches!(state, ChangeState::CatchingUp(_));
-            }
+            Ok(ChangeState::Done(configuration)) => self.complete_change(&configuration),
+            Ok(state) => pending.is_catching_up = matches!(state, ChangeState::CatchingUp(_)),
             Err(ChangeError::NotLeader { leader }) => {
-                let had = std::mem::replace(&mut self.administrator.hint, leader);
-                if leader.is_some() && leader != had {
-                    self.ask_for_change(leader);
+                let old_hint = std::mem::replace(&mut self.administrator.leader_hint, leader);
+                if leader.is_some() && leader != old_hint {
+                    self.request_change();
                 } else {
-                    self.ask_for_change_soon();
+                    self.request_change_soon();
                 }
             }
             Err(ChangeError::InProgress { .. } | ChangeError::Unreachable { .. }) => {
-                self.ask_for_change_soon();
+                self.request_change_soon();
             }
             Err(error) => {
-                self.note("ADMIN", &[], format_args!("is refused: {error}"));
-                self.counts.changes_refused += 1;
-                let goal = self.administrator.goal.take().expect("just looked at");
-                self.check_refused(&goal.change, &error);
+                self.engine.record("ADMIN", &[], format_args!("is refused: {error}"));
+                self.engine.count(Counter::ChangesRefused);
+                let change = self.take_pending_change().change;
+                self.check_change_refused(&change, &error);
             }
         }
     }
 
-    fn change_is_done(&mut self, configuration: &Configuration) {
-        self.note("ADMIN", &[], format_args!("done: {configuration}"));
-        self.counts.changes += 1;
-        let goal = self.administrator.goal.take().expect("just looked at");
-        for &id in goal.change.remove.iter().filter(|&&id| configuration.is_retired(id)) {
-            // A removed member may be stopped for good; others stay as a dead weight.
-            if self.random.chance(500) && self.nodes.contains_key(&id) {
-                self.retire(id);
+    fn complete_change(&mut self, configuration: &Configuration) {
+        self.engine.record("ADMIN", &[], format_args!("done: {configuration}"));
+        self.engine.count(Counter::Changes);
+
+        let change = self.take_pending_change().change;
+        for &id in change.remove.iter().filter(|&&id| configuration.is_retired(id)) {
+            if self.engine.random.permille(SHUT_DOWN_PERMILLE) {
+                self.nodes[id].is_decommissioned = true;
+                self.crash(id, CrashKind::Kill);
             }
         }
     }
 
-    /// Stops a node for good.
-    pub(crate) fn retire(&mut self, id: PeerId) {
-        self.node(id).is_gone = true;
-        self.stop_node(id, Stop::Kill);
+    fn take_pending_change(&mut self) -> PendingChange {
+        self.administrator.pending.take().expect("a change is pending")
+    }
+}
+
+// The nodes' side.
+impl Cluster {
+    pub(crate) fn on_change_request(&mut self, node: PeerId, change_id: u64, change: &Change) {
+        let now = self.engine.now;
+        if self.config.membership.administrator_waits && change_id != EARLY_CHANGE_ID {
+            let deadline = now + self.change_wait_max();
+            self.peer_mut(node).change_members(change_id, change.clone(), deadline, now);
+            return self.after_step(node);
+        }
+
+        let answer = self.peer_mut(node).pursue_change(change, now);
+        let text = format_args!("S{node} answers {answer:?}");
+        self.engine.record("ADMIN", &[node.0, change_id], text);
+        // The trackers must see this step before the answer is compared with them.
+        self.check_step(node);
+        if let Ok(ChangeState::Done(configuration)) = &answer {
+            self.check_change_done(node, change, configuration);
+        }
+        self.after_step(node);
+        self.engine.send(Event::ChangeReply { change_id, answer });
     }
 
-    /// A peer has stopped because it was removed.
-    pub(crate) fn peer_leaves(&mut self, id: PeerId) {
-        self.counts.removed += 1;
-        self.note("LEFT", &[id.0], format_args!("S{id} was removed"));
-        let retired = self.book.configurations.committed().is_retired(id);
-        self.checks.require(Invariant::RemovedPeersLeave, retired, || {
-            let members = self.book.configurations.committed();
-            format!("S{id} stops as removed from {members}")
+    /// The change for which the administrator was waiting at `node` has completed or failed.
+    pub(crate) fn on_change_ended(
+        &mut self,
+        node: PeerId,
+        change_id: u64,
+        result: Result<Configuration, ChangeError>,
+    ) {
+        let text = format_args!("S{node} ends the change with {result:?}");
+        self.engine.record("ADMIN", &[node.0, change_id], text);
+
+        if change_id == self.administrator.change_id
+            && let Some(pending) = &self.administrator.pending
+            && let Ok(configuration) = &result
+        {
+            let change = Rc::clone(&pending.change);
+            self.check_change_done(node, &change, configuration);
+        }
+        self.engine.send(Event::ChangeReply { change_id, answer: result.map(ChangeState::Done) });
+    }
+
+    /// A peer has learned that it was removed, and stops.
+    pub(crate) fn on_peer_removed(&mut self, id: PeerId) {
+        self.engine.count(Counter::PeersRemoved);
+        self.engine.record("LEFT", &[id.0], format_args!("S{id} was removed"));
+        let committed = self.logs.configurations.committed();
+        self.engine.require(Invariant::RemovedPeersLeave, committed.is_retired(id), || {
+            format!("S{id} stops as removed, but the committed configuration is {committed}")
         });
-        // It may be started again by mistake.
-        if self.healed || self.random.chance(600) {
-            self.node(id).is_gone = true;
+
+        if self.engine.healed || self.engine.random.permille(STAY_DOWN_PERMILLE) {
+            self.nodes[id].is_decommissioned = true;
         }
-        self.stop_node(id, Stop::Kill);
-        if self.healed {
-            // The callers that waited there are told.
-            self.ask_for_change(None);
+        self.crash(id, CrashKind::Kill);
+        if self.engine.healed {
+            // An administrator that was waiting at this node sees its connection close.
+            self.request_change();
         }
     }
 }

@@ -1,5 +1,6 @@
-//! The users of a simulated cluster: clerks, an administrator, and takers of locks that expire.
+//! The clients of a simulated cluster, and the code by which nodes serve them.
 
-pub(crate) mod administrator;
-pub(crate) mod clerk;
-pub(crate) mod expiry;
+mod administrator;
+mod clerk;
+mod expiry;
+mod service;

@@ -1,60 +1,66 @@
-//! What must be true of changes of members, as those see it who ask for them: invariants 40 and 41.
+//! Checks the answers to membership changes, and the members at the end: invariants 40 and 41.
 
 use oarlock_raft::{Change, ChangeError, Configuration, PeerId};
 
-use crate::actors::administrator::Administrator;
-use crate::checks::invariant::Invariant;
-use crate::world::World;
+use crate::cluster::world::Cluster;
+use crate::engine::invariant::Invariant;
 
-impl World {
-    /// A node calls a change done.
-    pub(crate) fn check_done(
+impl Cluster {
+    /// `node` reports that `change` is done and has led to `configuration`.
+    pub(crate) fn check_change_done(
         &mut self,
         node: PeerId,
         change: &Change,
         configuration: &Configuration,
     ) {
-        let committed = self.book.configurations.is_committed(configuration);
-        let reached = change.add.keys().all(|peer| configuration.voters().contains(peer))
-            && !change.remove.iter().any(|&peer| configuration.is_member(peer))
-            && !configuration.is_joint();
-        self.checks.require(Invariant::ChangesAreDone, committed && reached, || {
-            format!("S{node} calls {change:?} done, with {configuration}")
+        let is_done = self.logs.configurations.was_committed(configuration)
+            && !configuration.is_joint()
+            && change.add.keys().all(|peer| configuration.voters().contains(peer))
+            && !change.remove.iter().any(|&peer| configuration.is_member(peer));
+        self.engine.require(Invariant::ChangesAreDone, is_done, || {
+            format!("S{node} reports {change:?} as done, with {configuration}")
         });
-        self.administrator.voters.extend(configuration.voters());
-        self.administrator.retired.extend(configuration.retired());
+        self.administrator.confirmed_voters.extend(configuration.voters());
+        self.administrator.confirmed_retired.extend(configuration.retired());
     }
 
-    /// A refusal for good has its reason.
-    pub(crate) fn check_refused(&mut self, change: &Change, error: &ChangeError) {
-        let of_retired = |id: &PeerId| self.book.configurations.ever_retired(*id);
-        let has_reason = match error {
-            ChangeError::Retired { id } => change.add.contains_key(id) && of_retired(id),
+    /// A node has refused `change` for good. The reason that it gives must be true.
+    pub(crate) fn check_change_refused(&mut self, change: &Change, error: &ChangeError) {
+        let is_justified = match error {
+            ChangeError::Retired { id } => {
+                change.add.contains_key(id) && self.logs.configurations.was_ever_retired(*id)
+            }
             ChangeError::NoVoters => change.add.keys().all(|id| change.remove.contains(id)),
             _ => false,
         };
-        self.checks.require(Invariant::ChangesAreDone, has_reason, || {
+        self.engine.require(Invariant::ChangesAreDone, is_justified, || {
             format!("{change:?} is refused: {error}")
         });
     }
 
-    /// At the end: changes that were done are still in force, and removed members are gone.
-    pub(crate) fn check_members(&mut self) {
-        let last = self.book.configurations.committed().clone();
-        let Administrator { voters, retired, .. } = &self.administrator;
-        let stays = retired.iter().all(|&id| last.is_retired(id))
+    /// At the end, completed changes must still be in force, and removed peers must have stopped.
+    pub(super) fn check_final_members(&mut self) {
+        let last = self.logs.configurations.committed();
+        let voters = &self.administrator.confirmed_voters;
+        let retired = &self.administrator.confirmed_retired;
+        let changes_stay = retired.iter().all(|&id| last.is_retired(id))
             && voters.iter().all(|id| last.voters().contains(id) || last.is_retired(*id));
-        self.checks.require(Invariant::ChangesAreDone, stays, || {
-            format!("{last} in the end, after {retired:?} had retired, and {voters:?} voted")
+        self.engine.require(Invariant::ChangesAreDone, changes_stay, || {
+            format!("the run ends with {last}, after {voters:?} voted and {retired:?} retired")
         });
-        for node in self.nodes.values().filter(|node| last.is_retired(node.id)) {
-            let Some(running) = &node.running else { continue };
-            let known = running.peer.configuration();
-            let knows_a_member = known.voters().iter().any(|&peer| last.voters().contains(&peer));
-            let asks = known.is_member(node.id) || known.is_retired(node.id);
-            self.checks.require(Invariant::RemovedPeersLeave, !(asks && knows_a_member), || {
-                format!("S{} runs, with {known}, and the members are {last}", node.id)
-            });
+
+        // A removed peer can learn of its removal only if it knows that it was a member, and knows
+        // a current voter to ask.
+        for peer in self.nodes.peers().filter(|peer| last.is_retired(peer.id())) {
+            let id = peer.id();
+            let known = peer.configuration();
+            let was_member = known.is_member(id) || known.is_retired(id);
+            let knows_a_voter = !known.voters().is_disjoint(last.voters());
+            self.engine.require(
+                Invariant::RemovedPeersLeave,
+                !(was_member && knows_a_voter),
+                || format!("the removed S{id} still runs with {known}; the members are {last}"),
+            );
         }
     }
 }

@@ -1,298 +1,305 @@
-//! What must be true of what peers say to each other, and of what they make of it.
+//! The checks of each request and reply between peers: when it is sent, and after it is handled.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use oarlock_raft::simulation::{Asked as What, Outcome, Reply, Request};
-use oarlock_raft::{Index, PeerId, RoleName, Term};
+use oarlock_raft::simulation::{Peer, Reply, ReplyResult, ReplySummary, Request, RequestSummary};
+use oarlock_raft::{EntryId, Index, PeerId, RoleName, Term};
 
-use crate::checks::invariant::Invariant;
-use crate::node::{Asked, Leadership};
-use crate::world::World;
+use crate::cluster::event::RaftCall;
+use crate::cluster::state::node::IncomingCall;
+use crate::cluster::state::store::Store;
+use crate::cluster::world::Cluster;
+use crate::engine::counters::Counter;
+use crate::engine::invariant::Invariant;
 
-/// A peer before a request was handled.
+/// A callee's state before it handles a request.
 pub(crate) struct BeforeRequest {
     role: RoleName,
     term: Term,
-    timer: (Instant, Duration),
+    election_deadline: Instant,
 }
 
-/// A peer before it learned what came of a call.
-pub(crate) struct BeforeOutcome {
-    /// Nothing has come of it yet.
-    pub(crate) is_awaited: bool,
+impl BeforeRequest {
+    pub(crate) fn of(callee: &Peer<Store>) -> Self {
+        Self {
+            role: callee.role(),
+            term: callee.current_term(),
+            election_deadline: callee.election_deadline(),
+        }
+    }
+}
+
+/// A caller's state before it handles a reply.
+pub(crate) struct BeforeReply {
     term: Term,
     is_leader: bool,
-    sent_in: Option<Term>,
+    /// The term in which the request was sent; `None` for a vote request.
+    request_term: Option<Term>,
+    /// The callee's match index and the time of its last reply, if the caller leads.
     progress: Option<(Index, Instant)>,
 }
 
-impl World {
-    pub(crate) fn before_request(&self, node: PeerId) -> BeforeRequest {
-        let peer = &self.nodes[&node].running.as_ref().expect("it was asked").peer;
-        BeforeRequest { role: peer.role(), term: peer.current_term(), timer: peer.election_timer() }
+impl BeforeReply {
+    pub(crate) fn of(caller: &Peer<Store>, call: &RaftCall) -> Self {
+        Self {
+            term: caller.current_term(),
+            is_leader: caller.is_leader(),
+            request_term: caller.sent_in_term(call.number),
+            progress: caller.progress(call.callee),
+        }
+    }
+}
+
+impl Cluster {
+    /// The sender's term, and a candidate's own vote, must be on its disk.
+    pub(crate) fn check_request_sent(&mut self, from: PeerId, to: PeerId, request: &Request) {
+        self.engine.count(Counter::Messages);
+        let on_disk = self.nodes[from].disk.witness.lock().acknowledged.hard_state;
+
+        let mut term = request.term();
+        match request.summary() {
+            // A pre-vote names the term after the sender's own.
+            RequestSummary::Vote { pre_vote: true, .. } => term -= 1,
+            RequestSummary::Vote { pre_vote: false, .. } => {
+                let is_durable = on_disk.current_term > term || on_disk.voted_for == Some(from.0);
+                self.engine.require(Invariant::VoteDurableBeforeSent, is_durable, || {
+                    format!("S{from} campaigns in T{term}, but its disk has {on_disk:?}")
+                });
+                self.terms.check_vote(from, term, from, &mut self.engine.checks);
+            }
+            RequestSummary::Append { count, .. } => {
+                self.engine.counters.add(Counter::EntriesSent, count);
+                self.nodes[to].entries_sent_here += count;
+            }
+            RequestSummary::SnapshotChunk { .. } | RequestSummary::TimeoutNow => {}
+        }
+        self.check_term_sent(from, term);
     }
 
-    /// A request was handled.
-    pub(crate) fn see_request(
+    fn check_term_sent(&mut self, id: PeerId, term: Term) {
+        let node = &mut self.nodes[id];
+        let term_on_disk = node.disk.witness.lock().acknowledged.hard_state.current_term;
+        self.engine.require(Invariant::VoteDurableBeforeSent, term_on_disk >= term, || {
+            format!("S{id} sends T{term}, but its disk is in T{term_on_disk}")
+        });
+        node.highest_sent_term = node.highest_sent_term.max(term);
+    }
+
+    /// Checks the callee's term and election timer after a request. Returns whether a vote request
+    /// has reset the timer, which is right only if the reply grants the vote.
+    pub(crate) fn check_request_handled(
         &mut self,
-        from: PeerId,
-        to: PeerId,
-        reply_to: u64,
-        request: &Request,
+        call: &RaftCall,
         before: &BeforeRequest,
-    ) {
-        let now = self.now;
-        let running = self.nodes.get_mut(&to).and_then(|node| node.running.as_mut());
-        let running = running.expect("it was asked");
-        let peer = &running.peer;
-        let (term, asked) = (request.term(), request.asked());
-        if !matches!(asked, What::Vote { .. }) {
-            let heeded = peer.current_term() >= term;
-            self.checks.require(Invariant::TermsAreHeeded, heeded, || {
-                format!("S{to} stays in T{} though S{from} leads T{term}", peer.current_term())
+    ) -> bool {
+        let from = call.caller.node;
+        let to = call.callee;
+        let term = call.request.term();
+        let summary = call.request.summary();
+        let text = format_args!("S{from} → S{to} T{term} {summary:?}");
+        self.engine.record("RECV", &[from.0, to.0, term, request_number(summary)], text);
+
+        let peer = &self.nodes[to].running().peer;
+        let is_from_leader = !matches!(summary, RequestSummary::Vote { .. });
+        if is_from_leader {
+            self.engine.require(Invariant::TermsAreHeeded, peer.current_term() >= term, || {
+                format!("S{to} stays in T{} although S{from} leads T{term}", peer.current_term())
             });
         }
-        let same = peer.current_term() == before.term && peer.role() == before.role;
-        let is_due = before.timer.0 <= now;
-        if same && !is_due && before.role != RoleName::Leader {
-            let put_off = peer.election_timer().0 > before.timer.0;
-            let by_leader = !matches!(asked, What::Vote { .. }) && term >= before.term;
-            let by_vote = matches!(asked, What::Vote { pre_vote: false, .. });
-            self.checks.require(
-                Invariant::TimersAreHeeded,
-                !put_off || by_leader || by_vote,
-                || {
-                    format!(
-                        "S{to} in T{} puts off its election for {asked:?} of T{term}",
-                        before.term
-                    )
-                },
-            );
-            if let Some(asked) = running.asked.get_mut(&reply_to) {
-                asked.postponed = put_off && by_vote;
-            }
+
+        // A new term, a new role or an expired timer explains a new deadline by itself.
+        let is_unchanged = peer.current_term() == before.term && peer.role() == before.role;
+        let was_expired = before.election_deadline <= self.engine.now;
+        if !is_unchanged || was_expired || before.role == RoleName::Leader {
+            return false;
         }
-        self.note(
-            "RECV",
-            &[from.0, to.0, term, fingerprint(&asked)],
-            format_args!("S{from} → S{to} T{term} {asked:?}"),
-        );
-    }
-
-    /// A request leaves.
-    pub(crate) fn see_call(&mut self, from: PeerId, to: PeerId, request: &Request) {
-        self.counts.messages += 1;
-        let node = self.nodes.get_mut(&from).expect("a known node");
-        let (term, asked) = (request.term(), request.asked());
-        let durable = node.witness.lock().acknowledged.hard_state;
-        let spoken = match asked {
-            What::Vote { pre_vote: true, .. } => term - 1,
-            What::Vote { .. } => {
-                let own = durable.current_term > term || durable.voted_for == Some(from.0);
-                self.checks.require(Invariant::VoteDurableBeforeSpoken, own, || {
-                    format!("S{from} campaigns in T{term}, its disk says {durable:?}")
-                });
-                self.terms.votes(from, term, from, &mut self.checks);
-                term
-            }
-            What::Append { count, .. } => {
-                self.counts.entries_sent += count;
-                term
-            }
-            What::Piece { .. } | What::TimeoutNow => term,
-        };
-        self.checks.require(
-            Invariant::VoteDurableBeforeSpoken,
-            durable.current_term >= spoken,
-            || format!("S{from} speaks of T{spoken} to S{to}, its disk says {durable:?}"),
-        );
-        node.spoken_term = node.spoken_term.max(spoken);
-    }
-
-    /// An answer leaves.
-    pub(crate) fn see_answer(&mut self, id: PeerId, asked: &Asked, reply: &Reply) {
-        let said = reply.said();
-        let node = self.nodes.get_mut(&id).expect("a known node");
-        let witness = node.witness.lock();
-        let durable = &witness.acknowledged;
-        let checks = &mut self.checks;
-        let term = durable.hard_state.current_term;
-        checks.require(Invariant::VoteDurableBeforeSpoken, term >= said.term, || {
-            format!("S{id} speaks of T{}, its disk is in T{term}", said.term)
+        let was_reset = peer.election_deadline() > before.election_deadline;
+        let is_vote = matches!(summary, RequestSummary::Vote { pre_vote: false, .. });
+        let may_reset = is_vote || (is_from_leader && term >= before.term);
+        self.engine.require(Invariant::TimersAreHeeded, may_reset || !was_reset, || {
+            format!("S{to} in T{} resets its timer for {summary:?} of T{term}", before.term)
         });
-        node.spoken_term = node.spoken_term.max(said.term);
-        let request = &asked.request;
-        match (request.asked(), said.outcome) {
-            (What::Vote { pre_vote: false, candidate, .. }, Outcome::Granted) => {
-                let kept =
-                    term > request.term() || durable.hard_state.voted_for == Some(candidate.0);
-                checks.require(Invariant::VoteDurableBeforeSpoken, kept, || {
-                    format!(
-                        "S{id} votes for S{candidate} in T{}: {:?}",
-                        request.term(),
-                        durable.hard_state
-                    )
+        was_reset && is_vote
+    }
+
+    /// Every term, vote and entry that a reply confirms must be on the sender's disk.
+    pub(crate) fn check_reply_sent(&mut self, incoming: &IncomingCall, reply: &Reply) {
+        let id = incoming.call.callee;
+        let request = &incoming.call.request;
+        let ReplySummary { term, result } = reply.summary();
+        self.check_term_sent(id, term);
+
+        let node = &mut self.nodes[id];
+        let witness = node.disk.witness.lock();
+        let disk = &witness.acknowledged;
+        let checks = &mut self.engine.checks;
+        // If the disk is in a later term than the reply, that term's leader may have truncated the
+        // entries before they were written. It can do so only if no majority had them, so the
+        // reply is as harmless as one that was slow in the network.
+        let is_disk_in_term = disk.hard_state.current_term <= term;
+
+        match (request.summary(), result) {
+            (RequestSummary::Vote { pre_vote: false, candidate, .. }, ReplyResult::VoteGranted) => {
+                let on_disk = disk.hard_state;
+                let term = request.term();
+                let is_durable =
+                    on_disk.current_term > term || on_disk.voted_for == Some(candidate.0);
+                checks.require(Invariant::VoteDurableBeforeSent, is_durable, || {
+                    format!("S{id} votes for S{candidate} in T{term}, but its disk has {on_disk:?}")
                 });
-                self.terms.votes(id, request.term(), candidate, checks);
+                self.terms.check_vote(id, term, candidate, checks);
             }
-            (What::Vote { .. }, Outcome::Refused) => {
-                checks.require(Invariant::TimersAreHeeded, !asked.postponed, || {
-                    format!("S{id} refuses a vote and puts off its election")
+            (_, ReplyResult::VoteRefused) => {
+                checks.require(Invariant::TimersAreHeeded, !incoming.vote_reset_timer, || {
+                    format!("S{id} refuses a vote but resets its election timer")
                 });
             }
-            // A disk in a later term may have lost what an earlier leader sent: see the rules' own
-            // simulation for why that is harmless.
-            (_, Outcome::Matched(index)) if term <= said.term => {
-                let sent = request.id_at(index);
-                let has = sent.map_or(durable.last().index >= index, |id| durable.covers(id));
-                checks.require(Invariant::AppendDurableBeforeSpoken, has, || {
-                    format!(
-                        "S{id} acknowledges {index} ({sent:?}), its disk ends at {}",
-                        durable.last()
-                    )
+            (_, ReplyResult::Matched(index)) if is_disk_in_term => {
+                let entry = request.id_at(index);
+                let last = disk.last();
+                let is_durable = entry.map_or(last.index >= index, |entry| disk.covers(entry));
+                checks.require(Invariant::AppendDurableBeforeReply, is_durable, || {
+                    format!("S{id} acknowledges {index} ({entry:?}), but its disk ends at {last}")
                 });
-                let newer = |(in_term, known): &(Term, oarlock_raft::EntryId)| {
-                    *in_term < request.term() || known.index < index
-                };
-                if let Some(sent) = sent
-                    && node.promised.as_ref().is_none_or(newer)
-                {
-                    node.promised = Some((request.term(), sent));
+
+                let is_newest = node.last_acknowledged.is_none_or(|(old_term, old_entry)| {
+                    old_term < request.term() || old_entry.index < index
+                });
+                if is_newest && let Some(entry) = entry {
+                    node.last_acknowledged = Some((request.term(), entry));
                 }
             }
-            (What::Piece { last_included, .. }, Outcome::Installed) if term <= said.term => {
-                let has = durable.last().index >= last_included.index;
-                checks.require(Invariant::AppendDurableBeforeSpoken, has, || {
-                    format!(
-                        "S{id} has installed {last_included}, its disk ends at {}",
-                        durable.last()
-                    )
+            (RequestSummary::SnapshotChunk { last_included, .. }, ReplyResult::Installed)
+                if is_disk_in_term =>
+            {
+                let last = disk.last();
+                let is_durable = last.index >= last_included.index;
+                checks.require(Invariant::AppendDurableBeforeReply, is_durable, || {
+                    format!("S{id} has installed {last_included}, but its disk ends at {last}")
                 });
             }
             _ => {}
         }
     }
 
-    pub(crate) fn before_outcome(&self, node: PeerId, from: PeerId, call: u64) -> BeforeOutcome {
-        let peer = &self.nodes[&node].running.as_ref().expect("it called").peer;
-        BeforeOutcome {
-            is_awaited: peer.awaits(call),
-            term: peer.current_term(),
-            is_leader: peer.is_leader(),
-            sent_in: peer.sent_in_term(call),
-            progress: peer.progress(from),
-        }
-    }
-
-    /// A caller learned what came of a call.
-    pub(crate) fn see_outcome(
+    /// Checks the caller's term, and a leader's view of the callee, after a reply.
+    pub(crate) fn check_reply_handled(
         &mut self,
-        from: PeerId,
-        to: PeerId,
-        request: &Request,
-        reply: Option<&Reply>,
-        before: &BeforeOutcome,
+        call: &RaftCall,
+        reply: &Reply,
+        before: &BeforeReply,
     ) {
-        let Some(said) = reply.map(Reply::said) else { return };
-        let now = self.now;
-        let numbers = [from.0, to.0, said.term, outcome_number(said.outcome)];
-        self.note(
-            "BACK",
-            &numbers,
-            format_args!("S{to} ← S{from} T{} {:?}", said.term, said.outcome),
-        );
-        let peer = &self.nodes[&to].running.as_ref().expect("it called").peer;
+        let from = call.callee;
+        let to = call.caller.node;
+        let ReplySummary { term: reply_term, result } = reply.summary();
+        let text = format_args!("S{to} ← S{from} T{reply_term} {result:?}");
+        self.engine.record("BACK", &[from.0, to.0, reply_term, result_number(result)], text);
+
+        let peer = &self.nodes[to].running().peer;
         let term = peer.current_term();
-        // Who learns that it was removed has nothing left to heed.
-        let heeded = term >= said.term || peer.is_removed();
-        self.checks.require(Invariant::TermsAreHeeded, heeded, || {
-            format!("S{to} stays in T{term} though S{from} answers in T{}", said.term)
+        // A peer that learns of its removal stops, whatever its term.
+        let has_adopted_term = term >= reply_term || peer.is_removed();
+        self.engine.require(Invariant::TermsAreHeeded, has_adopted_term, || {
+            format!("S{to} stays in T{term} although S{from} replies in T{reply_term}")
         });
-        let is_old = before.sent_in.is_some_and(|sent_in| sent_in < before.term);
-        if is_old && before.is_leader && peer.is_leader() {
-            // What a directory acknowledged that was lost since is forgotten at any time.
-            let is_forgotten = peer.progress(from).is_some_and(|(matched, _)| matched == 0);
-            let same = peer.progress(from) == before.progress || is_forgotten;
-            self.checks.require(Invariant::OldRepliesIgnored, same, || {
-                format!(
-                    "S{to} in T{term} believes a reply of S{from} to a request of an older term"
-                )
+        if !peer.is_leader() {
+            return;
+        }
+
+        if before.is_leader && before.request_term.is_some_and(|sent| sent < before.term) {
+            // Any reply, however old, can reveal that the follower has lost its data.
+            let progress = peer.progress(from);
+            let was_reset = progress.is_some_and(|(match_index, _)| match_index == 0);
+            let is_ignored = progress == before.progress || was_reset;
+            self.engine.require(Invariant::OldRepliesIgnored, is_ignored, || {
+                format!("S{to} in T{term} acts on a reply of S{from} to a request of an older term")
             });
         }
-        if !peer.is_leader() || before.sent_in != Some(term) {
-            return;
-        }
-        self.check_match(from, to);
-        let leads = self.running(to).leads.as_mut().filter(|leads| leads.term == term);
-        let Some(leads) = leads else { return };
-        leads.heard.insert(from, now);
-        match (request.asked(), said.outcome) {
-            (What::Append { prev, .. }, Outcome::Conflict) => {
-                self.check_conflicts(from, to, prev);
-            }
-            _ => drop(leads.conflicts.remove(&from)),
+        if before.request_term == Some(term) {
+            self.check_match_index(to, from);
+            self.record_follower_reply(call, term, result);
         }
     }
 
-    /// What the leader `to` believes of the follower `from`.
-    fn check_match(&mut self, from: PeerId, to: PeerId) {
-        let peer = &self.nodes[&to].running.as_ref().expect("it leads").peer;
-        let Some((matched, _)) = peer.progress(from).filter(|(matched, _)| *matched > 0) else {
+    fn check_match_index(&mut self, leader: PeerId, follower: PeerId) {
+        let peer = self.peer(leader);
+        let Some((match_index @ 1.., _)) = peer.progress(follower) else { return };
+        let Some(entry) = peer.id_at(match_index).or_else(|| self.logs.committed_at(match_index))
+        else {
             return;
         };
-        let Some(id) = peer.id_at(matched).or_else(|| self.book.committed_at(matched)) else {
-            return;
-        };
-        let follower = &self.nodes[&from];
-        let durable = follower.witness.lock().acknowledged.clone();
-        let moved_on = durable.hard_state.current_term > peer.current_term();
-        let is_true = moved_on || follower.has_acknowledged(id);
-        self.checks.require(Invariant::MatchIsTrue, is_true, || {
-            format!(
-                "S{to} believes that S{from} holds {id}; its disk has {:?}",
-                durable.id_at(matched)
-            )
+
+        let disk = &self.nodes[follower].disk;
+        let follower_term = disk.witness.lock().acknowledged.hard_state.current_term;
+        // The leader of a later term may have overwritten the entry.
+        let is_true = follower_term > peer.current_term() || disk.has_acknowledged(entry);
+        self.engine.require(Invariant::MatchIsTrue, is_true, || {
+            let found = disk.witness.lock().acknowledged.id_at(match_index);
+            format!("S{leader} believes that S{follower} holds {entry}, but its disk has {found:?}")
         });
     }
 
-    fn check_conflicts(&mut self, from: PeerId, to: PeerId, prev: oarlock_raft::EntryId) {
-        let terms = |id: PeerId| {
-            self.nodes[&id].running.as_ref().map_or(0, |running| running.mirror.terms())
+    /// Records a follower's reply to a request that the leader sent in its current `term`.
+    fn record_follower_reply(&mut self, call: &RaftCall, term: Term, result: ReplyResult) {
+        let leader = call.caller.node;
+        let follower = call.callee;
+        let record = self.nodes[leader].running().leader_record.as_mut();
+        let Some(record) = record.filter(|record| record.term == term) else { return };
+        record.last_heard.insert(follower, self.engine.now);
+
+        let (RequestSummary::Append { prev, .. }, ReplyResult::Conflict) =
+            (call.request.summary(), result)
+        else {
+            record.conflicts.remove(&follower);
+            return;
         };
-        let most = 4 + 2 * (terms(from) + terms(to));
-        let Some(Leadership { conflicts, .. }) = &mut self.running(to).leads else { return };
-        let at = conflicts.entry(from).or_default();
-        // Messages that follow each other conflict where the first of them does.
-        if at.last().is_none_or(|last| prev.index < last.index) {
-            at.push(prev);
+        // Pipelined requests fail together with the first of them, and count as one probe.
+        let probes = record.conflicts.entry(follower).or_default();
+        if probes.last().is_none_or(|last| prev.index < last.index) {
+            probes.push(prev);
         }
-        let count = at.len();
-        self.checks.require(Invariant::ConflictsAreShort, count <= most, || {
-            format!("S{to} has tried {count} places in the log of S{from}, last {prev}")
+        let probe_count = probes.len();
+        self.check_probe_count(leader, follower, probe_count, prev);
+    }
+
+    fn check_probe_count(&mut self, leader: PeerId, follower: PeerId, count: usize, last: EntryId) {
+        /// Allows for lost and reordered messages.
+        const SPARE_PROBES: usize = 4;
+
+        let terms_in_log = |id: PeerId| {
+            self.nodes[id].process.as_ref().map_or(0, |process| process.log_mirror.term_count())
+        };
+        let count_max = SPARE_PROBES + 2 * (terms_in_log(leader) + terms_in_log(follower));
+        self.engine.require(Invariant::ConflictsAreShort, count <= count_max, || {
+            format!("S{leader} has probed the log of S{follower} {count} times, last at {last}")
         });
     }
 }
 
-fn fingerprint(asked: &What) -> u64 {
-    match *asked {
-        What::Vote { pre_vote, candidate, last } => {
+/// Packs a request into one number for the trace's fingerprint.
+fn request_number(summary: RequestSummary) -> u64 {
+    match summary {
+        RequestSummary::Vote { pre_vote, candidate, last } => {
             last.index << 20 | candidate.0 << 1 | u64::from(pre_vote)
         }
-        What::Append { prev, count, commit } => prev.index << 32 | commit << 8 | count,
-        What::Piece { last_included, offset } => last_included.index << 32 | offset,
-        What::TimeoutNow => 1,
+        RequestSummary::Append { prev, count, commit } => prev.index << 32 | commit << 8 | count,
+        RequestSummary::SnapshotChunk { last_included, offset } => {
+            last_included.index << 32 | offset
+        }
+        RequestSummary::TimeoutNow => 1,
     }
 }
 
-fn outcome_number(outcome: Outcome) -> u64 {
-    match outcome {
-        Outcome::Granted => 1,
-        Outcome::Refused => 2,
-        Outcome::Conflict => 3,
-        Outcome::Stale => 4,
-        Outcome::Installed => 5,
-        Outcome::Heard => 8,
-        Outcome::Matched(index) => index << 4 | 6,
-        Outcome::Wants(offset) => offset << 4 | 7,
+/// Packs the result of a request into one number for the trace's fingerprint.
+fn result_number(result: ReplyResult) -> u64 {
+    match result {
+        ReplyResult::VoteGranted => 1,
+        ReplyResult::VoteRefused => 2,
+        ReplyResult::Conflict => 3,
+        ReplyResult::StaleTerm => 4,
+        ReplyResult::Installed => 5,
+        ReplyResult::Matched(index) => index << 4 | 6,
+        ReplyResult::WantsOffset(offset) => offset << 4 | 7,
+        ReplyResult::TimeoutNowReceived => 8,
     }
 }

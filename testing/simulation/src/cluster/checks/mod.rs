@@ -1,14 +1,6 @@
-//! What must be true, and the books that are kept to see whether it is. `invariant` has the list.
+//! The checks of invariants, grouped by when they run. `engine/invariant.rs` lists the invariants.
 
-pub(crate) mod configurations;
-pub(crate) mod expiry;
-mod healing;
-pub(crate) mod invariant;
-pub(crate) mod log;
-pub(crate) mod majority;
-mod members;
-mod messages;
-pub(crate) mod oracle;
+mod final_state;
+mod membership;
+pub(super) mod messages;
 mod step;
-pub(crate) mod terms;
-pub(crate) mod witness;

@@ -1,217 +1,264 @@
-//! What must be true of a peer after each of its steps.
+//! The checks of a peer after each of its steps, and of its disk after recovery.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use oarlock_raft::simulation::configuration_from;
-use oarlock_raft::{EntryId, Index, PeerId};
+use oarlock_raft::simulation::decode_configuration;
+use oarlock_raft::{Index, PeerId};
 
-use crate::actors::expiry::LOCKER;
-use crate::checks::invariant::Invariant;
-use crate::checks::majority::is_agreed;
-use crate::checks::witness::Durable;
-use crate::node::{Leadership, Running};
-use crate::schedule::Event;
-use crate::store::Deed;
-use crate::world::World;
+use crate::cluster::event::Event;
+use crate::cluster::state::node::{LeaderRecord, Process};
+use crate::cluster::state::store::StoreEvent;
+use crate::cluster::trackers::locks::LOCK_CLIENT;
+use crate::cluster::trackers::majority::has_majority;
+use crate::cluster::trackers::witness::DurableState;
+use crate::cluster::world::Cluster;
+use crate::engine::counters::Counter;
+use crate::engine::invariant::Invariant;
+use crate::engine::random::{Draw, millis, secs};
 
-/// A leader that has heard no majority for so long must have stepped down: twice the longest election
-/// time-out.
-const SILENCE_MAX: Duration = Duration::from_secs(1);
+/// A leader that hears from no majority for this long must have stepped down. It is twice the
+/// longest election time-out.
+const SILENCE_MAX: Duration = secs(1);
+/// A fault that follows a new configuration comes within one of these times.
+const FAULT_AFTER_CHANGE_WITHIN: [Duration; 2] = [Duration::ZERO, millis(4)];
 
-/// A fault that follows a new configuration comes within so many microseconds.
-const STRIKES_WITHIN_US: u64 = 4_000;
-
-impl World {
-    /// Looks at a peer that has just done something.
+impl Cluster {
+    /// Checks a peer that has just taken a step, and brings the trackers up to date.
     pub(crate) fn check_step(&mut self, id: PeerId) {
-        let node = self.nodes.get_mut(&id).expect("a known node");
-        let running = node.running.as_mut().expect("it has just done something");
-        let checks = &mut self.checks;
-        let peer = &running.peer;
+        let Process { peer, leader_record, last_step, .. } = self.nodes[id].running();
+        let was_leader = peer.is_leader()
+            && leader_record.as_ref().is_some_and(|record| record.term == peer.current_term());
+        let has_committed = peer.commit_index() > last_step.commit_index;
+
+        self.check_log_and_indexes(id, was_leader);
+        self.check_acknowledged_entry_stays(id);
+        if was_leader && has_committed {
+            self.check_leader_commit(id);
+        }
+        self.check_applied_commands(id);
+
+        if was_leader {
+            self.check_leader_hears_majority(id);
+        } else if self.nodes[id].is_leader() {
+            self.on_new_leader(id);
+        } else {
+            self.nodes[id].running().leader_record = None;
+        }
+        self.check_snapshot_on_disk(id);
+
+        let Process { peer, last_step, .. } = self.nodes[id].running();
+        last_step.term = peer.current_term();
+        last_step.commit_index = peer.commit_index();
+        last_step.applied = peer.applied();
+        if last_step.configuration != *peer.configuration() {
+            last_step.configuration = peer.configuration().clone();
+            self.on_new_configuration(id);
+        }
+    }
+
+    fn check_log_and_indexes(&mut self, id: PeerId, was_leader: bool) {
+        let Process { peer, log_mirror, last_step, .. } = self.nodes[id].running();
+        let checks = &mut self.engine.checks;
+        self.logs.check_log(peer, log_mirror, was_leader, checks);
+
         let term = peer.current_term();
-        let led = peer.is_leader() && running.leads.as_ref().is_some_and(|l| l.term == term);
-        self.book.see(peer, &mut running.mirror, led, checks);
-        checks.require(Invariant::TermNeverFalls, term >= running.term, || {
-            format!("S{id} goes from T{} to T{term}", running.term)
+        checks.require(Invariant::TermNeverFalls, term >= last_step.term, || {
+            format!("S{id} goes from T{} to T{term}", last_step.term)
         });
-        let (base, commit, last) = (peer.base(), peer.commit_index(), peer.last());
-        let before = running.commit_index;
-        let in_order = before <= commit && base.index <= commit && commit <= last.index;
-        checks.require(Invariant::CommitNeverFalls, in_order, || {
-            format!("S{id} commits {before} → {commit}, base={base} last={last}")
+
+        let base = peer.base();
+        let last = peer.last();
+        let old_commit = last_step.commit_index;
+        let commit = peer.commit_index();
+        let is_in_range = old_commit.max(base.index) <= commit && commit <= last.index;
+        checks.require(Invariant::CommitNeverFalls, is_in_range, || {
+            format!("the commit index of S{id} goes {old_commit} → {commit}; log {base}..={last}")
         });
-        if commit > before || base.index > 0 {
-            self.book.see_commit(peer, &mut running.mirror, before, checks);
-        }
-        self.book.end_step(checks);
-        if let Some((promised_in, promised)) = node.promised.filter(|(in_term, _)| *in_term == term)
-        {
-            let kept = promised.index <= base.index || peer.id_at(promised.index) == Some(promised);
-            checks.require(Invariant::AcknowledgedStays, kept, || {
-                format!("S{id} acknowledged {promised} in T{promised_in} and has it no more")
-            });
-        }
-        let new = commit > before && led;
-        let applied = (running.applied, peer.applied());
-        (running.term, running.commit_index, running.applied) = (term, commit, applied.1);
-        if new {
-            self.check_commit(id, commit);
-        }
-        self.check_applied(id, applied);
-        self.check_leader(id, led);
-        self.check_disk(id);
-        let running = self.running(id);
-        if running.peer.configuration() != &running.configuration {
-            running.configuration = running.peer.configuration().clone();
-            self.configuration_changed(id);
-        }
+
+        self.logs.check_commits(peer, log_mirror, old_commit, checks);
+        self.logs.check_new_configurations(checks);
     }
 
-    /// A leader has committed by counting in the configuration that was in force before the step.
-    fn check_commit(&mut self, id: PeerId, commit: Index) {
-        let running = self.nodes[&id].running.as_ref().expect("it leads");
-        let (peer, configuration) = (&running.peer, &running.configuration);
-        let Some(newest) = peer.id_at(commit) else { return };
-        let checks = &mut self.checks;
-        checks.require(Invariant::CommittedInOwnTerm, newest.term == peer.current_term(), || {
-            format!("S{id} commits {newest} in T{}", peer.current_term())
-        });
-        let has = |peer| self.nodes[&peer].has_acknowledged(newest);
-        checks.require(Invariant::CommittedByMajority, is_agreed(configuration, has), || {
-            let holders: Vec<u64> =
-                self.nodes.keys().filter(|peer| has(**peer)).map(|peer| peer.0).collect();
-            format!(
-                "S{id} commits {newest}, which is on the disks of {holders:?}, of {configuration}"
-            )
-        });
-    }
-
-    fn check_applied(&mut self, id: PeerId, (from, to): (Index, Index)) {
-        let node = self.nodes.get_mut(&id).expect("a known node");
-        let running = node.running.as_mut().expect("it has just done something");
-        let commit = running.commit_index;
-        let checks = &mut self.checks;
-        checks.require(Invariant::AppliedInOrder, from <= to && to <= commit, || {
-            format!("S{id} applied {from} → {to}, commit={commit}")
-        });
-        let mut last = EntryId::new(from, 0);
-        for deed in std::mem::take(&mut running.peer.machine_mut().deeds) {
-            match deed {
-                Deed::Applied(applied) => {
-                    let right = applied.id.index > last.index
-                        && self.book.committed_at(applied.id.index) == Some(applied.id);
-                    checks.require(Invariant::AppliedInOrder, right, || {
-                        format!("S{id} applies {} behind {last}", applied.id)
-                    });
-                    last = applied.id;
-                    self.oracle.applied(id, &applied, checks);
-                    let request = (applied.request.client == LOCKER).then_some(applied.request.seq);
-                    self.locks.applied((last.index, request), applied.locks, self.now, checks);
-                }
-                Deed::Restored => {
-                    self.counts.installs += 1;
-                    last = EntryId::default();
-                }
-                Deed::Published { goes_on } => {
-                    self.counts.published += 1;
-                    self.counts.going_on += u64::from(goes_on);
-                }
-            }
-        }
-    }
-
-    fn check_leader(&mut self, id: PeerId, led: bool) {
-        let now = self.now;
-        let node = self.nodes.get_mut(&id).expect("a known node");
-        let running = node.running.as_mut().expect("it has just done something");
-        let Running { peer, mirror, leads, configuration, .. } = running;
-        if !peer.is_leader() {
-            *leads = None;
+    fn check_acknowledged_entry_stays(&mut self, id: PeerId) {
+        let Some((term, entry)) = self.nodes[id].last_acknowledged else { return };
+        let peer = self.peer(id);
+        if term != peer.current_term() {
             return;
         }
+        let is_kept = entry.index <= peer.base().index || peer.id_at(entry.index) == Some(entry);
+        self.engine.require(Invariant::AcknowledgedStays, is_kept, || {
+            format!("S{id} acknowledged {entry} in T{term} and has dropped it")
+        });
+    }
+
+    /// A leader has advanced its commit index, by the configuration that it had before the step.
+    fn check_leader_commit(&mut self, id: PeerId) {
+        let process = self.nodes[id].process.as_ref().expect("the leader is running");
+        let Process { peer, last_step, .. } = process;
+        let Some(entry) = peer.id_at(peer.commit_index()) else { return };
         let term = peer.current_term();
-        if !led {
-            let heard = configuration.members().into_iter().map(|peer| (peer, now)).collect();
-            *leads = Some(Leadership { term, heard, ..Leadership::default() });
-            self.counts.elections += 1;
-            self.terms.leads(id, term, configuration, &mut self.checks);
-            self.book.see_leader(peer, mirror, &mut self.checks);
-            let last = peer.last();
-            self.terms.check_draws(&mut self.checks);
-            self.note("LEAD", &[id.0, term, last.index], format_args!("S{id} T{term} last={last}"));
-            return self.administrator_sees_leader(id);
-        }
-        let Some(leadership) = leads else { return };
-        let recently = |at: &Instant| now < *at + SILENCE_MAX;
-        let heard = |peer| peer == id || leadership.heard.get(&peer).is_some_and(recently);
-        // The step may have ended a change, with a reply that came just now; whose majority it goes by
-        // from here on is then another.
-        let is_followed = is_agreed(configuration, heard) || is_agreed(peer.configuration(), heard);
-        self.checks.require(Invariant::LeaderHearsMajority, is_followed, || {
-            let heard: Vec<u64> = configuration
-                .members()
-                .into_iter()
-                .filter(|&peer| heard(peer))
-                .map(|peer| peer.0)
-                .collect();
+        self.engine.require(Invariant::CommittedInOwnTerm, entry.term == term, || {
+            format!("S{id} commits {entry} in T{term}")
+        });
+
+        let configuration = &last_step.configuration;
+        let has_entry = |member: PeerId| self.nodes[member].disk.has_acknowledged(entry);
+        let is_durable = has_majority(configuration, has_entry);
+        self.engine.require(Invariant::CommittedByMajority, is_durable, || {
+            let holders: Vec<PeerId> = self.nodes.ids().filter(|&id| has_entry(id)).collect();
             format!(
-                "S{id} leads T{term} of {configuration} and has heard {heard:?} in {SILENCE_MAX:?}"
+                "S{id} commits {entry} in {configuration}, but only {holders:?} have it on disk"
             )
         });
     }
 
-    /// Another configuration is in force at a peer, which may lead.
-    fn configuration_changed(&mut self, id: PeerId) {
-        let (now, strikes) = (self.now, self.character.strikes);
-        let running = self.running(id);
-        let members = running.configuration.members();
-        let text = running.configuration.to_string();
-        let leads = running.leads.is_some();
-        if let Some(leadership) = &mut running.leads {
-            leadership.heard.retain(|peer, _| members.contains(peer));
-            for peer in members {
-                leadership.heard.entry(peer).or_insert(now);
+    fn check_applied_commands(&mut self, id: PeerId) {
+        let Process { peer, last_step, .. } = self.nodes[id].running();
+        let old_applied = last_step.applied;
+        let applied = peer.applied();
+        let commit = peer.commit_index();
+        let is_in_range = old_applied <= applied && applied <= commit;
+        self.engine.require(Invariant::AppliedInOrder, is_in_range, || {
+            format!("the applied index of S{id} goes {old_applied} → {applied}; commit={commit}")
+        });
+
+        let mut previous_index: Index = old_applied;
+        for event in std::mem::take(&mut peer.machine_mut().events) {
+            match event {
+                StoreEvent::Applied(command) => {
+                    let checks = &mut self.engine.checks;
+                    let index = command.id.index;
+                    let is_next =
+                        index > previous_index && self.logs.committed_at(index) == Some(command.id);
+                    checks.require(Invariant::AppliedInOrder, is_next, || {
+                        format!("S{id} applies {} after index {previous_index}", command.id)
+                    });
+                    previous_index = index;
+
+                    self.oracle.check_applied(id, &command, checks);
+                    let request = &command.request;
+                    let lock_seq = (request.client == LOCK_CLIENT).then_some(request.seq);
+                    self.locks.check_applied(
+                        index,
+                        lock_seq,
+                        command.locks,
+                        self.engine.now,
+                        checks,
+                    );
+                }
+                StoreEvent::Restored => {
+                    self.engine.count(Counter::SnapshotsInstalled);
+                    previous_index = 0;
+                }
+                StoreEvent::Published { is_incremental } => {
+                    self.engine.count(Counter::SnapshotsPublished);
+                    if is_incremental {
+                        self.engine.count(Counter::SnapshotsIncremental);
+                    }
+                }
             }
-        }
-        self.note("CONF", &[id.0], format_args!("S{id} {text}"));
-        if leads && !self.healed && self.random.chance(strikes) {
-            let within = self.random.pick(&[0, STRIKES_WITHIN_US]);
-            let pause = self.random.micros(0, within);
-            self.after(pause, Event::Strike { victim: id });
         }
     }
 
-    fn check_disk(&mut self, id: PeerId) {
-        let node = self.nodes.get_mut(&id).expect("a known node");
-        let witness = node.witness.lock();
+    fn on_new_leader(&mut self, id: PeerId) {
+        let now = self.engine.now;
+        let Process { peer, log_mirror, leader_record, last_step, .. } = self.nodes[id].running();
+        let term = peer.current_term();
+        let electorate = &last_step.configuration;
+        *leader_record = Some(LeaderRecord {
+            term,
+            last_heard: electorate.members().into_iter().map(|member| (member, now)).collect(),
+            conflicts: BTreeMap::new(),
+        });
+
+        let checks = &mut self.engine.checks;
+        self.terms.check_new_leader(id, term, electorate, checks);
+        self.logs.check_new_leader(peer, log_mirror, checks);
+        self.terms.check_timeouts_differ(checks);
+
+        let last = peer.last();
+        self.engine.count(Counter::Elections);
+        let text = format_args!("S{id} T{term} last={last}");
+        self.engine.record("LEAD", &[id.0, term, last.index], text);
+        self.maybe_request_early_change(id);
+    }
+
+    fn check_leader_hears_majority(&mut self, id: PeerId) {
+        let now = self.engine.now;
+        let Process { peer, leader_record, last_step, .. } = self.nodes[id].running();
+        let Some(LeaderRecord { term, last_heard, .. }) = leader_record else { return };
+        let is_recent = |time: &Instant| now < *time + SILENCE_MAX;
+        let was_heard = |member| member == id || last_heard.get(&member).is_some_and(is_recent);
+
+        // The step may have completed a membership change, so either configuration will do.
+        let old = &last_step.configuration;
+        let is_followed =
+            has_majority(old, was_heard) || has_majority(peer.configuration(), was_heard);
+        self.engine.require(Invariant::LeaderHearsMajority, is_followed, || {
+            let heard: Vec<PeerId> =
+                old.members().into_iter().filter(|&id| was_heard(id)).collect();
+            format!("S{id} leads T{term} of {old}, but heard only {heard:?} in {SILENCE_MAX:?}")
+        });
+    }
+
+    /// A peer uses a new configuration. If the peer leads, a fault may hit it now.
+    fn on_new_configuration(&mut self, id: PeerId) {
+        let Process { peer, leader_record, .. } = self.nodes[id].running();
+        let configuration = peer.configuration();
+        self.engine.record("CONF", &[id.0], format_args!("S{id} {configuration}"));
+        let Some(LeaderRecord { last_heard, .. }) = leader_record else { return };
+
+        // The silence of a new member counts from now.
+        let members = configuration.members();
+        last_heard.retain(|member, _| members.contains(member));
+        for member in members {
+            last_heard.entry(member).or_insert(self.engine.now);
+        }
+
+        let fault_permille = self.config.membership.fault_after_change_permille;
+        if !self.engine.healed && self.engine.random.permille(fault_permille) {
+            let delay_max = self.engine.random.pick(&FAULT_AFTER_CHANGE_WITHIN);
+            let fault = Event::FaultAfterChange { leader: id };
+            self.engine.schedule_within(Duration::ZERO..delay_max, fault);
+        }
+    }
+
+    fn check_snapshot_on_disk(&mut self, id: PeerId) {
+        let node = &mut self.nodes[id];
+        let witness = node.disk.witness.lock();
         let base = witness.acknowledged.base;
         if base.index == 0 {
             return;
         }
-        if node.checked_base != base {
-            node.checked_base = base;
-            let configuration = configuration_from(&witness.acknowledged.configuration);
-            self.book.see_snapshot(id, (base, &configuration), &mut self.checks);
+
+        if node.checked_snapshot != base {
+            node.checked_snapshot = base;
+            let configuration = decode_configuration(&witness.acknowledged.configuration);
+            self.logs.check_snapshot(id, base, &configuration, &mut self.engine.checks);
         }
-        drop(witness);
-        let committed = self.book.committed_at(base.index);
-        self.checks.require(Invariant::SnapshotWithinApplied, committed == Some(base), || {
-            format!("the snapshot of S{id} ends at {base}, where {committed:?} is committed")
+        let committed = self.logs.committed_at(base.index);
+        self.engine.require(Invariant::SnapshotWithinApplied, committed == Some(base), || {
+            format!("the snapshot of S{id} ends at {base}, but {committed:?} is committed there")
         });
     }
 
-    /// A disk was opened.
-    pub(crate) fn check_recovered(&mut self, id: PeerId, found: Durable) {
-        let node = &self.nodes[&id];
-        let mut witness = node.witness.lock();
-        self.checks.require(Invariant::RecoveredAsAcknowledged, witness.allows(&found), || {
-            let (known, step) = (&witness.acknowledged, witness.with_step());
-            format!("S{id} finds {found:?}, acknowledged {known:?}, with the step {step:?}")
+    /// Checks the state that recovery has `found` on a node's disk.
+    pub(crate) fn check_recovered(&mut self, id: PeerId, found: DurableState) {
+        let node = &self.nodes[id];
+        let mut witness = node.disk.witness.lock();
+        self.engine.require(Invariant::RecoveredAsAcknowledged, witness.allows(&found), || {
+            format!(
+                "S{id} recovers {found:?}; acknowledged: {:?}; with the write in progress: {:?}",
+                witness.acknowledged,
+                witness.with_write_in_progress()
+            )
         });
+
         let term = found.hard_state.current_term;
-        self.checks.require(Invariant::TermNeverFalls, term >= node.spoken_term, || {
-            format!("S{id} comes back in T{term}, but has spoken of T{}", node.spoken_term)
+        self.engine.require(Invariant::TermNeverFalls, term >= node.highest_sent_term, || {
+            format!("S{id} restarts in T{term}, but has sent T{}", node.highest_sent_term)
         });
-        witness.opened(found);
+        witness.reset(found);
     }
 }

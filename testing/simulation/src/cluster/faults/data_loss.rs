@@ -1,160 +1,151 @@
-//! Directories that are lost, set back to an older copy, or mixed up.
+//! Data directories that are lost, rolled back to a backup, or mixed up between nodes.
 //!
-//! A majority of the voters keeps what it had: else nothing could be committed any more, and the cluster would wait. A
-//! directory is set back only while the leader that it last acknowledged something to runs and can be reached, or a
-//! leader's while its followers do, which is the limit that `rules/storage_identity.rs` of `oarlock-raft` names.
+//! A majority of the voters always keeps its data, since otherwise nothing could be committed.
+//!
+//! A rollback is noticed only if a running peer remembers more than the backup holds (see
+//! `storage_identity.rs` in Raft's rules). So a follower is rolled back only while its leader
+//! runs, and a leader only while its followers run.
 
 use std::time::Duration;
 
-use oarlock_raft::simulation::is_complete;
-use oarlock_raft::{HealthIssue, PeerId};
+use oarlock_raft::PeerId;
+use oarlock_raft::simulation::{Peer, is_bootstrapped};
 use oarlock_storage::{Persister as _, SimFs, StorageError};
 
-use crate::checks::invariant::Invariant;
-use crate::checks::witness::Durable;
-use crate::faults::disk::Stop;
-use crate::schedule::Event;
-use crate::world::World;
+use crate::cluster::event::Event;
+use crate::cluster::faults::disk::CrashKind;
+use crate::cluster::state::node::Node;
+use crate::cluster::state::store::Store;
+use crate::cluster::trackers::witness::DurableState;
+use crate::cluster::world::Cluster;
+use crate::engine::counters::Counter;
+use crate::engine::invariant::Invariant;
+use crate::engine::random::millis;
 
-/// So long nothing else goes wrong after a directory was set back.
-const CALM: Duration = Duration::from_millis(1_500);
+/// After a rollback, faults are suspended for this long, so that the node can hear of its loss.
+const CALM_AFTER_ROLLBACK: Duration = millis(1_500);
 
-/// A copy of a disk.
-pub(crate) struct Image(SimFs);
-
-impl Image {
-    pub(crate) fn of(disk: &SimFs) -> Self {
-        Self(disk.after_kill())
-    }
-}
-
-impl World {
-    /// The directory of a node is removed while it is down.
-    pub(crate) fn lose_directory(&mut self, victim: PeerId) {
-        if !self.may_lose(victim) {
+impl Cluster {
+    /// Kills `victim` and deletes its data directory, if the cluster can bear that.
+    pub(super) fn lose_directory(&mut self, victim: PeerId) {
+        if !self.can_bear_loss_of(victim) {
             return;
         }
-        self.stop_node(victim, Stop::Kill);
-        self.put_in_place(victim, SimFs::new(), Durable::default());
-        self.counts.lost += 1;
-        self.note("LOST", &[victim.0], format_args!("S{victim} has lost its directory"));
+        self.crash(victim, CrashKind::Kill);
+        self.replace_directory(victim, SimFs::new(), DurableState::default());
+        self.engine.count(Counter::DirectoriesLost);
+        self.engine.record("LOST", &[victim.0], format_args!("S{victim} has lost its directory"));
     }
 
-    /// A node starts from an older copy of its directory.
-    pub(crate) fn set_back(&mut self, victim: PeerId) {
-        let Some(Image(disk)) =
-            self.nodes[&victim].image.as_ref().filter(|_| self.may_lose(victim))
-        else {
-            return;
-        };
-        let disk = disk.after_kill();
-        // A copy may be of a crash in the middle of recovery, which is another matter.
-        let Ok(mut copy) = self.nodes[&victim].open(&disk, self.character.segment_bytes) else {
-            return;
-        };
-        let found = Durable::of(&copy.load());
-        drop(copy);
-        if !self.leader_remembers(victim, &found) && !self.followers_remember(victim, &found) {
+    /// Restarts `victim` from its backup, if the cluster can bear and notice that.
+    pub(super) fn roll_back_directory(&mut self, victim: PeerId) {
+        let node = &self.nodes[victim];
+        let Some(backup) = &node.disk.backup else { return };
+        if !self.can_bear_loss_of(victim) {
             return;
         }
-        if self.nodes.values().any(|node| node.disk.has_failed()) {
+        let fs = backup.after_kill();
+        // A backup that was taken after a crash during recovery need not open.
+        let Ok(mut persister) = node.open(&fs, self.config.disk.segment_bytes) else { return };
+        let old_state = DurableState::of(&persister.load());
+        drop(persister);
+
+        let is_noticed = self.leader_remembers_more(victim, &old_state)
+            || self.followers_remember_more(victim, &old_state);
+        if !is_noticed || self.nodes.iter().any(|node| node.disk.fs.has_failed()) {
             return;
         }
-        self.calm_until = self.now + CALM;
-        self.cut.clear();
-        for node in self.nodes.values_mut() {
-            node.doomed = false;
-            node.disk.plan_nothing();
-            node.disk.set_capacity(None);
+
+        self.engine.calm_until = self.engine.now + CALM_AFTER_ROLLBACK;
+        self.engine.network.reconnect_all();
+        for id in self.nodes.ids() {
+            self.nodes[id].disk.clear_faults();
         }
-        self.stop_node(victim, Stop::Kill);
-        self.schedule.lose_answers_of(victim);
-        self.put_in_place(victim, disk, found);
-        self.counts.set_back += 1;
-        self.note("LOST", &[victim.0], format_args!("S{victim} has an older directory"));
-        self.after(Duration::from_millis(1), Event::Start { node: victim });
+
+        self.crash(victim, CrashKind::Kill);
+        self.lose_replies_of(victim);
+        self.replace_directory(victim, fs, old_state);
+        self.engine.count(Counter::DirectoriesRolledBack);
+        self.engine.record("LOST", &[victim.0], format_args!("S{victim} is rolled back"));
+        self.engine.schedule(millis(1), Event::Start(victim));
     }
 
-    /// Before it starts from its own directory, every other node is given a copy of its neighbour's by mistake.
-    pub(crate) fn mix_up(&mut self, id: PeerId) {
-        let node = &self.nodes[&id];
-        let Some(neighbour) = self.ids().into_iter().find(|&other| other > id) else { return };
-        let copy = self.nodes[&neighbour].disk.after_kill();
-        let is_empty = self.nodes[&neighbour].witness.lock().acknowledged == Durable::default();
-        if (node.life + id.0) % 4 < 2 || is_empty {
+    /// Before about every second start, checks that the node refuses the next node's directory.
+    pub(super) fn try_foreign_directory(&mut self, id: PeerId) {
+        let node = &self.nodes[id];
+        let Some(neighbour) = self.nodes.iter().find(|other| other.id > id) else { return };
+        // The incarnation rises by 2 from one start to the next.
+        let is_skipped = (node.incarnation + id.0) % 4 < 2;
+        let is_empty = neighbour.disk.witness.lock().acknowledged == DurableState::default();
+        if is_skipped || is_empty {
             return;
         }
-        let opened = node.open(&copy, self.character.segment_bytes);
+
+        let opened = node.open(&neighbour.disk.fs.after_kill(), self.config.disk.segment_bytes);
         let is_refused = matches!(opened, Err(StorageError::Foreign { .. }));
-        drop(opened);
-        self.checks.require(Invariant::ForeignDirectoriesRefused, is_refused, || {
-            format!("S{id} starts from the directory of S{neighbour}")
+        self.engine.require(Invariant::ForeignDirectoriesRefused, is_refused, || {
+            format!("S{id} starts from the directory of S{}", neighbour.id)
         });
     }
 
-    fn put_in_place(&mut self, victim: PeerId, disk: SimFs, holds: Durable) {
-        if let Some(unmade) = self.mistake.and_then(crate::mistake::Mistake::unmade) {
-            disk.leave_unmade(unmade);
-        }
-        self.terms.forgets(victim);
-        let node = self.node(victim);
-        node.disk = disk;
-        node.spoken_term = 0;
-        node.promised = None;
-        node.image = None;
-        node.lost = Some(node.witness.lock().acknowledged.clone());
-        node.witness.lock().opened(holds);
+    /// Gives a stopped node the file system `fs`, which holds `state`. The checks no longer hold
+    /// the node to its earlier messages.
+    pub(crate) fn replace_directory(&mut self, id: PeerId, fs: SimFs, state: DurableState) {
+        let fs = self.with_mutant(fs);
+        self.terms.forget_votes_of(id);
+
+        let node = &mut self.nodes[id];
+        node.highest_sent_term = 0;
+        node.last_acknowledged = None;
+        node.disk.fs = fs;
+        node.disk.backup = None;
+
+        let mut witness = node.disk.witness.lock();
+        node.disk.lost_state = Some(witness.acknowledged.clone());
+        witness.reset(state);
     }
 
-    /// Whether the cluster works on without what `victim` remembers.
-    fn may_lose(&self, victim: PeerId) -> bool {
-        let members = self.book.configurations.committed();
-        let keeps = |id: &PeerId| {
-            let node = &self.nodes[id];
-            *id != victim && node.lost.is_none() && !node.is_dead
+    /// Whether the cluster keeps working if `victim` loses its data.
+    fn can_bear_loss_of(&self, victim: PeerId) -> bool {
+        let configuration = self.committed_configuration();
+        let keeps_data = |id: PeerId| {
+            let disk = &self.nodes[id].disk;
+            id != victim && disk.lost_state.is_none() && !disk.is_dead
         };
-        let kept = members.voters().iter().filter(|id| keeps(id)).count();
-        self.character.no_op_on_election
-            && self.character.changes_gap.is_none()
-            && self.character.dead_disks_max == 0
-            && is_complete(members)
-            && self.nodes[&victim].lost.is_none()
-            && 2 * kept > members.voters().len()
+        let intact_voters = configuration.voters().iter().filter(|&&id| keeps_data(id)).count();
+
+        // Without an entry of each new leader, Raft does not track storage ids.
+        self.config.raft.no_op_on_election
+            && self.config.membership.interval_max.is_none()
+            && self.config.faults.dead_disks_max == 0
+            && is_bootstrapped(configuration)
+            && self.nodes[victim].disk.lost_state.is_none()
+            && 2 * intact_voters > configuration.voters().len()
     }
 
-    /// Whether a leader that runs has heard in its term that `victim` has more than `found`.
-    fn leader_remembers(&self, victim: PeerId, found: &Durable) -> bool {
-        let Some(running) = &self.nodes[&victim].running else { return false };
-        let term = running.peer.current_term();
-        self.nodes.values().filter(|node| !node.is_paused(self.now)).any(|node| {
-            node.running.as_ref().is_some_and(|leader| {
-                let matched = leader.peer.progress(victim).map_or(0, |(matched, _)| matched);
-                let has_less = found.hard_state.current_term < term || found.last().index < matched;
-                leader.peer.current_term() == term && matched > 0 && has_less
-            })
+    /// The peer of `node`, if it runs and is not paused.
+    fn responsive_peer<'a>(&self, node: &'a Node) -> Option<&'a Peer<Store>> {
+        node.peer().filter(|_| node.is_responsive(self.engine.now))
+    }
+
+    /// Whether the leader of the term of `victim` has heard that `victim` has more than `backup`.
+    fn leader_remembers_more(&self, victim: PeerId, backup: &DurableState) -> bool {
+        let Some(term) = self.nodes[victim].peer().map(Peer::current_term) else { return false };
+        self.nodes.iter().filter_map(|node| self.responsive_peer(node)).any(|leader| {
+            let match_index = leader.progress(victim).map_or(0, |(match_index, _)| match_index);
+            let backup_has_less =
+                backup.hard_state.current_term < term || backup.last().index < match_index;
+            leader.current_term() == term && match_index > 0 && backup_has_less
         })
     }
 
-    /// Whether all other nodes follow `victim` in a term that `found` does not have.
-    fn followers_remember(&self, victim: PeerId, found: &Durable) -> bool {
-        self.nodes.values().filter(|node| node.id != victim).all(|node| {
-            node.running.as_ref().filter(|_| !node.is_paused(self.now)).is_some_and(|follower| {
-                follower.peer.leader() == Some(victim)
-                    && found.hard_state.current_term < follower.peer.current_term()
+    /// Whether all other nodes follow `victim` in a later term than that of `backup`.
+    fn followers_remember_more(&self, victim: PeerId, backup: &DurableState) -> bool {
+        self.nodes.iter().filter(|node| node.id != victim).all(|node| {
+            self.responsive_peer(node).is_some_and(|follower| {
+                follower.leader() == Some(victim)
+                    && backup.hard_state.current_term < follower.current_term()
             })
         })
-    }
-
-    /// Nodes without the directory that they had have noticed.
-    pub(crate) fn check_lost(&mut self) {
-        for node in self.nodes.values().filter(|node| node.lost.is_some()) {
-            let Some(running) = &node.running else { continue };
-            let (id, trouble) = (node.id, running.peer.health_issue());
-            self.checks.require(
-                Invariant::LostDirectoriesAreNoticed,
-                trouble == Some(HealthIssue::LostMemory),
-                || format!("S{id} has lost what it had, and says {trouble:?}"),
-            );
-        }
     }
 }

@@ -1,209 +1,240 @@
-//! Disks: how long a write takes, what a crash leaves of it, and starting from that.
+//! Disks and crashes: how long a write takes, what a crash leaves of it, and the restart from that.
 
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
-use oarlock_raft::simulation::Peer;
-use oarlock_raft::{Configuration, PeerId};
+use oarlock_raft::simulation::{Peer, PeerOptions};
+use oarlock_raft::{Configuration, Options, PeerId};
 use oarlock_storage::{DiskPersister, Persister, SimFault, SimFs, StorageError};
 
-use crate::checks::invariant::Invariant;
-use crate::checks::witness::{Durable, Witnessed};
-use crate::faults::lost::Image;
-use crate::node::{Node, Running, peer_options};
-use crate::schedule::Event;
-use crate::store::Store;
-use crate::world::World;
+use crate::cluster::event::Event;
+use crate::cluster::state::node::Process;
+use crate::cluster::state::store::Store;
+use crate::cluster::trackers::witness::{DurableState, WitnessedPersister};
+use crate::cluster::world::{Cluster, Outbox};
+use crate::engine::counters::Counter;
+use crate::engine::invariant::Invariant;
+use crate::engine::random::{Draw, micros, millis, secs};
 
-/// A write without faults takes at most this long, in microseconds.
-const GOOD_WRITE_MAX_US: u64 = 1_500;
-/// A large state takes at most so long: the log grows, and is replaced, in the meantime.
-const SLOW_SNAPSHOT_MAX_US: u64 = 2_000_000;
-/// A crash that is planned comes within so many operations of the disk.
-const DOOM_WITHIN: u64 = 24;
+const WRITE_MIN: Duration = micros(50);
+const STALL_MIN: Duration = millis(1);
+const HEALED_WRITE: Range<Duration> = micros(100)..micros(1_500);
+const FAST_SNAPSHOT: Range<Duration> = Duration::ZERO..micros(1_500);
+/// As long as a large state takes. Meanwhile the log grows, or a leader's snapshot replaces it.
+const SLOW_SNAPSHOT: Range<Duration> = Duration::ZERO..secs(2);
+const RESTART_DELAY: Range<Duration> = millis(1)..secs(4);
+/// A planned crash comes within this many disk operations.
+const CRASH_WITHIN_OPERATIONS: u64 = 24;
 
-/// Out of a thousand times that a node is down, so many a copy of its disk is kept.
-const IMAGES: u64 = 300;
+const SLOW_SNAPSHOT_PERMILLE: u64 = 300;
+/// The share of crashes after which a backup of the disk is taken.
+const BACKUP_PERMILLE: u64 = 300;
+/// The share of starts that crash during or soon after recovery.
+const CRASH_AT_START_PERMILLE: u64 = 100;
+/// Each power cut draws from this list the share of unsynced writes that survive.
+const SURVIVING_PERMILLE: [u64; 5] = [0, 100, 500, 900, 1000];
 
-/// How a node stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stop {
-    /// The process dies; what it wrote is in the page cache.
+pub(crate) enum CrashKind {
+    /// The process dies. Its unsynced writes survive in the page cache.
     Kill,
-    /// The power goes; unsynced writes may be lost, in any part.
+    /// The machine loses power. Any part of the unsynced writes may be lost.
     PowerCut,
 }
 
-impl World {
-    /// The log writer of `node` begins: the disk takes its time.
-    pub(crate) fn begin_write(&mut self, node: PeerId) {
-        let life = self.nodes[&node].life;
-        let takes = if self.healed {
-            self.random.micros(100, GOOD_WRITE_MAX_US)
-        } else if self.random.chance(self.character.stalls) {
-            self.random.micros(1_000, self.character.stall_max.as_micros() as u64)
+impl Cluster {
+    /// Schedules the completion of the write that the node's log writer has begun.
+    pub(crate) fn begin_log_write(&mut self, id: PeerId) {
+        let config = &self.config.disk;
+        let durations = if self.engine.healed {
+            HEALED_WRITE
+        } else if self.engine.random.permille(config.stall_permille) {
+            STALL_MIN..config.stall_max
         } else {
-            self.random.micros(50, self.character.write_max.as_micros() as u64)
+            WRITE_MIN..config.write_max
         };
-        self.after(takes, Event::Written { node, life });
+
+        let node = &self.nodes[id];
+        let now = self.engine.now;
+        let begins = node.disk.stalled_until.map_or(now, |until| until.max(now));
+        let ends = begins + self.engine.random.duration(durations);
+        self.engine.queue.push(ends, Event::LogWritten(node.process_id()));
     }
 
-    /// The operation under way is done, unless the disk fails.
-    pub(crate) fn finish_write(&mut self, node: PeerId) {
-        let now = self.now;
-        match self.running(node).peer.finish_write(now) {
-            Ok(()) => self.after_step(node),
-            Err(error) => self.disk_failed(node, &error),
+    pub(crate) fn finish_log_write(&mut self, id: PeerId) {
+        let now = self.engine.now;
+        match self.peer_mut(id).finish_write(now) {
+            Ok(()) => self.after_step(id),
+            Err(error) => self.on_disk_error(id, &error),
         }
     }
 
-    /// The snapshot thread of `node` begins: other things go on meanwhile.
-    pub(crate) fn begin_snapshot(&mut self, node: PeerId) {
-        let life = self.nodes[&node].life;
-        let is_slow = !self.healed && self.random.chance(300);
-        let longest = if is_slow { SLOW_SNAPSHOT_MAX_US } else { GOOD_WRITE_MAX_US };
-        let takes = self.random.micros(0, longest);
-        self.after(takes, Event::StateWritten { node, life });
+    /// Schedules the completion of the snapshot that the node's snapshot thread has begun.
+    pub(crate) fn begin_snapshot(&mut self, id: PeerId) {
+        let is_slow = !self.engine.healed && self.engine.random.permille(SLOW_SNAPSHOT_PERMILLE);
+        let durations = if is_slow { SLOW_SNAPSHOT } else { FAST_SNAPSHOT };
+        self.engine.schedule_within(durations, Event::SnapshotWritten(self.nodes[id].process_id()));
     }
 
-    /// The operation under way is done; if the disk fails, the log writer will notice.
-    pub(crate) fn finish_snapshot(&mut self, node: PeerId) {
-        let now = self.now;
-        self.running(node).peer.finish_snapshot(now);
-        self.counts.frozen += 1;
-        self.after_step(node);
+    /// If the disk fails here, the node stops only at the next write of its log.
+    pub(crate) fn finish_snapshot(&mut self, id: PeerId) {
+        let now = self.engine.now;
+        self.peer_mut(id).finish_snapshot(now);
+        self.engine.count(Counter::SnapshotsFrozen);
+        self.after_step(id);
     }
 
-    /// An error of the disk stops a node: one that was planned as a fault, or as a crash.
-    fn disk_failed(&mut self, node: PeerId, error: &StorageError) {
-        if self.nodes[&node].doomed {
-            self.counts.torn_writes += 1;
-            let how = if self.random.chance(500) { Stop::PowerCut } else { Stop::Kill };
-            return self.stop_node(node, how);
+    /// A write of the log has failed: by a planned crash, or by an error that stops the peer.
+    fn on_disk_error(&mut self, id: PeerId, error: &StorageError) {
+        if self.nodes[id].disk.is_crash_planned {
+            self.engine.count(Counter::TornWrites);
+            let kind = self.random_crash_kind();
+            return self.crash(id, kind);
         }
-        self.counts.disk_errors += 1;
-        self.note("DISK", &[node.0], format_args!("S{node} stops: {error}"));
-        let running = self.node(node).running.take().expect("it ran until now");
-        running.peer.stop(error);
-        let said = std::mem::take(&mut *self.said.lock());
-        for (node, op, attempt, reply) in said {
-            let delay = self.delay();
-            self.after(delay, Event::Answered { node, op, attempt, reply });
+
+        self.engine.count(Counter::DiskErrors);
+        self.engine.record("DISK", &[id.0], format_args!("S{id} stops: {error}"));
+        let process = self.nodes[id].process.take().expect("the node is running");
+        // Unlike a crash, an orderly stop answers the requests that are waiting.
+        process.peer.stop(error);
+        let replies = std::mem::take(&mut self.outbox.lock().replies);
+        for reply in replies {
+            self.engine.send_reliably(Event::ClerkReply(reply));
         }
-        self.stopped(node, Stop::Kill);
+        self.after_stop(id, CrashKind::Kill);
     }
 
-    /// Plans a crash at one of the next operations of the disk.
-    pub(crate) fn doom(&mut self, node: PeerId) {
-        let operation = self.random.below(DOOM_WITHIN);
-        self.node(node).doomed = true;
-        self.nodes[&node].disk.plan(operation, SimFault::Crash);
-        self.note("DOOM", &[node.0, operation], format_args!("S{node} in {operation} operations"));
+    fn random_crash_kind(&mut self) -> CrashKind {
+        if self.engine.random.permille(500) { CrashKind::PowerCut } else { CrashKind::Kill }
     }
 
-    /// Stops a node now; a write under way gets as far as it gets.
-    pub(crate) fn stop_node(&mut self, node: PeerId, how: Stop) {
-        let Some(mut running) = self.node(node).running.take() else { return };
-        if running.peer.is_writing() {
-            let operation = self.random.below(DOOM_WITHIN);
-            self.nodes[&node].disk.plan(operation, SimFault::Crash);
-            running.peer.abandon_write();
-            self.counts.torn_writes += 1;
-        }
-        if running.peer.is_writing_state() && self.random.chance(500) {
-            let operation = self.random.below(DOOM_WITHIN);
-            self.nodes[&node].disk.plan(operation, SimFault::Crash);
-            running.peer.abandon_snapshot();
-        }
-        drop(running);
-        self.stopped(node, how);
+    /// Plans a crash of the node during one of its next disk operations.
+    pub(crate) fn plan_crash(&mut self, id: PeerId) {
+        let operations = self.cut_disk_short(id);
+        self.nodes[id].disk.is_crash_planned = true;
+        let text = format_args!("S{id} will crash in {operations} disk operations");
+        self.engine.record("DOOM", &[id.0, operations], text);
     }
 
-    fn stopped(&mut self, node: PeerId, how: Stop) {
-        self.said.lock().clear();
-        self.left.lock().clear();
-        self.counts.crashes += 1;
-        self.counts.power_cuts += u64::from(how == Stop::PowerCut);
-        let disk = self.disk_after(node, how);
-        if self.random.chance(IMAGES) {
-            self.node(node).image = Some(Image::of(&disk));
+    /// Makes the disk stop working after a random number of operations, and returns that number.
+    fn cut_disk_short(&mut self, id: PeerId) -> u64 {
+        let operations = self.engine.random.below(CRASH_WITHIN_OPERATIONS);
+        self.nodes[id].disk.fs.plan(operations, SimFault::Crash);
+        operations
+    }
+
+    /// Stops a node now, unless it is down. Writes in progress are carried out in part.
+    pub(crate) fn crash(&mut self, id: PeerId, kind: CrashKind) {
+        let Some(mut process) = self.nodes[id].process.take() else { return };
+        if process.peer.is_writing_log() {
+            self.cut_disk_short(id);
+            process.peer.abandon_write();
+            self.engine.count(Counter::TornWrites);
         }
-        // Nodes are not started on a full disk.
-        disk.set_capacity(None);
-        let stopped = self.node(node);
-        stopped.disk = disk;
-        stopped.life += 1;
-        stopped.doomed = false;
-        self.note("STOP", &[node.0, how as u64], format_args!("S{node} {how:?}"));
-        if !self.nodes[&node].is_dead && !self.nodes[&node].is_gone {
-            let pause = self.random.micros(1_000, 4_000_000);
-            self.after(pause, Event::Start { node });
+        if process.peer.is_writing_snapshot() && self.engine.random.permille(500) {
+            self.cut_disk_short(id);
+            process.peer.abandon_snapshot();
+        }
+        drop(process);
+        self.after_stop(id, kind);
+    }
+
+    /// Leaves on the disk what survives the stop, and schedules the restart.
+    fn after_stop(&mut self, id: PeerId, kind: CrashKind) {
+        *self.outbox.lock() = Outbox::default();
+        self.engine.count(Counter::Crashes);
+
+        let fs = self.surviving_files(id, kind);
+        let node = &mut self.nodes[id];
+        if self.engine.random.permille(BACKUP_PERMILLE) {
+            node.disk.backup = Some(fs.after_kill());
+        }
+        // No node is started on a full disk.
+        fs.set_capacity(None);
+        node.disk.fs = fs;
+        node.disk.is_crash_planned = false;
+        node.incarnation += 1;
+
+        self.engine.record("STOP", &[id.0, kind as u64], format_args!("S{id} {kind:?}"));
+        if !node.disk.is_dead && !node.is_decommissioned {
+            self.engine.schedule_within(RESTART_DELAY, Event::Start(id));
         }
     }
 
-    fn disk_after(&mut self, node: PeerId, how: Stop) -> SimFs {
-        let old = self.nodes[&node].disk.clone();
-        match how {
-            Stop::Kill => old.after_kill(),
-            Stop::PowerCut => {
-                let survive = self.random.pick(&[0, 100, 500, 900, 1000]);
-                let random = &mut self.random;
-                old.after_power_cut(|| random.chance(survive))
+    fn surviving_files(&mut self, id: PeerId, kind: CrashKind) -> SimFs {
+        let fs = &self.nodes[id].disk.fs;
+        match kind {
+            CrashKind::Kill => fs.after_kill(),
+            CrashKind::PowerCut => {
+                self.engine.count(Counter::PowerCuts);
+                let random = &mut self.engine.random;
+                let surviving = random.pick(&SURVIVING_PERMILLE);
+                fs.after_power_cut(|| random.permille(surviving))
             }
         }
     }
 
-    /// Starts a node from what its disk holds, if it is down.
+    /// Starts a node from its disk, if it is down and can start.
     pub(crate) fn start_node(&mut self, id: PeerId) {
-        let Node { running, is_dead, is_gone, .. } = &self.nodes[&id];
-        if running.is_some() || *is_dead || *is_gone {
+        let node = &self.nodes[id];
+        if node.is_running() || node.disk.is_dead || node.is_decommissioned {
             return;
         }
-        self.mix_up(id);
-        // Recovery can be cut short as well.
-        if !self.is_calm() && self.random.chance(100) {
-            self.doom(id);
+        self.try_foreign_directory(id);
+        if !self.engine.is_calm() && self.engine.random.permille(CRASH_AT_START_PERMILLE) {
+            self.plan_crash(id);
         }
-        let node = &self.nodes[&id];
-        match node.open(&node.disk, self.character.segment_bytes) {
-            Ok(inner) => {
-                self.checks.require(Invariant::StartsAfterCrash, true, String::new);
-                self.run_node(id, inner);
+
+        let node = &self.nodes[id];
+        match node.open(&node.disk.fs, self.config.disk.segment_bytes) {
+            Ok(persister) => {
+                self.engine.checks.passed(Invariant::StartsAfterCrash);
+                self.start_process(id, persister);
             }
             Err(error) => {
-                let was_planned = self.nodes[&id].disk.has_failed();
-                self.checks.require(Invariant::StartsAfterCrash, was_planned, || {
-                    format!("S{id}: {error}")
+                let was_planned = node.disk.fs.has_failed();
+                self.engine.require(Invariant::StartsAfterCrash, was_planned, || {
+                    format!("S{id} cannot open its directory: {error}")
                 });
-                let how = if self.random.chance(500) { Stop::PowerCut } else { Stop::Kill };
-                self.stopped(id, how);
+                let kind = self.random_crash_kind();
+                self.after_stop(id, kind);
             }
         }
     }
 
-    fn run_node(&mut self, id: PeerId, mut inner: DiskPersister) {
-        let recovered = inner.load();
-        self.check_recovered(id, Durable::of(&recovered));
-        // A node that joins knows no member.
-        let founders =
-            (1..=self.character.size).map(PeerId).filter(|_| id.0 <= self.character.size);
-        let initial = Configuration::of_voters(founders);
-        let store = Store::new(self.character.limits, self.mistake);
-        let options = peer_options(&self.character, &mut self.random);
-        let now = self.now;
-        let node = self.node(id);
-        node.life += 1;
-        let witness = Arc::clone(&node.witness);
-        let persister = Witnessed { inner, witness, loaded: Some(recovered) };
-        let peer = Peer::open(id, initial, Box::new(persister), store, options, now);
-        let peer = peer.unwrap_or_else(|error| panic!("S{id} does not start: {error}"));
-        let (term, base, last) = (peer.current_term(), peer.base(), peer.last());
-        self.terms.draws(peer.election_timer().1);
-        self.node(id).running = Some(Running::new(peer));
-        self.note(
-            "START",
-            &[id.0, term, base.index, last.index],
-            format_args!("S{id} T{term} base={base} last={last}"),
-        );
+    fn start_process(&mut self, id: PeerId, mut persister: DiskPersister) {
+        let recovered = persister.load();
+        self.check_recovered(id, DurableState::of(&recovered));
+
+        let initial = if id.0 <= self.config.size {
+            Configuration::of_voters((1..=self.config.size).map(PeerId))
+        } else {
+            // A node that joins later knows no member.
+            Configuration::default()
+        };
+        // Seed 0 would make the peer take its seed from the system.
+        let seed = self.engine.random.next_u64() | 1;
+        let options = PeerOptions {
+            raft: Options { seed, ..self.config.raft.clone() },
+            snapshot_log_bytes: Some(self.config.snapshot_log_bytes),
+            order_seed: self.engine.random.next_u64(),
+        };
+        let store = Store::new(self.config.session_limits, self.mutant);
+        let witness = Arc::clone(&self.nodes[id].disk.witness);
+        let persister = Box::new(WitnessedPersister::new(persister, recovered, witness));
+        let peer = Peer::open(id, initial, persister, store, options, self.engine.now)
+            .unwrap_or_else(|error| panic!("S{id} does not start: {error}"));
+
+        self.terms.record_election_timeout(peer.election_timeout());
+        let term = peer.current_term();
+        let base = peer.base();
+        let last = peer.last();
+        let text = format_args!("S{id} T{term} base={base} last={last}");
+        self.engine.record("START", &[id.0, term, base.index, last.index], text);
+
+        self.nodes[id].incarnation += 1;
+        self.nodes[id].process = Some(Process::new(peer));
         self.after_step(id);
     }
 }

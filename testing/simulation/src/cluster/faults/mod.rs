@@ -1,150 +1,162 @@
-//! What goes wrong, and when.
+//! Injects random faults, and ends them all when the cluster is healed.
 
-pub(crate) mod disk;
-pub(crate) mod lost;
-mod network;
+mod data_loss;
+pub(super) mod disk;
 
 use std::io::ErrorKind;
+use std::ops::Range;
 use std::time::Duration;
 
 use oarlock_raft::PeerId;
-use oarlock_raft::simulation::is_complete;
+use oarlock_raft::simulation::{Peer, is_bootstrapped};
 use oarlock_storage::SimFault;
 
-use crate::faults::disk::Stop;
-use crate::node::Running;
-use crate::schedule::Event;
-use crate::world::World;
+use crate::cluster::config::FaultKind;
+use crate::cluster::event::Event;
+use crate::cluster::world::Cluster;
+use crate::engine::counters::Counter;
+use crate::engine::random::{Draw, millis, secs};
+use disk::CrashKind;
 
-/// Out of a thousand faults, so many come with the end of connections.
-const HANG_UPS: u64 = 100;
-/// The longest a cut link stays cut, in microseconds.
-const CUT_MAX_US: u64 = 5_000_000;
-/// The longest a process pauses, in microseconds.
-const PAUSE_MAX_US: u64 = 2_500_000;
-/// The longest a disk stays full, in microseconds, and the most that still fits.
-const FULL_MAX_US: u64 = 6_000_000;
-const STILL_FITS_MAX: u64 = 40_000;
-/// A disk's error comes within so many operations.
-const ERROR_WITHIN: u64 = 30;
-/// The longest a leader tries to pass its leadership on, in microseconds.
-const HAND_OVER_MAX_US: u64 = 500_000;
+const CUT_DURATION: Range<Duration> = millis(50)..secs(5);
+const PAUSE_DURATION: Range<Duration> = millis(10)..millis(2_500);
+const DISK_FULL_DURATION: Range<Duration> = millis(100)..secs(6);
+/// How long a leader tries to transfer its leadership.
+const TRANSFER_TIMEOUT: Range<Duration> = millis(1)..millis(500);
+/// The most free space on a disk that is about to be full.
+const FREE_BYTES_MAX: usize = 40_000;
+/// A planned disk error comes within this many operations.
+const ERROR_WITHIN_OPERATIONS: u64 = 30;
 
-/// The kinds of fault, in the order of [`crate::character::Character::faults`].
-const KINDS: [fn(&mut World, PeerId); 13] = [
-    |world, victim| world.stop_node(victim, Stop::Kill),
-    |world, victim| world.stop_node(victim, Stop::PowerCut),
-    |world, victim| world.doom_running(victim),
-    World::isolate,
-    World::cut_one_way,
-    |world, _| world.split(),
-    |world, _| world.cut_some(),
-    World::pause,
-    World::fail_disk,
-    |world, victim| world.fill_disks(victim),
-    World::transfer_leadership,
-    World::lose_directory,
-    World::set_back,
+/// The share of faults that hit a leader on purpose.
+const HIT_LEADER_PERMILLE: u64 = 400;
+/// The share of faults that also close connections of their victim, and the share of the other
+/// nodes whose connection closes then.
+const HANG_UP_PERMILLE: u64 = 100;
+const HANG_UP_PER_NODE_PERMILLE: u64 = 700;
+/// The share of pairs of nodes that a partial partition disconnects.
+const CUT_PAIR_PERMILLE: u64 = 400;
+/// The share of disk errors that are permanent, as long as a disk may die.
+const DISK_DIES_PERMILLE: u64 = 300;
+/// The share of temporary disk faults that are errors. The others are short writes.
+const ERROR_PERMILLE: u64 = 800;
+/// The share of full disks that hit all nodes at once.
+const ALL_DISKS_FULL_PERMILLE: u64 = 300;
+
+/// The faults that stop a leader, or its messages, right after it has appended a configuration.
+const FAULTS_AFTER_CHANGE: [FaultKind; 6] = [
+    FaultKind::Kill,
+    FaultKind::PowerCut,
+    FaultKind::Isolate,
+    FaultKind::Partition,
+    FaultKind::PartialPartition,
+    FaultKind::Pause,
 ];
 
-impl World {
-    /// Something goes wrong, and something else will.
-    pub(crate) fn fault(&mut self) {
-        if self.healed {
+impl Cluster {
+    /// Injects one fault, and schedules the next.
+    pub(crate) fn inject_random_fault(&mut self) {
+        if self.engine.healed {
             return;
         }
-        let gap = self.character.fault_gap.as_micros() as u64;
-        let pause = self.random.micros(gap / 20, gap);
-        self.after(pause, Event::Fault);
-        let faults = self.character.faults;
-        let sum = faults.iter().sum::<u64>();
-        if sum == 0 || self.is_calm() {
+        let faults = &self.config.faults;
+        self.engine.schedule_within(faults.interval_max / 20..faults.interval_max, Event::Fault);
+        if faults.kinds.is_empty() || self.engine.is_calm() {
             return;
         }
-        let mut drawn = self.random.below(sum);
-        let mut kind = 0;
-        while drawn >= faults[kind] {
-            drawn -= faults[kind];
-            kind += 1;
-        }
-        let victim = self.victim();
-        self.note("FAULT", &[kind as u64, victim.0], format_args!("kind {kind}, S{victim}"));
-        KINDS[kind](self, victim);
-        if self.random.chance(HANG_UPS) {
+
+        let kind = self.engine.random.pick(&faults.kinds);
+        let victim = self.choose_victim();
+        self.engine.record(
+            "FAULT",
+            &[kind as u64, victim.0],
+            format_args!("{kind:?} at S{victim}"),
+        );
+        self.inject(kind, victim);
+        if self.engine.random.permille(HANG_UP_PERMILLE) {
             self.hang_up(victim);
         }
     }
 
-    /// A leader has just changed the members: it dies, or its messages stop.
-    pub(crate) fn strike(&mut self, victim: PeerId) {
-        if self.healed || self.is_calm() {
+    pub(crate) fn inject_fault_after_change(&mut self, leader: PeerId) {
+        if self.engine.is_calm() {
             return;
         }
-        let kinds: [fn(&mut Self, PeerId); 6] = [
-            |world, victim| world.stop_node(victim, Stop::Kill),
-            |world, victim| world.stop_node(victim, Stop::PowerCut),
-            Self::isolate,
-            |world, _| world.split(),
-            |world, _| world.cut_some(),
-            Self::pause,
-        ];
-        let kind = self.random.below(kinds.len() as u64) as usize;
-        self.note("FAULT", &[kind as u64, victim.0], format_args!("strike {kind}, S{victim}"));
-        kinds[kind](self, victim);
+        let choice = self.engine.random.index(FAULTS_AFTER_CHANGE.len());
+        let kind = FAULTS_AFTER_CHANGE[choice];
+        let text = format_args!("{kind:?} at S{leader}, after its new configuration");
+        self.engine.record("FAULT", &[choice as u64, leader.0], text);
+        self.inject(kind, leader);
     }
 
-    /// The node it hits: often a leader.
-    fn victim(&mut self) -> PeerId {
-        let leads = |id: &PeerId| {
-            self.nodes[id].running.as_ref().is_some_and(|running| running.peer.is_leader())
-        };
-        let leader = self.ids().into_iter().find(leads);
-        let any = self.any_node();
-        leader.filter(|_| self.random.chance(400)).unwrap_or(any)
+    fn choose_victim(&mut self) -> PeerId {
+        let leader = self.leaders().next().map(Peer::id);
+        let any = self.random_node();
+        leader.filter(|_| self.engine.random.permille(HIT_LEADER_PERMILLE)).unwrap_or(any)
     }
 
-    fn doom_running(&mut self, victim: PeerId) {
-        if self.nodes[&victim].running.is_some() {
-            self.doom(victim);
+    fn inject(&mut self, kind: FaultKind, victim: PeerId) {
+        match kind {
+            FaultKind::Kill => self.crash(victim, CrashKind::Kill),
+            FaultKind::PowerCut => self.crash(victim, CrashKind::PowerCut),
+            FaultKind::CrashInDiskOperation => {
+                if self.nodes[victim].is_running() {
+                    self.plan_crash(victim);
+                }
+            }
+            FaultKind::Isolate => {
+                self.isolate(victim);
+                self.reconnect_later();
+            }
+            FaultKind::CutOneWay => self.cut_one_way(victim),
+            FaultKind::Partition => self.partition(),
+            FaultKind::PartialPartition => self.partition_partially(),
+            FaultKind::Pause => self.pause(victim),
+            FaultKind::DiskError => self.fail_disk(victim),
+            FaultKind::DiskFull => self.fill_disks(victim),
+            FaultKind::LeadershipTransfer => self.transfer_leadership(victim),
+            FaultKind::LoseDirectory => self.lose_directory(victim),
+            FaultKind::RollBackDirectory => self.roll_back_directory(victim),
         }
     }
 
     fn reconnect_later(&mut self) {
-        let pause = self.random.micros(50_000, CUT_MAX_US);
-        self.after(pause, Event::Reconnect);
+        self.engine.schedule_within(CUT_DURATION, Event::Reconnect);
     }
 
+    /// Cuts all links from and to `victim`.
     pub(crate) fn isolate(&mut self, victim: PeerId) {
-        for other in self.ids() {
-            self.cut.extend([(victim, other), (other, victim)]);
+        for other in self.nodes.ids() {
+            self.engine.network.cut_both_ways(victim, other);
         }
-        self.reconnect_later();
     }
 
     fn cut_one_way(&mut self, victim: PeerId) {
-        let other = self.any_node();
-        let link = if self.random.chance(500) { (victim, other) } else { (other, victim) };
-        self.cut.insert(link);
-        self.reconnect_later();
-    }
-
-    /// Two parts that do not hear each other.
-    fn split(&mut self) {
-        let parts = self.random.next();
-        let ids = self.ids();
-        for &a in &ids {
-            let others = ids.iter().filter(|b| (parts >> a.0 ^ parts >> b.0) & 1 == 1);
-            self.cut.extend(others.map(|&b| (a, b)));
+        let other = self.random_node();
+        if self.engine.random.permille(500) {
+            self.engine.network.cut(victim, other);
+        } else {
+            self.engine.network.cut(other, victim);
         }
         self.reconnect_later();
     }
 
-    /// Pairs that do not hear each other, though others hear both.
-    fn cut_some(&mut self) {
-        for a in self.ids() {
-            for b in self.ids() {
-                if a < b && self.random.chance(400) {
-                    self.cut.extend([(a, b), (b, a)]);
+    fn partition(&mut self) {
+        let side_bits = self.engine.random.next_u64();
+        let side = |id: PeerId| (side_bits >> id.0) & 1;
+        for from in self.nodes.ids() {
+            for to in self.nodes.ids().filter(|&to| side(to) != side(from)) {
+                self.engine.network.cut(from, to);
+            }
+        }
+        self.reconnect_later();
+    }
+
+    fn partition_partially(&mut self) {
+        for one in self.nodes.ids() {
+            for other in self.nodes.ids().filter(|&other| one < other) {
+                if self.engine.random.permille(CUT_PAIR_PERMILLE) {
+                    self.engine.network.cut_both_ways(one, other);
                 }
             }
         }
@@ -152,94 +164,94 @@ impl World {
     }
 
     fn pause(&mut self, victim: PeerId) {
-        let for_ = self.random.micros(10_000, PAUSE_MAX_US);
-        let until = self.now + for_;
-        if let Some(running) = &mut self.node(victim).running {
-            running.paused_until = Some(until);
+        let until = self.engine.now + self.engine.random.duration(PAUSE_DURATION);
+        if let Some(process) = &mut self.nodes[victim].process {
+            process.paused_until = Some(until);
         }
     }
 
-    /// No fault, but it comes as suddenly: a leader is asked to pass its leadership on.
     fn transfer_leadership(&mut self, victim: PeerId) {
-        let patience = self.random.micros(1_000, HAND_OVER_MAX_US);
-        let now = self.now;
-        let is_there = |running: &Running| running.paused_until.is_none_or(|until| until <= now);
-        if self.nodes[&victim].running.as_ref().is_some_and(is_there) {
-            let begun = self.running(victim).peer.transfer_leadership(now + patience, now);
-            self.counts.hand_overs += u64::from(begun);
-            self.after_step(victim);
+        let now = self.engine.now;
+        let deadline = now + self.engine.random.duration(TRANSFER_TIMEOUT);
+        if !self.nodes[victim].is_responsive(now) {
+            return;
         }
+        if self.peer_mut(victim).transfer_leadership(deadline, now) {
+            self.engine.count(Counter::LeadershipTransfers);
+        }
+        self.after_step(victim);
     }
 
-    /// The connections by which a node speaks to some others end, though it may live.
+    /// Some nodes see their connection from `victim` close, although `victim` may be running.
     fn hang_up(&mut self, victim: PeerId) {
-        let now = self.now;
-        for id in self.ids() {
-            let is_there = self.nodes[&id].running.is_some() && !self.nodes[&id].is_paused(now);
-            if id != victim && is_there && self.random.chance(700) {
-                self.running(id).peer.on_hang_up(victim, now);
+        let now = self.engine.now;
+        for id in self.nodes.ids().filter(|&id| id != victim) {
+            if self.nodes[id].is_responsive(now)
+                && self.engine.random.permille(HANG_UP_PER_NODE_PERMILLE)
+            {
+                self.peer_mut(id).on_hang_up(victim, now);
                 self.after_step(id);
             }
         }
     }
 
-    /// The disk fails, once or for good.
+    /// The disk of `victim` dies, or fails in one of its next operations.
     fn fail_disk(&mut self, victim: PeerId) {
-        let dead = self.nodes.values().filter(|node| node.is_dead).count();
-        // While a cluster is being founded, it needs all voters of its first leader.
-        let is_founded =
-            !self.character.no_op_on_election || is_complete(self.book.configurations.committed());
-        if dead < self.character.dead_disks_max && is_founded && self.random.chance(300) {
-            self.node(victim).is_dead = true;
-            return self.stop_node(victim, Stop::PowerCut);
+        let dead_disks = self.nodes.iter().filter(|node| node.disk.is_dead).count();
+        // Until the bootstrap is complete, the cluster needs all voters of its first leader.
+        let can_spare_a_voter =
+            !self.config.raft.no_op_on_election || is_bootstrapped(self.committed_configuration());
+        let may_die = dead_disks < self.config.faults.dead_disks_max && can_spare_a_voter;
+        if may_die && self.engine.random.permille(DISK_DIES_PERMILLE) {
+            self.nodes[victim].disk.is_dead = true;
+            return self.crash(victim, CrashKind::PowerCut);
         }
-        let node = &self.nodes[&victim];
-        if node.doomed || node.running.is_none() {
+
+        let node = &self.nodes[victim];
+        if node.disk.is_crash_planned || !node.is_running() {
             return;
         }
-        let kind = self.random.pick(&[ErrorKind::Other, ErrorKind::StorageFull]);
-        let fault = if self.random.chance(800) { SimFault::Error(kind) } else { SimFault::Short };
-        let operation = self.random.below(ERROR_WITHIN);
-        self.nodes[&victim].disk.plan(operation, fault);
+        let random = &mut self.engine.random;
+        let error = SimFault::Error(random.pick(&[ErrorKind::Other, ErrorKind::StorageFull]));
+        let fault = if random.permille(ERROR_PERMILLE) { error } else { SimFault::Short };
+        node.disk.fs.plan(random.below(ERROR_WITHIN_OPERATIONS), fault);
     }
 
-    /// A disk is full for a while, or all are.
+    /// The disk of `victim`, or every disk, is nearly full for a while.
     fn fill_disks(&mut self, victim: PeerId) {
-        let all = self.random.chance(300);
-        for node in self.ids() {
-            // A node that is down does not start before there is room.
-            if (all || node == victim) && self.nodes[&node].running.is_some() {
-                let fits = self.random.below(STILL_FITS_MAX) as usize;
-                let disk = &self.nodes[&node].disk;
-                disk.set_capacity(Some(disk.used_bytes() + fits));
-                let pause = self.random.micros(100_000, FULL_MAX_US);
-                self.after(pause, Event::Room { node });
+        let hits_all = self.engine.random.permille(ALL_DISKS_FULL_PERMILLE);
+        // Stopped nodes are spared, because no node is started on a full disk.
+        for node in self.nodes.iter().filter(|node| node.is_running()) {
+            if hits_all || node.id == victim {
+                let free_bytes = self.engine.random.index(FREE_BYTES_MAX);
+                node.disk.fs.set_capacity(Some(node.disk.fs.used_bytes() + free_bytes));
+                self.engine.schedule_within(DISK_FULL_DURATION, Event::DiskHasRoom(node.id));
             }
         }
     }
 
-    /// Ends every fault.
-    pub(crate) fn end_faults(&mut self) {
-        self.healed = true;
-        self.cut.clear();
-        let now = self.now;
-        for id in self.ids() {
-            // A machine that went down while its disk was not looked at has gone down.
-            if self.nodes[&id].doomed && self.nodes[&id].disk.has_failed() {
-                self.stop_node(id, Stop::Kill);
+    /// Ends all faults for good, and starts the nodes that are down.
+    pub(crate) fn heal(&mut self) {
+        self.engine.healed = true;
+        self.engine.network.reconnect_all();
+
+        for id in self.nodes.ids() {
+            // The planned crash has happened, although the peer has not noticed it yet.
+            let disk = &self.nodes[id].disk;
+            if disk.is_crash_planned && disk.fs.has_failed() {
+                self.crash(id, CrashKind::Kill);
             }
-            let node = self.node(id);
-            node.doomed = false;
-            node.disk.plan_nothing();
-            node.disk.set_capacity(None);
-            if let Some(running) = &mut node.running
-                && running.paused_until.take().is_some_and(|until| now < until)
-            {
-                // What came meanwhile comes when the pause would have ended; its own clock need not.
-                running.timer = None;
+
+            let node = &mut self.nodes[id];
+            node.disk.clear_faults();
+            if node.resumes_at(self.engine.now).is_some() {
+                // The events that were postponed to the end of the pause stay there, the timer
+                // among them. So the process needs a new timer.
+                node.running().paused_until = None;
+                node.running().timer = None;
                 self.set_timer(id);
             }
-            self.after(Duration::ZERO, Event::Start { node: id });
+            self.engine.schedule(Duration::ZERO, Event::Start(id));
         }
     }
 }

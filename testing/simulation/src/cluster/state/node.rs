@@ -1,133 +1,167 @@
-//! One node: a disk that outlives it, and the peer that runs on it, or does not.
+//! One node: its disk, which survives crashes, and the process that may be running on it.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use oarlock_raft::simulation::{Peer, PeerOptions, Request};
-use oarlock_raft::{Configuration, EntryId, Index, Options, PeerId, Term};
+use oarlock_kvserver::NodeClock;
+use oarlock_raft::simulation::Peer;
+use oarlock_raft::{Configuration, EntryId, Index, PeerId, Term};
 use oarlock_storage::{DiskOptions, DiskPersister, SimFs, StorageError};
 use parking_lot::Mutex;
 
-use crate::actors::expiry::Clocks;
-use crate::character::Character;
-use crate::checks::log::LogMirror;
-use crate::checks::witness::{Durable, Witness};
-use crate::faults::lost::Image;
-use crate::random::Random;
-use crate::store::Store;
+use crate::cluster::event::{ProcessId, RaftCall};
+use crate::cluster::state::store::Store;
+use crate::cluster::trackers::logs::LogMirror;
+use crate::cluster::trackers::witness::{DiskWitness, DurableState};
 
-/// A request that is being answered.
+/// A request of another peer that has not been answered yet.
 #[derive(Debug)]
-pub(crate) struct Asked {
-    pub(crate) from: PeerId,
-    pub(crate) life: u64,
-    pub(crate) call: u64,
-    /// When its caller gives up.
-    pub(crate) until: Instant,
-    pub(crate) request: Rc<Request>,
-    /// It moved the election's deadline.
-    pub(crate) postponed: bool,
+pub(crate) struct IncomingCall {
+    pub(crate) call: RaftCall,
+    /// Whether this is a vote request that reset the election timer.
+    pub(crate) vote_reset_timer: bool,
 }
 
-/// What is known of a leadership.
-#[derive(Debug, Default)]
-pub(crate) struct Leadership {
+/// What the checks record about a peer while it leads one term.
+#[derive(Debug)]
+pub(crate) struct LeaderRecord {
     pub(crate) term: Term,
-    /// When each peer was last heard.
-    pub(crate) heard: BTreeMap<PeerId, Instant>,
-    /// Where conflicts were found at each peer since its log last matched.
+    /// When each member last replied.
+    pub(crate) last_heard: BTreeMap<PeerId, Instant>,
+    /// For each follower, the entries at which it reported a conflict since its log last matched.
     pub(crate) conflicts: BTreeMap<PeerId, Vec<EntryId>>,
 }
 
-/// A peer that runs.
-pub(crate) struct Running {
-    pub(crate) peer: Peer<Store>,
-    pub(crate) asked: BTreeMap<u64, Asked>,
-    pub(crate) next_asked: u64,
-    pub(crate) mirror: LogMirror,
-    pub(crate) leads: Option<Leadership>,
-    /// As they were after the last step.
+/// A peer's state as it was after its previous step.
+pub(crate) struct LastStep {
     pub(crate) term: Term,
     pub(crate) commit_index: Index,
     pub(crate) applied: Index,
     pub(crate) configuration: Configuration,
-    /// The next moment an event wakes it.
-    pub(crate) timer: Option<Instant>,
-    pub(crate) paused_until: Option<Instant>,
-    pub(crate) clocks: Clocks,
 }
 
-impl Running {
-    /// A peer that has just started.
+/// The process that runs on a node.
+pub(crate) struct Process {
+    pub(crate) peer: Peer<Store>,
+    /// The requests that wait for the peer's reply, by the numbers that the peer was given.
+    pub(crate) incoming: BTreeMap<u64, IncomingCall>,
+    pub(crate) next_incoming: u64,
+    /// When the earliest scheduled timer event is due.
+    pub(crate) timer: Option<Instant>,
+    pub(crate) paused_until: Option<Instant>,
+    /// The clock by which the service expires keys.
+    pub(crate) clock: NodeClock,
+    /// How far the wall clock is ahead of true time.
+    pub(crate) wall_clock_skew: Duration,
+    pub(crate) log_mirror: LogMirror,
+    pub(crate) leader_record: Option<LeaderRecord>,
+    pub(crate) last_step: LastStep,
+}
+
+impl Process {
     pub(crate) fn new(peer: Peer<Store>) -> Self {
-        Self {
+        let last_step = LastStep {
+            term: peer.current_term(),
             commit_index: peer.commit_index(),
             applied: peer.applied(),
-            term: peer.current_term(),
             configuration: peer.configuration().clone(),
+        };
+        Self {
             peer,
-            asked: BTreeMap::new(),
-            next_asked: 0,
-            mirror: LogMirror::default(),
-            leads: None,
+            incoming: BTreeMap::new(),
+            next_incoming: 0,
             timer: None,
             paused_until: None,
-            clocks: Clocks::default(),
+            clock: NodeClock::default(),
+            wall_clock_skew: Duration::ZERO,
+            log_mirror: LogMirror::default(),
+            leader_record: None,
+            last_step,
         }
     }
 }
 
-/// A node.
+/// A node's disk, with the faults that it has or will have.
+pub(crate) struct Disk {
+    pub(crate) fs: SimFs,
+    /// Shared with the persister of the running process.
+    pub(crate) witness: Arc<Mutex<DiskWitness>>,
+    /// Whether the disk has failed for good.
+    pub(crate) is_dead: bool,
+    /// Whether the machine will crash during one of the next operations.
+    pub(crate) is_crash_planned: bool,
+    /// Writes of the log that begin before this time complete after it.
+    pub(crate) stalled_until: Option<Instant>,
+    /// A copy that was taken while the node was down.
+    pub(crate) backup: Option<SimFs>,
+    /// The acknowledged state at the moment when the data was lost or rolled back.
+    pub(crate) lost_state: Option<DurableState>,
+}
+
+impl Disk {
+    /// Cancels planned crashes and errors, and makes room.
+    pub(crate) fn clear_faults(&mut self) {
+        self.is_crash_planned = false;
+        self.fs.plan_nothing();
+        self.fs.set_capacity(None);
+    }
+
+    /// Whether the disk has acknowledged the entry `id`, even if the data was lost afterwards.
+    pub(crate) fn has_acknowledged(&self, id: EntryId) -> bool {
+        self.witness.lock().acknowledged.covers(id)
+            || self.lost_state.as_ref().is_some_and(|lost| lost.covers(id))
+    }
+}
+
 pub(crate) struct Node {
     pub(crate) id: PeerId,
-    pub(crate) disk: SimFs,
-    pub(crate) witness: Arc<Mutex<Witness>>,
-    pub(crate) running: Option<Running>,
-    /// Raised by each start and stop: what belongs to an earlier life is ignored.
-    pub(crate) life: u64,
-    /// The highest term it has spoken of.
-    pub(crate) spoken_term: Term,
-    /// The last entry that it acknowledged, and in which term.
-    pub(crate) promised: Option<(Term, EntryId)>,
-    /// The disk will never work again.
-    pub(crate) is_dead: bool,
-    /// A stop was planned: the disk stops the machine at some operation.
-    pub(crate) doomed: bool,
-    /// It was removed from its cluster, and was stopped for good.
-    pub(crate) is_gone: bool,
-    /// A copy of its disk, from a time when it was down.
-    pub(crate) image: Option<Image>,
-    /// What its disk had when it was lost, or set back to a copy.
-    pub(crate) lost: Option<Durable>,
-    /// The last entry of the snapshot whose configuration was looked at.
-    pub(crate) checked_base: EntryId,
+    pub(crate) disk: Disk,
+    /// `None` while the node is down.
+    pub(crate) process: Option<Process>,
+    /// Rises with each start and each stop.
+    pub(crate) incarnation: u64,
+    /// Whether the node was removed from the cluster and will never start again.
+    pub(crate) is_decommissioned: bool,
+    /// The highest term in any message that the node has sent.
+    pub(crate) highest_sent_term: Term,
+    /// The last entry that the node acknowledged to a leader, with that leader's term.
+    pub(crate) last_acknowledged: Option<(Term, EntryId)>,
+    /// The last entry of the latest snapshot whose configuration was checked.
+    pub(crate) checked_snapshot: EntryId,
+    /// How many entries leaders have sent to this node, repetitions included.
+    pub(crate) entries_sent_here: u64,
 }
 
 impl Node {
-    pub(crate) fn new(id: PeerId) -> Self {
+    /// A node that is down, with the empty file system `fs`.
+    pub(crate) fn new(id: PeerId, fs: SimFs) -> Self {
+        let disk = Disk {
+            fs,
+            witness: Arc::default(),
+            is_dead: false,
+            is_crash_planned: false,
+            stalled_until: None,
+            backup: None,
+            lost_state: None,
+        };
         Self {
             id,
-            disk: SimFs::new(),
-            witness: Arc::default(),
-            running: None,
-            life: 0,
-            spoken_term: 0,
-            promised: None,
-            is_dead: false,
-            doomed: false,
-            is_gone: false,
-            image: None,
-            lost: None,
-            checked_base: EntryId::default(),
+            disk,
+            process: None,
+            incarnation: 0,
+            is_decommissioned: false,
+            highest_sent_term: 0,
+            last_acknowledged: None,
+            checked_snapshot: EntryId::default(),
+            entries_sent_here: 0,
         }
     }
 
-    /// Opens a disk as this node, with the real recovery.
+    /// Opens `fs` as this node's data directory, with the real recovery.
     pub(crate) fn open(
         &self,
-        disk: &SimFs,
+        fs: &SimFs,
         segment_bytes: u64,
     ) -> Result<DiskPersister, StorageError> {
         let options = DiskOptions {
@@ -136,40 +170,86 @@ impl Node {
             prepare_spares: false,
             ..DiskOptions::new(self.id.0)
         };
-        DiskPersister::open_simulated(disk, &options)
+        DiskPersister::open_simulated(fs, &options)
     }
 
-    /// Whether its acknowledged entries include this one, on a disk that it has, or had until it was lost.
-    pub(crate) fn has_acknowledged(&self, id: EntryId) -> bool {
-        self.witness.lock().acknowledged.covers(id)
-            || self.lost.as_ref().is_some_and(|lost| lost.covers(id))
+    pub(crate) fn process_id(&self) -> ProcessId {
+        ProcessId { node: self.id, incarnation: self.incarnation }
     }
 
-    /// A snapshot of its own is under way: its log will be shorter.
-    pub(crate) fn is_taking_snapshot(&self) -> bool {
-        self.running.as_ref().is_some_and(|running| running.peer.is_taking_snapshot())
+    /// The running process. The node must not be down.
+    #[track_caller]
+    pub(crate) fn running(&mut self) -> &mut Process {
+        self.process.as_mut().expect("the node is running")
     }
 
-    pub(crate) fn is_paused(&self, now: Instant) -> bool {
-        let until = self.running.as_ref().and_then(|running| running.paused_until);
-        until.is_some_and(|until| now < until)
+    /// The peer, unless the node is down.
+    pub(crate) fn peer(&self) -> Option<&Peer<Store>> {
+        self.process.as_ref().map(|process| &process.peer)
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.process.is_some()
+    }
+
+    /// Whether the node runs and believes that it leads.
+    pub(crate) fn is_leader(&self) -> bool {
+        self.peer().is_some_and(Peer::is_leader)
+    }
+
+    /// When the process resumes, if it is paused at `now`.
+    pub(crate) fn resumes_at(&self, now: Instant) -> Option<Instant> {
+        self.process.as_ref()?.paused_until.filter(|&until| now < until)
+    }
+
+    /// Whether the node runs and is not paused.
+    pub(crate) fn is_responsive(&self, now: Instant) -> bool {
+        self.is_running() && self.resumes_at(now).is_none()
     }
 }
 
-/// The options of a peer: everything small, so that everything happens often.
-pub(crate) fn peer_options(character: &Character, random: &mut Random) -> PeerOptions {
-    PeerOptions {
-        raft: Options {
-            seed: random.next() | 1,
-            linger: character.linger,
-            no_op_on_election: character.no_op_on_election,
-            append_entries_max: 8,
-            in_flight_max: 4,
-            snapshot_chunk_bytes: 256,
-            probe_bytes_max: character.probe_bytes_max,
-            ..Options::default()
-        },
-        snapshot_log_bytes: Some(character.snapshot_log_bytes),
-        order_seed: random.next(),
+/// All nodes that a run has ever had. Their ids count from 1.
+#[derive(Default)]
+pub(crate) struct Nodes(Vec<Node>);
+
+impl Nodes {
+    /// The id of the next node that is added.
+    pub(crate) fn next_id(&self) -> PeerId {
+        PeerId(self.0.len() as u64 + 1)
+    }
+
+    /// Adds a node that is down, with the empty file system `fs`.
+    pub(crate) fn add(&mut self, fs: SimFs) -> PeerId {
+        let id = self.next_id();
+        self.0.push(Node::new(id, fs));
+        id
+    }
+
+    /// The ids, without borrowing the nodes.
+    pub(crate) fn ids(&self) -> impl Iterator<Item = PeerId> + use<> {
+        (1..self.next_id().0).map(PeerId)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Node> {
+        self.0.iter()
+    }
+
+    /// The peers of the nodes that run.
+    pub(crate) fn peers(&self) -> impl Iterator<Item = &Peer<Store>> {
+        self.iter().filter_map(Node::peer)
+    }
+}
+
+impl std::ops::Index<PeerId> for Nodes {
+    type Output = Node;
+
+    fn index(&self, id: PeerId) -> &Node {
+        &self.0[id.0 as usize - 1]
+    }
+}
+
+impl std::ops::IndexMut<PeerId> for Nodes {
+    fn index_mut(&mut self, id: PeerId) -> &mut Node {
+        &mut self.0[id.0 as usize - 1]
     }
 }

@@ -1,57 +1,59 @@
-//! The key-value state machine of a simulated peer, which notes what it does for the checks.
+//! The state machine of a simulated peer: the real key-value store, which also records its events
+//! for the checks.
 
-use oarlock_kvserver::{Answers, ClientId, KvMachine, Limits, Op, Outcome, Request, Stamp, Timing};
+use oarlock_kvserver::{Answers, KvMachine, Limits, Op, Outcome, Request, Stamp, Timing};
 use oarlock_raft::{EntryId, Frozen, Index, RestoreError, Room, Snapshot, StateMachine};
 
-use crate::checks::expiry::Locks;
-use crate::fingerprint::{mix, mix_bytes};
-use crate::mistake::Mistake;
+use crate::cluster::trackers::locks::LockState;
+use crate::engine::fingerprint::{add_bytes, add_number};
+use crate::mutant::ServiceMutant;
 
-/// Every so many indexes the whole state is compared.
-const STATE_EVERY: Index = 8;
+/// The peers' whole states are compared at every index that is a multiple of this.
+const STATE_COMPARED_EVERY: Index = 8;
+/// One snapshot in so many is written by the applier itself, as small states are.
+const INLINE_SNAPSHOT_EVERY: u64 = 3;
 
-/// A command that a peer applied.
+/// A command that a peer has applied.
 #[derive(Debug)]
-pub(crate) struct Applied {
+pub(crate) struct AppliedCommand {
     pub(crate) id: EntryId,
     pub(crate) request: Request,
     pub(crate) outcome: Outcome,
-    /// The fingerprint of the state afterwards, now and then.
-    pub(crate) state: Option<u64>,
-    pub(crate) locks: Locks,
+    /// The fingerprint of the state after the command, at some indexes only.
+    pub(crate) state_fingerprint: Option<u64>,
+    pub(crate) locks: LockState,
 }
 
-/// Something a peer's state machine did.
 #[derive(Debug)]
-pub(crate) enum Deed {
-    Applied(Applied),
-    /// It was replaced by a snapshot.
+pub(crate) enum StoreEvent {
+    Applied(AppliedCommand),
+    /// The state was replaced by a snapshot.
     Restored,
-    /// Its own snapshot has become the current one; perhaps it goes on from the one before.
+    /// A snapshot of this state machine has become the current one.
     Published {
-        goes_on: bool,
+        /// Whether it reuses parts of the previous snapshot.
+        is_incremental: bool,
     },
 }
 
-/// The state machine.
+/// The key-value state machine of a simulated peer.
 #[derive(Debug)]
 pub(crate) struct Store {
     machine: KvMachine,
-    /// What it did since the last look.
-    pub(crate) deeds: Vec<Deed>,
-    mistake: Option<Mistake>,
-    /// How many snapshots it was restored from.
-    restored: u64,
-    /// How many snapshots it was asked for.
-    asked: u64,
+    /// The events since the checks last took them.
+    pub(crate) events: Vec<StoreEvent>,
+    mutant: Option<ServiceMutant>,
+    restores: u64,
+    snapshot_requests: u64,
 }
 
 impl Store {
-    pub(crate) fn new(limits: Limits, mistake: Option<Mistake>) -> Self {
+    pub(crate) fn new(limits: Limits, mutant: Option<ServiceMutant>) -> Self {
         let mut machine = KvMachine::new(limits);
-        // Its states are small, and are to go on from each other as large ones do.
+        // Only large states reuse parts of their previous snapshot. These small ones do it too,
+        // and keep an arbitrary number of parts.
         machine.set_keep(|parts, new, whole| (new ^ whole) as usize % (parts.len() + 1));
-        Self { machine, deeds: Vec::new(), mistake, restored: 0, asked: 0 }
+        Self { machine, events: Vec::new(), mutant, restores: 0, snapshot_requests: 0 }
     }
 
     pub(crate) fn read(&self, ops: &[Op]) -> Answers {
@@ -68,25 +70,25 @@ impl Store {
 
     /// The fingerprint of the whole state.
     pub(crate) fn fingerprint(&self) -> u64 {
-        mix_bytes(0, &self.machine.to_bytes())
+        add_bytes(0, &self.machine.to_bytes())
     }
 
-    /// The request as a state machine sees it that makes the planted mistake.
-    fn mistaken(&self, id: EntryId, request: &Request) -> Request {
-        let mut request = request.clone();
-        let ClientId { born, nonce } = request.client;
-        match self.mistake {
-            // As if no session were remembered.
-            Some(Mistake::AppliesDuplicates) => {
-                request.client = ClientId { born, nonce: mix(nonce, id.index) };
-            }
-            // As if nothing were remembered of those before the snapshot.
-            Some(Mistake::SnapshotWithoutSessions) => {
-                request.client = ClientId { born, nonce: mix(nonce, self.restored) };
-            }
-            _ => {}
-        }
+    /// Imitates the mutants that forget sessions, by giving the request another client id.
+    fn mutate(&self, id: EntryId, mut request: Request) -> Request {
+        let salt = match self.mutant {
+            // Every entry is from a new client.
+            Some(ServiceMutant::AppliesDuplicates) => id.index,
+            // Every client is new after a restore.
+            Some(ServiceMutant::SnapshotWithoutSessions) => self.restores,
+            _ => return request,
+        };
+        request.client.nonce = add_number(request.client.nonce, salt);
         request
+    }
+
+    fn record_restore(&mut self) {
+        self.restores += 1;
+        self.events.push(StoreEvent::Restored);
     }
 }
 
@@ -94,19 +96,17 @@ impl StateMachine for Store {
     type Command = Request;
     type Output = Outcome;
 
-    fn apply(&mut self, id: EntryId, command: Request) -> Outcome {
-        let request =
-            if self.mistake.is_some() { self.mistaken(id, &command) } else { command.clone() };
-        let outcome = self.machine.apply_at(id.index, request);
-        let state = id.index.is_multiple_of(STATE_EVERY).then(|| self.fingerprint());
-        let applied = Applied {
+    fn apply(&mut self, id: EntryId, request: Request) -> Outcome {
+        let outcome = self.machine.apply_at(id.index, self.mutate(id, request.clone()));
+
+        let is_compared = id.index.is_multiple_of(STATE_COMPARED_EVERY);
+        self.events.push(StoreEvent::Applied(AppliedCommand {
             id,
-            request: command,
+            request,
             outcome: outcome.clone(),
-            state,
-            locks: Locks::of(&self.machine),
-        };
-        self.deeds.push(Deed::Applied(applied));
+            state_fingerprint: is_compared.then(|| self.fingerprint()),
+            locks: LockState::of(&self.machine),
+        }));
         outcome
     }
 
@@ -115,32 +115,32 @@ impl StateMachine for Store {
     }
 
     fn freeze(&mut self, current: Option<&Snapshot>, room: Room) -> Option<Box<dyn Frozen>> {
-        // Small states take the other way.
-        self.asked += 1;
-        let freezes = !self.asked.is_multiple_of(3);
-        freezes.then(|| Box::new(self.machine.freeze_state(current, room)) as Box<dyn Frozen>)
+        self.snapshot_requests += 1;
+        if self.snapshot_requests.is_multiple_of(INLINE_SNAPSHOT_EVERY) {
+            return None;
+        }
+        Some(Box::new(self.machine.freeze_state(current, room)))
     }
 
     fn published(&mut self, snapshot: &Snapshot) -> Option<Box<dyn Send>> {
         let before = self.fingerprint();
-        let unwanted = self.machine.rebase(snapshot);
-        assert!(unwanted.is_some(), "the last frozen state was published, and is not known");
-        assert_eq!(self.fingerprint(), before, "the state changed with where it is kept");
-        self.deeds.push(Deed::Published { goes_on: snapshot.parts().len() > 1 });
-        unwanted
+        let garbage = self.machine.rebase(snapshot);
+        assert!(garbage.is_some(), "the store does not recognise its last frozen state");
+        assert_eq!(self.fingerprint(), before, "moving onto the snapshot changed the state");
+
+        self.events.push(StoreEvent::Published { is_incremental: snapshot.parts().len() > 1 });
+        garbage
     }
 
     fn restore_from(&mut self, snapshot: &Snapshot) -> Result<(), RestoreError> {
         self.machine.replace_by_snapshot(snapshot).map_err(RestoreError)?;
-        self.restored += 1;
-        self.deeds.push(Deed::Restored);
+        self.record_restore();
         Ok(())
     }
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
         self.machine.replace_by(snapshot).map_err(RestoreError)?;
-        self.restored += 1;
-        self.deeds.push(Deed::Restored);
+        self.record_restore();
         Ok(())
     }
 }

@@ -1,149 +1,138 @@
-//! Every configuration there ever was in a log: invariants 35 to 38.
+//! Every configuration that any log has held: invariants 35 to 38.
 
 use std::collections::BTreeMap;
 
 use oarlock_raft::simulation::Peer;
 use oarlock_raft::{Configuration, EntryId, Index, PeerId, Term};
 
-use crate::checks::invariant::{Checks, Invariant};
-use crate::checks::majority::overlap;
-use crate::store::Store;
+use super::majority::majorities_overlap;
+use crate::cluster::state::store::Store;
+use crate::engine::invariant::{Checks, Invariant};
 
-/// What is known of all configurations. The identity of none is 0@0.
+/// A configuration is identified by its log entry. The entry `0@0` stands for the initial one.
 #[derive(Debug)]
-pub(crate) struct ConfigurationBook {
-    /// What the founders were started with.
-    founders: Configuration,
-    /// What peers that join were started with.
-    empty: Configuration,
+pub(crate) struct ConfigurationTracker {
+    /// The configuration with which the first nodes were started.
+    initial: Configuration,
     appended: BTreeMap<(Index, Term), Configuration>,
-    /// The latest that is committed, and all that are.
-    committed: EntryId,
-    all_committed: Vec<Configuration>,
-    /// Those appended in the present step.
-    fresh: Vec<EntryId>,
+    /// The entries of the committed configurations, oldest first.
+    committed: Vec<EntryId>,
+    /// The entries of the configurations that were appended in the current step.
+    unchecked: Vec<EntryId>,
 }
 
-impl ConfigurationBook {
-    pub(crate) fn new(founders: Configuration) -> Self {
-        Self {
-            founders,
-            empty: Configuration::default(),
-            appended: BTreeMap::new(),
-            committed: EntryId::default(),
-            all_committed: Vec::new(),
-            fresh: Vec::new(),
-        }
+impl ConfigurationTracker {
+    pub(super) fn new(initial: Configuration) -> Self {
+        Self { initial, appended: BTreeMap::new(), committed: Vec::new(), unchecked: Vec::new() }
     }
 
-    /// The one that stands at `id`.
     fn at(&self, id: EntryId) -> &Configuration {
-        self.appended.get(&(id.index, id.term)).unwrap_or(&self.founders)
+        self.appended.get(&(id.index, id.term)).unwrap_or(&self.initial)
     }
 
-    /// The latest that is committed.
+    fn last_committed_entry(&self) -> EntryId {
+        self.committed.last().copied().unwrap_or_default()
+    }
+
+    /// The latest committed configuration.
     pub(crate) fn committed(&self) -> &Configuration {
-        self.at(self.committed)
+        self.at(self.last_committed_entry())
     }
 
-    /// Whether the latest that is committed is no step on the way to another.
-    pub(crate) fn is_settled(&self) -> bool {
-        !self.committed().is_joint()
-    }
-
-    /// How many were committed.
     pub(crate) fn committed_count(&self) -> u64 {
-        self.all_committed.len() as u64
+        self.committed.len() as u64
     }
 
-    /// Whether `configuration` was committed.
-    pub(crate) fn is_committed(&self, configuration: &Configuration) -> bool {
-        *configuration == self.founders || self.all_committed.contains(configuration)
+    pub(crate) fn was_committed(&self, configuration: &Configuration) -> bool {
+        *configuration == self.initial
+            || self.committed.iter().any(|&id| self.at(id) == configuration)
     }
 
-    /// Whether `peer` has left in any configuration there ever was, committed or not.
-    pub(crate) fn ever_retired(&self, peer: PeerId) -> bool {
+    /// Whether any configuration, committed or not, has retired `peer`.
+    pub(crate) fn was_ever_retired(&self, peer: PeerId) -> bool {
         self.appended.values().any(|configuration| configuration.is_retired(peer))
     }
 
-    /// A log has a configuration at `id`, and the one before it at `before`. Where it is seen first,
-    /// its peer leads and has just appended it.
-    pub(crate) fn appended(
+    /// Records that the log of `peer` holds `configuration` at `id`, after the one at `previous`.
+    /// The first peer that is seen with an entry is the leader that has just appended it.
+    pub(super) fn record_append(
         &mut self,
         peer: &Peer<Store>,
         id: EntryId,
-        before: EntryId,
+        previous: EntryId,
         configuration: Configuration,
         checks: &mut Checks,
     ) {
         if self.appended.insert((id.index, id.term), configuration).is_some() {
             return;
         }
-        self.fresh.push(id);
-        checks.require(Invariant::OneChangeAtATime, peer.commit_index() >= before.index, || {
-            let (new, old) = (self.at(id), self.at(before));
-            format!("S{} appends {new} at {id} before {old} at {before} is committed", peer.id())
+        self.unchecked.push(id);
+        checks.require(Invariant::OneChangeAtATime, peer.commit_index() >= previous.index, || {
+            let new = self.at(id);
+            let old = self.at(previous);
+            format!("S{} appends {new} at {id} before {old} at {previous} is committed", peer.id())
         });
     }
 
-    /// The entry at `id` is committed.
-    pub(crate) fn commits(&mut self, id: EntryId) {
-        if let Some(configuration) = self.appended.get(&(id.index, id.term)) {
-            self.committed = id;
-            self.all_committed.push(configuration.clone());
+    /// Records that the entry `id`, which need not be a configuration, is committed.
+    pub(super) fn record_commit(&mut self, id: EntryId) {
+        if self.appended.contains_key(&(id.index, id.term)) {
+            self.committed.push(id);
         }
     }
 
-    /// A configuration appended in this step overlaps with every other that may be in force: the latest that is
-    /// committed, and those that may come to be, of logs with everything up to `last`, the last entry
-    /// that is committed. What a leader appends that was overtaken long ago, and does not know it, comes
-    /// to nothing: it stands where another entry is committed, or behind it in an earlier term.
-    pub(crate) fn check_fresh(&mut self, last: EntryId, checks: &mut Checks) {
-        for id in std::mem::take(&mut self.fresh) {
-            let may_come_to_be = id.index > last.index && id.term >= last.term;
-            if !may_come_to_be && id != self.committed {
+    /// Checks that each configuration of the current step overlaps with every configuration that
+    /// may be in force: the latest committed one, and all that can still be committed.
+    ///
+    /// A deposed leader may append a configuration that can never be committed, because its index
+    /// is taken or its term is below that of `last_committed`. Such a configuration is harmless.
+    pub(super) fn check_overlaps(&mut self, last_committed: EntryId, checks: &mut Checks) {
+        let can_be_committed =
+            |index, term| index > last_committed.index && term >= last_committed.term;
+
+        for id in std::mem::take(&mut self.unchecked) {
+            if !can_be_committed(id.index, id.term) && id != self.last_committed_entry() {
                 continue;
             }
             let new = self.at(id);
-            let behind = self.appended.range((last.index + 1, last.term)..);
-            let alive = behind.filter(|((_, term), _)| *term >= last.term).map(|(_, other)| other);
-            for other in alive.chain([self.committed()]) {
-                checks.require(Invariant::MajoritiesOverlap, overlap(new, other), || {
-                    format!("{new} at {id} and {other} can decide without each other")
-                });
+            let uncommitted = self
+                .appended
+                .iter()
+                .filter(|((index, term), _)| can_be_committed(*index, *term))
+                .map(|(_, configuration)| configuration);
+            for other in uncommitted.chain([self.committed()]) {
+                checks.require(
+                    Invariant::MajoritiesOverlap,
+                    majorities_overlap(new, other),
+                    || format!("{new} at {id} and {other} have disjoint majorities"),
+                );
             }
         }
     }
 
-    /// What is in force at a peer is the latest in its log, which stands at `latest`.
-    pub(crate) fn check_in_force(&self, peer: &Peer<Store>, latest: EntryId, checks: &mut Checks) {
+    /// Checks that `peer` uses the latest configuration in its log, which is at `latest`.
+    pub(super) fn check_in_force(&self, peer: &Peer<Store>, latest: EntryId, checks: &mut Checks) {
         let found = peer.configuration();
-        let right = self.is_in_force(found, latest);
-        checks.require(Invariant::ConfigurationOfLog, right, || {
-            let expected = self.at(latest);
-            format!("S{} goes by {found} instead of {expected} at {latest}", peer.id())
+        checks.require(Invariant::ConfigurationOfLog, self.matches(found, latest), || {
+            format!("S{} uses {found} instead of {} at {latest}", peer.id(), self.at(latest))
         });
     }
 
-    /// What a snapshot holds is in force at its last entry.
-    pub(crate) fn check_snapshot(
+    /// Checks that the configuration `found` in a snapshot of `peer` is the one at `latest`.
+    pub(super) fn check_snapshot(
         &self,
         peer: PeerId,
-        (base, found): (EntryId, &Configuration),
+        found: &Configuration,
         latest: EntryId,
         checks: &mut Checks,
     ) {
-        let right = self.is_in_force(found, latest);
-        checks.require(Invariant::ConfigurationOfSnapshot, right, || {
-            let expected = self.at(latest);
-            format!(
-                "the snapshot of S{peer} at {base} has {found} instead of {expected} at {latest}"
-            )
+        checks.require(Invariant::ConfigurationOfSnapshot, self.matches(found, latest), || {
+            format!("a snapshot of S{peer} has {found} instead of {} at {latest}", self.at(latest))
         });
     }
 
-    /// Where the log says nothing yet, a peer that joins may know no member.
-    fn is_in_force(&self, found: &Configuration, latest: EntryId) -> bool {
-        found == self.at(latest) || (latest == EntryId::default() && *found == self.empty)
+    /// Whether `found` is the configuration at `id`. A joining peer starts without any members.
+    fn matches(&self, found: &Configuration, id: EntryId) -> bool {
+        found == self.at(id) || (id == EntryId::default() && *found == Configuration::default())
     }
 }

@@ -1,61 +1,65 @@
-//! What becomes of locks with a time to live, by the world's true time. Invariant 44.
+//! Locks with a time to live, judged by the simulation's true time: invariant 44.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use oarlock_kvserver::{Answer, KvMachine, Op};
+use oarlock_kvserver::{Answer, ClientId, KvMachine, Op};
 use oarlock_raft::Index;
 
-use crate::checks::invariant::{Checks, Invariant};
+use crate::engine::invariant::{Checks, Invariant};
 
+/// The client that takes the locks. Its requests are identified by their sequence numbers.
+pub(crate) const LOCK_CLIENT: ClientId = ClientId { born: 0, nonce: 1 };
 pub(crate) const LOCK_KEYS: [&str; 2] = ["lock0", "lock1"];
+/// The longest time to live of a lock.
+pub(crate) const TTL_MAX: Duration = Duration::from_secs(2);
 
-/// Reads all locks.
-pub(crate) fn lock_reads() -> [Op; LOCK_KEYS.len()] {
+pub(crate) fn read_all_locks() -> [Op; LOCK_KEYS.len()] {
     LOCK_KEYS.map(|key| Op::Get { key: key.as_bytes().to_vec().into() })
 }
 
-/// The clock of a state, and which request holds each of its locks.
+/// The replicated clock and the locks of a state machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Locks {
-    millis: u64,
+pub(crate) struct LockState {
+    clock_millis: u64,
+    /// For each lock, the request that holds it.
     holders: [Option<u64>; LOCK_KEYS.len()],
 }
 
-impl Locks {
+impl LockState {
     pub(crate) fn of(machine: &KvMachine) -> Self {
-        let answers = machine.read(&lock_reads());
+        let answers = machine.read(&read_all_locks());
         let holders = std::array::from_fn(|lock| match &answers[lock] {
             Answer::Bytes(value) => Some(String::from_utf8_lossy(value).parse().expect("a number")),
             _ => None,
         });
-        Self { millis: machine.timing().millis(), holders }
+        Self { clock_millis: machine.timing().millis(), holders }
     }
 }
 
-/// The requests about locks, by their numbers, and the locks behind each entry.
 #[derive(Debug, Default)]
-pub(crate) struct LockBook {
-    /// When the lock that a request takes may expire at the earliest.
-    lives_until: BTreeMap<u64, Instant>,
-    /// The holder whose lock a request releases.
-    released: BTreeMap<u64, u64>,
-    states: BTreeMap<Index, Locks>,
-    pub(crate) expired: u64,
-    pub(crate) released_by_script: u64,
+pub(crate) struct LockTracker {
+    /// For each request that takes a lock, the earliest time at which the lock may expire.
+    earliest_expiry: BTreeMap<u64, Instant>,
+    /// For each request that releases a lock, the holder that it releases.
+    releases: BTreeMap<u64, u64>,
+    /// The locks after each applied command.
+    states: BTreeMap<Index, LockState>,
+    pub(crate) expired_count: u64,
+    pub(crate) released_count: u64,
 }
 
-impl LockBook {
-    pub(crate) fn next_request(&self) -> u64 {
-        (self.lives_until.len() + self.released.len() + 1) as u64
+impl LockTracker {
+    pub(crate) fn next_seq(&self) -> u64 {
+        (self.earliest_expiry.len() + self.releases.len() + 1) as u64
     }
 
-    pub(crate) fn acquires(&mut self, request: u64, lives_until: Instant) {
-        self.lives_until.insert(request, lives_until);
+    pub(crate) fn expect_acquire(&mut self, seq: u64, earliest_expiry: Instant) {
+        self.earliest_expiry.insert(seq, earliest_expiry);
     }
 
-    pub(crate) fn releases(&mut self, request: u64, holder: u64) {
-        self.released.insert(request, holder);
+    pub(crate) fn expect_release(&mut self, seq: u64, holder: u64) {
+        self.releases.insert(seq, holder);
     }
 
     pub(crate) fn holder(&self, lock: usize) -> Option<u64> {
@@ -66,38 +70,43 @@ impl LockBook {
         self.latest().holders.iter().all(Option::is_none)
     }
 
-    fn latest(&self) -> Locks {
-        self.states.last_key_value().map(|(_, locks)| *locks).unwrap_or_default()
+    fn latest(&self) -> LockState {
+        self.states.last_key_value().map(|(_, state)| *state).unwrap_or_default()
     }
 
-    /// A peer has applied the entry at `index`, which may be a `request` about a lock.
-    pub(crate) fn applied(
+    /// Checks a peer's locks `after` it has applied the command at `index`. `seq` is the command's
+    /// sequence number if the command is a request about a lock.
+    pub(crate) fn check_applied(
         &mut self,
-        (index, request): (Index, Option<u64>),
-        after: Locks,
+        index: Index,
+        seq: Option<u64>,
+        after: LockState,
         now: Instant,
         checks: &mut Checks,
     ) {
         let before = self.latest();
-        let mut require = |holds, what| {
+        let mut require = |holds, problem| {
             checks.require(Invariant::NeverEarlyNeverBack, holds, || {
-                format!("at {index} {what}: {after:?}, the latest being {before:?}")
+                format!("at index {index} {problem}: {after:?}; the latest state was {before:?}")
             });
         };
-        if let Some(elsewhere) = self.states.insert(index, after) {
-            return require(elsewhere == after, "two peers differ");
+        if let Some(at_another_peer) = self.states.insert(index, after) {
+            return require(at_another_peer == after, "two peers differ");
         }
-        require(before.millis <= after.millis, "the clock goes back");
-        for (old, new) in
-            before.holders.into_iter().zip(after.holders).filter(|(old, new)| old != new)
-        {
-            require(new.is_none() || new == request, "a lock is back");
-            let Some(old) = old else { continue };
-            if request.and_then(|request| self.released.get(&request)) == Some(&old) {
-                self.released_by_script += 1;
+
+        require(before.clock_millis <= after.clock_millis, "the clock goes back");
+        for (old_holder, new_holder) in before.holders.into_iter().zip(after.holders) {
+            if old_holder == new_holder {
+                continue;
+            }
+            require(new_holder.is_none() || new_holder == seq, "a lock reappears");
+
+            let Some(old_holder) = old_holder else { continue };
+            if seq.and_then(|seq| self.releases.get(&seq)) == Some(&old_holder) {
+                self.released_count += 1;
             } else {
-                require(now >= self.lives_until[&old], "a lock expires early");
-                self.expired += 1;
+                require(now >= self.earliest_expiry[&old_holder], "a lock expires early");
+                self.expired_count += 1;
             }
         }
     }

@@ -1,229 +1,251 @@
-//! The logs of all peers, and what is committed: invariants 2, 3, 4 and 5.
+//! The logs of all peers and the committed entries: invariants 2 to 5.
+//!
+//! Logs are compared by hash chains. The hash of an entry covers the whole log up to that entry, so
+//! two logs agree up to an entry if their hashes there are equal.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use oarlock_raft::simulation::{Peer, configuration_of};
 use oarlock_raft::{Configuration, EntryId, Index, PeerId, Term};
 
-use crate::checks::configurations::ConfigurationBook;
-use crate::checks::invariant::{Checks, Invariant};
-use crate::fingerprint::{mix, mix_bytes};
-use crate::store::Store;
+use super::configurations::ConfigurationTracker;
+use crate::cluster::state::store::Store;
+use crate::engine::fingerprint::{add_bytes, add_number};
+use crate::engine::invariant::{Checks, Invariant};
 
-/// An entry and the fingerprint of the log up to it.
-type Link = (EntryId, u64);
+/// An entry, with the hash of the log up to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct HashedEntry {
+    id: EntryId,
+    hash: u64,
+}
 
-/// A copy of one peer's log, by identities and fingerprints.
+/// A copy of one peer's log as it was after the peer's last step, without the payloads.
 #[derive(Debug, Default)]
 pub(crate) struct LogMirror {
-    /// The log's base.
+    /// The last entry that the peer's snapshot covers.
     base: EntryId,
-    /// The entry before the first link: the base, or what it was before the present step.
-    start: EntryId,
-    links: VecDeque<Link>,
+    /// The entry before `entries`. It lags behind `base` during a step, because one step can both
+    /// commit entries and compact them.
+    before_first: EntryId,
+    entries: VecDeque<HashedEntry>,
     last: EntryId,
 }
 
 impl LogMirror {
-    fn at(&self, index: Index) -> Option<Link> {
-        let at = usize::try_from(index.checked_sub(self.start.index + 1)?).ok()?;
-        self.links.get(at).copied()
+    fn at(&self, index: Index) -> Option<HashedEntry> {
+        let position = index.checked_sub(self.before_first.index + 1)?;
+        self.entries.get(position as usize).copied()
     }
 
-    /// Drops what the log's base covers.
-    fn forget(&mut self) {
-        if self.start != self.base {
-            self.links.drain(..(self.base.index - self.start.index) as usize);
-            self.start = self.base;
+    fn id_at(&self, index: Index) -> Option<EntryId> {
+        self.at(index).map(|entry| entry.id)
+    }
+
+    /// Follows the peer to a new snapshot. One that the log does not contain replaces the log.
+    fn set_base(&mut self, base: EntryId) {
+        if base != self.base && self.id_at(base.index) != Some(base) {
+            self.entries.clear();
+            self.before_first = base;
         }
+        self.base = base;
     }
 
-    /// How many terms its entries are of.
-    pub(crate) fn terms(&self) -> usize {
-        let mut terms: Vec<Term> = self.links.iter().map(|(id, _)| id.term).collect();
+    /// Drops the entries that the snapshot covers.
+    fn compact(&mut self) {
+        self.entries.drain(..(self.base.index - self.before_first.index) as usize);
+        self.before_first = self.base;
+    }
+
+    /// The last index at which this copy agrees with the log of `peer`.
+    fn last_common_index(&self, peer: &Peer<Store>) -> Index {
+        let mirrored = self.entries.back().map_or(self.base.index, |entry| entry.id.index);
+        let mut index = mirrored.min(peer.last().index);
+        while index > self.base.index && self.id_at(index) != peer.id_at(index) {
+            index -= 1;
+        }
+        index
+    }
+
+    /// How many terms the log spans, counting one for the snapshot.
+    pub(crate) fn term_count(&self) -> usize {
+        let mut terms: Vec<Term> = self.entries.iter().map(|entry| entry.id.term).collect();
         terms.dedup();
         terms.len() + 1
     }
 }
 
-/// The log up to an entry: its fingerprint, and where the latest configuration in it stands.
+/// A summary of a log up to one entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Prefix {
-    chain: u64,
+struct LogPrefix {
+    hash: u64,
+    /// The entry of the latest configuration.
     configuration: EntryId,
 }
 
-/// What is known of all logs.
 #[derive(Debug)]
-pub(crate) struct LogBook {
-    /// The log up to each entry there ever was.
-    known: BTreeMap<(Index, Term), Prefix>,
-    /// What is committed, from index 1 on.
-    committed: Vec<Link>,
-    pub(crate) configurations: ConfigurationBook,
+pub(crate) struct LogTracker {
+    /// The log up to each entry that any peer has held.
+    prefixes: BTreeMap<(Index, Term), LogPrefix>,
+    /// The committed entries, from index 1 on.
+    committed: Vec<HashedEntry>,
+    pub(crate) configurations: ConfigurationTracker,
 }
 
-impl LogBook {
-    pub(crate) fn new(founders: Configuration) -> Self {
+impl LogTracker {
+    pub(crate) fn new(initial: Configuration) -> Self {
         Self {
-            known: BTreeMap::new(),
+            prefixes: BTreeMap::new(),
             committed: Vec::new(),
-            configurations: ConfigurationBook::new(founders),
+            configurations: ConfigurationTracker::new(initial),
         }
     }
 
-    /// The log up to an entry that some peer had.
-    fn up_to(&self, id: EntryId) -> Option<Prefix> {
+    fn prefix_through(&self, id: EntryId) -> Option<LogPrefix> {
         if id.index == 0 {
-            return Some(Prefix::default());
+            return Some(LogPrefix::default());
         }
-        self.known.get(&(id.index, id.term)).copied()
+        self.prefixes.get(&(id.index, id.term)).copied()
     }
 
-    /// The last committed index that any peer knows of.
-    pub(crate) fn committed_through(&self) -> Index {
+    /// The highest commit index that any peer has had.
+    pub(crate) fn commit_index(&self) -> Index {
         self.committed.len() as Index
     }
 
-    /// The committed entry at `index`.
     pub(crate) fn committed_at(&self, index: Index) -> Option<EntryId> {
-        let at = usize::try_from(index.checked_sub(1)?).ok()?;
-        self.committed.get(at).map(|(id, _)| *id)
+        let position = index.checked_sub(1)?;
+        self.committed.get(position as usize).map(|entry| entry.id)
     }
 
-    /// Sees what has become of a peer's log; `led` says that it led this term before the step.
-    pub(crate) fn see(
+    /// Checks how a step has changed the log of `peer`, and updates its `mirror`. `was_leader` says
+    /// whether the peer already led its current term before the step.
+    pub(crate) fn check_log(
         &mut self,
         peer: &Peer<Store>,
         mirror: &mut LogMirror,
-        led: bool,
+        was_leader: bool,
         checks: &mut Checks,
     ) {
-        let (base, last) = (peer.base(), peer.last());
-        if base == mirror.base && last == mirror.last {
+        let last = peer.last();
+        if peer.base() == mirror.base && last == mirror.last {
             return;
         }
-        Self::see_base(base, mirror);
-        let mut same = mirror.links.back().map_or(base.index, |(id, _)| id.index).min(last.index);
-        while same > base.index && mirror.at(same).map(|link| link.0) != peer.id_at(same) {
-            same -= 1;
-        }
-        let kept = usize::try_from(same - mirror.start.index).expect("a log in memory");
-        if led {
-            checks.require(Invariant::LeaderAppendOnly, kept >= mirror.links.len(), || {
-                format!("S{} leads and drops entries from {} on", peer.id(), same + 1)
+        mirror.set_base(peer.base());
+
+        let common_index = mirror.last_common_index(peer);
+        let kept = (common_index - mirror.before_first.index) as usize;
+        if was_leader {
+            checks.require(Invariant::LeaderAppendOnly, kept >= mirror.entries.len(), || {
+                format!("the leader S{} drops its entries after {common_index}", peer.id())
             });
         }
-        mirror.links.truncate(kept);
-        if last.index > same {
-            self.append(peer, mirror, checks);
+        mirror.entries.truncate(kept);
+        if last.index > common_index {
+            self.check_new_entries(peer, mirror, checks);
         }
         mirror.last = last;
-        if let Some(prefix) = self.up_to(last) {
+
+        if let Some(prefix) = self.prefix_through(last) {
             self.configurations.check_in_force(peer, prefix.configuration, checks);
         }
     }
 
-    /// A snapshot is on disk.
-    pub(crate) fn see_snapshot(
-        &self,
-        peer: PeerId,
-        (base, configuration): (EntryId, &Configuration),
-        checks: &mut Checks,
-    ) {
-        if let Some(prefix) = self.up_to(base) {
-            let latest = prefix.configuration;
-            self.configurations.check_snapshot(peer, (base, configuration), latest, checks);
-        }
-    }
-
-    /// A step is over.
-    pub(crate) fn end_step(&mut self, checks: &mut Checks) {
-        let last = self.committed.last().map_or(EntryId::default(), |(id, _)| *id);
-        self.configurations.check_fresh(last, checks);
-    }
-
-    fn see_base(base: EntryId, mirror: &mut LogMirror) {
-        let held = mirror.at(base.index).is_some_and(|(id, _)| id == base);
-        if base != mirror.base && !held {
-            mirror.links.clear();
-            mirror.start = base;
-        }
-        mirror.base = base;
-    }
-
-    fn append(&mut self, peer: &Peer<Store>, mirror: &mut LogMirror, checks: &mut Checks) {
-        let from = mirror.links.back().map_or(mirror.start, |(id, _)| *id);
-        // There is no snapshot of entries that were never appended.
-        let Some(mut prefix) = self.up_to(from) else {
-            panic!("S{} begins at {from}, which was never appended", peer.id())
-        };
-        for entry in peer.entries_from(from.index + 1) {
-            let id = entry.id;
-            prefix.chain = mix(mix(prefix.chain, id.term), u64::from(entry.tag));
-            prefix.chain = mix_bytes(prefix.chain, &entry.data);
-            if let Some(configuration) = configuration_of(&entry) {
-                let before = std::mem::replace(&mut prefix.configuration, id);
-                self.configurations.appended(peer, id, before, configuration, checks);
-            }
-            let known = *self.known.entry((id.index, id.term)).or_insert(prefix);
-            checks.require(Invariant::LogMatching, known == prefix, || {
-                format!("S{} holds {id}, but another log before it", peer.id())
-            });
-            mirror.links.push_back((id, prefix.chain));
-        }
-    }
-
-    /// A peer's commit index moved from `from` to its present value.
-    pub(crate) fn see_commit(
+    /// Checks the entries that `peer` has beyond its `mirror`, and adds them there.
+    fn check_new_entries(
         &mut self,
         peer: &Peer<Store>,
         mirror: &mut LogMirror,
-        from: Index,
         checks: &mut Checks,
     ) {
-        self.see_committed(peer, mirror, from, checks);
-        mirror.forget();
-    }
+        let previous = mirror.entries.back().map_or(mirror.before_first, |entry| entry.id);
+        let Some(mut prefix) = self.prefix_through(previous) else {
+            panic!("the log of S{} begins after {previous}, which no peer appended", peer.id())
+        };
 
-    fn see_committed(
-        &mut self,
-        peer: &Peer<Store>,
-        mirror: &LogMirror,
-        from: Index,
-        checks: &mut Checks,
-    ) {
-        for index in from + 1..=peer.commit_index() {
-            let link = match mirror.at(index) {
-                Some(link) => link,
-                None if index == mirror.base.index => {
-                    let base = mirror.base;
-                    let known = self.up_to(base);
-                    (base, known.expect("a snapshot is of entries that some peer had").chain)
-                }
-                // Covered by a snapshot, whose last entry vouches for it.
-                None => continue,
-            };
-            let at = usize::try_from(index - 1).expect("an index in memory");
-            if at == self.committed.len() {
-                self.committed.push(link);
-                self.configurations.commits(link.0);
+        for entry in peer.entries_from(previous.index + 1) {
+            let id = entry.id;
+            prefix.hash = add_number(prefix.hash, id.term);
+            prefix.hash = add_number(prefix.hash, u64::from(entry.tag));
+            prefix.hash = add_bytes(prefix.hash, &entry.data);
+            if let Some(configuration) = configuration_of(&entry) {
+                let previous = std::mem::replace(&mut prefix.configuration, id);
+                self.configurations.record_append(peer, id, previous, configuration, checks);
             }
-            let known = self.committed.get(at).copied();
-            checks.require(Invariant::StateMachineSafety, known == Some(link), || {
-                let known = known.map(|link| link.0);
-                format!("S{} commits {} where {known:?} is committed", peer.id(), link.0)
+
+            let first_seen = *self.prefixes.entry((id.index, id.term)).or_insert(prefix);
+            checks.require(Invariant::LogMatching, first_seen == prefix, || {
+                format!("S{} holds {id}, but its log up to there differs from another", peer.id())
             });
+            mirror.entries.push_back(HashedEntry { id, hash: prefix.hash });
         }
     }
 
-    /// A peer begins to lead.
-    pub(crate) fn see_leader(&self, peer: &Peer<Store>, mirror: &LogMirror, checks: &mut Checks) {
+    /// Checks the entries that `peer` has committed since its commit index was `old_commit_index`.
+    pub(crate) fn check_commits(
+        &mut self,
+        peer: &Peer<Store>,
+        mirror: &mut LogMirror,
+        old_commit_index: Index,
+        checks: &mut Checks,
+    ) {
+        for index in old_commit_index + 1..=peer.commit_index() {
+            let entry = match mirror.at(index) {
+                Some(entry) => entry,
+                None if index == mirror.base.index => {
+                    let prefix = self.prefix_through(mirror.base);
+                    let hash = prefix.expect("some peer held a snapshot's last entry").hash;
+                    HashedEntry { id: mirror.base, hash }
+                }
+                // The entry is inside a snapshot. The hash of the snapshot's last entry covers it.
+                None => continue,
+            };
+
+            if index == self.commit_index() + 1 {
+                self.committed.push(entry);
+                self.configurations.record_commit(entry.id);
+            }
+            let is_same = self.committed.get(index as usize - 1) == Some(&entry);
+            checks.require(Invariant::StateMachineSafety, is_same, || {
+                let committed = self.committed_at(index);
+                format!("S{} commits {}, but {committed:?} is committed there", peer.id(), entry.id)
+            });
+        }
+        mirror.compact();
+    }
+
+    /// Checks the configurations that the current step has appended.
+    pub(crate) fn check_new_configurations(&mut self, checks: &mut Checks) {
+        let last_committed = self.committed_at(self.commit_index()).unwrap_or_default();
+        self.configurations.check_overlaps(last_committed, checks);
+    }
+
+    /// Checks the `configuration` of a snapshot of `peer` that ends at `base`.
+    pub(crate) fn check_snapshot(
+        &self,
+        peer: PeerId,
+        base: EntryId,
+        configuration: &Configuration,
+        checks: &mut Checks,
+    ) {
+        if let Some(prefix) = self.prefix_through(base) {
+            self.configurations.check_snapshot(peer, configuration, prefix.configuration, checks);
+        }
+    }
+
+    /// Checks that a new leader holds all committed entries.
+    pub(crate) fn check_new_leader(
+        &self,
+        peer: &Peer<Store>,
+        mirror: &LogMirror,
+        checks: &mut Checks,
+    ) {
         let Some(&last) = self.committed.last() else { return };
-        let has = last.0.index <= mirror.base.index || mirror.at(last.0.index) == Some(last);
-        let later = last.0.term >= peer.current_term();
-        checks.require(Invariant::LeaderCompleteness, has || later, || {
-            format!("S{} leads T{} without {}", peer.id(), peer.current_term(), last.0)
+        let holds_it = last.id.index <= mirror.base.index || mirror.at(last.id.index) == Some(last);
+        // A delayed vote can elect the leader of a term that is already over.
+        let is_term_over = last.id.term >= peer.current_term();
+        checks.require(Invariant::LeaderCompleteness, holds_it || is_term_over, || {
+            format!("S{} leads T{} without {}", peer.id(), peer.current_term(), last.id)
         });
     }
 }

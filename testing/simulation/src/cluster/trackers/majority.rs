@@ -1,68 +1,71 @@
-//! Majorities, counted once more: what is checked must not do its own sums.
+//! A second implementation of majorities, so that the checks do not rely on the code under test.
 
 use std::collections::BTreeSet;
 
 use oarlock_raft::{Configuration, PeerId};
 
-/// Whether `agrees` holds for more than half of the new voters, and of the old ones if there are any.
-pub(crate) fn is_agreed(configuration: &Configuration, agrees: impl Fn(PeerId) -> bool) -> bool {
-    [configuration.voters(), configuration.outgoing()].iter().all(|set| {
-        let yes = set.iter().filter(|&&peer| agrees(peer)).count();
-        set.is_empty() || 2 * yes > set.len()
+/// Whether more than half of the voters agree, and also more than half of any outgoing voters.
+pub(crate) fn has_majority(configuration: &Configuration, agrees: impl Fn(PeerId) -> bool) -> bool {
+    [configuration.voters(), configuration.outgoing()].iter().all(|voters| {
+        let agreeing = voters.iter().filter(|&&peer| agrees(peer)).count();
+        voters.is_empty() || 2 * agreeing > voters.len()
     })
 }
 
-/// Whether no two decisions, one in each configuration, can be made without a voter in common.
-pub(crate) fn overlap(one: &Configuration, other: &Configuration) -> bool {
-    let (one, other) = (masks(one), masks(other));
-    if one.iter().any(|set| other.contains(set)) {
+/// Whether every majority of `one` shares a voter with every majority of `other`.
+pub(super) fn majorities_overlap(one: &Configuration, other: &Configuration) -> bool {
+    let one = voter_masks(one);
+    let other = voter_masks(other);
+    if one.iter().any(|voters| other.contains(voters)) {
         return true;
     }
-    let all = one.iter().chain(&other).fold(0, |all, set| all | set);
-    // Every set of peers, from the largest down: if it decides in one, the rest must not in the other.
-    let mut some = all;
+
+    // Try every subset of all voters as a majority of `one`, and the rest as a majority of `other`.
+    let all = one.iter().chain(&other).fold(0, |all, voters| all | voters);
+    let mut subset = all;
     loop {
-        if decides(&one, some) && decides(&other, all & !some) {
+        if is_majority(subset, &one) && is_majority(all & !subset, &other) {
             return false;
         }
-        if some == 0 {
+        if subset == 0 {
             return true;
         }
-        some = (some - 1) & all;
+        subset = (subset - 1) & all;
     }
 }
 
-/// The sets of voters, one bit for each peer.
-fn masks(configuration: &Configuration) -> Vec<u64> {
-    let mask = |set: &BTreeSet<PeerId>| set.iter().fold(0, |mask, peer| mask | 1 << peer.0);
+/// The one or two sets of voters of a configuration, with one bit for each peer.
+fn voter_masks(configuration: &Configuration) -> Vec<u64> {
+    let mask = |voters: &BTreeSet<PeerId>| voters.iter().fold(0, |mask, peer| mask | 1 << peer.0);
     let sets = [configuration.voters(), configuration.outgoing()];
-    sets.into_iter().filter(|set| !set.is_empty()).map(mask).collect()
+    sets.into_iter().filter(|voters| !voters.is_empty()).map(mask).collect()
 }
 
-fn decides(sets: &[u64], some: u64) -> bool {
-    sets.iter().all(|set| 2 * (set & some).count_ones() > set.count_ones())
+fn is_majority(subset: u64, voter_masks: &[u64]) -> bool {
+    voter_masks.iter().all(|voters| 2 * (voters & subset).count_ones() > voters.count_ones())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn of(voters: &[u64]) -> Configuration {
-        Configuration::of_voters(voters.iter().copied().map(PeerId))
+    fn overlap(one: &[u64], other: &[u64]) -> bool {
+        let of = |voters: &[u64]| Configuration::of_voters(voters.iter().copied().map(PeerId));
+        majorities_overlap(&of(one), &of(other))
     }
 
     #[test]
-    fn one_voter_more_or_less_overlaps_and_two_such_changes_need_not() {
-        let (four, five, three) = (of(&[1, 2, 3, 4]), of(&[1, 2, 3, 4, 5]), of(&[2, 3, 4]));
-        assert!(overlap(&four, &five) && overlap(&four, &three));
-        assert!(!overlap(&five, &three), "1, 2, 5 and 3, 4");
-        assert!(!overlap(&three, &five));
+    fn a_change_of_one_voter_overlaps_but_two_such_changes_need_not() {
+        assert!(overlap(&[1, 2, 3, 4], &[1, 2, 3, 4, 5]));
+        assert!(overlap(&[1, 2, 3, 4], &[2, 3, 4]));
+        assert!(!overlap(&[1, 2, 3, 4, 5], &[2, 3, 4]), "1, 2, 5 and 3, 4");
+        assert!(!overlap(&[2, 3, 4], &[1, 2, 3, 4, 5]));
     }
 
     #[test]
-    fn strangers_do_not_overlap() {
-        assert!(!overlap(&of(&[1, 2, 3]), &of(&[4, 5, 6])));
-        assert!(!overlap(&of(&[1, 2, 3]), &of(&[2, 3, 4])), "1, 2 and 3, 4");
-        assert!(overlap(&of(&[1, 2, 3]), &of(&[1, 2, 3])));
+    fn replacing_voters_in_one_step_does_not_overlap() {
+        assert!(!overlap(&[1, 2, 3], &[4, 5, 6]));
+        assert!(!overlap(&[1, 2, 3], &[2, 3, 4]), "1, 2 and 3, 4");
+        assert!(overlap(&[1, 2, 3], &[1, 2, 3]));
     }
 }

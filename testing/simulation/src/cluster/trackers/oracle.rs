@@ -1,5 +1,7 @@
-//! What the service ought to have answered: every committed request executed once, in order, by a few
-//! lines that know nothing of sessions. Invariants 5, 17, 18, 19 and 20.
+//! A reference model of the key-value service: invariants 5 and 17 to 20.
+//!
+//! The model executes every committed request once and in order, and keeps every version of every
+//! key. It shares no code with the store or its session table.
 
 use std::collections::BTreeMap;
 
@@ -7,145 +9,176 @@ use oarlock_kvserver::{Answer, Answers, ClientId, Op, Outcome, Request};
 use oarlock_raft::{Index, PeerId};
 use oarlock_rpc::codec;
 
-use crate::actors::expiry::LOCKER;
-use crate::checks::invariant::{Checks, Invariant};
-use crate::fingerprint::mix_bytes;
-use crate::store::Applied;
+use super::locks::LOCK_CLIENT;
+use crate::cluster::state::store::AppliedCommand;
+use crate::engine::fingerprint::add_bytes;
+use crate::engine::invariant::{Checks, Invariant};
 
-/// A command at its place in the log, as the first peer applied it.
+/// A command as the first peer applied it.
 #[derive(Debug)]
-struct Done {
-    request: u64,
+struct FirstApplication {
+    /// The fingerprint of the entry's term and request.
+    command_fingerprint: u64,
     outcome: Outcome,
-    state: Option<u64>,
+    state_fingerprint: Option<u64>,
 }
 
-/// A value, from the index at which it was written.
-type Version = (Index, Vec<u8>);
+/// The value of a key from the write at `index` on.
+#[derive(Debug)]
+struct Version {
+    index: Index,
+    value: Vec<u8>,
+}
 
-/// The service as it should be.
 #[derive(Debug, Default)]
 pub(crate) struct Oracle {
-    done: BTreeMap<Index, Done>,
-    values: BTreeMap<Vec<u8>, Vec<Version>>,
+    applied: BTreeMap<Index, FirstApplication>,
+    /// The versions of each key, oldest first.
+    versions: BTreeMap<Vec<u8>, Vec<Version>>,
+    /// By client and sequence number: where each request was executed, and its answers.
     executed: BTreeMap<(ClientId, u64), (Index, Answers)>,
-    /// The last command there is.
-    through: Index,
-    pub(crate) duplicates: u64,
+    /// How many entries repeated a request that was already executed.
+    pub(crate) duplicate_count: u64,
 }
 
 impl Oracle {
-    /// A peer applied a command.
-    pub(crate) fn applied(&mut self, peer: PeerId, applied: &Applied, checks: &mut Checks) {
-        let index = applied.id.index;
-        let bytes = codec::encode(&applied.request).expect("it came from the log");
-        let request = mix_bytes(applied.id.term, &bytes);
-        if index > self.through {
-            self.execute(peer, applied, checks);
-            let outcome = applied.outcome.clone();
-            self.done.insert(index, Done { request, outcome, state: applied.state });
-            self.through = index;
+    /// Checks a command that `peer` has applied: against the model if no peer has applied it yet,
+    /// and otherwise against the first peer.
+    pub(crate) fn check_applied(
+        &mut self,
+        peer: PeerId,
+        command: &AppliedCommand,
+        checks: &mut Checks,
+    ) {
+        let AppliedCommand { id, request, outcome, state_fingerprint, .. } = command;
+        let index = id.index;
+        let encoded = codec::encode(request).expect("the request came from the log");
+        let command_fingerprint = add_bytes(id.term, &encoded);
+
+        if self.applied.last_key_value().is_none_or(|(&last_index, _)| index > last_index) {
+            self.execute(peer, command, checks);
+            let first = FirstApplication {
+                command_fingerprint,
+                outcome: outcome.clone(),
+                state_fingerprint: *state_fingerprint,
+            };
+            self.applied.insert(index, first);
             return;
         }
-        let done = self.done.get(&index);
-        let same = done.is_some_and(|done| done.request == request);
-        checks.require(Invariant::StateMachineSafety, same, || {
-            format!("S{peer} applies another command at {index} than others did")
+
+        let first = self.applied.get(&index);
+        let is_same = first.is_some_and(|first| first.command_fingerprint == command_fingerprint);
+        checks.require(Invariant::StateMachineSafety, is_same, || {
+            format!("S{peer} applies a different command at {index} than another peer")
         });
-        let Some(done) = done else { return };
-        checks.require(Invariant::ExactlyOnce, done.outcome == applied.outcome, || {
-            let (theirs, ours) = (&done.outcome, &applied.outcome);
-            format!("at {index} S{peer} answers {ours:?}, another peer {theirs:?}")
+        let Some(first) = first else { return };
+        checks.require(Invariant::ExactlyOnce, first.outcome == *outcome, || {
+            format!("at {index} S{peer} answers {outcome:?}, another peer {:?}", first.outcome)
         });
-        checks.require(Invariant::StatesEqual, done.state == applied.state, || {
-            format!("the state of S{peer} at {index} differs from another peer's")
-        });
+        checks.require(
+            Invariant::StatesEqual,
+            first.state_fingerprint == *state_fingerprint,
+            || format!("the state of S{peer} at {index} differs from another peer's"),
+        );
     }
 
-    fn execute(&mut self, peer: PeerId, applied: &Applied, checks: &mut Checks) {
-        let Request { client, seq, ops, .. } = &applied.request;
-        let index = applied.id.index;
-        let Ok(answers) = &applied.outcome else { return };
-        // Ticks and requests about locks have a check of their own.
-        if *seq == 0 || *client == LOCKER {
+    fn execute(&mut self, peer: PeerId, command: &AppliedCommand, checks: &mut Checks) {
+        let Request { client, seq, ops, .. } = &command.request;
+        let index = command.id.index;
+        let Ok(answers) = &command.outcome else { return };
+        // The lock tracker checks the clock's ticks, which have no number, and the locks.
+        if *seq == 0 || *client == LOCK_CLIENT {
             return;
         }
-        if let Some((first, before)) = self.executed.get(&(*client, *seq)) {
-            self.duplicates += 1;
-            return checks.require(Invariant::ExactlyOnce, before == answers, || {
+
+        if let Some((first_index, first_answers)) = self.executed.get(&(*client, *seq)) {
+            self.duplicate_count += 1;
+            return checks.require(Invariant::ExactlyOnce, first_answers == answers, || {
                 format!(
-                    "request {seq} of {client}, executed at {first} as {before:?}, comes again at \
-                     {index} and S{peer} answers {answers:?}"
+                    "request {seq} of {client} got {first_answers:?} at {first_index}, but S{peer} \
+                     answers its duplicate at {index} with {answers:?}"
                 )
             });
         }
-        let ops = ops.iter().filter(|op| !matches!(op, Op::Stamp(_)));
-        let expected: Vec<Answer> = ops.map(|op| self.perform(index, op)).collect();
+
+        let writes = ops.iter().filter(|op| !matches!(op, Op::Stamp(_)));
+        let expected: Vec<Answer> = writes.map(|op| self.write(index, op)).collect();
         checks.require(Invariant::ExactlyOnce, expected[..] == answers[..], || {
             format!("at {index} S{peer} answers {answers:?} instead of {expected:?}")
         });
         self.executed.insert((*client, *seq), (index, answers.clone()));
     }
 
-    fn perform(&mut self, index: Index, op: &Op) -> Answer {
-        let (key, value, appends) = match op {
-            Op::Put { key, value } => (key, value, false),
-            Op::Append { key, value } => (key, value, true),
+    fn write(&mut self, index: Index, op: &Op) -> Answer {
+        let (key, value, answer) = match op {
+            Op::Put { key, value } => (key, value.to_vec(), Answer::Ok),
+            Op::Append { key, value: suffix } => {
+                let value = [self.value(key), suffix].concat();
+                let length = i64::try_from(value.len()).expect("the value is short");
+                (key, value, Answer::Integer(length))
+            }
             other => unreachable!("no clerk writes {other:?}"),
         };
-        let versions = self.values.entry(key.to_vec()).or_default();
-        let mut next = Vec::new();
-        if appends && let Some((_, before)) = versions.last() {
-            next.extend_from_slice(before);
-        }
-        next.extend_from_slice(value);
-        let len = i64::try_from(next.len()).expect("a short value");
-        versions.push((index, next));
-        if appends { Answer::Integer(len) } else { Answer::Ok }
+        self.versions.entry(key.to_vec()).or_default().push(Version { index, value });
+        answer
     }
 
-    /// A clerk is answered, and had seen everything up to `seen` when it asked; returns what it has
-    /// seen now.
-    pub(crate) fn written(
+    /// Checks the `answers` that a clerk got for a write. When the write was issued, clerks had
+    /// observed the log up to `observed`. Returns the index at which the write took effect.
+    pub(crate) fn check_write(
         &self,
         (client, seq): (ClientId, u64),
         answers: &Answers,
-        seen: Index,
+        observed: Index,
         checks: &mut Checks,
     ) -> Index {
         let executed = self.executed.get(&(client, seq));
-        let right = executed.is_some_and(|(at, said)| *at > seen && said == answers);
-        checks.require(Invariant::WritesLinearizable, right, || {
-            format!("request {seq} of {client} is answered {answers:?} behind {seen}: {executed:?}")
-        });
-        executed.map_or(seen, |(at, _)| *at)
-    }
-
-    /// The same for a read of `key`.
-    pub(crate) fn read(&self, key: &[u8], found: &[u8], seen: Index, checks: &mut Checks) -> Index {
-        let versions = self.values.get(key).map_or(&[][..], Vec::as_slice);
-        let ends = versions.iter().skip(1).map(|(index, _)| *index).chain([Index::MAX]);
-        let first_end = versions.first().map_or(Index::MAX, |(index, _)| *index);
-        let nothing = (found.is_empty() && first_end > seen).then_some(0);
-        let version = versions
-            .iter()
-            .zip(ends)
-            .find(|((_, value), end)| value == found && *end > seen)
-            .map(|((index, _), _)| *index);
-        let from = nothing.or(version);
-        checks.require(Invariant::ReadsLinearizable, from.is_some(), || {
-            let known = versions.last().map(|(index, value)| (index, value.escape_ascii().to_string()));
+        let is_right =
+            executed.is_some_and(|(index, expected)| *index > observed && expected == answers);
+        checks.require(Invariant::WritesLinearizable, is_right, || {
             format!(
-                "a read of {:?} finds {:?} though everything up to {seen} had been seen; newest {known:?}",
-                key.escape_ascii().to_string(),
-                found.escape_ascii().to_string(),
+                "request {seq} of {client}, issued after index {observed}, gets {answers:?}; the \
+                 model has {executed:?}"
             )
         });
-        from.map_or(seen, |from| from.max(seen))
+        executed.map_or(observed, |(index, _)| *index)
     }
 
-    /// The last value of a key.
+    /// Checks the value that a read of `key` has `found`. When the read was issued, clerks had
+    /// observed the log up to `observed`. Returns how far they have observed it now.
+    pub(crate) fn check_read(
+        &self,
+        key: &[u8],
+        found: &[u8],
+        observed: Index,
+        checks: &mut Checks,
+    ) -> Index {
+        // The read may return the version that was current at `observed`, or any later one.
+        let versions = self.versions.get(key).map_or(&[][..], Vec::as_slice);
+        let (earlier, later) =
+            versions.split_at(versions.partition_point(|version| version.index <= observed));
+        let value_at_observed = earlier.last().map_or(&[][..], |version| &version.value);
+        let index = if found == value_at_observed {
+            Some(observed)
+        } else {
+            later.iter().find(|version| version.value == found).map(|version| version.index)
+        };
+
+        checks.require(Invariant::ReadsLinearizable, index.is_some(), || {
+            format!(
+                "a read of {} finds \"{}\", but clerks had observed index {observed}, where the \
+                 value was \"{}\"",
+                key.escape_ascii(),
+                found.escape_ascii(),
+                value_at_observed.escape_ascii(),
+            )
+        });
+        index.unwrap_or(observed)
+    }
+
+    /// The current value of `key`; empty if the key was never written.
     pub(crate) fn value(&self, key: &[u8]) -> &[u8] {
-        self.values.get(key).and_then(|versions| versions.last()).map_or(&[], |(_, value)| value)
+        let latest = self.versions.get(key).and_then(|versions| versions.last());
+        latest.map_or(&[], |version| &version.value)
     }
 }

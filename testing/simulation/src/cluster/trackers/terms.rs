@@ -1,86 +1,92 @@
-//! Who led and who voted, over a whole run: invariants 1, 8, 26 and 39.
+//! The leaders, votes and election time-outs of a whole run: invariants 1, 8, 26 and 39.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use oarlock_raft::{Configuration, PeerId, Term};
 
-use crate::checks::invariant::{Checks, Invariant};
-use crate::checks::majority::is_agreed;
+use super::majority::has_majority;
+use crate::engine::invariant::{Checks, Invariant};
 
-/// So many time-outs in a row are not the same by chance.
-const TIMEOUTS: usize = 8;
+/// This many election time-outs in a row are not equal by chance.
+const TIMEOUTS_COMPARED: usize = 8;
 
-/// What is known of all terms.
 #[derive(Debug, Default)]
-pub(crate) struct TermBook {
+pub(crate) struct TermTracker {
     leaders: BTreeMap<Term, PeerId>,
+    /// The candidate that each voter chose in each term.
     votes: BTreeMap<(PeerId, Term), PeerId>,
-    /// The votes of directories that were lost since.
-    forgotten: BTreeSet<(PeerId, Term, PeerId)>,
-    timeouts: VecDeque<Duration>,
+    /// Voter, term and candidate of the votes that were on a directory that was lost afterwards.
+    forgotten_votes: BTreeSet<(PeerId, Term, PeerId)>,
+    /// The election time-outs with which the latest processes started.
+    recent_timeouts: VecDeque<Duration>,
 }
 
-impl TermBook {
-    /// A peer begins to lead by the votes of `configuration`, in force before.
-    pub(crate) fn leads(
+impl TermTracker {
+    /// Checks a peer that has just won an election in `configuration`.
+    pub(crate) fn check_new_leader(
         &mut self,
-        peer: PeerId,
+        leader: PeerId,
         term: Term,
         configuration: &Configuration,
         checks: &mut Checks,
     ) {
-        let known = *self.leaders.entry(term).or_insert(peer);
-        checks.require(Invariant::ElectionSafety, known == peer, || {
-            format!("S{known} and S{peer} both lead T{term}")
+        let first_leader = *self.leaders.entry(term).or_insert(leader);
+        checks.require(Invariant::ElectionSafety, first_leader == leader, || {
+            format!("S{first_leader} and S{leader} both lead T{term}")
         });
-        // Its own vote is spoken to others, if there are any.
-        let voted = |voter| {
-            voter == peer
-                || self.votes.get(&(voter, term)) == Some(&peer)
-                || self.forgotten.contains(&(voter, term, peer))
+
+        // A sole voter sends no message, so its own vote is not recorded.
+        let voted_for_leader = |voter| {
+            voter == leader
+                || self.votes.get(&(voter, term)) == Some(&leader)
+                || self.forgotten_votes.contains(&(voter, term, leader))
         };
-        checks.require(Invariant::ElectedByMajority, is_agreed(configuration, voted), || {
-            format!("S{peer} leads T{term} without the votes of a majority of {configuration}")
+        let is_elected = has_majority(configuration, voted_for_leader);
+        checks.require(Invariant::ElectedByMajority, is_elected, || {
+            format!("S{leader} leads T{term} without the votes of a majority of {configuration}")
         });
     }
 
-    /// A vote is spoken.
-    pub(crate) fn votes(
+    /// Checks a vote that `voter` has put into a message.
+    pub(crate) fn check_vote(
         &mut self,
         voter: PeerId,
         term: Term,
         candidate: PeerId,
         checks: &mut Checks,
     ) {
-        let known = *self.votes.entry((voter, term)).or_insert(candidate);
-        checks.require(Invariant::OneVoteATerm, known == candidate, || {
-            format!("S{voter} votes for S{known} and for S{candidate} in T{term}")
+        let first_choice = *self.votes.entry((voter, term)).or_insert(candidate);
+        checks.require(Invariant::OneVoteATerm, first_choice == candidate, || {
+            format!("S{voter} votes for S{first_choice} and for S{candidate} in T{term}")
         });
     }
 
-    /// A peer lost its directory, and what it remembered of its votes. They were given all the same.
-    pub(crate) fn forgets(&mut self, voter: PeerId) {
-        let lost = self.votes.iter().filter(|((peer, _), _)| *peer == voter);
-        self.forgotten.extend(lost.map(|(&(peer, term), &candidate)| (peer, term, candidate)));
-        self.votes.retain(|(peer, _), _| *peer != voter);
+    /// `voter` has lost its data. It may vote again, and its old votes still count for elections.
+    pub(crate) fn forget_votes_of(&mut self, voter: PeerId) {
+        self.votes.retain(|&(peer, term), &mut candidate| {
+            if peer == voter {
+                self.forgotten_votes.insert((peer, term, candidate));
+            }
+            peer != voter
+        });
     }
 
-    /// A peer drew an election time-out.
-    pub(crate) fn draws(&mut self, timeout: Duration) {
-        self.timeouts.push_back(timeout);
-        if self.timeouts.len() > TIMEOUTS {
-            self.timeouts.pop_front();
+    pub(crate) fn record_election_timeout(&mut self, timeout: Duration) {
+        self.recent_timeouts.push_back(timeout);
+        if self.recent_timeouts.len() > TIMEOUTS_COMPARED {
+            self.recent_timeouts.pop_front();
         }
     }
 
-    pub(crate) fn check_draws(&self, checks: &mut Checks) {
-        let first = self.timeouts.front();
-        let differ = self.timeouts.iter().any(|timeout| Some(timeout) != first);
-        if self.timeouts.len() == TIMEOUTS {
-            checks.require(Invariant::TimeoutsDiffer, differ, || {
-                format!("{TIMEOUTS} times in a row {first:?}")
-            });
+    pub(crate) fn check_timeouts_differ(&self, checks: &mut Checks) {
+        if self.recent_timeouts.len() < TIMEOUTS_COMPARED {
+            return;
         }
+        let first = self.recent_timeouts[0];
+        let differ = self.recent_timeouts.iter().any(|&timeout| timeout != first);
+        checks.require(Invariant::TimeoutsDiffer, differ, || {
+            format!("{TIMEOUTS_COMPARED} election time-outs in a row are {first:?}")
+        });
     }
 }

@@ -1,4 +1,4 @@
-//! Remembers what a disk has acknowledged, and does not crash.
+//! A record of what each disk has acknowledged, against which recovery and messages are checked.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,67 +9,71 @@ use oarlock_storage::{
 };
 use parking_lot::Mutex;
 
-use crate::fingerprint::{mix, mix_bytes};
+use crate::engine::fingerprint::{add_bytes, add_number};
 
-/// A durable state: what opening a directory gives.
+/// The contents of a data directory, with fingerprints in place of payloads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Durable {
+pub(crate) struct DurableState {
     pub(crate) hard_state: HardState,
+    /// The last entry that the snapshot covers.
     pub(crate) base: EntryId,
-    /// The configuration that came with the snapshot, as it is encoded.
+    /// The snapshot's configuration, encoded.
     pub(crate) configuration: Arc<[u8]>,
-    /// Identities and fingerprints.
+    /// The id and the fingerprint of each entry after the snapshot.
     entries: VecDeque<(EntryId, u64)>,
 }
 
-/// One call of a persister.
+/// One atomic call of a persister.
 #[derive(Clone, Debug)]
-struct Step {
+struct DiskWrite {
     batch: Batch,
     snapshot: Option<SnapshotMeta>,
 }
 
-fn fingerprint(entry: &Entry) -> (EntryId, u64) {
-    (entry.id, mix_bytes(mix(0, u64::from(entry.tag)), &entry.data))
+fn id_and_fingerprint(entry: &Entry) -> (EntryId, u64) {
+    (entry.id, add_bytes(add_number(0, u64::from(entry.tag)), &entry.data))
 }
 
-impl Durable {
+impl DurableState {
     pub(crate) fn of(recovered: &Recovered) -> Self {
-        let meta = recovered.snapshot.as_ref().map(|snapshot| snapshot.meta.clone());
-        let (base, configuration) =
-            meta.map_or_else(Default::default, |meta| (meta.last_included, meta.configuration));
-        let entries = recovered.entries.iter().map(fingerprint).collect();
-        Self { hard_state: recovered.hard_state, base, configuration, entries }
+        let snapshot = recovered.snapshot.as_ref();
+        let meta = snapshot.map(|snapshot| snapshot.meta.clone()).unwrap_or_default();
+        Self {
+            hard_state: recovered.hard_state,
+            base: meta.last_included,
+            configuration: meta.configuration,
+            entries: recovered.entries.iter().map(id_and_fingerprint).collect(),
+        }
     }
 
     pub(crate) fn last(&self) -> EntryId {
         self.entries.back().map_or(self.base, |(id, _)| *id)
     }
 
-    /// The entry at `index`, or the base; `None` outside.
+    /// The id of the entry at `index`, if that is in the log or is the base.
     pub(crate) fn id_at(&self, index: u64) -> Option<EntryId> {
         if index == self.base.index {
             return Some(self.base);
         }
-        let at = usize::try_from(index.checked_sub(self.base.index + 1)?).ok()?;
-        self.entries.get(at).map(|(id, _)| *id)
+        let position = index.checked_sub(self.base.index + 1)?;
+        self.entries.get(position as usize).map(|(id, _)| *id)
     }
 
-    /// Whether the entry is there, or a snapshot in its place.
+    /// Whether the log holds the entry `id`, or the snapshot covers its index.
     pub(crate) fn covers(&self, id: EntryId) -> bool {
         id.index < self.base.index || self.id_at(id.index) == Some(id)
     }
 
-    fn take(&mut self, step: &Step) {
-        let Batch { hard_state, truncate_from, entries } = &step.batch;
+    fn apply(&mut self, write: &DiskWrite) {
+        let Batch { hard_state, truncate_from, entries } = &write.batch;
         self.hard_state = hard_state.unwrap_or(self.hard_state);
         if let Some(from) = *truncate_from {
-            while self.entries.back().is_some_and(|(id, _)| id.index >= from) {
-                self.entries.pop_back();
-            }
+            self.entries.retain(|(id, _)| id.index < from);
         }
-        self.entries.extend(entries.iter().map(fingerprint));
-        if let Some(meta) = &step.snapshot {
+        self.entries.extend(entries.iter().map(id_and_fingerprint));
+
+        if let Some(meta) = &write.snapshot {
+            // The entries after a snapshot stay only if the log agrees with it (Figure 13).
             let base = meta.last_included;
             if self.id_at(base.index) == Some(base) {
                 self.entries.drain(..(base.index - self.base.index) as usize);
@@ -82,76 +86,80 @@ impl Durable {
     }
 }
 
-/// What a disk has acknowledged, and the step it has not.
+/// The state that a disk has acknowledged, and the one write that it has begun but not completed.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Witness {
-    pub(crate) acknowledged: Durable,
-    under_way: Option<Step>,
+pub(crate) struct DiskWitness {
+    pub(crate) acknowledged: DurableState,
+    in_progress: Option<DiskWrite>,
 }
 
-impl Witness {
-    /// Whether opening may give `found`.
-    pub(crate) fn allows(&self, found: &Durable) -> bool {
-        *found == self.acknowledged || self.with_step().is_some_and(|with| *found == with)
+impl DiskWitness {
+    /// Whether recovery may find `state`.
+    pub(crate) fn allows(&self, state: &DurableState) -> bool {
+        *state == self.acknowledged || self.with_write_in_progress().as_ref() == Some(state)
     }
 
-    /// What is acknowledged, and the step under way.
-    pub(crate) fn with_step(&self) -> Option<Durable> {
-        let step = self.under_way.as_ref()?;
-        let mut with = self.acknowledged.clone();
-        with.take(step);
-        Some(with)
+    /// The state after the write in progress, if there is one.
+    pub(crate) fn with_write_in_progress(&self) -> Option<DurableState> {
+        let write = self.in_progress.as_ref()?;
+        let mut state = self.acknowledged.clone();
+        state.apply(write);
+        Some(state)
     }
 
-    /// The state found at opening is durable.
-    pub(crate) fn opened(&mut self, found: Durable) {
-        *self = Self { acknowledged: found, under_way: None };
+    /// Starts again from the `state` that was found on the disk.
+    pub(crate) fn reset(&mut self, state: DurableState) {
+        *self = Self { acknowledged: state, in_progress: None };
     }
 }
 
-/// A persister with a witness beside it.
-pub(crate) struct Witnessed {
-    pub(crate) inner: DiskPersister,
-    pub(crate) witness: Arc<Mutex<Witness>>,
-    /// The state found at opening.
-    pub(crate) loaded: Option<Recovered>,
+/// The real persister, with every write reported to a [`DiskWitness`].
+pub(crate) struct WitnessedPersister {
+    inner: DiskPersister,
+    /// Already loaded from `inner`, for the check of recovery.
+    recovered: Option<Recovered>,
+    witness: Arc<Mutex<DiskWitness>>,
 }
 
-impl Witnessed {
-    fn watch<T>(
+impl WitnessedPersister {
+    pub(crate) fn new(
+        inner: DiskPersister,
+        recovered: Recovered,
+        witness: Arc<Mutex<DiskWitness>>,
+    ) -> Self {
+        Self { inner, recovered: Some(recovered), witness }
+    }
+
+    /// Calls `perform`, which must carry out `write`, and records the result.
+    fn witness<T>(
         &mut self,
-        step: Step,
-        call: impl FnOnce(&mut DiskPersister) -> Result<T, StorageError>,
+        write: DiskWrite,
+        perform: impl FnOnce(&mut DiskPersister) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
-        self.witness.lock().under_way = Some(step);
-        let result = call(&mut self.inner);
+        let result = perform(&mut self.inner);
+
         let mut witness = self.witness.lock();
-        match result {
-            Ok(result) => {
-                if let Some(step) = witness.under_way.take() {
-                    witness.acknowledged.take(&step);
-                }
-                Ok(result)
+        witness.in_progress = match &result {
+            Ok(_) => {
+                witness.acknowledged.apply(&write);
+                None
             }
-            Err(error) => {
-                // For want of space nothing was changed.
-                if matches!(error, StorageError::NoSpace { .. }) {
-                    witness.under_way = None;
-                }
-                Err(error)
-            }
-        }
+            // A write that is refused for lack of space has changed nothing.
+            Err(StorageError::NoSpace { .. }) => None,
+            Err(_) => Some(write),
+        };
+        result
     }
 }
 
-impl Persister for Witnessed {
+impl Persister for WitnessedPersister {
     fn load(&mut self) -> Recovered {
-        self.loaded.take().expect("a persister is loaded once")
+        self.recovered.take().expect("a persister is loaded once")
     }
 
     fn persist(&mut self, batch: &Batch) -> Result<(), StorageError> {
-        let step = Step { batch: batch.clone(), snapshot: None };
-        self.watch(step, |inner| inner.persist(batch))
+        let write = DiskWrite { batch: batch.clone(), snapshot: None };
+        self.witness(write, |inner| inner.persist(batch))
     }
 
     fn snapshot_stage(&self) -> Arc<dyn SnapshotStage> {
@@ -163,8 +171,8 @@ impl Persister for Witnessed {
         batch: &Batch,
         staged: StagedSnapshot,
     ) -> Result<Snapshot, StorageError> {
-        let step = Step { batch: batch.clone(), snapshot: Some(staged.meta.clone()) };
-        self.watch(step, |inner| inner.save_state_and_snapshot(batch, staged))
+        let write = DiskWrite { batch: batch.clone(), snapshot: Some(staged.meta.clone()) };
+        self.witness(write, |inner| inner.save_state_and_snapshot(batch, staged))
     }
 
     fn make_room(&mut self, batch: &Batch) -> Result<(), StorageError> {

@@ -1,0 +1,6 @@
+//! The state of the simulated nodes and of their clients.
+
+pub(super) mod administrator;
+pub(super) mod clerks;
+pub(super) mod node;
+pub(super) mod store;

@@ -1,0 +1,10 @@
+//! Scripted scenes: a simulated cluster meets one chosen fault, and must react in a given way.
+//!
+//! The invariants of the cluster simulation are checked throughout. `OARLOCK_SIM_SEEDS=n` plays the
+//! scenes of broken links and stalled disks with n seeds each.
+
+mod bootstrap;
+mod broken_links;
+mod common;
+mod high_latency;
+mod stalled_disks;
