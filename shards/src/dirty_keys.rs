@@ -1,4 +1,7 @@
-//! The order in which keys, or sessions, changed last. A move reads in it what has changed since its last page.
+//! Dirty keys: a set of keys, ordered by the time of their last change.
+//!
+//! During a move, the old group looks up here which keys have changed since the last page that it
+//! exported. The session table tracks its changed clients in the same way.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -6,31 +9,33 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use serde::{Deserialize, Serialize};
 
-/// Holds each key once, under the *stamp* of its last change. Stamps count from 1.
+/// Holds each key once, with the *stamp* of its last change. Stamps are sequence numbers that
+/// count from 1.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(from = "(u64, BTreeMap<u64, K>)")]
 pub(crate) struct DirtyKeys<K: Ord + Clone> {
     last_stamp: u64,
-    keys: BTreeMap<u64, K>,
+    by_stamp: BTreeMap<u64, K>,
+    /// The inverse of `by_stamp`. It is not stored in snapshots, but rebuilt when one is read.
     #[serde(skip_serializing)]
     stamps: BTreeMap<K, u64>,
 }
 
 impl<K: Ord + Clone> From<(u64, BTreeMap<u64, K>)> for DirtyKeys<K> {
-    fn from((last_stamp, keys): (u64, BTreeMap<u64, K>)) -> Self {
-        let stamps = keys.iter().map(|(stamp, key)| (key.clone(), *stamp)).collect();
-        Self { last_stamp, keys, stamps }
+    fn from((last_stamp, by_stamp): (u64, BTreeMap<u64, K>)) -> Self {
+        let stamps = by_stamp.iter().map(|(stamp, key)| (key.clone(), *stamp)).collect();
+        Self { last_stamp, by_stamp, stamps }
     }
 }
 
 impl<K: Ord + Clone> DirtyKeys<K> {
-    /// Notes that `key` changes now.
-    pub(crate) fn note(&mut self, key: &K) {
+    /// Records a change of `key`, which makes it the newest dirty key.
+    pub(crate) fn mark(&mut self, key: &K) {
         self.last_stamp += 1;
-        if let Some(before) = self.stamps.insert(key.clone(), self.last_stamp) {
-            self.keys.remove(&before);
+        if let Some(old_stamp) = self.stamps.insert(key.clone(), self.last_stamp) {
+            self.by_stamp.remove(&old_stamp);
         }
-        self.keys.insert(self.last_stamp, key.clone());
+        self.by_stamp.insert(self.last_stamp, key.clone());
     }
 
     pub(crate) fn contains<Q: Ord + ?Sized>(&self, key: &Q) -> bool
@@ -42,12 +47,12 @@ impl<K: Ord + Clone> DirtyKeys<K> {
 
     pub(crate) fn remove(&mut self, key: &K) {
         if let Some(stamp) = self.stamps.remove(key) {
-            self.keys.remove(&stamp);
+            self.by_stamp.remove(&stamp);
         }
     }
 
     /// The keys that changed after `stamp`, with their stamps, oldest first.
     pub(crate) fn since(&self, stamp: u64) -> impl Iterator<Item = (u64, &K)> {
-        self.keys.range((Excluded(stamp), Unbounded)).map(|(stamp, key)| (*stamp, key))
+        self.by_stamp.range((Excluded(stamp), Unbounded)).map(|(stamp, key)| (*stamp, key))
     }
 }

@@ -1,15 +1,25 @@
-//! A key-value store of several Raft groups, whose shards move while they are served.
+//! A key-value store of several Raft groups, whose shards move between groups while clients work.
 //!
-//! Each key has one of 16,384 *slots*, as in Redis Cluster. A *shard* is a range of slots, and a [`Config`] says which
-//! *group* owns which shard. The *controller* keeps the configurations, and its *migrator* carries the data from group to
-//! group. A [`Clerk`] finds the owner of a key, and each of its requests takes effect once.
+//! Each key hashes to one of 16,384 *slots*, as in Redis Cluster. A *shard* is a range of slots,
+//! and a [`Config`] assigns each shard to a *group*. The *controller* stores the configurations.
+//! When the configuration changes, the controller's *migrator* copies keys from their old group to
+//! their new one. A [`Clerk`] sends each request to the owner of its key, where it takes effect
+//! exactly once.
+//!
+//! The crate can be used in two ways:
+//!
+//! - As in the labs, each group runs on servers of its own. The example below shows this.
+//! - [`node`] runs all groups on every node, behind the Redis front end. The program `oarlock`
+//!   does that.
 //!
 //! ```
 //! use std::sync::Arc;
 //! use std::time::{Duration, Instant};
+//!
 //! use oarlock_raft::{Cluster, PeerId, ReplicatedOptions};
 //! use oarlock_shards::{
-//!     Change, Clerk, Connect, Controller, ControllerClerk, ControllerServer, Group, GroupId, GroupServer,
+//!     Change, Clerk, Connect, Controller, ControllerClerk, ControllerServer, Group, GroupId,
+//!     GroupServer,
 //! };
 //! use oarlock_storage::MemoryPersister;
 //!
@@ -21,35 +31,41 @@
 //! #     (name, end)
 //! # }));
 //! # let end_to = move |name: &str| Arc::clone(&ends[name]);
-//! // `network` and `end_to` stand for `TcpServer` and `TcpEnd`. Here each cluster has one member.
+//! // `network` and `end_to` are simulated here; a real program uses `TcpServer` and `TcpEnd`.
 //! let mut admin = ControllerClerk::new(vec![end_to("controller")]);
 //! let directory = ControllerClerk::new(vec![end_to("controller")]);
 //! let connect: Connect = Arc::new(move |_group, address| Some(end_to(address)));
-//! let (me, options) = (PeerId(1), ReplicatedOptions::default);
-//! let (alone, disk) = (|| Cluster::of(me, [].into()), || Box::new(MemoryPersister::new()));
 //!
-//! let shards = Controller::new(64)?;
-//! let controller = ControllerServer::open(me, alone(), disk(), shards, options(), connect.clone())?;
+//! // Start a controller with 64 shards, and two groups. Each has a single member.
+//! let me = PeerId(1);
+//! let alone = || Cluster::of(me, [].into());
+//! let disk = || Box::new(MemoryPersister::new());
+//! let options = ReplicatedOptions::default;
+//!
+//! let state = Controller::new(64)?;
+//! let controller = ControllerServer::open(me, alone(), disk(), state, options(), connect.clone())?;
 //! let a = GroupServer::open(me, alone(), disk(), Group::new(GroupId(1)), options())?;
 //! let b = GroupServer::open(me, alone(), disk(), Group::new(GroupId(2)), options())?;
 //! network.add_server("controller", Arc::new(controller.services()));
 //! network.add_server("a", Arc::new(a.services()));
 //! network.add_server("b", Arc::new(b.services()));
 //!
+//! // Write a key to group 1.
 //! let deadline = Instant::now() + Duration::from_secs(60);
 //! let mut clerk = Clerk::new(directory, connect);
 //! admin.change(Change::join(GroupId(1), ["a"]), deadline)?;
 //! clerk.put(b"colour", b"red", deadline)?;
+//!
+//! // Replace group 1 by group 2. The key moves, and the clerk finds it.
 //! admin.change(Change::join(GroupId(2), ["b"]), deadline)?;
 //! admin.change(Change::Leave(vec![GroupId(1)]), deadline)?;
 //! assert_eq!(clerk.get(b"colour", deadline)?, Some(b"red".to_vec()));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! [`node`] puts the same rules under the Redis store, as the program `oarlock` runs it.
-//!
-//! **Boundary:** consensus is `oarlock-raft`'s, keys and values are `oarlock-kvserver`'s. [`Controller`], [`Group`] and
-//! everything in `rules` read no clock, take no lock and send nothing.
+//! **Boundary:** `oarlock-raft` provides consensus, and `oarlock-kvserver` stores keys and values.
+//! [`Controller`], [`Group`] and the types in `rules` are deterministic: they read no clock, take
+//! no lock and send no message.
 
 mod clerk;
 mod config;
@@ -82,7 +98,7 @@ pub use placement::{Move, Placement};
 pub use remote::Connect;
 pub use slots::{SLOTS, Slots};
 
-/// The messages, and the parts that decide without threads: for the simulation.
+/// The messages and the deterministic logic, which the simulation drives without threads.
 #[doc(hidden)]
 pub mod rules {
     pub use crate::clerk::routes::Routes;

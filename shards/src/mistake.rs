@@ -1,10 +1,12 @@
-//! Mistakes made on purpose, to see whether the simulation finds them. Without the feature `mistakes`,
-//! `mistake!(Name)` is plain `false`.
+//! Mutation testing: deliberate bugs that the simulation must find.
+//!
+//! `mistake!(Name)` is true on a thread that has switched that bug on. Without the feature
+//! `mistakes` it is the constant `false`, and the compiler removes the bug.
 
 #[cfg(feature = "mistakes")]
 macro_rules! mistake {
     ($name:ident) => {
-        crate::mistake::MADE.get() == Some(crate::mistake::Mistake::$name)
+        crate::mistake::ACTIVE.get() == Some(crate::mistake::Mistake::$name)
     };
 }
 
@@ -19,26 +21,28 @@ pub(crate) use mistake;
 
 #[cfg(feature = "mistakes")]
 thread_local! {
-    pub(crate) static MADE: std::cell::Cell<Option<Mistake>> = const { std::cell::Cell::new(None) };
+    /// The bug that is switched on for this thread.
+    pub(crate) static ACTIVE: std::cell::Cell<Option<Mistake>> = const { std::cell::Cell::new(None) };
 }
 
+/// Declares the enum `Mistake` together with the list of its variants.
 macro_rules! mistakes {
-    ($($(#[doc = $what:literal])+ $name:ident,)+) => {
-        /// One way to get moves wrong.
+    ($($(#[doc = $doc:literal])+ $name:ident,)+) => {
+        /// A deliberate bug in the moving of shards.
         #[cfg(feature = "mistakes")]
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Mistake {
-            $($(#[doc = $what])+ $name,)+
+            $($(#[doc = $doc])+ $name,)+
         }
 
         #[cfg(feature = "mistakes")]
         impl Mistake {
-            /// All of them.
+            /// Every variant.
             pub const ALL: &[Self] = &[$(Self::$name,)+];
 
-            /// Has this thread make `mistake` from now on, and no other.
+            /// Switches `mistake` on for the calling thread, and all other bugs off.
             pub fn make(mistake: Option<Self>) {
-                MADE.set(mistake);
+                ACTIVE.set(mistake);
             }
         }
     };
@@ -47,20 +51,20 @@ macro_rules! mistakes {
 mistakes! {
     /// The old group goes on serving slots that it has released.
     ServesAfterRelease,
-    /// A page that comes again after the move is installed again.
+    /// The new group installs a duplicate page that arrives after the move has finished.
     InstallsTwice,
-    /// A group obeys a step of an earlier configuration.
+    /// A group executes a step of an earlier configuration.
     ObeysOldSteps,
-    /// A new migrator takes released slots for installed ones, and has them deleted.
+    /// A new migrator has released slots deleted before the new group has installed them.
     DeletesTooEarly,
-    /// An old migrator's report settles a later configuration.
+    /// A late report from an old migrator settles a later configuration.
     SettlesAnyConfig,
-    /// Sessions stay at the old group.
+    /// The new group ignores the sessions that come with a page.
     LeavesSessions,
-    /// The new group does not learn up to which number the old group has evicted sessions.
+    /// The new group ignores the old group's eviction horizon.
     LeavesHorizon,
-    /// Keys that are deleted during the copy stay at the new group.
+    /// The old group does not tell the new group of keys that were deleted during the copy.
     SkipsDeletions,
-    /// A snapshot does not hold which keys have changed during the copy.
+    /// A group loses its dirty keys when it restores a snapshot.
     ForgetsChangedKeys,
 }

@@ -1,7 +1,10 @@
-//! Where the shards are now, and the moves that lead to the next configuration.
+//! The placement of the shards, and the moves that lead to the next configuration.
 //!
-//! Configurations are carried out one after the other. So a shard is at one of two groups, and a group that hears of a
-//! configuration knows that all moves of earlier ones are done.
+//! Configurations are carried out strictly one after the other. So a shard is always at one of two
+//! known groups, and a group that gets a step of one configuration knows that all moves of earlier
+//! configurations are done.
+
+use std::collections::BTreeSet;
 
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
@@ -9,17 +12,17 @@ use serde::{Deserialize, Serialize};
 use crate::config::{Config, GroupId};
 use crate::slots::Slots;
 
-/// Neighbouring shards that go the same way move together, up to this many. More would save log entries, and lengthen
-/// the list of changed keys that the old group keeps during the copy.
+/// Adjacent shards with the same old and new owner share one move, up to this many. Larger moves
+/// would need fewer log entries, but the old group would track more dirty keys during the copy.
 const SHARDS_PER_MOVE_MAX: u16 = 256;
 
-/// Where the shards are: each at its owner in `settled`, or in `next`.
+/// Where the shards are: each is either at its owner in `settled`, or at its owner in `next`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
     /// The last configuration whose moves are all done.
     pub settled: Config,
-    /// The configuration whose moves are under way. If there is none, groups that `settled` does not name may be
-    /// switched off.
+    /// The configuration whose moves are under way. When this is `None`, groups that are not in
+    /// `settled` may be shut down.
     pub next: Option<Config>,
 }
 
@@ -27,48 +30,63 @@ impl Wire for Placement {
     const MAX_BYTES: usize = 3 << 20;
 }
 
-/// Slots that go from one group to another.
+/// The transfer of a range of slots from one group to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
-    /// The number of the configuration that asks for it.
+    /// The number of the configuration that requires this move.
     pub num: u64,
-    /// The slots.
+    /// The slots that move.
     pub slots: Slots,
-    /// Their old owner; `None` if they never had one.
+    /// The old owner; `None` if the slots never had an owner.
     pub from: Option<GroupId>,
-    /// Their new owner.
+    /// The new owner.
     pub to: GroupId,
 }
 
 impl Placement {
-    /// The moves from `settled` to `next`, done or not. Every migrator computes the same.
+    /// All moves from `settled` to `next`, including those that are done. Every migrator computes
+    /// the same list.
     pub fn moves(&self) -> Vec<Move> {
         let Some(next) = &self.next else { return Vec::new() };
+
         let mut moves: Vec<Move> = Vec::new();
         for shard in 0..next.shards() {
-            let (from, slots) = (self.settled.owner(shard), next.slots_of(shard));
-            let Some(to) = next.owner(shard).filter(|to| Some(*to) != from) else { continue };
-            let goes_along = |last: &&mut Move| {
-                (last.from, last.to, last.slots.end) == (from, to, slots.start)
-                    && shard % SHARDS_PER_MOVE_MAX != 0
-            };
-            match moves.last_mut().filter(goes_along) {
-                Some(last) => last.slots.end = slots.end,
-                None => moves.push(Move { num: next.num(), slots, from, to }),
+            let from = self.settled.owner(shard);
+            let Some(to) = next.owner(shard) else { continue };
+            if from == Some(to) {
+                continue;
+            }
+
+            let slots = next.slots_of(shard);
+            let must_begin_move = shard % SHARDS_PER_MOVE_MAX == 0;
+            if !must_begin_move
+                && let Some(last) = moves.last_mut()
+                && last.from == from
+                && last.to == to
+                && last.slots.end == slots.start
+            {
+                last.slots.end = slots.end;
+            } else {
+                moves.push(Move { num: next.num(), slots, from, to });
             }
         }
         moves
     }
 
-    /// The groups of both configurations, in order.
+    /// The groups of both configurations, in ascending order.
     pub(crate) fn groups(&self) -> Vec<GroupId> {
-        let all = self.next.iter().chain([&self.settled]).flat_map(|config| config.groups().keys());
-        all.copied().collect::<std::collections::BTreeSet<_>>().into_iter().collect()
+        let groups: BTreeSet<_> =
+            self.configs().flat_map(|config| config.groups().keys().copied()).collect();
+        groups.into_iter().collect()
     }
 
-    /// The addresses of the servers of `group`.
+    /// The addresses of the servers of `group`; empty if neither configuration has the group.
     pub(crate) fn servers(&self, group: GroupId) -> &[String] {
-        let mut configs = self.next.iter().chain([&self.settled]);
-        configs.find_map(|config| config.groups().get(&group)).map_or(&[], Vec::as_slice)
+        self.configs().find_map(|config| config.groups().get(&group)).map_or(&[], Vec::as_slice)
+    }
+
+    /// The next configuration, if there is one, and then the settled one.
+    pub(crate) fn configs(&self) -> impl Iterator<Item = &Config> {
+        self.next.iter().chain([&self.settled])
     }
 }

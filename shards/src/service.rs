@@ -1,4 +1,6 @@
-//! Answers calls to a replicated state machine, a group's or the controller's. Nothing here waits: the applier replies.
+//! The server side of calls to a group or to the controller.
+//!
+//! The handler never blocks: it submits a command to Raft, and the applier thread sends the reply.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,29 +12,33 @@ use oarlock_rpc::{ReplySlot, Service, UnknownMethod};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-/// A state machine whose commands come as calls.
+/// A state machine that takes its commands as remote calls.
 pub trait Served: StateMachine<Command: Clone + Sync, Output: Wire> {
-    /// The name of the method.
+    /// The name of the RPC method.
     const METHOD: &'static str;
 
-    /// The command that, as the first entry of a log, makes any new machine like this new one. Later it has no effect. So
-    /// the state depends on the log alone, whatever a member is started with.
+    /// The bootstrap command, which records the arguments that this machine was created with.
+    ///
+    /// As the first entry of a log, the command gives every replica those arguments; later it has
+    /// no effect. So the state depends on the log alone, even if replicas are started with
+    /// different arguments.
     fn founding(&self) -> Self::Command;
 
-    /// Whether `command` changes nothing, so that it need not go through the log.
+    /// Whether `command` changes nothing, and so needs no log entry.
     fn is_read(command: &Self::Command) -> bool;
 
-    /// Answers a command that [`is_read`](Self::is_read).
+    /// Answers a command for which [`is_read`](Self::is_read) is true.
     fn read(&self, command: &Self::Command) -> Self::Output;
 }
 
-/// What a server replies. A server that does not know whether the command takes effect does not reply.
+/// A server's reply. A server that does not know whether a command took effect sends no reply.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Reply<T> {
+    /// The command was executed, with this output.
     Done(T),
-    /// This try has no effect: ask another server, or later.
+    /// This attempt has no effect. The client should try another server, or try again later.
     NotTaken,
-    /// No server will take the command, for this reason.
+    /// No server will accept the command, for the given reason.
     Invalid(String),
 }
 
@@ -40,26 +46,25 @@ impl<T: Wire> Wire for Reply<T> {
     const MAX_BYTES: usize = T::MAX_BYTES;
 }
 
+/// The RPC service of one replica of the state machine `M`.
 pub(crate) struct Handler<M: Served> {
     pub(crate) replicated: Replicated<M>,
-    /// Goes before each command, until one has been applied.
-    founding: M::Command,
-    is_founded: Arc<AtomicBool>,
-    /// Gets a notice, if it has room, when a command that came as a call has been applied.
-    applied: Option<Sender<()>>,
+    /// Submitted ahead of each command, until this handler has seen a command applied.
+    bootstrap: M::Command,
+    is_bootstrapped: Arc<AtomicBool>,
+    /// Notified when a command from this handler has been applied, unless the channel is full.
+    on_applied: Option<Sender<()>>,
 }
 
 impl<M: Served> Service for Handler<M> {
-    fn handle(&self, method: &str, args: &[u8], slot: ReplySlot) -> Result<(), UnknownMethod> {
+    fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
         if method != M::METHOD {
             return Err(UnknownMethod(method.to_owned()));
         }
         match codec::decode(args) {
-            Ok(command) if M::is_read(&command) => self.replicated.read_with(move |machine| {
-                send::<M>(slot, machine.map_or(Reply::NotTaken, |m| Reply::Done(m.read(&command))));
-            }),
-            Ok(command) => self.submit(command, slot),
-            Err(error) => send::<M>(slot, Reply::Invalid(format!("{method}: {error}"))),
+            Ok(command) if M::is_read(&command) => self.read(command, reply),
+            Ok(command) => self.submit(command, reply),
+            Err(error) => send::<M>(reply, Reply::Invalid(format!("{method}: {error}"))),
         }
         Ok(())
     }
@@ -72,32 +77,49 @@ impl<M: Served> Service for Handler<M> {
 impl<M: Served> Handler<M> {
     pub(crate) fn new(
         replicated: Replicated<M>,
-        founding: M::Command,
-        applied: Option<Sender<()>>,
+        bootstrap: M::Command,
+        on_applied: Option<Sender<()>>,
     ) -> Arc<Self> {
-        Arc::new(Self { replicated, founding, is_founded: Arc::default(), applied })
+        Arc::new(Self { replicated, bootstrap, is_bootstrapped: Arc::default(), on_applied })
     }
 
-    fn submit(&self, command: M::Command, slot: ReplySlot) {
-        let (is_founded, applied) = (Arc::clone(&self.is_founded), self.applied.clone());
-        let founding = (!is_founded.load(Ordering::SeqCst)).then(|| self.founding.clone());
-        let commands: Vec<_> = founding.into_iter().chain([command]).collect();
-        let (last, slot) = (commands.len() - 1, Mutex::new(Some(slot)));
-        self.replicated.submit_all_with(&commands, move |nth, outcome| {
-            let Some(slot) = slot.lock().take_if(|_| nth == last) else { return };
-            match outcome {
+    /// Answers `command` by a linearizable read.
+    fn read(&self, command: M::Command, reply: ReplySlot) {
+        self.replicated.read_with(move |machine| match machine {
+            Ok(machine) => send::<M>(reply, Reply::Done(machine.read(&command))),
+            Err(_) => send::<M>(reply, Reply::NotTaken),
+        });
+    }
+
+    /// Appends `command` to the log, and replies once it has been applied.
+    fn submit(&self, command: M::Command, reply: ReplySlot) {
+        let mut commands = Vec::new();
+        if !self.is_bootstrapped.load(Ordering::SeqCst) {
+            commands.push(self.bootstrap.clone());
+        }
+        commands.push(command);
+
+        let last_position = commands.len() - 1;
+        let is_bootstrapped = Arc::clone(&self.is_bootstrapped);
+        let on_applied = self.on_applied.clone();
+        let reply = Mutex::new(Some(reply));
+
+        // The callback runs once for each command. Only the last command is the client's.
+        self.replicated.submit_all_with(&commands, move |position, result| {
+            let Some(reply) = reply.lock().take_if(|_| position == last_position) else { return };
+            match result {
                 Ok(output) => {
-                    is_founded.store(true, Ordering::SeqCst);
-                    if let Some(applied) = &applied {
-                        _ = applied.try_send(());
+                    is_bootstrapped.store(true, Ordering::SeqCst);
+                    if let Some(on_applied) = &on_applied {
+                        _ = on_applied.try_send(());
                     }
-                    send::<M>(slot, Reply::Done(output));
+                    send::<M>(reply, Reply::Done(output));
                 }
-                Err(error) if error.may_have_taken_effect() => drop(slot),
+                Err(error) if error.may_have_taken_effect() => drop(reply),
                 Err(error @ (SubmitError::TooLarge { .. } | SubmitError::Encode(_))) => {
-                    send::<M>(slot, Reply::Invalid(error.to_string()));
+                    send::<M>(reply, Reply::Invalid(error.to_string()));
                 }
-                Err(_) => send::<M>(slot, Reply::NotTaken),
+                Err(_) => send::<M>(reply, Reply::NotTaken),
             }
         });
     }
@@ -106,6 +128,6 @@ impl<M: Served> Handler<M> {
 fn send<M: Served>(slot: ReplySlot, reply: Reply<M::Output>) {
     match codec::encode(&reply) {
         Ok(bytes) => slot.reply(bytes),
-        Err(error) => log::error!(target: "CLNT", "a reply cannot be encoded: {error}"),
+        Err(error) => log::error!(target: "CLNT", "cannot encode a reply: {error}"),
     }
 }

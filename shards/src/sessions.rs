@@ -1,19 +1,22 @@
-//! Exactly once, across groups.
+//! Client sessions: each request takes effect once, even if its slot moves between two attempts.
 //!
-//! A client has one request under way, and gives each a higher number than the last. A group remembers each client's
-//! highest executed number with its answer, and executes only higher ones.
+//! A client has one request in flight, and gives each request a higher number than the one before.
+//! A group remembers the highest number that it has executed for each client, with the answer, and
+//! executes only requests with higher numbers.
 //!
-//! **Moves.** The numbers of *all* clients go along with every move, and the answers of those whose last request was for
-//! the moving slots. It would not do to send only these sessions: a client may have gone on to another slot, while a
-//! late copy of its earlier request is still on its way to the new owner.
+//! **Moves.** Every move carries the request numbers of *all* clients, but only the answers that
+//! concern the moving slots. All numbers are needed because a client may have gone on to another
+//! slot while a delayed duplicate of its earlier request is still on the way to the new owner.
 //!
-//! **Eviction.** A full table drops the session with the lowest number, and from then on refuses new requests with
-//! numbers up to that one, its *horizon*. The horizon goes along, too. So for each executed request the owner of its slot
-//! has a session or a horizon that is at least as high.
+//! **Eviction.** A full table evicts the session with the lowest request number. That number
+//! becomes the table's *horizon*, and new requests up to the horizon are refused. A move carries
+//! the horizon, too. So for every executed request, the owner of its slot has either a session or
+//! a horizon that is at least as high.
 //!
-//! The sessions of `oarlock-kvserver` measure age by the index of one log, which means nothing in another group. Here a
-//! number is the client's time in microseconds, so that the lowest is the oldest in every group. Safety does not depend
-//! on clocks: a client whose clock is behind is told the horizon, and counts on from there.
+//! **Request numbers** are the client's time in microseconds, so that the lowest number is the
+//! oldest in every group. (The sessions of `oarlock-kvserver` measure age by log index, which means
+//! nothing in another group's log.) Safety does not depend on clocks: a client whose clock is
+//! behind learns the horizon from the refusal, and continues above it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,54 +29,64 @@ use crate::error::Error;
 use crate::mistake::mistake;
 use crate::slots::Slots;
 
-/// The most sessions of a table,
+/// A table with more sessions than this evicts the oldest.
 pub(crate) const SESSIONS_MAX: usize = 10_000;
-/// the most bytes of all their answers,
-const ANSWERS_BYTES_MAX: usize = 16 << 20;
-/// and the longest answer that is kept.
+/// A table whose answers take more bytes than this evicts the oldest sessions.
+const TOTAL_ANSWER_BYTES_MAX: usize = 16 << 20;
+/// A longer answer is not remembered.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
+/// How far above the horizon a refused client continues, since the horizon keeps rising while the
+/// next attempt travels.
+const HORIZON_MARGIN_MICROS: u64 = 1_000_000;
 
-/// Names a request, however often and wherever it is sent.
+/// Identifies a request. All attempts of the request carry the same id, at every group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RequestId {
+    /// The first field, so that ids are ordered by age.
     number: u64,
     client: u64,
 }
 
-/// Why a request is not executed, now or later.
+/// Why the session table rejects a request id. It will reject every retry with that id, too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
-    /// The table cannot tell whether the request was executed before.
+    /// The number is not above the horizon, so the table cannot tell whether it is a duplicate.
     TooOld { horizon: u64 },
-    /// The request, or a later one of its client, was executed, and the answer is not kept.
+    /// This request, or a later one of its client, was executed, and the answer is not remembered.
     Forgotten,
 }
 
-/// The client's side: numbers its requests.
+/// The client's side of a session: generates request ids.
 #[derive(Debug)]
-pub struct Numbering(RequestId);
+pub struct Numbering {
+    last: RequestId,
+}
 
 impl Numbering {
-    /// For the client with this identity, which no other client has.
+    /// Starts numbering the requests of `client`, an identity that no other client may have.
     pub fn new(client: u64) -> Self {
-        Self(RequestId { number: 0, client })
+        Self { last: RequestId { number: 0, client } }
     }
 
-    /// Names the next request.
+    /// The id for the next request. It is higher than the last, even if the clock went back.
     pub fn next(&mut self, now_micros: u64) -> RequestId {
-        self.0.number = now_micros.max(self.0.number.saturating_add(1));
-        self.0
+        self.last.number = now_micros.max(self.last.number.saturating_add(1));
+        self.last
     }
 
-    /// A new name for a refused request, unless an earlier try of it may have taken effect.
+    /// A new id with which to retry a refused request.
+    ///
+    /// Fails if an earlier attempt may have taken effect: under a new id, the request could be
+    /// executed twice.
     pub fn renew(
         &mut self,
         refusal: Refusal,
         may_have_taken_effect: bool,
     ) -> Result<RequestId, Error> {
         let Refusal::TooOld { horizon } = refusal else { return Err(Error::UnknownResult) };
-        // The horizon rises while the request travels: a second of room.
-        let id = self.next(horizon.saturating_add(1_000_000));
+
+        // Skip past the horizon in either case, so that the client's next request is accepted.
+        let id = self.next(horizon.saturating_add(HORIZON_MARGIN_MICROS));
         if may_have_taken_effect { Err(Error::UnknownResult) } else { Ok(id) }
     }
 }
@@ -83,6 +96,7 @@ impl Numbering {
 struct Session {
     id: RequestId,
     slot: u16,
+    /// The encoded answer; `None` if it was too long, or has stayed at another group.
     answer: Option<Bytes>,
 }
 
@@ -90,53 +104,76 @@ impl Session {
     fn answer_bytes(&self) -> usize {
         self.answer.as_ref().map_or(0, |answer| answer.len())
     }
+
+    /// Whether this session has a later request than `other`, or the same request and an answer
+    /// that `other` lacks.
+    fn supersedes(&self, other: &Self) -> bool {
+        (self.id, self.answer.is_some()) > (other.id, other.answer.is_some())
+    }
 }
 
-/// Sessions on their way to another group.
+/// The sessions that travel to the new owner with one page of a move.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct SessionPage {
     sessions: Vec<Session>,
     horizon: u64,
 }
 
-/// The servers' side. Invariants: `by_age` and `journal` hold exactly the sessions; `bytes` is the sum of their answers.
+/// The servers' side: the session table of a group, or of the controller.
+///
+/// Invariant: `by_age` and `dirty_clients` have exactly one element for each session.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Sessions {
     by_client: BTreeMap<u64, Session>,
+    /// The order of eviction.
     by_age: BTreeSet<RequestId>,
-    journal: DirtyKeys<u64>,
+    /// The order in which the sessions last changed, and in which a move exports them.
+    dirty_clients: DirtyKeys<u64>,
+    /// The highest request number that was evicted, here or at a group that sent slots here.
     horizon: u64,
-    bytes: usize,
-    len_max: usize,
+    /// The total length of the remembered answers.
+    answer_bytes: usize,
+    sessions_max: usize,
 }
 
 impl Sessions {
-    pub(crate) fn new(len_max: usize) -> Self {
-        Self { len_max, ..Self::default() }
+    pub(crate) fn new(sessions_max: usize) -> Self {
+        Self { sessions_max, ..Self::default() }
     }
 
-    /// Runs `execute` unless request `id` has been executed; returns the answer of that one time.
-    pub(crate) fn once<A: Wire>(
+    /// Runs `execute` and remembers its answer. For a duplicate of request `id`, returns the
+    /// remembered answer instead.
+    pub(crate) fn execute_once<A: Wire>(
         &mut self,
         id: RequestId,
         slot: u16,
         execute: impl FnOnce() -> A,
     ) -> Result<A, Refusal> {
-        if let Some(session) = self.by_client.get(&id.client).filter(|session| session.id >= id) {
-            let answer = session.answer.as_ref().filter(|_| session.id == id);
-            return answer.and_then(|bytes| codec::decode(bytes).ok()).ok_or(Refusal::Forgotten);
+        if let Some(session) = self.by_client.get(&id.client)
+            && session.id >= id
+        {
+            return match &session.answer {
+                Some(answer) if session.id == id => {
+                    codec::decode(answer).map_err(|_| Refusal::Forgotten)
+                }
+                _ => Err(Refusal::Forgotten),
+            };
         }
         if id.number <= self.horizon {
             return Err(Refusal::TooOld { horizon: self.horizon });
         }
+
         let answer = execute();
-        let kept = codec::encode(&answer).ok().filter(|bytes| bytes.len() <= ANSWER_BYTES_MAX);
-        self.insert(Session { id, slot, answer: kept.as_deref().map(Bytes::from) });
+        let encoded = codec::encode(&answer).ok().filter(|bytes| bytes.len() <= ANSWER_BYTES_MAX);
+        self.insert(Session { id, slot, answer: encoded.as_deref().map(Bytes::from) });
         Ok(answer)
     }
 
-    /// The sessions that changed after `stamp`, which advances, and whether these are all. Only answers count towards
-    /// `bytes_max`: clients of other slots go on during a move, and must not keep it from ending.
+    /// Exports the sessions that changed after `stamp`, for a move of `slots`, and advances
+    /// `stamp` past them. Also returns whether the page holds all of those sessions.
+    ///
+    /// Only answers count towards `bytes_max`. Clients of other slots keep working during a move,
+    /// and their sessions must not keep the move from ending.
     pub(crate) fn export(
         &self,
         slots: &Slots,
@@ -145,42 +182,52 @@ impl Sessions {
     ) -> (SessionPage, bool) {
         let mut page = SessionPage { sessions: Vec::new(), horizon: self.horizon };
         let mut bytes = 0;
-        for (changed, client) in self.journal.since(*stamp) {
+
+        for (session_stamp, client) in self.dirty_clients.since(*stamp) {
             let session = &self.by_client[client];
             let answer = session.answer.as_ref().filter(|_| slots.contains(&session.slot));
             if answer.is_some() && bytes >= bytes_max {
                 return (page, false);
             }
-            let session = Session { answer: answer.cloned(), ..*session };
-            bytes += session.answer_bytes();
-            page.sessions.push(session);
-            *stamp = changed;
+
+            let exported = Session { answer: answer.cloned(), ..*session };
+            bytes += exported.answer_bytes();
+            page.sessions.push(exported);
+            *stamp = session_stamp;
         }
         (page, true)
     }
 
-    /// Adds what another group knows.
-    pub(crate) fn merge(&mut self, page: SessionPage) {
+    /// Imports the sessions and the horizon of another group, where they are ahead of this table.
+    pub(crate) fn import(&mut self, page: SessionPage) {
         if !mistake!(LeavesHorizon) {
             self.horizon = self.horizon.max(page.horizon);
         }
-        let knowledge = |session: &Session| (session.id, session.answer.is_some());
         for session in page.sessions {
-            let ours = self.by_client.get(&session.id.client).map(knowledge);
-            if ours < Some(knowledge(&session)) && !mistake!(LeavesSessions) {
+            let existing = self.by_client.get(&session.id.client);
+            let is_ahead = existing.is_none_or(|existing| session.supersedes(existing));
+            if is_ahead && !mistake!(LeavesSessions) {
                 self.insert(session);
             }
         }
     }
 
+    /// Replaces the session of a client.
     fn insert(&mut self, session: Session) {
         let client = session.id.client;
         self.remove(client);
-        self.bytes += session.answer_bytes();
+
+        self.answer_bytes += session.answer_bytes();
         self.by_age.insert(session.id);
-        self.journal.note(&client);
+        self.dirty_clients.mark(&client);
         self.by_client.insert(client, session);
-        while self.by_client.len() > self.len_max || self.bytes > ANSWERS_BYTES_MAX {
+
+        self.evict_while_full();
+    }
+
+    fn evict_while_full(&mut self) {
+        while self.by_client.len() > self.sessions_max || self.answer_bytes > TOTAL_ANSWER_BYTES_MAX
+        {
             let oldest = *self.by_age.first().expect("an empty table is within its limits");
             self.horizon = self.horizon.max(oldest.number);
             self.remove(oldest.client);
@@ -189,9 +236,9 @@ impl Sessions {
 
     fn remove(&mut self, client: u64) {
         if let Some(session) = self.by_client.remove(&client) {
-            self.bytes -= session.answer_bytes();
+            self.answer_bytes -= session.answer_bytes();
             self.by_age.remove(&session.id);
-            self.journal.remove(&client);
+            self.dirty_clients.remove(&client);
         }
     }
 }

@@ -1,46 +1,54 @@
-//! Ranges and sets of slots. Groups know only these; how many shards there are is the controller's affair.
+//! Ranges and sets of slots. Groups deal only in slots; only configurations divide them into shards.
 
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-/// How many slots there are, and so the most shards.
+/// The number of slots, which is also the highest possible number of shards.
 pub const SLOTS: u16 = oarlock_kvserver::SLOTS;
 
-/// Neighbouring slots.
+/// A range of slots.
 pub type Slots = Range<u16>;
 
-/// A set of slots, as the ascending slots at which its ranges begin and end.
+/// A set of slots, stored as the ascending *boundaries* of its ranges: `[2, 5, 9, 10]` stands for
+/// `2..5` and `9..10`. A slot is in the set if an odd number of boundaries lie at or below it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct SlotSet(Vec<u16>);
 
 impl SlotSet {
     pub(crate) fn contains(&self, slot: u16) -> bool {
-        self.0.partition_point(|&edge| edge <= slot) % 2 == 1
+        self.0.partition_point(|&boundary| boundary <= slot) % 2 == 1
     }
 
+    /// The ranges of the set, in ascending order.
     pub(crate) fn ranges(&self) -> impl Iterator<Item = Slots> {
-        self.0.as_chunks().0.iter().map(|&[start, end]| start..end)
+        let (pairs, _) = self.0.as_chunks();
+        pairs.iter().map(|&[start, end]| start..end)
     }
 
-    pub(crate) fn has_all(&self, slots: &Slots) -> bool {
-        self.contains(slots.start) && !self.has_edge_within(slots)
+    pub(crate) fn contains_all(&self, slots: &Slots) -> bool {
+        self.contains(slots.start) && !self.has_boundary_within(slots)
     }
 
-    pub(crate) fn has_none(&self, slots: &Slots) -> bool {
-        !self.contains(slots.start) && !self.has_edge_within(slots)
+    pub(crate) fn contains_none(&self, slots: &Slots) -> bool {
+        !self.contains(slots.start) && !self.has_boundary_within(slots)
     }
 
-    /// Adds the slots, or removes them.
+    /// Adds `slots` to the set if `is_member` is true, and removes them otherwise.
     pub(crate) fn set(&mut self, slots: &Slots, is_member: bool) {
-        let before = self.0.partition_point(|&edge| edge < slots.start);
-        let through = self.0.partition_point(|&edge| edge <= slots.end);
-        let edge = |edges: usize, at| ((edges % 2 == 1) != is_member).then_some(at);
-        let edges = [edge(before, slots.start), edge(through, slots.end)];
-        self.0.splice(before..through, edges.into_iter().flatten());
+        // All boundaries from `slots.start` to `slots.end` are dropped.
+        let first = self.0.partition_point(|&boundary| boundary < slots.start);
+        let end = self.0.partition_point(|&boundary| boundary <= slots.end);
+
+        // Each end of the range becomes a boundary if the neighbouring slot differs from the range.
+        let is_member_below = first % 2 == 1;
+        let is_member_above = end % 2 == 1;
+        let lower = (is_member_below != is_member).then_some(slots.start);
+        let upper = (is_member_above != is_member).then_some(slots.end);
+        self.0.splice(first..end, lower.into_iter().chain(upper));
     }
 
-    fn has_edge_within(&self, slots: &Slots) -> bool {
-        self.0.iter().any(|&edge| slots.start < edge && edge < slots.end)
+    fn has_boundary_within(&self, slots: &Slots) -> bool {
+        self.0.iter().any(|&boundary| slots.start < boundary && boundary < slots.end)
     }
 }

@@ -1,31 +1,37 @@
-//! The labs' lock: a versioned key that holds the name of the holder, or nothing.
+//! The labs' lock: a versioned key whose value is the holder's name, or empty if the lock is free.
 //!
-//! After a put whose result is unknown the client reads the key: it holds the lock if it finds its own name. A late
-//! copy of the put changes nothing, since its version has passed.
+//! After a put with an unknown result, the client reads the key, and holds the lock if it finds its
+//! own name there. A late duplicate of the put has no effect once the key's version has moved on.
 
 use std::time::Instant;
 
 use crate::clerk::Clerk;
 use crate::error::Error;
-use crate::remote::{Tries, new_identity};
+use crate::remote::{Retries, new_identity};
 
 /// One contender for a lock. The lock does not expire: a holder that dies keeps it.
 #[derive(Debug)]
 pub struct Lock {
     key: Vec<u8>,
+    /// A random name, which the key holds while this contender has the lock.
     name: Vec<u8>,
 }
 
 impl Lock {
     /// A new contender for the lock in `key`.
     pub fn new(key: &[u8]) -> Self {
-        Self { key: key.to_vec(), name: format!("{:016x}", new_identity()).into_bytes() }
+        let name = format!("{:016x}", new_identity()).into_bytes();
+        Self { key: key.to_vec(), name }
     }
 
-    /// Tries to take the lock until `deadline`. Returns a number that is higher for each new holder. After
-    /// [`Error::UnknownResult`] this contender may hold the lock, or still get it: call this again.
+    /// Retries to take the lock until `deadline`. Returns a fencing number, which is higher for each
+    /// new holder.
+    ///
+    /// After [`Error::UnknownResult`], this contender may hold the lock or may still get it. Call
+    /// `acquire` again to find out.
     pub fn acquire(&self, clerk: &mut Clerk, deadline: Instant) -> Result<u64, Error> {
-        let (tries, mut may_hold) = (Tries::until(deadline), false);
+        let retries = Retries::until(deadline);
+        let mut may_hold = false;
         loop {
             let (holder, version) = self.read(clerk, may_hold, deadline)?;
             may_hold = false;
@@ -33,18 +39,19 @@ impl Lock {
                 return Ok(version);
             }
             if !holder.is_empty() {
-                tries.pause();
+                retries.pause();
                 continue;
             }
+
             match clerk.put_versioned(&self.key, &self.name, version, deadline) {
                 Err(Error::WrongVersion) => {}
                 Err(Error::UnknownResult) => may_hold = true,
-                outcome => return outcome.map(|()| version + 1),
+                result => return result.map(|()| version + 1),
             }
         }
     }
 
-    /// Gives the lock up, if this contender holds it.
+    /// Releases the lock, if this contender holds it.
     pub fn release(&self, clerk: &mut Clerk, deadline: Instant) -> Result<(), Error> {
         let mut may_have_released = false;
         loop {
@@ -52,14 +59,16 @@ impl Lock {
             if holder != self.name {
                 return Ok(());
             }
+
             match clerk.put_versioned(&self.key, b"", version, deadline) {
                 Err(Error::WrongVersion | Error::UnknownResult) => may_have_released = true,
-                outcome => return outcome,
+                result => return result,
             }
         }
     }
 
-    /// The holder and the version. `is_in_doubt`: whether the result of the last put is unknown.
+    /// Reads the holder's name and the key's version. If the result of the last put `is_in_doubt`,
+    /// a failed read leaves it so, and the error is [`Error::UnknownResult`].
     fn read(
         &self,
         clerk: &mut Clerk,
@@ -68,7 +77,7 @@ impl Lock {
     ) -> Result<(Vec<u8>, u64), Error> {
         match clerk.get_versioned(&self.key, deadline) {
             Err(_) if is_in_doubt => Err(Error::UnknownResult),
-            found => found.map(Option::unwrap_or_default),
+            result => result.map(Option::unwrap_or_default),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The client of a sharded store: one call at a time, sent to the group that owns the key until one executes it.
+//! The client of a sharded store. It makes one call at a time, and retries the call at the key's
+//! owner until a group executes it.
 
 pub(crate) mod lock;
 pub(crate) mod routes;
@@ -17,46 +18,62 @@ use crate::group::machine::Group;
 use crate::group::messages::{Command, Output, Request, Response};
 use crate::group::versioned;
 use crate::placement::Placement;
-use crate::remote::{Connect, Remote, Tries, new_identity, now_micros};
+use crate::remote::{Connect, Remote, Retries, new_identity, now_micros};
 use crate::sessions::Numbering;
 
-/// How long a clerk waits for the controller before it asks the groups again: they serve without it.
+/// How long a clerk waits for the controller before it tries the groups again. Groups keep serving
+/// while the controller is down.
 const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Tells a clerk where the shards are: a controller of either form.
+/// Tells a clerk where the shards are. [`ControllerClerk`](crate::ControllerClerk) and
+/// [`StoredController`](crate::StoredController) implement it.
 pub trait Directory: Send + 'static {
-    /// Where the shards are now. Tries until `deadline`.
+    /// The current placement of the shards. Retries until `deadline`.
     fn placement(&mut self, deadline: Instant) -> Result<Placement, Error>;
 }
 
-/// A client of the store. Each call is linearizable, and tries until its deadline; while its shard changes owners, it
-/// waits.
+/// A client of the store.
+///
+/// Every call is linearizable, and retries until its deadline. A call waits while the shard of its
+/// key is between two owners.
 pub struct Clerk {
     groups: Groups,
     numbering: Numbering,
 }
 
+/// The groups that a clerk talks to.
 enum Groups {
     Standalone(Remote),
-    Sharded(Box<Sharded>),
+    Sharded(Box<ShardedGroups>),
 }
 
-struct Sharded {
+/// The groups of a controller.
+struct ShardedGroups {
     directory: Box<dyn Directory>,
     connect: Connect,
     routes: Routes,
-    /// With the addresses that they were made for.
-    remotes: BTreeMap<GroupId, (Vec<String>, Remote)>,
+    /// The groups that the clerk has called so far.
+    connections: BTreeMap<GroupId, GroupConnection>,
+}
+
+struct GroupConnection {
+    /// The addresses that `remote` was opened with.
+    servers: Vec<String>,
+    remote: Remote,
 }
 
 impl Clerk {
-    /// A clerk that learns the owners from `directory`, and reaches them by `connect`.
+    /// A clerk that looks up owners in `directory`, and reaches their servers through `connect`.
     pub fn new(directory: impl Directory, connect: Connect) -> Self {
-        let (directory, routes, remotes) = (Box::new(directory), Routes::default(), [].into());
-        Self::of(Groups::Sharded(Box::new(Sharded { directory, connect, routes, remotes })))
+        Self::of(Groups::Sharded(Box::new(ShardedGroups {
+            directory: Box::new(directory),
+            connect,
+            routes: Routes::default(),
+            connections: BTreeMap::new(),
+        })))
     }
 
-    /// A clerk of the one [standalone](Group::standalone) group behind `ends`.
+    /// A clerk of a single [standalone](Group::standalone) group, whose servers are behind `ends`.
     pub fn standalone(ends: Vec<Arc<dyn End>>) -> Self {
         Self::of(Groups::Standalone(Remote::new(ends)))
     }
@@ -65,24 +82,26 @@ impl Clerk {
         Self { groups, numbering: Numbering::new(new_identity()) }
     }
 
-    /// The value of `key`, if there is one.
+    /// The value of `key`; `None` if the key does not exist.
     pub fn get(&mut self, key: &[u8], deadline: Instant) -> Result<Option<Vec<u8>>, Error> {
-        value_in(&self.execute(vec![Op::Get { key: key.into() }], deadline)?)
+        let get = Op::Get { key: key.into() };
+        first_value(&self.execute(vec![get], deadline)?)
     }
 
     /// Sets `key` to `value`.
     pub fn put(&mut self, key: &[u8], value: &[u8], deadline: Instant) -> Result<(), Error> {
         let put = Op::Put { key: key.into(), value: value.into() };
-        value_in(&self.execute(vec![put], deadline)?).map(drop)
+        first_value(&self.execute(vec![put], deadline)?).map(drop)
     }
 
-    /// Appends `value` to the value of `key`, or sets it.
+    /// Appends `value` to the value of `key`. Creates the key if it does not exist.
     pub fn append(&mut self, key: &[u8], value: &[u8], deadline: Instant) -> Result<(), Error> {
         let append = Op::Append { key: key.into(), value: value.into() };
-        value_in(&self.execute(vec![append], deadline)?).map(drop)
+        first_value(&self.execute(vec![append], deadline)?).map(drop)
     }
 
-    /// Executes `ops` together, in order, and once. Their keys must be of one slot, as keys with the same `{tag}` are.
+    /// Executes `ops` atomically, in order, and exactly once. Their keys must be in one slot, as
+    /// keys with the same `{tag}` are.
     pub fn execute(&mut self, ops: Vec<Op>, deadline: Instant) -> Result<Answers, Error> {
         let request = if ops.iter().all(Op::is_read) {
             Request::Read(ops)
@@ -92,21 +111,24 @@ impl Clerk {
         self.send(request, deadline)
     }
 
-    /// The value and the version of a key that [`put_versioned`](Self::put_versioned) wrote, if it exists.
+    /// The value and the version of a key that [`put_versioned`](Self::put_versioned) wrote; `None`
+    /// if the key does not exist.
     pub fn get_versioned(
         &mut self,
         key: &[u8],
         deadline: Instant,
     ) -> Result<Option<(Vec<u8>, u64)>, Error> {
         let Some(stored) = self.get(key, deadline)? else { return Ok(None) };
-        versioned::split(&stored).map(|(value, version)| Some((value.to_vec(), version)))
+        let (value, version) = versioned::split(&stored)?;
+        Ok(Some((value.to_vec(), version)))
     }
 
-    /// Sets `key` to `value` if it has `version`, and raises the version by one; version 0 creates the key. Write such a
-    /// key in no other way.
+    /// Sets `key` to `value` if the key has `version`, and raises the version by one. Version 0
+    /// creates the key. Do not write a versioned key with any other method.
     ///
-    /// The servers remember nothing of the client. So if a try got no reply, and the next finds another version, the
-    /// error is [`Error::UnknownResult`] rather than [`Error::WrongVersion`].
+    /// The servers keep no session for this call. If one attempt gets no reply and the next finds
+    /// another version, the clerk cannot tell who changed the key. The error is then
+    /// [`Error::UnknownResult`] rather than [`Error::WrongVersion`].
     pub fn put_versioned(
         &mut self,
         key: &[u8],
@@ -115,29 +137,33 @@ impl Clerk {
         deadline: Instant,
     ) -> Result<(), Error> {
         let request = Request::PutVersioned { key: key.into(), value: value.into(), version };
-        value_in(&self.send(request, deadline)?).map(drop)
+        first_value(&self.send(request, deadline)?).map(drop)
     }
 
+    /// Retries `request` until the owner of its slot answers, or until `deadline`.
     fn send(&mut self, request: Request, deadline: Instant) -> Result<Answers, Error> {
         let slot = request.slot()?;
-        let (mut command, mut tries) = (Command::Request(request), Tries::until(deadline));
+        let mut command = Command::Request(request);
+        let mut retries = Retries::until(deadline);
         loop {
-            match self.groups.ask(slot, &command, &mut tries)? {
+            match self.groups.ask_owner(slot, &command, &mut retries)? {
                 Some(Response::Answers(answers)) => return Ok(answers),
+                // An earlier attempt of this very put may have changed the version.
                 Some(Response::Failed(Error::WrongVersion | Error::NoKey))
-                    if tries.may_have_taken_effect =>
+                    if retries.may_have_taken_effect =>
                 {
                     return Err(Error::UnknownResult);
                 }
                 Some(Response::Failed(error)) => return Err(error),
                 Some(Response::Refused(refusal)) => {
                     if let Command::Request(Request::Write(id, _)) = &mut command {
-                        *id = self.numbering.renew(refusal, tries.may_have_taken_effect)?;
+                        *id = self.numbering.renew(refusal, retries.may_have_taken_effect)?;
                     }
                 }
                 Some(Response::NotOwner) | None => {
-                    if !self.groups.reroute(slot, &tries) {
-                        tries.pause();
+                    let has_new_route = self.groups.reroute(slot, &retries);
+                    if !has_new_route {
+                        retries.pause();
                     }
                 }
             }
@@ -146,46 +172,64 @@ impl Clerk {
 }
 
 impl Groups {
-    /// Asks the servers of the group that is believed to own `slot`, each at most once.
-    fn ask(
+    /// Makes one round of attempts at the presumed owner of `slot`. Returns `None` if no owner is
+    /// known, or if none of its servers answered.
+    fn ask_owner(
         &mut self,
         slot: u16,
         command: &Command,
-        tries: &mut Tries,
+        retries: &mut Retries,
     ) -> Result<Option<Response>, Error> {
-        let remote = match self {
-            Self::Standalone(remote) => remote,
-            Self::Sharded(sharded) => {
-                let Sharded { connect, routes, remotes, .. } = &mut **sharded;
-                let Some((group, servers)) = routes.owner(slot) else {
-                    return tries.check().map(|()| None);
-                };
-                let connect = || (servers.to_vec(), Remote::of_group(connect, group, servers));
-                &mut remotes.entry(group).or_insert_with(connect).1
-            }
+        let owner = match self {
+            Self::Standalone(remote) => Some(remote),
+            Self::Sharded(groups) => groups.connect_to_owner(slot),
         };
-        Ok(match remote.ask::<Group>(command, Lane::Urgent, tries)? {
-            Some(Output::Response(response)) => Some(response),
-            _ => None,
-        })
+        let Some(owner) = owner else {
+            retries.check()?;
+            return Ok(None);
+        };
+
+        match owner.ask::<Group>(command, Lane::Urgent, retries)? {
+            Some(Output::Response(response)) => Ok(Some(response)),
+            _ => Ok(None),
+        }
     }
 
-    /// That group did not serve `slot`. Returns whether there is a new guess, to be tried at once.
-    fn reroute(&mut self, slot: u16, tries: &Tries) -> bool {
-        let Self::Sharded(sharded) = self else { return false };
-        let Sharded { directory, routes, remotes, .. } = &mut **sharded;
-        if routes.try_another(slot) {
-            return true;
+    /// Looks for another owner, after the presumed one did not serve `slot`. Returns whether there
+    /// is a new route that is worth trying at once.
+    fn reroute(&mut self, slot: u16, retries: &Retries) -> bool {
+        match self {
+            Self::Standalone(_) => false,
+            Self::Sharded(groups) => groups.routes.try_another(slot) || groups.refresh(retries),
         }
-        let placement = directory.placement(tries.after(DIRECTORY_TIMEOUT));
-        let is_news = placement.is_ok_and(|placement| routes.learn(placement));
-        remotes.retain(|group, (servers, _)| routes.servers(*group) == *servers);
-        is_news
     }
 }
 
-/// The value in the answer to one operation, or its error.
-fn value_in(answers: &Answers) -> Result<Option<Vec<u8>>, Error> {
+impl ShardedGroups {
+    /// The servers of the presumed owner of `slot`. Connects to them on first use.
+    fn connect_to_owner(&mut self, slot: u16) -> Option<&mut Remote> {
+        let (group, servers) = self.routes.owner(slot)?;
+        let connection = self.connections.entry(group).or_insert_with(|| GroupConnection {
+            servers: servers.to_vec(),
+            remote: Remote::of_group(&self.connect, group, servers),
+        });
+        Some(&mut connection.remote)
+    }
+
+    /// Fetches the placement from the directory. Returns whether it has changed.
+    fn refresh(&mut self, retries: &Retries) -> bool {
+        let placement = self.directory.placement(retries.deadline_within(DIRECTORY_TIMEOUT));
+        let has_changed = placement.is_ok_and(|placement| self.routes.learn(placement));
+
+        // Close the connections to groups that have left, or have new addresses.
+        self.connections
+            .retain(|group, connection| self.routes.servers(*group) == connection.servers);
+        has_changed
+    }
+}
+
+/// The value in the first of `answers`, if it has one; or the error of that operation.
+fn first_value(answers: &Answers) -> Result<Option<Vec<u8>>, Error> {
     match answers.first() {
         Some(Answer::Error(error)) => Err((*error).into()),
         Some(Answer::Bytes(value)) => Ok(Some(value.to_vec())),

@@ -1,45 +1,66 @@
-//! The clerk's rules for which group to ask. A wrong guess costs a try and no more: the groups know what they own.
+//! The clerk's logic for choosing a group, without I/O.
+//!
+//! A wrong guess only costs an attempt, because a group rejects requests for slots that it does not
+//! own.
 
 use std::collections::BTreeSet;
 
 use crate::config::GroupId;
 use crate::placement::Placement;
 
-/// What a clerk believes about the owners.
+/// A clerk's cached knowledge of which group owns which shard.
 #[derive(Debug, Default)]
 pub struct Routes {
+    /// The placement that the controller reported last.
     placement: Option<Placement>,
-    /// Moving shards that are believed to be at their new owners.
+    /// The moving shards that the clerk presumes to have reached their new owners.
     arrived: BTreeSet<u16>,
 }
 
 impl Routes {
-    /// The group to ask for `slot`, and its servers.
+    /// The presumed owner of `slot`, and the addresses of its servers.
     pub fn owner(&self, slot: u16) -> Option<(GroupId, &[String])> {
         let placement = self.placement.as_ref()?;
         let shard = placement.settled.shard_of(slot);
-        let next = placement.next.as_ref().filter(|_| self.arrived.contains(&shard));
-        let group = next.unwrap_or(&placement.settled).owner(shard)?;
+        let config = match &placement.next {
+            Some(next) if self.arrived.contains(&shard) => next,
+            _ => &placement.settled,
+        };
+
+        let group = config.owner(shard)?;
         Some((group, placement.servers(group)))
     }
 
-    /// That group did not serve `slot`. Returns whether there is another to try before the controller is asked.
+    /// Records that the presumed owner did not serve `slot`. Returns whether there is another group
+    /// to try before the clerk asks the controller.
+    ///
+    /// For a moving shard the clerk tries the old owner, then the new owner, then the controller,
+    /// and then begins again.
     pub fn try_another(&mut self, slot: u16) -> bool {
         let Some(Placement { settled, next: Some(next) }) = &self.placement else { return false };
         let shard = settled.shard_of(slot);
-        let is_moving = settled.owner(shard) != next.owner(shard);
-        is_moving && !self.arrived.remove(&shard) && self.arrived.insert(shard)
-    }
-
-    /// Takes what the controller says. Returns whether that is news.
-    pub fn learn(&mut self, placement: Placement) -> bool {
-        let is_news = self.placement.as_ref() != Some(&placement);
-        if is_news {
-            *self = Self { placement: Some(placement), arrived: BTreeSet::new() };
+        if settled.owner(shard) == next.owner(shard) {
+            return false;
         }
-        is_news
+
+        let has_tried_new_owner = self.arrived.remove(&shard);
+        if !has_tried_new_owner {
+            self.arrived.insert(shard);
+        }
+        !has_tried_new_owner
     }
 
+    /// Stores the controller's `placement`. Returns whether it differs from the cached one.
+    pub fn learn(&mut self, placement: Placement) -> bool {
+        let has_changed = self.placement.as_ref() != Some(&placement);
+        if has_changed {
+            self.placement = Some(placement);
+            self.arrived.clear();
+        }
+        has_changed
+    }
+
+    /// The addresses of the servers of `group`; empty if the group is unknown.
     pub(super) fn servers(&self, group: GroupId) -> &[String] {
         self.placement.as_ref().map_or(&[], |placement| placement.servers(group))
     }

@@ -1,4 +1,4 @@
-//! The controller's state machine: all configurations, and up to which one the moves are done.
+//! The controller's state machine: the list of all configurations, and which of them is settled.
 
 use oarlock_raft::{EntryId, RestoreError, StateMachine};
 use oarlock_rpc::codec::{self, Wire};
@@ -11,20 +11,23 @@ use crate::placement::Placement;
 use crate::service::Served;
 use crate::sessions::{Refusal, RequestId, SESSIONS_MAX, Sessions};
 
-/// A call to the controller, and an entry of its log.
+/// The slot that the controller's sessions are filed under. They never move, so any slot will do.
+const SESSION_SLOT: u16 = 0;
+
+/// A call to the controller. The commands that change its state are also the entries of its log.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ControllerCommand {
-    /// Makes the next configuration.
+    /// Appends a new configuration.
     Change(RequestId, Change),
-    /// The migrator has done all moves of the configuration with this number.
+    /// Reports that the migrator has finished all moves of the configuration with this number.
     Settle(u64),
-    /// Asks for the configuration with this number, or the newest if there is none.
+    /// Asks for the configuration with this number, or for the newest if the number is too high.
     Query(u64),
     /// Asks where the shards are.
     Placement,
     /// Corrects the addresses of a group.
     SetServers(RequestId, GroupId, Vec<String>),
-    /// The first entry: how many shards there are.
+    /// The bootstrap entry: the number of shards.
     Found(u16),
 }
 
@@ -35,13 +38,13 @@ impl Wire for ControllerCommand {
 /// The answer to a [`ControllerCommand`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ControllerOutput {
-    /// The number of the newest configuration.
+    /// The result of `Change` or `SetServers`: the number of the newest configuration, or an error.
     Changed(Result<u64, Error>),
-    /// The client's session does not let the change through.
+    /// The session table rejected the request's id.
     Refused(Refusal),
-    /// To a query.
+    /// The answer to `Query`.
     Config(Config),
-    /// Where the shards are now.
+    /// The current placement, which answers all other commands.
     Placement(Placement),
 }
 
@@ -49,11 +52,12 @@ impl Wire for ControllerOutput {
     const MAX_BYTES: usize = Placement::MAX_BYTES;
 }
 
-/// The state of the controller. Its number of shards is fixed with its first change.
+/// The state of the controller. Its first change fixes the number of shards for good.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Controller {
-    /// By number.
+    /// All configurations, indexed by their number. Never empty.
     configs: Vec<Config>,
+    /// The number of the last configuration whose moves are all done.
     settled: usize,
     sessions: Sessions,
 }
@@ -61,15 +65,16 @@ pub struct Controller {
 impl Wire for Controller {}
 
 impl Controller {
-    /// A controller without groups, of 1 to [`SLOTS`](crate::SLOTS) shards.
+    /// A controller without groups. `shards` must be between 1 and [`SLOTS`](crate::SLOTS).
     pub fn new(shards: u16) -> Result<Self, Error> {
         let configs = vec![Config::new(shards)?];
         Ok(Self { configs, settled: 0, sessions: Sessions::new(SESSIONS_MAX) })
     }
 
-    /// The configuration with this number, or the newest if there is none.
+    /// The configuration with number `num`, or the newest if `num` is higher than that.
     pub fn query(&self, num: u64) -> &Config {
-        &self.configs[num.min(self.configs.len() as u64 - 1) as usize]
+        let newest = self.configs.len() as u64 - 1;
+        &self.configs[num.min(newest) as usize]
     }
 
     /// Where the shards are.
@@ -77,9 +82,65 @@ impl Controller {
         Placement { settled: self.configs[self.settled].clone(), next: self.next().cloned() }
     }
 
-    /// A configuration without groups is passed over: the last owners serve the shards until a group joins.
+    /// The configuration to carry out next. A configuration without groups is skipped: the last
+    /// owners keep serving the shards until another group joins.
     fn next(&self) -> Option<&Config> {
         self.configs[self.settled + 1..].iter().find(|config| !config.groups().is_empty())
+    }
+
+    /// Appends the configuration that `change` makes of the newest one.
+    fn change(&mut self, id: RequestId, change: &Change) -> ControllerOutput {
+        self.change_once(id, |configs| {
+            let num = configs.len();
+            let next = configs[num - 1].changed(change)?;
+            configs.push(next);
+            Ok(num as u64)
+        })
+    }
+
+    /// Replaces the addresses of `group` in the settled configuration and in all later ones.
+    fn set_servers(
+        &mut self,
+        id: RequestId,
+        group: GroupId,
+        servers: &[String],
+    ) -> ControllerOutput {
+        let settled = self.settled;
+        let newest = self.query(u64::MAX).num();
+        self.change_once(id, |configs| {
+            set_servers(configs[settled..].iter_mut(), group, servers)?;
+            Ok(newest)
+        })
+    }
+
+    /// Runs `change` on the list of configurations, unless request `id` is a duplicate.
+    fn change_once(
+        &mut self,
+        id: RequestId,
+        change: impl FnOnce(&mut Vec<Config>) -> Result<u64, Error>,
+    ) -> ControllerOutput {
+        let execute = || ControllerOutput::Changed(change(&mut self.configs));
+        self.sessions
+            .execute_once(id, SESSION_SLOT, execute)
+            .unwrap_or_else(ControllerOutput::Refused)
+    }
+
+    /// Marks configuration `num` as settled. A late report from an old migrator is ignored.
+    fn settle(&mut self, num: u64) {
+        if let Some(next) = self.next()
+            && (next.num() == num || mistake!(SettlesAnyConfig))
+        {
+            self.settled = next.num() as usize;
+        }
+    }
+
+    /// Sets the number of shards, unless a change has already been made.
+    fn bootstrap(&mut self, shards: u16) {
+        if self.configs.len() == 1
+            && let Ok(initial) = Config::new(shards)
+        {
+            self.configs[0] = initial;
+        }
     }
 }
 
@@ -108,53 +169,34 @@ impl StateMachine for Controller {
 
     fn apply(&mut self, _: EntryId, command: ControllerCommand) -> ControllerOutput {
         match command {
-            ControllerCommand::Change(id, change) => {
-                let configs = &mut self.configs;
-                let execute = || {
-                    let num = configs.len();
-                    let pushed = configs[num - 1].changed(&change).map(|next| configs.push(next));
-                    ControllerOutput::Changed(pushed.map(|()| num as u64))
-                };
-                self.sessions.once(id, 0, execute).unwrap_or_else(ControllerOutput::Refused)
+            ControllerCommand::Change(id, change) => self.change(id, &change),
+            ControllerCommand::SetServers(id, group, servers) => {
+                self.set_servers(id, group, &servers)
             }
             ControllerCommand::Settle(num) => {
-                let next = self.next().map(Config::num);
-                if let Some(next) = next.filter(|&next| next == num || mistake!(SettlesAnyConfig)) {
-                    self.settled = next as usize;
-                }
+                self.settle(num);
                 ControllerOutput::Placement(self.placement())
-            }
-            ControllerCommand::SetServers(id, group, servers) => {
-                let newest = self.query(u64::MAX).num();
-                let configs = self.configs[self.settled..].iter_mut();
-                let execute = || {
-                    ControllerOutput::Changed(
-                        set_servers(configs, group, &servers).map(|()| newest),
-                    )
-                };
-                self.sessions.once(id, 0, execute).unwrap_or_else(ControllerOutput::Refused)
             }
             ControllerCommand::Found(shards) => {
-                if let ([only], Ok(empty)) = (&mut self.configs[..], Config::new(shards)) {
-                    *only = empty;
-                }
+                self.bootstrap(shards);
                 ControllerOutput::Placement(self.placement())
             }
-            read => self.read(&read),
+            ControllerCommand::Query(_) | ControllerCommand::Placement => self.read(&command),
         }
     }
 
     fn snapshot(&self) -> Vec<u8> {
-        codec::of_state(|| codec::encode(self)).expect("a state has no limit")
+        codec::of_state(|| codec::encode(self)).expect("a state has no size limit")
     }
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
-        let found: Self = codec::of_state(|| codec::decode(snapshot))
+        let restored: Self = codec::of_state(|| codec::decode(snapshot))
             .map_err(|error| RestoreError(format!("it is not of a controller: {error}")))?;
-        if found.settled >= found.configs.len() {
-            return Err(RestoreError(format!("it lacks configuration {}", found.settled)));
+        if restored.settled >= restored.configs.len() {
+            return Err(RestoreError(format!("it lacks configuration {}", restored.settled)));
         }
-        *self = found;
+
+        *self = restored;
         Ok(())
     }
 }

@@ -1,30 +1,31 @@
-//! A member of the controller. While it leads, it runs the migrator.
+//! One member of the replicated controller. While the member leads, it runs the migrator.
 
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
-use crossbeam_channel::{Receiver, bounded, select};
-use oarlock_raft::{Cluster, OpenError, PeerId, Replicated, ReplicatedOptions};
+use crossbeam_channel::{Receiver, Sender, bounded, select};
+use oarlock_raft::{Cluster, OpenError, PeerId, Replicated, ReplicatedOptions, Term};
 use oarlock_rpc::Router;
 use oarlock_storage::Persister;
 use parking_lot::Mutex;
 
 use crate::controller::machine::{Controller, ControllerCommand};
 use crate::migrator::Migrator;
-use crate::remote::{Connect, Tries};
+use crate::remote::{Connect, Retries};
 use crate::service::{Handler, Served};
 
-/// A handle on a running member of the controller. The member is killed with its last handle.
+/// A handle on a running member of the controller. Dropping the last handle kills the member.
 #[derive(Clone)]
-pub struct ControllerServer(Arc<Inner>);
+pub struct ControllerServer(Arc<Member>);
 
-struct Inner {
+struct Member {
     handler: Arc<Handler<Controller>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
 impl ControllerServer {
-    /// Starts the member `me` of `cluster`, from what `persister` holds. Its migrator reaches the groups by `connect`.
+    /// Starts the member `me` of `cluster`, and recovers its state from `persister`. The member's
+    /// migrator reaches the groups through `connect`.
     pub fn open(
         me: PeerId,
         cluster: Cluster,
@@ -33,86 +34,109 @@ impl ControllerServer {
         options: ReplicatedOptions,
         connect: Connect,
     ) -> Result<Self, OpenError> {
-        let founding = controller.founding();
+        let bootstrap = controller.founding();
         let replicated = Replicated::open_in(me, cluster, persister, controller, options)?;
-        let (changed, notices) = bounded(1);
-        let handler = Handler::new(replicated.clone(), founding, Some(changed));
-        let inner = Inner { handler, threads: Mutex::default() };
-        // For each term in which this member leads, a channel that is closed when it ceases to.
-        let (elected, terms) = bounded(0);
+
+        let (on_applied, applied) = bounded(1);
+        let handler = Handler::new(replicated.clone(), bootstrap, Some(on_applied));
+        let member = Member { handler, threads: Mutex::default() };
+
         let leadership = replicated.leadership();
-        inner.spawn("oarlock-leads", move || {
-            let mut leading = None;
-            for term in leadership {
-                drop(leading.take());
-                if term.is_some() {
-                    let (sender, stop) = bounded(0);
-                    leading = Some(sender);
-                    _ = elected.send(stop);
-                }
+        let (on_elected, elections) = bounded(0);
+        member.spawn("oarlock-leads", move || watch_leadership(leadership, &on_elected))?;
+        member.spawn("oarlock-settle", move || {
+            for stop in elections {
+                migrate_while_leading(&replicated, &connect, &applied, &stop);
             }
         })?;
-        inner.spawn("oarlock-settle", move || {
-            terms.iter().for_each(|stop| settle(&replicated, &connect, &notices, &stop));
-        })?;
-        Ok(Self(Arc::new(inner)))
+
+        Ok(Self(Arc::new(member)))
     }
 
-    /// Everything this member answers: `Raft.…` for its peers, `Controller.…` for clerks.
+    /// The member's RPC services: `Raft.…` for its peers, and `Controller.…` for clerks.
     pub fn services(&self) -> Router {
         Router::new()
             .with("Raft", self.replicated().service())
             .with("Controller", self.0.handler.clone())
     }
 
-    /// The state machine underneath, and through it the peer.
+    /// The replicated state machine, which also gives access to the Raft peer.
     pub fn replicated(&self) -> &Replicated<Controller> {
         &self.0.handler.replicated
     }
 
-    /// Stops the member and waits for its threads. Must not be called from one of them.
+    /// Stops the member and waits for its threads. Must not be called from one of those threads.
     pub fn kill(&self) {
         self.0.kill();
     }
 }
 
-/// Carries out one configuration after the other, until `stop` is closed.
-fn settle(
-    replicated: &Replicated<Controller>,
-    connect: &Connect,
-    notices: &Receiver<()>,
-    stop: &Receiver<()>,
+/// Each time this member becomes the leader, sends a stop signal to `on_elected`: a channel that is
+/// closed when the member stops leading.
+fn watch_leadership(
+    leadership: impl IntoIterator<Item = Option<Term>>,
+    on_elected: &Sender<Receiver<()>>,
 ) {
-    let tries = Tries::new(None, stop.clone());
-    while tries.check().is_ok() {
-        let Ok(placement) = &replicated.read(Controller::placement) else {
-            tries.pause();
-            continue;
-        };
-        let Some(next) = &placement.next else {
-            select! { recv(notices) -> _ => {}, recv(stop) -> _ => {} }
-            continue;
-        };
-        let is_outdated =
-            &|| replicated.read(Controller::placement).is_ok_and(|now| now != *placement);
-        let migrator = Migrator { placement, connect, tries: tries.afresh(), is_outdated };
-        if migrator.run() && replicated.submit(&ControllerCommand::Settle(next.num())).is_ok() {
-            log::info!(target: "MOVE", "the moves of configuration {} are done", next.num());
-        } else {
-            tries.pause();
+    let mut stop_sender: Option<Sender<()>> = None;
+    for leading_term in leadership {
+        drop(stop_sender.take());
+        if leading_term.is_some() {
+            let (sender, stop) = bounded(0);
+            stop_sender = Some(sender);
+            _ = on_elected.send(stop);
         }
     }
 }
 
-impl Inner {
+/// Carries out one configuration after the other, until `stop` is closed. With nothing to move, the
+/// thread sleeps until `applied` signals a new command.
+fn migrate_while_leading(
+    replicated: &Replicated<Controller>,
+    connect: &Connect,
+    applied: &Receiver<()>,
+    stop: &Receiver<()>,
+) {
+    let retries = Retries::until_stopped(stop.clone());
+    while retries.check().is_ok() {
+        let Ok(placement) = replicated.read(Controller::placement) else {
+            retries.pause();
+            continue;
+        };
+        let Some(next) = &placement.next else {
+            select! {
+                recv(applied) -> _ => {}
+                recv(stop) -> _ => {}
+            }
+            continue;
+        };
+
+        let is_outdated =
+            || replicated.read(Controller::placement).is_ok_and(|current| current != placement);
+        let migrator = Migrator {
+            placement: &placement,
+            connect,
+            retries: retries.for_next_request(),
+            is_outdated: &is_outdated,
+        };
+        if migrator.run() && replicated.submit(&ControllerCommand::Settle(next.num())).is_ok() {
+            log::info!(target: "MOVE", "the moves of configuration {} are done", next.num());
+        } else {
+            retries.pause();
+        }
+    }
+}
+
+impl Member {
     fn spawn(&self, name: &str, body: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
         let thread = thread::Builder::new().name(name.to_owned()).spawn(body)?;
         self.threads.lock().push(thread);
         Ok(())
     }
 
+    /// Kills the Raft peer, which ends both threads. A panic in either thread is raised again here.
     fn kill(&self) {
         self.handler.replicated.raft().kill();
+
         let threads = std::mem::take(&mut *self.threads.lock());
         for thread in threads {
             if let Err(panic) = thread.join()
@@ -124,7 +148,7 @@ impl Inner {
     }
 }
 
-impl Drop for Inner {
+impl Drop for Member {
     fn drop(&mut self) {
         self.kill();
     }

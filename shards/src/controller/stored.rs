@@ -1,8 +1,10 @@
-//! The controller as a library. The placement is one versioned value in a store; a controller writes the next
-//! configuration there, runs the migrator, and writes that the configuration is settled.
+//! The controller as a library, which keeps the placement as one versioned value in a store.
 //!
-//! Any number of controllers may run at once, and each may die at any moment. The version lets one of them choose the
-//! next configuration, and all of them then carry out that one.
+//! To make a change, a controller saves the next configuration in that value, runs the migrator,
+//! and then saves the configuration as settled.
+//!
+//! Any number of controllers may run at once, and each may die at any moment. The versioned put
+//! lets only one of them choose the next configuration, and all of them then carry out that one.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -14,25 +16,35 @@ use crate::config::{Config, GroupId, set_servers};
 use crate::error::Error;
 use crate::migrator::Migrator;
 use crate::placement::Placement;
-use crate::remote::{Connect, Tries};
+use crate::remote::{Connect, Retries};
 
+/// The key under which the store holds the placement.
 const KEY: &[u8] = b"placement";
 
-/// A controller without servers of its own. Each call tries until its deadline.
+/// A controller without servers of its own. Every call retries until its deadline.
 pub struct StoredController {
+    /// The ends to the store, from which the migrator's threads make clerks of their own.
     ends: Vec<Arc<dyn End>>,
     store: Clerk,
     connect: Connect,
-    /// Configuration 0.
-    empty: Config,
+    /// Configuration 0, which is in force as long as the store holds no placement.
+    initial: Config,
+}
+
+/// A placement, and the version of [`KEY`] that holds it.
+#[derive(Clone)]
+struct StoredPlacement {
+    placement: Placement,
+    version: u64,
 }
 
 impl StoredController {
-    /// A controller of so many `shards`, whose state lies in the [standalone](crate::Group::standalone) group behind
-    /// `ends`. It reaches the other groups by `connect`.
+    /// A controller of `shards` shards. It keeps its state in the
+    /// [standalone](crate::Group::standalone) group behind `ends`, and reaches the other groups
+    /// through `connect`.
     pub fn new(shards: u16, ends: Vec<Arc<dyn End>>, connect: Connect) -> Result<Self, Error> {
         let store = Clerk::standalone(ends.clone());
-        Ok(Self { ends, store, connect, empty: Config::new(shards)? })
+        Ok(Self { ends, store, connect, initial: Config::new(shards)? })
     }
 
     /// The last configuration whose moves are all done.
@@ -40,44 +52,55 @@ impl StoredController {
         Ok(self.placement(deadline)?.settled)
     }
 
-    /// Finishes the change that another controller has begun, if there is one: the labs' `InitController`.
+    /// Finishes the change that another controller has begun, if there is one. The labs call this
+    /// `InitController`.
     pub fn recover(&mut self, deadline: Instant) -> Result<(), Error> {
-        let (placement, version) = self.load(deadline)?;
-        self.finish(&placement, version, deadline)
+        let stored = self.load(deadline)?;
+        self.finish_change(&stored, deadline)
     }
 
-    /// Puts `next` in force, and returns when its moves are done. `next` is a [change](Config::changed) of the
-    /// [current](Self::query) configuration; if another controller was quicker, the error is [`Error::Superseded`].
-    /// After [`Error::UnknownResult`] some shards may be unavailable until a controller [recovers](Self::recover).
+    /// Makes `next` the configuration, and returns when its moves are done. `next` must be the
+    /// [current](Self::query) configuration with one [change](Config::changed).
+    ///
+    /// The error is [`Error::Superseded`] if another controller made a different change first.
+    /// After [`Error::UnknownResult`], some shards may be unavailable until a controller
+    /// [recovers](Self::recover).
     pub fn change_to(&mut self, next: &Config, deadline: Instant) -> Result<(), Error> {
-        let (mut placement, mut version) = self.load(deadline)?;
-        let shards = placement.settled.shards();
+        let mut stored = self.load(deadline)?;
+        let settled = &stored.placement.settled;
+        let shards = settled.shards();
         if next.groups().is_empty() || next.shards() != shards {
-            return Err(Error::Invalid(format!(
-                "a configuration needs a group and {shards} shards"
-            )));
+            let reason = format!("a configuration needs a group and {shards} shards");
+            return Err(Error::Invalid(reason));
         }
+
+        // Propose `next`, unless another change is under way or has been made.
         let mut may_have_won = false;
-        if placement.next.is_none() && next.num() == placement.settled.num() + 1 {
-            placement.next = Some(next.with_servers_of(&placement.settled));
-            match self.save(&placement, version, deadline) {
-                Ok(()) => return self.finish(&placement, version + 1, deadline),
+        if stored.placement.next.is_none() && next.num() == settled.num() + 1 {
+            stored.placement.next = Some(next.with_servers_of(settled));
+            match self.save(&stored.placement, stored.version, deadline) {
+                Ok(()) => {
+                    stored.version += 1;
+                    return self.finish_change(&stored, deadline);
+                }
                 Err(Error::UnknownResult) => may_have_won = true,
                 Err(Error::WrongVersion) => {}
                 Err(error) => return Err(error),
             }
-            (placement, version) =
-                self.load(deadline).map_err(|_| Error::timed_out(may_have_won))?;
+            stored = self.load(deadline).map_err(|_| Error::timed_out(may_have_won))?;
         }
-        self.finish(&placement, version, deadline)?;
-        match placement.next.iter().chain([&placement.settled]).find(|c| c.num() == next.num()) {
-            Some(chosen) if chosen.assigns_like(next) => Ok(()),
+
+        // Help to finish the change that has won, and then see whether it equals `next`.
+        self.finish_change(&stored, deadline)?;
+        match stored.placement.configs().find(|config| config.num() == next.num()) {
+            Some(winner) if winner.has_same_assignment(next) => Ok(()),
             None if may_have_won => Err(Error::UnknownResult),
             _ => Err(Error::Superseded),
         }
     }
 
-    /// See [`ControllerClerk::set_servers`](crate::ControllerClerk::set_servers).
+    /// Corrects the addresses of `group`, like
+    /// [`ControllerClerk::set_servers`](crate::ControllerClerk::set_servers).
     pub fn set_servers(
         &mut self,
         group: GroupId,
@@ -85,52 +108,66 @@ impl StoredController {
         deadline: Instant,
     ) -> Result<(), Error> {
         loop {
-            let (mut placement, version) = self.load(deadline)?;
-            set_servers(placement.next.iter_mut().chain([&mut placement.settled]), group, servers)?;
+            let StoredPlacement { mut placement, version } = self.load(deadline)?;
+            let configs = placement.next.iter_mut().chain([&mut placement.settled]);
+            set_servers(configs, group, servers)?;
+
             match self.save(&placement, version, deadline) {
                 Err(Error::WrongVersion) => {}
-                outcome => return outcome,
+                result => return result,
             }
         }
     }
 
-    /// Returns when the next configuration of `begun`, which the store holds at `version`, is settled by any controller.
-    fn finish(
-        &mut self,
-        begun: &Placement,
-        mut version: u64,
-        deadline: Instant,
-    ) -> Result<(), Error> {
-        let mut placement = begun.clone();
-        while let Some(next) = placement.next.clone()
-            && placement.settled.num() == begun.settled.num()
+    /// Works on the change that is under way in `begun`, if there is one. Returns when this
+    /// controller or another has settled it.
+    fn finish_change(&mut self, begun: &StoredPlacement, deadline: Instant) -> Result<(), Error> {
+        let mut stored = begun.clone();
+        while let Some(next) = stored.placement.next.clone()
+            && stored.placement.settled.num() == begun.placement.settled.num()
         {
-            let ends = &self.ends;
-            let is_outdated = &|| {
-                let stored = Clerk::standalone(ends.clone()).get_versioned(KEY, deadline);
-                matches!(stored, Ok(Some((_, now))) if now != version)
-            };
-            let (connect, tries) = (&self.connect, Tries::until(deadline));
-            let is_moved = Migrator { placement: &placement, connect, tries, is_outdated }.run();
-            if is_moved
-                && self.save(&Placement { settled: next, next: None }, version, deadline).is_ok()
+            let finished = Placement { settled: next, next: None };
+            if self.migrate(&stored, deadline)
+                && self.save(&finished, stored.version, deadline).is_ok()
             {
                 break;
             }
-            (placement, version) = self.load(deadline).map_err(|_| Error::UnknownResult)?;
+
+            // Another controller may have settled the change, or corrected an address.
+            stored = self.load(deadline).map_err(|_| Error::UnknownResult)?;
         }
         Ok(())
     }
 
-    fn load(&mut self, deadline: Instant) -> Result<(Placement, u64), Error> {
-        let Some((bytes, version)) = self.store.get_versioned(KEY, deadline)? else {
-            return Ok((Placement { settled: self.empty.clone(), next: None }, 0));
+    /// Runs the migrator for `stored`. Returns whether all moves are done.
+    fn migrate(&self, stored: &StoredPlacement, deadline: Instant) -> bool {
+        let ends = &self.ends;
+        let is_outdated = || {
+            let current = Clerk::standalone(ends.clone()).get_versioned(KEY, deadline);
+            matches!(current, Ok(Some((_, version))) if version != stored.version)
         };
-        let foreign =
-            |error| Error::Invalid(format!("the key `placement` is not a controller's: {error}"));
-        Ok((codec::decode(&bytes).map_err(foreign)?, version))
+        let migrator = Migrator {
+            placement: &stored.placement,
+            connect: &self.connect,
+            retries: Retries::until(deadline),
+            is_outdated: &is_outdated,
+        };
+        migrator.run()
     }
 
+    fn load(&mut self, deadline: Instant) -> Result<StoredPlacement, Error> {
+        let Some((bytes, version)) = self.store.get_versioned(KEY, deadline)? else {
+            let placement = Placement { settled: self.initial.clone(), next: None };
+            return Ok(StoredPlacement { placement, version: 0 });
+        };
+
+        let placement = codec::decode(&bytes).map_err(|error| {
+            Error::Invalid(format!("the key `placement` is not a controller's: {error}"))
+        })?;
+        Ok(StoredPlacement { placement, version })
+    }
+
+    /// Saves `placement`, provided that the key still has `version`.
     fn save(
         &mut self,
         placement: &Placement,
@@ -144,6 +181,6 @@ impl StoredController {
 
 impl Directory for StoredController {
     fn placement(&mut self, deadline: Instant) -> Result<Placement, Error> {
-        Ok(self.load(deadline)?.0)
+        Ok(self.load(deadline)?.placement)
     }
 }

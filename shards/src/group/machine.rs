@@ -1,7 +1,8 @@
-//! A group's state machine: the store of `oarlock-kvserver`, behind a check that the group owns the key's slot.
+//! A group's state machine: the store of `oarlock-kvserver`, behind a check that the group owns
+//! the slot of each request.
 //!
-//! Ownership and sessions lie in the annex of the store's snapshots. So a group's snapshots are the store's: written
-//! aside, in parts, and read in place.
+//! Ownership and sessions are saved as an extension of the store's snapshot. So a group's snapshots
+//! work like the store's: they are written in the background and in parts, and are read in place.
 
 use oarlock_kvserver::{KvMachine, Op};
 use oarlock_raft::{EntryId, Frozen, Index, RestoreError, Room, Snapshot, StateMachine};
@@ -12,105 +13,133 @@ use crate::config::GroupId;
 use crate::dirty_keys::DirtyKeys;
 use crate::group::messages::{Command, MoveProgress, Output, Request, Response};
 use crate::group::ownership::Ownership;
-use crate::group::pages::Contents;
+use crate::group::pages::GroupData;
 use crate::group::versioned;
 use crate::mistake::mistake;
 use crate::service::Served;
 use crate::sessions::{SESSIONS_MAX, Sessions};
 use crate::slots::SLOTS;
 
-/// The state of a group. How it was made counts until the group has written its first entry; then its log says.
+/// The state of a group.
+///
+/// The group's id, and whether it is standalone, are recorded in its first log entry. From then on
+/// the log decides, whichever constructor a member is restarted with.
 #[derive(Debug)]
 pub struct Group {
     store: KvMachine,
-    annex: SnapshotExtension,
+    extension: SnapshotExtension,
 }
 
+/// The part of a group's state that is not in the store.
 #[derive(Debug, Serialize, Deserialize)]
 struct SnapshotExtension {
     ownership: Ownership,
     sessions: Sessions,
-    is_founded: bool,
+    /// Whether the group has applied its first command.
+    is_bootstrapped: bool,
 }
 
 impl Wire for SnapshotExtension {}
 
 impl Group {
-    /// A group that owns nothing until it has joined.
+    /// A group that owns no slots until it has joined a controller.
     pub fn new(group: GroupId) -> Self {
         Self::with_sessions_max(group, SESSIONS_MAX)
     }
 
-    /// A group that owns all slots and needs no controller: see [`Clerk::standalone`](crate::Clerk::standalone). It may
-    /// later join a controller that has had no group yet, alone; then its keys can move.
+    /// A group that owns all slots and needs no controller; see
+    /// [`Clerk::standalone`](crate::Clerk::standalone).
+    ///
+    /// To shard its keys later, let it join a controller as that controller's first and only group.
     pub fn standalone(group: GroupId) -> Self {
         let mut group = Self::new(group);
-        group.annex.ownership.owned.set(&(0..SLOTS), true);
+        group.extension.ownership.owned.set(&(0..SLOTS), true);
         group
     }
 
-    /// For tests, which have few clients.
+    /// A group with a small session table, so that tests reach eviction with few clients.
     #[doc(hidden)]
     pub fn with_sessions_max(group: GroupId, sessions_max: usize) -> Self {
-        let (ownership, sessions) = (Ownership::new(group), Sessions::new(sessions_max));
-        Self {
-            store: KvMachine::default(),
-            annex: SnapshotExtension { ownership, sessions, is_founded: false },
-        }
+        let extension = SnapshotExtension {
+            ownership: Ownership::new(group),
+            sessions: Sessions::new(sessions_max),
+            is_bootstrapped: false,
+        };
+        Self { store: KvMachine::default(), extension }
     }
 
     /// Whether the group serves `slot`.
     pub fn owns(&self, slot: u16) -> bool {
-        self.annex.ownership.owned.contains(slot)
+        self.extension.ownership.owned.contains(slot)
     }
 
-    /// Its keys and values, with those that are arriving or not deleted yet.
+    /// The group's keys and values. During a move, these include keys that the group does not
+    /// serve yet, or has handed over and not deleted yet.
     pub fn store(&self) -> &KvMachine {
         &self.store
     }
 
-    /// The slot of a request that this group may execute.
+    /// The slot of `request`, if the request is valid and this group owns the slot. Otherwise the
+    /// response that rejects the request.
     fn admit(&self, request: &Request) -> Result<u16, Response> {
         let slot = request.slot().map_err(Response::Failed)?;
         if self.owns(slot) { Ok(slot) } else { Err(Response::NotOwner) }
     }
 
-    fn execute(&mut self, index: Index, request: Request) -> Result<Response, Response> {
-        let slot = self.admit(&request)?;
-        if let Some(changed) = self.annex.ownership.dirty_keys_of(slot) {
-            request.keys().into_iter().flatten().for_each(|key| changed.note(key));
+    /// Executes the request in the log entry at `index`.
+    fn execute(&mut self, index: Index, request: Request) -> Response {
+        let slot = match self.admit(&request) {
+            Ok(slot) => slot,
+            Err(rejection) => return rejection,
+        };
+
+        if let Some(dirty_keys) = self.extension.ownership.dirty_keys_of(slot) {
+            for key in request.keys().unwrap_or_default() {
+                dirty_keys.mark(key);
+            }
         }
+
         let store = &mut self.store;
-        Ok(Response::Answers(match request {
-            Request::Read(ops) => store.read(&ops),
+        match request {
+            Request::Read(ops) => Response::Answers(store.read(&ops)),
             Request::Write(id, ops) => {
-                let execute = || store.execute_at(index, &ops);
-                self.annex.sessions.once(id, slot, execute).map_err(Response::Refused)?
+                let sessions = &mut self.extension.sessions;
+                match sessions.execute_once(id, slot, || store.execute_at(index, &ops)) {
+                    Ok(answers) => Response::Answers(answers),
+                    Err(refusal) => Response::Refused(refusal),
+                }
             }
             Request::PutVersioned { key, value, version } => {
-                let value = versioned::put(store.value(&key), &value, version);
-                let value = value.map_err(Response::Failed)?.into();
-                store.execute_at(index, &[Op::Put { key, value }])
-            }
-        }))
-    }
-
-    fn encoded_annex(&self) -> Vec<u8> {
-        codec::of_state(|| codec::encode(&self.annex)).expect("a state has no limit")
-    }
-
-    /// Replaces the state by `store` and its annex.
-    fn adopt(&mut self, store: KvMachine) -> Result<(), RestoreError> {
-        let mut annex: SnapshotExtension = codec::of_state(|| codec::decode(store.annex()))
-            .map_err(|error| RestoreError(format!("it is not of a sharded group: {error}")))?;
-        if mistake!(ForgetsChangedKeys) {
-            for slot in 0..SLOTS {
-                if let Some(changed) = annex.ownership.dirty_keys_of(slot) {
-                    *changed = DirtyKeys::default();
+                match versioned::put(store.value(&key), &value, version) {
+                    Ok(stored) => {
+                        let put = Op::Put { key, value: stored.into() };
+                        Response::Answers(store.execute_at(index, &[put]))
+                    }
+                    Err(error) => Response::Failed(error),
                 }
             }
         }
-        *self = Self { store, annex };
+    }
+
+    fn encoded_extension(&self) -> Vec<u8> {
+        codec::of_state(|| codec::encode(&self.extension)).expect("a state has no size limit")
+    }
+
+    /// Replaces the whole state by `store`, which was just restored from a snapshot, and by the
+    /// extension of that snapshot.
+    fn replace_by(&mut self, store: KvMachine) -> Result<(), RestoreError> {
+        let mut extension: SnapshotExtension = codec::of_state(|| codec::decode(store.annex()))
+            .map_err(|error| RestoreError(format!("it is not of a sharded group: {error}")))?;
+
+        if mistake!(ForgetsChangedKeys) {
+            for slot in 0..SLOTS {
+                if let Some(dirty_keys) = extension.ownership.dirty_keys_of(slot) {
+                    *dirty_keys = DirtyKeys::default();
+                }
+            }
+        }
+
+        *self = Self { store, extension };
         Ok(())
     }
 }
@@ -119,7 +148,9 @@ impl Served for Group {
     const METHOD: &'static str = "Group.Call";
 
     fn founding(&self) -> Command {
-        Command::Found(self.annex.ownership.group, self.owns(0))
+        // A new group owns either all slots or none.
+        let is_standalone = self.owns(0);
+        Command::Found(self.extension.ownership.group, is_standalone)
     }
 
     fn is_read(command: &Command) -> bool {
@@ -128,10 +159,12 @@ impl Served for Group {
 
     fn read(&self, command: &Command) -> Output {
         let Command::Request(request @ Request::Read(ops)) = command else {
-            unreachable!("{command:?} is no read")
+            unreachable!("{command:?} is not a read")
         };
-        let answers = self.admit(request).map(|_| Response::Answers(self.store.read(ops)));
-        Output::Response(answers.unwrap_or_else(|refusal| refusal))
+        Output::Response(match self.admit(request) {
+            Ok(_) => Response::Answers(self.store.read(ops)),
+            Err(rejection) => rejection,
+        })
     }
 }
 
@@ -140,42 +173,40 @@ impl StateMachine for Group {
     type Output = Output;
 
     fn apply(&mut self, EntryId { index, .. }: EntryId, command: Command) -> Output {
-        let is_first = !std::mem::replace(&mut self.annex.is_founded, true);
+        let is_first_command = !self.extension.is_bootstrapped;
+        self.extension.is_bootstrapped = true;
+
         match command {
             Command::Found(group, is_standalone) => {
-                if is_first {
-                    self.annex.ownership.group = group;
-                    self.annex.ownership.owned.set(&(0..SLOTS), is_standalone);
+                if is_first_command {
+                    self.extension.ownership.group = group;
+                    self.extension.ownership.owned.set(&(0..SLOTS), is_standalone);
                 }
                 Output::Progress(MoveProgress::Done)
             }
-            Command::Request(request) => {
-                Output::Response(self.execute(index, request).unwrap_or_else(|refusal| refusal))
-            }
-            Command::Step(of, step) => {
-                let SnapshotExtension { ownership, sessions, .. } = &mut self.annex;
-                let contents = Contents { index, store: &mut self.store, sessions };
-                Output::Progress(
-                    ownership.step(&of, step, contents).unwrap_or_else(MoveProgress::Refused),
-                )
+            Command::Request(request) => Output::Response(self.execute(index, request)),
+            Command::Step(slot_move, step) => {
+                let SnapshotExtension { ownership, sessions, .. } = &mut self.extension;
+                let data = GroupData { index, store: &mut self.store, sessions };
+                Output::Progress(ownership.apply_step(&slot_move, step, data))
             }
         }
     }
 
     fn snapshot(&self) -> Vec<u8> {
-        self.store.to_bytes_with(&self.encoded_annex())
+        self.store.to_bytes_with(&self.encoded_extension())
     }
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
         let mut store = KvMachine::default();
         store.restore(snapshot)?;
-        self.adopt(store)
+        self.replace_by(store)
     }
 
     fn restore_from(&mut self, snapshot: &Snapshot) -> Result<(), RestoreError> {
         let mut store = KvMachine::default();
         store.restore_from(snapshot)?;
-        self.adopt(store)
+        self.replace_by(store)
     }
 
     fn unsaved_bytes(&self) -> u64 {
@@ -187,7 +218,7 @@ impl StateMachine for Group {
     }
 
     fn freeze(&mut self, current: Option<&Snapshot>, room: Room) -> Option<Box<dyn Frozen>> {
-        self.store.set_annex(self.encoded_annex());
+        self.store.set_annex(self.encoded_extension());
         self.store.freeze(current, room)
     }
 

@@ -1,4 +1,7 @@
-//! What clerks and migrators send to a group, and what it answers. Commands are also the entries of its log.
+//! The commands that clerks and migrators send to a group, and the group's answers.
+//!
+//! Commands are also the entries of the group's log, so the order of variants and fields is part of
+//! the format on disk.
 
 use oarlock_kvserver::{Answers, Bytes, Op, REQUEST_BYTES_MAX, key_slot};
 use oarlock_rpc::codec::{self, Wire};
@@ -12,11 +15,11 @@ use crate::sessions::{Refusal, RequestId, SessionPage};
 /// A call to a group.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Command {
-    /// Of a clerk.
+    /// A clerk's request.
     Request(Request),
-    /// Of a migrator.
+    /// One step of a move, from a migrator.
     Step(Move, Step),
-    /// The first entry: which group this is, and whether it is standalone.
+    /// The bootstrap entry: the group's id, and whether the group is standalone.
     Found(GroupId, bool),
 }
 
@@ -27,9 +30,9 @@ impl Wire for Command {
 /// The answer to a [`Command`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Output {
-    /// To a clerk.
+    /// The answer to a clerk's request.
     Response(Response),
-    /// To a migrator.
+    /// The answer to a migrator's step.
     Progress(MoveProgress),
 }
 
@@ -37,26 +40,28 @@ impl Wire for Output {
     const MAX_BYTES: usize = codec::MAX_BYTES;
 }
 
-/// What a clerk asks for. All its keys are of one slot.
+/// A clerk's request. All of its keys must be in one slot.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Request {
     /// Operations that change nothing.
     Read(Vec<Op>),
-    /// Operations that are executed together, and once.
+    /// Operations that are executed atomically. The id lets the group recognise duplicates.
     Write(RequestId, Vec<Op>),
-    /// Sets the value if the key has this version. Needs no session: the second time the version is another.
+    /// Sets the value if the key has the expected version. This needs no session: a duplicate
+    /// fails, because the first attempt has raised the version.
     PutVersioned {
         /// The key.
         key: Bytes,
         /// The new value.
         value: Bytes,
-        /// The version before; 0 creates the key.
+        /// The version that the key must have; 0 creates the key.
         version: u64,
     },
 }
 
 impl Request {
-    /// The slot of its keys.
+    /// The slot of the request's keys. Fails if there is no key, if the keys are in several slots,
+    /// or if a group does not support one of the operations.
     pub fn slot(&self) -> Result<u16, Error> {
         let mut slots = self.keys()?.into_iter().map(|key| key_slot(key));
         let first = slots.next().ok_or_else(|| invalid("a request needs a key"))?;
@@ -66,7 +71,7 @@ impl Request {
         Err(invalid("the keys of a request must be of one slot; give them the same {tag}"))
     }
 
-    /// Every key that it may read or change.
+    /// Every key that the request may read or write.
     pub(crate) fn keys(&self) -> Result<Vec<&Bytes>, Error> {
         let ops = match self {
             Self::PutVersioned { key, .. } => return Ok(vec![key]),
@@ -75,7 +80,8 @@ impl Request {
             }
             Self::Read(ops) | Self::Write(_, ops) => ops,
         };
-        let mut all = Vec::new();
+
+        let mut all_keys = Vec::new();
         for op in ops {
             match op {
                 Op::Get { key }
@@ -85,110 +91,124 @@ impl Request {
                 | Op::Append { key, .. }
                 | Op::IncrBy { key, .. }
                 | Op::GetDel { key }
-                | Op::DelIf { key, .. } => all.push(key),
-                Op::MGet { keys } | Op::Exists { keys } | Op::Del { keys } => all.extend(keys),
+                | Op::DelIf { key, .. } => all_keys.push(key),
+                Op::MGet { keys } | Op::Exists { keys } | Op::Del { keys } => all_keys.extend(keys),
                 Op::MSet { pairs } | Op::MSetNx { pairs } => {
-                    all.extend(pairs.iter().map(|(key, _)| key));
+                    all_keys.extend(pairs.iter().map(|(key, _)| key));
                 }
                 _ => return Err(invalid(UNSUPPORTED)),
             }
         }
-        Ok(all)
+        Ok(all_keys)
     }
 }
 
-const UNSUPPORTED: &str = "a sharded group executes only Get, MGet, StrLen, Exists, Put, Set, Append, \
-                           IncrBy, GetDel, Del, DelIf, MSet and MSetNx";
+const UNSUPPORTED: &str = "a sharded group executes only Get, MGet, StrLen, Exists, Put, Set, \
+                           Append, IncrBy, GetDel, Del, DelIf, MSet and MSetNx";
 
-fn invalid(why: &str) -> Error {
-    Error::Invalid(why.to_owned())
+fn invalid(reason: &str) -> Error {
+    Error::Invalid(reason.to_owned())
 }
 
 /// The answer to a [`Request`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Response {
-    /// One for each operation.
+    /// The request was executed. There is one answer for each operation.
     Answers(Answers),
-    /// The group does not own the slot now; this try has no effect.
+    /// The group does not own the slot at present. This attempt has no effect.
     NotOwner,
-    /// The client's session does not let the request through.
+    /// The session table rejected the request's id.
     Refused(Refusal),
-    /// This try has no effect, for this reason.
+    /// The request failed with this error. This attempt has no effect.
     Failed(Error),
 }
 
-/// One step of a move. Any step may come late, twice, and from several migrators.
+/// One step of a move. Any step may arrive late, twice, or from several migrators.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Step {
-    /// To the new group: own slots that never had an owner.
+    /// Tells the new group to take slots that never had an owner.
     Create,
-    /// To the old group: send a page.
+    /// Asks the old group for a page.
     Export {
         /// Where the page begins.
         from: Cursor,
-        /// About how long it may be.
+        /// The approximate size of the page.
         page_bytes: u32,
-        /// Whether this entry ends the ownership.
+        /// Whether the old group stops serving the slots with this log entry.
         release: Release,
     },
-    /// To the new group: take a page, and with the last page the ownership.
+    /// Hands a page to the new group. With the last page, that group starts serving the slots.
     Install(Box<Page>),
-    /// To the old group, once the new group owns the slots: delete a page of keys.
+    /// Tells the old group to delete a page of keys, once the new group owns the slots.
     Delete {
-        /// About how many bytes of keys.
+        /// The approximate total size of the keys to delete.
         page_bytes: u32,
     },
 }
 
-/// Whether an export ends the old group's ownership.
+/// Whether the old group gives up the slots when it exports a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Release {
-    /// The old group goes on serving.
+    /// The old group keeps serving the slots.
     No,
-    /// If the page holds all that the new group lacks.
+    /// The old group releases the slots if this page holds everything that the new group lacks.
     IfComplete,
-    /// However much the new group lacks.
+    /// The old group releases the slots, however many pages remain.
     Now,
 }
 
 /// The answer to a [`Step`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum MoveProgress {
-    /// The page that was asked for.
+    /// The old group has exported this page.
     Exported(Box<Page>),
-    /// The new group needs the page that begins here.
+    /// The new group needs the page that begins at this cursor.
     Wants(Cursor),
-    /// The new group owns the slots; the old group may still have keys to delete.
+    /// The new group owns the slots. The old group may still have keys to delete.
     Arrived,
-    /// The move is over.
+    /// The move is finished.
     Done,
-    /// The step does not fit the group's state, and has no effect.
+    /// The step does not fit the group's state, for the given reason. It has no effect.
     Refused(String),
 }
 
-/// How much of the moving slots the new group has. Every page that holds anything advances it.
+/// A position in the data of a move. Every page that is not empty advances it.
+///
+/// A move first sends the *initial copy* of the keys, in the store's order. Then it sends the dirty
+/// keys, in the order of their last change. Changed sessions travel with any page.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cursor {
-    /// The last key of the copy so far, in the store's order.
+    /// The last key of the initial copy that has been sent.
     pub(crate) copied_through: Option<Bytes>,
+    /// Whether the initial copy is finished.
     pub(crate) is_copied: bool,
-    /// Stamps in the old group's journals.
+    /// The stamp of the last dirty key that has been sent.
     pub(crate) keys_stamp: u64,
+    /// The stamp of the last session that has been sent.
     pub(crate) sessions_stamp: u64,
 }
 
-/// What lies between two cursors.
+/// The keys and sessions between two cursors.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Page {
     pub(crate) from: Cursor,
     pub(crate) to: Cursor,
-    /// Keys with their values; `None` for a key that was deleted. With the milliseconds to live of a key that expires.
-    pub(crate) records: Vec<(Bytes, Option<Bytes>, Option<u64>)>,
+    pub(crate) records: Vec<Record>,
     pub(crate) sessions: SessionPage,
-    /// How many changed keys did not fit; counted once the copy is done.
+    /// The number of dirty keys that did not fit into the page; 0 during the initial copy.
     pub(crate) backlog: u64,
-    /// The old group has released the slots, and nothing follows this page.
+    /// Whether the old group has released the slots, and has nothing more to send.
     pub(crate) is_last: bool,
-    /// The old group has given no higher one to the holder of a lock.
+    /// An upper bound of the fencing numbers that the old group has given to holders of locks.
     pub(crate) fencing_number: u64,
+}
+
+/// One key in a [`Page`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Record {
+    pub(crate) key: Bytes,
+    /// `None` if the key was deleted during the move.
+    pub(crate) value: Option<Bytes>,
+    /// The remaining time to live, if the key expires.
+    pub(crate) millis_left: Option<u64>,
 }

@@ -1,4 +1,6 @@
-//! A group: the replicated state machine that serves some slots, and takes part in moves.
+//! A group: a replicated state machine that serves some of the slots, and takes part in moves.
+//!
+//! `ownership` and `pages` implement the steps of a move. The groups of `crate::node` use them too.
 
 pub(crate) mod machine;
 pub(crate) mod messages;

@@ -1,17 +1,22 @@
-//! Which slots a group owns, and what each step of a move does to that.
+//! Which slots a group owns, and how each step of a move changes that.
 //!
-//! ```text
-//! old group   owns ─Export→ Leaving, owns ─Export that releases→ Leaving ─Delete→ Deleting ─Delete→ Left
-//! new group        ─Install→ Arriving ─────────Install of the last page→ Arrived, owns
-//! ```
+//! | step | phase at the old group | phase at the new group | who serves |
+//! |---|---|---|---|
+//! | `Export` | `Leaving` | | the old group |
+//! | `Install` | | `Arriving` | the old group |
+//! | `Export` that releases | `Leaving`, released | | neither |
+//! | `Install` of the last page | | `Arrived` | the new group |
+//! | `Delete` | `Deleting`, in the end `Left` | | the new group |
 //!
-//! *One owner.* Only a group that has released the slots makes a last page, and only a last page gives ownership.
+//! **One owner.** The old group marks a page as the last only after it has released the slots, and
+//! the new group takes ownership only with the last page.
 //!
-//! *Nothing lost.* The new group takes only the page that begins at its cursor, so it misses none. A migrator sends `Delete`
-//! only after it has heard that the slots have arrived.
+//! **Nothing is lost.** The new group accepts only the page that begins at its cursor, so it cannot
+//! miss a page. A migrator sends `Delete` only after it has heard that the slots have arrived.
 //!
-//! *Late and repeated steps.* A phase never goes back, and steps of earlier configurations have no effect. All progress
-//! is in the two groups' logs, so a migrator keeps nothing, and several migrators may work on one move.
+//! **Late and repeated steps are harmless.** A phase never goes back, and steps of earlier
+//! configurations are ignored. All progress is recorded in the logs of the two groups. So a
+//! migrator needs no state of its own, and several migrators may work on the same move.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +25,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::GroupId;
 use crate::dirty_keys::DirtyKeys;
-use crate::group::messages::{Cursor, MoveProgress, Release, Step};
-use crate::group::pages::Contents;
+use crate::group::messages::{Cursor, MoveProgress, Page, Release, Step};
+use crate::group::pages::GroupData;
 use crate::mistake::mistake;
 use crate::placement::Move;
 use crate::slots::{SLOTS, SlotSet, Slots};
@@ -29,159 +34,269 @@ use crate::slots::{SLOTS, SlotSet, Slots};
 /// How far a move has come at this group.
 #[derive(Debug, Serialize, Deserialize)]
 enum Phase {
-    Leaving { changed: DirtyKeys<Bytes>, is_released: bool },
+    /// The old group exports pages, and tracks the keys that have changed since the move began.
+    Leaving { dirty_keys: DirtyKeys<Bytes>, is_released: bool },
+    /// The old group has deleted its keys up to and including `through`.
     Deleting { through: Bytes },
+    /// The old group has deleted all keys of the slots.
     Left,
+    /// The new group has installed the pages up to this cursor.
     Arriving(Cursor),
+    /// The new group has installed the last page, and serves the slots.
     Arrived,
 }
 
+/// This group's side of one move.
+#[derive(Debug, Serialize, Deserialize)]
+struct MoveState {
+    slots: Slots,
+    phase: Phase,
+}
+
+/// How recent a group's complete copy of a slot is. The greater claim has the more recent copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Claim {
+    /// The latest configuration in whose moves the group took part.
+    config_num: u64,
+    /// Whether the slot came to the group in that configuration.
+    is_new_owner: bool,
+}
+
+/// The slots that a group serves, and the moves that it takes part in.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Ownership {
     pub(crate) group: GroupId,
     pub(crate) owned: SlotSet,
     /// The latest configuration in whose moves the group took part.
-    num: u64,
-    /// Those moves, by their first slot. They do not overlap.
-    moves: BTreeMap<u16, (Slots, Phase)>,
+    config_num: u64,
+    /// The group's moves in that configuration, by their first slot. They do not overlap.
+    moves: BTreeMap<u16, MoveState>,
 }
 
 impl Ownership {
+    /// The state of a group that owns no slots.
     pub(crate) fn new(group: GroupId) -> Self {
-        Self { group, owned: SlotSet::default(), num: 0, moves: BTreeMap::new() }
+        Self { group, owned: SlotSet::default(), config_num: 0, moves: BTreeMap::new() }
     }
 
-    /// The slots whose moves are not over here.
+    /// The slots of the moves that this group has begun and not finished.
     pub(crate) fn moving(&self) -> impl Iterator<Item = &Slots> {
-        let open =
-            self.moves.values().filter(|(_, phase)| !matches!(phase, Phase::Left | Phase::Arrived));
-        open.map(|(slots, _)| slots)
+        self.moves.values().filter(|state| !state.is_finished()).map(|state| &state.slots)
     }
 
-    /// If the group has all keys of `slot`: how late its copy is. Of several groups' claims the greatest is the latest.
-    pub(crate) fn claim_to(&self, slot: u16) -> Option<(u64, bool)> {
-        let phase = self.moves.values().find(|(slots, _)| slots.contains(&slot));
-        let phase = phase.map(|(_, phase)| phase);
-        let is_whole = self.owned.contains(slot) || matches!(phase, Some(Phase::Leaving { .. }));
-        is_whole.then_some((self.num, matches!(phase, Some(Phase::Arrived))))
+    /// The group's claim to `slot`; `None` if the group does not have all keys of the slot.
+    pub(crate) fn claim_to(&self, slot: u16) -> Option<Claim> {
+        let state = self.moves.values().find(|state| state.slots.contains(&slot));
+        let phase = state.map(|state| &state.phase);
+
+        let has_all_keys =
+            self.owned.contains(slot) || matches!(phase, Some(Phase::Leaving { .. }));
+        has_all_keys.then_some(Claim {
+            config_num: self.config_num,
+            is_new_owner: matches!(phase, Some(Phase::Arrived)),
+        })
     }
 
-    /// Where changes of keys in `slot` are to be noted, if it is leaving.
+    /// If `slot` is leaving this group, the set in which writes to its keys must be marked.
     pub(crate) fn dirty_keys_of(&mut self, slot: u16) -> Option<&mut DirtyKeys<Bytes>> {
-        match self.moves.range_mut(..=slot).next_back()?.1 {
-            (slots, Phase::Leaving { changed, .. }) if slots.contains(&slot) => Some(changed),
+        let (_, state) = self.moves.range_mut(..=slot).next_back()?;
+        match &mut state.phase {
+            Phase::Leaving { dirty_keys, .. } if state.slots.contains(&slot) => Some(dirty_keys),
             _ => None,
         }
     }
 
-    /// Takes one step of the move `of`; an error says why the step does not fit.
-    pub(crate) fn step(
+    /// Applies one step of `slot_move` to the ownership and to the group's `data`.
+    pub(crate) fn apply_step(
         &mut self,
-        of: &Move,
+        slot_move: &Move,
         step: Step,
-        mut contents: Contents<'_>,
-    ) -> Result<MoveProgress, String> {
-        let is_for_new_owner = matches!(step, Step::Create | Step::Install(_));
-        if Some(self.group) != if is_for_new_owner { Some(of.to) } else { of.from } {
-            return Err(format!("this server is of {}; check the addresses", self.group));
+        mut data: GroupData<'_>,
+    ) -> MoveProgress {
+        let recipient = match step {
+            Step::Create | Step::Install(_) => Some(slot_move.to),
+            Step::Export { .. } | Step::Delete { .. } => slot_move.from,
+        };
+        if recipient != Some(self.group) {
+            let reason = format!("this server is of {}; check the addresses", self.group);
+            return MoveProgress::Refused(reason);
         }
-        if of.num < self.num && !mistake!(ObeysOldSteps) {
-            return Ok(MoveProgress::Done);
+
+        // A later configuration has begun, so all moves of the step's configuration are done.
+        if slot_move.num < self.config_num && !mistake!(ObeysOldSteps) {
+            return MoveProgress::Done;
         }
-        let known = self.moves.get(&of.slots.start).filter(|_| of.num == self.num);
-        if known.is_none_or(|(slots, _)| *slots != of.slots) {
-            self.begin(of, &step)?;
+
+        if !self.has_begun(slot_move)
+            && let Err(reason) = self.begin(slot_move, &step)
+        {
+            return MoveProgress::Refused(reason);
         }
-        let (slots, phase) = self.moves.get_mut(&of.slots.start).expect("the move has begun");
-        Ok(match (step, &mut *phase) {
+
+        let state = self.moves.get_mut(&slot_move.slots.start).expect("the move has begun");
+        match (step, &state.phase) {
             (Step::Create, Phase::Arrived) | (_, Phase::Left) => MoveProgress::Done,
-            (
-                Step::Export { from, page_bytes, release },
-                Phase::Leaving { changed, is_released },
-            ) => {
-                if *is_released && release == Release::No && mistake!(DeletesTooEarly) {
-                    return Ok(MoveProgress::Arrived);
-                }
-                let (mut page, is_complete) = contents.export(slots, changed, from, page_bytes);
-                if release == Release::Now || (release == Release::IfComplete && is_complete) {
-                    *is_released = true;
-                    self.owned.set(slots, mistake!(ServesAfterRelease));
-                }
-                page.is_last = *is_released && is_complete;
-                MoveProgress::Exported(Box::new(page))
+            (Step::Create, _) => wrong_phase(),
+            (Step::Export { from, page_bytes, release }, _) => {
+                state.export(from, page_bytes, release, &mut self.owned, &data)
             }
-            (Step::Install(page), Phase::Arriving(cursor)) if page.from != *cursor => {
-                MoveProgress::Wants(cursor.clone())
-            }
-            (Step::Install(page), Phase::Arriving(cursor)) if !page.is_last => {
-                *cursor = page.to.clone();
-                contents.install(*page);
-                MoveProgress::Wants(cursor.clone())
-            }
-            (Step::Install(page), Phase::Arriving(_) | Phase::Arrived) => {
-                if matches!(phase, Phase::Arriving(_)) || mistake!(InstallsTwice) {
-                    contents.install(*page);
-                    self.owned.set(slots, true);
-                    *phase = Phase::Arrived;
-                }
-                MoveProgress::Arrived
-            }
-            (Step::Export { .. }, Phase::Deleting { .. }) => MoveProgress::Arrived,
-            (
-                Step::Delete { page_bytes },
-                Phase::Leaving { is_released: true, .. } | Phase::Deleting { .. },
-            ) => {
-                let after =
-                    if let Phase::Deleting { through } = phase { Some(&**through) } else { None };
-                let more = contents.delete(slots, after, page_bytes);
-                let progress =
-                    if more.is_some() { MoveProgress::Arrived } else { MoveProgress::Done };
-                *phase = more.map_or(Phase::Left, |through| Phase::Deleting { through });
-                progress
-            }
-            _ => return Err("the step does not fit the phase of the move".to_owned()),
-        })
+            (Step::Install(page), _) => state.install(*page, &mut self.owned, &mut data),
+            (Step::Delete { page_bytes }, _) => state.delete(page_bytes, &mut data),
+        }
     }
 
-    /// Notes a move whose first step has come. One controller never causes an error here; a second controller may, or
-    /// a group that was started again without its data.
-    fn begin(&mut self, of: &Move, step: &Step) -> Result<(), String> {
-        let slots = &of.slots;
+    fn has_begun(&self, slot_move: &Move) -> bool {
+        let state = self.moves.get(&slot_move.slots.start);
+        slot_move.num == self.config_num
+            && state.is_some_and(|state| state.slots == slot_move.slots)
+    }
+
+    /// Records `slot_move`, whose first `step` has arrived.
+    ///
+    /// This never fails in normal operation. It may fail if two controllers use the same group, or
+    /// if a group was restarted without its data.
+    fn begin(&mut self, slot_move: &Move, step: &Step) -> Result<(), String> {
+        let slots = &slot_move.slots;
         if slots.is_empty() || slots.end > SLOTS {
             return Err(format!("there are no slots {slots:?}"));
         }
-        let is_in_the_way = |(other, phase): &&(Slots, Phase)| {
-            if of.num == self.num {
-                other.start < slots.end && slots.start < other.end
-            } else {
-                !matches!(phase, Phase::Left | Phase::Arrived)
-            }
-        };
-        if let Some((other, _)) = self.moves.values().find(is_in_the_way) {
-            return Err(format!("slots {other:?} move for configuration {}", self.num));
+        if let Some(other) = self.conflict_with(slot_move) {
+            return Err(format!("slots {other:?} move for configuration {}", self.config_num));
         }
+
         let phase = match step {
-            Step::Create if of.from.is_none() => {
+            Step::Create if slot_move.from.is_none() => {
                 self.owned.set(slots, true);
                 Phase::Arrived
             }
             Step::Export { from, .. }
-                if self.owned.has_all(slots) && *from == Cursor::default() =>
+                if self.owned.contains_all(slots) && *from == Cursor::default() =>
             {
-                Phase::Leaving { changed: DirtyKeys::default(), is_released: false }
+                Phase::Leaving { dirty_keys: DirtyKeys::default(), is_released: false }
             }
-            Step::Install(_) if self.owned.has_none(slots) => Phase::Arriving(Cursor::default()),
+            Step::Install(_) if self.owned.contains_none(slots) => {
+                Phase::Arriving(Cursor::default())
+            }
             _ => {
                 return Err(format!(
-                    "{} owns other slots than the controller believes: was it started with other data?",
+                    "{} owns other slots than the controller believes: \
+                     was it started with other data?",
                     self.group
                 ));
             }
         };
-        if std::mem::replace(&mut self.num, of.num) != of.num {
+
+        if slot_move.num != self.config_num {
+            self.config_num = slot_move.num;
             self.moves.clear();
         }
-        self.moves.insert(slots.start, (slots.clone(), phase));
+        self.moves.insert(slots.start, MoveState { slots: slots.clone(), phase });
         Ok(())
     }
+
+    /// The slots of a move that keeps `new_move` from beginning: an overlapping move of the same
+    /// configuration, or an unfinished move of another configuration.
+    fn conflict_with(&self, new_move: &Move) -> Option<&Slots> {
+        if new_move.num != self.config_num {
+            return self.moving().next();
+        }
+        self.moves
+            .values()
+            .map(|state| &state.slots)
+            .find(|slots| slots.start < new_move.slots.end && new_move.slots.start < slots.end)
+    }
+}
+
+impl MoveState {
+    fn is_finished(&self) -> bool {
+        matches!(self.phase, Phase::Left | Phase::Arrived)
+    }
+
+    /// At the old group: exports a page, and removes the slots from `owned` if `release` says so.
+    fn export(
+        &mut self,
+        from: Cursor,
+        page_bytes: u32,
+        release: Release,
+        owned: &mut SlotSet,
+        data: &GroupData<'_>,
+    ) -> MoveProgress {
+        let (dirty_keys, is_released) = match &mut self.phase {
+            Phase::Leaving { dirty_keys, is_released } => (dirty_keys, is_released),
+            // Another migrator has already seen the slots arrive.
+            Phase::Deleting { .. } => return MoveProgress::Arrived,
+            _ => return wrong_phase(),
+        };
+        if *is_released && release == Release::No && mistake!(DeletesTooEarly) {
+            return MoveProgress::Arrived;
+        }
+
+        let (mut page, is_complete) = data.export(&self.slots, dirty_keys, from, page_bytes);
+        let releases_now = match release {
+            Release::No => false,
+            Release::IfComplete => is_complete,
+            Release::Now => true,
+        };
+        if releases_now {
+            *is_released = true;
+            let is_still_served = mistake!(ServesAfterRelease);
+            owned.set(&self.slots, is_still_served);
+        }
+
+        page.is_last = *is_released && is_complete;
+        MoveProgress::Exported(Box::new(page))
+    }
+
+    /// At the new group: installs `page` if it is the next one. The last page adds the slots to
+    /// `owned`.
+    fn install(
+        &mut self,
+        page: Page,
+        owned: &mut SlotSet,
+        data: &mut GroupData<'_>,
+    ) -> MoveProgress {
+        match &mut self.phase {
+            // The page is a duplicate, or does not follow the last one.
+            Phase::Arriving(cursor) if page.from != *cursor => MoveProgress::Wants(cursor.clone()),
+            Phase::Arriving(cursor) if !page.is_last => {
+                *cursor = page.to.clone();
+                data.install(page);
+                MoveProgress::Wants(cursor.clone())
+            }
+            Phase::Arriving(_) => {
+                data.install(page);
+                owned.set(&self.slots, true);
+                self.phase = Phase::Arrived;
+                MoveProgress::Arrived
+            }
+            Phase::Arrived => {
+                if mistake!(InstallsTwice) {
+                    data.install(page);
+                }
+                MoveProgress::Arrived
+            }
+            _ => wrong_phase(),
+        }
+    }
+
+    /// At the old group: deletes the next page of keys, provided that the slots are released.
+    fn delete(&mut self, page_bytes: u32, data: &mut GroupData<'_>) -> MoveProgress {
+        let after = match &self.phase {
+            Phase::Leaving { is_released: true, .. } => None,
+            Phase::Deleting { through } => Some(&**through),
+            _ => return wrong_phase(),
+        };
+
+        if let Some(through) = data.delete(&self.slots, after, page_bytes) {
+            self.phase = Phase::Deleting { through };
+            MoveProgress::Arrived
+        } else {
+            self.phase = Phase::Left;
+            MoveProgress::Done
+        }
+    }
+}
+
+fn wrong_phase() -> MoveProgress {
+    MoveProgress::Refused("the step does not fit the phase of the move".to_owned())
 }

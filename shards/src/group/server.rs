@@ -1,4 +1,4 @@
-//! A member of a group. It only answers: it calls neither the controller nor other groups.
+//! One member of a group. It only answers calls: it never calls the controller or other groups.
 
 use std::sync::Arc;
 
@@ -14,8 +14,9 @@ use crate::service::{Handler, Served};
 pub struct GroupServer(Arc<Handler<Group>>);
 
 impl GroupServer {
-    /// Starts the member `me` of `cluster`, from what `persister` holds. A page of a move may need the default of
-    /// `command_bytes_max` in the options.
+    /// Starts the member `me` of `cluster`, and recovers its state from `persister`.
+    ///
+    /// Do not lower `command_bytes_max` in `options`: a page of a move may need the default.
     pub fn open(
         me: PeerId,
         cluster: Cluster,
@@ -23,22 +24,22 @@ impl GroupServer {
         group: Group,
         options: ReplicatedOptions,
     ) -> Result<Self, OpenError> {
-        let founding = group.founding();
+        let bootstrap = group.founding();
         let replicated = Replicated::open_in(me, cluster, persister, group, options)?;
-        Ok(Self(Handler::new(replicated, founding, None)))
+        Ok(Self(Handler::new(replicated, bootstrap, None)))
     }
 
-    /// Everything this member answers: `Raft.…` for its peers, `Group.…` for clerks and migrators.
+    /// The member's RPC services: `Raft.…` for its peers, and `Group.…` for clerks and migrators.
     pub fn services(&self) -> Router {
         Router::new().with("Raft", self.replicated().service()).with("Group", self.0.clone())
     }
 
-    /// The state machine underneath, and through it the peer.
+    /// The replicated state machine, which also gives access to the Raft peer.
     pub fn replicated(&self) -> &Replicated<Group> {
         &self.0.replicated
     }
 
-    /// Stops the member and waits for its threads. Must not be called from one of them.
+    /// Stops the member and waits for its threads. Must not be called from one of those threads.
     pub fn kill(&self) {
         self.replicated().raft().kill();
     }

@@ -1,4 +1,4 @@
-//! The migrator's rules: which step follows which answer.
+//! The migrator's logic, without I/O: which step of a move to send next, given the last answer.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -6,85 +6,112 @@ use crate::config::GroupId;
 use crate::group::messages::{Command, Cursor, MoveProgress, Release, Step};
 use crate::placement::{Move, Placement};
 
-/// After so many pages in a row that did not lower the backlog, clients write faster than the migrator copies. Then the old
-/// group releases the slots anyway: the pause is longer, but the move ends.
+/// After this many stalls in a row, the migrator concludes that clients write faster than it
+/// copies, and tells the old group to release the slots anyway. Clients then wait for the whole
+/// backlog, but the move ends.
 const STALLS_MAX: u32 = 8;
 
-/// The moves between two groups, one after the other. Migrations do not wait for each other, so a group that is down holds up
-/// only its own moves.
+/// All moves from one group to another, carried out one after the other.
+///
+/// Migrations do not wait for each other, so a group that is down holds up only its own moves.
 #[derive(Debug)]
 pub struct Migration {
+    /// The moves that are not done yet. The first is the current one.
     moves: VecDeque<Move>,
+    /// The size of a page, until a stall makes pages grow.
     page_bytes: u32,
-    /// Of the first move; `None` until a step of it was answered.
+    /// The next step of the current move; `None` until its first step has been answered.
     step: Option<Step>,
+    catch_up: CatchUp,
+}
+
+/// Tracks whether the current move is gaining on the clients that write to its slots.
+///
+/// The *backlog* is the number of dirty keys that the old group has yet to export. A *stall* is a
+/// page after which the backlog is no lower than it has been before.
+#[derive(Debug)]
+struct CatchUp {
     lowest_backlog: u64,
-    stalls: u32,
-    /// Each page of this move that did not lower the backlog makes the next ones twice as large.
-    growth: u32,
+    stalls_in_a_row: u32,
+    /// Multiplies the size of pages. Each stall doubles it.
+    page_factor: u32,
+}
+
+impl CatchUp {
+    fn new() -> Self {
+        Self { lowest_backlog: u64::MAX, stalls_in_a_row: 0, page_factor: 1 }
+    }
+
+    /// Records the backlog that remained after a page.
+    fn record(&mut self, backlog: u64) {
+        if backlog < self.lowest_backlog {
+            self.lowest_backlog = backlog;
+            self.stalls_in_a_row = 0;
+        } else {
+            self.stalls_in_a_row += 1;
+            self.page_factor = self.page_factor.saturating_mul(2);
+        }
+    }
+
+    /// When the old group is to release the slots.
+    fn release(&self) -> Release {
+        if self.stalls_in_a_row >= STALLS_MAX { Release::Now } else { Release::IfComplete }
+    }
 }
 
 impl Migration {
-    /// The migrations that lead to the next configuration.
+    /// The migrations that lead to the next configuration: one for each pair of old and new owner.
     pub fn all(placement: &Placement, page_bytes: u32) -> Vec<Self> {
         let mut by_groups: BTreeMap<_, VecDeque<Move>> = BTreeMap::new();
-        for each in placement.moves() {
-            by_groups.entry((each.from, each.to)).or_default().push_back(each);
+        for slot_move in placement.moves() {
+            by_groups.entry((slot_move.from, slot_move.to)).or_default().push_back(slot_move);
         }
-        let migration = |moves| Self {
-            moves,
-            page_bytes,
-            step: None,
-            lowest_backlog: u64::MAX,
-            stalls: 0,
-            growth: 1,
-        };
-        by_groups.into_values().map(migration).collect()
+
+        by_groups
+            .into_values()
+            .map(|moves| Self { moves, page_bytes, step: None, catch_up: CatchUp::new() })
+            .collect()
     }
 
-    /// What to send to which group, until it answers; `None` once all moves are done.
+    /// The next command, and the group to send it to; `None` once all moves are done. The caller
+    /// repeats the command until the group answers.
     pub fn call(&self) -> Option<(GroupId, Command)> {
-        let of = self.moves.front()?;
-        // The first export does not release: the new group may be down.
-        let first = || self.export(Cursor::default(), Release::No);
-        let (group, step) = match (of.from, self.step.clone().unwrap_or_else(first)) {
-            (None, _) => (of.to, Step::Create),
-            (_, step @ Step::Install(_)) => (of.to, step),
-            (Some(from), step) => (from, step),
+        let current = self.moves.front()?;
+        let (group, step) = match (current.from, &self.step) {
+            (None, _) => (current.to, Step::Create),
+            // The first export never releases the slots, because the new group may be down.
+            (Some(from), None) => (from, self.export(Cursor::default(), Release::No)),
+            (Some(_), Some(step @ Step::Install(_))) => (current.to, step.clone()),
+            (Some(from), Some(step)) => (from, step.clone()),
         };
-        Some((group, Command::Step(of.clone(), step)))
+        Some((group, Command::Step(current.clone(), step)))
     }
 
-    /// Takes the answer to the last [`call`](Self::call). If the group refused, the call stays the same.
+    /// Takes the group's answer to the last [`call`](Self::call), and chooses the next step.
+    ///
+    /// If the group refused the step, returns its reason, and the next call is the same again.
     pub fn advance(&mut self, progress: MoveProgress) -> Result<(), String> {
         self.step = match progress {
             MoveProgress::Exported(page) => {
                 if page.to.is_copied {
-                    self.stalls =
-                        if page.backlog < self.lowest_backlog { 0 } else { self.stalls + 1 };
-                    self.growth = self.growth.saturating_mul(if self.stalls > 0 { 2 } else { 1 });
-                    self.lowest_backlog = self.lowest_backlog.min(page.backlog);
+                    self.catch_up.record(page.backlog);
                 }
                 Some(Step::Install(page))
             }
-            MoveProgress::Wants(cursor) => {
-                let is_outrun = self.stalls >= STALLS_MAX;
-                Some(
-                    self.export(cursor, if is_outrun { Release::Now } else { Release::IfComplete }),
-                )
-            }
+            MoveProgress::Wants(cursor) => Some(self.export(cursor, self.catch_up.release())),
             MoveProgress::Arrived => Some(Step::Delete { page_bytes: self.page_bytes }),
             MoveProgress::Done => {
                 self.moves.pop_front();
-                (self.lowest_backlog, self.stalls, self.growth) = (u64::MAX, 0, 1);
+                self.catch_up = CatchUp::new();
                 None
             }
-            MoveProgress::Refused(why) => return Err(why),
+            MoveProgress::Refused(reason) => return Err(reason),
         };
         Ok(())
     }
 
     fn export(&self, from: Cursor, release: Release) -> Step {
-        Step::Export { from, page_bytes: self.page_bytes.saturating_mul(self.growth), release }
+        let page_bytes = self.page_bytes.saturating_mul(self.catch_up.page_factor);
+        Step::Export { from, page_bytes, release }
     }
 }

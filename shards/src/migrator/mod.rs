@@ -1,4 +1,8 @@
-//! The migrator: carries out the moves of one configuration, with a thread for each pair of groups.
+//! The migrator carries out the moves of one configuration, on one thread for each pair of groups.
+//!
+//! It asks the old group for a page of keys, hands the page to the new group, and repeats that
+//! until the move is done. It stores nothing, so it may die or be replaced at any moment.
+//! `migration` chooses the steps; this file sends them, and retries.
 
 pub(crate) mod migration;
 
@@ -6,82 +10,106 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
 
-use oarlock_rpc::Lane::Bulk;
+use oarlock_rpc::Lane;
 
+use crate::config::GroupId;
 use crate::error::Error;
 use crate::group::machine::Group;
-use crate::group::messages::Output;
+use crate::group::messages::{Command, Output};
 use crate::migrator::migration::Migration;
 use crate::placement::Placement;
-use crate::remote::{Connect, Remote, Tries};
+use crate::remote::{Connect, Remote, Retries};
 
-/// Requests wait while the last page travels, and while any page is applied. Pages of 256 KiB move slots in a
-/// quarter of the time, and clients wait three times as long (`cargo bench --bench clusters -- groups`).
+/// The size of a page. Clients wait while any page is applied, and while the last page travels.
+/// With pages of 256 KiB a move takes a quarter of the time, but clients wait three times as long
+/// (`cargo bench --bench clusters -- groups`).
 const PAGE_BYTES: u32 = 24 << 10;
 
-/// A step that fails for so long is logged, and again each time the wait has doubled.
+/// A step that keeps failing is logged after this time, and again whenever the time has doubled.
 const WARN_AFTER: Duration = Duration::from_secs(2);
-/// Each refused step is a log entry, and the cause is for an operator to remove.
+/// The pause is long because each refused step costs a log entry, and only an operator can remove
+/// the cause.
 const PAUSE_AFTER_REFUSAL: Duration = Duration::from_secs(1);
 
+/// Carries out the moves from `placement.settled` to `placement.next`.
 pub(crate) struct Migrator<'a> {
     pub(crate) placement: &'a Placement,
     pub(crate) connect: &'a Connect,
-    /// Says when to give up.
-    pub(crate) tries: Tries,
-    /// Whether the controller has another placement by now. Asked when a step fails: the group may have other addresses,
-    /// or have left after another migrator finished.
+    /// The deadline or stop signal at which the migrator gives up.
+    pub(crate) retries: Retries,
+    /// Tells whether the controller has a newer placement. The migrator asks whenever a step
+    /// fails: the group may have new addresses, or may have left after another migrator finished.
     pub(crate) is_outdated: &'a (dyn Fn() -> bool + Sync),
 }
 
 impl Migrator<'_> {
-    /// Returns whether all moves are done.
+    /// Runs all migrations in parallel. Returns whether all of them finished.
     pub(crate) fn run(&self) -> bool {
         thread::scope(|scope| {
             let spawn = |migration| {
-                let thread = thread::Builder::new().name("oarlock-migration".to_owned());
-                let spawned = thread.spawn_scoped(scope, || self.drive(migration));
-                spawned.inspect_err(|error| log::warn!(target: "MOVE", "no thread: {error}"))
+                thread::Builder::new()
+                    .name("oarlock-migration".to_owned())
+                    .spawn_scoped(scope, || self.run_migration(migration))
+                    .inspect_err(|error| {
+                        log::warn!(target: "MOVE", "cannot start a migration's thread: {error}");
+                    })
             };
-            let migrations: Vec<_> =
-                Migration::all(self.placement, PAGE_BYTES).into_iter().map(spawn).collect();
-            migrations.into_iter().all(|migration| {
-                migration.is_ok_and(|migration| matches!(migration.join(), Ok(Ok(()))))
-            })
+            let migrations = Migration::all(self.placement, PAGE_BYTES);
+            let threads: Vec<_> = migrations.into_iter().map(spawn).collect();
+
+            threads
+                .into_iter()
+                .all(|spawned| spawned.is_ok_and(|thread| matches!(thread.join(), Ok(Ok(())))))
         })
     }
 
-    fn drive(&self, mut migration: Migration) -> Result<(), Error> {
+    fn run_migration(&self, mut migration: Migration) -> Result<(), Error> {
         let mut remotes = BTreeMap::new();
         while let Some((group, command)) = migration.call() {
-            let servers = self.placement.servers(group);
-            let connect = || Remote::of_group(self.connect, group, servers);
-            let remote = remotes.entry(group).or_insert_with(connect);
-            let (mut tries, mut warn_after) = (self.tries.afresh(), WARN_AFTER);
-            loop {
-                let refusal = match remote.ask::<Group>(&command, Bulk, &mut tries) {
-                    Ok(Some(Output::Progress(progress))) => match migration.advance(progress) {
-                        Ok(()) => break,
-                        Err(why) => Some(why),
-                    },
-                    Ok(_) => None,
-                    Err(Error::Invalid(why)) => Some(why),
-                    Err(given_up) => return Err(given_up),
-                };
-                if tries.elapsed() >= warn_after {
-                    warn_after *= 2;
-                    let why = refusal.as_deref().unwrap_or("no leader answers");
-                    log::warn!(target: "MOVE", "a move waits for {group} at {servers:?}: {why}");
-                }
-                if (self.is_outdated)() {
-                    return Err(Error::Superseded);
-                }
-                match refusal {
-                    Some(_) => tries.pause_for(PAUSE_AFTER_REFUSAL),
-                    None => tries.pause(),
-                }
-            }
+            let remote = remotes.entry(group).or_insert_with(|| {
+                Remote::of_group(self.connect, group, self.placement.servers(group))
+            });
+            self.send_step(&mut migration, group, remote, &command)?;
         }
         Ok(())
+    }
+
+    /// Sends `command` until `group` accepts it, and advances `migration` by the answer. Fails if
+    /// the migrator has to give up, or if its placement is outdated.
+    fn send_step(
+        &self,
+        migration: &mut Migration,
+        group: GroupId,
+        remote: &mut Remote,
+        command: &Command,
+    ) -> Result<(), Error> {
+        let mut retries = self.retries.for_next_request();
+        let mut warn_after = WARN_AFTER;
+        loop {
+            let refusal = match remote.ask::<Group>(command, Lane::Bulk, &mut retries) {
+                Ok(Some(Output::Progress(progress))) => match migration.advance(progress) {
+                    Ok(()) => return Ok(()),
+                    Err(reason) => Some(reason),
+                },
+                Ok(_) => None,
+                Err(Error::Invalid(reason)) => Some(reason),
+                Err(timed_out) => return Err(timed_out),
+            };
+
+            if retries.elapsed() >= warn_after {
+                warn_after *= 2;
+                let servers = self.placement.servers(group);
+                let reason = refusal.as_deref().unwrap_or("no leader answers");
+                log::warn!(target: "MOVE", "a move waits for {group} at {servers:?}: {reason}");
+            }
+            if (self.is_outdated)() {
+                return Err(Error::Superseded);
+            }
+
+            match refusal {
+                Some(_) => retries.pause_for(PAUSE_AFTER_REFUSAL),
+                None => retries.pause(),
+            }
+        }
     }
 }

@@ -1,8 +1,12 @@
-//! Answers the clerks of `oarlock-kvserver`, as `oarlock put` and `oarlock lock` use them, which know of one group only.
+//! Serves the clerks of `oarlock-kvserver`, which know nothing of groups. `oarlock put` and
+//! `oarlock lock` use such clerks.
 //!
-//! A call goes to the first group. If there are several, that turns it away with the index of its entry, and its session
-//! gives the same index to every repetition, at any node. Under this number the call is routed, and counts once by the
-//! sessions that move with the slots.
+//! A clerk's call goes to the first group. With several groups, the first group rejects the call,
+//! and returns the index of the call's log entry. The clerk's session in that group returns the
+//! same index for every retry, at any node, so the index can serve as a request id.
+//!
+//! The call is then routed to the owner of its slot with that id. The owner detects duplicates with
+//! the sessions that move along with the slots.
 
 use std::sync::Arc;
 
@@ -12,42 +16,53 @@ use oarlock_rpc::{ReplySlot, Service, UnknownMethod, codec};
 use super::router::Router;
 use crate::sessions::Numbering;
 
-/// A reply that turns a call away is no longer than this.
-const TURNED_AWAY_BYTES_MAX: usize = 64;
+/// A longer reply cannot be a rejection, so it is passed on without being decoded.
+const REJECTION_BYTES_MAX: usize = 64;
 
-pub(super) struct ToClerks {
+pub(super) struct ClerkService {
+    /// The first group's own service for clerks.
     pub(super) first: Arc<dyn Service>,
     pub(super) router: Router,
 }
 
-impl Service for ToClerks {
+impl Service for ClerkService {
     fn handle(&self, method: &str, args: &[u8], slot: ReplySlot) -> Result<(), UnknownMethod> {
         if method != KV_REQUEST.name {
             return self.first.handle(method, args, slot);
         }
-        let (router, call) = (self.router.clone(), args.to_vec());
-        let on_reply = move |reply: Option<Vec<u8>>| match reply.as_deref().and_then(turned_away_at)
-        {
-            None => slot.complete(reply),
-            Some(index) => {
-                if let Ok(KvCall { request, .. }) = codec::decode(&call) {
-                    route(&router, request, index, slot);
-                }
+
+        let router = self.router.clone();
+        let call = args.to_vec();
+        let on_reply = move |reply: Option<Vec<u8>>| {
+            let Some(index) = reply.as_deref().and_then(index_of_rejection) else {
+                return slot.complete(reply);
+            };
+            if let Ok(KvCall { request, .. }) = codec::decode(&call) {
+                route(&router, request, index, slot);
             }
         };
         self.first.handle(method, args, ReplySlot::new(on_reply))
     }
 }
 
-fn turned_away_at(reply: &[u8]) -> Option<u64> {
-    let reply = (reply.len() <= TURNED_AWAY_BYTES_MAX).then(|| codec::decode(reply))?;
-    let Ok(KvReply::Answers(answers)) = reply else { return None };
-    let [Answer::Error(OpError::NotRouted), Answer::Integer(index)] = *answers else { return None };
-    Some(index.unsigned_abs())
+/// If `reply` rejects a call because there are several groups, the log index that it carries.
+fn index_of_rejection(reply: &[u8]) -> Option<u64> {
+    if reply.len() > REJECTION_BYTES_MAX {
+        return None;
+    }
+    let Ok(KvReply::Answers(answers)) = codec::decode(reply) else { return None };
+    match *answers {
+        [Answer::Error(OpError::NotRouted), Answer::Integer(index)] => Some(index.unsigned_abs()),
+        _ => None,
+    }
 }
 
+/// Executes `request` as one transaction, with `index` as its request number, and replies to the
+/// clerk.
 fn route(router: &Router, request: Request, index: u64, slot: ReplySlot) {
-    let (id, all) = (Numbering::new(request.client.nonce).next(index), 0..request.ops.len());
+    let request_id = Numbering::new(request.client.nonce).next(index);
+    let transaction = 0..request.ops.len();
+
     let done = move |result| {
         let reply = match result {
             Ok(answers) => KvReply::Answers(answers),
@@ -60,5 +75,5 @@ fn route(router: &Router, request: Request, index: u64, slot: ReplySlot) {
         };
         slot.complete(codec::encode(&reply).ok());
     };
-    router.route(request.ops, &[all], Some(id), Box::new(done));
+    router.route(request.ops, &[transaction], Some(request_id), Box::new(done));
 }

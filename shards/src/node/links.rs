@@ -1,5 +1,13 @@
-//! All groups share the one connection between two nodes. The first group's messages travel as they are; the others'
-//! have the name of their method and the number of their group behind their arguments.
+//! Lets all groups share the one connection between two nodes.
+//!
+//! The first group's calls travel unchanged. A call of any other group travels under the method
+//! `Member.Call`, with a trailer after its arguments:
+//!
+//! | field | bytes |
+//! |---|---|
+//! | the name of the original method | its length |
+//! | the length of that name | 1 |
+//! | the number of the group, little-endian | 8 |
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -11,62 +19,87 @@ use parking_lot::Mutex;
 use super::local_groups::LocalGroups;
 use crate::config::GroupId;
 
-const METHOD: &str = "Member.Call";
+const MEMBER_CALL: &str = "Member.Call";
 
-/// The end to a node, which is replaced when the node has another address.
+/// The end to one node, shared by all groups but the first. The end inside is replaced when the
+/// node gets a new address.
 type Link = Mutex<Arc<dyn End>>;
 
-/// Dials for the first group, which knows where the nodes are. The other groups use its ends, and keep them while a
-/// node that was removed is still their member.
+/// The connections to the other nodes. The first group uses this as its [`Connect`].
+///
+/// The first group knows the current address of each node, so the other groups reuse its ends. An
+/// end stays open as long as any group uses it: a node that the first group has removed may still
+/// be a member of another group.
 pub(super) struct Links {
-    dial: Arc<dyn Connect>,
-    by_peer: Mutex<BTreeMap<PeerId, Known>>,
+    dialer: Arc<dyn Connect>,
+    by_peer: Mutex<BTreeMap<PeerId, PeerConnection>>,
 }
 
-struct Known {
+/// The references are weak, so that a connection closes when the last group drops it.
+struct PeerConnection {
     end: Weak<dyn End>,
     link: Weak<Link>,
 }
 
 impl Links {
-    pub(super) fn new(dial: Arc<dyn Connect>) -> Arc<Self> {
-        Arc::new(Self { dial, by_peer: Mutex::default() })
+    pub(super) fn new(dialer: Arc<dyn Connect>) -> Arc<Self> {
+        Arc::new(Self { dialer, by_peer: Mutex::default() })
+    }
+
+    /// The link to `peer`. Dials `address` only if no group has an end to that peer.
+    fn link_to(&self, peer: PeerId, address: &str) -> Option<Arc<Link>> {
+        let mut by_peer = self.by_peer.lock();
+        let existing = by_peer.get(&peer);
+
+        let end = match existing.and_then(|connection| connection.end.upgrade()) {
+            Some(end) => end,
+            None => self.dialer.connect(peer, address)?,
+        };
+        let link = match existing.and_then(|connection| connection.link.upgrade()) {
+            Some(link) => link,
+            None => Arc::new(Mutex::new(Arc::clone(&end))),
+        };
+
+        let connection = PeerConnection { end: Arc::downgrade(&end), link: Arc::downgrade(&link) };
+        by_peer.insert(peer, connection);
+        Some(link)
     }
 }
 
 impl Connect for Links {
+    /// Dials `peer` for the first group, and switches the other groups over to the new end.
     fn connect(&self, peer: PeerId, address: &str) -> Option<Arc<dyn End>> {
-        let end = self.dial.connect(peer, address)?;
+        let end = self.dialer.connect(peer, address)?;
+
         let mut by_peer = self.by_peer.lock();
-        let link = by_peer.remove(&peer).map(|known| known.link).unwrap_or_default();
-        let shared = link.upgrade();
-        by_peer.insert(peer, Known { end: Arc::downgrade(&end), link });
+        let link = by_peer.remove(&peer).map(|connection| connection.link).unwrap_or_default();
+        let link_in_use = link.upgrade();
+        by_peer.insert(peer, PeerConnection { end: Arc::downgrade(&end), link });
         drop(by_peer);
-        // To drop an end waits for its threads: not under a lock.
-        drop(shared.map(|link| std::mem::replace(&mut *link.lock(), Arc::clone(&end))));
+
+        if let Some(link) = link_in_use {
+            let old_end = std::mem::replace(&mut *link.lock(), Arc::clone(&end));
+            // Dropping an end waits for its threads, so no lock may be held here.
+            drop(old_end);
+        }
         Some(end)
     }
 }
 
-/// The links, for another group.
-#[derive(Clone)]
-pub(super) struct GroupLinks(pub(super) Arc<Links>, pub(super) GroupId);
+/// The [`Connect`] of a group other than the first.
+pub(super) struct GroupLinks {
+    pub(super) links: Arc<Links>,
+    pub(super) group: GroupId,
+}
 
 impl Connect for GroupLinks {
     fn connect(&self, peer: PeerId, address: &str) -> Option<Arc<dyn End>> {
-        let mut by_peer = self.0.by_peer.lock();
-        let known = by_peer.get(&peer);
-        let end = known
-            .and_then(|known| known.end.upgrade())
-            .or_else(|| self.0.dial.connect(peer, address))?;
-        let link = known
-            .and_then(|known| known.link.upgrade())
-            .unwrap_or_else(|| Arc::new(Mutex::new(Arc::clone(&end))));
-        by_peer.insert(peer, Known { end: Arc::downgrade(&end), link: Arc::downgrade(&link) });
-        Some(Arc::new(GroupEnd { group: self.1, link }))
+        let link = self.links.link_to(peer, address)?;
+        Some(Arc::new(GroupEnd { group: self.group, link }))
     }
 }
 
+/// The sending side: adds the trailer to each call of one group.
 struct GroupEnd {
     group: GroupId,
     link: Arc<Link>,
@@ -74,11 +107,9 @@ struct GroupEnd {
 
 impl End for GroupEnd {
     fn start(&self, method: Method, mut args: Vec<u8>, done: Completion) {
-        args.extend(
-            method.name.bytes().chain([method.name.len() as u8]).chain(self.group.0.to_le_bytes()),
-        );
+        append_trailer(&mut args, self.group, method.name);
         let end = Arc::clone(&self.link.lock());
-        end.start(Method { name: METHOD, lane: method.lane }, args, done);
+        end.start(Method { name: MEMBER_CALL, lane: method.lane }, args, done);
     }
 
     fn is_connected(&self) -> bool {
@@ -86,28 +117,42 @@ impl End for GroupEnd {
     }
 }
 
-/// Hands the messages of other nodes to this node's members.
-pub(super) struct ToMembers(pub(super) Arc<LocalGroups>);
+fn append_trailer(args: &mut Vec<u8>, group: GroupId, method: &str) {
+    let name_len = [method.len() as u8];
+    // A single `extend` grows the arguments, which may be long, at most once.
+    args.extend(method.bytes().chain(name_len).chain(group.0.to_le_bytes()));
+}
 
-fn split(args: &[u8]) -> Option<(GroupId, &str, &[u8])> {
-    let (rest, group) = args.split_last_chunk()?;
-    let (len, rest) = rest.split_last()?;
-    let (args, name) = rest.split_at(rest.len().checked_sub(usize::from(*len))?);
+/// Splits a received call into its group, its original method, and its arguments.
+fn split_trailer(bytes: &[u8]) -> Option<(GroupId, &str, &[u8])> {
+    let (rest, group) = bytes.split_last_chunk()?;
+    let (name_len, rest) = rest.split_last()?;
+    let args_len = rest.len().checked_sub(usize::from(*name_len))?;
+    let (args, name) = rest.split_at(args_len);
     Some((GroupId(u64::from_le_bytes(*group)), str::from_utf8(name).ok()?, args))
 }
 
-impl Service for ToMembers {
+/// The receiving side: hands each call to this node's member of the group in its trailer.
+pub(super) struct MemberService {
+    pub(super) groups: Arc<LocalGroups>,
+}
+
+impl Service for MemberService {
     fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
-        let (group, method, args) = split(args)
-            .filter(|_| method == METHOD)
-            .ok_or_else(|| UnknownMethod(method.to_owned()))?;
-        let service = self.0.others.read().get(&group).map(|(_, service)| Arc::clone(service));
-        // A group that does not run here yet, or any more, does not reply.
-        service.map_or(Ok(()), |service| service.handle(method, args, reply))
+        let call = split_trailer(args).filter(|_| method == MEMBER_CALL);
+        let Some((group, original_method, args)) = call else {
+            return Err(UnknownMethod(method.to_owned()));
+        };
+
+        match self.groups.services(group) {
+            Some(services) => services.handle(original_method, args, reply),
+            // The group does not run here yet, or not any more. The caller gets no reply.
+            None => Ok(()),
+        }
     }
 
     fn hung_up(&self, peer: u64) {
-        for (_, server) in self.0.other_servers() {
+        for server in self.groups.other_servers() {
             server.replicated().service().hung_up(peer);
         }
     }

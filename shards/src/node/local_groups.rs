@@ -1,11 +1,13 @@
-//! The members that run at this node, and calls to their groups. A member's client finds its leader, and repeats a call
-//! there until it has taken effect once.
+//! The members of groups that run on this node, and calls to a group through its local member.
+//!
+//! The local member's client finds the group's leader and retries the call there, under a session
+//! that lets the call take effect only once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use oarlock_kvserver::{Answer, ExecuteError, KvServer, LocalClient, Op};
-use oarlock_raft::PeerId;
+use oarlock_kvserver::{Answer, Answers, ExecuteError, KvServer, LocalClient, Op};
+use oarlock_raft::{Configuration, PeerId};
 use oarlock_rpc::{Router, codec};
 use parking_lot::RwLock;
 
@@ -13,49 +15,99 @@ use super::messages::{FIRST, ShardCommand, ShardOutput};
 use super::view::SharedView;
 use crate::config::GroupId;
 
+/// The error for a call that may or may not have taken effect.
+pub(super) const UNKNOWN_RESULT: ExecuteError = ExecuteError::UnknownResult { id: None, term: 0 };
+
+/// This node's member of each group.
 pub(super) struct LocalGroups {
+    /// This node's id, which is the same in all groups.
     pub(super) me: PeerId,
     pub(super) first: KvServer,
-    /// The client of `first`.
-    pub(super) client: Arc<LocalClient>,
-    /// The other groups, with what they answer to peers. Only the supervisor changes it.
-    pub(super) others: RwLock<BTreeMap<GroupId, (KvServer, Arc<Router>)>>,
+    pub(super) first_client: Arc<LocalClient>,
+    /// The members of all other groups. Only the supervisor adds and removes them.
+    others: RwLock<BTreeMap<GroupId, Member>>,
     pub(super) view: Arc<SharedView>,
 }
 
+struct Member {
+    server: KvServer,
+    /// The RPC services that `server` offers to its peers.
+    services: Arc<Router>,
+}
+
 impl LocalGroups {
+    pub(super) fn new(me: PeerId, first: KvServer, view: Arc<SharedView>) -> Self {
+        Self { me, first_client: first.client(), first, others: RwLock::default(), view }
+    }
+
+    /// Registers `server` as this node's member of `group`.
+    pub(super) fn insert(&self, group: GroupId, server: KvServer) {
+        let services = Arc::new(server.services());
+        self.others.write().insert(group, Member { server, services });
+    }
+
+    /// Unregisters the member of `group`, and returns it so that the caller can kill it.
+    pub(super) fn remove(&self, group: GroupId) -> Option<KvServer> {
+        let member = self.others.write().remove(&group)?;
+        Some(member.server)
+    }
+
+    /// The member of `group`, if it runs on this node.
     pub(super) fn server(&self, group: GroupId) -> Option<KvServer> {
         if group == FIRST {
             return Some(self.first.clone());
         }
-        self.others.read().get(&group).map(|(server, _)| server.clone())
+        self.others.read().get(&group).map(|member| member.server.clone())
     }
 
-    pub(super) fn other_servers(&self) -> Vec<(GroupId, KvServer)> {
-        self.others.read().iter().map(|(group, (server, _))| (*group, server.clone())).collect()
+    /// The members of all groups except the first.
+    pub(super) fn other_servers(&self) -> Vec<KvServer> {
+        self.others.read().values().map(|member| member.server.clone()).collect()
     }
 
+    /// The services for peers of `group`, which is not the first group.
+    pub(super) fn services(&self, group: GroupId) -> Option<Arc<Router>> {
+        self.others.read().get(&group).map(|member| Arc::clone(&member.services))
+    }
+
+    /// The leader of `group`, as far as the local member knows.
     pub(super) fn leader(&self, group: GroupId) -> Option<PeerId> {
-        self.server(group)?.replicated().leader().1
+        let (_term, leader) = self.server(group)?.replicated().leader();
+        leader
     }
 
-    /// Does not wait: `done` gets the outcome in bounded time, perhaps on this thread, and must not wait either.
+    /// Whether this node leads `group`.
+    pub(super) fn leads(&self, group: GroupId) -> bool {
+        self.leader(group) == Some(self.me)
+    }
+
+    /// The nodes of the cluster, which are the members of the first group.
+    pub(super) fn cluster_members(&self) -> Configuration {
+        self.first.replicated().raft().configuration()
+    }
+
+    /// Sends `command` to `group`, and returns without waiting.
+    ///
+    /// `done` gets the result within a bounded time. It may run on the calling thread, and must not
+    /// block. The error is `Stopped` if the group does not run on this node.
     pub(super) fn call(
         &self,
         group: GroupId,
-        call: &ShardCommand,
+        command: &ShardCommand,
         done: impl FnOnce(Result<ShardOutput, ExecuteError>) + Send + 'static,
     ) {
         let Some(server) = self.server(group) else { return done(Err(ExecuteError::Stopped)) };
-        let Ok(bytes) = codec::encode(call) else { return done(Err(ExecuteError::TooLarge)) };
-        let op = Op::Sharded { writes: !call.is_read(), call: bytes.into() };
-        server.client().execute_with(vec![op], |answers| {
-            done(answers.and_then(|answers| match &*answers {
-                [Answer::Bytes(bytes)] => codec::decode(bytes).map_err(|_| UNKNOWN),
-                _ => Err(UNKNOWN),
-            }));
-        });
+        let Ok(bytes) = codec::encode(command) else { return done(Err(ExecuteError::TooLarge)) };
+
+        let op = Op::Sharded { writes: !command.is_read(), call: bytes.into() };
+        server.client().execute_with(vec![op], |answers| done(answers.and_then(decode_output)));
     }
 }
 
-pub(super) const UNKNOWN: ExecuteError = ExecuteError::UnknownResult { id: None, term: 0 };
+/// Unwraps the answer to an `Op::Sharded`.
+fn decode_output(answers: Answers) -> Result<ShardOutput, ExecuteError> {
+    match &*answers {
+        [Answer::Bytes(bytes)] => codec::decode(bytes).map_err(|_| UNKNOWN_RESULT),
+        _ => Err(UNKNOWN_RESULT),
+    }
+}

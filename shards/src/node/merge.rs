@@ -1,8 +1,11 @@
-//! Makes one group of all that a stopped node or a backup has, for a new cluster.
+//! Merges all groups of a stopped node, or of a backup, into one group for a new cluster.
 //!
-//! The groups' logs need not fit together: at one node each may lag by any number of moves. So each slot is taken from the
-//! group with the latest whole copy of it. A group takes the steps of configurations in their order, and a slot moves
-//! once in a configuration; so that is the group with the latest configuration, and in it the new owner.
+//! The groups' logs need not be consistent with each other: on one node, each log may lag by any
+//! number of moves. So each slot is taken from the group that has its most recent complete copy.
+//!
+//! A group applies configurations in order, and a slot moves at most once in a configuration. So
+//! the most recent copy is at the group that has reached the highest configuration. If both the old
+//! and the new owner have reached it, the new owner has that copy.
 
 use std::sync::Arc;
 
@@ -14,40 +17,73 @@ use super::view::SharedView;
 use crate::config::GroupId;
 use crate::dirty_keys::DirtyKeys;
 use crate::group::messages::Cursor;
-use crate::group::pages::{Contents, PAGE_BYTES_MAX};
+use crate::group::pages::{GroupData, PAGE_BYTES_MAX};
 use crate::sessions::{SESSIONS_MAX, Sessions};
 use crate::slots::{SLOTS, SlotSet, Slots};
 
-/// A group with its whole log applied, committed or not.
+/// The state of a group after all entries of its log were applied, committed or not.
 pub struct Replayed {
     store: KvMachine,
     state: GroupState,
-    /// The last entry, and the members there.
+    /// The last applied entry, and the group's members at that entry.
     meta: SnapshotMeta,
 }
 
 /// The result of [`Replayed::merge`].
 #[non_exhaustive]
 pub struct Merged {
-    /// The first group with all keys, as the only group.
+    /// A snapshot of the first group, in which it is the only group and holds all keys.
     pub snapshot: Snapshot,
-    /// The slots of which no group had a whole copy. Their keys may be missing, or older.
+    /// The slots of which no group had a complete copy. Their keys may be missing or out of date.
     pub incomplete: Vec<Slots>,
 }
 
+/// Which group each slot is taken from.
+#[derive(Default)]
+struct MergePlan {
+    /// The slots in which the first group's keys are out of date.
+    to_delete: SlotSet,
+    /// For each of the other groups, the slots to copy from it.
+    to_copy: Vec<SlotSet>,
+    /// The slots of which no group has a complete copy. Their keys are taken from every group.
+    incomplete: SlotSet,
+}
+
+impl MergePlan {
+    fn new(first: &Replayed, others: &[Replayed]) -> Self {
+        let mut plan = Self { to_copy: vec![SlotSet::default(); others.len()], ..Self::default() };
+        for slot in 0..SLOTS {
+            let claim_of = |group: &Replayed| group.state.ownership.claim_to(slot);
+            let best_claim = others.iter().chain([first]).filter_map(claim_of).max();
+
+            let slots = slot..slot + 1;
+            plan.incomplete.set(&slots, best_claim.is_none());
+            plan.to_delete.set(&slots, claim_of(first) != best_claim);
+            for (other, to_copy) in others.iter().zip(&mut plan.to_copy) {
+                to_copy.set(&slots, claim_of(other) == best_claim);
+            }
+        }
+        plan
+    }
+}
+
 impl Replayed {
-    /// Applies the `entries` behind `snapshot`. An error says what could not be read.
+    /// Restores `group` from `snapshot`, and applies the `entries` that follow the snapshot. An
+    /// error says which part could not be read.
     pub fn new(
         group: GroupId,
         snapshot: Option<&Snapshot>,
         entries: &[Entry],
     ) -> Result<Self, String> {
-        let (mut store, mut meta) = (KvMachine::default(), SnapshotMeta::default());
+        let mut store = KvMachine::default();
         store.set_gate(GroupShardState::new(group, SharedView::unwatched()));
+
+        let mut meta = SnapshotMeta::default();
         if let Some(snapshot) = snapshot {
             store.replace_by_snapshot(snapshot)?;
             meta = snapshot.meta.clone();
         }
+
         for Entry { id, tag, data } in entries {
             match EntryKind::from_tag(*tag) {
                 Some(EntryKind::Command) => {
@@ -60,41 +96,38 @@ impl Replayed {
             }
             meta.last_included = *id;
         }
-        Ok(Self { state: GroupState::of_annex(&store.current_annex())?, store, meta })
+
+        let state = GroupState::from_extension(&store.current_annex())?;
+        Ok(Self { store, state, meta })
     }
 
-    /// Moves the keys of the `others` into this group, which is the first.
+    /// Merges the keys of the `others` into this group, which must be the first group.
     pub fn merge(mut self, mut others: Vec<Self>) -> Merged {
-        let mut incomplete = SlotSet::default();
-        let mut taken = vec![SlotSet::default(); others.len()];
-        let mut replaced = SlotSet::default();
-        for slot in 0..SLOTS {
-            let claim = |group: &Self| group.state.ownership.claim_to(slot);
-            let latest = others.iter().map(claim).max().flatten().max(claim(&self));
-            incomplete.set(&(slot..slot + 1), latest.is_none());
-            replaced.set(&(slot..slot + 1), claim(&self) != latest);
-            for (other, taken) in others.iter().zip(&mut taken) {
-                taken.set(&(slot..slot + 1), claim(other) == latest);
-            }
-        }
-        let fencing_number = others.iter().chain([&self]).map(Self::fencing_number).max();
-        let index_offset = fencing_number.unwrap_or(0) - self.index();
+        let plan = MergePlan::new(&self, &others);
+
+        // The merged group's fencing numbers must continue above those of every group.
+        let fencing_number =
+            others.iter().map(Self::fencing_number).fold(self.fencing_number(), u64::max);
+        let index_offset = fencing_number - self.index();
         self.store.set_gate(GroupShardState::of_merged(index_offset, SharedView::unwatched()));
+
+        // Sessions are not merged, so pages are installed with an empty table.
         let sessions = &mut Sessions::new(SESSIONS_MAX);
-        let mut first = Contents { index: self.index(), store: &mut self.store, sessions };
-        for slots in replaced.ranges() {
-            let mut after = None;
-            while let Some(last) = first.delete(&slots, after.as_deref(), PAGE_BYTES_MAX) {
-                after = Some(last);
+        let mut first = GroupData { index: self.index(), store: &mut self.store, sessions };
+        for slots in plan.to_delete.ranges() {
+            delete_all(&mut first, &slots);
+        }
+        for (other, to_copy) in others.iter_mut().zip(&plan.to_copy) {
+            for slots in to_copy.ranges() {
+                other.copy_to(&mut first, &slots);
             }
         }
-        for (other, taken) in others.iter_mut().zip(taken) {
-            taken.ranges().for_each(|slots| other.copy(&slots, &mut first));
-        }
+
+        // Free the other stores before the snapshot needs memory for all keys once more.
         drop(others);
         Merged {
             snapshot: Snapshot::new(self.meta, Arc::new(self.store.to_bytes())),
-            incomplete: incomplete.ranges().collect(),
+            incomplete: plan.incomplete.ranges().collect(),
         }
     }
 
@@ -104,23 +137,34 @@ impl Replayed {
         self.merge(others)
     }
 
-    fn copy(&mut self, slots: &Slots, to: &mut Contents<'_>) {
+    /// Copies this group's keys in `slots` to `target`.
+    fn copy_to(&mut self, target: &mut GroupData<'_>, slots: &Slots) {
         let sessions = &mut Sessions::new(SESSIONS_MAX);
-        let from = Contents { index: self.index(), store: &mut self.store, sessions };
+        let source = GroupData { index: self.index(), store: &mut self.store, sessions };
+
         let mut cursor = Cursor::default();
         while !cursor.is_copied {
-            let (page, _) = from.export(slots, &DirtyKeys::default(), cursor, PAGE_BYTES_MAX);
+            let (page, _) = source.export(slots, &DirtyKeys::default(), cursor, PAGE_BYTES_MAX);
             cursor = page.to.clone();
-            to.install(page);
+            target.install(page);
         }
     }
 
+    /// The index of the last applied entry.
     fn index(&self) -> Index {
         self.meta.last_included.index
     }
 
-    /// No holder of a lock has got a higher one from this group.
+    /// An upper bound of the fencing numbers that this group has given to holders of locks.
     fn fencing_number(&self) -> u64 {
         self.index().saturating_add(self.state.index_offset)
+    }
+}
+
+/// Deletes all keys in `slots`.
+fn delete_all(data: &mut GroupData<'_>, slots: &Slots) {
+    let mut after = None;
+    while let Some(last_deleted) = data.delete(slots, after.as_deref(), PAGE_BYTES_MAX) {
+        after = Some(last_deleted);
     }
 }

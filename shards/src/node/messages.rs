@@ -1,4 +1,5 @@
-//! What nodes send to the gates of groups, and what `oarlock group` sends to nodes.
+//! The commands that nodes send to the shard state of a group, and the calls that `oarlock group`
+//! sends to a node.
 
 use oarlock_kvserver::{Answer, Answers, Op, REQUEST_BYTES_MAX};
 use oarlock_raft::PeerId;
@@ -13,29 +14,39 @@ use crate::placement::{Move, Placement};
 use crate::sessions::RequestId;
 use crate::slots::{SlotSet, Slots};
 
-/// The group that every cluster begins with. It holds the controller, and never leaves.
+/// The group that every cluster starts with. It holds the controller, and cannot be removed.
 pub const FIRST: GroupId = GroupId(1);
 
-/// The call in an `Op::Sharded`; part of the log.
+/// A command for the shard state of a group.
+///
+/// It travels encoded in an `Op::Sharded`, and is stored in the group's log. So the order of
+/// variants and fields is part of the format on disk.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum ShardCommand {
-    /// Operations with their slots. A clerk's are of one slot, and have the name under which they count once.
-    Ops(Vec<(u16, Op)>, Option<RequestId>),
-    /// An operation on all that the group owns.
-    Whole(Op),
+    /// Executes operations, each given with its slot. A clerk's operations share a slot, and carry
+    /// a request id for deduplication.
+    Ops { ops: Vec<(u16, Op)>, request_id: Option<RequestId> },
+    /// Executes an operation that is sent to every group, such as `DBSIZE` or `SCRIPT LOAD`.
+    Broadcast(Op),
+    /// Applies one step of a move.
     Step(Move, Step),
-    /// To the first group, like the next two: a change of the configuration with this number. New groups get these members.
-    Change(u64, GroupChange, Vec<String>),
+    /// First group only: changes the configuration, if configuration `settled` is still the latest.
+    /// Groups that the change adds start with the given `members`, written `id=address`.
+    Change { settled: u64, change: GroupChange, members: Vec<String> },
+    /// First group only: reports that all moves of the configuration with this number are done.
     Settle(u64),
+    /// First group only: asks where the slots are.
     Placement,
 }
 
 impl ShardCommand {
+    /// Whether the command changes nothing, and so needs no log entry.
     pub(super) fn is_read(&self) -> bool {
         match self {
-            Self::Ops(ops, _) => ops.iter().all(|(_, op)| op.is_read()),
-            Self::Whole(op) => op.is_read(),
-            other => matches!(other, Self::Placement),
+            Self::Ops { ops, .. } => ops.iter().all(|(_, op)| op.is_read()),
+            Self::Broadcast(op) => op.is_read(),
+            Self::Placement => true,
+            Self::Step(..) | Self::Change { .. } | Self::Settle(_) => false,
         }
     }
 }
@@ -47,12 +58,15 @@ impl Wire for ShardCommand {
 /// The answer to a [`ShardCommand`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum ShardOutput {
-    /// `OpError::NotRouted` for operations whose slot the group does not own.
+    /// One answer for each operation; `OpError::NotRouted` where the group does not own the slot.
     Answers(Answers),
-    /// With the slots that the answer is about.
-    Whole(SlotSet, Answer),
+    /// The group's answer to a broadcast, which covers the slots in `owned`.
+    Broadcast { owned: SlotSet, answer: Answer },
+    /// The answer to `Step` and to `Settle`.
     Progress(MoveProgress),
+    /// The answer to `Placement`, and to a `Change` that was accepted.
     Placement(Placement),
+    /// A change was refused, or the session table rejected a request id.
     Failed(Error),
 }
 
@@ -60,22 +74,25 @@ impl Wire for ShardOutput {
     const MAX_BYTES: usize = codec::MAX_BYTES;
 }
 
-/// The method of a [`GroupsCall`].
+/// The RPC method that takes a [`GroupsCall`].
 pub const GROUPS_CALL: Method = Method::urgent("Groups.Call");
 
-/// What an operator asks for.
+/// A change of the groups that an operator asks for.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum GroupChange {
-    /// So many more groups, with numbers that no group had.
+    /// Adds this many groups. They get numbers that no group has had before.
     Add(u16),
-    /// The group hands over its slots, and its directories are removed.
+    /// Moves the group's slots to the other groups, and then deletes its directories.
     Remove(GroupId),
-    /// The slots go to this group.
+    /// Moves the slots to the group.
     Move(Slots, GroupId),
 }
 
-/// Asks a node for a [`Report`], after a change of the configuration with this number, if there is one.
+/// Asks a node for a [`Report`], and optionally for a change first.
+///
+/// The number beside the change is [`Report::settled`] from an earlier report. The change fails
+/// with [`Error::Superseded`] if another one has been made since.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct GroupsCall(pub Option<(u64, GroupChange)>);
 
@@ -87,28 +104,28 @@ pub struct GroupsReply(pub Result<Report, Error>);
 
 impl Wire for GroupsReply {}
 
-/// The groups of a cluster.
+/// The state of a cluster's groups.
 #[derive(Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Report {
-    /// The number of the last configuration whose moves are done.
+    /// The number of the last configuration whose moves are all done.
     pub settled: u64,
-    /// While slots move: how many have arrived, and of how many.
+    /// While a change is under way: how many slots have arrived, and how many move in total.
     pub moving: Option<(usize, usize)>,
-    /// By number.
+    /// The groups, in ascending order.
     pub groups: Vec<GroupReport>,
 }
 
-/// One group, as the node that was asked knows it.
+/// The state of one group, as far as the reporting node knows it.
 #[derive(Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct GroupReport {
-    /// Its number.
+    /// The group's number.
     pub group: GroupId,
-    /// The node that leads it.
+    /// The node that leads the group.
     pub leader: Option<PeerId>,
-    /// The slots that it serves.
+    /// The slots that the group serves.
     pub slots: Vec<Slots>,
-    /// The keys that it holds, with those that are being moved.
+    /// The number of keys in the group's store. A key that is moving may count in both groups.
     pub keys: u64,
 }

@@ -1,16 +1,30 @@
-//! The Redis store in several groups, as the program runs it. Every node hosts a member of every group.
+//! The Redis store in several groups, as the program `oarlock` runs it.
 //!
-//! Each group is a `KvServer` with a `gate` in its state machine, which runs this crate's rules of ownership. Group 1 is
-//! the node's own directory, and holds the controller too; while it is the only group, requests pass it by untouched.
-//! `router` sends each operation to its group, `clerks` does so for clients with sessions of their own, `supervisor` opens and
-//! closes groups and runs the migrator, and `links` lets all groups share the node's connections. `merge` makes one group of
-//! all, for a new cluster.
+//! Every node hosts one member of every group. Each member is a `KvServer` whose state machine has
+//! a *shard state*, which applies this crate's rules for ownership and moves. Group 1, the *first
+//! group*, is stored in the node's own directory and also holds the controller. As long as it is
+//! the only group, requests go straight to its store.
+//!
+//! | file | job |
+//! |---|---|
+//! | `server` | [`ShardedNode`], which starts and stops everything below |
+//! | `shard_state`, `controller` | the replicated state that a group has beside its store |
+//! | `messages` | the commands for that state, and the calls of `oarlock group` |
+//! | `view` | this node's cached knowledge of which group owns which slot |
+//! | `local_groups` | the members that run on this node |
+//! | `router`, `replies` | send each operation to its group, and combine the groups' answers |
+//! | `supervisor` | opens and removes groups, spreads their leaders, and runs the migrator |
+//! | `links` | lets all groups share one connection between two nodes |
+//! | `clerk_service`, `operator_service` | answer clerks, and `oarlock group` |
+//! | `merge` | merges the groups of a backup into one, for a new cluster |
 
 mod clerk_service;
+mod controller;
 mod links;
 mod local_groups;
 mod merge;
 mod messages;
+mod operator_service;
 mod replies;
 mod router;
 mod server;
@@ -23,7 +37,7 @@ mod view;
 pub use merge::{Merged, Replayed};
 pub use messages::{FIRST, GROUPS_CALL, GroupChange, GroupReport, GroupsCall, GroupsReply, Report};
 pub use server::ShardedNode;
-pub use supervisor::{group_dir, group_dirs};
+pub use supervisor::directories::{group_dir, group_dirs};
 
 /// Another name for [`Merged`].
 #[doc(hidden)]

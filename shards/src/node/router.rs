@@ -1,8 +1,13 @@
 //! Sends each operation of a request to the group that owns its slot.
 //!
-//! A request goes in rounds. A round makes one call to each group concerned, so the operations of a slot keep their
-//! order, and a transaction is one entry. An operation goes elsewhere only after a group has answered that it did not
-//! execute it; so it takes effect once. An operation on all groups has a round to itself.
+//! A request is executed in *rounds*. A round makes one call to each group involved, so operations
+//! on the same slot keep their order, and a transaction becomes a single log entry.
+//!
+//! If a group answers that it does not own a slot, the operation is sent again in the next round.
+//! Nothing else is ever sent again, so each operation takes effect once.
+//!
+//! A *broadcast*, such as `DBSIZE`, goes to all groups. It gets a round of its own, after the
+//! operations before it have been answered.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,59 +17,92 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, Sender, at, never, select};
 use oarlock_kvserver::resp::{Done, Store};
 use oarlock_kvserver::sharding::{Scope, scope_of};
-use oarlock_kvserver::{
-    Answer, Answers, ExecuteError, KeyCounts, NodeStatus, Op, OpError, Request,
-};
+use oarlock_kvserver::{Answer, ExecuteError, KeyCounts, NodeStatus, Op, OpError, Request};
 use oarlock_raft::PeerId;
 use oarlock_rpc::codec;
 use parking_lot::Mutex;
 
-use super::local_groups::{LocalGroups, UNKNOWN};
+use super::local_groups::{LocalGroups, UNKNOWN_RESULT};
 use super::messages::{FIRST, ShardCommand, ShardOutput};
 use super::replies::merge;
+use super::view::View;
 use crate::config::GroupId;
 use crate::sessions::RequestId;
 use crate::slots::{SlotSet, Slots};
 
 /// How long a request waits for a slot that is between two owners.
-const PATIENCE: Duration = Duration::from_secs(3);
+const SLOT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The pause between two rounds is this fraction of the time that the request has waited so far,
+/// up to [`PAUSE_MAX`].
+const PAUSE_DIVISOR: u32 = 8;
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 
-const NO_FLUSH: &[u8] =
+const FLUSH_REFUSED: &[u8] =
     b"-TRYAGAIN slots are moving; flush when `oarlock group list` shows that they have\r\n";
 
+/// Presents all groups as one [`Store`].
 #[derive(Clone)]
 pub(super) struct Router {
-    pub(super) hosted: Arc<LocalGroups>,
-    /// To the thread that begins further rounds, with the time for it.
-    pub(super) later: Sender<(Instant, Job)>,
+    pub(super) groups: Arc<LocalGroups>,
+    /// Leads to the router thread, which starts every round of a request but the first.
+    pub(super) next_rounds: Sender<NextRound>,
 }
 
-/// A request that has not ended.
-pub(super) struct Job {
-    ops: Vec<(Scope, Op)>,
-    answers: Vec<Option<Answer>>,
+/// A request that needs another round, and the time at which to start that round.
+pub(super) struct NextRound {
+    due: Instant,
+    request: PendingRequest,
+}
+
+/// A request whose caller has no result yet. Dropping it sends the result.
+struct PendingRequest {
+    ops: Vec<PendingOp>,
+    /// Set for the request of a clerk.
     id: Option<RequestId>,
-    /// What groups have answered in this round to an operation on all of them.
-    parts: Vec<(SlotSet, Answer)>,
+    /// The groups' answers to the broadcast of the current round, with the slots that each covers.
+    broadcast_answers: Vec<(SlotSet, Answer)>,
+    /// The error with which the whole request fails.
     error: Option<ExecuteError>,
+    /// Whether any write of the request may have taken effect.
     may_have_written: bool,
-    /// Rounds in a row that left an operation unanswered, and when the first of them ended.
-    misses: u32,
-    missed_at: Option<Instant>,
+    misses: Misses,
     done: Option<Done>,
 }
 
-/// Ends when the last of its calls drops it.
+struct PendingOp {
+    op: Op,
+    scope: Scope,
+    answer: Option<Answer>,
+}
+
+/// The rounds in a row that left an operation unanswered, because no group served its slot.
+#[derive(Default)]
+struct Misses {
+    count: usize,
+    /// When the first of these rounds ended.
+    since: Option<Instant>,
+}
+
+/// The call that a round makes to one group.
+struct GroupCall {
+    group: GroupId,
+    command: ShardCommand,
+    /// The position within the request of each operation in `command`.
+    positions: Vec<usize>,
+}
+
+/// A round in flight. Each of its calls holds a reference, and the last to finish ends the round by
+/// dropping it.
 struct Round {
-    job: Mutex<Option<Job>>,
-    /// The operations that it is for.
-    span: Range<usize>,
-    later: Sender<(Instant, Job)>,
+    request: Mutex<Option<PendingRequest>>,
+    /// The positions of the operations that this round should answer.
+    positions: Range<usize>,
+    next_rounds: Sender<NextRound>,
 }
 
 impl Router {
-    /// Executes `ops` at their groups. Each of `transactions` is one atomic step, or is refused whole.
+    /// Executes `ops` at their groups, and passes the answers to `done`. Each range in
+    /// `transactions` is either executed atomically or refused as a whole.
     pub(super) fn route(
         &self,
         ops: Vec<Op>,
@@ -72,174 +110,246 @@ impl Router {
         id: Option<RequestId>,
         done: Done,
     ) {
-        let mut scopes: Vec<_> = ops.iter().map(scope_of).collect();
-        for range in transactions.iter().filter(|range| range.len() > 1) {
-            let scopes = &mut scopes[range.clone()];
-            scopes.fill(scopes.iter().try_fold(Scope::Any, |all, one| all.with((*one)?)));
-        }
-        let is_moving = self.hosted.view.get().is_moving();
-        let refusal = |(scope, op): (&Result<Scope, OpError>, &Op)| match scope {
-            Ok(Scope::AllKeys) if is_moving && !op.is_read() => {
-                Some(Answer::Reply(NO_FLUSH.into()))
-            }
-            _ => scope.err().map(Answer::Error),
-        };
-        let answers = scopes.iter().zip(&ops).map(refusal).collect();
-        let ops = scopes.into_iter().map(|scope| scope.unwrap_or(Scope::Any)).zip(ops).collect();
-        let (parts, done) = (Vec::new(), Some(done));
-        self.begin_round(Job {
-            ops,
-            answers,
+        let scopes = scopes_of(&ops, transactions);
+        let is_moving = self.groups.view.get().is_moving();
+        let ops = ops.into_iter().zip(scopes);
+
+        self.start_round(PendingRequest {
+            ops: ops.map(|(op, scope)| PendingOp::new(op, scope, is_moving)).collect(),
             id,
-            parts,
+            broadcast_answers: Vec::new(),
             error: None,
             may_have_written: false,
-            misses: 0,
-            missed_at: None,
-            done,
+            misses: Misses::default(),
+            done: Some(done),
         });
     }
 
-    fn begin_round(&self, job: Job) {
-        let view = self.hosted.view.get();
-        let Some(first) = job.answers.iter().position(Option::is_none) else { return };
-        let mut by_group: BTreeMap<GroupId, (Vec<usize>, Vec<_>)> = BTreeMap::new();
-        let mut span = first..first + 1;
-        for (at, (scope, op)) in
-            job.ops.iter().enumerate().filter(|(at, _)| job.answers[*at].is_none())
-        {
-            let slot = match scope {
-                Scope::Slot(slot) => *slot,
-                Scope::Any => 0,
-                Scope::AllKeys | Scope::AllScripts => break,
-            };
-            let (places, ops) =
-                by_group.entry(view.owners(slot)[job.misses as usize % 2]).or_default();
-            places.push(at);
-            ops.push((slot, op.clone()));
-            span.end = at + 1;
-        }
-        let mut calls: Vec<_> = by_group
-            .into_iter()
-            .map(|(group, (places, ops))| (group, places, ShardCommand::Ops(ops, job.id)))
-            .collect();
-        if calls.is_empty() {
-            calls.extend(
-                view.groups().into_iter().map(|group| {
-                    (group, vec![first], ShardCommand::Whole(job.ops[first].1.clone()))
-                }),
-            );
-        }
-        let round = Arc::new(Round { job: Mutex::new(Some(job)), span, later: self.later.clone() });
-        for (group, places, call) in calls {
+    /// Sends the next unanswered operations of `request`. Ends the request if there are none.
+    fn start_round(&self, request: PendingRequest) {
+        let Some(first) = request.ops.iter().position(|op| op.answer.is_none()) else { return };
+
+        let view = self.groups.view.get();
+        let calls = match request.ops[first].slot() {
+            Some(_) => request.calls_to_owners(&view),
+            None => request.broadcast_calls(first, &view),
+        };
+        let last = calls.iter().filter_map(|call| call.positions.last().copied()).max();
+
+        let round = Arc::new(Round {
+            request: Mutex::new(Some(request)),
+            positions: first..last.unwrap_or(first) + 1,
+            next_rounds: self.next_rounds.clone(),
+        });
+        for GroupCall { group, command, positions } in calls {
             let round = Arc::clone(&round);
-            self.hosted.call(group, &call, move |outcome| {
-                round.job.lock().as_mut().expect("the round has not ended").take(&places, outcome);
-            });
+            self.groups.call(group, &command, move |result| round.record(&positions, result));
         }
     }
 
-    /// The thread that begins further rounds, until `stop` is closed.
-    pub(super) fn run(&self, jobs: &Receiver<(Instant, Job)>, stop: &Receiver<()>) {
-        let mut waiting: Vec<(Instant, Job)> = Vec::new();
+    /// The router thread: starts each of `next_rounds` when it is due, until `stop` is closed.
+    pub(super) fn run(&self, next_rounds: &Receiver<NextRound>, stop: &Receiver<()>) {
+        let mut waiting: Vec<NextRound> = Vec::new();
         loop {
-            let next = waiting.iter().map(|(due, _)| *due).min().map_or_else(never, at);
+            let timer = waiting.iter().map(|round| round.due).min().map_or_else(never, at);
             select! {
-                recv(jobs) -> job => waiting.extend(job),
-                recv(next) -> _ => {}
+                recv(next_rounds) -> round => waiting.extend(round),
+                recv(timer) -> _ => {}
                 recv(stop) -> _ => return,
             }
+
             let now = Instant::now();
-            waiting
-                .extract_if(.., |(due, _)| *due <= now)
-                .for_each(|(_, job)| self.begin_round(job));
+            for round in waiting.extract_if(.., |round| round.due <= now) {
+                self.start_round(round.request);
+            }
         }
     }
 }
 
-impl Job {
-    /// Takes the outcome of the call for the operations at `places`.
-    fn take(&mut self, places: &[usize], outcome: Result<ShardOutput, ExecuteError>) {
-        match outcome {
+/// The scope of each operation, or the error that refuses it. The operations of a transaction all
+/// get their combined scope, so that they go to one group or are refused together.
+fn scopes_of(ops: &[Op], transactions: &[Range<usize>]) -> Vec<Result<Scope, OpError>> {
+    let mut scopes: Vec<_> = ops.iter().map(scope_of).collect();
+    for transaction in transactions.iter().filter(|transaction| transaction.len() > 1) {
+        let scopes = &mut scopes[transaction.clone()];
+        let combined = scopes.iter().try_fold(Scope::Any, |all, scope| all.with((*scope)?));
+        scopes.fill(combined);
+    }
+    scopes
+}
+
+impl PendingOp {
+    /// An operation that the router refuses has its answer from the start.
+    fn new(op: Op, scope: Result<Scope, OpError>, is_moving: bool) -> Self {
+        let answer = match scope {
+            Ok(Scope::AllKeys) if is_moving && !op.is_read() => {
+                Some(Answer::Reply(FLUSH_REFUSED.into()))
+            }
+            Ok(_) => None,
+            Err(error) => Some(Answer::Error(error)),
+        };
+        Self { op, scope: scope.unwrap_or(Scope::Any), answer }
+    }
+
+    /// The slot whose owner executes the operation; `None` for a broadcast.
+    fn slot(&self) -> Option<u16> {
+        match self.scope {
+            Scope::Slot(slot) => Some(slot),
+            // Any group can execute it, so the owner of slot 0 does.
+            Scope::Any => Some(0),
+            Scope::AllKeys | Scope::AllScripts => None,
+        }
+    }
+}
+
+impl PendingRequest {
+    /// The calls for all unanswered operations up to the next broadcast: one call for each group.
+    fn calls_to_owners(&self, view: &View) -> Vec<GroupCall> {
+        let mut by_group: BTreeMap<GroupId, (Vec<usize>, Vec<_>)> = BTreeMap::new();
+        for (position, pending) in self.ops.iter().enumerate() {
+            if pending.answer.is_some() {
+                continue;
+            }
+            let Some(slot) = pending.slot() else { break };
+
+            // After a miss, the old and the new owner of a moving slot are asked in turn.
+            let group = view.possible_owners(slot)[self.misses.count % 2];
+            let (positions, ops) = by_group.entry(group).or_default();
+            positions.push(position);
+            ops.push((slot, pending.op.clone()));
+        }
+
+        by_group
+            .into_iter()
+            .map(|(group, (positions, ops))| {
+                let command = ShardCommand::Ops { ops, request_id: self.id };
+                GroupCall { group, command, positions }
+            })
+            .collect()
+    }
+
+    /// The calls that send the operation at `position` to every group.
+    fn broadcast_calls(&self, position: usize, view: &View) -> Vec<GroupCall> {
+        let call_to = |group| GroupCall {
+            group,
+            command: ShardCommand::Broadcast(self.ops[position].op.clone()),
+            positions: vec![position],
+        };
+        view.groups().into_iter().map(call_to).collect()
+    }
+
+    /// Records one group's result for the operations at `positions`.
+    fn record(&mut self, positions: &[usize], result: Result<ShardOutput, ExecuteError>) {
+        match result {
             Ok(ShardOutput::Answers(answers)) => {
-                for (&at, answer) in places.iter().zip(answers.iter()) {
+                for (&position, answer) in positions.iter().zip(answers.iter()) {
                     if *answer != Answer::Error(OpError::NotRouted) {
-                        self.may_have_written |= !self.ops[at].1.is_read();
-                        self.answers[at] = Some(answer.clone());
+                        let pending = &mut self.ops[position];
+                        self.may_have_written |= !pending.op.is_read();
+                        pending.answer = Some(answer.clone());
                     }
                 }
             }
-            Ok(ShardOutput::Whole(owned, answer)) => {
-                self.may_have_written |= !self.ops[places[0]].1.is_read();
-                self.parts.push((owned, answer));
+            Ok(ShardOutput::Broadcast { owned, answer }) => {
+                self.may_have_written |= !self.ops[positions[0]].op.is_read();
+                self.broadcast_answers.push((owned, answer));
             }
-            // The group does not run here yet, or any more.
+            Ok(_) => self.fail(UNKNOWN_RESULT),
+            // The group does not run on this node yet, or not any more. The next round tries again.
             Err(ExecuteError::Stopped) => {}
-            other => {
-                let error = other.err().unwrap_or(UNKNOWN);
-                self.may_have_written |= error.may_have_taken_effect();
-                self.error = Some(error);
-            }
+            Err(error) => self.fail(error),
         }
+    }
+
+    fn fail(&mut self, error: ExecuteError) {
+        self.may_have_written |= error.may_have_taken_effect();
+        self.error = Some(error);
+    }
+
+    /// Ends the round that was to answer the operations at `positions`. Returns when the next round
+    /// is due; `None` if the request is answered or has failed.
+    fn end_round(&mut self, positions: Range<usize>) -> Option<Instant> {
+        if self.error.is_some() {
+            return None;
+        }
+        if !self.broadcast_answers.is_empty() {
+            let broadcast = &mut self.ops[positions.start];
+            broadcast.answer = merge(broadcast.scope, std::mem::take(&mut self.broadcast_answers));
+        }
+        if are_answered(&self.ops) {
+            return None;
+        }
+
+        let now = Instant::now();
+        if are_answered(&self.ops[positions]) {
+            self.misses = Misses::default();
+            return Some(now);
+        }
+
+        self.misses.count += 1;
+        let waited = now - *self.misses.since.get_or_insert(now);
+        if waited > SLOT_TIMEOUT {
+            let reason = "a slot is between two groups; see `oarlock group list`".to_owned();
+            self.error = Some(ExecuteError::NoLeader { reason });
+            return None;
+        }
+        Some(now + (waited / PAUSE_DIVISOR).min(PAUSE_MAX))
+    }
+}
+
+fn are_answered(ops: &[PendingOp]) -> bool {
+    ops.iter().all(|op| op.answer.is_some())
+}
+
+/// The result is sent on drop so that the caller gets one in every case, even when the node stops.
+impl Drop for PendingRequest {
+    fn drop(&mut self) {
+        let Some(done) = self.done.take() else { return };
+
+        let answers: Option<Vec<Answer>> = self.ops.iter_mut().map(|op| op.answer.take()).collect();
+        if let Some(answers) = answers {
+            return done(Ok(answers.into()));
+        }
+
+        // Any other error would tell the client that no part of its request was executed.
+        let error = self.error.take().unwrap_or(ExecuteError::Stopped);
+        let is_partly_executed = self.may_have_written && !error.may_have_taken_effect();
+        done(Err(if is_partly_executed { UNKNOWN_RESULT } else { error }));
+    }
+}
+
+impl Round {
+    fn record(&self, positions: &[usize], result: Result<ShardOutput, ExecuteError>) {
+        let mut request = self.request.lock();
+        request.as_mut().expect("the round has not ended").record(positions, result);
     }
 }
 
 impl Drop for Round {
     fn drop(&mut self) {
-        let Some(mut job) = self.job.get_mut().take().filter(|job| job.error.is_none()) else {
-            return;
-        };
-        if !job.parts.is_empty() {
-            job.answers[self.span.start] =
-                merge(job.ops[self.span.start].0, std::mem::take(&mut job.parts));
-        }
-        if job.answers.iter().all(Option::is_some) {
-            return;
-        }
-        let now = Instant::now();
-        if job.answers[self.span.clone()].iter().all(Option::is_some) {
-            (job.misses, job.missed_at) = (0, None);
-        } else {
-            job.misses += 1;
-            job.missed_at.get_or_insert(now);
-        }
-        let waited = now - job.missed_at.unwrap_or(now);
-        if waited > PATIENCE {
-            let reason = "a slot is between two groups; see `oarlock group list`".to_owned();
-            job.error = Some(ExecuteError::NoLeader { reason });
-        } else {
-            _ = self.later.send((now + (waited / 8).min(PAUSE_MAX), job));
-        }
-    }
-}
-
-/// A job ends by being dropped, so its caller gets a result also when the node stops.
-impl Drop for Job {
-    fn drop(&mut self) {
-        let answers: Option<Vec<Answer>> = self.answers.drain(..).collect();
-        let error = self.error.take().unwrap_or(ExecuteError::Stopped);
-        // Other errors tell clients that nothing of the request was executed.
-        let error =
-            if self.may_have_written && !error.may_have_taken_effect() { UNKNOWN } else { error };
-        if let Some(done) = self.done.take() {
-            done(answers.map(Answers::from).ok_or(error));
+        let Some(mut request) = self.request.get_mut().take() else { return };
+        if let Some(due) = request.end_round(self.positions.clone()) {
+            _ = self.next_rounds.send(NextRound { due, request });
         }
     }
 }
 
 impl Store for Router {
     fn execute_with(&self, ops: Vec<Op>, done: Done) {
-        let all = std::iter::once(0..ops.len()).collect();
-        self.execute_batch(ops, all, done);
+        let transaction = 0..ops.len();
+        self.execute_batch(ops, vec![transaction], done);
     }
 
     fn execute_batch(&self, ops: Vec<Op>, transactions: Vec<Range<usize>>, done: Done) {
-        if self.hosted.view.is_sharded() {
+        if self.groups.view.is_sharded() {
             return self.route(ops, &transactions, None, done);
         }
+
+        // With a single group, the request needs no routing.
         let router = self.clone();
-        self.hosted.client.execute_with(ops, move |result| match result.as_deref() {
-            // A second group was added, and this node has not applied that yet.
+        self.groups.first_client.execute_with(ops, move |result| match result.as_deref() {
+            // A second group was added, but this node had not applied that yet. The first group's
+            // client has handed the request back, so that it can be routed.
             Ok([Answer::Error(OpError::NotRouted), Answer::Bytes(request)]) => {
                 match codec::decode::<Request>(request) {
                     Ok(request) => router.route(request.ops, &transactions, None, done),
@@ -250,9 +360,10 @@ impl Store for Router {
         });
     }
 
+    /// The status of the first group, with the keys and bytes of all groups.
     fn status(&self) -> NodeStatus {
-        let mut status = self.hosted.first.status();
-        for (_, server) in self.hosted.other_servers() {
+        let mut status = self.groups.first.status();
+        for server in self.groups.other_servers() {
             let other = server.status();
             status.keys += other.keys;
             status.data_bytes += other.data_bytes;
@@ -261,8 +372,9 @@ impl Store for Router {
     }
 
     fn key_counts(&self) -> KeyCounts {
-        let mut counts = self.hosted.client.key_counts();
-        for (_, server) in self.hosted.other_servers() {
+        let mut counts = self.groups.first_client.key_counts();
+        for server in self.groups.other_servers() {
+            // The other groups have database 0 only.
             let other = server.client().key_counts();
             counts.keys[0] += other.keys[0];
             counts.expiring[0] += other.expiring[0];
@@ -272,11 +384,14 @@ impl Store for Router {
     }
 
     fn slot_leaders(&self) -> Option<Vec<(Slots, PeerId)>> {
-        let LocalGroups { view, me, .. } = &*self.hosted;
-        // Every node takes every command, so any will do for a group that has no leader.
-        let leader = |group| self.hosted.leader(group).or(self.hosted.leader(FIRST)).unwrap_or(*me);
-        view.is_sharded().then(|| {
-            view.get().ranges().into_iter().map(|(slots, group)| (slots, leader(group))).collect()
-        })
+        let groups = &self.groups;
+        if !groups.view.is_sharded() {
+            return None;
+        }
+
+        // Every node accepts every command, so any node can stand in for a missing leader.
+        let leader_of = |group| groups.leader(group).or(groups.leader(FIRST)).unwrap_or(groups.me);
+        let ranges = groups.view.get().ranges();
+        Some(ranges.into_iter().map(|(slots, group)| (slots, leader_of(group))).collect())
     }
 }

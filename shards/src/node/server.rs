@@ -1,5 +1,6 @@
-//! A node with all its groups, and the service behind `oarlock group`.
+//! A node with all its groups: starts and stops them, and provides the node's RPC services.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
@@ -8,37 +9,40 @@ use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use oarlock_kvserver::resp::Store;
 use oarlock_kvserver::{KvOptions, KvServer};
 use oarlock_raft::{Cluster, OpenError, PeerId};
-use oarlock_rpc::{ReplySlot, Service, UnknownMethod, codec};
 use oarlock_storage::{DiskOptions, Persister};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 
-use super::clerk_service::ToClerks;
-use super::links::{Links, ToMembers};
+use super::clerk_service::ClerkService;
+use super::links::{Links, MemberService};
 use super::local_groups::LocalGroups;
-use super::messages::{
-    FIRST, GROUPS_CALL, GroupReport, GroupsCall, GroupsReply, Report, ShardCommand, ShardOutput,
-};
+use super::messages::FIRST;
+use super::operator_service::OperatorService;
 use super::router::Router;
 use super::shard_state::GroupShardState;
-use super::supervisor::{HAND_OVER_TIMEOUT, Supervisor, change_to_follow, group_dirs};
-use super::view::{SharedView, View};
+use super::supervisor::Supervisor;
+use super::supervisor::directories::group_dirs;
+use super::supervisor::membership::{LEADERSHIP_TRANSFER_TIMEOUT, change_to_follow};
+use super::view::SharedView;
 use crate::config::GroupId;
-use crate::error::Error;
-use crate::placement::Placement;
 
-/// A running node of the Redis store. It is killed when it is dropped.
+/// A running node of the Redis store. Dropping it kills the node.
 pub struct ShardedNode {
+    groups: Arc<LocalGroups>,
     router: Router,
+    /// The node's directory.
     dir: PathBuf,
-    failed: Receiver<String>,
-    /// The threads end when the sender is dropped.
+    /// Receives the supervisor's reason when a group cannot go on.
+    failures: Receiver<String>,
+    /// Dropping this sender stops the `threads`.
     stop: Mutex<Option<Sender<()>>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
 impl ShardedNode {
-    /// Starts the first group from `persister`, like `KvServer::open_in`. Further groups get directories in `dir`, made
-    /// with `disk`, which names this node.
+    /// Starts the first group from `persister`, like `KvServer::open_in`.
+    ///
+    /// The other groups start in the background. Each is stored in a subdirectory of `dir`, which
+    /// is opened with the options `disk`. Those options also give this node's id.
     pub fn open(
         cluster: Cluster,
         persister: Box<dyn Persister>,
@@ -46,48 +50,59 @@ impl ShardedNode {
         dir: &Path,
         disk: DiskOptions,
     ) -> Result<Self, OpenError> {
-        let (me, dir, links) = (PeerId(disk.node_id), dir.to_owned(), Links::new(cluster.connect));
-        let ((wake, changed), (fail, failed)) = (bounded(1), bounded(1));
-        let ((later, jobs), (stop, stopped)) = (unbounded(), bounded(0));
-        let view = SharedView::new(wake);
+        let me = PeerId(disk.node_id);
+        let (wake_supervisor, wakeups) = bounded(1);
+        let view = SharedView::new(wake_supervisor);
+
+        let links = Links::new(cluster.connect);
         let cluster = Cluster { initial: cluster.initial, connect: links.clone() };
-        let gate = GroupShardState::new(FIRST, Arc::clone(&view));
-        let first = KvServer::open_behind(Some(gate), me, cluster, persister, options.clone())?;
-        let hosted = Arc::new(LocalGroups {
-            me,
-            client: first.client(),
-            first,
-            others: RwLock::default(),
-            view,
-        });
-        let router = Router { hosted: Arc::clone(&hosted), later };
-        let supervisor =
-            Supervisor { hosted, links, dir: dir.clone(), disk, options, failed: fail };
+        let shard_state = GroupShardState::new(FIRST, Arc::clone(&view));
+        let first =
+            KvServer::open_behind(Some(shard_state), me, cluster, persister, options.clone())?;
+        let groups = Arc::new(LocalGroups::new(me, first, view));
+
+        let (round_sender, next_rounds) = unbounded();
+        let router = Router { groups: Arc::clone(&groups), next_rounds: round_sender };
+
+        let (on_failure, failures) = bounded(1);
+        let supervisor = Supervisor {
+            groups: Arc::clone(&groups),
+            links,
+            dir: dir.to_owned(),
+            disk,
+            options,
+            on_failure,
+        };
+
+        let (stop_sender, stop) = bounded(0);
         let node = Self {
+            groups,
             router: router.clone(),
-            dir,
-            failed,
-            stop: Mutex::new(Some(stop)),
+            dir: dir.to_owned(),
+            failures,
+            stop: Mutex::new(Some(stop_sender)),
             threads: Mutex::default(),
         };
-        let (named, also_stopped) =
-            (|name: &str| thread::Builder::new().name(name.to_owned()), stopped.clone());
-        let thread =
-            named("groups-supervisor").spawn(move || supervisor.run(&changed, &stopped))?;
-        node.threads.lock().push(thread);
-        let thread = named("groups-router").spawn(move || router.run(&jobs, &also_stopped))?;
-        node.threads.lock().push(thread);
+        let supervisor_stop = stop.clone();
+        node.spawn("groups-supervisor", move || supervisor.run(&wakeups, &supervisor_stop))?;
+        node.spawn("groups-router", move || router.run(&next_rounds, &stop))?;
         Ok(node)
     }
 
-    /// This node's member of the first group, whose members are the cluster's.
-    pub fn first(&self) -> &KvServer {
-        &self.router.hosted.first
+    fn spawn(&self, name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
+        let thread = thread::Builder::new().name(name.to_owned()).spawn(body)?;
+        self.threads.lock().push(thread);
+        Ok(())
     }
 
-    /// This node's member of `group`, if it runs.
+    /// This node's member of the first group. The members of that group are the cluster's nodes.
+    pub fn first(&self) -> &KvServer {
+        &self.groups.first
+    }
+
+    /// This node's member of `group`, if it is running.
     pub fn member_of(&self, group: GroupId) -> Option<KvServer> {
-        self.router.hosted.server(group)
+        self.groups.server(group)
     }
 
     /// All groups as one store, for the Redis front end.
@@ -95,72 +110,82 @@ impl ShardedNode {
         Arc::new(self.router.clone())
     }
 
-    /// What the node answers to clerks and to `oarlock group`.
+    /// The RPC services for clerks and for `oarlock group`.
     pub fn to_clients(&self) -> oarlock_rpc::Router {
-        let clerks = ToClerks { first: self.first().service(), router: self.router.clone() };
-        let operators = ToOperators(Arc::clone(&self.router.hosted));
+        let clerks = ClerkService { first: self.first().service(), router: self.router.clone() };
+        let operators = OperatorService { groups: Arc::clone(&self.groups) };
         oarlock_rpc::Router::new().with("Kv", Arc::new(clerks)).with("Groups", Arc::new(operators))
     }
 
-    /// What the node answers to other nodes.
+    /// The RPC services for other nodes.
     pub fn to_peers(&self) -> oarlock_rpc::Router {
-        self.first().services().with("Member", Arc::new(ToMembers(Arc::clone(&self.router.hosted))))
+        let members = MemberService { groups: Arc::clone(&self.groups) };
+        self.first().services().with("Member", Arc::new(members))
     }
 
-    /// Whether keys may lie in other groups than the first.
+    /// Whether any group but the first may hold keys. This also looks at the node's directory,
+    /// because a node that has just started may not have applied the placement yet.
     pub fn has_other_groups(&self) -> bool {
-        let view = self.router.hosted.view.get();
+        let view = self.groups.view.get();
         view.groups().len() > 1 || group_dirs(&self.dir).keys().any(|group| !view.has_left(*group))
     }
 
-    /// Whether all groups have the voters of the first.
+    /// Whether every group has finished adopting the voters of the first group.
     pub fn groups_have_same_members(&self) -> bool {
-        let (hosted, first) =
-            (&self.router.hosted, self.first().replicated().raft().configuration());
-        hosted.view.get().groups().into_iter().skip(1).all(|group| {
-            let members =
-                hosted.server(group).map(|server| server.replicated().raft().configuration());
-            members.is_some_and(|members| {
-                !members.is_joint() && change_to_follow(&first, &members).is_none()
-            })
-        })
+        let cluster_members = self.groups.cluster_members();
+        let has_followed = |group| {
+            let Some(server) = self.groups.server(group) else { return false };
+            let members = server.replicated().raft().configuration();
+            !members.is_joint() && change_to_follow(&cluster_members, &members).is_none()
+        };
+        self.groups.view.get().groups().into_iter().skip(1).all(has_followed)
     }
 
-    /// Of the other groups in which this node is still a member: whether any has a leader. `None` if there is none.
+    /// Tells a node that the first group has removed whether other groups still need its vote.
+    ///
+    /// Returns `None` if the node is no longer a running member of any other group. Otherwise
+    /// returns whether at least one of those groups has a leader.
     pub fn is_needed(&self) -> Option<bool> {
-        let servers = self.router.hosted.other_servers();
-        let running = servers
-            .iter()
-            .map(|(_, server)| server.replicated())
-            .filter(|member| member.raft().stopped().is_none());
-        running.map(|member| member.leader().1.is_some()).max()
+        let mut has_leader = None;
+        for server in self.groups.other_servers() {
+            let member = server.replicated();
+            if member.raft().stopped().is_none() {
+                let (_term, leader) = member.leader();
+                *has_leader.get_or_insert(false) |= leader.is_some();
+            }
+        }
+        has_leader
     }
 
-    /// Gets the reason if another group than the first cannot go on here.
+    /// Receives the reason when a group other than the first cannot go on at this node.
     pub fn failed(&self) -> &Receiver<String> {
-        &self.failed
+        &self.failures
     }
 
-    /// Passes on the leadership of the other groups, before the node stops.
+    /// Transfers the leadership of all groups but the first to other nodes, in parallel. Call this
+    /// before stopping the node.
     pub fn hand_over(&self) {
         thread::scope(|scope| {
-            for (_, server) in self.router.hosted.other_servers() {
-                _ = thread::Builder::new().spawn_scoped(scope, move || {
-                    server.replicated().transfer_leadership(HAND_OVER_TIMEOUT)
-                });
+            for server in self.groups.other_servers() {
+                let transfer =
+                    move || server.replicated().transfer_leadership(LEADERSHIP_TRANSFER_TIMEOUT);
+                _ = thread::Builder::new().spawn_scoped(scope, transfer);
             }
         });
     }
 
-    /// Stops all groups and waits for all threads. Idempotent.
+    /// Stops all groups and waits for all threads. May be called more than once.
     pub fn kill(&self) {
-        self.stop.lock().take();
+        drop(self.stop.lock().take());
         self.first().kill();
+
         let threads = std::mem::take(&mut *self.threads.lock());
         for thread in threads {
             _ = thread.join();
         }
-        for (_, server) in self.router.hosted.other_servers() {
+
+        // The supervisor has ended, so no further group can be opened.
+        for server in self.groups.other_servers() {
             server.kill();
         }
     }
@@ -169,58 +194,5 @@ impl ShardedNode {
 impl Drop for ShardedNode {
     fn drop(&mut self) {
         self.kill();
-    }
-}
-
-struct ToOperators(Arc<LocalGroups>);
-
-impl Service for ToOperators {
-    fn handle(&self, method: &str, args: &[u8], slot: ReplySlot) -> Result<(), UnknownMethod> {
-        if method != GROUPS_CALL.name {
-            return Err(UnknownMethod(method.to_owned()));
-        }
-        let Ok(GroupsCall(change)) = codec::decode(args) else { return Ok(()) };
-        let hosted = Arc::clone(&self.0);
-        let call = change.map_or(ShardCommand::Placement, |(num, change)| {
-            let members = hosted.first.replicated().raft().configuration();
-            let founder = |&id| format!("{id}={}", members.address(id).unwrap_or_default());
-            ShardCommand::Change(num, change, members.voters().iter().map(founder).collect())
-        });
-        self.0.call(FIRST, &call, move |outcome| {
-            let report = match outcome {
-                Ok(ShardOutput::Placement(placement)) => Ok(report(&hosted, placement)),
-                Ok(ShardOutput::Failed(error)) => Err(error),
-                Ok(_) => Err(Error::UnknownResult),
-                Err(error) => Err(Error::timed_out(error.may_have_taken_effect())),
-            };
-            slot.complete(codec::encode(&GroupsReply(report)).ok());
-        });
-        Ok(())
-    }
-}
-
-fn report(hosted: &LocalGroups, placement: Placement) -> Report {
-    let (settled, moves) = (placement.settled.num(), placement.moves());
-    let view = View { placement: Some(placement), ..View::clone(&hosted.view.get()) };
-    let arrived = moves.iter().filter(|each| view.owners(each.slots.start)[0] == each.to);
-    let counts = (
-        arrived.map(|each| each.slots.len()).sum(),
-        moves.iter().map(|each| each.slots.len()).sum(),
-    );
-    let ranges = view.ranges();
-    let group = |group| GroupReport {
-        group,
-        leader: hosted.leader(group),
-        slots: ranges
-            .iter()
-            .filter(|(_, owner)| *owner == group)
-            .map(|(slots, _)| slots.clone())
-            .collect(),
-        keys: hosted.server(group).map_or(0, |server| server.status().keys),
-    };
-    Report {
-        settled,
-        moving: view.is_moving().then_some(counts),
-        groups: view.groups().into_iter().map(group).collect(),
     }
 }

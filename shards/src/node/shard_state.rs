@@ -1,8 +1,12 @@
-//! The part of a group's state machine that stands before its store. Its state depends on the log alone.
+//! The shard state: the part of a group's state machine that decides which operations reach the
+//! store, and that applies the steps of moves. Like the store, it depends on the log alone.
 //!
-//! Besides keys, three things must stay right across a move. A key's time to live goes along, and keys that expire
-//! during the copy are sent as deleted, so none comes back. Watches of moved slots fail. And the new owner's fencing
-//! numbers go on above the old owner's.
+//! A move must preserve three things besides keys and values:
+//!
+//! - **Expiry.** A key travels with its remaining time to live. A key that expires during the move
+//!   is sent as deleted, so it cannot come back.
+//! - **Watches.** A transaction fails if the slot of a watched key has moved.
+//! - **Fencing numbers.** The new owner's numbers continue above those of the old owner.
 
 use std::sync::Arc;
 
@@ -11,288 +15,318 @@ use oarlock_kvserver::{Answer, Answers, Bytes, KvMachine, Op, OpError, key_slot}
 use oarlock_rpc::codec::{self, Wire};
 use serde::{Deserialize, Serialize};
 
-use super::messages::{FIRST, GroupChange, ShardCommand, ShardOutput};
+use super::controller::ControllerState;
+use super::messages::{FIRST, ShardCommand, ShardOutput};
 use super::view::SharedView;
-use crate::config::{Change, Config, GroupId};
+use crate::config::GroupId;
 use crate::error::Error;
 use crate::group::messages::{MoveProgress, Step};
 use crate::group::ownership::Ownership;
-use crate::group::pages::Contents;
-use crate::placement::{Move, Placement};
-use crate::sessions::{SESSIONS_MAX, Sessions};
+use crate::group::pages::GroupData;
+use crate::placement::Move;
+use crate::sessions::{RequestId, SESSIONS_MAX, Sessions};
 use crate::slots::{SLOTS, SlotSet};
 
-/// Each group has a dozen threads and a log at every node.
-const GROUPS_MAX: usize = 64;
-/// Each group numbers its watches in a range of its own, of so many bits.
+/// Each group numbers its watches within a range of its own, which is this many bits wide. So the
+/// new owner of a slot never mistakes a watch from the old owner for one of its own.
 const WATCH_BITS: u32 = 44;
 
+/// The shard state of one member of a group. The member's store calls it for every `Op::Sharded`.
 #[derive(Debug)]
 pub(super) struct GroupShardState {
     state: GroupState,
+    /// Where changes of ownership and placement are published to the other threads of the node.
     view: Arc<SharedView>,
 }
 
+/// The replicated part of the shard state, which is saved as an extension of the store's snapshot.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct GroupState {
     pub(super) ownership: Ownership,
-    /// Of clerks. A node's router needs none: it asks a group under that group's own session until it has an answer.
+    /// The sessions of clerks. A node's router needs none: it retries at one group, under a session
+    /// of that group's store, until it has an answer.
     sessions: Sessions,
-    /// Added to the index of an entry, it gives a fencing number.
+    /// The fencing number of a log entry is the entry's index plus this offset.
     pub(super) index_offset: u64,
-    /// The controller's state, in the first group.
-    placement: Placement,
-    last_group: u64,
+    /// Used in the first group only.
+    controller: ControllerState,
 }
 
 impl Wire for GroupState {}
 
 impl GroupState {
+    /// The state of a new group. The first group owns all slots, and any other group none.
     fn new(group: GroupId) -> Self {
         let mut ownership = Ownership::new(group);
         ownership.owned.set(&(0..SLOTS), group == FIRST);
-        let first =
-            Config::new(SLOTS).and_then(|none| none.changed(&Change::join(FIRST, ["all nodes"])));
-        let placement = Placement { settled: first.expect("a valid change"), next: None };
         Self {
             ownership,
             sessions: Sessions::new(SESSIONS_MAX),
             index_offset: 0,
-            placement,
-            last_group: FIRST.0,
+            controller: ControllerState::new(),
         }
     }
 
-    pub(super) fn of_annex(annex: &[u8]) -> Result<Self, String> {
-        match annex {
-            [] => Ok(Self::new(FIRST)),
-            _ => codec::of_state(|| codec::decode(annex)).map_err(|error| error.to_string()),
+    /// Encodes the state as a snapshot extension. The extension is empty if the cluster has never
+    /// been sharded, so that its snapshots equal those of a store without a shard state.
+    fn to_extension(&self) -> Vec<u8> {
+        if self.ownership.group == FIRST && self.controller.is_initial() && self.index_offset == 0 {
+            return Vec::new();
+        }
+        codec::of_state(|| codec::encode(self)).expect("a state has no size limit")
+    }
+
+    /// The inverse of [`to_extension`](Self::to_extension).
+    pub(super) fn from_extension(extension: &[u8]) -> Result<Self, String> {
+        if extension.is_empty() {
+            return Ok(Self::new(FIRST));
+        }
+        codec::of_state(|| codec::decode(extension)).map_err(|error| error.to_string())
+    }
+
+    /// Applies the command in the log entry at `index`.
+    fn apply(&mut self, store: &mut KvMachine, index: u64, command: ShardCommand) -> ShardOutput {
+        match command {
+            ShardCommand::Ops { ops, request_id } => self.apply_ops(store, index, ops, request_id),
+            ShardCommand::Broadcast(op) => self.apply_broadcast(store, index, op),
+            ShardCommand::Step(slot_move, step) => {
+                ShardOutput::Progress(self.apply_step(store, index, &slot_move, step))
+            }
+            ShardCommand::Change { settled, change, members } => {
+                match self.controller.begin_change(store, settled, change, &members) {
+                    Ok(()) => self.placement(),
+                    Err(error) => ShardOutput::Failed(error),
+                }
+            }
+            ShardCommand::Settle(num) => {
+                self.controller.settle(num);
+                ShardOutput::Progress(MoveProgress::Done)
+            }
+            ShardCommand::Placement => self.placement(),
         }
     }
 
-    fn step(&mut self, store: &mut KvMachine, index: u64, of: &Move, step: Step) -> MoveProgress {
+    fn placement(&self) -> ShardOutput {
+        ShardOutput::Placement(self.controller.placement.clone())
+    }
+
+    fn apply_ops(
+        &mut self,
+        store: &mut KvMachine,
+        index: u64,
+        ops: Vec<(u16, Op)>,
+        request_id: Option<RequestId>,
+    ) -> ShardOutput {
+        let owned = &self.ownership.owned;
+        let first_slot = ops.first().map(|(slot, _)| *slot);
+        let execute = || execute_owned(owned, ops, |ops| store.execute_at(index, ops));
+
+        // Only the owner of the slot records a clerk's request in its session. Elsewhere the request
+        // is not executed, and the router will send it again with the same id.
+        let answers = match (request_id, first_slot) {
+            (Some(id), Some(slot)) if owned.contains(slot) => {
+                self.sessions.execute_once(id, slot, execute)
+            }
+            _ => Ok(execute()),
+        };
+        answers.map_or(ShardOutput::Failed(Error::UnknownResult), ShardOutput::Answers)
+    }
+
+    fn apply_broadcast(&self, store: &mut KvMachine, index: u64, op: Op) -> ShardOutput {
+        // During a move, a flush would miss the keys that are on their way to the other group.
+        if scope_of(&op) == Ok(Scope::AllKeys) && self.ownership.moving().next().is_some() {
+            let answer = Answer::Error(OpError::NotRouted);
+            return ShardOutput::Broadcast { owned: SlotSet::default(), answer };
+        }
+
+        let answer = store.execute_at(index, &[op])[0].clone();
+        ShardOutput::Broadcast { owned: self.ownership.owned.clone(), answer }
+    }
+
+    /// Applies a step of a move, and keeps fencing numbers and watches correct across the move.
+    fn apply_step(
+        &mut self,
+        store: &mut KvMachine,
+        index: u64,
+        slot_move: &Move,
+        step: Step,
+    ) -> MoveProgress {
         if let Step::Install(page) = &step {
-            self.index_offset = self.index_offset.max(page.fencing_number.saturating_sub(index));
+            let offset_needed = page.fencing_number.saturating_sub(index);
+            self.index_offset = self.index_offset.max(offset_needed);
         }
-        let was_owner = self.ownership.owned.contains(of.slots.start);
-        let contents = Contents { index, store, sessions: &mut self.sessions };
-        let mut progress =
-            self.ownership.step(of, step, contents).unwrap_or_else(MoveProgress::Refused);
+
+        let was_owner = self.ownership.owned.contains(slot_move.slots.start);
+        let data = GroupData { index, store, sessions: &mut self.sessions };
+        let mut progress = self.ownership.apply_step(slot_move, step, data);
+        let is_owner = self.ownership.owned.contains(slot_move.slots.start);
+
         if let MoveProgress::Exported(page) = &mut progress {
             page.fencing_number = index.saturating_add(self.index_offset);
         }
-        if was_owner != self.ownership.owned.contains(of.slots.start) {
-            store.reset_watches(of.slots.clone(), (self.ownership.group.0 - 1) << WATCH_BITS);
+        if was_owner != is_owner {
+            let first_watch_number = (self.ownership.group.0 - 1) << WATCH_BITS;
+            store.reset_watches(slot_move.slots.clone(), first_watch_number);
         }
         progress
     }
 
-    fn change(
-        &mut self,
-        store: &KvMachine,
-        num: u64,
-        change: GroupChange,
-        members: &[String],
-    ) -> Result<(), Error> {
-        let Placement { settled, next } = &mut self.placement;
-        if next.is_some() || settled.num() != num {
-            return Err(Error::Superseded);
-        }
-        if let Some(db) = store.other_database() {
-            return Err(Error::Invalid(format!(
-                "database {db} holds keys, and several groups have only database 0; move or delete them first"
-            )));
-        }
-        let change = match change {
-            GroupChange::Add(count) if settled.groups().len() + usize::from(count) > GROUPS_MAX => {
-                return Err(Error::Invalid(format!("there may be at most {GROUPS_MAX} groups")));
-            }
-            GroupChange::Add(count) => {
-                let new = (self.last_group + 1..).take(count.into());
-                Change::Join(new.map(|group| (GroupId(group), members.to_vec())).collect())
-            }
-            GroupChange::Remove(FIRST) => {
-                return Err(Error::Invalid(format!("{FIRST} keeps the list of groups, and stays")));
-            }
-            GroupChange::Remove(group) => Change::Leave(vec![group]),
-            GroupChange::Move(shards, to) => Change::MoveRange { shards, to },
-        };
-        let next = next.insert(settled.changed(&change)?);
-        self.last_group =
-            next.groups().keys().fold(self.last_group, |last, group| last.max(group.0));
-        Ok(())
-    }
-
-    /// Takes out of the answer to `op` the keys that are arriving, or not deleted yet.
-    fn whole(&self, store: &KvMachine, op: &Op, mut answer: Answer) -> ShardOutput {
+    /// Corrects the store's `answer` to the broadcast read `op`. During a move the store also holds
+    /// keys that the group does not serve, and those must be neither counted nor listed.
+    fn hide_foreign_keys(&self, store: &KvMachine, op: &Op, answer: &mut Answer) {
         let owned = &self.ownership.owned;
-        match (op, &mut answer) {
+        match (op, answer) {
             (Op::DbSize, Answer::Integer(count)) => {
-                let foreign = self.ownership.moving().filter(|slots| owned.has_none(slots));
-                *count -= foreign
-                    .flat_map(|slots| store.records(slots.clone(), None))
-                    .map(|_| 1)
-                    .sum::<i64>();
+                for slots in self.ownership.moving().filter(|slots| owned.contains_none(slots)) {
+                    let foreign_keys = store.records(slots.clone(), None).count() as u64;
+                    *count -= foreign_keys.cast_signed();
+                }
             }
             (_, Answer::List(keys)) => {
                 keys.retain(|key| key.as_ref().is_some_and(|key| owned.contains(key_slot(key))));
             }
             _ => {}
         }
-        ShardOutput::Whole(owned.clone(), answer)
     }
 }
 
-/// Has `execute` answer the operations whose slots are `owned`.
-fn answer(owned: &SlotSet, ops: Vec<(u16, Op)>, execute: impl FnOnce(&[Op]) -> Answers) -> Answers {
+/// Passes the operations whose slots are `owned` to `execute`. Returns an answer for each of `ops`,
+/// which is `NotRouted` for the other operations.
+fn execute_owned(
+    owned: &SlotSet,
+    ops: Vec<(u16, Op)>,
+    execute: impl FnOnce(&[Op]) -> Answers,
+) -> Answers {
     let slots: Vec<u16> = ops.iter().map(|(slot, _)| *slot).collect();
-    let ours: Vec<Op> =
-        ops.into_iter().filter_map(|(slot, op)| owned.contains(slot).then_some(op)).collect();
-    let answers = execute(&ours);
-    let mut answers = answers.iter().cloned();
-    let each = |slot| match owned.contains(slot).then(|| answers.next()).flatten() {
-        // A scan goes on at the next owner.
-        Some(Answer::Page { cursor, mut keys }) => {
-            let end =
-                owned.ranges().find(|slots| slots.contains(&slot)).map_or(SLOTS, |slots| slots.end);
-            keys.retain(|key| key_slot(key) < end);
-            let is_ours = (1..u64::from(end) * CURSORS_PER_SLOT).contains(&cursor);
-            Answer::Page {
-                cursor: if is_ours { cursor } else { u64::from(end % SLOTS) * CURSORS_PER_SLOT },
-                keys,
-            }
+    let owned_ops: Vec<Op> =
+        ops.into_iter().filter(|(slot, _)| owned.contains(*slot)).map(|(_, op)| op).collect();
+
+    let owned_answers = execute(&owned_ops);
+    let mut owned_answers = owned_answers.iter().cloned();
+    let answer_for = |slot| {
+        let answer = if owned.contains(slot) { owned_answers.next() } else { None };
+        match answer {
+            Some(Answer::Page { cursor, keys }) => clip_scan_page(owned, slot, cursor, keys),
+            Some(answer) => answer,
+            None => Answer::Error(OpError::NotRouted),
         }
-        other => other.unwrap_or(Answer::Error(OpError::NotRouted)),
     };
-    Answers(slots.into_iter().map(each).collect())
+    Answers(slots.into_iter().map(answer_for).collect())
 }
 
-fn encoded(outcome: &ShardOutput) -> Answer {
-    codec::encode(outcome)
-        .map_or(Answer::Error(OpError::AnswerTooLarge), |bytes| Answer::Bytes(bytes.into()))
+/// Cuts off a page of `SCAN`, which began in `slot`, at the end of the owned range around that
+/// slot. If the page reached that end, its cursor points to the next slot, whose owner continues
+/// the scan.
+fn clip_scan_page(owned: &SlotSet, slot: u16, cursor: u64, mut keys: Vec<Bytes>) -> Answer {
+    let end = owned.ranges().find(|slots| slots.contains(&slot)).map_or(SLOTS, |slots| slots.end);
+    keys.retain(|key| key_slot(key) < end);
+
+    // Cursor 0 means that a scan is finished, so it also follows the last slot.
+    let is_within_range = (1..u64::from(end) * CURSORS_PER_SLOT).contains(&cursor);
+    let cursor = if is_within_range { cursor } else { u64::from(end % SLOTS) * CURSORS_PER_SLOT };
+    Answer::Page { cursor, keys }
+}
+
+/// Wraps `output` into the answer to an `Op::Sharded`.
+fn encode_output(output: &ShardOutput) -> Answer {
+    match codec::encode(output) {
+        Ok(bytes) => Answer::Bytes(bytes.into()),
+        Err(_) => Answer::Error(OpError::AnswerTooLarge),
+    }
 }
 
 impl GroupShardState {
+    /// The shard state of a new member of `group`.
     pub(super) fn new(group: GroupId, view: Arc<SharedView>) -> Box<Self> {
         Box::new(Self { state: GroupState::new(group), view })
     }
 
-    /// The gate of a first group that has got the keys of all others.
+    /// The shard state of a first group into which all other groups have been merged.
     pub(super) fn of_merged(index_offset: u64, view: Arc<SharedView>) -> Box<Self> {
         Box::new(Self { state: GroupState { index_offset, ..GroupState::new(FIRST) }, view })
     }
 
+    /// Copies the group's slots into the node's view. The first group also copies its placement,
+    /// and wakes the supervisor if the placement has changed.
     fn publish(&self) {
-        let GroupState { ownership, placement, last_group, .. } = &self.state;
-        let mut is_news = false;
+        let GroupState { ownership, controller, .. } = &self.state;
+        let mut is_new_placement = false;
         self.view.update(|view| {
             view.owned.insert(ownership.group, ownership.owned.clone());
-            is_news = ownership.group == FIRST && view.placement.as_ref() != Some(placement);
-            if is_news {
-                (view.placement, view.last_group) = (Some(placement.clone()), *last_group);
+
+            is_new_placement =
+                ownership.group == FIRST && view.placement.as_ref() != Some(&controller.placement);
+            if is_new_placement {
+                view.placement = Some(controller.placement.clone());
+                view.last_group = controller.last_group;
             }
         });
-        if is_news {
-            _ = self.view.changed.try_send(());
+
+        if is_new_placement {
+            self.view.wake_supervisor();
         }
     }
 }
 
 impl Gate for GroupShardState {
-    fn apply(&mut self, store: &mut KvMachine, index: u64, call: &[u8]) -> Answer {
-        let Ok(call) = codec::decode(call) else { return Answer::Nil };
-        let (state, is_on_data) =
-            (&mut self.state, matches!(call, ShardCommand::Ops(..) | ShardCommand::Whole(_)));
-        let outcome = match call {
-            ShardCommand::Ops(ops, id) => {
-                let owned = &state.ownership.owned;
-                let slot = ops.first().map(|(slot, _)| *slot).filter(|slot| owned.contains(*slot));
-                let execute = || answer(owned, ops, |ops| store.execute_at(index, ops));
-                let answers = match id.zip(slot) {
-                    Some((id, slot)) => state.sessions.once(id, slot, execute),
-                    None => Ok(execute()),
-                };
-                answers.map_or(ShardOutput::Failed(Error::UnknownResult), ShardOutput::Answers)
-            }
-            // A flush would miss the keys that the other group has of the moving slots.
-            ShardCommand::Whole(op)
-                if scope_of(&op) == Ok(Scope::AllKeys)
-                    && state.ownership.moving().next().is_some() =>
-            {
-                ShardOutput::Whole(SlotSet::default(), Answer::Error(OpError::NotRouted))
-            }
-            ShardCommand::Whole(op) => ShardOutput::Whole(
-                state.ownership.owned.clone(),
-                store.execute_at(index, &[op])[0].clone(),
-            ),
-            ShardCommand::Step(of, step) => {
-                ShardOutput::Progress(state.step(store, index, &of, step))
-            }
-            ShardCommand::Change(num, change, members) => {
-                match state.change(store, num, change, &members) {
-                    Ok(()) => ShardOutput::Placement(state.placement.clone()),
-                    Err(error) => ShardOutput::Failed(error),
-                }
-            }
-            ShardCommand::Settle(num) => {
-                if let Some(next) = state.placement.next.take_if(|next| next.num() == num) {
-                    state.placement.settled = next;
-                }
-                ShardOutput::Progress(MoveProgress::Done)
-            }
-            ShardCommand::Placement => ShardOutput::Placement(state.placement.clone()),
-        };
-        if !is_on_data {
+    fn apply(&mut self, store: &mut KvMachine, index: u64, command: &[u8]) -> Answer {
+        let Ok(command) = codec::decode(command) else { return Answer::Nil };
+        let is_from_client =
+            matches!(command, ShardCommand::Ops { .. } | ShardCommand::Broadcast(_));
+
+        let output = self.state.apply(store, index, command);
+        if !is_from_client {
             self.publish();
         }
-        encoded(&outcome)
+        encode_output(&output)
     }
 
-    fn read(&self, store: &KvMachine, read: &dyn Fn(&[Op]) -> Answers, call: &[u8]) -> Answer {
-        encoded(&match codec::decode(call).ok().filter(ShardCommand::is_read) {
-            Some(ShardCommand::Ops(ops, _)) => {
-                ShardOutput::Answers(answer(&self.state.ownership.owned, ops, read))
+    fn read(&self, store: &KvMachine, read: &dyn Fn(&[Op]) -> Answers, command: &[u8]) -> Answer {
+        let Some(command) = codec::decode(command).ok().filter(ShardCommand::is_read) else {
+            return Answer::Nil;
+        };
+
+        let owned = &self.state.ownership.owned;
+        let output = match command {
+            ShardCommand::Ops { ops, .. } => ShardOutput::Answers(execute_owned(owned, ops, read)),
+            ShardCommand::Broadcast(op) => {
+                let mut answer = read(std::slice::from_ref(&op))[0].clone();
+                self.state.hide_foreign_keys(store, &op, &mut answer);
+                ShardOutput::Broadcast { owned: owned.clone(), answer }
             }
-            Some(ShardCommand::Whole(op)) => {
-                self.state.whole(store, &op, read(std::slice::from_ref(&op))[0].clone())
-            }
-            Some(_) => ShardOutput::Placement(self.state.placement.clone()),
-            None => return Answer::Nil,
-        })
+            // The only other read is `Placement`.
+            _ => self.state.placement(),
+        };
+        encode_output(&output)
     }
 
     fn note(&mut self, keys: &[Bytes]) {
         for key in keys {
-            if let Some(changed) = self.state.ownership.dirty_keys_of(key_slot(key)) {
-                changed.note(key);
+            if let Some(dirty_keys) = self.state.ownership.dirty_keys_of(key_slot(key)) {
+                dirty_keys.mark(key);
             }
         }
     }
 
     fn sharding(&self) -> Sharding {
-        let GroupState { ownership, placement, index_offset, .. } = &self.state;
+        let GroupState { ownership, controller, index_offset, .. } = &self.state;
         Sharding {
-            is_on: ownership.group != FIRST || placement.groups().len() > 1,
+            is_on: ownership.group != FIRST || controller.placement.groups().len() > 1,
             index_offset: *index_offset,
         }
     }
 
-    /// A store that never had another configuration has the snapshots of a store without a gate.
     fn annex(&self) -> Vec<u8> {
-        let GroupState { ownership, placement, index_offset, .. } = &self.state;
-        let is_unchanged = placement.settled.num() == 1 && placement.next.is_none();
-        if ownership.group == FIRST && is_unchanged && *index_offset == 0 {
-            return Vec::new();
-        }
-        codec::of_state(|| codec::encode(&self.state)).expect("a state has no limit")
+        self.state.to_extension()
     }
 
-    fn restore(&mut self, annex: &[u8]) -> Result<(), String> {
+    fn restore(&mut self, extension: &[u8]) -> Result<(), String> {
         let group = self.state.ownership.group;
-        let state = GroupState::of_annex(annex)?;
+        let state = GroupState::from_extension(extension)?;
         if state.ownership.group != group {
             return Err(format!("it is of {}, not of {group}", state.ownership.group));
         }
+
         self.state = state;
         self.publish();
         Ok(())

@@ -1,4 +1,4 @@
-//! Two groups behind their gates, step by step and with clocks that the test sets.
+//! Moves between two groups with their shard states, one log entry at a time and on a fake clock.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,191 +10,272 @@ use oarlock_kvserver::{
 use oarlock_raft::{Entry, EntryId, EntryKind};
 use oarlock_rpc::codec;
 
-use super::merge::Replayed;
-use super::messages::{GroupChange, ShardCommand, ShardOutput};
+use super::merge::{Merged, Replayed};
+use super::messages::{FIRST, GroupChange, ShardCommand, ShardOutput};
 use super::shard_state::GroupShardState;
 use super::view::SharedView;
 use crate::config::GroupId;
 use crate::group::messages::{Command, Release, Step};
+use crate::group::pages::PAGE_BYTES_MAX;
 use crate::migrator::migration::Migration;
 use crate::sessions::{Numbering, RequestId};
 
-/// Its slot goes to the second group.
+const SECOND: GroupId = GroupId(2);
+const NOT_ROUTED: Answer = Answer::Error(OpError::NotRouted);
+
+/// All keys of these tests have this hash tag. Its slot moves when the second group is added.
 const TAG: &str = "{a}";
 
-struct Groups {
-    machines: [KvMachine; 2],
-    logs: [Vec<Entry>; 2],
-    /// The lengths of each log around the entries that concern the tag's slot.
-    cuts: [BTreeSet<usize>; 2],
+fn tag_slot() -> u16 {
+    key_slot(TAG.as_bytes())
+}
+
+fn new_machine(group: GroupId) -> KvMachine {
+    let mut machine = KvMachine::default();
+    machine.set_gate(GroupShardState::new(group, SharedView::unwatched()));
+    machine
+}
+
+/// One group: its state machine, and the entries that it has applied.
+struct TestGroup {
+    id: GroupId,
+    machine: KvMachine,
+    log: Vec<Entry>,
+    /// The lengths of `log` before and after each command that may affect the tag's slot.
+    cut_points: BTreeSet<usize>,
+}
+
+impl TestGroup {
+    fn new(id: GroupId) -> Self {
+        Self { id, machine: new_machine(id), log: Vec::new(), cut_points: BTreeSet::new() }
+    }
+
+    /// The state of a member that has only the first `len` entries of the log.
+    fn replay(&self, len: usize) -> Replayed {
+        Replayed::new(self.id, None, &self.log[..len]).unwrap()
+    }
+}
+
+struct TwoGroups {
+    first: TestGroup,
+    second: TestGroup,
+    /// The index of the last entry, counted across both groups.
     index: u64,
     now: Duration,
 }
 
-fn machine(group: u64) -> KvMachine {
-    let mut machine = KvMachine::default();
-    machine.set_gate(GroupShardState::new(GroupId(group), SharedView::unwatched()));
-    machine
-}
-
-impl Groups {
+impl TwoGroups {
     fn new() -> Self {
-        let (logs, cuts) = Default::default();
-        Self { machines: [1, 2].map(machine), logs, cuts, index: 0, now: Duration::ZERO }
+        let first = TestGroup::new(FIRST);
+        let second = TestGroup::new(SECOND);
+        Self { first, second, index: 0, now: Duration::ZERO }
     }
 
-    /// Applies an entry, and starts the group again from a snapshot.
-    fn apply(&mut self, group: u64, ops: Vec<Op>) -> Answers {
+    fn group(&mut self, id: GroupId) -> &mut TestGroup {
+        if id == FIRST { &mut self.first } else { &mut self.second }
+    }
+
+    /// Applies `ops` as one log entry. Then restarts the group from a snapshot, so that every test
+    /// also shows that snapshots lose nothing.
+    fn apply(&mut self, group: GroupId, ops: Vec<Op>) -> Answers {
         self.index += 1;
-        let mut request = Request {
-            client: ClientId { born: 0, nonce: 1 },
-            seq: self.index,
-            acked_below: self.index,
-            ops,
-        };
+        let index = self.index;
+        let client = ClientId { born: 0, nonce: 1 };
+        let mut request = Request { client, seq: index, acked_below: index, ops };
         request.stamp(NodeClock::default().stamp(1, Now { monotonic: self.now, wall: self.now }));
-        let (id, data) = (EntryId::new(self.index, 1), codec::encode(&request).unwrap().into());
-        self.logs[group as usize - 1].push(Entry { id, tag: EntryKind::Command.tag(), data });
-        let running = &mut self.machines[group as usize - 1];
-        let answers = running.apply_at(self.index, request).unwrap();
-        let snapshot = std::mem::replace(running, machine(group)).to_bytes();
-        running.replace_by(&snapshot).unwrap();
+
+        let group = self.group(group);
+        group.log.push(Entry {
+            id: EntryId::new(index, 1),
+            tag: EntryKind::Command.tag(),
+            data: codec::encode(&request).unwrap().into(),
+        });
+        let answers = group.machine.apply_at(index, request).unwrap();
+
+        let snapshot = group.machine.to_bytes();
+        group.machine = new_machine(group.id);
+        group.machine.replace_by(&snapshot).unwrap();
         answers
     }
 
-    fn call(&mut self, group: u64, call: &ShardCommand) -> ShardOutput {
-        if !matches!(call, ShardCommand::Step(of, _) if !of.slots.contains(&key_slot(TAG.as_bytes())))
-        {
-            let len = self.logs[group as usize - 1].len();
-            self.cuts[group as usize - 1].extend([len, len + 1]);
-        }
-        let op = Op::Sharded { writes: true, call: codec::encode(call).unwrap().into() };
-        let [Answer::Bytes(bytes)] = &*self.apply(group, vec![op]) else { panic!("{call:?}") };
-        codec::decode(bytes).unwrap()
-    }
-
-    fn execute(&mut self, group: u64, op: Op, id: Option<RequestId>) -> Answer {
-        let outcome =
-            self.call(group, &ShardCommand::Ops(vec![(key_slot(TAG.as_bytes()), op)], id));
-        let ShardOutput::Answers(answers) = outcome else { panic!("{outcome:?}") };
-        answers[0].clone()
-    }
-
-    /// Adds the second group. `meanwhile` runs while the first page of the tag's slot is on its way.
-    fn add(&mut self, meanwhile: impl FnOnce(&mut Self)) {
-        let ShardOutput::Placement(placement) =
-            self.call(1, &ShardCommand::Change(1, GroupChange::Add(1), vec!["1=".to_owned()]))
-        else {
-            panic!()
+    /// Applies a command for the shard state of `group`.
+    fn call(&mut self, group: GroupId, command: &ShardCommand) -> ShardOutput {
+        let may_affect_tag = match command {
+            ShardCommand::Step(slot_move, _) => slot_move.slots.contains(&tag_slot()),
+            _ => true,
         };
-        let (mut migration, mut meanwhile) =
-            (Migration::all(&placement, 1 << 20).remove(0), Some(meanwhile));
-        while let Some((group, Command::Step(of, step))) = migration.call() {
-            let is_due =
-                matches!(step, Step::Install(_)) && of.slots.contains(&key_slot(TAG.as_bytes()));
-            if let Some(meanwhile) = meanwhile.take_if(|_| is_due) {
-                meanwhile(self);
-            }
-            let ShardOutput::Progress(progress) = self.call(group.0, &ShardCommand::Step(of, step))
-            else {
-                panic!()
-            };
-            migration.advance(progress).unwrap();
+        if may_affect_tag {
+            let TestGroup { log, cut_points, .. } = self.group(group);
+            cut_points.extend([log.len(), log.len() + 1]);
         }
+
+        let op = Op::Sharded { writes: true, call: codec::encode(command).unwrap().into() };
+        match &*self.apply(group, vec![op]) {
+            [Answer::Bytes(output)] => codec::decode(output).unwrap(),
+            answers => panic!("{command:?} was answered with {answers:?}"),
+        }
+    }
+
+    /// Executes `op` in the tag's slot, as the router does for a Redis client.
+    fn execute(&mut self, group: GroupId, op: Op) -> Answer {
+        self.execute_with_id(group, op, None)
+    }
+
+    fn execute_with_id(&mut self, group: GroupId, op: Op, request_id: Option<RequestId>) -> Answer {
+        match self.call(group, &ShardCommand::Ops { ops: vec![(tag_slot(), op)], request_id }) {
+            ShardOutput::Answers(answers) => answers[0].clone(),
+            output => panic!("expected answers, got {output:?}"),
+        }
+    }
+
+    /// Adds the second group and carries out all moves. `before_step` runs before each step of the
+    /// move that contains the tag's slot.
+    fn migrate(&mut self, page_bytes: u32, mut before_step: impl FnMut(&mut Self, &Step)) {
+        let members = vec!["1=".to_owned()];
+        let add = ShardCommand::Change { settled: 1, change: GroupChange::Add(1), members };
+        let placement = match self.call(FIRST, &add) {
+            ShardOutput::Placement(placement) => placement,
+            output => panic!("the second group was not added: {output:?}"),
+        };
+
+        let mut migration = Migration::all(&placement, page_bytes).remove(0);
+        while let Some((group, Command::Step(slot_move, step))) = migration.call() {
+            if slot_move.slots.contains(&tag_slot()) {
+                before_step(self, &step);
+            }
+            match self.call(group, &ShardCommand::Step(slot_move, step)) {
+                ShardOutput::Progress(progress) => migration.advance(progress).unwrap(),
+                output => panic!("expected the progress of a move, got {output:?}"),
+            }
+        }
+    }
+
+    /// Adds the second group. `during_copy` runs once, when the first page of the tag's slot has
+    /// been exported but not yet installed.
+    fn add_second_group(&mut self, during_copy: impl FnOnce(&mut Self)) {
+        let mut during_copy = Some(during_copy);
+        self.migrate(PAGE_BYTES_MAX, |groups, step| {
+            if let Step::Install(_) = step
+                && let Some(during_copy) = during_copy.take()
+            {
+                during_copy(groups);
+            }
+        });
     }
 }
 
+fn increment(key: &str) -> Op {
+    Op::IncrBy { key: key.into(), by: 1 }
+}
+
 #[test]
-fn keys_that_expire_during_the_copy_do_not_come_back_and_others_are_not_early() {
-    let mut groups = Groups::new();
-    let set = |i, millis| {
-        let (key, expiry) = (format!("{TAG}{i}").as_str().into(), Expiry::AfterMillis(millis));
-        Op::SetExpiring { key, value: "v".into(), condition: Condition::Always, get: false, expiry }
+fn keys_that_expire_during_a_move_stay_gone_and_others_keep_their_time_to_live() {
+    let set_expiring = |number, millis| Op::SetExpiring {
+        key: format!("{TAG}{number}").as_str().into(),
+        value: "v".into(),
+        condition: Condition::Always,
+        get: false,
+        expiry: Expiry::AfterMillis(millis),
     };
-    // More than one entry sweeps.
-    groups.apply(1, (1..600).map(|i| set(i, 500)).chain([set(0, 5000)]).collect());
-    groups.add(|groups| groups.now = Duration::from_secs(1));
-    assert_eq!(groups.execute(2, Op::DbSize, None), Answer::Integer(1));
-    for (secs, keys) in [(5, 1), (7, 0)] {
-        groups.now = Duration::from_secs(secs);
-        assert_eq!(groups.execute(2, Op::DbSize, None), Answer::Integer(keys));
-    }
+    let mut groups = TwoGroups::new();
+
+    // More keys expire during the copy than a single log entry sweeps.
+    let mut writes: Vec<_> = (1..600).map(|number| set_expiring(number, 500)).collect();
+    writes.push(set_expiring(0, 5000));
+    groups.apply(FIRST, writes);
+
+    groups.add_second_group(|groups| groups.now = Duration::from_secs(1));
+    assert_eq!(groups.execute(SECOND, Op::DbSize), Answer::Integer(1));
+
+    groups.now = Duration::from_secs(5);
+    assert_eq!(groups.execute(SECOND, Op::DbSize), Answer::Integer(1), "the key expired early");
+
+    groups.now = Duration::from_secs(7);
+    assert_eq!(groups.execute(SECOND, Op::DbSize), Answer::Integer(0));
 }
 
 #[test]
-fn a_clerks_write_counts_once_and_an_unrouted_one_not_at_all() {
-    let (mut groups, id) = (Groups::new(), Some(Numbering::new(7).next(1)));
-    let count = || Op::IncrBy { key: TAG.into(), by: 1 };
-    groups.add(|groups| {
-        assert_eq!(groups.apply(1, vec![count()])[0], Answer::Error(OpError::NotRouted));
-        assert_eq!(groups.execute(2, count(), id), Answer::Error(OpError::NotRouted));
-        assert_eq!(groups.execute(1, count(), id), Answer::Integer(1));
+fn a_clerks_write_takes_effect_once_across_a_move_and_misrouted_writes_have_no_effect() {
+    let mut groups = TwoGroups::new();
+    let id = Some(Numbering::new(7).next(1));
+
+    groups.add_second_group(|groups| {
+        // The first write bypasses the router; the second goes to a group without the slot.
+        assert_eq!(groups.apply(FIRST, vec![increment(TAG)])[0], NOT_ROUTED);
+        assert_eq!(groups.execute_with_id(SECOND, increment(TAG), id), NOT_ROUTED);
+        assert_eq!(groups.execute_with_id(FIRST, increment(TAG), id), Answer::Integer(1));
     });
-    assert_eq!(groups.execute(2, count(), None), Answer::Integer(2));
-    assert_eq!(groups.execute(2, count(), id), Answer::Integer(1));
+
+    assert_eq!(groups.execute(SECOND, increment(TAG)), Answer::Integer(2));
+    // The new owner answers the duplicate from the session that moved with the slot.
+    assert_eq!(groups.execute_with_id(SECOND, increment(TAG), id), Answer::Integer(1));
 }
 
 #[test]
-fn merged_groups_have_the_latest_copy_of_a_slot_however_far_each_log_lags() {
-    let mut groups = Groups::new();
+fn a_merge_takes_the_most_recent_copy_of_a_slot_however_far_each_log_lags() {
     let set = |value: &str| Op::MSet { pairs: vec![(TAG.into(), value.into())] };
-    let (gone, slot) = (format!("{TAG}gone"), key_slot(TAG.as_bytes()));
-    groups.execute(1, Op::IncrBy { key: gone.as_str().into(), by: 1 }, None);
-    groups.execute(1, set("1"), None);
-    groups.add(|groups| {
-        groups.execute(1, Op::Del { keys: vec![gone.as_str().into()] }, None);
-        groups.execute(1, set("2"), None);
-    });
-    groups.execute(2, set("3"), None);
+    let deleted_key = format!("{TAG}deleted");
+    let mut groups = TwoGroups::new();
 
-    let mut table = String::new();
-    for &first in groups.cuts[0].iter().skip(2) {
-        for &second in &groups.cuts[1] {
-            let replay = |group: usize, len| {
-                Replayed::new(GroupId(group as u64), None, &groups.logs[group - 1][..len]).unwrap()
-            };
-            let merged = replay(1, first).merge(vec![replay(2, second)]);
-            let mut store = machine(1);
-            store.replace_by_snapshot(&merged.snapshot).unwrap();
-            let value = store.value(TAG.as_bytes()).map_or('-', |value| value[0].into());
-            if merged.incomplete.iter().any(|slots| slots.contains(&slot)) {
-                table.push('?');
-            } else {
-                assert!(value == '1' || store.value(gone.as_bytes()).is_none(), "it came back");
-                table.push(value);
-            }
-            assert_ne!(store.read(&[Op::DbSize])[0], Answer::Error(OpError::NotRouted));
+    // The tag's key is 1 before the move, 2 during the move, and 3 after it.
+    groups.execute(FIRST, increment(&deleted_key));
+    groups.execute(FIRST, set("1"));
+    groups.add_second_group(|groups| {
+        groups.execute(FIRST, Op::Del { keys: vec![deleted_key.as_str().into()] });
+        groups.execute(FIRST, set("2"));
+    });
+    groups.execute(SECOND, set("3"));
+
+    // Merge every pair of log prefixes, from the point at which both keys have been written.
+    let TwoGroups { first, second, .. } = &groups;
+    let mut rows = Vec::new();
+    for &first_len in first.cut_points.iter().skip(2) {
+        let mut row = String::new();
+        for &second_len in &second.cut_points {
+            let merged = first.replay(first_len).merge(vec![second.replay(second_len)]);
+            row.push(value_after_merge(&merged, &deleted_key));
         }
-        table.push(' ');
+        rows.push(row);
     }
-    // A word for each length of the old group's log, and in it a letter for each of the new group's.
-    assert_eq!(table, "11223 11223 11223 11223 11223 22223 22223 ??223 ");
+
+    // One row for each prefix of the old owner's log, and one column for each of the new owner's.
+    assert_eq!(rows, ["11223", "11223", "11223", "11223", "11223", "22223", "22223", "??223"]);
+}
+
+/// The one-character value of the tag's key, or `?` if its slot is reported as incomplete. Also
+/// checks that `deleted_key` has not come back, and that the merged group needs no routing.
+fn value_after_merge(merged: &Merged, deleted_key: &str) -> char {
+    let mut store = new_machine(FIRST);
+    store.replace_by_snapshot(&merged.snapshot).unwrap();
+    assert_ne!(store.read(&[Op::DbSize])[0], NOT_ROUTED);
+
+    if merged.incomplete.iter().any(|slots| slots.contains(&tag_slot())) {
+        return '?';
+    }
+    let value = store.value(TAG.as_bytes()).map_or('-', |value| value[0].into());
+    if value != '1' {
+        assert!(store.value(deleted_key.as_bytes()).is_none(), "the deleted key came back");
+    }
+    value
 }
 
 #[test]
-fn pages_grow_until_the_mover_keeps_up_with_a_fast_writer() {
-    let mut groups = Groups::new();
-    let slot = key_slot(TAG.as_bytes());
-    let add = ShardCommand::Change(1, GroupChange::Add(1), vec!["1=".to_owned()]);
-    let ShardOutput::Placement(placement) = groups.call(1, &add) else { panic!() };
-    let (mut migration, mut written) = (Migration::all(&placement, 100).remove(0), 0);
-    while let Some((group, Command::Step(of, step))) = migration.call() {
-        if let Step::Export { release, .. } = &step
-            && of.slots.contains(&slot)
-        {
-            assert_ne!(*release, Release::Now, "the writer waits for a backlog");
-            // Five times what the first page holds.
-            for _ in 0..10 {
-                written += 1;
-                let key = format!("{TAG}{written}").as_str().into();
-                groups.execute(1, Op::IncrBy { key, by: 1 }, None);
-            }
+fn pages_grow_until_the_migrator_keeps_up_with_a_fast_writer() {
+    // A page of this size holds two keys, and the writer adds five times as many for each page.
+    const PAGE_BYTES: u32 = 100;
+    const KEYS_PER_EXPORT: usize = 10;
+
+    let mut groups = TwoGroups::new();
+    let mut keys_written = 0;
+    groups.migrate(PAGE_BYTES, |groups, step| {
+        let Step::Export { release, .. } = step else { return };
+        assert_ne!(*release, Release::Now, "the migrator gave up catching up");
+
+        for _ in 0..KEYS_PER_EXPORT {
+            keys_written += 1;
+            groups.execute(FIRST, increment(&format!("{TAG}{keys_written}")));
         }
-        let ShardOutput::Progress(progress) = groups.call(group.0, &ShardCommand::Step(of, step))
-        else {
-            panic!()
-        };
-        migration.advance(progress).unwrap();
-    }
-    assert_eq!(groups.execute(2, Op::DbSize, None), Answer::Integer(written));
+    });
+
+    assert_eq!(groups.execute(SECOND, Op::DbSize), Answer::Integer(keys_written));
 }

@@ -1,4 +1,7 @@
-//! What this node's members have applied of ownership and configurations. It may lag: it says whom to ask first.
+//! This node's view of the placement, and of the slots that each group owns.
+//!
+//! The view holds what the local members have applied, so it may lag behind the groups' leaders. It
+//! only decides which group the router asks first; a group rejects slots that it does not own.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,70 +16,80 @@ use crate::slots::{SLOTS, SlotSet, Slots};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct View {
-    /// `None` until a second group is added.
+    /// The controller's placement. Until the first group publishes one, that group owns all slots.
     pub(super) placement: Option<Placement>,
-    /// The highest number that a group has had.
+    /// The highest number that any group has had.
     pub(super) last_group: u64,
+    /// The slots that each group owns, according to its local member.
     pub(super) owned: BTreeMap<GroupId, SlotSet>,
 }
 
 impl View {
-    /// The groups that own slots or are to, in order.
+    /// The groups of the settled and the next configuration, in ascending order.
     pub(super) fn groups(&self) -> Vec<GroupId> {
         self.placement.as_ref().map_or_else(|| vec![FIRST], Placement::groups)
     }
 
+    /// Whether the moves of a change are under way.
     pub(super) fn is_moving(&self) -> bool {
         self.placement.as_ref().is_some_and(|placement| placement.next.is_some())
     }
 
-    /// Whether `group` has left for good. A lagging view never says so wrongly: numbers are not used again.
+    /// Whether `group` has left for good. Even a lagging view never says so wrongly, because group
+    /// numbers are not reused.
     pub(super) fn has_left(&self, group: GroupId) -> bool {
         group.0 <= self.last_group && !self.groups().contains(&group)
     }
 
-    /// The likely owner of `slot`, and the other one if it moves.
-    pub(super) fn owners(&self, slot: u16) -> [GroupId; 2] {
+    /// The two groups that may own `slot`, the likelier one first. Both are the same group unless
+    /// the slot is moving.
+    pub(super) fn possible_owners(&self, slot: u16) -> [GroupId; 2] {
         let Some(Placement { settled, next }) = &self.placement else { return [FIRST; 2] };
         let old = settled.owner(slot).unwrap_or(FIRST);
         let new = next.as_ref().and_then(|next| next.owner(slot)).unwrap_or(old);
-        if self.owned.get(&new).is_some_and(|owned| owned.contains(slot)) {
-            [new, old]
-        } else {
-            [old, new]
-        }
+
+        let has_arrived = self.owned.get(&new).is_some_and(|owned| owned.contains(slot));
+        if has_arrived { [new, old] } else { [old, new] }
     }
 
-    /// All slots in ranges, with their likely owners.
+    pub(super) fn likely_owner(&self, slot: u16) -> GroupId {
+        self.possible_owners(slot)[0]
+    }
+
+    /// All slots, divided into ranges with the same likely owner.
     pub(super) fn ranges(&self) -> Vec<(Slots, GroupId)> {
         let mut ranges: Vec<(Slots, GroupId)> = Vec::new();
         for slot in 0..SLOTS {
-            match (ranges.last_mut(), self.owners(slot)[0]) {
-                (Some((slots, last)), owner) if *last == owner => slots.end += 1,
-                (_, owner) => ranges.push((slot..slot + 1, owner)),
+            let owner = self.likely_owner(slot);
+            match ranges.last_mut() {
+                Some((slots, last_owner)) if *last_owner == owner => slots.end += 1,
+                _ => ranges.push((slot..slot + 1, owner)),
             }
         }
         ranges
     }
 }
 
-/// The view, which appliers write and all other threads read.
+/// The current [`View`]. The groups' appliers update it, and all other threads read it.
 #[derive(Debug)]
 pub(super) struct SharedView {
+    /// Copied on write, so that a reader holds the lock only to clone the `Arc`.
     view: Mutex<Arc<View>>,
+    /// Whether the view has several groups. With one group, a request never takes the lock.
     is_sharded: AtomicBool,
-    /// Wakes the supervisor.
-    pub(super) changed: Sender<()>,
+    wake_supervisor: Sender<()>,
 }
 
 impl SharedView {
-    pub(super) fn new(changed: Sender<()>) -> Arc<Self> {
-        Arc::new(Self { view: Mutex::default(), is_sharded: AtomicBool::new(false), changed })
+    pub(super) fn new(wake_supervisor: Sender<()>) -> Arc<Self> {
+        let is_sharded = AtomicBool::new(false);
+        Arc::new(Self { view: Mutex::default(), is_sharded, wake_supervisor })
     }
 
-    /// For a state machine without a node.
+    /// A view without a supervisor, for a state machine that runs outside a node.
     pub(super) fn unwatched() -> Arc<Self> {
-        Self::new(crossbeam_channel::bounded(1).0)
+        let (sender, _) = crossbeam_channel::bounded(1);
+        Self::new(sender)
     }
 
     pub(super) fn get(&self) -> Arc<View> {
@@ -92,5 +105,10 @@ impl SharedView {
         let mut view = self.view.lock().unwrap_or_else(PoisonError::into_inner);
         change(Arc::make_mut(&mut view));
         self.is_sharded.store(view.groups().len() > 1, Ordering::Relaxed);
+    }
+
+    /// Tells the supervisor that the placement has changed. Never blocks.
+    pub(super) fn wake_supervisor(&self) {
+        _ = self.wake_supervisor.try_send(());
     }
 }

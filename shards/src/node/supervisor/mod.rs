@@ -1,268 +1,216 @@
-//! The thread that keeps this node's groups as the first group says: opens and removes them, gives them its members,
-//! spreads their leaders, and runs the migrator while this node leads the first group. With one group it sleeps.
+//! The supervisor thread makes this node's groups match the controller's placement.
+//!
+//! It opens new groups and removes those that have left. For the groups that this node leads, it
+//! adjusts members and leadership (`membership`). While this node leads the first group, it also
+//! runs the migrator (`moves`). With a single group, the thread sleeps.
+
+pub(super) mod directories;
+pub(super) mod membership;
+mod moves;
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::thread::{self, Scope, ScopedJoinHandle};
 use std::time::{Duration, Instant};
-use std::{fs, thread};
 
 use crossbeam_channel::{Receiver, Sender, after, never, select};
 use oarlock_kvserver::{KvOptions, KvServer};
-use oarlock_raft::{Change, Cluster, Configuration, PeerId, Stopped};
-use oarlock_rpc::{Completion, End, Method, codec, promise};
+use oarlock_raft::{Cluster, Configuration, Stopped};
 use oarlock_storage::{DiskOptions, DiskPersister};
 
+use self::directories::{group_dir, group_dirs, remove_group_dir};
 use super::links::{GroupLinks, Links};
 use super::local_groups::LocalGroups;
-use super::messages::{FIRST, ShardCommand, ShardOutput};
+use super::messages::FIRST;
 use super::shard_state::GroupShardState;
 use super::view::View;
 use crate::config::GroupId;
-use crate::group::messages::{Command, Output};
-use crate::migrator::Migrator;
 use crate::placement::Placement;
-use crate::remote::{Connect, Tries};
-use crate::service::Reply;
 
-/// How often leaders and members are compared with what they should be, and how often while slots move.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-const LOOK_EVERY_MOVING: Duration = Duration::from_millis(50);
-/// A group that has left runs on for so long, to turn away the requests of nodes that do not know yet.
-const FAREWELL: Duration = Duration::from_secs(5);
-pub(super) const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(500);
-/// Leadership goes only to a member that lacks fewer entries than this.
-const LAG_MAX: u64 = 64;
-/// Each group keeps several segments in reserve.
+/// How often the supervisor checks the groups, and how often while slots move.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL_MOVING: Duration = Duration::from_millis(50);
+
+/// How long the supervisor waits before it tries again to create a group.
+const OPEN_RETRY_DELAY: Duration = Duration::from_secs(5);
+/// A group that has left keeps running for this long, to reject the requests of nodes that have
+/// not heard of the change yet.
+const REMOVAL_DELAY: Duration = Duration::from_secs(5);
+
+/// The groups after the first get small log segments, because each keeps several in reserve.
 const SEGMENT_BYTES_MAX: u64 = 4 << 20;
-
-/// Where a further group lies in a node's directory.
-pub fn group_dir(dir: &Path, group: GroupId) -> PathBuf {
-    dir.join(format!("group-{}", group.0))
-}
-
-/// The directories of further groups in a node's directory.
-pub fn group_dirs(dir: &Path) -> BTreeMap<GroupId, PathBuf> {
-    let group = |entry: fs::DirEntry| {
-        let number = entry.file_name().to_str()?.strip_prefix("group-")?.parse().ok()?;
-        Some((GroupId(number), entry.path()))
-    };
-    fs::read_dir(dir).into_iter().flatten().flatten().filter_map(group).collect()
-}
-
-/// The change that gives a group the voters of the first group. It only adds nodes that the group never had, and removes
-/// nodes that are retired; so a node whose first group lags undoes nothing.
-pub(super) fn change_to_follow(first: &Configuration, group: &Configuration) -> Option<Change> {
-    let new =
-        first.voters().iter().filter(|&&peer| !group.is_voter(peer) && !group.is_retired(peer));
-    let address = |peer| group.address(peer).or(first.address(peer)).unwrap_or_default().to_owned();
-    let add = new.map(|&peer| (peer, address(peer))).collect();
-    let remove = group.members().into_iter().filter(|&peer| first.is_retired(peer)).collect();
-    Some(Change { add, remove, ..Change::default() })
-        .filter(|change| !first.is_joint() && *change != Change::default())
-}
+/// They also get slow heartbeats, which are the main cost of an idle group. Followers still notice
+/// at once when their leader's process dies, because its connections close.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
+const ELECTION_TIMEOUT: RangeInclusive<Duration> =
+    Duration::from_millis(750)..=Duration::from_secs(1);
 
 pub(super) struct Supervisor {
-    pub(super) hosted: Arc<LocalGroups>,
+    pub(super) groups: Arc<LocalGroups>,
     pub(super) links: Arc<Links>,
+    /// The node's directory, which contains the directories of the groups.
     pub(super) dir: PathBuf,
+    /// The first group's options, from which those of the other groups are derived.
     pub(super) disk: DiskOptions,
     pub(super) options: KvOptions,
-    /// Gets the reason why the node cannot go on.
-    pub(super) failed: Sender<String>,
+    /// Gets the reason when a group fails, and the node has to stop.
+    pub(super) on_failure: Sender<String>,
 }
 
+/// For each group, the time at which something happened to it.
+type TimeByGroup = BTreeMap<GroupId, Instant>;
+
 impl Supervisor {
-    pub(super) fn run(&self, changed: &Receiver<()>, stop: &Receiver<()>) {
-        let (mut left_at, mut refused_at) = (BTreeMap::new(), BTreeMap::new());
+    /// Checks the groups periodically and at each of the `wakeups`, until `stop` is closed.
+    pub(super) fn run(&self, wakeups: &Receiver<()>, stop: &Receiver<()>) {
+        let mut failed_at = TimeByGroup::new();
+        let mut left_at = TimeByGroup::new();
+
         thread::scope(|scope| {
-            let mut migrator: Option<thread::ScopedJoinHandle<'_, ()>> = None;
+            let mut migrator: Option<ScopedJoinHandle<'_, ()>> = None;
             loop {
-                let view = self.hosted.view.get();
+                let view = self.groups.view.get();
                 if let Some(placement) = &view.placement {
-                    self.open_missing(placement, &mut refused_at);
-                    self.remove_left(&view, &mut left_at);
-                    self.tend(&view);
-                    if view.is_moving()
-                        && self.leads(FIRST)
-                        && migrator.as_ref().is_none_or(thread::ScopedJoinHandle::is_finished)
-                    {
-                        let (thread, placement) = (
-                            thread::Builder::new().name("groups-migrator".to_owned()),
-                            placement.clone(),
-                        );
-                        migrator = thread
-                            .spawn_scoped(scope, move || self.carry_out(&placement, stop))
-                            .ok();
+                    self.open_missing_groups(placement, &mut failed_at);
+                    self.remove_departed_groups(&view, &mut left_at);
+                    self.check_running_groups(&view);
+
+                    let is_migrating =
+                        migrator.as_ref().is_some_and(|thread| !thread.is_finished());
+                    if view.is_moving() && self.groups.leads(FIRST) && !is_migrating {
+                        migrator = self.spawn_migrator(scope, placement.clone(), stop);
                     }
                 }
-                let next = match view.is_moving() {
-                    true => after(LOOK_EVERY_MOVING),
-                    false if view.groups().len() > 1 || !left_at.is_empty() => after(LOOK_EVERY),
-                    false => never(),
+
+                let next_check = if view.is_moving() {
+                    after(CHECK_INTERVAL_MOVING)
+                } else if view.groups().len() > 1 || !left_at.is_empty() {
+                    after(CHECK_INTERVAL)
+                } else {
+                    never()
                 };
-                select! { recv(changed) -> _ => {}, recv(next) -> _ => {}, recv(stop) -> _ => return }
+                select! {
+                    recv(wakeups) -> _ => {}
+                    recv(next_check) -> _ => {}
+                    recv(stop) -> _ => return,
+                }
             }
         });
     }
 
-    fn leads(&self, group: GroupId) -> bool {
-        self.hosted.leader(group) == Some(self.hosted.me)
+    /// Starts the migrator's thread. If that fails, the next check tries again.
+    fn spawn_migrator<'scope>(
+        &'scope self,
+        scope: &'scope Scope<'scope, '_>,
+        placement: Placement,
+        stop: &'scope Receiver<()>,
+    ) -> Option<ScopedJoinHandle<'scope, ()>> {
+        thread::Builder::new()
+            .name("groups-migrator".to_owned())
+            .spawn_scoped(scope, move || moves::carry_out(&self.groups, &placement, stop))
+            .ok()
     }
 
-    /// A new group that cannot be made, on a full disk say, is tried again. Without a group that has keys the node stops.
-    fn open_missing(&self, placement: &Placement, refused_at: &mut BTreeMap<GroupId, Instant>) {
-        refused_at.retain(|_, at| at.elapsed() < FAREWELL);
+    /// Opens the groups of `placement` that do not run on this node yet.
+    ///
+    /// If a new group cannot be created, on a full disk for example, the supervisor tries again
+    /// later. If an existing group fails to open, the node stops.
+    fn open_missing_groups(&self, placement: &Placement, failed_at: &mut TimeByGroup) {
+        failed_at.retain(|_, time| time.elapsed() < OPEN_RETRY_DELAY);
+
         for group in placement.groups() {
-            if self.hosted.server(group).is_some() || refused_at.contains_key(&group) {
+            if self.groups.server(group).is_some() || failed_at.contains_key(&group) {
                 continue;
             }
+
             let is_new = !placement.settled.groups().contains_key(&group);
-            match self.open(group, placement.servers(group), is_new) {
+            match self.open_group(group, placement.servers(group), is_new) {
                 Ok(server) => {
-                    log::info!(target: "MOVE", "{group} runs");
-                    let services = Arc::new(server.services());
-                    self.hosted.others.write().insert(group, (server, services));
+                    log::info!(target: "MOVE", "{group} has started");
+                    self.groups.insert(group, server);
                 }
                 Err(error) if is_new => {
-                    log::warn!(target: "MOVE", "{group} does not start yet: {error}");
-                    refused_at.insert(group, Instant::now());
+                    log::warn!(target: "MOVE", "cannot start {group}, will try again: {error}");
+                    failed_at.insert(group, Instant::now());
                 }
-                Err(error) => _ = self.failed.try_send(format!("{group}: {error}")),
+                Err(error) => _ = self.on_failure.try_send(format!("{group}: {error}")),
             }
         }
     }
 
-    /// `founders` are written `number=address`. A node that came later waits until the group's leader adds it.
-    fn open(
+    /// Starts this node's member of `group`. Only a group that `is_new` may be bootstrapped.
+    fn open_group(
         &self,
         group: GroupId,
-        founders: &[String],
+        initial_voters: &[String],
         is_new: bool,
     ) -> Result<KvServer, Box<dyn std::error::Error>> {
-        let founder = |text: &String| {
-            let (id, address) = text.split_once('=')?;
-            Some((PeerId(id.parse().ok()?), address.to_owned()))
-        };
-        let (me, founders) = (
-            self.hosted.me,
-            Configuration::of_voters_at(founders.iter().filter_map(founder).collect()),
-        );
-        let initial = if founders.is_voter(me) { founders } else { Configuration::default() };
-        let cluster =
-            Cluster { initial, connect: Arc::new(GroupLinks(Arc::clone(&self.links), group)) };
-        // With a number of its own, a group's directory is not taken for another's.
+        let me = self.groups.me;
+
+        // A node that joined the cluster after the group was created starts without members, and
+        // waits for the group's leader to add it.
+        let voters = membership::decode_voters(initial_voters);
+        let initial = if voters.is_voter(me) { voters } else { Configuration::default() };
+        let connect = Arc::new(GroupLinks { links: Arc::clone(&self.links), group });
+        let cluster = Cluster { initial, connect };
+
+        // A cluster id of its own keeps a group's directory from being opened as another group's.
         let cluster_id = self.disk.cluster_id.map(|id| id.wrapping_add(group.0).max(1));
         let segment_bytes = self.disk.segment_bytes.min(SEGMENT_BYTES_MAX);
         let disk = DiskOptions { cluster_id, segment_bytes, ..self.disk.clone() };
         let persister = DiskPersister::open(&group_dir(&self.dir, group), disk)?;
+
         let mut options = self.options.clone();
         options.raft.may_found = is_new;
-        // Heartbeats are what an idle group costs. A leader whose process dies is noticed at once all the same.
-        options.raft.heartbeat_interval = Duration::from_millis(250);
-        options.raft.election_timeout = Duration::from_millis(750)..=Duration::from_secs(1);
-        let gate = GroupShardState::new(group, Arc::clone(&self.hosted.view));
-        Ok(KvServer::open_behind(Some(gate), me, cluster, Box::new(persister), options)?)
+        options.raft.heartbeat_interval = HEARTBEAT_INTERVAL;
+        options.raft.election_timeout = ELECTION_TIMEOUT;
+
+        let shard_state = GroupShardState::new(group, Arc::clone(&self.groups.view));
+        Ok(KvServer::open_behind(Some(shard_state), me, cluster, Box::new(persister), options)?)
     }
 
-    fn remove_left(&self, view: &View, left_at: &mut BTreeMap<GroupId, Instant>) {
-        for (group, dir) in
-            group_dirs(&self.dir).into_iter().filter(|(group, _)| view.has_left(*group))
-        {
-            if left_at.entry(group).or_insert_with(Instant::now).elapsed() < FAREWELL {
+    /// Stops and deletes the groups that left the cluster at least [`REMOVAL_DELAY`] ago.
+    fn remove_departed_groups(&self, view: &View, left_at: &mut TimeByGroup) {
+        for (group, dir) in group_dirs(&self.dir) {
+            if !view.has_left(group) {
+                continue;
+            }
+            if left_at.entry(group).or_insert_with(Instant::now).elapsed() < REMOVAL_DELAY {
                 continue;
             }
             left_at.remove(&group);
-            let running = self.hosted.others.write().remove(&group);
-            if let Some((server, _)) = running {
+
+            if let Some(server) = self.groups.remove(group) {
                 server.kill();
             }
-            self.hosted.view.update(|view| _ = view.owned.remove(&group));
-            // Renamed first: a start after a crash must not find half of it.
-            let aside = self.dir.join("group-removed");
-            _ = fs::remove_dir_all(&aside);
-            let renamed =
-                fs::rename(&dir, &aside).and_then(|()| fs::File::open(&self.dir)?.sync_all());
-            match renamed.and_then(|()| fs::remove_dir_all(&aside)) {
-                Ok(()) => log::info!(target: "MOVE", "{group} is removed"),
-                Err(error) => log::warn!(target: "MOVE", "{} stays: {error}", dir.display()),
-            }
-        }
-    }
+            self.groups.view.update(|view| _ = view.owned.remove(&group));
 
-    /// Of the groups that this node leads: changes their members, or passes them on, so that the nodes lead in turn.
-    fn tend(&self, view: &View) {
-        let first = self.hosted.first.replicated().raft();
-        let (members, leader) = (first.configuration(), self.hosted.leader(FIRST));
-        let start = members.voters().iter().position(|&voter| Some(voter) == leader);
-        for (rank, group) in view.groups().into_iter().enumerate().skip(1) {
-            let Some(server) = self.hosted.server(group) else { continue };
-            let raft = server.replicated().raft();
-            if let Some(why) = raft.stopped().filter(|why| *why != Stopped::removed()) {
-                _ = self.failed.try_send(format!("{group}: {why}"));
-            }
-            if !self.leads(group) {
-                continue;
-            }
-            let wanted = start.and_then(|start| members.voters().iter().cycle().nth(start + rank));
-            if let Some(change) = change_to_follow(&members, &raft.configuration()) {
-                if let Err(error) = raft.pursue_change(&change) {
-                    log::debug!(target: "CONF", "{group}: {error}");
+            match remove_group_dir(&self.dir, &dir) {
+                Ok(()) => log::info!(target: "MOVE", "{group} has been removed"),
+                Err(error) => {
+                    log::warn!(target: "MOVE", "cannot remove {}: {error}", dir.display());
                 }
-            } else if first.stopped().is_some() {
-                _ = raft.transfer_leadership(HAND_OVER_TIMEOUT);
-            } else if let Some(&wanted) = wanted.filter(|&&wanted| wanted != self.hosted.me)
-                && !view.is_moving()
-                && is_level(&server, wanted)
-            {
-                _ = raft.transfer_leadership_to(wanted, HAND_OVER_TIMEOUT);
             }
         }
     }
 
-    /// The view may be old: then the groups answer that the moves are done.
-    fn carry_out(&self, placement: &Placement, stop: &Receiver<()>) {
-        let hosted = Arc::clone(&self.hosted);
-        let connect: Connect =
-            Arc::new(move |group, _| Some(Arc::new(ToGroup(Arc::clone(&hosted), group))));
-        let is_outdated =
-            &|| !self.leads(FIRST) || self.hosted.view.get().placement.as_ref() != Some(placement);
-        let migrator = Migrator {
-            placement,
-            connect: &connect,
-            tries: Tries::new(None, stop.clone()),
-            is_outdated,
-        };
-        if let Some(next) = placement.next.as_ref().filter(|_| migrator.run()) {
-            let (promise, settled) = promise();
-            self.hosted.call(FIRST, &ShardCommand::Settle(next.num()), |_| promise.keep(()));
-            settled.wait();
-        }
-    }
-}
+    /// Reports a group whose local member has failed. Adjusts the members and the leadership of the
+    /// groups that this node leads.
+    fn check_running_groups(&self, view: &View) {
+        let target = membership::Target::new(&self.groups, view);
 
-/// Whether `member` answers this leader, and has nearly all its entries.
-fn is_level(server: &KvServer, member: PeerId) -> bool {
-    let status = server.status();
-    status.members.iter().any(|other| {
-        other.id == member
-            && other.last_contact.is_some_and(|ago| ago < LOOK_EVERY / 2)
-            && other
-                .match_index
-                .is_some_and(|index| index > 0 && index + LAG_MAX >= status.commit_index)
-    })
-}
+        for (rank, group) in view.groups().into_iter().enumerate().skip(1) {
+            let Some(server) = self.groups.server(group) else { continue };
 
-/// The migrator's end to a group: this node's member of it.
-struct ToGroup(Arc<LocalGroups>, GroupId);
-
-impl End for ToGroup {
-    fn start(&self, _: Method, args: Vec<u8>, done: Completion) {
-        let Ok(Command::Step(of, step)) = codec::decode(&args) else { return };
-        self.0.call(self.1, &ShardCommand::Step(of, step), |outcome| {
-            if let Ok(ShardOutput::Progress(progress)) = outcome {
-                done.complete(codec::encode(&Reply::Done(Output::Progress(progress))).ok());
+            let stopped = server.replicated().raft().stopped();
+            if let Some(reason) = stopped.filter(|reason| *reason != Stopped::removed()) {
+                _ = self.on_failure.try_send(format!("{group}: {reason}"));
             }
-        });
+            if self.groups.leads(group) {
+                target.adjust(group, rank, &server);
+            }
+        }
     }
 }
