@@ -1,4 +1,7 @@
-//! Several groups, and slots that move between them while clients work.
+//! Clusters with several groups, whose slots move while clients work.
+//!
+//! With two groups, the key `a` and all keys with the tag `{a}` are in the second group, and the
+//! key `b` is in the first.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,58 +11,101 @@ use redis::{Commands as _, Connection, FromRedisValue, RedisResult, Value};
 
 use crate::processes::{Nodes, oarlock, run_err, run_ok, wait_for};
 
+/// The number of keys that [`filled_cluster`] writes.
 const KEYS: usize = 500;
 
-fn ask<T: FromRedisValue>(redis: &mut Connection, line: &str) -> RedisResult<T> {
+/// Sends the Redis command in `line`, whose arguments are separated by spaces.
+fn query<T: FromRedisValue>(redis: &mut Connection, line: &str) -> RedisResult<T> {
     redis::Cmd::new().arg(line.split(' ').collect::<Vec<_>>()).query(redis)
 }
 
+/// Sends a Redis command that must succeed.
 #[track_caller]
-fn refused(redis: &mut Connection, line: &str, why: &str) {
-    let error = ask::<String>(redis, line).unwrap_err().to_string();
-    assert!(error.contains(why), "{line}: {error}");
+fn execute(redis: &mut Connection, line: &str) {
+    query::<()>(redis, line).unwrap();
 }
 
-/// Runs a command of the program at node `id`.
-fn at(nodes: &Nodes, id: usize, run: fn(&[&str]) -> String, line: &str) -> String {
-    run(&line.split(' ').chain(["--addr", &nodes.client_addr(id)]).collect::<Vec<_>>())
+#[track_caller]
+fn assert_refused(redis: &mut Connection, line: &str, reason: &str) {
+    let error = query::<String>(redis, line).unwrap_err().to_string();
+    assert!(error.contains(reason), "{line}: {error}");
 }
 
-fn filled() -> Nodes {
+/// Runs the subcommand in `line` against node `id`. It must succeed; returns its output.
+fn run_at(nodes: &Nodes, id: usize, line: &str) -> String {
+    let addr = nodes.client_addr(id);
+    run_ok(&line.split(' ').chain(["--addr", &addr]).collect::<Vec<_>>())
+}
+
+/// Runs the subcommand in `line` against node `id`. It must fail, and mention `reason`.
+#[track_caller]
+fn assert_fails_at(nodes: &Nodes, id: usize, line: &str, reason: &str) {
+    let addr = nodes.client_addr(id);
+    let error = run_err(&line.split(' ').chain(["--addr", &addr]).collect::<Vec<_>>());
+    assert!(error.contains(reason), "{line}: {error}");
+}
+
+/// Three nodes with one group, in which `key N` has the value N.
+fn filled_cluster() -> Nodes {
     let nodes = Nodes::start();
-    let pairs: Vec<_> = (0..KEYS).map(|i| (format!("key {i}"), i)).collect();
+    let pairs: Vec<_> = (0..KEYS).map(|number| (format!("key {number}"), number)).collect();
     let () = nodes.redis(nodes.leader()).mset(&pairs).unwrap();
     nodes
 }
 
-/// Checks the keys of [`filled`] by a pipeline, a scan and a list, once every group has a leader.
+/// Waits until all groups serve, and checks that `GET`, `SCAN` and `KEYS` find each key of
+/// [`filled_cluster`] exactly once.
 #[track_caller]
 fn check_keys(redis: &mut Connection) {
     let mut gets = redis::pipe();
-    (0..KEYS).for_each(|i| _ = gets.get(format!("key {i}")));
+    for number in 0..KEYS {
+        gets.get(format!("key {number}"));
+    }
     let values: Vec<Option<usize>> = wait_for("all groups serve", || gets.query(redis).ok());
     assert!(values.into_iter().eq((0..KEYS).map(Some)));
-    let (mut cursor, mut scanned) = (0_u64, Vec::new());
-    loop {
-        let (next, keys): (_, Vec<String>) =
-            ask(redis, &format!("SCAN {cursor} MATCH key* COUNT 70")).unwrap();
-        scanned.extend(keys);
-        cursor = next;
-        if cursor == 0 {
-            break;
-        }
-    }
-    for keys in [scanned, ask(redis, "KEYS key*").unwrap()] {
-        assert_eq!((keys.len(), BTreeSet::from_iter(keys).len()), (KEYS, KEYS));
+
+    for keys in [scan_keys(redis), query(redis, "KEYS key*").unwrap()] {
+        assert_eq!(keys.len(), KEYS);
+        assert_eq!(BTreeSet::from_iter(keys).len(), KEYS, "a key was listed twice");
     }
 }
 
-/// Takes a lock that lies in the second of two groups.
+fn scan_keys(redis: &mut Connection) -> Vec<String> {
+    let mut keys = Vec::new();
+    let mut cursor = 0_u64;
+    loop {
+        let (next_cursor, page): (u64, Vec<String>) =
+            query(redis, &format!("SCAN {cursor} MATCH key* COUNT 70")).unwrap();
+        keys.extend(page);
+        if next_cursor == 0 {
+            return keys;
+        }
+        cursor = next_cursor;
+    }
+}
+
+/// Makes the log of the group that owns `a` longer by `entries`, and gives `a` 1000 s to live.
+fn lengthen_log(redis: &mut Connection, entries: usize) {
+    for _ in 0..entries {
+        execute(redis, "SET a 1 EX 1000");
+    }
+}
+
+/// Checks that `a` has kept the time to live that [`lengthen_log`] gave it.
+#[track_caller]
+fn check_time_to_live(redis: &mut Connection) {
+    let seconds: i64 = query(redis, "TTL a").unwrap();
+    assert!((800..=1000).contains(&seconds), "{seconds} s to live");
+}
+
+/// Takes and releases a lock in the slot of `a`, and returns the lock's fencing number.
 fn fencing_number(nodes: &Nodes, id: usize) -> u64 {
-    let (addr, echo) = (nodes.client_addr(id), "echo $OARLOCK_FENCING_NUMBER");
+    let addr = nodes.client_addr(id);
+    let echo = "echo $OARLOCK_FENCING_NUMBER";
     run_ok(&["lock", "--addr", &addr, "{a}lock", "--", "sh", "-c", echo]).trim().parse().unwrap()
 }
 
+/// Stops the clients of a test, even if the test panics.
 struct SetOnDrop<'a>(&'a AtomicBool);
 
 impl Drop for SetOnDrop<'_> {
@@ -69,130 +115,176 @@ impl Drop for SetOnDrop<'_> {
 }
 
 #[test]
-fn counts_stay_right_while_groups_come_and_go() {
-    let (nodes, done) = (&filled(), &AtomicBool::new(false));
+fn increments_take_effect_once_while_groups_are_added_and_removed() {
+    const COUNTERS_PER_NODE: usize = 20;
+
+    let nodes = &filled_cluster();
+    let done = &AtomicBool::new(false);
     thread::scope(|scope| {
-        let _stop = SetOnDrop(done);
+        let _stop_clients = SetOnDrop(done);
+
+        // One client at each node increments its own counters, in one pipeline for each round.
         for id in 1..=3 {
-            let (mut redis, mut counts) = (nodes.redis(id), redis::pipe());
-            (0..20).for_each(|i| _ = counts.incr(format!("count {id} {i}"), 1));
+            let mut redis = nodes.redis(id);
+            let mut increments = redis::pipe();
+            for counter in 0..COUNTERS_PER_NODE {
+                increments.incr(format!("count {id} {counter}"), 1);
+            }
             scope.spawn(move || {
                 for round in (1..u64::MAX).take_while(|_| !done.load(Ordering::SeqCst)) {
-                    assert_eq!(counts.query::<Vec<u64>>(&mut redis).unwrap(), [round; 20]);
+                    let counts: Vec<u64> = increments.query(&mut redis).unwrap();
+                    assert_eq!(counts, [round; COUNTERS_PER_NODE]);
                 }
             });
         }
-        for change in ["add", "add", "move 0-999 3", "remove 2"] {
-            at(nodes, 2, run_ok, &format!("group {change}"));
+
+        for change in ["group add", "group add", "group move 0-999 3", "group remove 2"] {
+            run_at(nodes, 2, change);
             check_keys(&mut nodes.redis(3));
-            assert_eq!(ask(&mut nodes.redis(1), "DBSIZE"), Ok(KEYS + 60));
+            assert_eq!(query(&mut nodes.redis(1), "DBSIZE"), Ok(KEYS + 3 * COUNTERS_PER_NODE));
         }
     });
-    wait_for("the directory is gone", || (!nodes.dir_of(1).join("group-2").exists()).then_some(()));
+
+    let removed_dir = nodes.dir_of(1).join("group-2");
+    wait_for("the group's directory is deleted", || (!removed_dir.exists()).then_some(()));
 }
 
 #[test]
-fn several_groups_have_the_rules_of_redis_cluster_and_one_group_has_its_own_again() {
-    let nodes = &filled();
-    let (redis, other) = (&mut nodes.redis(1), &mut nodes.redis(2));
-    let () = ask(other, "SELECT 3").and_then(|()| ask(other, "SET a 1")).unwrap();
-    assert!(at(nodes, 1, run_err, "group add").contains("database 3 holds keys"));
-    let () = ask(other, "FLUSHDB").unwrap();
-    at(nodes, 1, run_ok, "group add");
-    for (line, why) in [("group remove 1", "stays"), ("group move 5 9", "group 9 is not")] {
-        assert!(at(nodes, 1, run_err, line).contains(why), "{line}");
-    }
+fn the_rules_of_redis_cluster_apply_only_while_there_are_several_groups() {
+    let nodes = &filled_cluster();
+    let redis = &mut nodes.redis(1);
 
-    refused(other, "GET a", "database 0 only");
-    refused(redis, "MOVE a 1", "database 0 only");
-    refused(redis, "MSET a 1 b 2", "{tag}");
-    refused(redis, "EVAL return(redis.call('get','b')) 1 a", "declared keys");
+    // No group can be added while another database holds keys.
+    let in_database_3 = &mut nodes.redis(2);
+    execute(in_database_3, "SELECT 3");
+    execute(in_database_3, "SET a 1");
+    assert_fails_at(nodes, 1, "group add", "database 3 holds keys");
+    execute(in_database_3, "FLUSHDB");
+    run_at(nodes, 1, "group add");
+
+    assert_fails_at(nodes, 1, "group remove 1", "stays");
+    assert_fails_at(nodes, 1, "group move 5 9", "group 9 is not");
+
+    // There is database 0 only.
+    assert_refused(in_database_3, "GET a", "database 0 only");
+    assert_refused(redis, "MOVE a 1", "database 0 only");
+
+    // A command, a script and a transaction must each stay within one slot.
+    assert_refused(redis, "MSET a 1 b 2", "{tag}");
+    assert_refused(redis, "EVAL return(redis.call('get','b')) 1 a", "declared keys");
     for line in ["MULTI", "SET a 1", "SET b 1"] {
-        let () = ask(redis, line).unwrap();
+        execute(redis, line);
     }
-    refused(redis, "EXEC", "CrossSlot");
+    assert_refused(redis, "EXEC", "CrossSlot");
     assert_eq!(redis::pipe().atomic().incr("a", 1).incr("{a}b", 2).query(redis), Ok((1, 2)));
-    let hash: String = ask(redis, "SCRIPT LOAD return(redis.call('incr',KEYS[1]))").unwrap();
-    assert_eq!(
-        ["a", "b"].map(|key| ask(redis, &format!("EVALSHA {hash} 1 {key}"))),
-        [Ok(2), Ok(1)]
-    );
-    assert_eq!(ask(redis, "FLUSHALL").and_then(|()| ask(redis, "DBSIZE")), Ok(0));
 
-    at(nodes, 1, run_ok, "group remove 2");
-    wait_for("one group's rules", || ask::<()>(redis, "MSET a 1 b 2").ok());
+    // `SCRIPT LOAD` and `FLUSHALL` reach all groups.
+    let hash: String = query(redis, "SCRIPT LOAD return(redis.call('incr',KEYS[1]))").unwrap();
+    assert_eq!(query(redis, &format!("EVALSHA {hash} 1 a")), Ok(2));
+    assert_eq!(query(redis, &format!("EVALSHA {hash} 1 b")), Ok(1));
+    execute(redis, "FLUSHALL");
+    assert_eq!(query(redis, "DBSIZE"), Ok(0));
+
+    run_at(nodes, 1, "group remove 2");
+    wait_for("a command may span slots again", || query::<()>(redis, "MSET a 1 b 2").ok());
 }
 
 #[test]
-fn expiry_watches_and_fencing_numbers_stay_right_across_a_move() {
-    let nodes = &filled();
-    let (redis, other) = (&mut nodes.redis(1), &mut nodes.redis(2));
-    // The first group's log is longer than the second's will be.
-    (0..200).for_each(|_| ask::<()>(redis, "SET a 1 EX 1000").unwrap());
-    let () = ask(redis, "SET {a}short 1 PX 3000").and_then(|()| ask(redis, "WATCH {a}w")).unwrap();
-    let before = fencing_number(nodes, 3);
-    at(nodes, 1, run_ok, "group add");
-    assert!(fencing_number(nodes, 3) > before);
-    assert!((800..=1000).contains(&ask::<i64>(redis, "TTL a").unwrap()));
+fn expiry_watches_and_fencing_numbers_stay_correct_across_a_move() {
+    let nodes = &filled_cluster();
+    let watcher = &mut nodes.redis(1);
+    let other = &mut nodes.redis(2);
+
+    // The new group's log will be shorter, so its indexes alone would be lower fencing numbers.
+    lengthen_log(watcher, 200);
+    execute(watcher, "SET {a}short 1 PX 3000");
+    execute(watcher, "WATCH {a}w");
+    let fencing_number_before = fencing_number(nodes, 3);
+
+    run_at(nodes, 1, "group add");
+
+    assert!(fencing_number(nodes, 3) > fencing_number_before);
+    check_time_to_live(watcher);
+
+    // The watch from before the move fails, although the new owner has a newer watch of that key.
     for line in ["SET {a}w 1", "DEL {a}w", "WATCH {a}w"] {
-        let () = ask(other, line).unwrap();
+        execute(other, line);
     }
-    assert_eq!(redis::pipe().atomic().set("{a}w", 2).query(redis), Ok(Value::Nil));
-    wait_for("the key expires", || (ask(redis, "EXISTS {a}short") == Ok(0)).then_some(()));
-    at(nodes, 2, run_ok, "append a 2");
-    assert_eq!(at(nodes, 3, run_ok, "get a").trim(), "12");
+    assert_eq!(redis::pipe().atomic().set("{a}w", 2).query(watcher), Ok(Value::Nil));
+
+    wait_for("the key expires", || (query(watcher, "EXISTS {a}short") == Ok(0)).then_some(()));
+
+    // Clerks, which know nothing of groups, find the key too.
+    run_at(nodes, 2, "append a 2");
+    assert_eq!(run_at(nodes, 3, "get a").trim(), "12");
 }
 
 #[test]
-fn a_move_goes_on_after_all_nodes_were_killed_and_groups_follow_the_members() {
-    let mut nodes = filled();
+fn a_move_continues_after_all_nodes_were_killed_and_groups_follow_changes_of_members() {
+    let mut nodes = filled_cluster();
+
+    // Kill all nodes once group 1 no longer owns all 16384 slots.
     let mut adding = oarlock(["group", "add", "--addr", &nodes.client_addr(1)]).spawn().unwrap();
     wait_for("some slots have moved", || {
-        let list = at(&nodes, 1, run_ok, "group list");
+        let list = run_at(&nodes, 1, "group list");
         (!list.contains("16384")).then_some(())
     });
     (1..=3).for_each(|id| nodes.kill(id));
-    adding.kill().and_then(|()| adding.wait()).unwrap();
-    assert!(run_ok(&["log", "verify", &nodes.dir_of(1).display().to_string()]).contains("group-2"));
+    adding.kill().unwrap();
+    adding.wait().unwrap();
+
+    let verified = run_ok(&["log", "verify", &nodes.dir_of(1).display().to_string()]);
+    assert!(verified.contains("group-2"), "{verified}");
+
+    // A further change waits until the interrupted one has finished.
     (1..=3).for_each(|id| nodes.start_node(id));
-    at(&nodes, nodes.leader(), run_ok, "group move 0 2");
+    run_at(&nodes, nodes.leader(), "group move 0 2");
     check_keys(&mut nodes.redis(2));
 
+    // A new node replaces all three. It must get the keys of both groups.
     let new = nodes.start_joining();
     nodes.kill(3);
-    at(&nodes, 1, run_ok, &format!("member replace 3 {}", nodes.member(new)));
-    at(&nodes, new, run_ok, "member remove 1");
-    at(&nodes, 2, run_ok, "member remove 2");
+    run_at(&nodes, 1, &format!("member replace 3 {}", nodes.member(new)));
+    run_at(&nodes, new, "member remove 1");
+    run_at(&nodes, 2, "member remove 2");
     for id in [1, 2] {
-        wait_for("a removed node ends", || nodes.ended(id));
+        wait_for("a removed node exits", || nodes.ended(id));
     }
     check_keys(&mut nodes.redis(new));
 }
 
 #[test]
-fn a_backup_or_one_node_of_several_groups_becomes_a_cluster_of_one_group() {
-    let mut nodes = filled();
-    at(&nodes, 1, run_ok, "group add");
-    // The second group's log is longer than the first's.
-    let redis = &mut nodes.redis(1);
-    (0..500).for_each(|_| ask::<()>(redis, "SET a 1 EX 1000").unwrap());
-    let (before, asked) = (fencing_number(&nodes, 1), nodes.leader());
-    let [backup, survivor] = [nodes.new_place(), nodes.new_place()];
-    let said = at(&nodes, asked, run_ok, &format!("backup {}", nodes.dir_of(backup).display()));
-    assert!(said.contains("2 groups"), "{said}");
+fn new_cluster_merges_the_groups_of_a_backup_or_of_one_node() {
+    let mut nodes = filled_cluster();
+    run_at(&nodes, 1, "group add");
+
+    // The second group gets the longer log, and so the higher fencing numbers.
+    lengthen_log(&mut nodes.redis(1), 500);
+    let fencing_number_before = fencing_number(&nodes, 1);
+
+    let leader = nodes.leader();
+    let backup = nodes.new_place();
+    let survivor = nodes.new_place();
+    let output = run_at(&nodes, leader, &format!("backup {}", nodes.dir_of(backup).display()));
+    assert!(output.contains("2 groups"), "{output}");
+
     (1..=3).for_each(|id| nodes.stop(id));
-    std::fs::rename(nodes.dir_of(asked), nodes.dir_of(survivor)).unwrap();
+    std::fs::rename(nodes.dir_of(leader), nodes.dir_of(survivor)).unwrap();
 
     for new in [backup, survivor] {
         let dir = nodes.dir_of(new).display().to_string();
-        let said = run_ok(&["log", "new-cluster", &dir, &nodes.member(new)]);
-        assert!(said.contains("2 groups are one now") && !said.contains("given up"), "{said}");
+        let output = run_ok(&["log", "new-cluster", &dir, &nodes.member(new)]);
+        assert!(output.contains("2 groups are one now"), "{output}");
+        assert!(!output.contains("given up"), "{output}");
+
         nodes.start_node(new);
         let redis = &mut nodes.redis(new);
         check_keys(redis);
-        assert!((800..=1000).contains(&ask::<i64>(redis, "TTL a").unwrap()));
-        assert!(fencing_number(&nodes, new) > before);
-        at(&nodes, new, run_ok, "group add");
+        check_time_to_live(redis);
+        assert!(fencing_number(&nodes, new) > fencing_number_before);
+
+        // The merged group can be sharded again.
+        run_at(&nodes, new, "group add");
         check_keys(redis);
     }
 }

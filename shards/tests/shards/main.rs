@@ -1,5 +1,7 @@
-//! The crate as its users see it. The lab suites and the simulation of moves are in the workspace's other packages.
+//! Tests through the crate's public API. The lab suites and the simulation of moves are in other
+//! packages of the workspace.
 
 mod configs;
 mod groups;
 mod over_tcp;
+mod servers;

@@ -1,96 +1,27 @@
 //! A store of 16,384 shards over TCP and on disk, with the default options.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use oarlock_kvserver::{Answer, Op};
-use oarlock_raft::{Cluster, PeerId, ReplicatedOptions};
-use oarlock_rpc::tcp::{EndOptions, Identity, Listener, ServerOptions, TcpEnd, TcpServer};
-use oarlock_rpc::{End, Router};
+use oarlock_raft::PeerId;
 use oarlock_shards::{
-    Change, Clerk, Connect, Controller, ControllerClerk, ControllerServer, Directory, Error, Group,
-    GroupId, GroupServer, SLOTS, StoredController,
+    Change, Clerk, Connect, ControllerClerk, Directory, Error, Group, GroupId, GroupServer, SLOTS,
+    StoredController,
 };
-use oarlock_storage::{DiskOptions, DiskPersister, Persister};
 
-const PATIENCE: Duration = Duration::from_secs(120);
-/// The keys that fill the store are written so many at a time, each with a KiB.
+use crate::servers::{Members, TIMEOUT, connect_to, deadline, start_controller, start_group};
+
+/// The store is filled with one request for each hash tag, which writes this many keys.
 const KEYS_PER_TAG: usize = 64;
+const VALUE_BYTES: usize = 1024;
+const TAGS_PER_MIB: usize = (1 << 20) / (KEYS_PER_TAG * VALUE_BYTES);
 
-fn deadline() -> Instant {
-    Instant::now() + PATIENCE
-}
-
-fn end(options: EndOptions) -> Arc<dyn End> {
-    Arc::new(TcpEnd::connect(options).unwrap())
-}
-
-/// The three members of a group, or of the controller.
-struct Members<S> {
-    addresses: Vec<String>,
-    servers: Vec<(TcpServer, S)>,
-}
-
-impl<S> Members<S> {
-    fn start(
-        dir: &Path,
-        cluster_id: u64,
-        open: impl Fn(PeerId, Cluster, Box<dyn Persister>) -> (Router, S),
-    ) -> Self {
-        let listeners = [(); 3].map(|()| Listener::bind("127.0.0.1:0").unwrap());
-        let addresses: Vec<_> =
-            listeners.iter().map(|l| l.local_addr().unwrap().to_string()).collect();
-        let start = |(node_id, listener)| {
-            let (me, identity) = (PeerId(node_id), Identity { cluster_id, node_id });
-            let others = (1..).zip(&addresses).filter(|(id, _)| *id != node_id);
-            let peers =
-                others.map(|(id, at)| (PeerId(id), end(EndOptions::peer(at, identity, id))));
-            let dir = dir.join(format!("{cluster_id}-{node_id}"));
-            let disk = DiskPersister::open(&dir, DiskOptions::new(node_id)).unwrap();
-            let (services, server) = open(me, Cluster::of(me, peers.collect()), Box::new(disk));
-            let services = Arc::new(services);
-            let options =
-                ServerOptions::new(identity).serve_peers(services.clone()).serve_clients(services);
-            (TcpServer::listen(listener, options).unwrap(), server)
-        };
-        Self { servers: (1..).zip(listeners).map(start).collect(), addresses }
-    }
-
-    fn ends(&self) -> Vec<Arc<dyn End>> {
-        self.addresses.iter().map(|address| end(EndOptions::client(address))).collect()
-    }
-}
-
-fn group(dir: &Path, id: u64, make: fn(GroupId) -> Group) -> Members<GroupServer> {
-    Members::start(dir, id, |me, cluster, disk| {
-        let server =
-            GroupServer::open(me, cluster, disk, make(GroupId(id)), ReplicatedOptions::default())
-                .unwrap();
-        (server.services(), server)
-    })
-}
-
-fn controller(dir: &Path, connect: &Connect) -> Members<ControllerServer> {
-    Members::start(dir, 100, |me, cluster, disk| {
-        let (machine, options) = (Controller::new(SLOTS).unwrap(), ReplicatedOptions::default());
-        let server =
-            ControllerServer::open(me, cluster, disk, machine, options, connect.clone()).unwrap();
-        (server.services(), server)
-    })
-}
-
-/// All clerks share one end to each server.
-fn connect_to(groups: &[Members<GroupServer>]) -> Connect {
-    let ends = groups.iter().flat_map(|group| group.addresses.iter().cloned().zip(group.ends()));
-    let ends: std::collections::BTreeMap<_, _> = ends.collect();
-    Arc::new(move |_, address| ends.get(address).cloned())
-}
-
+/// Waits until no change is under way. Returns `false` after a timeout.
 #[expect(clippy::disallowed_methods, reason = "a test may poll")]
-fn settles(admin: &mut ControllerClerk) -> bool {
+fn wait_until_settled(admin: &mut ControllerClerk) -> bool {
     let deadline = deadline();
     while admin.placement(deadline).is_ok_and(|placement| placement.next.is_some()) {
         thread::sleep(Duration::from_millis(20));
@@ -98,172 +29,244 @@ fn settles(admin: &mut ControllerClerk) -> bool {
     Instant::now() < deadline
 }
 
-fn fill(clerk: &mut Clerk, tag: usize) {
-    let pair = |i| (format!("{{{tag}}}{i}").as_str().into(), vec![7; 1024].into());
-    clerk
-        .execute(vec![Op::MSet { pairs: (0..KEYS_PER_TAG).map(pair).collect() }], deadline())
-        .unwrap();
+fn fill(mut clerk: Clerk, tags: usize) {
+    for tag in 0..tags {
+        let pair = |key| (format!("{{{tag}}}{key}").as_str().into(), vec![7; VALUE_BYTES].into());
+        let pairs = (0..KEYS_PER_TAG).map(pair).collect();
+        clerk.execute(vec![Op::MSet { pairs }], deadline()).unwrap();
+    }
 }
 
-fn count_up(clerk: &mut Clerk, key: &str, expected: i64) {
+/// Increments `key`, and checks its new value.
+fn increment_to(clerk: &mut Clerk, key: &str, expected: i64) {
     let answers = clerk.execute(vec![Op::IncrBy { key: key.into(), by: 1 }], deadline()).unwrap();
     assert_eq!(answers[0], Answer::Integer(expected), "{key}");
 }
 
-/// Counts in `key` until `done`, and once more. Returns the count, and the longest time that a call took.
-fn count_until(mut clerk: Clerk, key: &str, done: &AtomicBool) -> (i64, Duration) {
-    let (mut count, mut longest) = (0, Duration::ZERO);
+/// What one client experienced while it incremented its key.
+struct ClientStats {
+    writes: i64,
+    longest_call: Duration,
+}
+
+/// Increments `key` until `done` is set, and then once more.
+fn increment_until(mut clerk: Clerk, key: &str, done: &AtomicBool) -> ClientStats {
+    let mut stats = ClientStats { writes: 0, longest_call: Duration::ZERO };
     loop {
-        let (is_last, began) = (done.load(Ordering::SeqCst), Instant::now());
-        count += 1;
-        count_up(&mut clerk, key, count);
-        longest = longest.max(began.elapsed());
+        let is_last = done.load(Ordering::SeqCst);
+        let began = Instant::now();
+
+        stats.writes += 1;
+        increment_to(&mut clerk, key, stats.writes);
+        stats.longest_call = stats.longest_call.max(began.elapsed());
         if is_last {
-            return (count, longest);
+            return stats;
         }
     }
 }
 
-/// How many keys a group holds, and how many slots it owns.
-fn holdings(group: &Members<GroupServer>) -> (usize, usize) {
-    let (_, any) = &group.servers[0];
-    let count = |state: &Group| {
-        (
-            state.store().records(0..SLOTS, None).count(),
-            (0..SLOTS).filter(|&slot| state.owns(slot)).count(),
-        )
+fn print_measurement(move_time: Duration, mut clients: Vec<ClientStats>) {
+    clients.sort_by_key(|client| client.longest_call);
+    let writes: i64 = clients.iter().map(|client| client.writes).sum();
+    let median = clients[clients.len() / 2].longest_call;
+    let longest = clients[clients.len() - 1].longest_call;
+    println!(
+        "moved in {move_time:.1?} during {writes} writes; \
+         longest call of each client: median {median:.0?}, maximum {longest:.0?}"
+    );
+}
+
+/// How many keys a group stores, and how many slots it owns.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct GroupSize {
+    keys: usize,
+    slots: usize,
+}
+
+/// Reads the size of `group` at its leader.
+fn size_of_group(group: &Members<GroupServer>) -> GroupSize {
+    let measure = |state: &Group| GroupSize {
+        keys: state.store().records(0..SLOTS, None).count(),
+        slots: (0..SLOTS).filter(|&slot| state.owns(slot)).count(),
     };
-    let (mut known, deadline) = ((0, None), deadline());
+
+    let deadline = deadline();
+    let mut term_and_leader = (0, None);
     loop {
-        known = any.replicated().wait_for_leader(known, deadline);
-        assert!(Instant::now() < deadline, "no leader reads");
-        let (_, leader) = &group.servers[known.1.unwrap().0 as usize - 1];
-        if let Ok(found) = leader.replicated().read_until(count, deadline) {
-            return found;
+        let observer = group.server(PeerId(1)).replicated();
+        term_and_leader = observer.wait_for_leader(term_and_leader, deadline);
+        assert!(Instant::now() < deadline, "no leader answered the read");
+
+        let (_, leader) = term_and_leader;
+        if let Ok(size) = group.server(leader.unwrap()).replicated().read_until(measure, deadline) {
+            return size;
         }
     }
 }
 
-/// With `OARLOCK_SHARDS_MIB` and `OARLOCK_SHARDS_CLIENTS` this is also the measurement of a move.
-#[test]
-fn a_third_of_the_slots_moves_while_clients_count_and_stays_after_a_restart() {
-    let setting = |name, default| std::env::var(name).map_or(default, |n| n.parse().unwrap());
-    let (tags, clients) =
-        (16 * setting("OARLOCK_SHARDS_MIB", 2), setting("OARLOCK_SHARDS_CLIENTS", 8));
-    let dir = tempfile::tempdir().unwrap();
-    let groups = [1, 2, 3].map(|id| group(dir.path(), id, Group::new));
-    let connect = connect_to(&groups);
-    let controller = controller(dir.path(), &connect);
-    let ends = controller.ends();
-    let clerk = || Clerk::new(ControllerClerk::new(ends.clone()), connect.clone());
-    let mut admin = ControllerClerk::new(ends.clone());
-    let member = |id: u64| (GroupId(id), groups[id as usize - 1].addresses.clone());
-    admin.change(Change::Join([member(1), member(2)].into()), deadline()).unwrap();
-    let mut filler = clerk();
-    (0..tags).for_each(|tag| fill(&mut filler, tag));
-    let take_snapshots = || {
-        for (_, server) in groups.iter().flat_map(|group| &group.servers) {
-            server.replicated().take_snapshot(PATIENCE).unwrap();
-        }
-    };
-    take_snapshots();
+fn take_snapshots(groups: &[Members<GroupServer>]) {
+    for server in groups.iter().flat_map(Members::servers) {
+        server.replicated().take_snapshot(TIMEOUT).unwrap();
+    }
+}
 
-    let (done, began) = (&AtomicBool::new(false), Instant::now());
-    let (counts, mut pauses): (Vec<_>, Vec<_>) = thread::scope(|scope| {
-        let client = |i| scope.spawn(move || count_until(clerk(), &format!("counter {i}"), done));
-        let clients: Vec<_> = (0..clients).map(client).collect();
-        let has_moved = admin.change(Change::Join([member(3)].into()), deadline()).is_ok()
-            && settles(&mut admin);
+fn number_from_env(name: &str, default: usize) -> usize {
+    std::env::var(name).map_or(default, |number| number.parse().unwrap())
+}
+
+/// To measure a larger move, set `OARLOCK_SHARDS_MIB` and `OARLOCK_SHARDS_CLIENTS`.
+#[test]
+fn a_third_of_the_slots_moves_while_clients_write_and_survives_a_restart() {
+    let tags = TAGS_PER_MIB * number_from_env("OARLOCK_SHARDS_MIB", 2);
+    let clients = number_from_env("OARLOCK_SHARDS_CLIENTS", 8);
+
+    let dir = tempfile::tempdir().unwrap();
+    let start_groups = || [1, 2, 3].map(|id| start_group(dir.path(), id, Group::new));
+    let groups = start_groups();
+    let connect = connect_to(&groups);
+    let controller = start_controller(dir.path(), &connect);
+
+    let controller_ends = controller.ends();
+    let new_clerk = || Clerk::new(ControllerClerk::new(controller_ends.clone()), connect.clone());
+    let mut admin = ControllerClerk::new(controller_ends.clone());
+    let join = |ids: &[u64]| {
+        let with_addresses = |&id: &u64| (GroupId(id), groups[id as usize - 1].addresses.clone());
+        Change::Join(ids.iter().map(with_addresses).collect())
+    };
+
+    admin.change(join(&[1, 2]), deadline()).unwrap();
+    fill(new_clerk(), tags);
+    take_snapshots(&groups);
+
+    // The third group joins while each client increments a key of its own.
+    let done = &AtomicBool::new(false);
+    let began = Instant::now();
+    let stats = thread::scope(|scope| {
+        let spawn_client = |client| {
+            scope.spawn(move || increment_until(new_clerk(), &format!("counter {client}"), done))
+        };
+        let threads: Vec<_> = (0..clients).map(spawn_client).collect();
+
+        let has_moved =
+            admin.change(join(&[3]), deadline()).is_ok() && wait_until_settled(&mut admin);
         done.store(true, Ordering::SeqCst);
         assert!(has_moved, "the moves did not finish");
-        clients.into_iter().map(|client| client.join().unwrap()).unzip()
+        threads.into_iter().map(|thread| thread.join().unwrap()).collect()
     });
-    pauses.sort();
-    let (took, writes) = (began.elapsed(), counts.iter().sum::<i64>());
-    let (median, longest) = (pauses[clients / 2], pauses[clients - 1]);
-    println!(
-        "moved in {took:.1?} beside {writes} writes; longest call of a key: {median:.0?} in the median, {longest:.0?} at most"
-    );
+    print_measurement(began.elapsed(), stats);
 
-    let before = groups.each_ref().map(holdings);
-    assert_eq!(before.map(|(_, slots)| slots), [5462, 5461, 5461]);
-    assert_eq!(before.iter().map(|(keys, _)| keys).sum::<usize>(), tags * KEYS_PER_TAG + clients);
-    take_snapshots();
-    drop((controller, groups));
-    assert_eq!([1, 2, 3].map(|id| holdings(&group(dir.path(), id, Group::new))), before);
+    let sizes = groups.each_ref().map(size_of_group);
+    let total_keys: usize = sizes.iter().map(|size| size.keys).sum();
+    assert_eq!(sizes.map(|size| size.slots), [5462, 5461, 5461]);
+    assert_eq!(total_keys, tags * KEYS_PER_TAG + clients);
+
+    take_snapshots(&groups);
+    drop(controller);
+    drop(groups);
+    assert_eq!(start_groups().each_ref().map(size_of_group), sizes);
 }
 
 #[test]
-fn a_standalone_group_refuses_wrong_requests_and_hands_its_keys_over_though_the_migrator_dies() {
+fn a_group_refuses_invalid_requests() {
     let dir = tempfile::tempdir().unwrap();
-    let groups = [group(dir.path(), 1, Group::standalone), group(dir.path(), 2, Group::new)];
-    let mut alone = Clerk::standalone(groups[0].ends());
-    count_up(&mut alone, "k", 1);
-    for (ops, reason) in [
+    let group = start_group(dir.path(), 1, Group::standalone);
+    let mut clerk = Clerk::standalone(group.ends());
+    increment_to(&mut clerk, "k", 1);
+
+    let too_long = vec![0; 9 << 20];
+    for (ops, expected) in [
         (vec![], "needs a key"),
         (vec![Op::DbSize], "executes only"),
         (vec![Op::Del { keys: vec!["a".into(), "b".into()] }], "{tag}"),
-        (vec![Op::Put { key: "k".into(), value: vec![0; 9 << 20].into() }], "8388608"),
+        (vec![Op::Put { key: "k".into(), value: too_long.into() }], "8388608"),
     ] {
-        let error = alone.execute(ops, deadline()).unwrap_err();
-        assert!(matches!(&error, Error::Invalid(why) if why.contains(reason)), "{error}");
+        let error = clerk.execute(ops, deadline()).unwrap_err();
+        assert!(matches!(&error, Error::Invalid(reason) if reason.contains(expected)), "{error}");
     }
-    assert!(matches!(alone.put_versioned(b"k", b"v", 1, deadline()), Err(Error::Invalid(_))));
 
+    // The key was written without a version.
+    assert!(matches!(clerk.put_versioned(b"k", b"v", 1, deadline()), Err(Error::Invalid(_))));
+    increment_to(&mut clerk, "k", 2);
+}
+
+#[test]
+fn the_keys_of_a_standalone_group_move_although_the_migrator_dies() {
+    let dir = tempfile::tempdir().unwrap();
+    let groups =
+        [start_group(dir.path(), 1, Group::standalone), start_group(dir.path(), 2, Group::new)];
+    let [old, new] = &groups;
+    let mut standalone_clerk = Clerk::standalone(old.ends());
+    increment_to(&mut standalone_clerk, "k", 1);
+
+    // Replace group 1 by group 2, whose addresses are wrong at first.
     let connect = connect_to(&groups);
-    let controller = controller(dir.path(), &connect);
+    let controller = start_controller(dir.path(), &connect);
     let mut admin = ControllerClerk::new(controller.ends());
-    admin.change(Change::join(GroupId(1), &groups[0].addresses), deadline()).unwrap();
+    admin.change(Change::join(GroupId(1), &old.addresses), deadline()).unwrap();
     admin.change(Change::join(GroupId(2), ["mistyped"]), deadline()).unwrap();
     admin.change(Change::Leave(vec![GroupId(1)]), deadline()).unwrap();
-    admin.set_servers(GroupId(2), &groups[1].addresses, deadline()).unwrap();
-    let deadline_of_move = deadline();
-    while holdings(&groups[1]).1 == 0 {
-        assert!(Instant::now() < deadline_of_move, "no slot arrives");
+    admin.set_servers(GroupId(2), &new.addresses, deadline()).unwrap();
+
+    // Once the first slots have arrived, kill the controller's leader, which runs the migrator.
+    let move_deadline = deadline();
+    while size_of_group(new).slots == 0 {
+        assert!(Instant::now() < move_deadline, "no slot arrived");
     }
-    let (_, leader) = controller.servers[0].1.replicated().wait_for_leader((0, None), deadline());
-    controller.servers[leader.unwrap().0 as usize - 1].1.kill();
-    assert!(settles(&mut admin));
-    assert_eq!(groups.each_ref().map(holdings), [(0, 0), (1, SLOTS.into())]);
-    count_up(&mut Clerk::new(admin, connect), "k", 2);
-    assert_eq!(
-        alone.get(b"k", Instant::now() + Duration::from_millis(100)),
-        Err(Error::NotExecuted)
-    );
+    let observer = controller.server(PeerId(1)).replicated();
+    let (_, leader) = observer.wait_for_leader((0, None), deadline());
+    controller.server(leader.unwrap()).kill();
+
+    assert!(wait_until_settled(&mut admin), "the moves did not finish");
+    assert_eq!(size_of_group(old), GroupSize { keys: 0, slots: 0 });
+    assert_eq!(size_of_group(new), GroupSize { keys: 1, slots: SLOTS.into() });
+    increment_to(&mut Clerk::new(admin, connect), "k", 2);
+
+    // The old group no longer serves the key.
+    let soon = Instant::now() + Duration::from_millis(100);
+    assert_eq!(standalone_clerk.get(b"k", soon), Err(Error::NotExecuted));
 }
 
 #[test]
-fn a_group_stays_what_it_was_at_its_first_entry() {
+fn a_standalone_group_stays_standalone_when_it_is_restarted_as_an_ordinary_group() {
     let dir = tempfile::tempdir().unwrap();
-    for (count, make) in (1..).zip([Group::standalone, Group::new]) {
-        let group = group(dir.path(), 1, make);
-        count_up(&mut Clerk::standalone(group.ends()), "k", count);
-    }
+
+    let group = start_group(dir.path(), 1, Group::standalone);
+    increment_to(&mut Clerk::standalone(group.ends()), "k", 1);
+    drop(group);
+
+    let group = start_group(dir.path(), 1, Group::new);
+    increment_to(&mut Clerk::standalone(group.ends()), "k", 2);
 }
 
 #[test]
-fn a_change_that_waits_for_wrong_addresses_goes_on_once_they_are_corrected() {
+fn a_change_that_is_stuck_on_wrong_addresses_continues_once_they_are_corrected() {
     let dir = tempfile::tempdir().unwrap();
-    let groups = [group(dir.path(), 1, Group::standalone), group(dir.path(), 2, Group::new)];
-    let (dialled, has_dialled) = std::sync::mpsc::channel();
-    let known = connect_to(&groups);
+    let groups =
+        [start_group(dir.path(), 1, Group::standalone), start_group(dir.path(), 2, Group::new)];
+    let [store, joining] = &groups;
+
+    // The first attempt to connect shows that the migrator has started.
+    let (on_connect, connection_attempts) = std::sync::mpsc::channel();
+    let connect_to_groups = connect_to(&groups);
     let connect: Connect = Arc::new(move |group, address| {
-        _ = dialled.send(());
-        known(group, address)
+        _ = on_connect.send(());
+        connect_to_groups(group, address)
     });
-    let [mut first, mut second] =
-        [(); 2].map(|()| StoredController::new(4, groups[0].ends(), connect.clone()).unwrap());
-    let next =
-        first.query(deadline()).unwrap().changed(&Change::join(GroupId(2), ["mistyped"])).unwrap();
+    let new_controller = || StoredController::new(4, store.ends(), connect.clone()).unwrap();
+    let mut first = new_controller();
+    let mut second = new_controller();
+
+    let mistyped_join = Change::join(GroupId(2), ["mistyped"]);
+    let next = first.query(deadline()).unwrap().changed(&mistyped_join).unwrap();
     thread::scope(|scope| {
         scope.spawn(|| first.change_to(&next, deadline()).unwrap());
-        has_dialled.recv_timeout(PATIENCE).unwrap();
-        let set = second.set_servers(GroupId(2), &groups[1].addresses, deadline());
-        assert!(matches!(set, Ok(()) | Err(Error::UnknownResult)), "{set:?}");
+        connection_attempts.recv_timeout(TIMEOUT).unwrap();
+
+        let result = second.set_servers(GroupId(2), &joining.addresses, deadline());
+        assert!(matches!(result, Ok(()) | Err(Error::UnknownResult)), "{result:?}");
     });
-    assert!(matches!(
-        second.set_servers(GroupId(9), &groups[1].addresses, deadline()),
-        Err(Error::Invalid(_))
-    ));
-    count_up(&mut Clerk::new(second, connect), "k", 1);
+
+    let for_unknown_group = second.set_servers(GroupId(9), &joining.addresses, deadline());
+    assert!(matches!(for_unknown_group, Err(Error::Invalid(_))));
+    increment_to(&mut Clerk::new(second, connect), "k", 1);
 }
