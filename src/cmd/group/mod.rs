@@ -1,49 +1,47 @@
 //! `oarlock group`: shows the groups of a cluster, and changes them.
 
+mod client;
+
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{bail, ensure};
-use oarlock_rpc::tcp::{EndOptions, TcpEnd};
-use oarlock_rpc::{End as _, codec};
-use oarlock_shards::node::{
-    GROUPS_CALL, GroupChange, GroupReport, GroupsCall, GroupsReply, Report,
-};
-use oarlock_shards::{Error, GroupId, SLOTS, Slots};
+use oarlock_shards::node::{GroupChange, GroupReport, Report};
+use oarlock_shards::{GroupId, SLOTS, Slots};
 
+use self::client::GroupsClient;
 use super::shared::member::check_address;
-use super::shared::process::exit::{NoAnswer, UnknownResult};
-use super::shared::process::output::{remark, write};
+use super::shared::process::output::write;
 use super::shared::process::table::aligned;
 
-/// Show the groups that share the keys of a cluster, or change them.
+/// Show or change the groups that a cluster's keys are divided among.
 ///
-/// Each group has a leader and a log of its own, and a member at every node. With several groups the rules of Redis
-/// Cluster hold: there is database 0 only, and the keys of one command, script or transaction need the same {tag}.
-/// Clients are served while slots move. A change goes on if this command is interrupted.
+/// Each group has a leader and a log of its own, and a member on every node. With several groups,
+/// the rules of Redis Cluster apply: there is database 0 only, and the keys of one command, script
+/// or transaction need the same {tag}. Clients are served while slots move. A change continues if
+/// this command is interrupted.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(subcommand)]
-    what: What,
+    action: Action,
     /// The client address of any node.
     #[arg(long, global = true, default_value = "127.0.0.1:7001", value_parser = check_address)]
     addr: String,
 }
 
 #[derive(clap::Subcommand)]
-enum What {
+enum Action {
     /// Show each group with its leader, its keys and its slots.
     List,
-    /// Add a group, and give all groups equally many slots.
+    /// Add a group, and give all groups an equal share of the slots.
     Add,
-    /// Move a group's slots to the other groups, and remove it. Group 1 stays.
+    /// Move a group's slots to the other groups, and remove it. Group 1 cannot be removed.
     Remove {
         /// The group's number.
         group: u64,
     },
-    /// Move slots to a group. The next `add` or `remove` balances them again.
+    /// Move slots to a group. The next `add` or `remove` balances the slots again.
     Move {
-        /// One slot, or a range. `CLUSTER KEYSLOT` tells the slot of a key.
+        /// One slot, or a range. `CLUSTER KEYSLOT` shows the slot of a key.
         #[arg(value_name = "FIRST[-LAST]", value_parser = parse_slots)]
         slots: Slots,
         /// The group's number.
@@ -51,12 +49,7 @@ enum What {
     },
 }
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(4);
-/// While it waits for moves, the command gives up after so long without an answer.
-const SILENCE_MAX: Duration = Duration::from_secs(20);
-const ASK_EVERY: Duration = Duration::from_millis(200);
-const TELL_EVERY: Duration = Duration::from_secs(1);
-
+/// Parses a single slot, or an inclusive range such as `100-199`.
 fn parse_slots(text: &str) -> Result<Slots, String> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     match (first.parse(), last.parse::<u16>()) {
@@ -66,127 +59,70 @@ fn parse_slots(text: &str) -> Result<Slots, String> {
 }
 
 pub(crate) fn run(args: Args) -> anyhow::Result<()> {
-    let node = Asked::at(&args.addr, &sleep)?;
-    let report = node.ask(None)?;
-    let report = match args.what {
-        What::List => report,
-        What::Add => node.change(report, GroupChange::Add(1))?,
-        What::Remove { group } => node.change(report, GroupChange::Remove(GroupId(group)))?,
-        What::Move { slots, group } => {
-            node.change(report, GroupChange::Move(slots, GroupId(group)))?
-        }
+    let change = match args.action {
+        Action::List => None,
+        Action::Add => Some(GroupChange::Add(1)),
+        Action::Remove { group } => Some(GroupChange::Remove(GroupId(group))),
+        Action::Move { slots, group } => Some(GroupChange::Move(slots, GroupId(group))),
     };
+
+    let client = GroupsClient::connect(&args.addr, &sleep)?;
+    let mut report = client.report()?;
+    if let Some(change) = change {
+        report = client.change(report, change)?;
+    }
     Ok(write(table(&report).as_bytes())?)
 }
 
-/// The groups of the cluster at `addr`, once no slots move.
+/// Waits until no slots move in the cluster at `addr`, and returns the report of its groups.
 pub(crate) fn at_rest(addr: &str) -> anyhow::Result<Report> {
-    Asked::at(addr, &sleep)?.wait(None)
+    GroupsClient::connect(addr, &sleep)?.wait_for_moves(None)
 }
 
-fn sleep(time: Duration) -> bool {
-    thread::sleep(time);
-    true
-}
-
-/// Adds groups until the cluster at `addr` has `count`; returns their table. `pause` waits, and says whether to go on.
+/// Adds groups until the cluster at `addr` has `count` of them, and returns their table.
+///
+/// `pause` waits for the given time, and returns `false` if the user has asked to stop.
 pub(crate) fn grow_to(
     addr: &str,
     count: u16,
     pause: &dyn Fn(Duration) -> bool,
 ) -> anyhow::Result<String> {
-    let node = Asked::at(addr, pause)?;
-    let report = node.wait(None)?;
-    Ok(table(&match count.saturating_sub(report.groups.len() as u16) {
-        0 => report,
-        more => node.change(report, GroupChange::Add(more))?,
-    }))
+    let client = GroupsClient::connect(addr, pause)?;
+    let mut report = client.wait_for_moves(None)?;
+
+    let missing = count.saturating_sub(report.groups.len() as u16);
+    if missing > 0 {
+        report = client.change(report, GroupChange::Add(missing))?;
+    }
+    Ok(table(&report))
 }
 
-/// The node that is asked.
-struct Asked<'a> {
-    addr: &'a str,
-    end: TcpEnd,
-    pause: &'a dyn Fn(Duration) -> bool,
+/// A pause that cannot be interrupted.
+fn sleep(time: Duration) -> bool {
+    thread::sleep(time);
+    true
 }
 
-impl<'a> Asked<'a> {
-    fn at(addr: &'a str, pause: &'a dyn Fn(Duration) -> bool) -> anyhow::Result<Self> {
-        let mut options = EndOptions::client(addr);
-        options.call_timeout = ANSWER_WITHIN;
-        Ok(Self { addr, end: TcpEnd::connect(options)?, pause })
-    }
-
-    fn ask(&self, change: Option<(u64, GroupChange)>) -> anyhow::Result<Report> {
-        let (addr, changes) = (self.addr, change.is_some());
-        let reply = self.end.call(GROUPS_CALL, codec::encode(&GroupsCall(change))?).wait();
-        match reply.and_then(|bytes| codec::decode(&bytes).ok()).map(|GroupsReply(report)| report) {
-            Some(Ok(report)) => Ok(report),
-            None | Some(Err(Error::UnknownResult)) if changes => {
-                bail!(UnknownResult(
-                    "the change may or may not be made; see `oarlock group list`".to_owned()
-                ))
-            }
-            None => bail!(NoAnswer(format!(
-                "no answer from {addr}; is a node running there? Where clients need a password, run this on its machine"
-            ))),
-            Some(Err(Error::NotExecuted)) => {
-                bail!(NoAnswer(format!("no leader takes it from {addr}; see `oarlock status`")))
-            }
-            Some(Err(Error::Superseded)) => {
-                bail!("another change came first; see `oarlock group list`, and try again")
-            }
-            Some(Err(error)) => bail!(error),
-        }
-    }
-
-    /// Makes `change` once earlier moves are done, and waits for its own.
-    fn change(&self, before: Report, change: GroupChange) -> anyhow::Result<Report> {
-        let settled = self.wait(Some(before))?.settled;
-        let begun = self.ask(Some((settled, change)))?;
-        self.wait(Some(begun)).map_err(|error| {
-            UnknownResult(format!("the change goes on without this command: {error:#}")).into()
-        })
-    }
-
-    /// Tells how far the moves are until they are done.
-    fn wait(&self, mut last: Option<Report>) -> anyhow::Result<Report> {
-        let (mut heard, mut told) = (Instant::now(), Instant::now());
-        loop {
-            match last.take() {
-                Some(report @ Report { moving: None, .. }) => return Ok(report),
-                Some(Report { moving: Some((arrived, all)), .. })
-                    if told.elapsed() >= TELL_EVERY =>
-                {
-                    remark(format_args!("{arrived} of {all} slots have moved"));
-                    told = Instant::now();
-                }
-                _ => {}
-            }
-            ensure!((self.pause)(ASK_EVERY), "interrupted");
-            match self.ask(None) {
-                Ok(report) => (last, heard) = (Some(report), Instant::now()),
-                Err(error) if heard.elapsed() > SILENCE_MAX => return Err(error),
-                Err(_) => {}
-            }
-        }
-    }
-}
-
+/// A row for each group, followed by the progress of the moves if any are under way.
 fn table(report: &Report) -> String {
-    let row = |group: &GroupReport| {
-        let ranges: Vec<_> =
-            group.slots.iter().map(|slots| format!("{}-{}", slots.start, slots.end - 1)).collect();
-        [
-            group.group.0.to_string(),
-            group.leader.map_or_else(|| "-".to_owned(), |leader| leader.to_string()),
-            group.keys.to_string(),
-            group.slots.iter().map(ExactSizeIterator::len).sum::<usize>().to_string(),
-            ranges.join(" "),
-        ]
-    };
     let rows: Vec<_> = report.groups.iter().map(row).collect();
-    let moving =
-        report.moving.map(|(arrived, all)| format!("{arrived} of {all} slots have moved\n"));
-    aligned(["group", "leader", "keys", "slots", "which"], &rows) + &moving.unwrap_or_default()
+    let table = aligned(["group", "leader", "keys", "slots", "which"], &rows);
+    match report.moving {
+        Some((arrived, total)) => format!("{table}{arrived} of {total} slots have moved\n"),
+        None => table,
+    }
+}
+
+fn row(report: &GroupReport) -> [String; 5] {
+    let leader = report.leader.map_or_else(|| "-".to_owned(), |leader| leader.to_string());
+    let slot_count: usize = report.slots.iter().map(ExactSizeIterator::len).sum();
+    let ranges: Vec<_> =
+        report.slots.iter().map(|slots| format!("{}-{}", slots.start, slots.end - 1)).collect();
+    [
+        report.group.0.to_string(),
+        leader,
+        report.keys.to_string(),
+        slot_count.to_string(),
+        ranges.join(" "),
+    ]
 }
