@@ -43,7 +43,8 @@
 //! let options = ReplicatedOptions::default;
 //!
 //! let state = Controller::new(64)?;
-//! let controller = ControllerServer::open(me, alone(), disk(), state, options(), connect.clone())?;
+//! let controller =
+//!     ControllerServer::open(me, alone(), disk(), state, options(), connect.clone())?;
 //! let a = GroupServer::open(me, alone(), disk(), Group::new(GroupId(1)), options())?;
 //! let b = GroupServer::open(me, alone(), disk(), Group::new(GroupId(2)), options())?;
 //! network.add_server("controller", Arc::new(controller.services()));

@@ -22,7 +22,8 @@ pub(crate) use mistake;
 #[cfg(feature = "mistakes")]
 thread_local! {
     /// The bug that is switched on for this thread.
-    pub(crate) static ACTIVE: std::cell::Cell<Option<Mistake>> = const { std::cell::Cell::new(None) };
+    pub(crate) static ACTIVE: std::cell::Cell<Option<Mistake>> =
+        const { std::cell::Cell::new(None) };
 }
 
 /// Declares the enum `Mistake` together with the list of its variants.

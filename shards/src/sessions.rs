@@ -133,12 +133,13 @@ pub(crate) struct Sessions {
     horizon: u64,
     /// The total length of the remembered answers.
     answer_bytes: usize,
-    sessions_max: usize,
+    /// The number of sessions above which the oldest is evicted.
+    capacity: usize,
 }
 
 impl Sessions {
-    pub(crate) fn new(sessions_max: usize) -> Self {
-        Self { sessions_max, ..Self::default() }
+    pub(crate) fn new(capacity: usize) -> Self {
+        Self { capacity, ..Self::default() }
     }
 
     /// Runs `execute` and remembers its answer. For a duplicate of request `id`, returns the
@@ -226,8 +227,7 @@ impl Sessions {
     }
 
     fn evict_while_full(&mut self) {
-        while self.by_client.len() > self.sessions_max || self.answer_bytes > TOTAL_ANSWER_BYTES_MAX
-        {
+        while self.by_client.len() > self.capacity || self.answer_bytes > TOTAL_ANSWER_BYTES_MAX {
             let oldest = *self.by_age.first().expect("an empty table is within its limits");
             self.horizon = self.horizon.max(oldest.number);
             self.remove(oldest.client);

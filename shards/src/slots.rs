@@ -1,4 +1,5 @@
-//! Ranges and sets of slots. Groups deal only in slots; only configurations divide them into shards.
+//! Ranges and sets of slots. Groups deal only in slots; only configurations divide them into
+//! shards.
 
 use std::ops::Range;
 

@@ -24,8 +24,8 @@ impl Lock {
         Self { key: key.to_vec(), name }
     }
 
-    /// Retries to take the lock until `deadline`. Returns a fencing number, which is higher for each
-    /// new holder.
+    /// Retries to take the lock until `deadline`. Returns a fencing number, which is higher for
+    /// each new holder.
     ///
     /// After [`Error::UnknownResult`], this contender may hold the lock or may still get it. Call
     /// `acquire` again to find out.

@@ -13,7 +13,8 @@ use crate::placement::Placement;
 use crate::remote::{Remote, Retries, new_identity, now_micros};
 use crate::sessions::{Numbering, RequestId};
 
-/// A client of a [`ControllerServer`](crate::ControllerServer). Every call retries until its deadline.
+/// A client of a [`ControllerServer`](crate::ControllerServer). Every call retries until its
+/// deadline.
 pub struct ControllerClerk {
     remote: Remote,
     numbering: Numbering,

@@ -1,4 +1,5 @@
-//! Serves `oarlock group`: passes changes on to the controller, and reports the state of all groups.
+//! Serves `oarlock group`: passes changes on to the controller, and reports the state of all
+//! groups.
 
 use std::sync::Arc;
 

@@ -121,8 +121,8 @@ impl GroupState {
         let first_slot = ops.first().map(|(slot, _)| *slot);
         let execute = || execute_owned(owned, ops, |ops| store.execute_at(index, ops));
 
-        // Only the owner of the slot records a clerk's request in its session. Elsewhere the request
-        // is not executed, and the router will send it again with the same id.
+        // Only the owner of the slot records a clerk's request in its session. Elsewhere the
+        // request is not executed, and the router will send it again with the same id.
         let answers = match (request_id, first_slot) {
             (Some(id), Some(slot)) if owned.contains(slot) => {
                 self.sessions.execute_once(id, slot, execute)

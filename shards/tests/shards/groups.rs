@@ -1,4 +1,5 @@
-//! The state machines of groups and of the controller, driven one command at a time without threads.
+//! The state machines of groups and of the controller, driven one command at a time without
+//! threads.
 
 use oarlock_kvserver::{KvMachine, Op, VALUE_BYTES_MAX};
 use oarlock_raft::{EntryId, StateMachine};

@@ -1,4 +1,5 @@
-//! Gives every group the members of the first group, and spreads the groups' leaders over the nodes.
+//! Gives every group the members of the first group, and spreads the groups' leaders over the
+//! nodes.
 //!
 //! An operator changes only the members of the first group. The leader of each other group then
 //! makes the same change in its own group.
