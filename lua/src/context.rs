@@ -1,12 +1,16 @@
-//! What a running script has outside Lua's heap: the host that executes its commands, and its settings.
+//! The parts of a run that lie outside Lua's heap: the host that executes the script's commands,
+//! the replies of those commands, and the settings that the script can change.
 
 /// Executes the commands of a script.
 pub trait Host {
-    /// Executes a command of one word or more. Returns the reply, and the steps (of about 20 ns) that the command took
-    /// besides copying its words and its reply. Both must be the same at every node.
-    fn call(&mut self, words: &[&[u8]]) -> (Reply, u64);
+    /// Executes `command`, which holds a command's name followed by its arguments.
+    ///
+    /// Returns the reply and the command's price in steps (of about 20 ns each). The price leaves
+    /// out the copying of arguments and reply, which this crate charges. Reply and price must be
+    /// the same on every node.
+    fn call(&mut self, command: &[&[u8]]) -> (Reply, u64);
 
-    /// Whether there is a command of this name.
+    /// Whether a command of this name exists. `redis.acl_check_cmd` asks this.
     fn knows(&self, _name: &[u8]) -> bool {
         true
     }
@@ -19,38 +23,39 @@ pub enum Reply {
     Null,
     /// True or false.
     Boolean(bool),
-    /// A whole number.
+    /// An integer.
     Integer(i64),
     /// A floating-point number, as text.
     Double(String),
-    /// A whole number of any size, as text.
+    /// An integer of any size, as text.
     BigNumber(String),
     /// A byte string.
     Bulk(Vec<u8>),
-    /// A text and its format, such as `txt`.
+    /// The name of a format, such as `txt`, and a text in that format.
     Verbatim([u8; 3], Vec<u8>),
     /// One line, such as `OK`.
     Status(String),
-    /// A failure, with its code as the first word.
+    /// An error message whose first word is the error code, such as `ERR`.
     Error(String),
     /// A list.
     Array(Vec<Reply>),
-    /// A list whose order means nothing.
+    /// An unordered collection.
     Set(Vec<Reply>),
-    /// Names and values.
+    /// Pairs of key and value.
     Map(Vec<(Reply, Reply)>),
 }
 
-/// What a script can set. Each run begins with the defaults.
+/// The settings that a script can change. Each run begins with the defaults.
 #[derive(Clone, Copy)]
 pub(crate) struct Settings {
     /// The state of `math.random`.
     pub(crate) random: u64,
+    /// Whether replies are converted by the rules of RESP3, after `redis.setresp(3)`.
     pub(crate) is_resp3: bool,
     pub(crate) json: JsonSettings,
 }
 
-/// The options of `cjson`, under its names.
+/// The options of `cjson`, named as in its manual.
 #[derive(Clone, Copy)]
 pub(crate) struct JsonSettings {
     pub(crate) encode_max_depth: i32,
@@ -59,25 +64,34 @@ pub(crate) struct JsonSettings {
     pub(crate) encode_invalid_numbers: Switch,
     pub(crate) decode_invalid_numbers: Switch,
     pub(crate) encode_keep_buffer: Switch,
+    /// Whether an array that is too sparse is encoded as an object. Otherwise it is an error.
     pub(crate) sparse_convert: Switch,
+    /// An array is too sparse if its largest index exceeds this multiple of its element count.
     pub(crate) sparse_ratio: i32,
+    /// An array whose largest index is at most this is never too sparse.
     pub(crate) sparse_safe: i32,
 }
 
+/// The value of an on/off option of `cjson`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Switch {
     Off,
     On,
+    /// For `encode_invalid_numbers`: NaN and infinity are encoded as `null`.
     Null,
 }
 
-/// JSON nests no deeper, whatever a script sets: each level takes room on the thread's stack.
+/// The deepest nesting of JSON, whatever a script sets: each level takes room on the thread's
+/// stack.
 pub(crate) const JSON_DEPTH_MAX: i32 = 1000;
 
 impl Settings {
+    /// The defaults, with `math.random` seeded by `seed`.
     pub(crate) fn new(seed: u64) -> Self {
-        // Seeds that follow each other must not give similar numbers.
+        // Consecutive seeds must not give similar random numbers. The generator has 48 bits.
         let mix = |n: u64| (n ^ (n >> 31)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let random = mix(mix(mix(!seed))) >> 16;
+
         let json = JsonSettings {
             encode_max_depth: JSON_DEPTH_MAX,
             decode_max_depth: JSON_DEPTH_MAX,
@@ -89,6 +103,6 @@ impl Settings {
             sparse_ratio: 2,
             sparse_safe: 10,
         };
-        Self { random: mix(mix(mix(!seed))) >> 16, is_resp3: false, json }
+        Self { random, is_resp3: false, json }
     }
 }

@@ -1,34 +1,44 @@
-//! Replies into Lua values and back, by Redis's rules.
+//! Converts the replies of commands into Lua values, and a script's result into a reply, by the
+//! rules of Redis.
+//!
+//! Reply types that Lua lacks are tables with one well-known field, such as `{ok = 'OK'}`,
+//! `{err = 'ERR ...'}` or `{double = 0.5}`.
 
 use crate::context::Reply;
-use crate::number::{self, PRINT_STEPS};
-use crate::vm::meter::SCANNED_PER_STEP;
+use crate::number::{self, EXACT_DIGITS, PRINT_STEPS};
+use crate::vm::meter::BYTES_SCANNED_PER_STEP;
 use crate::vm::stack::{Item, Result, Stack};
 
-/// A reply nests no deeper; a table may contain itself.
+/// The deepest nesting of a reply. A table that contains itself would otherwise never end.
 const DEPTH_MAX: usize = 200;
 
-/// What each value of a reply counts for besides its bytes.
+/// The memory that each value of a reply counts for, on top of the length of its text.
 const VALUE_BYTES: usize = 64;
 
-/// `text` as one line of the protocol.
-pub(crate) fn line(text: &[u8]) -> String {
+/// The price of converting one value into a reply, on top of the price of its text.
+const VALUE_STEPS: usize = 8;
+
+/// Makes `text` fit into one line of RESP: cuts it at the first zero byte, and replaces line breaks
+/// with spaces.
+pub(crate) fn single_line(text: &[u8]) -> String {
     let end = memchr::memchr(0, text).unwrap_or(text.len());
     String::from_utf8_lossy(&text[..end]).replace(['\r', '\n'], " ")
 }
 
-/// Replaces the top value by a table that has it as the field `name`.
+/// Replaces the top value with the table `{name = value}`.
 pub(crate) fn wrap(lua: &mut Stack<'_>, name: &str) -> Result {
     lua.push(Item::Table)?;
     lua.insert(-2);
     lua.set_field(-2, Item::String(name.as_bytes()))
 }
 
+/// Pushes the table `{name = item}`.
 fn push_wrapped(lua: &mut Stack<'_>, name: &str, item: Item<'_>) -> Result {
     lua.push(item)?;
     wrap(lua, name)
 }
 
+/// Pushes the Lua value for a command's reply, in the protocol that the script has chosen.
 pub(crate) fn push_reply(lua: &mut Stack<'_>, reply: &Reply) -> Result {
     let is_resp3 = lua.settings().get().is_resp3;
     match reply {
@@ -52,6 +62,8 @@ pub(crate) fn push_reply(lua: &mut Stack<'_>, reply: &Reply) -> Result {
         Reply::Map(pairs) if is_resp3 => {
             push_pairs(lua, "map", pairs.iter().map(|(key, value)| (key, value)))
         }
+
+        // RESP2 expresses the types above by simpler ones.
         Reply::Null => lua.push(Item::Boolean(false)),
         Reply::Boolean(value) => lua.push(Item::Number(f64::from(*value))),
         Reply::Integer(number) => lua.push(Item::Number(*number as f64)),
@@ -64,6 +76,7 @@ pub(crate) fn push_reply(lua: &mut Stack<'_>, reply: &Reply) -> Result {
     }
 }
 
+/// Pushes an array of `items`.
 fn push_list<'a>(lua: &mut Stack<'_>, items: impl Iterator<Item = &'a Reply>) -> Result {
     lua.push(Item::Table)?;
     for (index, item) in (1..).zip(items) {
@@ -73,6 +86,7 @@ fn push_list<'a>(lua: &mut Stack<'_>, items: impl Iterator<Item = &'a Reply>) ->
     Ok(())
 }
 
+/// Pushes the table `{name = {key = value, ...}}`.
 fn push_pairs<'a>(
     lua: &mut Stack<'_>,
     name: &str,
@@ -87,25 +101,27 @@ fn push_pairs<'a>(
     wrap(lua, name)
 }
 
-/// Pops the value that the script has returned.
+/// Pops the value that the script has returned, and converts it into a reply.
 pub(crate) fn pop_reply(lua: &mut Stack<'_>) -> Result<Reply> {
-    Reader { lua, bytes: 0 }.pop(0)
+    ReplyBuilder { lua, reply_bytes: 0 }.pop(0)
 }
 
-struct Reader<'a, 'b> {
+struct ReplyBuilder<'a, 'b> {
     lua: &'a mut Stack<'b>,
-    /// The size of the reply so far. A small table can name a long string many times.
-    bytes: usize,
+    /// The size of the reply so far. The heap's limit does not bound it, because a small table can
+    /// refer to a long string many times.
+    reply_bytes: usize,
 }
 
-impl Reader<'_, '_> {
+impl ReplyBuilder<'_, '_> {
+    /// Pops and converts the top value, which lies inside `depth` tables.
     fn pop(&mut self, depth: usize) -> Result<Reply> {
         let at = self.lua.len();
         let reply = match self.lua.item(at) {
             _ if depth > DEPTH_MAX => Reply::Error("ERR reached lua stack limit".to_owned()),
             Item::String(bytes) => Reply::Bulk(bytes.to_vec()),
             Item::Number(number) if number.abs() < i64::MAX as f64 => Reply::Integer(number as i64),
-            // Redis on x86 gives this for each number that does not fit.
+            // Redis on x86 replies with this value for every number that is out of range.
             Item::Number(_) => Reply::Integer(i64::MIN),
             Item::Boolean(value) if self.lua.settings().get().is_resp3 => Reply::Boolean(value),
             Item::Boolean(true) => Reply::Integer(1),
@@ -115,36 +131,41 @@ impl Reader<'_, '_> {
             },
             _ => Reply::Null,
         };
+
         let len = match &reply {
             Reply::Bulk(bytes) | Reply::Verbatim(_, bytes) => bytes.len(),
             Reply::Status(text) | Reply::Error(text) | Reply::BigNumber(text) => text.len(),
             _ => 0,
         };
-        self.bytes += VALUE_BYTES + len;
-        self.lua.meter().fit(self.bytes)?;
-        self.lua.spend(8 + len / SCANNED_PER_STEP)?;
+        self.reply_bytes += VALUE_BYTES + len;
+        self.lua.meter().check_memory(self.reply_bytes)?;
+        self.lua.spend(VALUE_STEPS + len / BYTES_SCANNED_PER_STEP)?;
+
+        // This also drops the fields that were pushed to examine a table.
         self.lua.resize(at - 1);
         Ok(reply)
     }
 
+    /// Pushes the field `name` of `table`, and returns it.
     fn field(&mut self, table: i32, name: &str) -> Result<Item<'_>> {
         self.lua.push_field(table, Item::String(name.as_bytes()))
     }
 
-    /// The reply for a table that stands for one value, such as `{ok = 'OK'}`.
+    /// Converts a table that stands for a single value, such as `{ok = 'OK'}`. Returns `None` for any
+    /// other table.
     fn scalar(&mut self, table: i32) -> Result<Option<Reply>> {
         if let Item::String(text) = self.field(table, "err")? {
-            return Ok(Some(Reply::Error(line(text))));
+            return Ok(Some(Reply::Error(single_line(text))));
         }
         if let Item::String(text) = self.field(table, "ok")? {
-            return Ok(Some(Reply::Status(line(text))));
+            return Ok(Some(Reply::Status(single_line(text))));
         }
         if let Item::Number(number) = self.field(table, "double")? {
             self.lua.spend(PRINT_STEPS)?;
-            return Ok(Some(Reply::Double(number::print(number, 17))));
+            return Ok(Some(Reply::Double(number::print(number, EXACT_DIGITS))));
         }
         if let Item::String(text) = self.field(table, "big_number")? {
-            return Ok(Some(Reply::BigNumber(line(text))));
+            return Ok(Some(Reply::BigNumber(single_line(text))));
         }
         if self.field(table, "verbatim_string")? == Item::Table
             && let Item::String(format) = self.field(-1, "format")?
@@ -156,27 +177,52 @@ impl Reader<'_, '_> {
         Ok(None)
     }
 
+    /// Converts `{map = ...}` into a map, `{set = ...}` into a set, and any other table into an
+    /// array.
     fn collection(&mut self, table: i32, depth: usize) -> Result<Reply> {
-        let is_map = self.field(table, "map")? == Item::Table;
-        let (mut items, mut pairs) = (Vec::new(), Vec::new());
-        if !is_map && self.field(table, "set")? != Item::Table {
-            while self.lua.push_element(table, items.len() as i64 + 1)? != Item::Nil {
-                items.push(self.pop(depth)?);
-            }
-            return Ok(Reply::Array(items));
+        if self.field(table, "map")? == Item::Table {
+            self.map(depth)
+        } else if self.field(table, "set")? == Item::Table {
+            self.set(depth)
+        } else {
+            self.array(table, depth)
         }
+    }
+
+    /// Converts the elements of `table` up to the first nil.
+    fn array(&mut self, table: i32, depth: usize) -> Result<Reply> {
+        let mut items = Vec::new();
+        while self.lua.push_element(table, items.len() as i64 + 1)? != Item::Nil {
+            items.push(self.pop(depth)?);
+        }
+        Ok(Reply::Array(items))
+    }
+
+    /// Converts the keys and values of the table on top of the stack.
+    fn map(&mut self, depth: usize) -> Result<Reply> {
         let table = self.lua.len();
+        let mut pairs = Vec::new();
+        self.lua.push(Item::Nil)?;
+        while self.lua.next(table)? {
+            // The traversal needs the key again, so a copy is converted.
+            self.lua.push_copy(-2)?;
+            let key = self.pop(depth)?;
+            let value = self.pop(depth)?;
+            pairs.push((key, value));
+        }
+        Ok(Reply::Map(pairs))
+    }
+
+    /// Converts the keys of the table on top of the stack, and ignores its values.
+    fn set(&mut self, depth: usize) -> Result<Reply> {
+        let table = self.lua.len();
+        let mut members = Vec::new();
         self.lua.push(Item::Nil)?;
         while self.lua.next(table)? {
             self.lua.push_copy(-2)?;
-            let key = self.pop(depth)?;
-            if is_map {
-                pairs.push((key, self.pop(depth)?));
-            } else {
-                items.push(key);
-                self.lua.pop(1);
-            }
+            members.push(self.pop(depth)?);
+            self.lua.pop(1);
         }
-        Ok(if is_map { Reply::Map(pairs) } else { Reply::Set(items) })
+        Ok(Reply::Set(members))
     }
 }

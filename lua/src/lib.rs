@@ -1,34 +1,39 @@
 //! Runs the Lua scripts of Redis 7 so that every node of a cluster gets the same result.
 //!
 //! ```
-//! use oarlock_lua::{Call, Host, Reply, Script};
+//! use oarlock_lua::{Host, Reply, Script, ScriptInput};
 //!
 //! struct Echo;
 //! impl Host for Echo {
-//!     fn call(&mut self, words: &[&[u8]]) -> (Reply, u64) {
-//!         (Reply::Bulk(words.concat()), 0)
+//!     fn call(&mut self, command: &[&[u8]]) -> (Reply, u64) {
+//!         (Reply::Bulk(command.concat()), 0)
 //!     }
 //! }
 //!
 //! let script = Script::new(b"return redis.call('get', KEYS[1])")?;
-//! let outcome = script.run(Call::new(&["k"], &[], 7), &mut Echo);
-//! assert_eq!(outcome.reply, Ok(Reply::Bulk(b"getk".to_vec())));
+//! let result = script.run(ScriptInput::new(&["k"], &[], 7), &mut Echo);
+//! assert_eq!(result.reply, Ok(Reply::Bulk(b"getk".to_vec())));
 //! # Ok::<(), String>(())
 //! ```
 //!
-//! - **Deterministic.** Lua has a heap of its own, which is copied back from an image before each run (`vm/heap.rs`). So
-//!   addresses, the order of a table's keys and the garbage collector follow from the script and its input alone.
-//! - **Bounded.** Each instruction (`vm/hook.rs`), library function and allocation costs *steps*. A script that has used
-//!   up its steps or its memory executes no further instruction, so it cannot catch that error.
-//! - **Sandboxed.** There are no files, no real clock, no loading of bytecode and no finalizers (`library`).
+//! - **Deterministic.** Lua has a private heap, which is restored from a saved copy (an *image*)
+//!   before each run (`vm/heap.rs`). So addresses, the order of a table's keys and the garbage
+//!   collector's work depend only on the script and its input.
+//! - **Bounded.** Each instruction (`vm/hook.rs`), library function and allocation costs *steps*.
+//!   A script that has used up its steps or its memory executes no further instruction, so it
+//!   cannot catch that error.
+//! - **Sandboxed.** A script has no files, no real clock, no bytecode loader and no finalizers
+//!   (`library`).
 //!
-//! The text of NaN, `%d` of a number out of range, and a power of two literals (`2^0.3`) are left to the C library and the
-//! processor. Nodes must have the same architecture and C library to agree on them.
+//! Three results still come from the C library and the processor: the text of NaN, `%d` of a
+//! number that is out of range, and a power whose operands are both literals (`2^0.3`). Nodes must
+//! have the same architecture and C library to agree on them.
 //!
-//! A log is applied again after a restart. So the prices in steps and the content of the heap are part of the log's format:
-//! `tests/scripts/determinism.rs` pins them.
+//! A node runs the scripts in its log again after a restart, and must get the same results. So the
+//! prices in steps and the order of allocations in the heap are part of the log's format.
+//! `tests/scripts/determinism.rs` pins both.
 //!
-//! **Boundary:** this crate knows no store and no command. `vm` alone is `unsafe`.
+//! **Boundary:** this crate knows no store and no command. Only the module `vm` is `unsafe`.
 
 #![expect(
     clippy::cast_possible_wrap,
@@ -51,5 +56,11 @@ mod vm;
 
 pub use context::{Host, Reply};
 pub use library::redis::sha1_hex;
-pub use script::{Call, Outcome, Script};
+pub use script::{Script, ScriptInput, ScriptResult};
 pub use vm::meter::{Exceeded, MEMORY_BYTES_MAX, SOURCE_BYTES_MAX, STEPS_MAX};
+
+/// Another name for [`ScriptInput`].
+pub type Call<'a, B> = ScriptInput<'a, B>;
+
+/// Another name for [`ScriptResult`].
+pub type Outcome = ScriptResult;

@@ -1,102 +1,113 @@
-//! The global functions, and coroutines.
+//! The global functions and the library `coroutine`.
 
 use std::borrow::Cow;
+use std::ops::RangeInclusive;
 
-use crate::number::{self, PRINT_STEPS};
+use crate::number::{self, LUA_DIGITS, PRINT_STEPS};
 use crate::vm::calls::Return::{Builtin, Values};
 use crate::vm::calls::{Native, Return};
-use crate::vm::meter::{COPIED_PER_STEP, SCANNED_PER_STEP, SOURCE_BYTES_MAX};
+use crate::vm::meter::{BYTES_COPIED_PER_STEP, BYTES_SCANNED_PER_STEP, SOURCE_BYTES_MAX};
 use crate::vm::stack::{Fault, Item, Result, Stack, bad_argument, fail};
 
-/// Lua's limits on the values of a call, and on the depth of calls.
+/// Lua's limit on the values in the frame of a library function.
 const VALUES_MAX: i64 = 8000;
+
+/// Lua's limit on the depth of calls.
 const LEVELS_MAX: i64 = 20_000;
 
-const CHEAP: Native = |_| Ok(Builtin);
+/// The price of scanning a string argument, on top of the price of its bytes.
+const SCAN_STEPS: usize = 8;
+
+/// Stands for a built-in function that takes constant time, which the price of any call covers.
+const FLAT_PRICE: Native = |_| Ok(Builtin);
 
 pub(super) const FUNCTIONS: &[(&str, Native)] = &[
-    ("assert", |lua| if lua.is_true(1) { Ok(Values(lua.len())) } else { scans(lua) }),
+    ("assert", |lua| if lua.is_true(1) { Ok(Values(lua.len())) } else { charge_scan(lua) }),
     ("collectgarbage", collect_garbage),
-    ("error", |lua| climbs(lua, 2)),
-    ("gcinfo", CHEAP),
-    ("getfenv", |lua| climbs(lua, 1)),
-    ("getmetatable", CHEAP),
+    ("error", |lua| charge_levels(lua, 2)),
+    ("gcinfo", FLAT_PRICE),
+    ("getfenv", |lua| charge_levels(lua, 1)),
+    ("getmetatable", FLAT_PRICE),
     ("load", load),
     ("loadstring", |lua| compile(lua, lua.string(1)?.to_vec())),
     ("next", next),
     ("pcall", pcall),
-    ("rawequal", CHEAP),
+    ("rawequal", FLAT_PRICE),
     ("rawget", rawget),
     ("rawset", rawset),
-    ("select", |lua| scans_only(lua, 1..=1)),
-    ("setfenv", |lua| climbs(lua, 1)),
+    ("select", |lua| charge_scan_of(lua, 1..=1)),
+    ("setfenv", |lua| charge_levels(lua, 1)),
     ("setmetatable", |lua| lua.check_writable(1).map(|()| Builtin)),
-    ("tonumber", scans),
+    ("tonumber", charge_scan),
     ("tostring", tostring),
-    ("type", CHEAP),
+    ("type", FLAT_PRICE),
     ("unpack", unpack),
     ("xpcall", xpcall),
 ];
 
-/// A name, an iterator, and the function of that name, which has the iterator as its upvalue.
+/// `pairs` and `ipairs`, each as its name, its iterator, and the function of that name. The
+/// function has the iterator as its upvalue.
 pub(super) const ITERATORS: [(&str, Native, Native); 2] = [
     ("pairs", next, |lua| begin_loop(lua, Item::Nil)),
     ("ipairs", next_element, |lua| begin_loop(lua, Item::Number(0.0))),
 ];
 
 pub(super) const COROUTINE: &[(&str, Native)] = &[
-    ("create", CHEAP),
-    ("resume", |lua| lua.charge_code().map(|()| Builtin)),
-    ("running", CHEAP),
-    ("status", CHEAP),
-    ("wrap", CHEAP),
-    ("yield", CHEAP),
+    ("create", FLAT_PRICE),
+    ("resume", |lua| lua.charge_code_scan().map(|()| Builtin)),
+    ("running", FLAT_PRICE),
+    ("status", FLAT_PRICE),
+    ("wrap", FLAT_PRICE),
+    ("yield", FLAT_PRICE),
 ];
 
-/// A function of Lua's that goes once through each of its arguments.
-pub(super) fn scans(lua: &mut Stack<'_>) -> Result<Return> {
-    scans_only(lua, 1..=lua.len())
+/// Charges for a built-in function that reads each of its string arguments once.
+pub(super) fn charge_scan(lua: &mut Stack<'_>) -> Result<Return> {
+    charge_scan_of(lua, 1..=lua.len())
 }
 
-pub(super) fn scans_only(
-    lua: &Stack<'_>,
-    arguments: std::ops::RangeInclusive<i32>,
-) -> Result<Return> {
+/// Charges for a built-in function that reads the strings among these `arguments` once.
+pub(super) fn charge_scan_of(lua: &Stack<'_>, arguments: RangeInclusive<i32>) -> Result<Return> {
     for at in arguments {
         if let Item::String(text) = lua.item(at) {
-            lua.spend(8 + text.len() / SCANNED_PER_STEP)?;
+            lua.spend(SCAN_STEPS + text.len() / BYTES_SCANNED_PER_STEP)?;
         }
     }
     Ok(Builtin)
 }
 
-/// A function of Lua's that goes up as many calls as the argument `level` says.
-fn climbs(lua: &mut Stack<'_>, level: i32) -> Result<Return> {
-    let levels = lua.integer(level).unwrap_or(0);
+/// Charges for a built-in function that walks up the call stack by as many levels as the argument
+/// `level_at` says.
+fn charge_levels(lua: &mut Stack<'_>, level_at: i32) -> Result<Return> {
+    let levels = lua.integer(level_at).unwrap_or(0);
     lua.spend(levels.abs().min(LEVELS_MAX) as usize)?;
-    scans(lua)
+    charge_scan(lua)
 }
 
+/// Fails if the call has no argument `at`. An explicit nil counts as an argument.
 fn check_present(lua: &Stack<'_>, at: i32) -> Result {
     if lua.len() < at { bad_argument(at, "value expected") } else { Ok(()) }
 }
 
-/// The collector's pace cannot be set, since the price of an allocation depends on it.
+/// `collectgarbage([option])`. The options that tune the collector have no effect, because the
+/// price of an allocation assumes the collector's default pace.
 fn collect_garbage(lua: &mut Stack<'_>) -> Result<Return> {
     match lua.item(1) {
         Item::Nil | Item::String(b"collect") => lua.collect_garbage()?,
-        Item::String(b"step") => return lua.result(Item::Boolean(true)),
+        Item::String(b"step") => return lua.return_one(Item::Boolean(true)),
         Item::String(b"stop" | b"restart" | b"setpause" | b"setstepmul") => {}
-        Item::String(b"count") => return scans(lua),
+        Item::String(b"count") => return charge_scan(lua),
         _ => return bad_argument(1, "invalid option"),
     }
-    lua.result(Item::Number(0.0))
+    lua.return_one(Item::Number(0.0))
 }
 
+/// `load(reader [, name])`: compiles the pieces that repeated calls of `reader` return.
 fn load(lua: &mut Stack<'_>) -> Result<Return> {
     if lua.item(1) != Item::Function {
         return lua.wrong_type(1, "function");
     }
+
     let mut source = Vec::new();
     while source.len() <= SOURCE_BYTES_MAX {
         lua.resize(2);
@@ -105,7 +116,7 @@ fn load(lua: &mut Stack<'_>) -> Result<Return> {
         match lua.item(-1) {
             Item::Nil | Item::String(b"") => break,
             Item::String(piece) => {
-                lua.spend(piece.len() / COPIED_PER_STEP)?;
+                lua.spend(piece.len() / BYTES_COPIED_PER_STEP)?;
                 source.extend_from_slice(piece);
             }
             _ => return fail("reader function must return a string"),
@@ -114,53 +125,67 @@ fn load(lua: &mut Stack<'_>) -> Result<Return> {
     compile(lua, source)
 }
 
+/// Finishes `load` and `loadstring`: returns the compiled function, or nil and an error message.
 fn compile(lua: &mut Stack<'_>, source: Vec<u8>) -> Result<Return> {
     let name = lua.string(2).unwrap_or(&source).to_vec();
-    lua.spend((source.len() + name.len()) / SCANNED_PER_STEP)?;
+    lua.spend((source.len() + name.len()) / BYTES_SCANNED_PER_STEP)?;
+
     match lua.compile(&source, &name) {
-        Err(Fault::Message(why)) => {
+        Ok(()) => Ok(Values(1)),
+        Err(Fault::Message(message)) => {
             lua.push(Item::Nil)?;
-            lua.push(Item::String(why.as_bytes())).map(|()| Values(2))
+            lua.push(Item::String(message.as_bytes()))?;
+            Ok(Values(2))
         }
-        other => other.map(|()| Values(1)),
+        Err(fault) => Err(fault),
     }
 }
 
-fn begin_loop(lua: &Stack<'_>, first: Item<'_>) -> Result<Return> {
+/// Returns the three values that a generic `for` needs: the iterator, the table, and the key that
+/// precedes the first one.
+fn begin_loop(lua: &Stack<'_>, initial_key: Item<'_>) -> Result<Return> {
     lua.check_table(1)?;
     lua.push_upvalue(0)?;
     lua.push_copy(1)?;
-    lua.push(first).map(|()| Values(3))
+    lua.push(initial_key)?;
+    Ok(Values(3))
 }
 
+/// `next(table [, key])`, which is also the iterator of `pairs`.
 fn next(lua: &mut Stack<'_>) -> Result<Return> {
     lua.check_table(1)?;
     lua.resize(2);
-    if lua.next(1)? { Ok(Values(2)) } else { lua.result(Item::Nil) }
+    if lua.next(1)? { Ok(Values(2)) } else { lua.return_one(Item::Nil) }
 }
 
+/// The iterator of `ipairs`: returns the next index and its element, or nothing at the first nil.
 fn next_element(lua: &mut Stack<'_>) -> Result<Return> {
     let index = lua.integer(2)? + 1;
     lua.push(Item::Number(index as f64))?;
-    Ok(Values(if lua.push_element(1, index)? == Item::Nil { 0 } else { 2 }))
+    let element = lua.push_element(1, index)?;
+    Ok(Values(if element == Item::Nil { 0 } else { 2 }))
 }
 
-/// As in Redis 7, the error of `redis.call` is caught as a string.
+/// `pcall(function, ...)`.
 fn pcall(lua: &mut Stack<'_>) -> Result<Return> {
     check_present(lua, 1)?;
     let has_succeeded = catch(lua.call(lua.len() - 1, None))?;
+
+    // `redis.call` raises the table `{err = text}`. As in Redis 7, the script gets only the text.
     if !has_succeeded && lua.item(1) == Item::Table {
         if let Item::String(_) = lua.push_field(1, Item::String(b"err"))? {
             lua.insert(1);
         }
         lua.pop(1);
     }
+
     lua.push(Item::Boolean(has_succeeded))?;
     lua.insert(1);
     Ok(Values(lua.len()))
 }
 
-/// Calls the handler after the error is caught. Lua's own `xpcall` would run it without the hook.
+/// `xpcall(function, handler)`. The handler is called after the error has been caught, because the
+/// built-in `xpcall` could run it with the hook switched off.
 fn xpcall(lua: &mut Stack<'_>) -> Result<Return> {
     check_present(lua, 2)?;
     lua.resize(2);
@@ -169,17 +194,25 @@ fn xpcall(lua: &mut Stack<'_>) -> Result<Return> {
     if !has_succeeded {
         catch(lua.call(1, Some(1)))?;
     }
-    let first = if has_succeeded { 3 } else { 2 };
+
+    // Results follow the two arguments. The handler's result has replaced the handler.
+    let first_result = if has_succeeded { 3 } else { 2 };
     lua.push(Item::Boolean(has_succeeded))?;
-    lua.insert(first);
-    Ok(Values(lua.len() - first + 1))
+    lua.insert(first_result);
+    Ok(Values(lua.len() - first_result + 1))
 }
 
-/// Whether a call has succeeded.
+/// Returns whether a call succeeded. Catches the error that the called function raised, which
+/// stays on the stack, and passes every other fault on.
 fn catch(result: Result) -> Result<bool> {
-    if let Err(Fault::Thrown) = result { Ok(false) } else { result.map(|()| true) }
+    match result {
+        Ok(()) => Ok(true),
+        Err(Fault::Thrown) => Ok(false),
+        Err(fault) => Err(fault),
+    }
 }
 
+/// `rawget(table, key)`.
 fn rawget(lua: &mut Stack<'_>) -> Result<Return> {
     lua.check_table(1)?;
     check_present(lua, 2)?;
@@ -187,6 +220,7 @@ fn rawget(lua: &mut Stack<'_>) -> Result<Return> {
     lua.get(1).map(|()| Values(1))
 }
 
+/// `rawset(table, key, value)`: returns the table.
 fn rawset(lua: &mut Stack<'_>) -> Result<Return> {
     lua.check_writable(1)?;
     check_present(lua, 3)?;
@@ -194,22 +228,24 @@ fn rawset(lua: &mut Stack<'_>) -> Result<Return> {
     lua.set(1).map(|()| Values(1))
 }
 
+/// `tostring(value)`.
 fn tostring(lua: &mut Stack<'_>) -> Result<Return> {
     check_present(lua, 1)?;
     if lua.push_metatable(1)? && lua.push_field(-1, Item::String(b"__tostring"))? != Item::Nil {
         lua.push_copy(1)?;
         return lua.call(1, Some(1)).map(|()| Values(1));
     }
-    lua.result(Item::String(&plain_text(lua, 1)?))
+    lua.return_one(Item::String(&plain_text(lua, 1)?))
 }
 
-/// `tostring` without metamethods. An object is shown with its offset in the heap, which is the same in every process.
+/// `tostring` without metamethods. An object is shown with its offset in the heap instead of its
+/// address, because the offset is the same in every process.
 pub(crate) fn plain_text<'a>(lua: &'a Stack<'_>, at: i32) -> Result<Cow<'a, [u8]>> {
     let text = match lua.item(at) {
         Item::String(text) => return Ok(text.into()),
         Item::Nil => "nil".to_owned(),
         Item::Boolean(value) => value.to_string(),
-        Item::Number(number) => number::print(number, 14),
+        Item::Number(number) => number::print(number, LUA_DIGITS),
         Item::Null => "userdata: (nil)".to_owned(),
         _ => format!("{}: {:#010x}", lua.type_name(at), lua.address(at)),
     };
@@ -217,12 +253,15 @@ pub(crate) fn plain_text<'a>(lua: &'a Stack<'_>, at: i32) -> Result<Cow<'a, [u8]
     Ok(text.into_bytes().into())
 }
 
+/// `unpack(list [, first [, last]])`.
 fn unpack(lua: &mut Stack<'_>) -> Result<Return> {
     let len = lua.length(1)?;
-    let (first, last) = (lua.integer_or(2, 1)?, lua.integer_or(3, len)?);
+    let first = lua.integer_or(2, 1)?;
+    let last = lua.integer_or(3, len)?;
     if last - first + 1 >= VALUES_MAX {
         return fail("too many results to unpack");
     }
+
     lua.resize(1);
     for index in first..=last {
         lua.push_element(1, index)?;

@@ -1,9 +1,14 @@
-//! The library `cjson`: its options, and encoding. Strings are bytes and need not be UTF-8, which no crate for JSON allows.
+//! The library `cjson`: its options, and `cjson.encode`.
+//!
+//! Lua's strings are bytes that need not be UTF-8. No JSON crate allows that, so none is used.
 
-use super::json_decode::decode;
+use std::ops::RangeInclusive;
+
+use super::json_decode::{BACKSPACE, FORM_FEED, decode};
 use super::string::append;
+use super::table::summarize_keys;
 use crate::context::{JSON_DEPTH_MAX, JsonSettings, Switch};
-use crate::number::{self, PRINT_STEPS};
+use crate::number::{self, LUA_DIGITS, PRINT_STEPS};
 use crate::vm::calls::Return::Values;
 use crate::vm::calls::{Native, Return};
 use crate::vm::stack::{Item, Result, Stack, bad_argument, fail};
@@ -11,20 +16,21 @@ use crate::vm::stack::{Item, Result, Stack, bad_argument, fail};
 pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("decode", decode),
     ("decode_invalid_numbers", |lua| switch(lua, |json| &mut json.decode_invalid_numbers)),
-    ("decode_max_depth", |lua| limit(lua, 1, (1, i32::MAX), |json| &mut json.decode_max_depth)),
+    ("decode_max_depth", |lua| integer(lua, 1, 1..=i32::MAX, |json| &mut json.decode_max_depth)),
     ("encode", encode),
     ("encode_invalid_numbers", |lua| switch(lua, |json| &mut json.encode_invalid_numbers)),
     ("encode_keep_buffer", |lua| switch(lua, |json| &mut json.encode_keep_buffer)),
-    ("encode_max_depth", |lua| limit(lua, 1, (1, i32::MAX), |json| &mut json.encode_max_depth)),
+    ("encode_max_depth", |lua| integer(lua, 1, 1..=i32::MAX, |json| &mut json.encode_max_depth)),
     ("encode_number_precision", |lua| {
-        limit(lua, 1, (1, 14), |json| &mut json.encode_number_precision)
+        integer(lua, 1, 1..=LUA_DIGITS, |json| &mut json.encode_number_precision)
     }),
     ("encode_sparse_array", encode_sparse_array),
 ];
 
+/// Selects one option of the settings.
 type Field<T> = fn(&mut JsonSettings) -> &mut T;
 
-/// Sets an option if there is a `new` value, and returns the option.
+/// Sets an option to `new`, if that is given, and returns the option's value.
 fn option<T: Copy>(lua: &Stack<'_>, field: Field<T>, new: Option<T>) -> T {
     let mut settings = lua.settings().get();
     let value = new.unwrap_or(*field(&mut settings.json));
@@ -33,6 +39,8 @@ fn option<T: Copy>(lua: &Stack<'_>, field: Field<T>, new: Option<T>) -> T {
     value
 }
 
+/// Sets an on/off option to the first argument, unless that is nil. Returns the option's value to
+/// the script.
 fn switch(lua: &Stack<'_>, field: Field<Switch>) -> Result<Return> {
     let new = match lua.item(1) {
         Item::Nil => None,
@@ -41,37 +49,52 @@ fn switch(lua: &Stack<'_>, field: Field<Switch>) -> Result<Return> {
         Item::String(b"null") => Some(Switch::Null),
         _ => return bad_argument(1, "invalid option"),
     };
-    lua.result(match option(lua, field, new) {
+    lua.return_one(match option(lua, field, new) {
         Switch::Null => Item::String(b"null"),
         value => Item::Boolean(value == Switch::On),
     })
 }
 
-fn limit(lua: &Stack<'_>, at: i32, (min, max): (i32, i32), field: Field<i32>) -> Result<Return> {
-    let new = lua.integer_or(at, option(lua, field, None).into())? as i32;
-    if !(min..=max).contains(&new) {
+/// Sets an integer option to the argument `at`, unless that is nil. Returns the option's value to
+/// the script.
+fn integer(
+    lua: &Stack<'_>,
+    at: i32,
+    allowed: RangeInclusive<i32>,
+    field: Field<i32>,
+) -> Result<Return> {
+    let current = option(lua, field, None);
+    let new = lua.integer_or(at, current.into())? as i32;
+    if !allowed.contains(&new) {
+        let (min, max) = allowed.into_inner();
         return bad_argument(at, format!("expected integer between {min} and {max}"));
     }
-    lua.result(Item::Number(option(lua, field, Some(new)).into()))
+
+    option(lua, field, Some(new));
+    lua.return_one(Item::Number(new.into()))
 }
 
+/// `cjson.encode_sparse_array([convert [, ratio [, safe]]])`: returns all three options.
 fn encode_sparse_array(lua: &mut Stack<'_>) -> Result<Return> {
     lua.resize(3);
     switch(lua, |json| &mut json.sparse_convert)?;
-    limit(lua, 2, (0, i32::MAX), |json| &mut json.sparse_ratio)?;
-    limit(lua, 3, (0, i32::MAX), |json| &mut json.sparse_safe).map(|_| Values(3))
+    integer(lua, 2, 0..=i32::MAX, |json| &mut json.sparse_ratio)?;
+    integer(lua, 3, 0..=i32::MAX, |json| &mut json.sparse_safe)?;
+    Ok(Values(3))
 }
 
+/// `cjson.encode(value)`.
 fn encode(lua: &mut Stack<'_>) -> Result<Return> {
     if lua.len() != 1 {
         return bad_argument(1, "expected 1 argument");
     }
+
     let mut encoder = Encoder { out: Vec::new(), options: lua.settings().get().json };
     encoder.pop(lua, 0)?;
-    lua.result(Item::String(&encoder.out))
+    lua.return_one(Item::String(&encoder.out))
 }
 
-fn refuse<T>(kind: &str, why: &str) -> Result<T> {
+fn cannot_serialise<T>(kind: &str, why: &str) -> Result<T> {
     fail(format!("Cannot serialise {kind}: {why}"))
 }
 
@@ -81,6 +104,7 @@ struct Encoder {
 }
 
 impl Encoder {
+    /// Pops and encodes the top value, which lies inside `depth` tables.
     fn pop(&mut self, lua: &mut Stack<'_>, depth: i32) -> Result {
         if lua.item(-1) == Item::Table {
             self.table(lua, depth + 1)?;
@@ -91,6 +115,7 @@ impl Encoder {
         Ok(())
     }
 
+    /// Encodes the value at `at`, which is not a table.
     fn scalar(&mut self, lua: &Stack<'_>, at: i32) -> Result {
         let text = match lua.item(at) {
             Item::String(text) => return self.string(lua, text),
@@ -99,7 +124,7 @@ impl Encoder {
             Item::Boolean(false) => "false",
             Item::Number(number) => match self.options.encode_invalid_numbers {
                 Switch::Off if !number.is_finite() => {
-                    return refuse("number", "must not be NaN or Inf");
+                    return cannot_serialise("number", "must not be NaN or Inf");
                 }
                 Switch::Null if !number.is_finite() => "null",
                 _ => {
@@ -107,11 +132,12 @@ impl Encoder {
                     &number::print(number, self.options.encode_number_precision)
                 }
             },
-            _ => return refuse(lua.type_name(at), "type not supported"),
+            _ => return cannot_serialise(lua.type_name(at), "type not supported"),
         };
         append(lua, &mut self.out, text.as_bytes())
     }
 
+    /// Writes `text` in quotes, with escapes.
     fn string(&mut self, lua: &Stack<'_>, mut text: &[u8]) -> Result {
         self.out.push(b'"');
         let is_special = |byte: &u8| byte.is_ascii_control() || matches!(byte, b'"' | b'\\' | b'/');
@@ -119,10 +145,10 @@ impl Encoder {
             append(lua, &mut self.out, &text[..at])?;
             let hex = |digit: u8| b"0123456789abcdef"[usize::from(digit)];
             let escape: &[u8] = match text[at] {
-                8 => b"\\b",
+                BACKSPACE => b"\\b",
                 b'\t' => b"\\t",
                 b'\n' => b"\\n",
-                12 => b"\\f",
+                FORM_FEED => b"\\f",
                 b'\r' => b"\\r",
                 byte if byte.is_ascii_control() => {
                     &[b'\\', b'u', b'0', b'0', hex(byte / 16), hex(byte % 16)]
@@ -137,9 +163,14 @@ impl Encoder {
         Ok(())
     }
 
+    /// Encodes the table on top of the stack as an array or an object.
     fn table(&mut self, lua: &mut Stack<'_>, depth: i32) -> Result {
+        if depth > self.options.encode_max_depth.min(JSON_DEPTH_MAX) {
+            return fail(format!("Cannot serialise, excessive nesting ({depth})"));
+        }
+
         let table = lua.len();
-        if let Some(len) = self.array_len(lua, depth)? {
+        if let Some(len) = self.array_len(lua)? {
             for index in 1..=len {
                 self.out.push(if index == 1 { b'[' } else { b',' });
                 lua.push_element(table, index)?;
@@ -148,6 +179,7 @@ impl Encoder {
             self.out.push(b']');
             return Ok(());
         }
+
         self.out.push(b'{');
         lua.push(Item::Nil)?;
         while lua.next(table)? {
@@ -160,31 +192,38 @@ impl Encoder {
         Ok(())
     }
 
+    /// Writes the key that lies below the top value, and a colon. A number is put in quotes.
     fn key(&mut self, lua: &Stack<'_>) -> Result {
-        let quote = match lua.item(-2) {
-            Item::String(_) => None,
-            Item::Number(_) => Some(b'"'),
-            _ => return refuse(lua.type_name(-2), "table key must be a number or string"),
-        };
-        self.out.extend(quote);
-        self.scalar(lua, -2)?;
-        self.out.extend(quote.into_iter().chain([b':']));
+        match lua.item(-2) {
+            Item::String(text) => self.string(lua, text)?,
+            Item::Number(_) => {
+                self.out.push(b'"');
+                self.scalar(lua, -2)?;
+                self.out.push(b'"');
+            }
+            _ => {
+                return cannot_serialise(lua.type_name(-2), "table key must be a number or string");
+            }
+        }
+        self.out.push(b':');
         Ok(())
     }
 
-    /// The length of the table on top, if it is written as an array.
-    fn array_len(&self, lua: &mut Stack<'_>, depth: i32) -> Result<Option<i64>> {
-        let JsonSettings { encode_max_depth, sparse_convert, sparse_ratio, sparse_safe, .. } =
-            self.options;
-        if depth > encode_max_depth.min(JSON_DEPTH_MAX) {
-            return fail(format!("Cannot serialise, excessive nesting ({depth})"));
+    /// The length of the array for the table on top of the stack, or `None` if the table is encoded
+    /// as an object. An empty table is an object.
+    fn array_len(&self, lua: &mut Stack<'_>) -> Result<Option<i64>> {
+        let keys = summarize_keys(lua)?;
+        let Some(len @ 1..) = keys.largest_index else { return Ok(None) };
+
+        let ratio = i64::from(self.options.sparse_ratio);
+        let safe_len = i64::from(self.options.sparse_safe);
+        let is_too_sparse = ratio > 0 && len > keys.count * ratio && len > safe_len;
+        if !is_too_sparse {
+            return Ok(Some(len));
         }
-        let (count, Some(len @ 1..)) = super::table::survey(lua)? else { return Ok(None) };
-        let is_sparse =
-            sparse_ratio > 0 && len > (count * i64::from(sparse_ratio)).max(sparse_safe.into());
-        if is_sparse && sparse_convert == Switch::Off {
-            return refuse("table", "excessively sparse array");
+        if self.options.sparse_convert == Switch::Off {
+            return cannot_serialise("table", "excessively sparse array");
         }
-        Ok((!is_sparse).then_some(len))
+        Ok(None)
     }
 }

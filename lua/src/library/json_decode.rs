@@ -1,36 +1,54 @@
-//! `cjson.decode`, with the words of its errors.
+//! `cjson.decode`: a recursive-descent parser whose error messages are those of `lua-cjson`.
 
 use crate::context::{JSON_DEPTH_MAX, JsonSettings, Switch};
 use crate::vm::calls::Return;
 use crate::vm::stack::{Item, Result, Stack, bad_argument, fail};
 
+// The bytes that JSON escapes as `\b` and `\f`.
+pub(super) const BACKSPACE: u8 = 8;
+pub(super) const FORM_FEED: u8 = 12;
+
+/// The length of an escape of the form `\uXXXX`.
+const UNICODE_ESCAPE_BYTES: usize = 6;
+
+/// The price of a call, on top of one step for each byte of its input.
+const DECODE_STEPS: usize = 10;
+
+/// `cjson.decode(text)`.
 pub(super) fn decode(lua: &mut Stack<'_>) -> Result<Return> {
     if lua.len() != 1 {
         return bad_argument(1, "expected 1 argument");
     }
     let text = lua.string(1)?.to_vec();
-    lua.spend(10 + text.len())?;
+    lua.spend(DECODE_STEPS + text.len())?;
+
     let options = lua.settings().get().json;
     let mut parser =
         Parser { text: &text, start: 0, at: 0, token: Token::End, string: Vec::new(), options };
     parser.advance();
     parser.push_value(lua, 0)?;
-    parser.expect(Token::End, "the end").map(|()| Return::Values(1))
+    parser.expect(Token::End, "the end")?;
+    Ok(Return::Values(1))
 }
 
 #[derive(Clone, Copy, PartialEq)]
 enum Token {
-    Sign(u8),
+    /// A bracket, a brace, a colon or a comma.
+    Punctuation(u8),
+    /// A string, whose content is in [`Parser::string`].
     String,
+    /// A number, a boolean or null.
     Scalar(Item<'static>),
     End,
+    /// Malformed input, with a description for the error message.
     Invalid(&'static str),
 }
 
 struct Parser<'a> {
     text: &'a [u8],
-    /// Where the current token begins and ends.
+    /// The offset at which the current token begins.
     start: usize,
+    /// The offset of the first byte after the current token.
     at: usize,
     token: Token,
     /// The content of the current token, if that is a string.
@@ -39,18 +57,20 @@ struct Parser<'a> {
 }
 
 impl Parser<'_> {
+    /// Parses and pushes the value that begins with the current token, inside `depth` tables.
     fn push_value(&mut self, lua: &mut Stack<'_>, depth: i32) -> Result {
         match self.token {
-            Token::Sign(b'[') => return self.push_table(lua, b']', depth + 1),
-            Token::Sign(b'{') => return self.push_table(lua, b'}', depth + 1),
-            Token::String => lua.push(Item::String(&self.string)),
-            Token::Scalar(item) => lua.push(item),
-            _ => self.unexpected("value"),
-        }?;
+            Token::Punctuation(b'[') => return self.push_table(lua, b']', depth + 1),
+            Token::Punctuation(b'{') => return self.push_table(lua, b'}', depth + 1),
+            Token::String => lua.push(Item::String(&self.string))?,
+            Token::Scalar(item) => lua.push(item)?,
+            _ => return self.unexpected("value"),
+        }
         self.advance();
         Ok(())
     }
 
+    /// Parses and pushes an array or an object, which the byte `end` closes.
     fn push_table(&mut self, lua: &mut Stack<'_>, end: u8, depth: i32) -> Result {
         if depth > self.options.decode_max_depth.min(JSON_DEPTH_MAX) {
             return fail(format!(
@@ -58,10 +78,11 @@ impl Parser<'_> {
                 self.at
             ));
         }
+
         lua.push(Item::Table)?;
         self.advance();
         let mut index = 0;
-        while self.token != Token::Sign(end) {
+        while self.token != Token::Punctuation(end) {
             index += 1;
             self.push_key(lua, end == b']', index)?;
             self.push_value(lua, depth)?;
@@ -71,22 +92,24 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Reads what stands before the value number `index` of an array or an object.
+    /// Pushes the key for the element number `index`: that index in an array, or the element's name
+    /// in an object. Consumes the comma, name and colon that precede the element's value.
     fn push_key(&mut self, lua: &Stack<'_>, is_array: bool, index: i32) -> Result {
         if index > 1 {
-            self.expect(
-                Token::Sign(b','),
-                if is_array { "comma or array end" } else { "comma or object end" },
-            )?;
+            let wanted = if is_array { "comma or array end" } else { "comma or object end" };
+            self.expect(Token::Punctuation(b','), wanted)?;
         }
         if is_array {
             return lua.push(Item::Number(index.into()));
         }
+
+        // The name is pushed before it is checked, since the next token may overwrite it.
         lua.push(Item::String(&self.string))?;
         self.expect(Token::String, "object key string")?;
-        self.expect(Token::Sign(b':'), "colon")
+        self.expect(Token::Punctuation(b':'), "colon")
     }
 
+    /// Consumes `token`, or fails with a message that calls it `name`.
     fn expect(&mut self, token: Token, name: &str) -> Result {
         if self.token != token {
             return self.unexpected(name);
@@ -97,12 +120,12 @@ impl Parser<'_> {
 
     fn unexpected(&self, wanted: &str) -> Result {
         let found = match self.token {
-            Token::Sign(b'{') => "T_OBJ_BEGIN",
-            Token::Sign(b'}') => "T_OBJ_END",
-            Token::Sign(b'[') => "T_ARR_BEGIN",
-            Token::Sign(b']') => "T_ARR_END",
-            Token::Sign(b':') => "T_COLON",
-            Token::Sign(_) => "T_COMMA",
+            Token::Punctuation(b'{') => "T_OBJ_BEGIN",
+            Token::Punctuation(b'}') => "T_OBJ_END",
+            Token::Punctuation(b'[') => "T_ARR_BEGIN",
+            Token::Punctuation(b']') => "T_ARR_END",
+            Token::Punctuation(b':') => "T_COLON",
+            Token::Punctuation(_) => "T_COMMA",
             Token::String => "T_STRING",
             Token::Scalar(Item::Number(_)) => "T_NUMBER",
             Token::Scalar(Item::Boolean(_)) => "T_BOOLEAN",
@@ -113,44 +136,61 @@ impl Parser<'_> {
         fail(format!("Expected {wanted} but found {found} at character {}", self.start + 1))
     }
 
+    /// Reads the next token.
     fn advance(&mut self) {
         let rest = self.text[self.at..].trim_ascii_start();
         self.start = self.text.len() - rest.len();
         self.at = self.start + usize::from(!rest.is_empty());
+
         self.token = match rest.first() {
             None | Some(0) => Token::End,
-            Some(sign @ (b'{' | b'}' | b'[' | b']' | b':' | b',')) => Token::Sign(*sign),
+            Some(sign @ (b'{' | b'}' | b'[' | b']' | b':' | b',')) => Token::Punctuation(*sign),
             Some(b'"') => self.read_string(),
             Some(_) => {
                 let is_part =
                     |byte: &&u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'-' | b'.');
                 let len = rest.iter().take_while(is_part).count();
                 self.at = self.start + len;
-                self.word(str::from_utf8(&rest[..len]).unwrap_or_default())
+                self.literal(str::from_utf8(&rest[..len]).unwrap_or_default())
             }
         };
     }
 
-    fn word(&self, word: &str) -> Token {
-        let digits = word.strip_prefix('-').unwrap_or(word);
+    /// The token for an unquoted literal: `true`, `false`, `null` or a number.
+    fn literal(&self, text: &str) -> Token {
+        match text {
+            "true" => Token::Scalar(Item::Boolean(true)),
+            "false" => Token::Scalar(Item::Boolean(false)),
+            "null" => Token::Scalar(Item::Null),
+            _ => match self.number(text) {
+                Some(number) => Token::Scalar(Item::Number(number)),
+                None if text.starts_with(|first: char| first == '-' || first.is_ascii_digit()) => {
+                    Token::Invalid("invalid number")
+                }
+                None => Token::Invalid("invalid token"),
+            },
+        }
+    }
+
+    /// Parses a number. The option `decode_invalid_numbers` also admits forms that JSON lacks, such
+    /// as `inf`, `nan`, `+1`, `01` and `0x1f`.
+    fn number(&self, text: &str) -> Option<f64> {
+        let digits = text.strip_prefix('-').unwrap_or(text);
         let is_standard = matches!(
             digits.as_bytes(),
             [b'0'] | [b'0', b'.' | b'e' | b'E', ..] | [b'1'..=b'9', ..]
         );
-        let is_allowed = is_standard
-            || self.options.decode_invalid_numbers != Switch::Off && !word.starts_with('.');
-        let hexadecimal = || Some(u64::from_str_radix(word.strip_prefix("0x")?, 16).ok()? as f64);
-        match (word, word.parse().ok().or_else(hexadecimal)) {
-            ("true" | "false", _) => Token::Scalar(Item::Boolean(word == "true")),
-            ("null", _) => Token::Scalar(Item::Null),
-            (_, Some(number)) if is_allowed => Token::Scalar(Item::Number(number)),
-            _ if word.starts_with(|c: char| c == '-' || c.is_ascii_digit()) => {
-                Token::Invalid("invalid number")
-            }
-            _ => Token::Invalid("invalid token"),
+        let is_tolerated =
+            self.options.decode_invalid_numbers != Switch::Off && !text.starts_with('.');
+        if !is_standard && !is_tolerated {
+            return None;
         }
+
+        let hexadecimal = || Some(u64::from_str_radix(text.strip_prefix("0x")?, 16).ok()? as f64);
+        text.parse().ok().or_else(hexadecimal)
     }
 
+    /// Reads a string, whose opening quote has been consumed, into [`Parser::string`].
     fn read_string(&mut self) -> Token {
         self.string.clear();
         let why = loop {
@@ -161,18 +201,20 @@ impl Parser<'_> {
                     return Token::String;
                 }
                 [b'\\', b'u', ..] => {
-                    let units = [0, 6].into_iter().map_while(|offset| self.code_unit(offset));
-                    let Some(Ok(letter)) = char::decode_utf16(units).next() else {
+                    // A character takes one escape, or two that form a surrogate pair.
+                    let offsets = [0, UNICODE_ESCAPE_BYTES];
+                    let units = offsets.into_iter().map_while(|offset| self.code_unit(offset));
+                    let Some(Ok(character)) = char::decode_utf16(units).next() else {
                         break "invalid unicode escape code";
                     };
-                    self.string.extend(letter.encode_utf8(&mut [0; 4]).bytes());
-                    self.at += 6 * letter.len_utf16();
+                    self.string.extend(character.encode_utf8(&mut [0; 4]).bytes());
+                    self.at += UNICODE_ESCAPE_BYTES * character.len_utf16();
                     continue;
                 }
-                [b'\\', b'b', ..] => (8, 2),
+                [b'\\', b'b', ..] => (BACKSPACE, 2),
                 [b'\\', b't', ..] => (b'\t', 2),
                 [b'\\', b'n', ..] => (b'\n', 2),
-                [b'\\', b'f', ..] => (12, 2),
+                [b'\\', b'f', ..] => (FORM_FEED, 2),
                 [b'\\', b'r', ..] => (b'\r', 2),
                 [b'\\', byte @ (b'"' | b'\\' | b'/'), ..] => (byte, 2),
                 [b'\\', ..] => break "invalid escape code",
@@ -181,11 +223,13 @@ impl Parser<'_> {
             self.string.push(byte);
             self.at += len;
         };
+
+        // The error message points at the offending byte.
         self.start = self.at;
         Token::Invalid(why)
     }
 
-    /// The value of the `\u` escape that lies `offset` bytes ahead.
+    /// The UTF-16 code unit of the `\u` escape that begins `offset` bytes ahead.
     fn code_unit(&self, offset: usize) -> Option<u16> {
         let digits = self.text.get(self.at + offset..)?.strip_prefix(b"\\u")?.get(..4)?;
         digits

@@ -1,58 +1,78 @@
-//! The library `math`. Functions whose last bit differs between C libraries come from the crate `libm`.
+//! The library `math`.
+//!
+//! Functions whose last bit differs between C libraries come from the crate `libm`. The others are
+//! Lua's built-in functions, which are charged for parsing arguments that are strings.
 
-use super::base::scans;
+use super::base::charge_scan;
 use crate::context::Settings;
 use crate::vm::calls::{Native, Return};
 use crate::vm::stack::{Item, Result, Stack, bad_argument, fail};
 
+// The linear congruential generator of POSIX's `lrand48`. Redis uses it too, so a script that sets
+// a seed gets the same numbers from both.
+const RANDOM_MULTIPLIER: u64 = 0x5_deec_e66d;
+const RANDOM_INCREMENT: u64 = 11;
+const RANDOM_MODULUS: u64 = 1 << 48;
+
+/// `srand48` sets the lower 16 bits of the state to this value, and the upper 32 to the seed.
+const RANDOM_SEED_LOW_BITS: u64 = 0x330e;
+
 pub(super) const FUNCTIONS: &[(&str, Native)] = &[
-    ("abs", scans),
+    ("abs", charge_scan),
     ("acos", |lua| unary(lua, libm::acos)),
     ("asin", |lua| unary(lua, libm::asin)),
     ("atan", |lua| unary(lua, libm::atan)),
     ("atan2", |lua| binary(lua, libm::atan2)),
-    ("ceil", scans),
+    ("ceil", charge_scan),
     ("cos", |lua| unary(lua, libm::cos)),
     ("cosh", |lua| unary(lua, libm::cosh)),
-    ("deg", scans),
+    ("deg", charge_scan),
     ("exp", |lua| unary(lua, libm::exp)),
-    ("floor", scans),
+    ("floor", charge_scan),
     ("fmod", |lua| binary(lua, libm::fmod)),
-    ("frexp", scans),
-    ("ldexp", scans),
+    ("frexp", charge_scan),
+    ("ldexp", charge_scan),
     ("log", |lua| unary(lua, libm::log)),
     ("log10", |lua| unary(lua, libm::log10)),
-    ("max", scans),
-    ("min", scans),
+    ("max", charge_scan),
+    ("min", charge_scan),
     ("mod", |lua| binary(lua, libm::fmod)),
-    ("modf", scans),
+    ("modf", charge_scan),
     ("pow", |lua| binary(lua, libm::pow)),
-    ("rad", scans),
+    ("rad", charge_scan),
     ("random", random),
     ("randomseed", randomseed),
     ("sin", |lua| unary(lua, libm::sin)),
     ("sinh", |lua| unary(lua, libm::sinh)),
-    ("sqrt", scans),
+    ("sqrt", charge_scan),
     ("tan", |lua| unary(lua, libm::tan)),
     ("tanh", |lua| unary(lua, libm::tanh)),
 ];
 
 fn unary(lua: &Stack<'_>, function: fn(f64) -> f64) -> Result<Return> {
-    lua.result(Item::Number(function(lua.number(1)?)))
+    lua.return_one(Item::Number(function(lua.number(1)?)))
 }
 
 fn binary(lua: &Stack<'_>, function: fn(f64, f64) -> f64) -> Result<Return> {
-    lua.result(Item::Number(function(lua.number(1)?, lua.number(2)?)))
+    lua.return_one(Item::Number(function(lua.number(1)?, lua.number(2)?)))
 }
 
-/// POSIX's `lrand48`, so that a script which sets a seed gets the numbers that it gets from Redis.
-fn random(lua: &mut Stack<'_>) -> Result<Return> {
+/// Advances the generator, and returns a number that is at least 0 and less than 1.
+fn next_fraction(lua: &Stack<'_>) -> f64 {
     let settings = lua.settings().get();
-    let random = settings.random.wrapping_mul(0x5_deec_e66d).wrapping_add(11) % (1 << 48);
+    let product = settings.random.wrapping_mul(RANDOM_MULTIPLIER);
+    let random = product.wrapping_add(RANDOM_INCREMENT) % RANDOM_MODULUS;
     lua.settings().set(Settings { random, ..settings });
-    let fraction = f64::from((random >> 17) as i32 % i32::MAX) / f64::from(i32::MAX);
+
+    let upper_31_bits = (random >> 17) as i32;
+    f64::from(upper_31_bits % i32::MAX) / f64::from(i32::MAX)
+}
+
+/// `math.random([[low,] high])`.
+fn random(lua: &mut Stack<'_>) -> Result<Return> {
+    let fraction = next_fraction(lua);
     let (low, high) = match lua.len() {
-        0 => return lua.result(Item::Number(fraction)),
+        0 => return lua.return_one(Item::Number(fraction)),
         1 => (1, lua.integer(1)?),
         2 => (lua.integer(1)?, lua.integer(2)?),
         _ => return fail("wrong number of arguments"),
@@ -60,11 +80,15 @@ fn random(lua: &mut Stack<'_>) -> Result<Return> {
     if low > high {
         return bad_argument(lua.len(), "interval is empty");
     }
-    lua.result(Item::Number((fraction * (high - low + 1) as f64).floor() + low as f64))
+
+    let offset = (fraction * (high - low + 1) as f64).floor();
+    lua.return_one(Item::Number(offset + low as f64))
 }
 
+/// `math.randomseed(seed)`.
 fn randomseed(lua: &mut Stack<'_>) -> Result<Return> {
-    let random = u64::from(lua.number(1)? as i64 as u32) << 16 | 0x330e;
+    let seed = lua.number(1)? as i64 as u32;
+    let random = u64::from(seed) << 16 | RANDOM_SEED_LOW_BITS;
     lua.settings().update(|settings| Settings { random, ..settings });
     Ok(Return::Values(0))
 }

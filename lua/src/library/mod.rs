@@ -1,7 +1,9 @@
 //! The libraries that a script sees.
 //!
-//! Each function pays for its work. Where the arguments tell the price, Lua's own function does the work afterwards. The other
-//! functions are written here. A function of Lua's that no list names is removed.
+//! Each library is a list of names and Rust functions, and every function charges for its work.
+//! Where the price follows from the arguments, the Rust function only charges it and returns
+//! [`Return::Builtin`], and Lua's built-in function does the work. The other functions are written
+//! here in full. A built-in function that is in no list is removed.
 
 pub(crate) mod base;
 mod bit;
@@ -19,17 +21,22 @@ use crate::vm::calls::{Native, Return};
 use crate::vm::meter::STEPS_MAX;
 use crate::vm::stack::{Item, Result, Stack, fail};
 
+// Indexes into the stack while the libraries are installed.
 const GLOBALS: i32 = 1;
 const LIBRARY: i32 = 2;
 
+/// Installs all libraries. The order decides the addresses of their tables and functions, which
+/// scripts can see, so it must not change.
 pub(crate) fn install(lua: &mut Stack<'_>) -> Result {
     lua.push_globals()?;
+
     open(lua, "_G", base::FUNCTIONS)?;
-    for (name, iterator, begin) in base::ITERATORS {
+    for (name, iterator, begin_loop) in base::ITERATORS {
         lua.push_function(iterator, 0)?;
-        lua.push_function(begin, 1)?;
+        lua.push_function(begin_loop, 1)?;
         set(lua, name)?;
     }
+
     open(lua, "coroutine", base::COROUTINE)?;
     open(lua, "string", string::FUNCTIONS)?;
     open(lua, "math", math::FUNCTIONS)?;
@@ -38,14 +45,18 @@ pub(crate) fn install(lua: &mut Stack<'_>) -> Result {
     open(lua, "cmsgpack", msgpack::FUNCTIONS)?;
     open(lua, "struct", structs::FUNCTIONS)?;
     open(lua, "table", table::FUNCTIONS)?;
+
     open(lua, "cjson", json::FUNCTIONS)?;
     lua.push(Item::Null)?;
     set(lua, "null")?;
+
     open(lua, "redis", redis::FUNCTIONS)?;
     for (name, value) in redis::CONSTANTS {
         lua.push(*value)?;
         set(lua, name)?;
     }
+
+    // Reading an undefined global variable is an error.
     lua.resize(GLOBALS);
     lua.push(Item::Table)?;
     lua.push_function(unknown_global, 0)?;
@@ -53,11 +64,13 @@ pub(crate) fn install(lua: &mut Stack<'_>) -> Result {
     lua.set_metatable(GLOBALS)
 }
 
+/// Pops a value into the field `name` of the table at [`LIBRARY`].
 fn set(lua: &mut Stack<'_>, name: &str) -> Result {
     lua.set_field(LIBRARY, Item::String(name.as_bytes()))
 }
 
-/// Leaves the library `name` on the stack, with exactly these functions.
+/// Puts the library `name` at [`LIBRARY`], creating it if Lua has none, and gives it exactly these
+/// `functions`.
 fn open(lua: &mut Stack<'_>, name: &str, functions: &[(&str, Native)]) -> Result {
     let name = Item::String(name.as_bytes());
     lua.resize(GLOBALS);
@@ -67,18 +80,10 @@ fn open(lua: &mut Stack<'_>, name: &str, functions: &[(&str, Native)]) -> Result
         lua.push_copy(LIBRARY)?;
         lua.set_field(GLOBALS, name)?;
     }
-    lua.push(Item::Nil)?;
-    while lua.next(LIBRARY)? {
-        let key = lua.string(-2)?;
-        if lua.item(-1) == Item::Function
-            && functions.iter().all(|(name, _)| name.as_bytes() != key)
-        {
-            lua.push_copy(-2)?;
-            lua.push(Item::Nil)?;
-            lua.set(LIBRARY)?;
-        }
-        lua.pop(1);
-    }
+
+    remove_unlisted(lua, functions)?;
+
+    // Each function keeps the built-in function of its name, or nil, as its upvalue.
     for (name, function) in functions {
         lua.push_field(LIBRARY, Item::String(name.as_bytes()))?;
         lua.push_function(*function, 1)?;
@@ -87,14 +92,35 @@ fn open(lua: &mut Stack<'_>, name: &str, functions: &[(&str, Native)]) -> Result
     Ok(())
 }
 
-/// Counts steps instead of processor time.
-fn clock(lua: &mut Stack<'_>) -> Result<Return> {
-    const STEPS_PER_SECOND: f64 = 25e6;
-    lua.result(Item::Number((STEPS_MAX as f64 - lua.meter().left() as f64) / STEPS_PER_SECOND))
+/// Removes each function of the table at [`LIBRARY`] whose name is not among `functions`.
+fn remove_unlisted(lua: &mut Stack<'_>, functions: &[(&str, Native)]) -> Result {
+    lua.push(Item::Nil)?;
+    while lua.next(LIBRARY)? {
+        let key = lua.string(-2)?;
+        let is_listed = functions.iter().any(|(name, _)| name.as_bytes() == key);
+        if lua.item(-1) == Item::Function && !is_listed {
+            lua.push_copy(-2)?;
+            lua.push(Item::Nil)?;
+            lua.set(LIBRARY)?;
+        }
+        lua.pop(1);
+    }
+    Ok(())
 }
 
+/// `os.clock()`: derived from the steps taken, since processor time differs from node to node.
+fn clock(lua: &mut Stack<'_>) -> Result<Return> {
+    const STEPS_PER_SECOND: f64 = 25e6;
+
+    let steps_taken = STEPS_MAX as f64 - lua.meter().steps_left() as f64;
+    lua.return_one(Item::Number(steps_taken / STEPS_PER_SECOND))
+}
+
+/// The `__index` metamethod of the table of globals.
 fn unknown_global(lua: &mut Stack<'_>) -> Result<Return> {
+    const NAME_BYTES_MAX: usize = 256;
+
     let name = lua.string(2)?;
-    let name = String::from_utf8_lossy(&name[..name.len().min(256)]);
+    let name = String::from_utf8_lossy(&name[..name.len().min(NAME_BYTES_MAX)]);
     fail(format!("Script attempted to access nonexistent global variable '{name}'"))
 }

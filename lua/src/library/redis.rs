@@ -1,27 +1,31 @@
-//! The library `redis`.
+//! The library `redis`: commands, reply helpers, logging and SHA-1.
 
 use std::borrow::Cow;
 
-use super::base::scans;
+use super::base::charge_scan;
 use crate::context::{Reply, Settings};
-use crate::convert::{line, push_reply, wrap};
-use crate::number::{self, PRINT_STEPS};
+use crate::convert::{push_reply, single_line, wrap};
+use crate::number::{self, EXACT_DIGITS, PRINT_STEPS};
 use crate::vm::calls::Return::Values;
 use crate::vm::calls::{Native, Return};
 use crate::vm::stack::{Fault, Item, Result, Stack};
 
-/// What each command costs at least.
+/// The price of any command, on top of its arguments and of the price that the host names.
 const COMMAND_STEPS: usize = 100;
+
+/// An argument costs more than copying it would, because the store may keep it. At this price one
+/// run can hand at most 60 MB to the store.
+const ARGUMENT_BYTES_PER_STEP: usize = 2;
 
 pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("acl_check_cmd", acl_check_cmd),
-    ("breakpoint", |lua| lua.result(Item::Boolean(false))),
+    ("breakpoint", |lua| lua.return_one(Item::Boolean(false))),
     ("call", |lua| if command(lua)? { Ok(Values(1)) } else { Err(Fault::Thrown) }),
     ("debug", |_| Ok(Values(0))),
     ("error_reply", error_reply),
     ("log", log),
     ("pcall", |lua| command(lua).map(|_| Values(1))),
-    ("replicate_commands", |lua| lua.result(Item::Boolean(true))),
+    ("replicate_commands", |lua| lua.return_one(Item::Boolean(true))),
     ("set_repl", set_repl),
     ("setresp", setresp),
     ("sha1hex", sha1hex),
@@ -42,20 +46,23 @@ pub(super) const CONSTANTS: &[(&str, Item<'_>)] = &[
     ("REDIS_VERSION_NUM", Item::Number(0x07_04_00 as f64)),
 ];
 
-/// The SHA-1 of `bytes` in hexadecimal digits: for a script, its name in `EVALSHA`.
+/// The SHA-1 of `bytes` in hexadecimal. `EVALSHA` names a script by the SHA-1 of its source.
 pub fn sha1_hex(bytes: &[u8]) -> String {
     sha1_smol::Sha1::from(bytes).digest().to_string()
 }
 
+/// Returns the table `{err = 'ERR text'}` as the function's result.
 fn return_error(lua: &mut Stack<'_>, text: &str) -> Result<Return> {
     push_reply(lua, &Reply::Error(format!("ERR {text}"))).map(|()| Values(1))
 }
 
+/// Raises the table `{err = 'ERR text'}` as an error.
 fn throw(lua: &mut Stack<'_>, text: &str) -> Result<Return> {
     return_error(lua, text).and(Err(Fault::Thrown))
 }
 
-/// Replaces the words of a command by its reply. Returns whether the command has succeeded.
+/// `redis.call` and `redis.pcall`: replaces the command on the stack with its reply, and returns
+/// whether the command succeeded.
 fn command(lua: &mut Stack<'_>) -> Result<bool> {
     let reply = execute(lua)?;
     lua.resize(0);
@@ -63,49 +70,56 @@ fn command(lua: &mut Stack<'_>) -> Result<bool> {
     Ok(!matches!(reply, Reply::Error(_)))
 }
 
+/// Lets the host execute the command whose name and arguments are on the stack.
 fn execute(lua: &Stack<'_>) -> Result<Reply> {
-    let refuse = |text| Ok(Reply::Error(format!("ERR {text}")));
+    let reject = |text| Ok(Reply::Error(format!("ERR {text}")));
     lua.spend(COMMAND_STEPS)?;
     if lua.len() == 0 {
-        return refuse("Please specify at least one argument for this redis lib call");
+        return reject("Please specify at least one argument for this redis lib call");
     }
-    let mut words = Vec::with_capacity(lua.len() as usize);
+
+    let mut arguments = Vec::with_capacity(lua.len() as usize);
     for at in 1..=lua.len() {
-        let word = match lua.item(at) {
+        let argument = match lua.item(at) {
             Item::String(text) => Cow::Borrowed(text),
-            Item::Number(number) => number::print(number, 17).into_bytes().into(),
-            _ => return refuse("Lua redis lib command arguments must be strings or integers"),
+            Item::Number(number) => number::print(number, EXACT_DIGITS).into_bytes().into(),
+            _ => return reject("Lua redis lib command arguments must be strings or integers"),
         };
-        // Dearer than a copy, since the store may keep the word: one run hands over 60 MB at most.
-        lua.spend(PRINT_STEPS + word.len() / 2)?;
-        words.push(word);
+        lua.spend(PRINT_STEPS + argument.len() / ARGUMENT_BYTES_PER_STEP)?;
+        arguments.push(argument);
     }
-    let words: Vec<&[u8]> = words.iter().map(AsRef::as_ref).collect();
-    let (reply, steps) = lua.with_host(|host| host.call(&words));
-    lua.spend(steps as usize).map(|()| reply)
+
+    let command: Vec<&[u8]> = arguments.iter().map(AsRef::as_ref).collect();
+    let (reply, steps) = lua.with_host(|host| host.call(&command));
+    lua.spend(steps as usize)?;
+    Ok(reply)
 }
 
-/// There is one user, who may run every command.
+/// `redis.acl_check_cmd(name, ...)`: true for every known command, since the only user may run all
+/// of them.
 fn acl_check_cmd(lua: &mut Stack<'_>) -> Result<Return> {
     match lua.item(1) {
         Item::String(name) if lua.with_host(|host| host.knows(name)) => {
-            lua.result(Item::Boolean(true))
+            lua.return_one(Item::Boolean(true))
         }
         _ => throw(lua, "Invalid command passed to redis.acl_check_cmd()"),
     }
 }
 
+/// `redis.error_reply(text)`. The first word is the error code; a text of one word gets `ERR`.
 fn error_reply(lua: &mut Stack<'_>) -> Result<Return> {
-    scans(lua)?;
+    charge_scan(lua)?;
     let (1, Item::String(text)) = (lua.len(), lua.item(1)) else {
         return return_error(lua, "wrong number or type of arguments");
     };
+
     let text = String::from_utf8_lossy(text.strip_prefix(b"-").unwrap_or(text));
     let (code, message) = text.split_once(' ').unwrap_or(("ERR", &text));
     let reply = Reply::Error(format!("{code} {}", message.trim_matches(['\r', '\n'])));
     push_reply(lua, &reply).map(|()| Values(1))
 }
 
+/// `redis.status_reply(text)`.
 fn status_reply(lua: &mut Stack<'_>) -> Result<Return> {
     match (lua.len(), lua.item(1)) {
         (1, Item::String(_)) => wrap(lua, "ok").map(|()| Values(1)),
@@ -113,10 +127,12 @@ fn status_reply(lua: &mut Stack<'_>) -> Result<Return> {
     }
 }
 
-/// The price and the effect on the heap do not depend on the level that this node logs.
+/// `redis.log(level, ...)`. The price and the effect on the heap must not depend on the log level
+/// of this node, so the line is built even if the logger drops it.
 fn log(lua: &mut Stack<'_>) -> Result<Return> {
     const LINE_STEPS: usize = 2000;
     const LINE_BYTES_MAX: usize = 1024;
+
     let level = match lua.integer(1) {
         _ if lua.len() < 2 => return throw(lua, "redis.log() requires two arguments or more."),
         Ok(0) => log::Level::Trace,
@@ -126,15 +142,16 @@ fn log(lua: &mut Stack<'_>) -> Result<Return> {
         Ok(_) => return throw(lua, "Invalid debug level."),
         Err(_) => return throw(lua, "First argument must be a number (log level)."),
     };
-    let words = (2..=lua.len()).filter_map(|at| lua.string(at).ok());
-    let text: Vec<u8> =
-        words.flat_map(|word| b" ".iter().chain(word)).copied().take(LINE_BYTES_MAX).collect();
+
+    let parts = (2..=lua.len()).filter_map(|at| lua.string(at).ok());
+    let joined = parts.flat_map(|part| b" ".iter().chain(part));
+    let text: Vec<u8> = joined.copied().take(LINE_BYTES_MAX).collect();
     lua.spend(LINE_STEPS)?;
-    log::log!(level, "script:{}", line(&text));
+    log::log!(level, "script:{}", single_line(&text));
     Ok(Values(0))
 }
 
-/// Accepted without effect: every node executes every write.
+/// `redis.set_repl(flags)`: accepted without effect, since every node executes every write.
 fn set_repl(lua: &mut Stack<'_>) -> Result<Return> {
     match lua.integer(1).unwrap_or(0) {
         _ if lua.len() != 1 => throw(lua, "redis.set_repl() requires one argument."),
@@ -146,6 +163,7 @@ fn set_repl(lua: &mut Stack<'_>) -> Result<Return> {
     }
 }
 
+/// `redis.setresp(version)`: chooses the protocol by which replies are converted.
 fn setresp(lua: &mut Stack<'_>) -> Result<Return> {
     match lua.integer(1) {
         _ if lua.len() != 1 => throw(lua, "redis.setresp() requires one argument."),
@@ -157,11 +175,15 @@ fn setresp(lua: &mut Stack<'_>) -> Result<Return> {
     }
 }
 
+/// `redis.sha1hex(text)`.
 fn sha1hex(lua: &mut Stack<'_>) -> Result<Return> {
+    const BASE_STEPS: usize = 50;
+    const BYTES_HASHED_PER_STEP: usize = 2;
+
     if lua.len() != 1 {
         return throw(lua, "wrong number of arguments");
     }
     let text = lua.string(1).unwrap_or_default();
-    lua.spend(50 + text.len() / 2)?;
-    lua.result(Item::String(sha1_hex(text).as_bytes()))
+    lua.spend(BASE_STEPS + text.len() / BYTES_HASHED_PER_STEP)?;
+    lua.return_one(Item::String(sha1_hex(text).as_bytes()))
 }

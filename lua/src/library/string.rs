@@ -2,77 +2,108 @@
 
 use std::ops::Range;
 
-use super::base::{scans, scans_only};
+use super::base::{charge_scan, charge_scan_of};
 use super::pattern::{Capture, Matcher};
 use crate::number::PRINT_STEPS;
 use crate::vm::calls::Return::Values;
 use crate::vm::calls::{Native, Return};
-use crate::vm::meter::{COPIED_PER_STEP, SCANNED_PER_STEP};
+use crate::vm::meter::{BYTES_COPIED_PER_STEP, BYTES_SCANNED_PER_STEP};
 use crate::vm::stack::{Item, Result, Stack, bad_argument, fail};
 
+/// The price of building a new string, on top of the price of its bytes.
+const NEW_STRING_STEPS: usize = 4;
+
+/// The speed of a search for a plain substring.
+const BYTES_SEARCHED_PER_STEP: usize = 4 * BYTES_SCANNED_PER_STEP;
+
+/// A pattern without any of these bytes matches only itself.
+const PATTERN_SPECIALS: &[u8] = b"^$*+?.([%-";
+
 pub(super) const FUNCTIONS: &[(&str, Native)] = &[
-    ("byte", slices),
-    ("char", scans),
-    ("dump", |lua| lua.charge_code().map(|()| Return::Builtin)),
+    ("byte", charge_slice),
+    ("char", charge_scan),
+    ("dump", |lua| lua.charge_code_scan().map(|()| Return::Builtin)),
     ("find", find),
     ("format", format),
     ("gfind", gmatch),
     ("gmatch", gmatch),
     ("gsub", gsub),
-    ("len", slices),
+    ("len", charge_slice),
     ("lower", |lua| transform(lua, <[u8]>::make_ascii_lowercase)),
     ("match", first_match),
     ("rep", rep),
     ("reverse", |lua| transform(lua, <[u8]>::reverse)),
-    ("sub", slices),
+    ("sub", charge_slice),
     ("upper", |lua| transform(lua, <[u8]>::make_ascii_uppercase)),
 ];
 
-/// A function of Lua's that reads no more of its string than it returns.
-fn slices(lua: &mut Stack<'_>) -> Result<Return> {
+/// Charges for a built-in function that reads only as much of its string as it returns. Its two
+/// positions may be strings that Lua has to parse.
+fn charge_slice(lua: &mut Stack<'_>) -> Result<Return> {
     lua.string(1)?;
-    scans_only(lua, 2..=3)
+    charge_scan_of(lua, 2..=3)
 }
 
+/// Charges for the built-in `string.format(template, ...)`.
 fn format(lua: &mut Stack<'_>) -> Result<Return> {
-    // `%q` writes up to four bytes for one.
-    let mut bytes = 0;
+    /// `%q` writes up to four bytes for one.
+    const EXPANSION_MAX: usize = 4;
+    /// `%f` writes every digit of a number above this, and there may be hundreds.
+    const HUGE_NUMBER: f64 = 1e30;
+    const HUGE_NUMBER_STEPS: usize = 20 * PRINT_STEPS;
+
+    let mut result_bytes_max = 0;
     for at in 1..=lua.len() {
         if let Item::String(text) = lua.item(at) {
-            bytes += 4 * text.len();
+            result_bytes_max += EXPANSION_MAX * text.len();
         }
-        let has_many_digits = at > 1 && lua.number(at).is_ok_and(|number| number.abs() > 1e30);
-        lua.spend(PRINT_STEPS * if has_many_digits { 20 } else { 1 })?;
+        let is_huge = at > 1 && lua.number(at).is_ok_and(|number| number.abs() > HUGE_NUMBER);
+        lua.spend(if is_huge { HUGE_NUMBER_STEPS } else { PRINT_STEPS })?;
     }
-    lua.meter().fit(bytes)?;
-    scans(lua)
+
+    lua.meter().check_memory(result_bytes_max)?;
+    charge_scan(lua)
 }
 
+/// Returns a copy of the first argument with `change` applied to it.
 fn transform(lua: &Stack<'_>, change: fn(&mut [u8])) -> Result<Return> {
     let mut text = lua.string(1)?.to_vec();
-    lua.spend(4 + text.len() / SCANNED_PER_STEP)?;
+    lua.spend(NEW_STRING_STEPS + text.len() / BYTES_SCANNED_PER_STEP)?;
     change(&mut text);
-    lua.result(Item::String(&text))
+    lua.return_one(Item::String(&text))
 }
 
+/// `string.rep(text, count)`.
 fn rep(lua: &mut Stack<'_>) -> Result<Return> {
-    let (text, count) = (lua.string(1)?, lua.integer(2)?.max(0) as usize);
-    lua.meter().fit(text.len() * count)?;
-    lua.spend(4 + 4 * text.len() * count / COPIED_PER_STEP)?;
-    lua.result(Item::String(&text.repeat(count)))
+    let text = lua.string(1)?;
+    let count = lua.integer(2)?.max(0) as usize;
+    let result_bytes = text.len() * count;
+    lua.meter().check_memory(result_bytes)?;
+    lua.spend(NEW_STRING_STEPS + build_steps(result_bytes))?;
+    lua.return_one(Item::String(&text.repeat(count)))
 }
 
-/// The offset at which the third argument begins a search.
-fn start(lua: &Stack<'_>, text: &[u8]) -> Result<usize> {
-    let (position, len) = (lua.integer_or(3, 1)?, text.len() as i64);
-    Ok(if position < 0 { len + position } else { position - 1 }.clamp(0, len) as usize)
+/// The price of assembling `bytes` of a string from whole pieces: that of four copies.
+pub(super) fn build_steps(bytes: usize) -> usize {
+    4 * bytes / BYTES_COPIED_PER_STEP
 }
 
+/// The offset in `text` at which a search begins. The third argument gives it as a position that
+/// counts from 1, or backwards from -1.
+fn start_offset(lua: &Stack<'_>, text: &[u8]) -> Result<usize> {
+    let position = lua.integer_or(3, 1)?;
+    let len = text.len() as i64;
+    let offset = if position < 0 { len + position } else { position - 1 };
+    Ok(offset.clamp(0, len) as usize)
+}
+
+/// Returns the pattern without its leading `^`, and whether it had one.
 fn split_anchor(pattern: &[u8]) -> (&[u8], bool) {
     pattern.strip_prefix(b"^").map_or((pattern, false), |rest| (rest, true))
 }
 
-/// A pattern without captures has the whole match as its first.
+/// The capture number `index`, counted from 0. If the pattern has no captures, the `whole` match
+/// counts as the first.
 fn capture<'a>(matcher: &Matcher<'a>, whole: &Range<usize>, index: usize) -> Result<Item<'a>> {
     match matcher.captures.get(index) {
         Some(&Capture::Text(start, end)) => Ok(Item::String(&matcher.text[start..end])),
@@ -83,42 +114,56 @@ fn capture<'a>(matcher: &Matcher<'a>, whole: &Range<usize>, index: usize) -> Res
     }
 }
 
+/// Pushes all captures of a match, and returns their number.
 fn push_captures(lua: &Stack<'_>, matcher: &Matcher<'_>, whole: &Range<usize>) -> Result<i32> {
     let count = matcher.captures.len().max(1);
     (0..count).try_for_each(|index| lua.push(capture(matcher, whole, index)?))?;
     Ok(count as i32)
 }
 
+/// `string.find(text, pattern [, start [, plain]])`: returns the first and last position of the
+/// match, followed by its captures.
 fn find(lua: &mut Stack<'_>) -> Result<Return> {
-    let (text, pattern) = (lua.string(1)?, lua.string(2)?);
-    let (from, mut matcher) = (start(lua, text)?, Matcher::new(text, lua.meter()));
+    let text = lua.string(1)?;
+    let pattern = lua.string(2)?;
+    let from = start_offset(lua, text)?;
     lua.spend(pattern.len())?;
-    let found = if lua.is_true(4) || !pattern.iter().any(|byte| b"^$*+?.([%-".contains(byte)) {
+
+    let mut matcher = Matcher::new(text, lua.meter());
+    let is_plain = lua.is_true(4) || !pattern.iter().any(|byte| PATTERN_SPECIALS.contains(byte));
+    let found = if is_plain {
         let skipped = memchr::memmem::find(&text[from..], pattern);
-        lua.spend(skipped.unwrap_or(text.len() - from) / (4 * SCANNED_PER_STEP))?;
+        lua.spend(skipped.unwrap_or(text.len() - from) / BYTES_SEARCHED_PER_STEP)?;
         skipped.map(|skipped| from + skipped..from + skipped + pattern.len())
     } else {
         let (pattern, is_anchored) = split_anchor(pattern);
         matcher.find(pattern, from, is_anchored)?
     };
-    let Some(whole) = found else { return lua.result(Item::Nil) };
+    let Some(whole) = found else { return lua.return_one(Item::Nil) };
+
     lua.push(Item::Number((whole.start + 1) as f64))?;
     lua.push(Item::Number(whole.end as f64))?;
-    Ok(Values(
-        2 + if matcher.captures.is_empty() { 0 } else { push_captures(lua, &matcher, &whole)? },
-    ))
+    if matcher.captures.is_empty() {
+        return Ok(Values(2));
+    }
+    Ok(Values(2 + push_captures(lua, &matcher, &whole)?))
 }
 
+/// `string.match(text, pattern [, start])`.
 fn first_match(lua: &mut Stack<'_>) -> Result<Return> {
-    let mut matcher = Matcher::new(lua.string(1)?, lua.meter());
+    let text = lua.string(1)?;
     let (pattern, is_anchored) = split_anchor(lua.string(2)?);
-    match matcher.find(pattern, start(lua, matcher.text)?, is_anchored)? {
+    let from = start_offset(lua, text)?;
+
+    let mut matcher = Matcher::new(text, lua.meter());
+    match matcher.find(pattern, from, is_anchored)? {
         Some(whole) => push_captures(lua, &matcher, &whole).map(Values),
-        None => lua.result(Item::Nil),
+        None => lua.return_one(Item::Nil),
     }
 }
 
-/// The iterator keeps the text, the pattern, and a table with the offset of the next search.
+/// `string.gmatch(text, pattern)`: returns an iterator with three upvalues. They are the text, the
+/// pattern, and a table whose only element is the offset of the next search.
 fn gmatch(lua: &mut Stack<'_>) -> Result<Return> {
     lua.string(1)?;
     lua.string(2)?;
@@ -127,64 +172,110 @@ fn gmatch(lua: &mut Stack<'_>) -> Result<Return> {
     lua.push_function(next_match, 3).map(|()| Values(1))
 }
 
+/// The iterator of [`gmatch`].
 fn next_match(lua: &mut Stack<'_>) -> Result<Return> {
+    // Indexes into the stack.
+    const TEXT: i32 = 1;
+    const PATTERN: i32 = 2;
+    const CURSOR: i32 = 3;
+    const OFFSET: i32 = 4;
+
     lua.resize(0);
     (0..3).try_for_each(|number| lua.push_upvalue(number))?;
-    lua.push_element(3, 1)?;
-    let mut matcher = Matcher::new(lua.string(1)?, lua.meter());
-    let Some(whole) = matcher.find(lua.string(2)?, lua.integer_or(4, 0)? as usize, false)? else {
+    lua.push_element(CURSOR, 1)?;
+
+    let mut matcher = Matcher::new(lua.string(TEXT)?, lua.meter());
+    let pattern = lua.string(PATTERN)?;
+    let from = lua.integer_or(OFFSET, 0)? as usize;
+    let Some(whole) = matcher.find(pattern, from, false)? else {
         return Ok(Values(0));
     };
+
     let count = push_captures(lua, &matcher, &whole)?;
-    lua.push(Item::Number(whole.end.max(whole.start + 1) as f64))?;
-    lua.set_element(3, 1).map(|()| Values(count))
+    lua.push(Item::Number(offset_after(&whole) as f64))?;
+    lua.set_element(CURSOR, 1)?;
+    Ok(Values(count))
 }
 
+/// The offset at which the search for the next match begins. It moves on after an empty match too.
+fn offset_after(whole: &Range<usize>) -> usize {
+    whole.end.max(whole.start + 1)
+}
+
+/// `string.gsub(text, pattern, replacement [, count_max])`: returns the new text and the number of
+/// matches.
 fn gsub(lua: &mut Stack<'_>) -> Result<Return> {
-    let (text, pattern) = (lua.string(1)?.to_vec(), lua.string(2)?.to_vec());
-    lua.spend(10 + (text.len() + pattern.len()) / SCANNED_PER_STEP)?;
+    const BASE_STEPS: usize = 10;
+
+    // Text and pattern are copied, because calling a replacement function borrows the stack
+    // mutably.
+    let text = lua.string(1)?.to_vec();
+    let pattern = lua.string(2)?.to_vec();
+    lua.spend(BASE_STEPS + (text.len() + pattern.len()) / BYTES_SCANNED_PER_STEP)?;
+
     let (pattern, is_anchored) = split_anchor(&pattern);
-    let count_max = lua.integer_or(4, i64::MAX)?.min(if is_anchored { 1 } else { i64::MAX });
+    let mut count_max = lua.integer_or(4, i64::MAX)?;
+    if is_anchored {
+        count_max = count_max.min(1);
+    }
     lua.resize(3);
+    let has_function = push_replacement_function(lua)?;
+
+    let mut matcher = Matcher::new(&text, lua.meter());
+    let mut out = Vec::new();
+    let mut count = 0;
+    let mut copied_until = 0;
+    let mut from = 0;
+    while count < count_max
+        && let Some(whole) = matcher.find(pattern, from, is_anchored)?
+    {
+        append(lua, &mut out, &text[copied_until..whole.start])?;
+        if has_function {
+            call_replacement(lua, &matcher, &whole, &mut out)?;
+        } else {
+            expand_template(lua, &matcher, &whole, &mut out)?;
+        }
+        count += 1;
+        copied_until = whole.end;
+        from = offset_after(&whole);
+    }
+    append(lua, &mut out, &text[copied_until..])?;
+
+    lua.push(Item::String(&out))?;
+    lua.push(Item::Number(count as f64))?;
+    Ok(Values(2))
+}
+
+/// If the replacement of [`gsub`] is a function or a table, pushes a function that maps captures to
+/// their replacement, and returns true. Returns false if the replacement is a template string.
+fn push_replacement_function(lua: &mut Stack<'_>) -> Result<bool> {
     match lua.item(3) {
-        Item::String(_) | Item::Number(_) => {}
+        Item::String(_) | Item::Number(_) => return Ok(false),
         Item::Function => lua.push_copy(3)?,
         Item::Table => {
-            // Lua code, since the table may have `__index`.
+            // The lookup is Lua code, because the table may have an `__index` metamethod.
             lua.compile(b"local t = ... return function(key) return t[key] end", b"=gsub")?;
             lua.push_copy(3)?;
             lua.call(1, Some(1))?;
         }
         _ => return bad_argument(3, "string/function/table expected"),
     }
-    let mut matcher = Matcher::new(&text, lua.meter());
-    let (mut out, mut count, mut copied, mut from) = (Vec::new(), 0, 0, 0);
-    while count < count_max
-        && let Some(whole) = matcher.find(pattern, from, is_anchored)?
-    {
-        append(lua, &mut out, &text[copied..whole.start])?;
-        if lua.len() == 3 {
-            expand(lua, &matcher, &whole, &mut out)?;
-        } else {
-            call_replacement(lua, &matcher, &whole, &mut out)?;
-        }
-        (count, copied, from) = (count + 1, whole.end, whole.end.max(whole.start + 1));
-    }
-    append(lua, &mut out, &text[copied..])?;
-    lua.push(Item::String(&out))?;
-    lua.push(Item::Number(count as f64)).map(|()| Values(2))
+    Ok(true)
 }
 
-/// Adds to a string that is built outside Lua's heap. The price bounds what nested calls can hold together.
+/// Appends `piece` to a string that is being built outside Lua's heap.
+///
+/// The memory limit bounds each such string alone. The price in steps bounds the sum of all strings
+/// that nested calls are building.
 pub(super) fn append(lua: &Stack<'_>, out: &mut Vec<u8>, piece: &[u8]) -> Result {
-    lua.meter().fit(out.len() + piece.len())?;
-    lua.spend(1 + piece.len() / SCANNED_PER_STEP)?;
+    lua.meter().check_memory(out.len() + piece.len())?;
+    lua.spend(1 + piece.len() / BYTES_SCANNED_PER_STEP)?;
     out.extend_from_slice(piece);
     Ok(())
 }
 
-/// Appends the third argument, with captures in the place of `%0` to `%9`.
-fn expand(
+/// Appends the template of [`gsub`], with `%0` replaced by the match and `%1` to `%9` by captures.
+fn expand_template(
     lua: &Stack<'_>,
     matcher: &Matcher<'_>,
     whole: &Range<usize>,
@@ -207,7 +298,8 @@ fn expand(
     append(lua, out, template)
 }
 
-/// Appends what the function on top of the stack makes of the captures.
+/// Calls the function on top of the stack with the captures, and appends its result. A result of
+/// nil or false keeps the match as it is.
 fn call_replacement(
     lua: &mut Stack<'_>,
     matcher: &Matcher<'_>,
@@ -215,7 +307,9 @@ fn call_replacement(
     out: &mut Vec<u8>,
 ) -> Result {
     lua.push_copy(-1)?;
-    lua.call(push_captures(lua, matcher, whole)?, Some(1))?;
+    let captures = push_captures(lua, matcher, whole)?;
+    lua.call(captures, Some(1))?;
+
     match lua.item(-1) {
         Item::Nil | Item::Boolean(false) => append(lua, out, &matcher.text[whole.clone()])?,
         Item::String(_) | Item::Number(_) => append(lua, out, lua.string(-1)?)?,

@@ -1,51 +1,58 @@
 //! The library `table`.
 
+use super::string::build_steps;
 use crate::vm::calls::Return::{Builtin, Values};
 use crate::vm::calls::{Native, Return};
-use crate::vm::meter::COPIED_PER_STEP;
 use crate::vm::stack::{Item, Result, Stack, bad_argument, fail};
 
 pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("concat", concat),
     ("foreach", foreach),
     ("foreachi", foreachi),
-    ("getn", |lua| lua.result(Item::Number(lua.length(1)? as f64))),
+    ("getn", |lua| lua.return_one(Item::Number(lua.length(1)? as f64))),
     ("insert", insert),
     ("maxn", maxn),
     ("remove", remove),
     ("sort", sort),
 ];
 
+/// `table.concat(list [, separator [, first [, last]]])`.
 fn concat(lua: &mut Stack<'_>) -> Result<Return> {
     let len = lua.length(1)?;
     let has_separator = lua.item(2) != Item::Nil;
-    let (first, last) = (lua.integer_or(3, 1)?, lua.integer_or(4, len)?);
+    let first = lua.integer_or(3, 1)?;
+    let last = lua.integer_or(4, len)?;
+
     let mut text = Vec::new();
     for index in first..=last {
         if !matches!(lua.push_element(1, index)?, Item::String(_) | Item::Number(_)) {
             let kind = lua.type_name(-1);
             return fail(format!("invalid value ({kind}) at index {index} in table for 'concat'"));
         }
+
         let separator = if has_separator && index < last { lua.string(2)? } else { b"" };
         for piece in [lua.string(-1)?, separator] {
-            lua.meter().fit(text.len() + piece.len())?;
-            lua.spend(1 + 4 * piece.len() / COPIED_PER_STEP)?;
+            lua.meter().check_memory(text.len() + piece.len())?;
+            lua.spend(1 + build_steps(piece.len()))?;
             text.extend_from_slice(piece);
         }
         lua.pop(1);
     }
-    lua.result(Item::String(&text))
+    lua.return_one(Item::String(&text))
 }
 
-/// Calls the second argument with the key and the value on top. Returns whether it has left a result that ends the loop.
+/// Calls the visitor, which is the second argument, with the key and the value on top of the stack,
+/// and pushes its result. Returns whether that result ends the loop, as any but nil does.
 fn visit(lua: &mut Stack<'_>) -> Result<bool> {
-    for at in [2, -3, -3] {
-        lua.push_copy(at)?;
-    }
+    // Each push moves the top, so -3 is first the key and then the value.
+    lua.push_copy(2)?;
+    lua.push_copy(-3)?;
+    lua.push_copy(-3)?;
     lua.call(2, Some(1))?;
     Ok(lua.item(-1) != Item::Nil)
 }
 
+/// `table.foreach(table, visitor)`.
 fn foreach(lua: &mut Stack<'_>) -> Result<Return> {
     lua.resize(2);
     lua.push(Item::Nil)?;
@@ -58,6 +65,7 @@ fn foreach(lua: &mut Stack<'_>) -> Result<Return> {
     Ok(Values(0))
 }
 
+/// `table.foreachi(list, visitor)`.
 fn foreachi(lua: &mut Stack<'_>) -> Result<Return> {
     for index in 1..=lua.length(1)? {
         lua.resize(2);
@@ -70,6 +78,7 @@ fn foreachi(lua: &mut Stack<'_>) -> Result<Return> {
     Ok(Values(0))
 }
 
+/// `table.insert(list, [position,] value)`.
 fn insert(lua: &mut Stack<'_>) -> Result<Return> {
     lua.check_writable(1)?;
     let len = lua.length(1)?;
@@ -78,6 +87,7 @@ fn insert(lua: &mut Stack<'_>) -> Result<Return> {
         3 => lua.integer(2)?,
         _ => return fail("wrong number of arguments to 'insert'"),
     };
+
     for index in (position..=len).rev() {
         lua.push_element(1, index)?;
         lua.set_element(1, index + 1)?;
@@ -85,9 +95,11 @@ fn insert(lua: &mut Stack<'_>) -> Result<Return> {
     lua.set_element(1, position).map(|()| Values(0))
 }
 
+/// `table.maxn(table)`: the largest positive number among the keys, or 0.
 fn maxn(lua: &mut Stack<'_>) -> Result<Return> {
-    let mut largest = 0.0;
     lua.check_table(1)?;
+
+    let mut largest = 0.0;
     lua.push(Item::Nil)?;
     while lua.next(1)? {
         lua.pop(1);
@@ -97,9 +109,10 @@ fn maxn(lua: &mut Stack<'_>) -> Result<Return> {
             largest = key;
         }
     }
-    lua.result(Item::Number(largest))
+    lua.return_one(Item::Number(largest))
 }
 
+/// `table.remove(list [, position])`: returns the removed element.
 fn remove(lua: &mut Stack<'_>) -> Result<Return> {
     lua.check_writable(1)?;
     let len = lua.length(1)?;
@@ -107,6 +120,7 @@ fn remove(lua: &mut Stack<'_>) -> Result<Return> {
     if !(1..=len).contains(&position) {
         return Ok(Values(0));
     }
+
     lua.push_element(1, position)?;
     for index in position..=len {
         lua.push_element(1, index + 1)?;
@@ -115,16 +129,21 @@ fn remove(lua: &mut Stack<'_>) -> Result<Return> {
     Ok(Values(1))
 }
 
-/// Lua's own sort, so that equal elements end in the same order as in Redis. It pays through the function that compares.
+/// `table.sort(list [, comparator])`.
+///
+/// The built-in function sorts, so that equal elements end up in the same order as in Redis. Its
+/// work is charged through the calls of the comparator.
 fn sort(lua: &mut Stack<'_>) -> Result<Return> {
     lua.check_writable(1)?;
     for index in 1..=lua.length(1)? {
-        // Filling a hole can make Lua rebuild the table, which nothing would pay for.
+        // Filling a hole could make Lua rehash the table, and that work would not be charged.
         if lua.push_element(1, index)? == Item::Nil {
             return bad_argument(1, "the list has a hole");
         }
         lua.pop(1);
     }
+
+    // Lua's default comparison would bypass the hook, so the default comparator is Lua code.
     if lua.item(2) == Item::Nil {
         lua.resize(1);
         lua.compile(b"local a, b = ... return a < b", b"=sort")?;
@@ -132,19 +151,27 @@ fn sort(lua: &mut Stack<'_>) -> Result<Return> {
     Ok(Builtin)
 }
 
-/// The number of keys of the table on top, and the largest key if all keys are positive integers.
-pub(super) fn survey(lua: &mut Stack<'_>) -> Result<(i64, Option<i64>)> {
-    let (table, mut count, mut largest) = (lua.len(), 0, Some(0));
+/// The facts about a table's keys by which an encoder chooses between an array and a map.
+pub(super) struct KeySummary {
+    pub(super) count: i64,
+    /// The largest key if all keys are positive integers, which gives 0 for an empty table.
+    pub(super) largest_index: Option<i64>,
+}
+
+/// Goes through the keys of the table on top of the stack.
+pub(super) fn summarize_keys(lua: &mut Stack<'_>) -> Result<KeySummary> {
+    let table = lua.len();
+    let mut keys = KeySummary { count: 0, largest_index: Some(0) };
     lua.push(Item::Nil)?;
     while lua.next(table)? {
         lua.pop(1);
-        count += 1;
-        largest = match lua.item(-1) {
+        keys.count += 1;
+        keys.largest_index = match lua.item(-1) {
             Item::Number(key) if key >= 1.0 && key.fract() == 0.0 => {
-                largest.map(|n: i64| n.max(key as i64))
+                keys.largest_index.map(|largest| largest.max(key as i64))
             }
             _ => None,
         };
     }
-    Ok((count, largest))
+    Ok(keys)
 }

@@ -1,42 +1,65 @@
 //! Calls from Lua into Rust and from Rust into Lua, and the compiler.
+//!
+//! Lua calls every library function through [`trampoline`]. The Rust function returns its failure
+//! as a [`Fault`], and the trampoline raises the Lua error after all Rust values have been dropped.
 
 use std::ffi::{CStr, CString, c_int, c_void};
 use std::mem;
 
 use mlua_sys::{self as ffi, lua_Debug, lua_State};
 
-use super::meter::{SOURCE_BYTES_MAX, compile_steps};
+use super::meter::{BYTES_SCANNED_PER_STEP, SOURCE_BYTES_MAX, compile_steps};
 use super::objects::Closure;
 use super::shared::Shared;
 use super::stack::{Fault, Item, Result, Stack, fail};
 
-/// Lua 5.1 reserves no stack for the parameters before `...` (CVE-2014-5461). So many fit into a stack's spare slots.
-const PARAMETERS_BEFORE_DOTS_MAX: u8 = 5;
+/// The most parameters that a function may have before `...`. Lua 5.1 reserves no stack for them
+/// (CVE-2014-5461), and only this many fit into the spare slots at the end of a stack.
+const VARARG_PARAMETERS_MAX: u8 = 5;
 
-/// A library function.
+/// The name that a chunk has in error messages is cut to this length.
+const CHUNK_NAME_BYTES_MAX: usize = 100;
+
+/// The first byte of precompiled bytecode, which Lua would load without verifying it.
+const BYTECODE_MARK: &[u8] = b"\x1b";
+
+// The fixed parts of prices.
+const CALL_STEPS: usize = 4;
+const CODE_SCAN_STEPS: usize = 50;
+const COMPILE_STEPS: usize = 200;
+
+// The parts of prices that grow with the work.
+const RESULTS_PER_STEP: usize = 8;
+const BYTES_COLLECTED_PER_STEP: usize = 16;
+
+/// A library function that is written in Rust. Its arguments are on the stack.
 pub(crate) type Native = fn(&mut Stack<'_>) -> Result<Return>;
 
-/// How a library function ends.
+/// How a library function returns to Lua.
 #[derive(Clone, Copy)]
 pub(crate) enum Return {
-    /// So many values on top of the stack are the results.
+    /// This many values on top of the stack are the results.
     Values(i32),
-    /// The arguments are paid for. Lua's own function, the first upvalue, does the work.
+    /// The function has only charged the price. Lua's built-in function of the same name, which is
+    /// upvalue 0, now does the work.
     Builtin,
 }
 
-/// How [`trampoline`] goes on. It owns no memory, so that Lua may jump over it.
+/// How [`trampoline`] ends a call. The value owns no memory, so Lua may jump over it.
 #[derive(Clone, Copy)]
 enum Exit {
     Return(Return),
+    /// Raise the value on top of the stack as an error.
     Throw,
+    /// Raise an error about this argument. The reason is the string on top of the stack.
     BadArgument(i32),
 }
 
 /// The C function behind every [`Native`].
 unsafe extern "C-unwind" fn trampoline(state: *mut lua_State) -> c_int {
-    // SAFETY: `push_function` made this closure with a `Native` as its first upvalue, which no script can reach. The calls
-    // that jump are made from this function, which has nothing to drop.
+    // SAFETY: `push_function` made this closure with a `Native` as its first upvalue, which no
+    // script can reach. All calls that may jump are made from this function, which has nothing to
+    // drop.
     unsafe {
         let mut lua = Stack { state, shared: Shared::of(state) };
         let native = ffi::lua_touserdata(state, ffi::lua_upvalueindex(1));
@@ -45,6 +68,8 @@ unsafe extern "C-unwind" fn trampoline(state: *mut lua_State) -> c_int {
             Exit::Return(Return::Builtin) => {
                 let builtin = ffi::lua_tocfunction(state, ffi::lua_upvalueindex(2));
                 let count = builtin.expect("Lua has a function of this name")(state);
+
+                // Charge for the results. The meter remembers a failure.
                 let _ = (1..=count).try_for_each(|at| lua.spend(1).and(lua.charge_string(-at)));
                 count
             }
@@ -55,8 +80,10 @@ unsafe extern "C-unwind" fn trampoline(state: *mut lua_State) -> c_int {
 }
 
 impl Stack<'_> {
+    /// Charges and runs `native`. If it fails, leaves the error on top of the stack.
     fn invoke(&mut self, native: Native) -> Exit {
-        let (text, exit) = match self.spend(4 + self.len() as usize).and_then(|()| native(self)) {
+        let result = self.spend(CALL_STEPS + self.len() as usize).and_then(|()| native(self));
+        let (text, exit) = match result {
             Ok(Return::Values(count)) => {
                 return Exit::Return(Return::Values(count.clamp(0, self.len())));
             }
@@ -69,45 +96,54 @@ impl Stack<'_> {
                 None => (text, Exit::Throw),
             },
         };
+
         self.resize(0);
         // SAFETY: an empty stack has room.
         unsafe { ffi::lua_pushlstring(self.state, text.as_ptr().cast(), text.len()) };
         exit
     }
 
-    /// Pushes `item` as the only result.
-    pub(crate) fn result(&self, item: Item<'_>) -> Result<Return> {
+    /// Pushes `item` and returns it as the function's only result.
+    pub(crate) fn return_one(&self, item: Item<'_>) -> Result<Return> {
         self.push(item).map(|()| Return::Values(1))
     }
 
-    /// Replaces the top `upvalues` values by a function that keeps them.
+    /// Pops `upvalues` values, and pushes a Lua function that calls `native` with those upvalues.
     pub(crate) fn push_function(&mut self, native: Native, upvalues: u8) -> Result {
-        let all = i32::from(upvalues) + 1;
+        // The pointer to `native` is a hidden upvalue before the others.
+        let all_upvalues = i32::from(upvalues) + 1;
         self.reserve(1)?;
-        // SAFETY: the stack has room, and `insert` checks that it has the upvalues.
+        // SAFETY: the stack has room, and `insert` checks that the stack holds the upvalues.
         unsafe {
             ffi::lua_pushlightuserdata(self.state, native as *mut c_void);
-            self.insert(-all);
-            ffi::lua_pushcclosure(self.state, trampoline, all);
+            self.insert(-all_upvalues);
+            ffi::lua_pushcclosure(self.state, trampoline, all_upvalues);
         }
         Ok(())
     }
 
-    /// Pushes an upvalue of the running function, counted from 0.
+    /// Pushes an upvalue of the running library function. Upvalues are counted from 0.
     pub(crate) fn push_upvalue(&self, number: u8) -> Result {
+        // Lua counts from 1, and its first upvalue is the hidden one.
+        let index = ffi::lua_upvalueindex(i32::from(number) + 2);
         self.reserve(1)?;
-        // SAFETY: the stack has room, and an upvalue that is not there reads as nil.
-        unsafe { ffi::lua_pushvalue(self.state, ffi::lua_upvalueindex(i32::from(number) + 2)) };
+        // SAFETY: only library functions call this method, so a closure is running. The stack has
+        // room, and an upvalue that does not exist reads as nil.
+        unsafe { ffi::lua_pushvalue(self.state, index) };
         Ok(())
     }
 
-    /// Replaces a function and its `arguments` by its results (all of them for `None`), or by its error.
+    /// Calls the function that lies below the top `arguments` values, and replaces function and
+    /// arguments with `results` results (`None` keeps all). If the function raises an error, that error
+    /// replaces them, and this method fails with [`Fault::Thrown`].
     pub(crate) fn call(&mut self, arguments: i32, results: Option<u8>) -> Result {
         self.call_with_handler(arguments, results, 0)
     }
 
-    /// [`call`](Self::call), where an error first goes through the function at `handler`. That must be a [`Native`]: after an
-    /// error in the hook, Lua runs the handler without the hook.
+    /// Like [`call`](Self::call), but passes an error through the function at the index `handler`.
+    ///
+    /// The handler must be a [`Native`]. After an error in the hook, Lua runs the handler with the hook
+    /// switched off, so Lua code would run unmetered.
     pub(crate) fn call_with_handler(
         &mut self,
         arguments: i32,
@@ -119,24 +155,30 @@ impl Stack<'_> {
             "no function to call"
         );
         self.reserve(results.map_or(0, i32::from))?;
+
         let results = results.map_or(ffi::LUA_MULTRET, i32::from);
-        // SAFETY: function and arguments are on the stack, the results have room, and the call catches each error.
-        if unsafe { ffi::lua_pcall(self.state, arguments, results, handler) } == 0 {
-            return self.spend(4 + self.len() as usize / 8);
+        // SAFETY: function and arguments are on the stack, the results have room, and `lua_pcall`
+        // catches every error.
+        let status = unsafe { ffi::lua_pcall(self.state, arguments, results, handler) };
+        if status == 0 {
+            return self.spend(CALL_STEPS + self.len() as usize / RESULTS_PER_STEP);
         }
-        self.charge_code()?;
+
+        self.charge_code_scan()?;
         self.charge_string(-1)?;
         Err(Fault::Thrown)
     }
 
-    /// Pays for going through the code of a function, as Lua does to name a variable in an error.
-    pub(crate) fn charge_code(&self) -> Result {
-        self.spend(50 + self.shared.source_bytes.get() / 4)
+    /// Charges for one pass over the bytecode of a function. Lua makes such a pass to find the name
+    /// of a variable for an error message.
+    pub(crate) fn charge_code_scan(&self) -> Result {
+        self.spend(CODE_SCAN_STEPS + self.shared.source_bytes.get() / BYTES_SCANNED_PER_STEP)
     }
 
-    /// The source and the line of the function `level` calls up, if that is a Lua function.
+    /// The chunk name and current line of the caller at `level` (1 is the direct caller), if that
+    /// caller is a Lua function.
     pub(crate) fn position(&self, level: i32) -> Option<(String, i32)> {
-        // SAFETY: zeros are a valid record, and Lua ends the name with a zero.
+        // SAFETY: all zeros are a valid `lua_Debug`, and Lua ends `short_src` with a zero byte.
         unsafe {
             let mut record: lua_Debug = mem::zeroed();
             let is_known = ffi::lua_getstack(self.state, level, &raw mut record) != 0
@@ -147,42 +189,51 @@ impl Stack<'_> {
         }
     }
 
-    /// Pushes the function that `source` compiles to. A mistake in the source is a [`Fault::Message`].
+    /// Compiles `source` as a chunk called `name`, and pushes the resulting function. A syntax error is
+    /// a [`Fault::Message`].
     pub(crate) fn compile(&mut self, source: &[u8], name: &[u8]) -> Result {
         if source.len() > SOURCE_BYTES_MAX {
             return fail(format!("the script exceeds {SOURCE_BYTES_MAX} bytes"));
         }
-        if source.starts_with(b"\x1b") {
+        if source.starts_with(BYTECODE_MARK) {
             return fail("bytecode is not accepted");
         }
-        self.spend(200 + compile_steps(source))?;
+        self.spend(COMPILE_STEPS + compile_steps(source))?;
         self.shared.source_bytes.update(|longest| longest.max(source.len()));
-        let name: Vec<u8> = name.iter().copied().take(100).take_while(|byte| *byte != 0).collect();
-        // The compiler does not protect the name from the garbage collector (CVE-2025-49844).
+
+        // The compiler does not protect the chunk's name from the garbage collector
+        // (CVE-2025-49844), so the name stays on the stack while the compiler runs.
+        let name = name.iter().copied().take(CHUNK_NAME_BYTES_MAX);
+        let name: Vec<u8> = name.take_while(|byte| *byte != 0).collect();
         self.push(Item::String(&name))?;
-        let name = CString::new(name).expect("cut before the first zero");
+        let name = CString::new(name).expect("the name was cut before its first zero byte");
+
         self.reserve(1)?;
         // SAFETY: the source is text, the stack has room, and the compiler catches its own errors.
         let status = unsafe {
             ffi::luaL_loadbuffer(self.state, source.as_ptr().cast(), source.len(), name.as_ptr())
         };
+
+        // Remove the name from below the function or the error message.
         self.insert(-2);
         self.pop(1);
         if status != 0 {
             return fail(String::from_utf8_lossy(self.string(-1)?));
         }
+
         // SAFETY: the compiler has pushed a Lua function.
         let proto = unsafe { &*(*self.value(-1).pointer::<Closure>()).proto };
-        if proto.parameters_before_dots() > PARAMETERS_BEFORE_DOTS_MAX {
+        if proto.vararg_parameters() > VARARG_PARAMETERS_MAX {
             return fail(format!(
-                "a function has more than {PARAMETERS_BEFORE_DOTS_MAX} parameters before '...'"
+                "a function has more than {VARARG_PARAMETERS_MAX} parameters before '...'"
             ));
         }
         Ok(())
     }
 
+    /// Runs a full garbage collection.
     pub(crate) fn collect_garbage(&self) -> Result {
-        self.spend(self.shared.heap.len() / 16)?;
+        self.spend(self.shared.heap.len() / BYTES_COLLECTED_PER_STEP)?;
         // SAFETY: there are no finalizers that could fail.
         unsafe { ffi::lua_gc(self.state, ffi::LUA_GCCOLLECT, 0) };
         Ok(())

@@ -1,16 +1,18 @@
-//! Runs before each instruction: charges its price, and protects the libraries from changes.
+//! The hook that Lua calls before each instruction. It charges the instruction's price, and keeps
+//! scripts from changing the libraries.
 //!
-//! To count instructions would not bound the time. One instruction can compare two strings of many megabytes, or search
-//! thousands of keys that have the same hash.
+//! Counting instructions would not bound a script's time: one instruction can compare two strings
+//! of many megabytes, or search thousands of keys that have the same hash. So the hook decodes the
+//! instruction and prices it by its operands.
 
 use mlua_sys::{self as ffi, lua_Debug, lua_State};
 
-use super::meter::{COPIED_PER_STEP, SCANNED_PER_STEP};
+use super::meter::{BYTES_COPIED_PER_STEP, BYTES_SCANNED_PER_STEP};
 use super::objects::{Closure, State, Table, Value};
 use super::shared::{FollowUp, READ_ONLY, Shared};
 use crate::number::PRINT_STEPS;
 
-// The numbers of `lopcodes.h`.
+// The opcodes of `lopcodes.h` whose work depends on their operands.
 const GET_GLOBAL: u32 = 5;
 const GET_TABLE: u32 = 6;
 const SET_GLOBAL: u32 = 7;
@@ -28,39 +30,79 @@ const CALL: u32 = 28;
 const RETURN: u32 = 30;
 const FOR_PREPARE: u32 = 32;
 const VARARG: u32 = 37;
-/// An operand from this number on names a constant instead of a register.
+
+/// Operands below this number name a register; the others name a constant of the function.
 const FIRST_CONSTANT: usize = 256;
 
-/// Lua follows so many metatables for one access.
+/// The longest chain of metatables that Lua follows for one table access.
 const METATABLES_MAX: usize = 100;
 
+/// The price of converting a string operand into a number, on top of the price of its bytes.
+const PARSE_STEPS: usize = 8;
+
+/// The price of computing a power.
+const POWER_STEPS: usize = 10;
+
+const BYTES_COMPARED_PER_STEP: usize = 2;
+const VALUES_COPIED_PER_STEP: usize = 8;
+
+/// Charges the next instruction. Raises a Lua error instead if the run has exceeded a limit or the
+/// instruction would change a library.
 pub(super) unsafe extern "C-unwind" fn before_instruction(
     state: *mut lua_State,
     _: *mut lua_Debug,
 ) {
-    // SAFETY: Lua calls a count hook in the frame of a Lua function, with room for 20 values. `lua_error` jumps out of this
-    // function, which has nothing to drop.
+    // SAFETY: Lua calls a count hook in the frame of a Lua function, with room for 20 values.
+    // `lua_error` jumps out of this function, which has nothing to drop.
     unsafe {
         let shared = Shared::of(state);
         if shared.meter.spend(1).is_ok() {
             let frame = Frame { state: state.cast(), shared };
-            let earlier = frame.follow_up();
+            let previous_steps = frame.finish_previous();
             let Some(steps) = frame.price() else {
                 ffi::luaL_where(state, 0);
                 ffi::lua_pushlstring(state, READ_ONLY.as_ptr().cast(), READ_ONLY.len());
                 ffi::lua_concat(state, 2);
                 ffi::lua_error(state)
             };
-            if shared.meter.spend(earlier + steps).is_ok() {
+            if shared.meter.spend(previous_steps + steps).is_ok() {
                 return;
             }
         }
+
+        // The error needs no message, since the meter knows which limit was exceeded. A script
+        // that catches the error gets it again at its next instruction.
         ffi::lua_pushnil(state);
         ffi::lua_error(state);
     }
 }
 
-/// A Lua function that is stopped in the hook. All operands come from Lua's compiler, and so are in range.
+/// The fields of an instruction, named as in `lopcodes.h`.
+struct Instruction {
+    opcode: u32,
+    a: usize,
+    b: usize,
+    c: usize,
+    /// The bits of `b` and `c` as one number.
+    bx: usize,
+}
+
+impl Instruction {
+    /// From its lowest bit on, an instruction has 6 bits of opcode, 8 of A, 9 of C and 9 of B.
+    fn decode(code: u32) -> Self {
+        let bx = (code >> 14) as usize;
+        Self { opcode: code & 0x3f, a: (code >> 6) as usize & 0xff, b: bx >> 9, c: bx & 0x1ff, bx }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Access {
+    Read,
+    Write,
+}
+
+/// The call frame of the Lua function that is stopped in the hook. All operands come from Lua's
+/// compiler, so they are in range.
 struct Frame<'a> {
     state: *mut State,
     shared: &'a Shared,
@@ -72,6 +114,12 @@ impl Frame<'_> {
         unsafe { &*(*(*(*self.state).call).function).pointer() }
     }
 
+    fn globals(&self) -> Option<&Table> {
+        // SAFETY: each function has a table of globals.
+        unsafe { self.function().globals.as_ref() }
+    }
+
+    /// The register or constant that the operand `at` names.
     fn operand(&self, at: usize) -> &Value {
         // SAFETY: the function has this register or constant.
         unsafe {
@@ -82,65 +130,88 @@ impl Frame<'_> {
         }
     }
 
-    /// Finishes the work for the previous instruction, and returns the steps for it.
-    fn follow_up(&self) -> usize {
-        // SAFETY: the previous instruction called no function, so the register is one of this frame.
+    /// Does the [`FollowUp`] of the previous instruction, if it has one. Returns the steps that
+    /// remain to be charged for that instruction.
+    fn finish_previous(&self) -> usize {
+        // SAFETY: an instruction with a follow-up calls no function, so the register belongs to
+        // this frame.
         unsafe {
             match self.shared.follow_up.take() {
-                Some(FollowUp::ChargeString(at)) => {
-                    return (*(*self.state).global).intern_steps(self.operand(at));
+                Some(FollowUp::ChargeString(register)) => {
+                    (*(*self.state).global).intern_steps(self.operand(register))
                 }
-                Some(FollowUp::SetNumber(at, n)) => *(*self.state).base.add(at) = Value::of(n),
-                None => {}
+                Some(FollowUp::SetNumber(register, number)) => {
+                    *(*self.state).base.add(register) = Value::from_number(number);
+                    0
+                }
+                None => 0,
             }
         }
-        0
     }
 
-    /// The steps of the next instruction beyond the first; `None` if it would change a library.
+    /// The price of the next instruction, on top of the one step that every instruction costs.
+    /// Returns `None` if the instruction would change a library.
     fn price(&self) -> Option<usize> {
-        // SAFETY: Lua has fetched the instruction and moved past it.
+        // SAFETY: Lua has fetched the instruction and moved its program counter past it.
         let code = unsafe { *(*self.state).next_instruction.sub(1) };
-        let (operation, wide) = (code & 63, (code >> 14) as usize);
-        let (a, b, c) = ((code >> 6) as usize & 255, wide >> 9, wide & 511);
-        let parse = |at| self.operand(at).bytes().map_or(0, |s| 8 + s.len() / SCANNED_PER_STEP);
-        Some(match operation {
-            GET_GLOBAL | SET_GLOBAL => {
-                // SAFETY: each function has a table of globals.
-                let globals = unsafe { self.function().globals.as_ref() };
-                self.access(globals, FIRST_CONSTANT + wide, operation == SET_GLOBAL)?
-            }
-            GET_TABLE | METHOD => self.access(self.operand(b).table(), c, false)?,
-            SET_TABLE => self.access(self.operand(a).table(), b, true)?,
-            ADD..=MODULO => parse(b) + parse(c),
-            POWER => {
-                // The last bit of C's `pow` depends on the library and on the processor.
-                if let (Some(base), Some(exponent)) = (self.number(b), self.number(c)) {
-                    let power = libm::pow(base, exponent);
-                    self.shared.follow_up.set(Some(FollowUp::SetNumber(a, power)));
-                }
-                10 + 3 * (parse(b) + parse(c))
-            }
-            NEGATE => 2 * parse(b),
-            FOR_PREPARE => (a..a + 3).map(parse).sum(),
+        let Instruction { opcode, a, b, c, bx } = Instruction::decode(code);
+
+        Some(match opcode {
+            GET_GLOBAL => self.access_steps(self.globals(), FIRST_CONSTANT + bx, Access::Read)?,
+            SET_GLOBAL => self.access_steps(self.globals(), FIRST_CONSTANT + bx, Access::Write)?,
+            GET_TABLE | METHOD => self.access_steps(self.operand(b).table(), c, Access::Read)?,
+            SET_TABLE => self.access_steps(self.operand(a).table(), b, Access::Write)?,
+            ADD..=MODULO => self.parse_steps(b) + self.parse_steps(c),
+            POWER => self.power_steps(a, b, c),
+            NEGATE => 2 * self.parse_steps(b),
+            // The start, the limit and the step of a numeric `for`.
+            FOR_PREPARE => (a..a + 3).map(|at| self.parse_steps(at)).sum(),
             LENGTH => self.operand(b).table().map_or(0, Table::length_steps),
-            CONCAT => self.concat(a, b, c),
-            LESS | LESS_OR_EQUAL => {
-                let [left, right] = [b, c].map(|at| self.operand(at).bytes().unwrap_or_default());
-                left.iter().zip(right).take_while(|(left, right)| left == right).count() / 2
-            }
-            // These copy any number of the values in the frame.
-            // SAFETY: both pointers point into the stack, the function below the top.
-            CALL..=RETURN | VARARG => unsafe {
-                (*self.state).top.offset_from_unsigned((*(*self.state).call).function) / 8
-            },
+            CONCAT => self.concat_steps(a, b, c),
+            LESS | LESS_OR_EQUAL => self.compare_steps(b, c),
+            // These instructions can copy all values of the frame.
+            CALL..=RETURN | VARARG => self.len() / VALUES_COPIED_PER_STEP,
             _ => 0,
         })
     }
 
-    /// The operand as arithmetic sees it: a string may be a number too.
+    /// The number of values in the frame.
+    fn len(&self) -> usize {
+        // SAFETY: both pointers point into Lua's stack, and the function lies below the top.
+        unsafe { (*self.state).top.offset_from_unsigned((*(*self.state).call).function) }
+    }
+
+    /// The price of using an operand in arithmetic, where Lua parses a string as a number.
+    fn parse_steps(&self, at: usize) -> usize {
+        self.operand(at).bytes().map_or(0, |text| PARSE_STEPS + text.len() / BYTES_SCANNED_PER_STEP)
+    }
+
+    /// The price of comparing two operands. Strings are compared up to their first difference.
+    fn compare_steps(&self, left: usize, right: usize) -> usize {
+        let left = self.operand(left).bytes().unwrap_or_default();
+        let right = self.operand(right).bytes().unwrap_or_default();
+        let common_prefix = left.iter().zip(right).take_while(|(left, right)| left == right);
+        common_prefix.count() / BYTES_COMPARED_PER_STEP
+    }
+
+    /// The price of `target = base ^ exponent`.
+    ///
+    /// Also arranges for Lua's result to be overwritten with that of the crate `libm`, because the
+    /// last bit of C's `pow` depends on the C library and on the processor.
+    fn power_steps(&self, target: usize, base: usize, exponent: usize) -> usize {
+        if let (Some(base), Some(exponent)) = (self.number(base), self.number(exponent)) {
+            let power = libm::pow(base, exponent);
+            self.shared.follow_up.set(Some(FollowUp::SetNumber(target, power)));
+        }
+
+        // A string operand is parsed twice by `number`, and once by Lua.
+        POWER_STEPS + 3 * (self.parse_steps(base) + self.parse_steps(exponent))
+    }
+
+    /// The operand as a number, if it is a number or a string that Lua can parse as one.
     fn number(&self, at: usize) -> Option<f64> {
-        let (value, state) = (*self.operand(at), self.state.cast());
+        let value = *self.operand(at);
+        let state = self.state.cast();
         // SAFETY: a hook has room on the stack, and these functions neither allocate nor fail.
         unsafe {
             ffi::lua_pushnil(state);
@@ -151,45 +222,64 @@ impl Frame<'_> {
         }
     }
 
-    /// The price of reading or writing a key, through all metatables; `None` for a write to a library.
-    fn access(&self, mut next: Option<&Table>, key: usize, writes: bool) -> Option<usize> {
+    /// The price of reading or writing the operand `key` in `table`, and in each further table
+    /// that `__index` or `__newindex` leads to. Returns `None` for a write to a library.
+    fn access_steps(&self, table: Option<&Table>, key: usize, access: Access) -> Option<usize> {
+        let metamethod_name = match access {
+            Access::Read => self.shared.index_name.get(),
+            Access::Write => self.shared.newindex_name.get(),
+        };
+
         let mut steps = 0;
+        let mut next = table;
         for _ in 0..METATABLES_MAX {
             let Some(table) = next else { break };
-            if writes && self.shared.heap.is_sealed(table) {
+            if access == Access::Write && self.shared.heap.is_sealed(table) {
                 return None;
             }
+
             let search = table.search(self.operand(key));
             steps += search.steps;
             match search.slot {
                 Some((_, value)) if !value.is_nil() => break,
-                None if writes => steps += table.insert_steps(),
+                None if access == Access::Write => steps += table.insert_steps(),
                 _ => {}
             }
+
+            // A metamethod that is a function ends the chain: it pays for itself when it runs.
             let Some(metatable) = table.metatable() else { break };
-            let handler = metatable.search(&self.shared.events.get()[usize::from(writes)]);
-            steps += handler.steps;
-            next = handler.slot.and_then(|(_, handler)| handler.table());
+            let metamethod = metatable.search(&metamethod_name);
+            steps += metamethod.steps;
+            next = metamethod.slot.and_then(|(_, value)| value.table());
         }
         Some(steps)
     }
 
-    fn concat(&self, target: usize, first: usize, last: usize) -> usize {
-        let (mut bytes, mut numbers, mut others) = (0, 0, 0);
+    /// The price of concatenating the registers from `first` to `last` into the register `target`.
+    fn concat_steps(&self, target: usize, first: usize, last: usize) -> usize {
+        let mut bytes = 0;
+        let mut numbers = 0;
+        // Operands that are neither strings nor numbers need the metamethod `__concat`.
+        let mut objects = 0;
         for value in (first..=last).map(|at| self.operand(at)) {
             match value.bytes() {
                 Some(text) => bytes += text.len(),
                 None if value.number().is_some() => numbers += 1,
-                None => others += 1,
+                None => objects += 1,
             }
         }
-        if others == 0 {
+        let copy_steps = bytes / BYTES_COPIED_PER_STEP;
+
+        if objects == 0 {
             self.shared.follow_up.set(Some(FollowUp::ChargeString(target)));
         } else if last - first > 1 {
-            // The result of `__concat` is joined with the other operands, and may be any string of the heap.
-            return others * self.shared.heap.len() / COPIED_PER_STEP + bytes / COPIED_PER_STEP;
+            // Lua joins the result of each `__concat` with the other operands. That result is not
+            // known yet, so it is priced as a string of the size of the heap.
+            return objects * self.shared.heap.len() / BYTES_COPIED_PER_STEP + copy_steps;
         }
-        let _ = self.shared.meter.fit(bytes);
-        last - first + numbers * PRINT_STEPS + bytes / COPIED_PER_STEP
+
+        // The meter remembers a failure, so the hook then raises an error before Lua allocates.
+        let _ = self.shared.meter.check_memory(bytes);
+        last - first + numbers * PRINT_STEPS + copy_steps
     }
 }

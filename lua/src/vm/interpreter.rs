@@ -1,4 +1,4 @@
-//! One Lua state, which begins each use from an image.
+//! Owns one Lua state, and restores that state from an image before each use.
 
 use std::mem;
 use std::ptr::NonNull;
@@ -13,19 +13,22 @@ use super::shared::{Shared, allocate};
 use super::stack::{Item, Result, Stack};
 use crate::context::Host;
 
-/// The state needs no closing: all of it lies in the heap.
+/// A Lua state. It is never closed: all of its memory lies in the heap, which is unmapped on drop.
 pub(crate) struct Vm {
     state: *mut lua_State,
-    /// Not a `Box`, since Lua has a second pointer to it.
+    /// An `Rc` because Lua holds a second pointer to the value, which a `Box` would not allow.
     shared: Rc<Shared>,
 }
 
 impl Vm {
-    /// Opens Lua's own libraries, lets `install` change them, and makes them read-only. Returns their image too.
+    /// Opens Lua's standard libraries, lets `install` change them, and makes them read-only. Returns
+    /// the state and the image of its heap.
     pub(crate) fn new(install: fn(&mut Stack<'_>) -> Result) -> (Self, Image) {
         let shared = Rc::new(Shared::new());
         shared.meter.reset(STEPS_MAX);
-        // SAFETY: `shared` lives as long as the state, and an empty heap has room for the libraries.
+
+        // SAFETY: `shared` lives as long as the state, and an empty heap has room for the
+        // libraries.
         let state = unsafe {
             let state = ffi::lua_newstate(allocate, Rc::as_ptr(&shared).cast_mut().cast());
             for open in
@@ -34,23 +37,28 @@ impl Vm {
                 ffi::lua_pushcfunction(state, open);
                 ffi::lua_call(state, 0, 0);
             }
+
             // Coroutines inherit the hook.
             ffi::lua_sethook(state, Some(before_instruction), ffi::LUA_MASKCOUNT, 1);
             state
         };
+
         let mut lua = Stack { state, shared: &shared };
-        shared.events.set(["__index", "__newindex"].map(|event| {
-            lua.push(Item::String(event.as_bytes())).expect("an empty stack has room");
+        let intern = |name: &[u8]| {
+            lua.push(Item::String(name)).expect("an empty stack has room");
             lua.value(-1)
-        }));
+        };
+        shared.index_name.set(intern(b"__index"));
+        shared.newindex_name.set(intern(b"__newindex"));
         lua.resize(0);
+
         install(&mut lua).expect("the libraries are within the limits");
         shared.heap.seal();
         let image = shared.heap.image();
         (Self { state, shared }, image)
     }
 
-    /// The image that results from `image` and `action`.
+    /// Restores `image`, runs `action` without a host, and returns the image of the resulting heap.
     pub(crate) fn derive(
         &mut self,
         image: &Image,
@@ -59,7 +67,8 @@ impl Vm {
         self.enter(image, STEPS_MAX, 0, None, |lua| action(lua).map(|()| lua.shared.heap.image()))
     }
 
-    /// Sets the state back to `image`, which holds a script of `source_bytes`, and runs `action` with `steps` on the meter.
+    /// Restores `image` and runs `action` with a budget of `steps`. `source_bytes` is the length of the
+    /// source of the script in `image`.
     pub(crate) fn enter<T>(
         &mut self,
         image: &Image,
@@ -72,12 +81,13 @@ impl Vm {
         shared.meter.reset(steps);
         shared.source_bytes.set(source_bytes);
         shared.follow_up.set(None);
-        // SAFETY: `&mut self` shows that Lua is not running. Only a `Stack` reaches the host and the heap, and each `Stack`
-        // ends within the call of this function that has set both.
+
+        // SAFETY: `&mut self` proves that Lua is not running, and the next call restores the heap
+        // again. The transmute erases the host's lifetime. That is sound because only a `Stack`
+        // reaches the host, and no `Stack` outlives the call of `enter` that set the host.
         unsafe {
-            shared
-                .host
-                .set(mem::transmute::<Option<&mut dyn Host>, Option<NonNull<dyn Host>>>(host));
+            let host = mem::transmute::<Option<&mut dyn Host>, Option<NonNull<dyn Host>>>(host);
+            shared.host.set(host);
             shared.heap.restore(image);
             let result = action(&mut Stack { state: self.state, shared });
             shared.heap.release();

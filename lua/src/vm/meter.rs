@@ -3,28 +3,29 @@
 use std::cell::Cell;
 use std::fmt;
 
-/// The most steps of one run. A step is one simple instruction, or other work of about 20 ns.
+/// The most steps that one run may take. A step is one simple instruction, or other work of about
+/// 20 ns.
 pub const STEPS_MAX: u64 = 30_000_000;
 
-/// The most memory of one run, in bytes.
+/// The most memory that one run may use, in bytes.
 pub const MEMORY_BYTES_MAX: usize = 64 << 20;
 
 /// The longest script, in bytes.
 pub const SOURCE_BYTES_MAX: usize = 256 << 10;
 
-/// So many bytes are copied or compared in one step.
-pub(crate) const COPIED_PER_STEP: usize = 64;
+/// One step pays for this many bytes of `memcpy` or `memcmp`.
+pub(crate) const BYTES_COPIED_PER_STEP: usize = 64;
 
-/// So many bytes are looked at one by one in one step.
-pub(crate) const SCANNED_PER_STEP: usize = 4;
+/// One step pays for this many bytes of a loop that examines each byte.
+pub(crate) const BYTES_SCANNED_PER_STEP: usize = 4;
 
 /// The limit that ended a script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Exceeded {
-    /// The steps that it was given.
+    /// The script used up the steps of its [`ScriptInput`](crate::ScriptInput).
     Steps,
-    /// [`MEMORY_BYTES_MAX`].
+    /// The script needed more than [`MEMORY_BYTES_MAX`].
     Memory,
 }
 
@@ -39,37 +40,40 @@ impl fmt::Display for Exceeded {
 
 impl std::error::Error for Exceeded {}
 
+/// The budget of the current run.
 #[derive(Default)]
 pub(crate) struct Meter {
-    left: Cell<u64>,
-    /// Once set, it stays set until the next run.
+    steps_left: Cell<u64>,
+    /// The first limit that the run exceeded. It stays set until the next run.
     exceeded: Cell<Option<Exceeded>>,
 }
 
 impl Meter {
+    /// Begins a run that may take `steps`.
     pub(super) fn reset(&self, steps: u64) {
-        self.left.set(steps);
+        self.steps_left.set(steps);
         self.exceeded.set(None);
     }
 
-    pub(crate) fn left(&self) -> u64 {
-        self.left.get()
+    pub(crate) fn steps_left(&self) -> u64 {
+        self.steps_left.get()
     }
 
-    /// Fails if the run has exceeded a limit, now or earlier.
+    /// Charges `steps`. Fails if the run has exceeded any limit, now or earlier.
     #[inline]
     pub(crate) fn spend(&self, steps: usize) -> Result<(), Exceeded> {
-        let left = self.left.get().checked_sub(steps as u64);
-        self.left.set(left.unwrap_or(0));
+        let left = self.steps_left.get().checked_sub(steps as u64);
+        self.steps_left.set(left.unwrap_or(0));
         self.require(left.is_some(), Exceeded::Steps)
     }
 
-    /// Ends the run if `bytes` alone are more than its memory.
+    /// Ends the run if `bytes` exceeds the memory limit. Separate calls are not added up.
     #[inline]
-    pub(crate) fn fit(&self, bytes: usize) -> Result<(), Exceeded> {
+    pub(crate) fn check_memory(&self, bytes: usize) -> Result<(), Exceeded> {
         self.require(bytes <= MEMORY_BYTES_MAX, Exceeded::Memory)
     }
 
+    /// Records `limit` as exceeded unless the run `is_within` it. Fails with the first limit recorded.
     #[inline]
     fn require(&self, is_within: bool, limit: Exceeded) -> Result<(), Exceeded> {
         if !is_within && self.exceeded.get().is_none() {
@@ -79,17 +83,29 @@ impl Meter {
     }
 }
 
-/// What it costs to compile `source`, at most. Lua's compiler walks a list of jumps each time it adds a jump to that list, and
-/// compares each name with all local variables.
+/// An upper estimate of the price of compiling `source`.
+///
+/// Lua's compiler is quadratic in two places. It walks a list of jumps each time it adds a jump to
+/// that list, and it compares each name with all local variables.
 pub(crate) fn compile_steps(source: &[u8]) -> usize {
-    let (mut names, mut jumps, mut locals) = (0, 0, memchr::memchr_iter(b',', source).count());
-    for word in source.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_') {
-        match word {
+    const STEPS_PER_BYTE: usize = 2;
+    const JUMPS_WALKED_PER_STEP: usize = 8;
+    const NAMES_COMPARED_PER_STEP: usize = 32;
+
+    let mut names = 0;
+    let mut jumps = 0;
+    // Each comma may declare another local variable or parameter.
+    let mut locals = memchr::memchr_iter(b',', source).count();
+    for token in source.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_') {
+        match token {
             b"" => {}
             b"or" | b"and" | b"else" | b"elseif" | b"break" => jumps += 1,
             b"local" | b"function" | b"for" => locals += 2,
             _ => names += 1,
         }
     }
-    2 * source.len() + jumps * jumps / 8 + names * locals / 32
+
+    STEPS_PER_BYTE * source.len()
+        + jumps * jumps / JUMPS_WALKED_PER_STEP
+        + names * locals / NAMES_COMPARED_PER_STEP
 }

@@ -1,45 +1,59 @@
-//! A view of Lua's own structures, which tells how much work an operation is. Lua's API does not tell.
+//! A read-only view of Lua's internal structures. It tells how much work an operation will be,
+//! which Lua's API does not reveal.
 //!
-//! Each struct has the layout of the first fields of its namesake in `lobject.h` or `lstate.h` of Lua 5.1.5, the final
-//! release of that version. **A reference to one of them is valid only until Lua is called again.**
+//! Each struct has the layout of the first fields of a C struct in `lobject.h` or `lstate.h` of Lua
+//! 5.1.5, the final release of that version. Fields that are never read only keep the offsets
+//! right.
+//!
+//! **A reference to one of these structs is valid only until Lua is called again.** The same holds
+//! for a copy of a [`Value`] that is no longer on Lua's stack.
 
 use std::ffi::{c_int, c_void};
 use std::{iter, ptr, slice};
 
 use mlua_sys::{LUA_TBOOLEAN, LUA_TNIL, LUA_TNUMBER, LUA_TSTRING, LUA_TTABLE};
 
-use super::meter::COPIED_PER_STEP;
+use super::meter::BYTES_COPIED_PER_STEP;
 
-/// The kind that the garbage collector gives to an object that is a key without a value.
+/// `LUA_TDEADKEY`: the type tag that the garbage collector gives to a key whose value is nil.
 const DEAD_KEY: c_int = 11;
 
-/// `lua_State`.
+/// One step pays for passing this many slots of a table.
+pub(super) const SLOTS_SCANNED_PER_STEP: usize = 4;
+
+/// `lua_State`: the main thread or a coroutine.
 #[repr(C)]
 pub(super) struct State {
     header: [usize; 2],
+    /// The first free slot of the stack.
     pub(super) top: *mut Value,
+    /// Register 0 of the running function.
     pub(super) base: *mut Value,
     pub(super) global: *const GlobalState,
     pub(super) call: *const CallInfo,
     pub(super) next_instruction: *const u32,
 }
 
+/// `global_State`: the part that all coroutines share.
 #[repr(C)]
 pub(super) struct GlobalState {
-    buckets: *const *const Text,
+    /// The hash table of all strings. Each bucket is a linked list.
+    buckets: *const *const LuaString,
     strings: u32,
     buckets_len: u32,
     allocate: usize,
+    /// The pointer that Lua passes to the allocator.
     pub(super) user_data: *const c_void,
 }
 
+/// `CallInfo`: one call frame.
 #[repr(C)]
 pub(super) struct CallInfo {
     base: usize,
     pub(super) function: *const Value,
 }
 
-/// `LClosure`.
+/// `LClosure`: a function that is written in Lua.
 #[repr(C)]
 pub(super) struct Closure {
     header: [usize; 3],
@@ -47,11 +61,13 @@ pub(super) struct Closure {
     pub(super) proto: *const Proto,
 }
 
+/// `Proto`: the compiled code of a function.
 #[repr(C)]
 pub(super) struct Proto {
     header: [usize; 2],
     pub(super) constants: *const Value,
     code: usize,
+    /// The functions that are defined inside this one.
     inner: *const *const Proto,
     debug: [usize; 4],
     lengths: [c_int; 4],
@@ -63,7 +79,7 @@ pub(super) struct Proto {
     is_vararg: u8,
 }
 
-/// `TValue`.
+/// `TValue`: a number, a boolean or a pointer, with its type tag.
 #[repr(C)]
 #[derive(Clone, Copy, Default)]
 pub(super) struct Value {
@@ -71,15 +87,16 @@ pub(super) struct Value {
     kind: c_int,
 }
 
-/// `TString`. The bytes follow it.
+/// `TString`: the header of a string. The string's bytes follow it in memory.
 #[repr(C)]
-struct Text {
-    next: *const Text,
+struct LuaString {
+    next: *const LuaString,
     flags: [u8; 3],
     hash: u32,
     len: usize,
 }
 
+/// `Table`: an array part for the keys from 1 to `array_len`, and a hash part of nodes.
 #[repr(C)]
 pub(super) struct Table {
     next: usize,
@@ -88,11 +105,13 @@ pub(super) struct Table {
     meta: *const Table,
     array: *const Value,
     nodes: *const Node,
+    /// Lua searches downwards from this node for a free one.
     last_free: *const Node,
     gray: usize,
     array_len: c_int,
 }
 
+/// `Node`: a slot of a table's hash part. `next` chains the nodes whose keys collide.
 #[repr(C)]
 struct Node {
     value: Value,
@@ -101,7 +120,7 @@ struct Node {
 }
 
 impl Value {
-    pub(super) fn of(number: f64) -> Self {
+    pub(super) fn from_number(number: f64) -> Self {
         Self { bits: number.to_bits(), kind: LUA_TNUMBER }
     }
 
@@ -113,19 +132,21 @@ impl Value {
         (self.kind == LUA_TNUMBER).then_some(f64::from_bits(self.bits))
     }
 
+    /// The object that a string, table, function or coroutine value points to.
     pub(super) fn pointer<T>(&self) -> *const T {
         ptr::with_exposed_provenance(self.bits as usize)
     }
 
-    fn text(&self) -> Option<&Text> {
+    fn string(&self) -> Option<&LuaString> {
         // SAFETY: a live value of this kind points to a string.
         (self.kind == LUA_TSTRING).then(|| unsafe { &*self.pointer() })
     }
 
+    /// The content, if the value is a string.
     pub(super) fn bytes(&self) -> Option<&[u8]> {
-        let len = self.text()?.len;
+        let len = self.string()?.len;
         // SAFETY: the bytes follow the string's header in the same block.
-        Some(unsafe { slice::from_raw_parts(self.pointer::<Text>().add(1).cast(), len) })
+        Some(unsafe { slice::from_raw_parts(self.pointer::<LuaString>().add(1).cast(), len) })
     }
 
     pub(super) fn table(&self) -> Option<&Table> {
@@ -133,10 +154,12 @@ impl Value {
         (self.kind == LUA_TTABLE).then(|| unsafe { &*self.pointer() })
     }
 
+    /// Lua's raw equality. Strings are interned, so equal strings have the same address.
     fn equals(&self, other: &Self) -> bool {
         self.kind == other.kind
             && match self.kind {
                 LUA_TNUMBER => self.number() == other.number(),
+                // A boolean is a C `int`, so the upper half of `bits` is arbitrary.
                 LUA_TBOOLEAN => self.bits as u32 == other.bits as u32,
                 _ => self.bits == other.bits,
             }
@@ -144,35 +167,39 @@ impl Value {
 }
 
 impl GlobalState {
-    /// What it cost to make `value`, if it is a string. Lua compares a new string with all strings in its bucket, and long
-    /// strings often share one, since the hash looks at 32 bytes only.
+    /// The price of having interned `value`, or 0 if it is not a string.
+    ///
+    /// Lua compares a new string with all strings in its bucket. Long strings often share a bucket,
+    /// since Lua's hash samples only 32 of their bytes.
     pub(super) fn intern_steps(&self, value: &Value) -> usize {
-        let Some(text) = value.text() else { return 0 };
-        let bucket = (text.hash & (self.buckets_len - 1)) as usize;
+        let Some(string) = value.string() else { return 0 };
+        let bucket = (string.hash & (self.buckets_len - 1)) as usize;
         // SAFETY: the bucket is in range, and is a list of strings that ends with null.
-        let others = unsafe {
-            iter::successors((*self.buckets.add(bucket)).as_ref(), |text| text.next.as_ref())
+        let in_bucket = unsafe {
+            iter::successors((*self.buckets.add(bucket)).as_ref(), |other| other.next.as_ref())
         };
-        others
-            .map(|other| 1 + usize::from(other.len == text.len) * text.len / COPIED_PER_STEP)
-            .sum()
+
+        // Lua compares the bytes only of strings that have the same length.
+        let compare_steps = string.len / BYTES_COPIED_PER_STEP;
+        in_bucket.map(|other| if other.len == string.len { 1 + compare_steps } else { 1 }).sum()
     }
 }
 
 impl Proto {
-    /// The most parameters that this function, or a function inside it, has before `...`.
-    pub(super) fn parameters_before_dots(&self) -> u8 {
+    /// The most parameters that this function, or any function inside it, has before `...`.
+    pub(super) fn vararg_parameters(&self) -> u8 {
         let own = if self.is_vararg == 0 { 0 } else { self.parameters };
-        // SAFETY: there are so many inner functions.
+        // SAFETY: `inner` points to `inner_len` live prototypes.
         let inner = (0..self.inner_len as usize).map(|at| unsafe { &**self.inner.add(at) });
-        inner.map(Self::parameters_before_dots).fold(own, u8::max)
+        inner.map(Self::vararg_parameters).fold(own, u8::max)
     }
 }
 
-/// The result of looking for a key.
+/// The result of looking for a key in a table.
 pub(super) struct Search<'a> {
+    /// The number of nodes that were visited.
     pub(super) steps: usize,
-    /// The key's position in the order of `next`, and its value, which may be nil.
+    /// If the key has a slot: its position in traversal order, and its value, which may be nil.
     pub(super) slot: Option<(usize, &'a Value)>,
 }
 
@@ -183,10 +210,11 @@ impl Table {
     }
 
     fn nodes(&self) -> &[Node] {
-        // SAFETY: a table has so many nodes; an empty table has one that all share.
+        // SAFETY: the hash part has this many nodes. Tables without one share a dummy node.
         unsafe { slice::from_raw_parts(self.nodes, 1 << self.nodes_log2) }
     }
 
+    /// The index of `node` in the hash part.
     fn index_of(&self, node: *const Node) -> usize {
         (node.addr() - self.nodes.addr()) / size_of::<Node>()
     }
@@ -196,38 +224,34 @@ impl Table {
         self.array_len as usize + self.nodes().len()
     }
 
-    /// Looks for `key` along the same nodes as Lua.
+    /// Looks for `key`, and visits the same nodes as Lua does.
     pub(super) fn search(&self, key: &Value) -> Search<'_> {
         self.search_by(key, |found| found.equals(key))
     }
 
-    /// Looks for `key` as `next` does, which also finds a key that was deleted during the traversal.
-    pub(super) fn position(&self, key: &Value) -> Search<'_> {
+    /// Looks for `key` as Lua's `next` does, which also finds a key that was deleted during the
+    /// traversal.
+    pub(super) fn search_for_next(&self, key: &Value) -> Search<'_> {
+        let is_collectable = key.kind >= LUA_TSTRING;
         let deleted = Value { kind: DEAD_KEY, ..*key };
-        self.search_by(key, |found| {
-            found.equals(key) || key.kind >= LUA_TSTRING && found.equals(&deleted)
-        })
+        self.search_by(key, |found| found.equals(key) || is_collectable && found.equals(&deleted))
     }
 
+    /// Looks in the array part, or else along the collision chain of `key` for a key that
+    /// `is_wanted`.
     fn search_by(&self, key: &Value, is_wanted: impl Fn(&Value) -> bool) -> Search<'_> {
         let mut search = Search { steps: 0, slot: None };
-        let (mask, low) = (self.nodes().len() as u32 - 1, key.bits as u32);
-        let first = match (key.number(), key.text()) {
-            (Some(n), _)
-                if f64::from(n as i32) == n && (1..=self.array_len).contains(&(n as i32)) =>
-            {
-                // SAFETY: the index is within the array.
-                search.slot = Some((n as usize - 1, unsafe { &*self.array.add(n as usize - 1) }));
-                return search;
-            }
-            (Some(n), _) if n == 0.0 || n.is_nan() => 0,
-            (Some(_), _) => low.wrapping_add((key.bits >> 32) as u32) % (mask | 1),
-            (_, Some(text)) => text.hash & mask,
-            _ if key.is_nil() => return search,
-            _ if key.kind == LUA_TBOOLEAN => low & mask,
-            _ => low % (mask | 1),
-        };
-        let mut next = self.nodes().get(first as usize);
+        if key.is_nil() {
+            return search;
+        }
+
+        if let Some(index) = self.array_index(key) {
+            // SAFETY: the index is within the array part.
+            search.slot = Some((index, unsafe { &*self.array.add(index) }));
+            return search;
+        }
+
+        let mut next = self.nodes().get(self.main_position(key));
         while let Some(node) = next {
             search.steps += 1;
             if is_wanted(&node.key) {
@@ -240,17 +264,50 @@ impl Table {
         search
     }
 
-    /// What a new key costs besides the search. Without a free node, Lua counts all keys to choose a new size.
-    pub(super) fn insert_steps(&self) -> usize {
-        let candidates = &self.nodes()[..self.index_of(self.last_free)];
-        candidates.iter().rev().position(|node| node.key.is_nil()).unwrap_or(self.capacity()) / 4
+    /// The index of `key` in the array part, counted from 0, if the key belongs there.
+    fn array_index(&self, key: &Value) -> Option<usize> {
+        let number = key.number()?;
+        let integer = number as i32;
+        let is_in_array = f64::from(integer) == number && (1..=self.array_len).contains(&integer);
+        is_in_array.then(|| integer as usize - 1)
     }
 
-    /// What `#` costs. Lua doubles an index until it finds nil, and counts one by one if the index overflows.
+    /// The node at which the collision chain of `key` begins: `mainposition` in `ltable.c`.
+    fn main_position(&self, key: &Value) -> usize {
+        let mask = self.nodes().len() as u32 - 1;
+        let odd_modulus = mask | 1;
+        let low = key.bits as u32;
+        let high = (key.bits >> 32) as u32;
+
+        let position = match (key.number(), key.string()) {
+            (Some(number), _) if number == 0.0 || number.is_nan() => 0,
+            (Some(_), _) => low.wrapping_add(high) % odd_modulus,
+            (_, Some(string)) => string.hash & mask,
+            _ if key.kind == LUA_TBOOLEAN => low & mask,
+            _ => low % odd_modulus,
+        };
+        position as usize
+    }
+
+    /// The price of inserting a new key, on top of the search for it. Lua scans for a free node. If
+    /// there is none, Lua goes through all slots to resize the table.
+    pub(super) fn insert_steps(&self) -> usize {
+        let candidates = &self.nodes()[..self.index_of(self.last_free)];
+        let distance_to_free = candidates.iter().rev().position(|node| node.key.is_nil());
+        distance_to_free.unwrap_or(self.capacity()) / SLOTS_SCANNED_PER_STEP
+    }
+
+    /// The price of the operator `#`.
+    ///
+    /// Lua doubles an index until it finds nil, and then bisects, which takes as many searches
+    /// again. If the index overflows, Lua counts the elements one by one.
     pub(super) fn length_steps(&self) -> usize {
-        let (mut steps, mut index) = (2, i64::from(self.array_len) + 1);
+        const BASE_STEPS: usize = 2;
+
+        let mut steps = BASE_STEPS;
+        let mut index = i64::from(self.array_len) + 1;
         while i32::try_from(index).is_ok() {
-            let search = self.search(&Value::of(index as f64));
+            let search = self.search(&Value::from_number(index as f64));
             steps += 2 * search.steps;
             if search.slot.is_none_or(|(_, value)| value.is_nil()) {
                 return steps;

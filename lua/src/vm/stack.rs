@@ -1,28 +1,39 @@
-//! Safe and metered access to the Lua stack of one call of a library function.
+//! Safe, metered access to the Lua stack of one call of a library function.
 //!
-//! Lua reports an error by a jump, which must not pass a Rust function that owns memory. So each method checks beforehand all
-//! that Lua would refuse, and returns a [`Fault`]. Methods that remove values take `&mut self`, so that a borrowed string
-//! stays on the stack, safe from the garbage collector. Indexes count from 1, or backwards from -1.
+//! Lua raises an error with `longjmp`, which must not skip a Rust function that owns memory. So
+//! each method first checks every condition on which Lua would raise an error, and returns a
+//! [`Fault`] instead.
+//!
+//! Methods that remove values take `&mut self`. A borrowed string therefore stays on the stack,
+//! where the garbage collector cannot free it.
+//!
+//! Stack indexes count as in Lua's C API: 1 is the first argument, and -1 is the top.
 
 use std::cell::Cell;
 use std::ptr;
 
 use mlua_sys::{self as ffi, lua_State};
 
-use super::meter::{Exceeded, Meter, SCANNED_PER_STEP};
-use super::objects::{State, Table, Value};
-use super::shared::{READ_ONLY, Shared};
+use super::meter::{BYTES_SCANNED_PER_STEP, Exceeded, Meter};
+use super::objects::{State, Value};
+use super::shared::Shared;
 use crate::context::{Host, Settings};
 use crate::number::PRINT_STEPS;
+
+/// The price of pushing one value.
+const PUSH_STEPS: usize = 2;
+
+/// The price of converting a string argument into a number, on top of the price of its bytes.
+const PARSE_STEPS: usize = 16;
 
 /// Why a library function failed.
 #[derive(Debug)]
 pub(crate) enum Fault {
-    /// The meter knows which limit.
+    /// The run has exceeded a limit. The meter knows which one.
     Exceeded,
-    /// Lua puts the position in the script before this text.
+    /// An error message, which is prefixed with the caller's position in the script.
     Message(String),
-    /// What is wrong with the argument of this number.
+    /// The number of a bad argument, and the reason why it is bad.
     Argument(i32, String),
     /// The error is the value on top of the stack.
     Thrown,
@@ -36,15 +47,17 @@ impl From<Exceeded> for Fault {
 
 pub(crate) type Result<T = ()> = std::result::Result<T, Fault>;
 
+/// Fails with a [`Fault::Message`].
 pub(crate) fn fail<T>(message: impl Into<String>) -> Result<T> {
     Err(Fault::Message(message.into()))
 }
 
+/// Fails with a [`Fault::Argument`].
 pub(crate) fn bad_argument<T>(at: i32, message: impl Into<String>) -> Result<T> {
     Err(Fault::Argument(at, message.into()))
 }
 
-/// A value on the stack.
+/// A value on the stack. For a table, a function or a coroutine it tells only the type.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Item<'a> {
     Nil,
@@ -55,9 +68,11 @@ pub(crate) enum Item<'a> {
     Null,
     Table,
     Function,
+    /// A coroutine.
     Thread,
 }
 
+/// The stack frame of the running library function, or the bottom frame between calls.
 pub(crate) struct Stack<'a> {
     pub(super) state: *mut lua_State,
     pub(super) shared: &'a Shared,
@@ -68,6 +83,7 @@ impl<'a> Stack<'a> {
         &self.shared.meter
     }
 
+    /// Charges `steps`. Fails if the run has exceeded any limit.
     pub(crate) fn spend(&self, steps: usize) -> Result {
         Ok(self.meter().spend(steps)?)
     }
@@ -76,20 +92,23 @@ impl<'a> Stack<'a> {
         &self.shared.settings
     }
 
+    /// Lends the host of the current run to `action`.
     pub(crate) fn with_host<T>(&self, action: impl FnOnce(&mut dyn Host) -> T) -> T {
         let mut host = self.shared.host.take().expect("a script runs with a host");
-        // SAFETY: `Vm::enter` borrows the host for the whole run, and the only pointer to it is taken out meanwhile.
+        // SAFETY: `Vm::enter` borrows the host for the whole run. The only pointer to the host has
+        // been taken out of its cell, so this reference is unique.
         let result = action(unsafe { host.as_mut() });
         self.shared.host.set(Some(host));
         result
     }
 
+    /// The number of values in the frame.
     pub(crate) fn len(&self) -> i32 {
         // SAFETY: the state is live.
         unsafe { ffi::lua_gettop(self.state) }
     }
 
-    /// Cuts the stack, or fills it with nil.
+    /// Truncates the frame to `len` values, or pads it with nil.
     pub(crate) fn resize(&mut self, len: i32) {
         assert!((0..=self.len().max(ffi::LUA_MINSTACK)).contains(&len), "a stack of {len} values");
         // SAFETY: each call has room for `LUA_MINSTACK` values.
@@ -100,6 +119,7 @@ impl<'a> Stack<'a> {
         self.resize(self.len() - count);
     }
 
+    /// A copy of the raw value at `at`. Panics if the frame has no such index.
     pub(super) fn value(&self, at: i32) -> Value {
         let len = self.len();
         let offset = if at < 0 { len + at } else { at - 1 };
@@ -108,11 +128,12 @@ impl<'a> Stack<'a> {
         unsafe { *(*self.state.cast::<State>()).base.add(offset as usize) }
     }
 
-    /// The value at `at`; nil above the top.
+    /// The value at `at`, or nil if the frame has no such index.
     pub(crate) fn item(&self, at: i32) -> Item<'_> {
         if at == 0 || at.abs() > self.len() {
             return Item::Nil;
         }
+
         // SAFETY: the index is valid, and a string lives while it is on the stack.
         unsafe {
             match ffi::lua_type(self.state, at) {
@@ -132,10 +153,17 @@ impl<'a> Stack<'a> {
         }
     }
 
+    /// Panics if the frame has no index `at`. Lua's C API does not check its indexes.
+    pub(super) fn assert_index(&self, at: i32) {
+        self.value(at);
+    }
+
+    /// Whether the value counts as true in a condition.
     pub(crate) fn is_true(&self, at: i32) -> bool {
         !matches!(self.item(at), Item::Nil | Item::Boolean(false))
     }
 
+    /// The name of the value's type in Lua's error messages.
     pub(crate) fn type_name(&self, at: i32) -> &'static str {
         match self.item(at) {
             Item::Nil if at > self.len() => "no value",
@@ -150,16 +178,18 @@ impl<'a> Stack<'a> {
         }
     }
 
-    /// The offset of a table, function or thread in the heap.
+    /// The offset in the heap of a table, a function or a coroutine.
     pub(crate) fn address(&self, at: i32) -> u32 {
         self.value(at).pointer::<u8>().addr() as u32
     }
 
+    /// Fails because the argument `at` is not of the type `wanted`.
     pub(crate) fn wrong_type<T>(&self, at: i32, wanted: &str) -> Result<T> {
         bad_argument(at, format!("{wanted} expected, got {}", self.type_name(at)))
     }
 
-    /// A string argument. A number turns into a string, on the stack too.
+    /// Reads a string argument. As in Lua, a number is converted, and the string replaces it on the
+    /// stack.
     pub(crate) fn string(&self, at: i32) -> Result<&[u8]> {
         if let Item::Number(_) = self.item(at) {
             self.spend(PRINT_STEPS)?;
@@ -167,6 +197,7 @@ impl<'a> Stack<'a> {
             unsafe { ffi::lua_tolstring(self.state, at, ptr::null_mut()) };
             self.charge_string(at)?;
         }
+
         if let Item::String(text) = self.item(at) {
             Ok(text)
         } else {
@@ -174,13 +205,14 @@ impl<'a> Stack<'a> {
         }
     }
 
-    /// A number argument, which may be written as a string.
+    /// Reads a number argument. As in Lua, a string is parsed.
     pub(crate) fn number(&self, at: i32) -> Result<f64> {
         match self.item(at) {
             Item::Number(number) => return Ok(number),
-            Item::String(text) => self.spend(16 + text.len() / SCANNED_PER_STEP)?,
+            Item::String(text) => self.spend(PARSE_STEPS + text.len() / BYTES_SCANNED_PER_STEP)?,
             _ => return self.wrong_type(at, "number"),
         }
+
         // SAFETY: the index is valid.
         let number = unsafe {
             (ffi::lua_isnumber(self.state, at) != 0).then(|| ffi::lua_tonumber(self.state, at))
@@ -188,15 +220,17 @@ impl<'a> Stack<'a> {
         number.map_or_else(|| self.wrong_type(at, "number"), Ok)
     }
 
-    /// An integer argument, clamped to 32 bits, so that sums of a few cannot overflow.
+    /// Reads an integer argument. It is clamped to 32 bits, so that a sum of a few cannot overflow.
     pub(crate) fn integer(&self, at: i32) -> Result<i64> {
         Ok(i64::from(self.number(at)? as i32))
     }
 
+    /// Reads an optional integer argument.
     pub(crate) fn integer_or(&self, at: i32, default: i64) -> Result<i64> {
         if self.item(at) == Item::Nil { Ok(default) } else { self.integer(at) }
     }
 
+    /// Charges for interning the value at `at`, if it is a string.
     pub(super) fn charge_string(&self, at: i32) -> Result {
         // SAFETY: the state is live.
         let global = unsafe { &*(*self.state.cast::<State>()).global };
@@ -205,42 +239,44 @@ impl<'a> Stack<'a> {
 
     /// Makes room for `count` more values.
     pub(super) fn reserve(&self, count: i32) -> Result {
-        self.spend(2)?;
+        self.spend(PUSH_STEPS)?;
         // SAFETY: the state is live.
         let has_room = unsafe { ffi::lua_checkstack(self.state, count) } != 0;
         if has_room { Ok(()) } else { fail("stack overflow") }
     }
 
-    /// Pushes a value; for [`Item::Table`] a new table.
+    /// Pushes `item`. [`Item::Table`] pushes a new, empty table.
     pub(crate) fn push(&self, item: Item<'_>) -> Result {
         self.reserve(1)?;
-        // SAFETY: the stack has room, and so has the heap while the meter has not ended the run.
+        // SAFETY: the stack has room. So has the heap, because the run is still within its limits.
         unsafe {
             match item {
                 Item::Nil => ffi::lua_pushnil(self.state),
                 Item::Boolean(value) => ffi::lua_pushboolean(self.state, value.into()),
                 Item::Number(number) => ffi::lua_pushnumber(self.state, number),
                 Item::String(text) => {
-                    self.meter().fit(text.len())?;
+                    self.meter().check_memory(text.len())?;
                     ffi::lua_pushlstring(self.state, text.as_ptr().cast(), text.len());
                     self.charge_string(-1)?;
                 }
                 Item::Null => ffi::lua_pushlightuserdata(self.state, ptr::null_mut()),
                 Item::Table => ffi::lua_createtable(self.state, 0, 0),
-                Item::Function | Item::Thread => unreachable!("an item does not say which"),
+                Item::Function | Item::Thread => unreachable!("an item holds only the type"),
             }
         }
         Ok(())
     }
 
+    /// Pushes the value at `at` again.
     pub(crate) fn push_copy(&self, at: i32) -> Result {
-        self.value(at);
+        self.assert_index(at);
         self.reserve(1)?;
         // SAFETY: the index is valid, and the stack has room.
         unsafe { ffi::lua_pushvalue(self.state, at) };
         Ok(())
     }
 
+    /// Pushes the table of global variables.
     pub(crate) fn push_globals(&self) -> Result {
         self.reserve(1)?;
         // SAFETY: the stack has room.
@@ -250,117 +286,8 @@ impl<'a> Stack<'a> {
 
     /// Moves the top value down to `at`.
     pub(crate) fn insert(&mut self, at: i32) {
-        self.value(at);
+        self.assert_index(at);
         // SAFETY: the index is valid.
         unsafe { ffi::lua_insert(self.state, at) };
-    }
-}
-
-/// Tables. No method looks at metamethods.
-impl Stack<'_> {
-    fn inspect<T>(&self, table: i32, look: impl FnOnce(&Table) -> T) -> Result<T> {
-        let seen = (table <= self.len()).then(|| self.value(table).table().map(look));
-        seen.flatten().map_or_else(|| self.wrong_type(table, "table"), Ok)
-    }
-
-    pub(crate) fn check_table(&self, table: i32) -> Result {
-        self.inspect(table, |_| ())
-    }
-
-    pub(crate) fn check_writable(&self, table: i32) -> Result {
-        if self.inspect(table, |table| self.shared.heap.is_sealed(table))? {
-            self.push(Item::String(READ_ONLY.as_bytes()))?;
-            return Err(Fault::Thrown);
-        }
-        Ok(())
-    }
-
-    pub(crate) fn length(&self, table: i32) -> Result<i64> {
-        self.spend(self.inspect(table, Table::length_steps)?)?;
-        // SAFETY: the value is a table.
-        Ok(unsafe { ffi::lua_objlen(self.state, table) } as i64)
-    }
-
-    /// Replaces the key on top by its value.
-    pub(crate) fn get(&mut self, table: i32) -> Result {
-        self.spend(self.inspect(table, |table| table.search(&self.value(-1)).steps)?)?;
-        // SAFETY: the value is a table, and there is a key.
-        unsafe { ffi::lua_rawget(self.state, table) };
-        Ok(())
-    }
-
-    /// Pushes the value of `key`, and returns it.
-    pub(crate) fn push_field(&mut self, table: i32, key: Item<'_>) -> Result<Item<'_>> {
-        self.push(key)?;
-        self.get(if table < 0 { table - 1 } else { table })?;
-        Ok(self.item(-1))
-    }
-
-    pub(crate) fn push_element(&mut self, table: i32, index: i64) -> Result<Item<'_>> {
-        self.push_field(table, Item::Number(index as f64))
-    }
-
-    /// Pops a value and the key below it into the table, even into a read-only one.
-    pub(crate) fn set(&mut self, table: i32) -> Result {
-        let key = self.value(-2);
-        if key.is_nil() || key.number().is_some_and(f64::is_nan) {
-            return fail(if key.is_nil() { "table index is nil" } else { "table index is NaN" });
-        }
-        self.spend(self.inspect(table, |table| {
-            let search = table.search(&key);
-            search.steps + search.slot.map_or_else(|| table.insert_steps(), |_| 0)
-        })?)?;
-        // SAFETY: the value is a table, and the key is valid.
-        unsafe { ffi::lua_rawset(self.state, table) };
-        Ok(())
-    }
-
-    /// Pops a value into the table.
-    pub(crate) fn set_field(&mut self, table: i32, key: Item<'_>) -> Result {
-        self.push(key)?;
-        self.insert(-2);
-        self.set(if table < 0 { table - 1 } else { table })
-    }
-
-    pub(crate) fn set_element(&mut self, table: i32, index: i64) -> Result {
-        self.set_field(table, Item::Number(index as f64))
-    }
-
-    /// Replaces the key on top by the next key and its value. After the last key it pops the key and returns false.
-    pub(crate) fn next(&mut self, table: i32) -> Result<bool> {
-        assert!(table > 0, "the top moves");
-        self.reserve(1)?;
-        let position = |at| {
-            self.inspect(table, |table| {
-                let search = table.position(&self.value(at));
-                self.spend(search.steps).map(|()| search.slot.map(|(position, _)| position))
-            })?
-        };
-        let from = match position(-1)? {
-            None if self.item(-1) != Item::Nil => return fail("invalid key to 'next'"),
-            from => from.unwrap_or(0),
-        };
-        // SAFETY: the value is a table, the key is nil or in the table, and the stack has room.
-        let has_next = unsafe { ffi::lua_next(self.state, table) } != 0;
-        let to = if has_next { position(-2)? } else { Some(self.inspect(table, Table::capacity)?) };
-        self.spend(2 + to.unwrap_or(0).abs_diff(from) / 4)?;
-        Ok(has_next)
-    }
-
-    /// Pushes the metatable, if the value has one.
-    pub(crate) fn push_metatable(&self, at: i32) -> Result<bool> {
-        self.value(at);
-        self.reserve(1)?;
-        // SAFETY: the index is valid, and the stack has room.
-        Ok(unsafe { ffi::lua_getmetatable(self.state, at) } != 0)
-    }
-
-    /// Pops a table, which becomes the metatable.
-    pub(crate) fn set_metatable(&mut self, table: i32) -> Result {
-        self.check_table(table)?;
-        self.check_table(-1)?;
-        // SAFETY: both values are tables.
-        unsafe { ffi::lua_setmetatable(self.state, table) };
-        Ok(())
     }
 }

@@ -1,10 +1,10 @@
-//! What scripts answer.
+//! The replies of scripts, and the sandbox.
 
 use oarlock_lua::Script;
 
 use crate::{answer, run_for};
 
-/// `answers.txt` has a script in one line, and what Redis 7.0.15 answered in the next.
+/// In `answers.txt`, each line with a script is followed by a line with the reply of Redis 7.0.15.
 #[test]
 fn scripts_answer_as_in_redis() {
     let lines: Vec<_> = include_str!("answers.txt").lines().collect();
@@ -53,13 +53,16 @@ fn files_bytecode_and_finalizers_are_out_of_reach() {
 
 #[test]
 fn no_library_function_panics_on_odd_arguments() {
-    let seed =
-        std::env::var("OARLOCK_SEED").map_or(fastrand::u32(..1 << 30), |s| s.parse().unwrap());
-    println!("OARLOCK_SEED={seed}");
-    for seed in seed..seed + 100 {
+    let first_seed = match std::env::var("OARLOCK_SEED") {
+        Ok(seed) => seed.parse().unwrap(),
+        Err(_) => fastrand::u32(..1 << 30),
+    };
+    println!("OARLOCK_SEED={first_seed}");
+
+    for seed in first_seed..first_seed + 100 {
         let source = format!("math.randomseed({seed}) {}", include_str!("odd_arguments.lua"));
         let first = run_for(200_000, &source);
-        assert!(first.0.reply.is_err(), "it runs up to a limit: {first:?}");
+        assert!(first.0.reply.is_err(), "only a limit can end this script: {first:?}");
         assert_eq!(first, run_for(200_000, &source));
     }
 }

@@ -1,12 +1,13 @@
-//! A run depends on its script and its input alone.
+//! A run depends only on its script and its input.
 
 use std::thread;
 
-use oarlock_lua::{Call, Script, sha1_hex};
+use oarlock_lua::{Script, ScriptInput, sha1_hex};
 
-use crate::{Commands, answer, run, run_for, show};
+use crate::{CountingHost, answer, run, run_for, show};
 
-/// Returns all that could tell one Lua state from another.
+/// A script that returns everything by which two Lua states could differ: addresses, key order,
+/// collected garbage, the clock, random numbers and settings. Its exact text is pinned below.
 const PROBE: &str = "
     local seen, by_object, weak = {}, {}, setmetatable({}, {__mode = 'k'})
     for i = 1, 3000 do
@@ -21,7 +22,7 @@ const PROBE: &str = "
         type(redis.call('get', 'k')), struct.pack('ddd', ARGV[2] ^ 0.3, math.exp(0.7), math.sin(1e9))}";
 
 #[test]
-fn a_used_state_answers_as_a_new_one() {
+fn earlier_scripts_do_not_affect_a_run() {
     let new = run(PROBE);
     let used = thread::spawn(|| {
         for source in [
@@ -39,7 +40,7 @@ fn a_used_state_answers_as_a_new_one() {
     assert_eq!(used.join().unwrap(), new);
 }
 
-/// If this fails, nodes of this build and of the last one can get different results from the same log.
+/// If this test fails, this build and the last release can get different results from one log.
 #[test]
 fn addresses_and_prices_are_the_same_in_every_build() {
     let probe = run(PROBE);
@@ -53,7 +54,10 @@ fn addresses_and_prices_are_the_same_in_every_build() {
 #[test]
 fn random_numbers_follow_from_the_seed() {
     let script = Script::new(b"return math.random(1e9)").unwrap();
-    let draw = |seed| script.run(Call::<&str>::new(&[], &[], seed), &mut Commands::default());
+    let draw = |seed| {
+        let input = ScriptInput::<&str>::new(&[], &[], seed);
+        script.run(input, &mut CountingHost::default())
+    };
     assert_eq!(draw(1), draw(1));
     assert_ne!(draw(1), draw(2));
 }

@@ -7,7 +7,7 @@ use oarlock_lua::{Exceeded, SOURCE_BYTES_MAX};
 use crate::{answer, run, run_for};
 
 #[test]
-fn a_script_cannot_catch_the_end_of_its_steps() {
+fn a_script_cannot_catch_the_step_limit() {
     for catch in [
         "pcall(spin)",
         "xpcall(spin, spin)",
@@ -22,13 +22,14 @@ fn a_script_cannot_catch_the_end_of_its_steps() {
     ] {
         let source =
             format!("local function spin() while true do end end {catch} redis.call('ping')");
-        let (outcome, commands) = run_for(100_000, &source);
-        assert_eq!((outcome.reply, commands), (Err(Exceeded::Steps), 0), "{catch}");
+        let (result, commands) = run_for(100_000, &source);
+        assert_eq!(result.reply, Err(Exceeded::Steps), "{catch}");
+        assert_eq!(commands, 0, "{catch}");
     }
 }
 
 #[test]
-fn a_script_cannot_catch_the_end_of_its_memory() {
+fn a_script_cannot_catch_the_memory_limit() {
     for greedy in [
         "string.rep('x', 2^31)",
         "while true do s = s .. s end",
@@ -50,12 +51,18 @@ fn garbage_does_not_count_as_memory() {
     );
 }
 
+/// Sets up two long strings that differ only at the end.
 const LONG: &str = "local s = ('1'):rep(1e5) local t = s .. '1'";
+
+/// Sets up a large table whose slots are all empty.
 const EMPTIED: &str =
     "local t = {} for i = 1, 2^14 do t[i] = 1 end for i = 1, 2^14 do t[i] = nil end";
-/// Lua hashes a number by the sum of its halves, and a long string by some of its bytes.
+
+/// Sets up a table whose keys all collide. Lua hashes a number by the sum of its halves.
 const SAME_NUMBER_HASH: &str = "local function key(i) return (struct.unpack('d', struct.pack('II', 1e6 - i, 2^30 + i))) end
     local t, k = {}, key(0) for i = 1, 1200 do t[key(i)] = 1 end local u = setmetatable({}, {__index = t})";
+
+/// Sets up strings that all collide. Lua hashes a long string by a sample of its bytes.
 const SAME_STRING_HASH: &str =
     "local s, t = ('x'):rep(300), {} for i = 1000, 1300 do t[i] = s .. i .. 'x' end";
 
@@ -85,8 +92,8 @@ fn one_instruction_or_call_pays_for_all_its_work() {
     ] {
         let steps =
             |rounds| run(&format!("{setup} local x for i = 1, {rounds} do {work} end")).steps;
-        let each = (steps(9) - steps(1)) / 8;
-        assert!(each > 1000, "{work} costs {each} steps");
+        let steps_per_round = (steps(9) - steps(1)) / 8;
+        assert!(steps_per_round > 1000, "{work} costs only {steps_per_round} steps");
     }
 }
 

@@ -1,21 +1,23 @@
-//! Scripts against a host that has three commands.
+//! Runs scripts against a host that knows only `ping`, `echo` and `get`.
 
 mod answers;
 mod determinism;
 mod limits;
 
-use oarlock_lua::{Call, Host, Outcome, Reply, Script};
+use oarlock_lua::{Host, Reply, Script, ScriptInput, ScriptResult};
 
-/// Counts the commands.
+/// A host that counts the commands it receives.
 #[derive(Default)]
-struct Commands(usize);
+struct CountingHost {
+    commands: usize,
+}
 
-impl Host for Commands {
-    fn call(&mut self, words: &[&[u8]]) -> (Reply, u64) {
-        self.0 += 1;
-        let reply = match words {
+impl Host for CountingHost {
+    fn call(&mut self, command: &[&[u8]]) -> (Reply, u64) {
+        self.commands += 1;
+        let reply = match command {
             [b"ping"] => Reply::Status("PONG".to_owned()),
-            [b"echo", word] => Reply::Bulk(word.to_vec()),
+            [b"echo", text] => Reply::Bulk(text.to_vec()),
             [b"get", _] => Reply::Null,
             _ => Reply::Error("ERR Unknown Redis command called from script".to_owned()),
         };
@@ -23,18 +25,22 @@ impl Host for Commands {
     }
 }
 
-/// The outcome of `source`, and the number of commands that it sent.
-fn run_for(steps: u64, source: &str) -> (Outcome, usize) {
+/// Runs `source` with a budget of `steps`. Returns the result and the number of commands sent.
+fn run_for(steps: u64, source: &str) -> (ScriptResult, usize) {
     let script = Script::new(source.as_bytes()).unwrap_or_else(|error| panic!("{source}: {error}"));
-    let (mut call, mut host) = (Call::new(&["key"], &["one", "2"], 7), Commands::default());
-    call.steps = steps;
-    (script.run(call, &mut host), host.0)
+    let mut input = ScriptInput::new(&["key"], &["one", "2"], 7);
+    input.steps = steps;
+
+    let mut host = CountingHost::default();
+    let result = script.run(input, &mut host);
+    (result, host.commands)
 }
 
-fn run(source: &str) -> Outcome {
+fn run(source: &str) -> ScriptResult {
     run_for(oarlock_lua::STEPS_MAX, source).0
 }
 
+/// Formats a reply in the notation of `answers.txt`.
 fn show(reply: &Reply) -> String {
     match reply {
         Reply::Null => "nil".to_owned(),
@@ -51,7 +57,7 @@ fn show(reply: &Reply) -> String {
     }
 }
 
-/// The reply as text, with `SHA` for the script's hash.
+/// Runs `source` and formats its reply or its compile error, with `SHA` in place of its hash.
 fn answer(source: &str) -> String {
     match Script::new(source.as_bytes()) {
         Ok(script) => show(&run(source).reply.expect(source)).replace(script.hash(), "SHA"),

@@ -1,0 +1,158 @@
+//! The table operations of a [`Stack`].
+//!
+//! All of them are raw: they ignore metamethods, so no Lua code runs. A parameter `table` is the
+//! stack index of the table before the method pushes or pops anything. If the value there is not a
+//! table, the method fails with a bad argument.
+
+use mlua_sys as ffi;
+
+use super::objects::{SLOTS_SCANNED_PER_STEP, Table};
+use super::shared::READ_ONLY;
+use super::stack::{Fault, Item, Result, Stack, fail};
+
+/// The price of advancing a traversal by one key, on top of the price of the slots that it passes.
+const NEXT_STEPS: usize = 2;
+
+/// The index that names the same value as `at` after one more value has been pushed.
+fn after_push(at: i32) -> i32 {
+    if at < 0 { at - 1 } else { at }
+}
+
+impl Stack<'_> {
+    /// Lets `read` examine the internals of a table. `read` must not call Lua.
+    fn with_table<T>(&self, table: i32, read: impl FnOnce(&Table) -> T) -> Result<T> {
+        if table <= self.len()
+            && let Some(table) = self.value(table).table()
+        {
+            return Ok(read(table));
+        }
+        self.wrong_type(table, "table")
+    }
+
+    /// Fails unless the value is a table.
+    pub(crate) fn check_table(&self, table: i32) -> Result {
+        self.with_table(table, |_| ())
+    }
+
+    /// Fails unless the value is a table that scripts may change.
+    pub(crate) fn check_writable(&self, table: i32) -> Result {
+        if self.with_table(table, |table| self.shared.heap.is_sealed(table))? {
+            self.push(Item::String(READ_ONLY.as_bytes()))?;
+            return Err(Fault::Thrown);
+        }
+        Ok(())
+    }
+
+    /// The length of the table, as Lua's `#` gives it.
+    pub(crate) fn length(&self, table: i32) -> Result<i64> {
+        self.spend(self.with_table(table, Table::length_steps)?)?;
+        // SAFETY: the value is a table.
+        Ok(unsafe { ffi::lua_objlen(self.state, table) } as i64)
+    }
+
+    /// Replaces the key on top of the stack with its value in the table.
+    pub(crate) fn get(&mut self, table: i32) -> Result {
+        let steps = self.with_table(table, |table| table.search(&self.value(-1)).steps)?;
+        self.spend(steps)?;
+        // SAFETY: the value is a table, and the stack holds a key.
+        unsafe { ffi::lua_rawget(self.state, table) };
+        Ok(())
+    }
+
+    /// Pushes `table[key]`, and returns it.
+    pub(crate) fn push_field(&mut self, table: i32, key: Item<'_>) -> Result<Item<'_>> {
+        self.push(key)?;
+        self.get(after_push(table))?;
+        Ok(self.item(-1))
+    }
+
+    /// Pushes `table[index]`, and returns it.
+    pub(crate) fn push_element(&mut self, table: i32, index: i64) -> Result<Item<'_>> {
+        self.push_field(table, Item::Number(index as f64))
+    }
+
+    /// Pops a value and the key below it, and stores them in the table. This works on a read-only
+    /// table too, so call [`check_writable`](Self::check_writable) on a table from a script.
+    pub(crate) fn set(&mut self, table: i32) -> Result {
+        let key = self.value(-2);
+        if key.is_nil() {
+            return fail("table index is nil");
+        }
+        if key.number().is_some_and(f64::is_nan) {
+            return fail("table index is NaN");
+        }
+
+        let steps = self.with_table(table, |table| {
+            let search = table.search(&key);
+            let insert_steps = if search.slot.is_none() { table.insert_steps() } else { 0 };
+            search.steps + insert_steps
+        })?;
+        self.spend(steps)?;
+
+        // SAFETY: the value is a table, and the key is valid.
+        unsafe { ffi::lua_rawset(self.state, table) };
+        Ok(())
+    }
+
+    /// Pops a value and stores it as `table[key]`.
+    pub(crate) fn set_field(&mut self, table: i32, key: Item<'_>) -> Result {
+        self.push(key)?;
+        self.insert(-2);
+        self.set(after_push(table))
+    }
+
+    /// Pops a value and stores it as `table[index]`.
+    pub(crate) fn set_element(&mut self, table: i32, index: i64) -> Result {
+        self.set_field(table, Item::Number(index as f64))
+    }
+
+    /// Advances a traversal, which begins with the key nil: pops a key, and pushes the next key and
+    /// its value. After the last key it pushes nothing and returns false.
+    pub(crate) fn next(&mut self, table: i32) -> Result<bool> {
+        assert!(table > 0, "index {table} is relative to the top, which a traversal moves");
+        self.reserve(1)?;
+
+        let from = match self.key_position(table, -1)? {
+            Some(position) => position,
+            None if self.item(-1) == Item::Nil => 0,
+            None => return fail("invalid key to 'next'"),
+        };
+        // SAFETY: the value is a table, the key is nil or in the table, and the stack has room.
+        let has_next = unsafe { ffi::lua_next(self.state, table) } != 0;
+
+        // Lua has scanned all slots between the two keys, however many of them are empty.
+        let to = if has_next {
+            self.key_position(table, -2)?.unwrap_or(0)
+        } else {
+            self.with_table(table, Table::capacity)?
+        };
+        self.spend(NEXT_STEPS + to.abs_diff(from) / SLOTS_SCANNED_PER_STEP)?;
+        Ok(has_next)
+    }
+
+    /// The position, in traversal order, of the key at the stack index `key`. Charges the search.
+    fn key_position(&self, table: i32, key: i32) -> Result<Option<usize>> {
+        self.with_table(table, |table| {
+            let search = table.search_for_next(&self.value(key));
+            self.spend(search.steps)?;
+            Ok(search.slot.map(|(position, _)| position))
+        })?
+    }
+
+    /// Pushes the metatable of any value, and returns true. Returns false if the value has none.
+    pub(crate) fn push_metatable(&self, at: i32) -> Result<bool> {
+        self.assert_index(at);
+        self.reserve(1)?;
+        // SAFETY: the index is valid, and the stack has room.
+        Ok(unsafe { ffi::lua_getmetatable(self.state, at) } != 0)
+    }
+
+    /// Pops a table and makes it the metatable of `table`.
+    pub(crate) fn set_metatable(&mut self, table: i32) -> Result {
+        self.check_table(table)?;
+        self.check_table(-1)?;
+        // SAFETY: both values are tables.
+        unsafe { ffi::lua_setmetatable(self.state, table) };
+        Ok(())
+    }
+}
