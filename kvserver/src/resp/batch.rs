@@ -1,13 +1,17 @@
 //! Combines the commands of many connections into one request to the store.
 //!
 //! A request costs one log entry, one sync on a majority of disks and one message to each follower,
-//! however many commands it holds. At most two requests are under way; commands that arrive meanwhile
-//! go with the next one, after 10 ms at the latest.
+//! however many commands it holds. While two requests are in flight, further commands wait and go
+//! with the next request, after 10 ms at the latest. Reads and writes are batched separately.
 //!
-//! Clients that were answered together usually send their next command within 150 µs. The batch waits
-//! that long for them (1 ms at most), so that they share a request again. A single client never waits.
+//! Clients that were answered together usually send their next command within 150 µs. The batch
+//! waits that long for them (1 ms at most), so that they share a request again. A single client
+//! never waits.
 //!
-//! An operation that fails does so alone. A request that fails as a whole fails for all its clients.
+//! An operation that fails does so alone. A request that fails as a whole fails for all its
+//! clients.
+
+pub(super) mod closed_loop;
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -17,184 +21,215 @@ use std::time::{Duration, Instant};
 use oarlock_keyspace::{ANSWER_BYTES_MAX, Answers, Op};
 use oarlock_sync::stages;
 
+use self::closed_loop::Forecast;
 use super::Store;
-use super::event_queue::{Answered, EventQueue, Kind, Part};
+use super::event_queue::{AnsweredBatch, BatchPart, EventQueue, RequestKind};
 use super::pipeline::{BYTES_MAX, COMMANDS_MAX, Sharing, StoreRequest};
 use crate::error::ExecuteError;
 
-/// While so many requests of a kind are under way, further commands wait for others to go with.
-const BUSY_AT: usize = 2;
+/// While this many requests of one kind are in flight, further commands are held back to fill the
+/// next request.
+const IN_FLIGHT_TARGET: usize = 2;
 
-/// How long a command is held back at most while requests are under way.
-const HELD_MAX: Duration = Duration::from_millis(10);
+/// The longest time for which a command is held back because requests are in flight.
+const HOLD_MAX: Duration = Duration::from_millis(10);
 
-/// Clients that have not sent a command for so long are no longer waited for.
-const QUIET: Duration = Duration::from_micros(150);
+/// The batch stops waiting for expected clients when no command has arrived for this long.
+const ARRIVAL_GAP_MAX: Duration = Duration::from_micros(150);
 
-/// How long a command waits at most for clients that were just answered.
-const RETURN_MAX: Duration = Duration::from_millis(1);
+/// The longest time for which a command waits for expected clients.
+const GATHER_MAX: Duration = Duration::from_millis(1);
 
-/// Memory for no more commands than this is allocated before it is known that a request has room for them.
-const LIKELY_MAX: usize = 64;
+/// A new request reserves memory for at most this many commands: not all waiting commands may fit.
+const RESERVED_COMMANDS_MAX: usize = 64;
 
-/// The most requests of a kind under way.
+/// With this many requests of one kind in flight, no more are sent, however long commands wait.
 const IN_FLIGHT_MAX: usize = 256;
 
-/// The most bytes of commands that wait; more are refused.
+/// While the waiting commands of one kind exceed this size, further commands are rejected.
 const WAITING_BYTES_MAX: usize = 64 << 20;
 
-/// The commands for the store of one event loop's connections.
+/// The commands that one event loop's connections have for the store.
 pub(super) struct Batches {
     store: Arc<dyn Store>,
+    /// The event loop's queue, which receives the store's answers.
     pub(super) events: Arc<EventQueue>,
-    /// By [`Kind`].
-    lanes: [Lane; 2],
+    /// Indexed by [`RequestKind`].
+    queues: [CommandQueue; 2],
 }
 
 impl Batches {
-    /// No commands. Answers go to `events`.
     pub(super) fn new(store: Arc<dyn Store>, events: Arc<EventQueue>) -> Self {
-        Self { store, events, lanes: Default::default() }
+        Self { store, events, queues: Default::default() }
     }
 
-    /// Takes commands of the connection `token`, unless too many wait.
+    /// Queues commands of the connection `token`. Fails if too many commands are waiting already.
     pub(super) fn push(
         &mut self,
         token: u64,
-        ask: StoreRequest,
-        returns: Returns,
+        request: StoreRequest,
+        forecast: Forecast,
         now: Instant,
     ) -> Result<(), ExecuteError> {
-        let kind = if ask.ops.iter().all(Op::is_read) { Kind::Reads } else { Kind::Writes };
-        let lane = &mut self.lanes[kind as usize];
-        if lane.bytes > WAITING_BYTES_MAX {
+        let is_read = request.ops.iter().all(Op::is_read);
+        let kind = if is_read { RequestKind::Reads } else { RequestKind::Writes };
+        let queue = &mut self.queues[kind as usize];
+        if queue.bytes > WAITING_BYTES_MAX {
             return Err(ExecuteError::Busy);
         }
-        lane.bytes += ask.bytes;
-        lane.waiting.push_back(Waiting { token, ask, returns: returns.will, since: now });
-        lane.returning = lane.returning.saturating_sub(usize::from(returns.was_expected));
-        lane.last_news = Some(now);
+
+        queue.bytes += request.bytes;
+        let next_is_expected = forecast.next_is_expected;
+        queue.waiting.push_back(Waiting { token, request, next_is_expected, since: now });
+        if forecast.was_expected {
+            queue.expected_clients = queue.expected_clients.saturating_sub(1);
+        }
+        queue.last_activity = Some(now);
         Ok(())
     }
 
-    /// Notes that a request is answered: the next one may be sent, and its clients are likely to send their next
-    /// commands.
-    pub(super) fn note(&mut self, answered: &Answered, now: Instant) {
-        let lane = &mut self.lanes[answered.kind as usize];
-        lane.in_flight -= 1;
-        lane.returning += answered.parts.iter().filter(|part| part.returns).count();
-        lane.last_news = Some(now);
+    /// Records that a request is no longer in flight, and begins to expect the next commands of its
+    /// clients.
+    pub(super) fn on_answered(&mut self, batch: &AnsweredBatch, now: Instant) {
+        let queue = &mut self.queues[batch.kind as usize];
+        queue.in_flight -= 1;
+        queue.expected_clients += batch.parts.iter().filter(|part| part.next_is_expected).count();
+        queue.last_activity = Some(now);
     }
 
-    /// Sends what need not wait.
+    /// Sends all requests that are due to the store.
     pub(super) fn submit(&mut self, now: Instant) {
-        for kind in [Kind::Writes, Kind::Reads] {
-            while let Some((ops, parts)) = self.lanes[kind as usize].next(now) {
-                let events = Arc::clone(&self.events);
-                let result = Err(ExecuteError::Stopped);
-                let transactions = transactions_in(&parts);
-                let delivery = Delivery { events, kind, asked_at: now, parts, result };
-                self.store.execute_batch(
-                    ops,
-                    transactions,
-                    Box::new(move |result| delivery.deliver(result)),
-                );
+        for kind in [RequestKind::Writes, RequestKind::Reads] {
+            while let Some((ops, parts)) = self.queues[kind as usize].pop_due_request(now) {
+                let transactions = transaction_ranges(&parts);
+                let delivery = Delivery {
+                    events: Arc::clone(&self.events),
+                    kind,
+                    submitted_at: now,
+                    parts,
+                    result: Err(ExecuteError::Stopped),
+                };
+                let done = Box::new(move |result| delivery.deliver(result));
+                self.store.execute_batch(ops, transactions, done);
             }
         }
     }
 
-    /// When something is to be sent, though nothing is answered until then.
+    /// When the next request is due, unless a command or an answer arrives before then.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.lanes.iter().filter_map(Lane::deadline).min()
+        self.queues.iter().filter_map(CommandQueue::deadline).min()
     }
 }
 
-/// Where the operations of each transaction are in a request.
-fn transactions_in(parts: &[Part]) -> Vec<Range<usize>> {
-    let mut end = 0;
-    let range = |part: &Part| {
-        end += part.ops;
-        part.is_transaction.then_some(end - part.ops..end)
-    };
-    parts.iter().filter_map(range).collect()
+/// The range of each transaction among the operations of a request.
+fn transaction_ranges(parts: &[BatchPart]) -> Vec<Range<usize>> {
+    let mut ranges = Vec::new();
+    let mut start = 0;
+    for part in parts {
+        if part.is_transaction {
+            ranges.push(start..start + part.ops);
+        }
+        start += part.ops;
+    }
+    ranges
 }
 
-/// Commands of one kind, oldest first.
+/// The waiting commands of one [`RequestKind`].
 #[derive(Default)]
-struct Lane {
+struct CommandQueue {
+    /// Oldest first.
     waiting: VecDeque<Waiting>,
-    /// About how many bytes all waiting commands have.
+    /// The approximate size of all waiting commands.
     bytes: usize,
+    /// The number of requests that the store has not answered yet.
     in_flight: usize,
-    /// How many clients were answered lately, are likely to send their next command at once, and have not yet.
-    returning: usize,
-    /// When a command last came, or was answered.
-    last_news: Option<Instant>,
+    /// The number of clients that were just answered, and whose next command is expected at once.
+    expected_clients: usize,
+    /// When a command or an answer last arrived.
+    last_activity: Option<Instant>,
 }
 
+/// The commands of one connection that wait for a request.
 struct Waiting {
     token: u64,
-    ask: StoreRequest,
-    returns: bool,
+    request: StoreRequest,
+    /// See [`Forecast::next_is_expected`].
+    next_is_expected: bool,
     since: Instant,
 }
 
-impl Lane {
-    /// When the next request goes, if nothing happens before.
+impl CommandQueue {
+    /// When the next request is due, unless a command or an answer arrives before then.
     fn deadline(&self) -> Option<Instant> {
-        let first = self.waiting.front().filter(|_| self.in_flight < IN_FLIGHT_MAX)?;
-        let news = self.last_news.unwrap_or(first.since);
-        Some(if self.in_flight < BUSY_AT {
-            let others_come = self.returning > 0;
-            if others_come { (news + QUIET).min(first.since + RETURN_MAX) } else { first.since }
+        let oldest = self.waiting.front()?.since;
+        if self.in_flight >= IN_FLIGHT_MAX {
+            None
+        } else if self.in_flight >= IN_FLIGHT_TARGET {
+            Some(oldest + HOLD_MAX)
+        } else if self.expected_clients > 0 {
+            let last_activity = self.last_activity.unwrap_or(oldest);
+            Some((last_activity + ARRIVAL_GAP_MAX).min(oldest + GATHER_MAX))
         } else {
-            first.since + HELD_MAX
-        })
+            Some(oldest)
+        }
     }
 
-    /// The next request, if one may go: its operations, and whose they are.
-    fn next(&mut self, now: Instant) -> Option<(Vec<Op>, Vec<Part>)> {
+    /// If a request is due, fills it with the oldest commands. Returns its operations, and the
+    /// connections that they belong to.
+    fn pop_due_request(&mut self, now: Instant) -> Option<(Vec<Op>, Vec<BatchPart>)> {
         if self.deadline()? > now {
             return None;
         }
+        let oldest = self.waiting.front()?;
+        let sharing = oldest.request.sharing;
+        stages::asked(oldest.since);
+
         // Clients that have not sent a command by now are no longer waited for.
-        self.returning = 0;
+        self.expected_clients = 0;
         self.in_flight += 1;
-        stages::asked(self.waiting.front()?.since);
-        let likely = self.waiting.len().min(LIKELY_MAX);
-        let (mut ops, mut parts) = (Vec::with_capacity(likely), Vec::with_capacity(likely));
-        let (mut bytes, mut answer_bytes_max, mut sharing) = (0, 0_usize, None);
-        while let Some(Waiting { ask, .. }) = self.waiting.front() {
-            bytes += ask.bytes;
-            answer_bytes_max = answer_bytes_max.saturating_add(ask.answer_bytes_max);
-            let sharing = *sharing.get_or_insert(ask.sharing);
-            let fits = ops.len() + ask.ops.len() <= COMMANDS_MAX
-                && bytes <= BYTES_MAX
-                && (sharing == Sharing::Reads || answer_bytes_max <= ANSWER_BYTES_MAX);
-            let may_join = sharing != Sharing::None && ask.sharing == sharing && fits;
-            if !parts.is_empty() && !may_join {
+
+        let reserved = self.waiting.len().min(RESERVED_COMMANDS_MAX);
+        let mut ops = Vec::with_capacity(reserved);
+        let mut parts = Vec::with_capacity(reserved);
+        let mut bytes = 0;
+        let mut answer_bytes_max = 0_usize;
+        while let Some(Waiting { request, .. }) = self.waiting.front() {
+            bytes += request.bytes;
+            answer_bytes_max = answer_bytes_max.saturating_add(request.answer_bytes_max);
+
+            // Reads whose answers turn out not to fit are sent again. Writes cannot be.
+            let answers_fit = sharing == Sharing::Reads || answer_bytes_max <= ANSWER_BYTES_MAX;
+            let commands_fit = ops.len() + request.ops.len() <= COMMANDS_MAX && bytes <= BYTES_MAX;
+            let may_share = sharing != Sharing::None && request.sharing == sharing;
+            let may_join = parts.is_empty() || (may_share && commands_fit && answers_fit);
+            if !may_join {
                 break;
             }
-            let Some(Waiting { token, ask, returns, .. }) = self.waiting.pop_front() else { break };
-            self.bytes -= ask.bytes;
-            parts.push(Part {
-                token,
-                ops: ask.ops.len(),
-                is_transaction: ask.is_transaction,
-                returns,
+
+            let Some(waiting) = self.waiting.pop_front() else { break };
+            self.bytes -= waiting.request.bytes;
+            parts.push(BatchPart {
+                token: waiting.token,
+                ops: waiting.request.ops.len(),
+                is_transaction: waiting.request.is_transaction,
+                next_is_expected: waiting.next_is_expected,
             });
-            ops.extend(ask.ops);
+            ops.extend(waiting.request.ops);
         }
         Some((ops, parts))
     }
 }
 
-/// Takes the result of a request to the event loop when it is dropped: also if the store drops it without a result.
+/// Carries the result of a request to the event loop.
+///
+/// The result is sent on drop, so the clients get an answer even if the store drops the callback
+/// without calling it.
 struct Delivery {
     events: Arc<EventQueue>,
-    kind: Kind,
-    asked_at: Instant,
-    parts: Vec<Part>,
+    kind: RequestKind,
+    submitted_at: Instant,
+    parts: Vec<BatchPart>,
+    /// [`ExecuteError::Stopped`] until the store answers.
     result: Result<Answers, ExecuteError>,
 }
 
@@ -206,67 +241,15 @@ impl Delivery {
 
 impl Drop for Delivery {
     fn drop(&mut self) {
-        let answered = Answered {
+        let answered = AnsweredBatch {
             kind: self.kind,
-            asked_at: self.asked_at,
+            submitted_at: self.submitted_at,
             write: stages::answering(),
             parts: std::mem::take(&mut self.parts),
             result: std::mem::replace(&mut self.result, Err(ExecuteError::Stopped)),
         };
-        // Once the port is closed there is no connection to answer.
+        // If the event loop has ended, no connection is left to answer.
         let _ = self.events.push(|events| events.answered.push(answered));
-    }
-}
-
-/// A client is quick if its next command comes within this, or within the time that its last answer took.
-const QUICK: Duration = Duration::from_millis(1);
-
-/// A client that was quick so often is expected to be quick again. The count goes up to [`SURE`], and being slow takes one
-/// off.
-const LIKELY: u8 = 2;
-const SURE: u8 = 3;
-
-/// Finds out whether a client sends each command as soon as the one before it is answered.
-#[derive(Debug, Default)]
-pub(super) struct ClosedLoopDetector {
-    /// The client is quick if its next command comes by then.
-    quick_until: Option<Instant>,
-    quick: u8,
-}
-
-/// What a [`ClosedLoopDetector`] says when a command comes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Returns {
-    /// The command was expected, so others may be waiting for it.
-    pub(super) was_expected: bool,
-    /// The next one will be expected once this one is answered.
-    pub(super) will: bool,
-}
-
-impl ClosedLoopDetector {
-    /// The client is answered now, and that took so long.
-    pub(super) fn answered(&mut self, now: Instant, took: Duration) {
-        self.quick_until = Some(now + took.max(QUICK));
-    }
-
-    /// A command comes.
-    pub(super) fn asks(&mut self, now: Instant) -> Returns {
-        let was_expected = self.is_likely();
-        if self.quick_until.is_some_and(|until| now <= until) {
-            self.quick = (self.quick + 1).min(SURE);
-        } else {
-            self.quick = self.quick.saturating_sub(1);
-        }
-        Returns { was_expected, will: self.is_likely() }
-    }
-
-    /// The front end itself asks the store again for the client.
-    pub(super) fn goes_on(&self) -> Returns {
-        Returns { was_expected: self.is_likely(), will: self.is_likely() }
-    }
-
-    fn is_likely(&self) -> bool {
-        self.quick >= LIKELY
     }
 }
 

@@ -1,4 +1,4 @@
-//! A conversation for programs that bring their own sockets, and may wait.
+//! A blocking conversation with one client, for programs that bring their own sockets.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -18,17 +18,19 @@ pub enum Flow {
     Close,
 }
 
-/// One client's conversation: call [`Connection::feed`] with what has come, then
-/// [`Connection::advance`] until it asks for more.
+/// One client's conversation. Call [`Connection::feed`] with the bytes received, and then
+/// [`Connection::advance`] until it returns [`Flow::NeedsInput`].
 pub struct Connection {
     front: Arc<FrontEnd>,
     conversation: Conversation,
-    /// What the store is to be asked for again, once the replies so far are sent: they are as many as may be.
+    /// The reads whose answers did not fit into the last request. They go to the store again after the
+    /// caller has sent the replies so far.
     again: Option<StoreRequest>,
 }
 
 impl FrontEnd {
-    /// A conversation on no socket of ours; `None` if there are as many clients as may be.
+    /// Begins a conversation whose bytes the caller transports. Returns `None` if the front end has as
+    /// many clients as it allows.
     pub fn connect(self: &Arc<Self>) -> Option<Connection> {
         let conversation = Conversation::new(Arc::clone(self), self.add_client(None, None)?);
         Some(Connection { front: Arc::clone(self), conversation, again: None })
@@ -36,33 +38,35 @@ impl FrontEnd {
 }
 
 impl Connection {
-    /// How much is kept for the client until it goes on.
+    /// The memory that is held for this client, in bytes.
     #[cfg(test)]
     pub(super) fn kept_bytes(&self) -> usize {
         self.conversation.kept_bytes()
     }
 
-    /// Takes bytes that have come.
+    /// Takes bytes that the client has sent.
     pub fn feed(&mut self, bytes: &[u8]) {
         self.conversation.feed(bytes);
     }
 
-    /// Executes what has come, and adds the replies to `out`. May wait for the store.
+    /// Executes the commands received so far, and appends their replies to `out`. May block until the
+    /// store answers.
     pub fn advance(&mut self, out: &mut Vec<u8>) -> Flow {
         loop {
             let next = match self.again.take() {
-                Some(ask) => Next::Ask(ask),
+                Some(request) => Next::Ask(request),
                 None => self.conversation.advance(Instant::now(), out),
             };
-            let ask = match next {
+            let request = match next {
                 Next::NeedsInput => return Flow::NeedsInput,
                 Next::More => return Flow::More,
                 Next::Close => return Flow::Close,
-                Next::Ask(ask) => ask,
+                Next::Ask(request) => request,
                 Next::NeedsAnswers => unreachable!("each request is answered before the next"),
             };
+
             let began = Instant::now();
-            let result = self.front.store.execute(ask.ops.into_vec());
+            let result = self.front.store.execute(request.ops.into_vec());
             self.again = self.conversation.answer(result.as_deref(), began.elapsed(), out);
             if self.again.is_some() {
                 return Flow::More;

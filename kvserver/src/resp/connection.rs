@@ -1,4 +1,5 @@
-//! One client's socket, which is never waited for: bytes in, bytes out, and what the event loop is to wait for next.
+//! One client's non-blocking socket: its reads and writes, its deadline, and the readiness that the
+//! event loop has to wait for next.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -8,211 +9,232 @@ use std::time::{Duration, Instant};
 use oarlock_keyspace::Answer;
 use socket2::{SockRef, TcpKeepalive};
 
-use super::batch::ClosedLoopDetector;
+use super::batch::closed_loop::ClosedLoopDetector;
 use super::conversation::{Conversation, Next};
-use super::event_queue::Interest;
+use super::event_queue::poller::Interest;
 use super::pipeline::StoreRequest;
 use super::server_state::{FrontEnd, is_repeated};
 use crate::error::ExecuteError;
 
-/// A buffer for replies that has grown past this is given back, in bytes.
+/// Once all replies are sent, the reply buffer shrinks to this capacity.
 const OUT_BYTES_KEPT: usize = 64 << 10;
 
-/// A client that takes no replies, and sends so many bytes within the write time-out, is still at work.
-const A_LOT: usize = 16 << 10;
+/// A client that reads no replies restarts its write time-out each time it sends this many bytes.
+const PROGRESS_BYTES: usize = 16 << 10;
 
-/// So many bytes, about, are read of a client that waits for answers.
-const READ_AHEAD: usize = 64 << 10;
+/// While a client waits for the store, reading pauses at about this many unparsed bytes.
+const READ_AHEAD_BYTES: usize = 64 << 10;
 
-/// The same of a client that takes no replies: some send all their commands before they read the first reply, and go on
-/// only if the commands are read.
-const READ_AHEAD_STUCK: usize = 64 << 20;
+/// The same limit while a client reads no replies. Some clients send a whole pipeline before they
+/// read the first reply, and would deadlock if the node stopped reading.
+const READ_AHEAD_BYTES_WHILE_BLOCKED: usize = 64 << 20;
 
-/// An idle connection is probed after this long, so that a client that is gone is noticed.
-const IDLE_BEFORE_PROBE: Duration = Duration::from_secs(300);
+/// TCP keep-alive probes begin after this idle time, so that the node notices a vanished client.
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(300);
 
-/// A connection that this node ends stays open while the client sends something this often: lost packets take their time
-/// over a slow network.
+/// A lingering connection is closed once the client has been silent for this long. The time allows
+/// for lost packets on a slow network.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(1);
 
-/// The rest of a pipeline comes sooner than this: a system may hold it back until the first part is acknowledged, which
-/// others take 40 ms for.
+/// The parts of one pipeline arrive less than this apart. A sender may hold back the second part
+/// until the first is acknowledged (Nagle's algorithm), and a delayed acknowledgement takes 40 ms.
 const PIPELINE_GAP: Duration = Duration::from_millis(50);
 
-/// Where a connection is in its life.
-pub(super) enum Stage {
-    /// Nothing has come. If there are too many clients, the connection has a deadline to show what it is.
-    Undecided { crowded: bool },
-    /// It is a client's.
-    Talking(Box<Conversation>),
-    /// The last reply is sent. What the client still sends is read and dropped until then: closing with unread bytes would
-    /// take back the last reply, and break a client that is still sending.
-    Leaving { until: Instant },
+/// The phases of a connection, in their order.
+pub(super) enum Phase {
+    /// No byte has arrived, so the protocol is unknown. If the connection `is_over_limit` of
+    /// clients, it has a deadline for its first byte.
+    Detecting { is_over_limit: bool },
+    /// The connection belongs to a Redis client.
+    Active(Box<Conversation>),
+    /// The last reply has been sent. Further input is read and discarded, at most `until` this
+    /// time. Closing a socket with unread input resets it, which could destroy the last reply and
+    /// break a client that is still sending.
+    Lingering { until: Instant },
 }
 
-/// The connection is to end, though the client may go on.
+/// The point at which the node stops reading from a connection that it is about to close.
 #[derive(Clone, Copy, Debug)]
-struct LastInput {
-    /// So many bytes are still to be read.
-    left: usize,
-    /// Something was under way when that was decided.
+struct InputCutoff {
+    /// The number of bytes that are still to be read.
+    bytes_left: usize,
+    /// Whether input, a request or a reply was pending when the cutoff was set.
     was_busy: bool,
 }
 
-/// What the event loop has noted of a connection.
+/// The values under which a connection is currently entered in the event loop's data structures.
 #[derive(Default)]
-pub(super) struct Noted {
+pub(super) struct Registration {
+    /// In the poller.
     pub(super) interest: Interest,
+    /// In the set of deadlines.
     pub(super) deadline: Option<Instant>,
-    /// See [`ClientMemory`](super::event_loop::ClientMemory).
+    /// In the account of the clients' memory.
     pub(super) bytes: usize,
 }
 
 /// One connection.
 pub(super) struct ClientSocket {
-    /// Before the socket, so that a client is off the list before its connection is seen to end.
-    pub(super) stage: Stage,
+    /// Declared before `stream`, so that it is dropped first: the client leaves `CLIENT LIST`
+    /// before it can see its connection close.
+    pub(super) phase: Phase,
     pub(super) stream: TcpStream,
-    /// Nothing more will come, or be read.
-    pub(super) ended: bool,
-    last_input: Option<LastInput>,
-    /// Since when nothing comes, though it would be read.
-    silent_since: Option<Instant>,
-    /// When the connection ends if the client takes no replies, does not show what it is, or is leaving.
+    pub(super) registered: Registration,
+    /// When the protocol detection, the write time-out or the lingering ends.
     pub(super) deadline: Option<Instant>,
     pub(super) closed_loop: ClosedLoopDetector,
-    pub(super) noted: Noted,
-    /// What the store is to be asked for again, since its last answers were too large together. That waits until
-    /// the client has taken those answers.
-    pub(super) again: Option<StoreRequest>,
-    /// Its turn was over before all that came was executed.
-    pub(super) goes_on: bool,
-    /// How many bytes came since the deadline was last put off, though the client takes no replies.
-    unanswered: usize,
-    /// Replies, of which the first `sent` bytes are on their way.
-    out: Vec<u8>,
+    /// The reads whose answers did not fit into the last request. They go to the store again once
+    /// the client has taken the replies so far.
+    pub(super) retry: Option<StoreRequest>,
+    /// Whether the connection yielded to others while it still had commands to execute.
+    pub(super) has_yielded: bool,
+    pub(super) input: InputState,
+    out: ReplyBuffer,
+}
+
+/// The state of the receiving direction.
+#[derive(Default)]
+pub(super) struct InputState {
+    /// Whether the client has closed its side, or the cutoff has been reached.
+    pub(super) has_ended: bool,
+    cutoff: Option<InputCutoff>,
+    /// When bytes last arrived or reading last resumed, whichever was later.
+    silent_since: Option<Instant>,
+    /// The bytes received towards [`PROGRESS_BYTES`] while the client read no replies.
+    bytes_while_blocked: usize,
+}
+
+/// Replies, of which the first `sent` bytes have been written to the socket.
+#[derive(Default)]
+struct ReplyBuffer {
+    bytes: Vec<u8>,
     sent: usize,
 }
 
 impl ClientSocket {
-    /// A connection of which nothing is known. If there are too many clients, it shows what it is
-    /// until `deadline`.
+    /// A new connection, which must send its first byte by `deadline` if it has one.
     pub(super) fn new(
         stream: TcpStream,
-        crowded: bool,
+        is_over_limit: bool,
         deadline: Option<Instant>,
     ) -> io::Result<Self> {
         stream.set_nonblocking(true)?;
-        let keepalive = TcpKeepalive::new().with_time(IDLE_BEFORE_PROBE);
+        let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_IDLE);
         SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
+
+        let interest = Interest { read: true, write: false };
         Ok(Self {
+            phase: Phase::Detecting { is_over_limit },
             stream,
-            stage: Stage::Undecided { crowded },
-            ended: false,
-            last_input: None,
-            silent_since: None,
+            registered: Registration { interest, ..Registration::default() },
             deadline,
             closed_loop: ClosedLoopDetector::default(),
-            noted: Noted { interest: Interest { read: true, write: false }, ..Noted::default() },
-            again: None,
-            goes_on: false,
-            unanswered: 0,
-            out: Vec::new(),
-            sent: 0,
+            retry: None,
+            has_yielded: false,
+            input: InputState::default(),
+            out: ReplyBuffer::default(),
         })
     }
 
-    /// Reads what has come, as far as there is room, and returns how many bytes: 0 if no more will come, `None` if there is
-    /// nothing for now. An error means that the client is gone.
+    /// Reads into `buffer`, but not past the cutoff. Returns the number of bytes: 0 at the end of
+    /// the input, and `None` if no bytes are available now. An error means that the client is gone.
     pub(super) fn read(&mut self, buffer: &mut [u8]) -> io::Result<Option<usize>> {
-        let room = self.last_input.map_or(buffer.len(), |last| last.left.min(buffer.len()));
+        let allowed = self.input.cutoff.map_or(usize::MAX, |cutoff| cutoff.bytes_left);
+        let room = buffer.len().min(allowed);
         match (&self.stream).read(&mut buffer[..room]) {
             Ok(0) => {
-                self.ended = true;
+                self.input.has_ended = true;
                 Ok(Some(0))
             }
             Ok(len) => {
-                if let Some(LastInput { left, .. }) = &mut self.last_input {
-                    *left -= len;
-                    self.ended = *left == 0;
+                if let Some(cutoff) = &mut self.input.cutoff {
+                    cutoff.bytes_left -= len;
+                    self.input.has_ended = cutoff.bytes_left == 0;
                 }
                 Ok(Some(len))
             }
-            Err(error) if is_passing(&error) => Ok(None),
+            Err(error) if is_transient(&error) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    /// Executes what has come; `None` if this is no conversation.
+    /// Executes the commands received so far. Returns `None` unless the connection is active.
     pub(super) fn advance(&mut self, now: Instant) -> Option<Next> {
-        let Stage::Talking(conversation) = &mut self.stage else { return None };
-        Some(conversation.advance(now, &mut self.out))
+        let Phase::Active(conversation) = &mut self.phase else { return None };
+        Some(conversation.advance(now, &mut self.out.bytes))
     }
 
-    /// Takes the store's answers, and returns what it is to be asked for again.
+    /// Turns the store's answers into replies. Returns the reads that must go to the store again,
+    /// because their answers did not fit.
     pub(super) fn answer(
         &mut self,
         result: Result<&[Answer], &ExecuteError>,
         took: Duration,
         now: Instant,
     ) -> Option<StoreRequest> {
-        let Stage::Talking(conversation) = &mut self.stage else { return None };
-        let again = conversation.answer(result, took, &mut self.out);
+        let Phase::Active(conversation) = &mut self.phase else { return None };
+        let retry = conversation.answer(result, took, &mut self.out.bytes);
+
+        // After an error that clients retry, the rest of the pipeline is rejected too. If the
+        // client has been silent for a while, its pipeline is complete, and its next command is a
+        // reaction to the error. Otherwise more of the pipeline may be about to arrive.
         if result.is_err_and(is_repeated) {
-            let waiting = waiting(&self.stream);
-            // If nothing came for long while the socket was read, the next command is an answer to this.
-            let is_silent = |since: &Instant| {
-                waiting == 0
-                    && self.noted.interest.read
-                    && now.duration_since(*since) >= PIPELINE_GAP
+            let unread = unread_bytes(&self.stream);
+            let was_reading = unread == 0 && self.registered.interest.read;
+            let last_arrival = match self.input.silent_since {
+                Some(since) if was_reading && now.duration_since(since) >= PIPELINE_GAP => since,
+                _ => now,
             };
-            let last = self.silent_since.filter(is_silent).unwrap_or(now);
-            conversation.refuse_more(waiting, last, now);
+            conversation.refuse_more(unread, last_arrival, now);
         }
-        again
+        retry
     }
 
-    /// Takes bytes that have come, if this is a conversation. A client that takes no replies has more time for them while
-    /// it sends a lot: it may read them once all its commands are sent.
+    /// Passes received bytes to the conversation, if the connection is active.
     pub(super) fn feed(&mut self, bytes: &[u8], front: &FrontEnd, now: Instant) {
-        let has_replies = self.has_replies();
-        let Stage::Talking(conversation) = &mut self.stage else { return };
+        let is_blocked = self.has_replies();
+        let Phase::Active(conversation) = &mut self.phase else { return };
         let is_refusing = conversation.is_refusing(now);
         conversation.feed(bytes);
-        self.silent_since = Some(now);
+        self.input.silent_since = Some(now);
         if is_refusing {
-            conversation.refuse_more(waiting(&self.stream), now, now);
+            conversation.refuse_more(unread_bytes(&self.stream), now, now);
         }
-        self.unanswered = if has_replies { self.unanswered + bytes.len() } else { 0 };
-        if self.unanswered >= A_LOT {
+
+        // A client that keeps sending gets more time to read its replies: it may read them only
+        // after it has sent its whole pipeline.
+        let received = &mut self.input.bytes_while_blocked;
+        *received = if is_blocked { *received + bytes.len() } else { 0 };
+        if *received >= PROGRESS_BYTES {
+            *received = 0;
             self.deadline = Some(now + front.options.write_timeout);
-            self.unanswered = 0;
         }
     }
 
-    /// A reply that belongs to no conversation.
-    pub(super) fn say(&mut self, reply: &[u8]) {
-        self.out.extend_from_slice(reply);
+    /// Queues an encoded reply on a connection that has no conversation.
+    pub(super) fn push_reply(&mut self, reply: &[u8]) {
+        self.out.bytes.extend_from_slice(reply);
     }
 
-    /// How much is kept for the client until it goes on, in bytes.
+    /// The memory that is held for this client, in bytes.
     pub(super) fn kept_bytes(&self) -> usize {
-        let Stage::Talking(conversation) = &self.stage else { return self.out.len() };
-        self.out.len() + conversation.kept_bytes()
+        let Phase::Active(conversation) = &self.phase else { return self.out.bytes.len() };
+        self.out.bytes.len() + conversation.kept_bytes()
     }
 
-    /// Whether there are replies that the client has yet to take.
+    /// Whether replies are waiting to be written to the socket.
     pub(super) fn has_replies(&self) -> bool {
-        self.sent < self.out.len()
+        self.out.sent < self.out.bytes.len()
     }
 
-    /// Writes what the socket takes of the replies. An error means that the client is gone.
+    /// Writes as much of the replies as the socket accepts, and starts the write time-out if some
+    /// remain. An error means that the client is gone.
     pub(super) fn write(&mut self, front: &FrontEnd, now: Instant) -> io::Result<()> {
         while self.has_replies() {
-            match (&self.stream).write(&self.out[self.sent..]) {
+            match (&self.stream).write(&self.out.bytes[self.out.sent..]) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(len) => {
-                    self.sent += len;
+                    self.out.sent += len;
                     self.deadline = None;
                     front.stats.bytes_out.fetch_add(len as u64, Ordering::Relaxed);
                 }
@@ -224,79 +246,95 @@ impl ClientSocket {
                 Err(error) => return Err(error),
             }
         }
-        self.out.clear();
-        self.out.shrink_to(OUT_BYTES_KEPT);
-        self.sent = 0;
+
+        self.out.bytes.clear();
+        self.out.bytes.shrink_to(OUT_BYTES_KEPT);
+        self.out.sent = 0;
         Ok(())
     }
 
-    /// Reads what has come by now, and nothing that comes later.
-    pub(super) fn end_input(&mut self) {
-        let here = usize::try_from(waiting(&self.stream)).unwrap_or(usize::MAX);
-        let is_waiting = matches!(&self.stage, Stage::Talking(talk) if talk.is_waiting());
-        let is_busy = here > 0 || is_waiting || self.has_replies();
-        let before = self.last_input.unwrap_or(LastInput { left: here, was_busy: false });
-        let last = LastInput { left: before.left.min(here), was_busy: before.was_busy || is_busy };
-        self.last_input = Some(last);
-        self.ended |= last.left == 0;
+    /// Limits reading to the bytes that have arrived by now. An earlier cutoff stays in force.
+    pub(super) fn cut_off_input(&mut self) {
+        let unread = usize::try_from(unread_bytes(&self.stream)).unwrap_or(usize::MAX);
+        let is_waiting = self.conversation().is_some_and(Conversation::is_waiting);
+        let is_busy = unread > 0 || is_waiting || self.has_replies();
+
+        let mut cutoff = InputCutoff { bytes_left: unread, was_busy: is_busy };
+        if let Some(earlier) = self.input.cutoff {
+            cutoff.bytes_left = cutoff.bytes_left.min(earlier.bytes_left);
+            cutoff.was_busy |= earlier.was_busy;
+        }
+        self.input.cutoff = Some(cutoff);
+        self.input.has_ended |= cutoff.bytes_left == 0;
     }
 
-    /// Whether the client may be sending still, though its last command was read.
-    pub(super) fn is_cut_short(&self) -> bool {
-        matches!(self.last_input, Some(LastInput { left: 0, was_busy: true }))
+    /// Whether the cutoff has been reached on a busy connection, whose client may still be sending.
+    pub(super) fn was_cut_off_while_busy(&self) -> bool {
+        matches!(self.input.cutoff, Some(InputCutoff { bytes_left: 0, was_busy: true }))
     }
 
-    /// Whether the client has given the password, if one is needed.
+    /// Whether the connection is active, and its client has given the password if one is required.
     pub(super) fn is_authenticated(&self) -> bool {
-        matches!(&self.stage, Stage::Talking(talk) if talk.is_authenticated())
+        self.conversation().is_some_and(Conversation::is_authenticated)
     }
 
-    /// Sends nothing more, and waits for the client to do the same, no longer than `patience`.
-    pub(super) fn leave(&mut self, now: Instant, patience: Duration) -> io::Result<()> {
-        self.stage = Stage::Leaving { until: now + patience };
+    fn conversation(&self) -> Option<&Conversation> {
+        match &self.phase {
+            Phase::Active(conversation) => Some(conversation),
+            _ => None,
+        }
+    }
+
+    /// Closes the sending direction, and waits at most `timeout` for the client to close its own.
+    pub(super) fn linger(&mut self, now: Instant, timeout: Duration) -> io::Result<()> {
+        self.phase = Phase::Lingering { until: now + timeout };
         self.stream.shutdown(Shutdown::Write)?;
-        (self.last_input, self.ended) = (None, false);
-        self.stay(now);
+        self.input.cutoff = None;
+        self.input.has_ended = false;
+        self.extend_linger(now);
         Ok(())
     }
 
-    /// A client that is leaving has sent something.
-    pub(super) fn stay(&mut self, now: Instant) {
-        if let Stage::Leaving { until } = self.stage {
+    /// Postpones the closing of a lingering connection, because its client has sent more bytes.
+    pub(super) fn extend_linger(&mut self, now: Instant) {
+        if let Phase::Lingering { until } = self.phase {
             self.deadline = Some(until.min(now + SILENCE_MAX));
         }
     }
 
-    /// Notes what is waited for from now on.
-    pub(super) fn expect(&mut self, interest: Interest, now: Instant) {
-        if interest.read && !self.noted.interest.read {
-            self.silent_since = Some(now);
+    /// Records that the poller waits for `interest` from now on.
+    pub(super) fn register_interest(&mut self, interest: Interest, now: Instant) {
+        // The time during which the socket was not read does not count as the client's silence.
+        if interest.read && !self.registered.interest.read {
+            self.input.silent_since = Some(now);
         }
-        self.noted.interest = interest;
+        self.registered.interest = interest;
     }
 
-    /// What there is to wait for now.
-    pub(super) fn wanted(&self) -> Interest {
-        // A socket that takes replies brings the next turn at once.
-        let write = self.has_replies() || self.goes_on;
-        let may_read = match &self.stage {
-            Stage::Talking(conversation) if write || conversation.is_waiting() => {
-                let takes_nothing = self.has_replies() && conversation.is_authenticated();
-                let max = if takes_nothing { READ_AHEAD_STUCK } else { READ_AHEAD };
-                conversation.unread_bytes() < max
+    /// The readiness that the connection needs in order to make progress.
+    pub(super) fn wanted_interest(&self) -> Interest {
+        // A connection that has yielded asks for writability, which gives it its next turn at once.
+        let write = self.has_replies() || self.has_yielded;
+
+        let may_read = match &self.phase {
+            Phase::Active(conversation) if write || conversation.is_waiting() => {
+                let is_blocked = self.has_replies() && conversation.is_authenticated();
+                let limit =
+                    if is_blocked { READ_AHEAD_BYTES_WHILE_BLOCKED } else { READ_AHEAD_BYTES };
+                conversation.unread_bytes() < limit
             }
             _ => true,
         };
-        Interest { read: may_read && !self.ended, write }
+        Interest { read: may_read && !self.input.has_ended, write }
     }
 }
 
-/// How many bytes have come that are not read yet.
-fn waiting(stream: &TcpStream) -> u64 {
+/// The number of bytes in the socket's receive buffer.
+fn unread_bytes(stream: &TcpStream) -> u64 {
     rustix::io::ioctl_fionread(stream).unwrap_or(0)
 }
 
-/// Whether to try again when the socket is ready.
-pub(super) fn is_passing(error: &io::Error) -> bool {
+/// Whether the failed call should be repeated when the socket is ready.
+pub(super) fn is_transient(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted)
 }

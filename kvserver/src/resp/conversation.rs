@@ -18,7 +18,7 @@ use super::commands::table::COMMANDS;
 use super::commands::{
     AskedTransaction, Context, Handler, Mute, Spec, Special, State, Transaction, Watching, is_http,
 };
-use super::parse::{ParseLimits, Parsed, Parser, ProtocolError, Words, bytes_of};
+use super::parse::{ParseLimits, Parsed, Parser, TooLarge, Words, bytes_of};
 use super::pipeline::{AskedPipeline, Pipeline, StoreRequest};
 use super::refusal::Refused;
 use super::server_state::{Client, FrontEnd, error_reply, is_repeated};
@@ -211,9 +211,9 @@ impl Conversation {
             Ok(Some(Parsed::Command(words))) => return Some(self.understand(words)),
             // The client gets an error for a command that is too large, and may go on, if it is authenticated.
             Ok(Some(Parsed::TooLarge(reason))) if !self.state.authenticated => {
-                (format!("ERR {}", ProtocolError::from(reason)), true)
+                (format!("ERR {}", reason.protocol_error()), true)
             }
-            Ok(Some(Parsed::TooLarge("invalid bulk length"))) => {
+            Ok(Some(Parsed::TooLarge(TooLarge::Argument))) => {
                 (format!("ERR {}", OpError::ValueTooLong), false)
             }
             Ok(Some(Parsed::TooLarge(_))) => {

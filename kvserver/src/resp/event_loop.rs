@@ -1,323 +1,278 @@
-//! A thread with many connections. It reads from all sockets that are ready, asks the store for all their commands
-//! together, and answers each connection with one write. It waits only in the poller, for all of them at once.
+//! A thread that serves many connections.
+//!
+//! In each round it reads from all sockets that are ready, sends their commands to the store
+//! together, and answers each connection with one write. It blocks only in the poller.
 
-use std::cell::Cell;
+mod memory;
+pub(super) mod scheduling;
+
 use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::net::TcpStream;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use oarlock_sync::stages;
-use rustix::process::getpriority_process;
-use thread_priority::NormalThreadSchedulePolicy::{self, Batch, Other};
-use thread_priority::ThreadSchedulePolicy::Normal;
-use thread_priority::{
-    ThreadPriority, set_thread_priority_and_policy, thread_native_id, thread_schedule_policy,
-};
 
+use self::memory::ClientMemory;
+use self::scheduling::with_default_scheduling;
 use super::batch::Batches;
 use super::connection::ClientSocket;
 use super::event_queue::{EventQueue, Events};
-use super::serving::{Common, Fate, Worker};
+use super::serving::{Disposition, Driver, PortState};
 
-/// So many connections more than there may be clients are served until they show what they are: they may be of the other
-/// protocol.
-pub(super) const UNDECIDED_MAX: usize = 64;
+/// This many connections beyond the limit on clients are kept until their first byte arrives. They
+/// may belong to the other protocol, for which that limit does not apply.
+pub(super) const DETECTING_MAX: usize = 64;
 
-/// How long a connection may take to show what it is, if there are as many clients as may be.
-const UNDECIDED_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a connection beyond the limit on clients may take to send its first byte.
+const DETECTING_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The connections of one thread.
+/// The connections of one thread. Each has a *token*, a number that is unique within this loop.
 pub(super) struct EventLoop {
     events: Arc<EventQueue>,
-    worker: Worker,
+    driver: Driver,
+    /// The connections by their tokens.
     sockets: HashMap<u64, ClientSocket>,
-    last_token: u64,
+    next_token: u64,
     memory: ClientMemory,
-    /// Which connections have a deadline, and when.
+    /// The deadline and the token of each connection that has a deadline.
     deadlines: BTreeSet<(Instant, u64)>,
-    closing: Option<Instant>,
+    /// Set once the port is closing. Connections that remain at this time are dropped.
+    shutdown_deadline: Option<Instant>,
 }
 
 impl EventLoop {
-    /// No connections; they come through `events`.
-    pub(super) fn new(common: Arc<Common>, events: Arc<EventQueue>) -> Self {
-        let front = &common.front;
+    /// An event loop that receives its connections through `events`.
+    pub(super) fn new(port: Arc<PortState>, events: Arc<EventQueue>) -> Self {
+        let front = &port.front;
         let batches = Batches::new(Arc::clone(&front.store), Arc::clone(&events));
-        let (total, options) = (Arc::clone(&front.kept_bytes), &front.options);
-        let memory = ClientMemory::new(total, options.clients_bytes_max, options.threads);
+        let memory = ClientMemory::new(
+            Arc::clone(&front.kept_bytes),
+            front.options.clients_bytes_max,
+            front.options.threads,
+        );
         Self {
             events,
-            worker: Worker::new(common, batches),
+            driver: Driver::new(port, batches),
             sockets: HashMap::new(),
-            last_token: 0,
+            next_token: 0,
             memory,
             deadlines: BTreeSet::new(),
-            closing: None,
+            shutdown_deadline: None,
         }
     }
 
-    /// The thread: returns when the port is closed and all connections have ended.
+    /// Serves connections until the port has shut down.
     pub(super) fn run(mut self) -> io::Result<()> {
-        while self.closing.is_none_or(|end| !self.sockets.is_empty() && self.worker.now < end) {
-            let ready = self.events.poller.wait(self.deadline())?;
-            self.worker.now = Instant::now();
-            for ready in ready {
-                self.with(ready.token, |worker, socket| worker.on_ready(socket, ready));
+        while !self.has_shut_down() {
+            let ready_sockets = self.events.poller.wait(self.next_deadline())?;
+            self.driver.now = Instant::now();
+
+            for ready in ready_sockets {
+                self.drive(ready.token, |driver, socket| driver.on_ready(socket, ready));
             }
             if let Some(events) = self.events.take() {
                 self.on_events(events);
             }
             self.on_deadlines();
-            self.worker.batches.submit(self.worker.now);
+
+            self.driver.batches.submit(self.driver.now);
         }
         Ok(())
     }
 
-    /// When there is something to do, though nothing comes until then.
-    fn deadline(&self) -> Option<Instant> {
-        let first = self.deadlines.first().map(|(at, _)| *at);
-        // Once all are gone there is nothing to wait for.
-        let end =
-            self.closing.map(|end| if self.sockets.is_empty() { self.worker.now } else { end });
-        [first, self.worker.batches.deadline(), end].into_iter().flatten().min()
+    /// Whether the port is closing, and all connections have ended or their grace period is over.
+    fn has_shut_down(&self) -> bool {
+        self.shutdown_deadline.is_some_and(|end| self.sockets.is_empty() || self.driver.now >= end)
     }
 
+    /// When the loop must wake up even if no socket becomes ready and no event arrives.
+    fn next_deadline(&self) -> Option<Instant> {
+        let connection = self.deadlines.first().map(|(at, _)| *at);
+        let batch = self.driver.batches.deadline();
+        [connection, batch, self.shutdown_deadline].into_iter().flatten().min()
+    }
+
+    /// Handles the events that other threads have queued.
     fn on_events(&mut self, events: Events) {
-        for answered in events.answered {
-            self.worker.batches.note(&answered, self.worker.now);
-            let took = answered.took(self.worker.now);
-            for (token, result) in answered.parts() {
-                self.with(token, |worker, socket| worker.on_answers(token, socket, result, took));
+        for batch in events.answered {
+            self.driver.batches.on_answered(&batch, self.driver.now);
+            let took = batch.took(self.driver.now);
+            for (token, result) in batch.answers_by_connection() {
+                self.drive(token, |driver, socket| driver.on_answers(token, socket, result, took));
             }
-            stages::answered(answered.write);
+            stages::answered(batch.write);
         }
+
         for stream in events.streams {
             self.accept(stream);
         }
-        let mut disconnected = events.disconnected;
-        if let Some(end) = events.closing {
-            self.closing = Some(end);
-            disconnected = self.sockets.keys().copied().collect();
+
+        let mut to_disconnect = events.to_disconnect;
+        if let Some(deadline) = events.shutdown_deadline {
+            self.shutdown_deadline = Some(deadline);
+            to_disconnect = self.sockets.keys().copied().collect();
         }
-        for token in disconnected {
-            self.with(token, |worker, socket| worker.end_input(token, socket));
+        for token in to_disconnect {
+            self.drive(token, |driver, socket| driver.on_disconnect(token, socket));
         }
     }
 
+    /// Handles each connection whose deadline has passed.
     fn on_deadlines(&mut self) {
         while let Some(&(at, token)) = self.deadlines.first()
-            && at <= self.worker.now
+            && at <= self.driver.now
         {
             self.deadlines.pop_first();
-            self.with(token, |worker, socket| {
-                // It may have been moved in this very round.
-                let is_due = socket.deadline.is_some_and(|at| at <= worker.now);
-                socket.noted.deadline = None;
-                if is_due { worker.on_deadline(token, socket) } else { Ok(Fate::Stays) }
+            self.drive(token, |driver, socket| {
+                // The connection may have postponed its deadline in this round.
+                let is_due = socket.deadline.is_some_and(|at| at <= driver.now);
+                socket.registered.deadline = None;
+                if is_due { driver.on_deadline(token, socket) } else { Ok(Disposition::Keep) }
             });
         }
     }
 
+    /// Begins to serve a new connection, which the listener has already counted.
     fn accept(&mut self, stream: TcpStream) {
-        let Common { front, connections, .. } = &*self.worker.common;
-        let (options, connections) = (&front.options, connections.load(Ordering::Relaxed));
-        let crowded = connections > options.clients_max;
-        // Or silent connections could keep out clients that have the password.
-        if connections > options.clients_max + UNDECIDED_MAX
-            && !(options.password.is_some() && self.end_an_unauthenticated())
-        {
-            return self.worker.common.turn_away();
+        let options = &self.driver.port.front.options;
+        let connections = self.driver.port.connections.load(Ordering::Relaxed);
+        let is_over_limit = connections > options.clients_max;
+        if connections > options.clients_max + DETECTING_MAX {
+            // Silent connections must not lock out clients that know the password.
+            let has_made_room = options.password.is_some() && self.close_oldest_unauthenticated();
+            if !has_made_room {
+                return self.driver.port.reject_connection();
+            }
         }
-        let token = self.last_token;
-        self.last_token += 1;
-        let deadline = crowded.then(|| self.worker.now + UNDECIDED_TIMEOUT);
-        let added = ClientSocket::new(stream, crowded, deadline).and_then(|socket| {
-            self.events.poller.add(&socket.stream, token, socket.noted.interest)?;
+
+        let token = self.next_token;
+        self.next_token += 1;
+        let deadline = is_over_limit.then(|| self.driver.now + DETECTING_TIMEOUT);
+        let added = ClientSocket::new(stream, is_over_limit, deadline).and_then(|socket| {
+            self.events.poller.add(&socket.stream, token, socket.registered.interest)?;
             Ok(socket)
         });
+
         match added {
-            Ok(socket) if self.closing.is_none() => {
+            Ok(socket) if self.shutdown_deadline.is_none() => {
                 self.sockets.insert(token, socket);
-                self.with(token, |_, _| Ok(Fate::Stays));
+                // This registers the connection's deadline.
+                self.drive(token, |_, _| Ok(Disposition::Keep));
             }
-            Ok(_) => self.count_out(1),
+            Ok(_) => self.uncount_connections(1),
             Err(error) => {
                 log::error!(target: "CLNT", "a connection cannot be served: {error}");
-                self.count_out(1);
+                self.uncount_connections(1);
             }
         }
     }
 
-    /// Ends the oldest connection whose client has not given the password; false if there is none.
-    fn end_an_unauthenticated(&mut self) -> bool {
-        let sockets = self.sockets.iter().filter(|(_, socket)| !socket.is_authenticated());
-        let oldest = sockets.map(|(&token, _)| token).min();
-        oldest.inspect(|&token| self.end(token, Fate::Ends)).is_some()
+    /// Closes the oldest unauthenticated connection. Returns false if there is none.
+    fn close_oldest_unauthenticated(&mut self) -> bool {
+        let unauthenticated = self.sockets.iter().filter(|(_, socket)| !socket.is_authenticated());
+        let Some(oldest) = unauthenticated.map(|(&token, _)| token).min() else { return false };
+        self.remove(oldest, Disposition::Close);
+        true
     }
 
-    /// Does something with a connection, if it is still here, and notes what is waited for then.
-    fn with(
+    /// Runs `handle` on a connection, if that connection still exists. Afterwards removes the
+    /// connection, or updates its entries in the poller, the deadlines and the memory account.
+    fn drive(
         &mut self,
         token: u64,
-        f: impl FnOnce(&mut Worker, &mut ClientSocket) -> io::Result<Fate>,
+        handle: impl FnOnce(&mut Driver, &mut ClientSocket) -> io::Result<Disposition>,
     ) {
         let Some(socket) = self.sockets.get_mut(&token) else { return };
-        let fate = f(&mut self.worker, socket).unwrap_or_else(|error| {
+        let disposition = handle(&mut self.driver, socket).unwrap_or_else(|error| {
             log::debug!(target: "CLNT", "a connection was lost: {error}");
-            Fate::Ends
+            Disposition::Close
         });
-        if fate != Fate::Stays {
-            return self.end(token, fate);
+        if disposition != Disposition::Keep {
+            return self.remove(token, disposition);
         }
-        let wanted = socket.wanted();
-        if wanted != socket.noted.interest {
-            socket.expect(wanted, self.worker.now);
-            if let Err(error) = self.events.poller.modify(&socket.stream, token, wanted) {
-                log::error!(target: "CLNT", "a connection is given up: {error}");
-                return self.end(token, Fate::Ends);
+
+        let interest = socket.wanted_interest();
+        if interest != socket.registered.interest {
+            socket.register_interest(interest, self.driver.now);
+            if let Err(error) = self.events.poller.modify(&socket.stream, token, interest) {
+                log::error!(target: "CLNT", "closing a connection that cannot be polled: {error}");
+                return self.remove(token, Disposition::Close);
             }
         }
-        if socket.deadline != socket.noted.deadline {
-            if let Some(at) = socket.noted.deadline {
+
+        if socket.deadline != socket.registered.deadline {
+            if let Some(at) = socket.registered.deadline {
                 self.deadlines.remove(&(at, token));
             }
-            socket.noted.deadline = socket.deadline;
-            self.deadlines.extend(socket.deadline.map(|at| (at, token)));
+            if let Some(at) = socket.deadline {
+                self.deadlines.insert((at, token));
+            }
+            socket.registered.deadline = socket.deadline;
         }
-        self.memory.note(socket.kept_bytes(), &mut socket.noted.bytes);
+
+        self.memory.update(socket.kept_bytes(), &mut socket.registered.bytes);
         while self.memory.is_exceeded() {
             self.evict_largest();
         }
     }
 
-    /// Disconnects the client that keeps most memory here: all clients together keep too much.
+    /// Disconnects the client of this loop that holds the most memory.
     fn evict_largest(&mut self) {
-        let largest = self.sockets.iter().max_by_key(|(_, socket)| socket.noted.bytes);
-        let (&token, socket) = largest.expect("clients keep memory");
-        let front = &self.worker.common.front;
+        let largest = self.sockets.iter().max_by_key(|(_, socket)| socket.registered.bytes);
+        let (&token, socket) = largest.expect("only connections can exceed the memory limit");
+
+        let front = &self.driver.port.front;
         front.stats.evicted_clients.fetch_add(1, Ordering::Relaxed);
         let addr = socket.stream.peer_addr();
         log::warn!(
             target: "CLNT",
-            "clients keep more than {} bytes of replies and commands in memory; the one that keeps most, {} bytes, is \
-             disconnected: {}",
+            "clients keep more than {} bytes of replies and commands in memory; the one that keeps \
+             most, {} bytes, is disconnected: {}",
             front.options.clients_bytes_max,
-            socket.noted.bytes,
+            socket.registered.bytes,
             addr.map_or_else(|_| "it is gone already".to_owned(), |addr| addr.to_string()),
         );
-        self.end(token, Fate::Ends);
+
+        self.remove(token, Disposition::Close);
     }
 
-    fn end(&mut self, token: u64, fate: Fate) {
+    /// Takes a connection out of the loop, and closes it or passes it to the other protocol.
+    fn remove(&mut self, token: u64, disposition: Disposition) {
         let Some(mut socket) = self.sockets.remove(&token) else { return };
-        self.memory.note(0, &mut socket.noted.bytes);
-        if let Some(at) = socket.noted.deadline {
+        self.memory.update(0, &mut socket.registered.bytes);
+        if let Some(at) = socket.registered.deadline {
             self.deadlines.remove(&(at, token));
         }
-        self.count_out(1);
-        // It would be forgotten with its handle, but others may take that over.
+        self.uncount_connections(1);
+
+        // Closing the socket would remove it from the poller, but the other protocol keeps it open.
         if let Err(error) = self.events.poller.remove(&socket.stream) {
-            log::error!(target: "CLNT", "a connection that ended is still waited for: {error}");
+            log::error!(target: "CLNT", "a connection cannot be removed from the poller: {error}");
         }
-        if fate == Fate::GoesOver
-            && let Some(other) = &self.worker.common.other
+
+        if disposition == Disposition::OtherProtocol
+            && let Some(other) = &self.driver.port.other
         {
             match socket.stream.set_nonblocking(false) {
-                Ok(()) => with_usual_scheduling(|| (other.serve)(socket.stream)),
+                Ok(()) => with_default_scheduling(|| (other.serve)(socket.stream)),
                 Err(error) => log::debug!(target: "CLNT", "a connection was lost: {error}"),
             }
         }
     }
 
-    fn count_out(&self, connections: usize) {
-        self.worker.common.connections.fetch_sub(connections, Ordering::Relaxed);
+    /// Subtracts `count` from the port's number of connections.
+    fn uncount_connections(&self, count: usize) {
+        self.driver.port.connections.fetch_sub(count, Ordering::Relaxed);
     }
 }
 
 impl Drop for EventLoop {
     fn drop(&mut self) {
-        self.count_out(self.sockets.len());
+        self.uncount_connections(self.sockets.len());
     }
-}
-
-/// A client that keeps less than this is not counted, in bytes: most clients, nearly always.
-const COUNTED_BYTES_MIN: usize = 16 << 10;
-
-/// What the clients of one thread keep in memory, beside those of all threads.
-pub(super) struct ClientMemory {
-    total: Arc<AtomicUsize>,
-    max: usize,
-    /// A thread whose clients keep no more than this disconnects none of them, in bytes.
-    fair_share: usize,
-    own: usize,
-}
-
-impl ClientMemory {
-    /// No clients. The clients of all `threads` together may keep `max` bytes.
-    pub(super) fn new(total: Arc<AtomicUsize>, max: usize, threads: usize) -> Self {
-        Self { total, max, fair_share: max / threads.max(1), own: 0 }
-    }
-
-    /// A client keeps so many bytes from now on. `noted` is what is counted of them here.
-    pub(super) fn note(&mut self, bytes: usize, noted: &mut usize) {
-        let counts = if bytes < COUNTED_BYTES_MIN { 0 } else { bytes };
-        if *noted != counts {
-            self.own = self.own + counts - *noted;
-            self.total.fetch_add(counts.wrapping_sub(*noted), Ordering::Relaxed);
-            *noted = counts;
-        }
-    }
-
-    /// Whether a client of this thread is to be disconnected. While all clients keep too much, this is true of one
-    /// thread at least; so they never keep twice as much as they may.
-    pub(super) fn is_exceeded(&self) -> bool {
-        self.own > self.fair_share && self.total.load(Ordering::Relaxed) > self.max
-    }
-}
-
-impl Drop for ClientMemory {
-    fn drop(&mut self) {
-        self.total.fetch_sub(self.own, Ordering::Relaxed);
-    }
-}
-
-/// The crate turns this priority into niceness 0, which it sets together with the policy.
-const NOT_NICE: u8 = 47;
-
-thread_local! {
-    /// Whether this thread was given the policy for batches here, and not by the user who started the process.
-    static IS_BATCH: Cell<bool> = const { Cell::new(false) };
-}
-
-/// Schedules this thread in batches from now on: when it is woken it waits for a free processor, and interrupts no other
-/// thread. Nothing changes if the process was started with a policy of its own, or if the system refuses.
-pub(super) fn use_batch_scheduling() {
-    let is_usual = thread_schedule_policy().is_ok_and(|policy| policy == Normal(Other))
-        && getpriority_process(None) == Ok(0);
-    IS_BATCH.set(is_usual && set(Batch));
-}
-
-/// Runs `f` with the usual policy: `f` starts threads, which inherit the policy, and whose work others wait for.
-pub(super) fn with_usual_scheduling(f: impl FnOnce()) {
-    if !IS_BATCH.get() {
-        return f();
-    }
-    set(Other);
-    f();
-    set(Batch);
-}
-
-/// Returns whether the system agrees.
-fn set(policy: NormalThreadSchedulePolicy) -> bool {
-    let middle = ThreadPriority::Crossplatform(NOT_NICE.try_into().expect("it is below a hundred"));
-    let set = set_thread_priority_and_policy(thread_native_id(), middle, Normal(policy));
-    if let Err(error) = &set {
-        log::debug!(target: "CLNT", "how a front-end thread is scheduled cannot be changed: {error:?}");
-    }
-    set.is_ok()
 }
 
 #[cfg(test)]

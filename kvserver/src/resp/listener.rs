@@ -1,5 +1,7 @@
-//! The port: accepts connections and deals them out to a few event loops. Another protocol may share the port. It is
-//! told apart by its first byte, which no Redis client sends.
+//! Accepts connections on a port, and distributes them over a few event loops.
+//!
+//! Another protocol may share the port. Its connections are recognised by their first byte, which
+//! no Redis client sends.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -11,38 +13,43 @@ use std::time::{Duration, Instant};
 use oarlock_rpc::tcp::{Accepting, Listener};
 use parking_lot::{Condvar, Mutex};
 
-use super::event_loop::{EventLoop, UNDECIDED_MAX, use_batch_scheduling};
-use super::event_queue::{EventQueue, Poller};
+use super::event_loop::scheduling::use_batch_scheduling;
+use super::event_loop::{DETECTING_MAX, EventLoop};
+use super::event_queue::EventQueue;
+use super::event_queue::poller::Poller;
 use super::server_state::FrontEnd;
-use super::serving::{Common, OtherProtocol};
+use super::serving::{OtherProtocol, PortState};
 
-/// How long the thread that accepts connections pauses while there are far too many.
+/// How often the accept thread checks for room while the port has too many connections.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// There may be so many connections more than clients: each has a file open.
-const OVERRUN: usize = 2 * UNDECIDED_MAX;
+/// The port holds at most this many connections more than it allows clients, since each connection
+/// takes a file descriptor.
+const EXTRA_CONNECTIONS_MAX: usize = 2 * DETECTING_MAX;
 
-/// A port that Redis clients connect to. Dropped, it shuts down as by [`RespListener::shutdown`].
+/// A port that Redis clients connect to. Dropping it calls [`RespListener::shutdown`].
 pub struct RespListener {
-    shared: Arc<Shared>,
+    dispatcher: Arc<Dispatcher>,
     local_addr: SocketAddr,
-    accepting: Mutex<Option<Accepting>>,
-    serving: Mutex<Vec<JoinHandle<()>>>,
+    accept_thread: Mutex<Option<Accepting>>,
+    event_loops: Mutex<Vec<JoinHandle<()>>>,
 }
 
-/// What the accepting thread shares with the thread that closes the port.
-struct Shared {
-    common: Arc<Common>,
+/// Passes new connections to the event loops in turn.
+struct Dispatcher {
+    port: Arc<PortState>,
+    /// The queue of each event loop.
     queues: Vec<Arc<EventQueue>>,
-    /// Which event loop gets the next connection.
+    /// Counts connections. The count modulo the number of queues selects the next event loop.
     turn: AtomicUsize,
-    closing: Mutex<bool>,
-    /// Predicate: the port is closing.
-    changed: Condvar,
+    is_closing: Mutex<bool>,
+    /// Predicate: `is_closing` is true.
+    closing: Condvar,
 }
 
 impl RespListener {
-    /// Serves what connects to `listener`.
+    /// Starts the threads that serve the connections of `listener`. Connections of the `other`
+    /// protocol are passed on to it.
     pub fn start(
         listener: impl Into<Listener>,
         front: Arc<FrontEnd>,
@@ -51,66 +58,71 @@ impl RespListener {
         let listener = listener.into();
         let local_addr = listener.local_addr()?;
         let threads = front.options.threads.max(1);
-        let common = Arc::new(Common { front, other, connections: AtomicUsize::new(0) });
         let queues = (0..threads).map(|_| Ok(Arc::new(EventQueue::new(Poller::new()?))));
-        let shared = Arc::new(Shared {
-            common,
+        let dispatcher = Arc::new(Dispatcher {
+            port: Arc::new(PortState { front, other, connections: AtomicUsize::new(0) }),
             queues: queues.collect::<io::Result<_>>()?,
             turn: AtomicUsize::new(0),
-            closing: Mutex::new(false),
-            changed: Condvar::new(),
+            is_closing: Mutex::new(false),
+            closing: Condvar::new(),
         });
-        // Dropped on an error, it ends the threads that have begun.
-        let port = Self {
-            shared: Arc::clone(&shared),
+
+        // If a later step fails, dropping this value stops the threads that have started.
+        let this = Self {
+            dispatcher: Arc::clone(&dispatcher),
             local_addr,
-            accepting: Mutex::new(None),
-            serving: Mutex::default(),
+            accept_thread: Mutex::new(None),
+            event_loops: Mutex::default(),
         };
-        for (number, queue) in shared.queues.iter().enumerate() {
-            let (common, queue) = (Arc::clone(&shared.common), Arc::clone(queue));
-            let thread = thread::Builder::new().name(format!("resp-{number}"));
-            port.serving.lock().push(thread.spawn(move || serve_all(common, &queue))?);
+        for (number, queue) in dispatcher.queues.iter().enumerate() {
+            let port = Arc::clone(&dispatcher.port);
+            let queue = Arc::clone(queue);
+            let builder = thread::Builder::new().name(format!("resp-{number}"));
+            let thread = builder.spawn(move || run_event_loop(port, &queue))?;
+            this.event_loops.lock().push(thread);
         }
-        let accepting = listener.accept("resp-accept", move |stream| {
-            shared.catch_up();
-            shared.serve(stream);
+
+        let accept_thread = listener.accept("resp-accept", move |stream| {
+            dispatcher.wait_for_room();
+            dispatcher.dispatch(stream);
         })?;
-        *port.accepting.lock() = Some(accepting);
-        Ok(port)
+        *this.accept_thread.lock() = Some(accept_thread);
+        Ok(this)
     }
 
-    /// Where it listens.
+    /// The address that the port listens on.
     pub fn local_addr(&self) -> SocketAddr {
         self.local_addr
     }
 
-    /// How many bytes have come from clients so far.
+    /// The number of bytes received from clients so far.
     pub fn bytes_in(&self) -> u64 {
-        self.shared.common.front.stats.bytes_in.load(Ordering::Relaxed)
+        self.dispatcher.port.front.stats.bytes_in.load(Ordering::Relaxed)
     }
 
     /// Serves a connection that was accepted elsewhere.
     pub fn serve_stream(&self, stream: TcpStream) {
-        self.shared.serve(stream);
+        self.dispatcher.dispatch(stream);
     }
 
-    /// Closes the port: takes no more connections, lets the commands that have come be answered,
-    /// closes all connections, and joins all threads. Idempotent.
+    /// Closes the port: stops accepting, answers the commands that have already arrived, closes all
+    /// connections, and joins all threads. A second call does nothing.
     ///
-    /// Must not be called from one of these threads.
+    /// Must not be called from one of the port's own threads.
     pub fn shutdown(&self) {
-        *self.shared.closing.lock() = true;
-        self.shared.changed.notify_all();
-        let accepting = self.accepting.lock().take();
-        drop(accepting);
-        let end = Instant::now() + self.shared.common.front.options.shutdown_grace;
-        for queue in &self.shared.queues {
+        *self.dispatcher.is_closing.lock() = true;
+        self.dispatcher.closing.notify_all();
+        let accept_thread = self.accept_thread.lock().take();
+        drop(accept_thread);
+
+        let deadline = Instant::now() + self.dispatcher.port.front.options.shutdown_grace;
+        for queue in &self.dispatcher.queues {
             // An event loop that has ended has nothing to close.
-            let _ = queue.push(|events| events.closing = Some(end));
+            let _ = queue.push(|events| events.shutdown_deadline = Some(deadline));
         }
-        let serving = std::mem::take(&mut *self.serving.lock());
-        serving.into_iter().for_each(crate::join);
+
+        let event_loops = std::mem::take(&mut *self.event_loops.lock());
+        event_loops.into_iter().for_each(crate::join);
     }
 }
 
@@ -120,45 +132,48 @@ impl Drop for RespListener {
     }
 }
 
-impl Shared {
-    /// Gives a connection to one of the event loops, unless there are far too many.
-    fn serve(&self, stream: TcpStream) {
-        let connections = self.common.connections.fetch_add(1, Ordering::Relaxed);
+impl Dispatcher {
+    fn connections_max(&self) -> usize {
+        self.port.front.options.clients_max + EXTRA_CONNECTIONS_MAX
+    }
+
+    /// Passes `stream` to the next event loop, or closes it if the port has too many connections.
+    fn dispatch(&self, stream: TcpStream) {
+        let connections = self.port.connections.fetch_add(1, Ordering::Relaxed);
         let turn = self.turn.fetch_add(1, Ordering::Relaxed) % self.queues.len();
-        let has_room = connections < self.common.front.options.clients_max + OVERRUN;
+        let has_room = connections < self.connections_max();
         if !has_room || !self.queues[turn].push(|events| events.streams.push(stream)) {
-            self.common.turn_away();
+            self.port.reject_connection();
         }
     }
 
-    /// Waits while there are far too many connections. Where a password is needed, the event loops soon end some of
-    /// those that have not given it.
-    fn catch_up(&self) {
-        let Common { front, connections, .. } = &*self.common;
-        let mut closing = self.closing.lock();
-        while front.options.password.is_some()
-            && connections.load(Ordering::Relaxed) >= front.options.clients_max + OVERRUN
-            && !*closing
+    /// Blocks while the port has too many connections, but only if it requires a password. The
+    /// event loops then soon make room by closing unauthenticated connections.
+    fn wait_for_room(&self) {
+        let mut is_closing = self.is_closing.lock();
+        while self.port.front.options.password.is_some()
+            && self.port.connections.load(Ordering::Relaxed) >= self.connections_max()
+            && !*is_closing
         {
-            self.changed.wait_for(&mut closing, ACCEPT_PAUSE);
+            self.closing.wait_for(&mut is_closing, ACCEPT_PAUSE);
         }
     }
 }
 
-/// The thread that serves the connections which come by `queue`.
-fn serve_all(common: Arc<Common>, queue: &Arc<EventQueue>) {
-    let _closed = CloseAtEnd(queue);
+/// The body of an event loop's thread.
+fn run_event_loop(port: Arc<PortState>, queue: &Arc<EventQueue>) {
+    let _close = CloseOnDrop(queue);
     use_batch_scheduling();
-    let event_loop = EventLoop::new(common, Arc::clone(queue));
+    let event_loop = EventLoop::new(port, Arc::clone(queue));
     if let Err(error) = event_loop.run() {
-        log::error!(target: "CLNT", "a front-end thread cannot go on: {error}");
+        log::error!(target: "CLNT", "an event loop of the Redis front end has failed: {error}");
     }
 }
 
-/// Takes nothing more once the thread has ended, even by a panic.
-struct CloseAtEnd<'a>(&'a EventQueue);
+/// Closes an event loop's queue when its thread ends, even by a panic.
+struct CloseOnDrop<'a>(&'a EventQueue);
 
-impl Drop for CloseAtEnd<'_> {
+impl Drop for CloseOnDrop<'_> {
     fn drop(&mut self) {
         drop(self.0.close());
     }

@@ -1,25 +1,34 @@
-//! The front end for Redis clients: RESP2 and RESP3, at any node.
+//! The front end for Redis clients. Every node serves RESP2 and RESP3.
 //!
-//! What it promises beyond the commands themselves, because of how such clients behave:
-//! - A node that does not lead forwards; clients never see a redirection.
-//! - Commands wait through an election, and are answered, with an error if need be, before clients
-//!   send them again by themselves.
-//! - While the process lives, no connection is closed with a command in flight: clients repeat
-//!   after a lost connection, but not after an error.
-//! - The first word of an error says whether repeating is safe: `CLUSTERDOWN` and `TRYAGAIN` mean
-//!   not executed; after `UNKNOWNRESULT` it may have been.
+//! Redis clients retry on their own, which could execute a command twice. So the front end makes
+//! these promises:
+//! - A follower forwards commands to the leader. Clients never see a redirection.
+//! - A command waits through an election, but gets its reply (an error if need be) before a client
+//!   would time out and send it again.
+//! - While the process lives, it closes no connection that has a command in flight. Clients retry
+//!   after a lost connection.
+//! - The code of an error tells whether a retry is safe. After `CLUSTERDOWN` and `TRYAGAIN` the
+//!   command was not executed; after `UNKNOWNRESULT` it may have been.
 //!
-//! The files, each of which imports only from those before it:
-//! - `parse`: bytes become commands.
-//! - `event_queue`: what an event loop waits for. `server_state`: what all connections share.
-//! - `commands`: what each command does, and the table of them. `pipeline`: commands on data that came together.
-//! - `refusal`, `conversation`: one client's commands and replies, without a socket; it never waits. `blocking`: the same
-//!   for programs that bring their own sockets, and may wait.
-//! - `batch`: the commands of many connections become one request to the store.
-//! - `connection`: one socket. `serving`: what is done for it. `event_loop`: a thread with many of them. `listener`: the
-//!   port, which deals new connections out to the event loops.
+//! Each module imports only from modules above it in this table.
 //!
-//! **Boundary:** everything replicated is behind [`Store`].
+//! | module | job |
+//! |---|---|
+//! | `parse` | turns bytes into commands |
+//! | `event_queue` | the sockets and events that an event loop waits for |
+//! | `server_state` | the options, the client list and the counters that all connections share |
+//! | `pipeline` | turns one client's pipelined commands into one request to the store |
+//! | `commands` | the command table, transactions, and the commands about connection and node |
+//! | `refusal` | rejects the rest of a pipeline after an error that clients retry |
+//! | `conversation` | one client's commands and replies, without a socket and without blocking |
+//! | `blocking` | a blocking conversation, for programs that bring their own sockets |
+//! | `batch` | combines the commands of many connections into one request to the store |
+//! | `connection` | one non-blocking socket and its buffers |
+//! | `serving` | handles each event of one connection |
+//! | `event_loop` | a thread that serves many connections |
+//! | `listener` | accepts connections and distributes them over the event loops |
+//!
+//! **Boundary:** the front end reaches replicated state only through [`Store`].
 
 mod batch;
 mod blocking;
@@ -61,43 +70,49 @@ use crate::service::client::LocalClient;
 use crate::status::NodeStatus;
 use oarlock_keyspace::{Answers, Op};
 
-/// The store, as the front end uses it. One that runs a [`KvMachine`](crate::KvMachine) itself needs a
-/// [`NodeClock`](crate::NodeClock), or its time stands still.
+/// The store, as the front end uses it.
+///
+/// An implementation that runs a [`KvMachine`](crate::KvMachine) itself also needs a
+/// [`NodeClock`](crate::NodeClock). Without one, the machine's time stands still and no key expires.
 pub trait Store: Send + Sync + 'static {
-    /// Executes `ops` together, in order, and exactly once if at all. Does not wait: `done` gets the
-    /// result, once, in bounded time, perhaps on this thread. It does not wait either.
+    /// Executes `ops` atomically, in order, and at most once.
+    ///
+    /// Must not block. Calls `done` with the result exactly once and within a bounded time, possibly on
+    /// the caller's thread. `done` does not block either.
     fn execute_with(&self, ops: Vec<Op>, done: Done);
 
-    /// The same for the commands of many clients. Only the operations within each of `transactions` must be executed
-    /// together. Default: all are.
+    /// Like [`execute_with`](Self::execute_with), for the commands of many clients. Only the operations
+    /// within each range of `transactions` must be atomic. By default all operations are.
     fn execute_batch(&self, ops: Vec<Op>, transactions: Vec<Range<usize>>, done: Done) {
         drop(transactions);
         self.execute_with(ops, done);
     }
 
-    /// If the store has several groups: all slots in order, with the node that leads each range. Does not wait.
+    /// The ranges of slots in ascending order, each with the node that leads it, or `None` if the store
+    /// has only one group. Must not block.
     fn slot_leaders(&self) -> Option<Vec<(Range<u16>, PeerId)>> {
         None
     }
 
-    /// [`execute_with`](Self::execute_with) for callers that can wait.
+    /// Like [`execute_with`](Self::execute_with), but blocks until the result is there.
     fn execute(&self, ops: Vec<Op>) -> Result<Answers, ExecuteError> {
         let (promise, awaited) = promise();
         self.execute_with(ops, Box::new(move |result| promise.keep(result)));
         awaited.wait().unwrap_or(Err(ExecuteError::Stopped))
     }
 
-    /// Requests that are executed in the order in which they come, one at a time.
+    /// A queue whose requests are executed one at a time, in the order of their arrival.
     #[deprecated(note = "the front end does not need it; an implementation may leave it out")]
     #[expect(deprecated, reason = "this makes one")]
     fn line(self: Arc<Self>) -> Box<dyn Line> {
         Box::new(RequestLine::new(move |ops, done| self.execute_with(ops, done)))
     }
 
-    /// What there is to say of this node. Does not wait.
+    /// The status of this node. Must not block.
     fn status(&self) -> NodeStatus;
 
-    /// How many keys this node has. Does not wait. Default: those of the status, in database 0.
+    /// The number of keys on this node. Must not block. By default all keys of the status are counted
+    /// in database 0.
     fn key_counts(&self) -> KeyCounts {
         let mut counts = KeyCounts::default();
         counts.keys[0] = self.status().keys;

@@ -1,8 +1,12 @@
-//! Bytes into commands: RESP arrays of bulk strings, and inline commands (plain lines).
+//! Parses commands: RESP arrays of bulk strings, and inline commands (plain lines).
 //!
-//! Bytes may come in pieces of any size; the commands are the same. Memory grows with the bytes that have
-//! come, never with a length that is only announced. Every length has a limit, and a smaller one before a
-//! client is authenticated.
+//! The result does not depend on how the input is split into pieces. Memory grows with the bytes
+//! received, never with a length that the client has only announced. Every length has a limit,
+//! which is smaller until the client has authenticated.
+//!
+//! As in Redis, a command's name counts as its first argument.
+
+mod inline;
 
 use std::ops::Range;
 
@@ -11,19 +15,22 @@ use oarlock_keyspace::VALUE_BYTES_MAX;
 pub use oarlock_keyspace::commands::spec::Words;
 use oarlock_keyspace::parse_integer;
 
-/// About how many bytes a command takes in memory.
-pub(super) fn bytes_of(words: &Words) -> usize {
-    words.iter().map(|word| word.len() + 32).sum()
+/// The approximate memory that an argument takes besides its content.
+const ARGUMENT_OVERHEAD_BYTES: usize = 32;
+
+/// The approximate memory that a command takes, in bytes.
+pub(super) fn bytes_of(arguments: &Words) -> usize {
+    arguments.iter().map(|argument| argument.len() + ARGUMENT_OVERHEAD_BYTES).sum()
 }
 
-/// How large commands may be.
+/// Limits on the size of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ParseLimits {
-    /// The most words of one command.
+    /// The most arguments of one command, including its name.
     pub words_max: usize,
-    /// The longest word, in bytes.
+    /// The longest argument, in bytes.
     pub word_bytes_max: usize,
-    /// The longest command, in bytes as they come.
+    /// The longest command, in bytes on the wire.
     pub command_bytes_max: usize,
 }
 
@@ -39,264 +46,326 @@ impl ParseLimits {
         Self { words_max: 10, word_bytes_max: 16 << 10, command_bytes_max: 64 << 10 };
 }
 
-/// A word longer than this is a protocol error, in bytes, as in Redis. Shorter ones that are too long for a command here are
-/// skipped, so that the client gets an error for that command alone.
+/// A longer argument is a protocol error, as in Redis. An argument up to this length that exceeds
+/// the [`ParseLimits`] is skipped, so that only its own command fails.
 const SKIPPED_BYTES_MAX: usize = 512 << 20;
 
-/// The longest line: an inline command, or a length.
+/// The longest line: an inline command, or the header of an array or a bulk string.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
-/// A buffer that has grown past this is given back when little is left in it, in bytes.
+/// A buffer that is mostly empty shrinks to this capacity.
 const BUFFER_BYTES_KEPT: usize = 64 << 10;
 
-/// The bytes are not RESP, or too many. Nothing behind them can be understood.
+const CRLF: &[u8] = b"\r\n";
+
+/// The least that an argument takes on the wire besides its content.
+const ARGUMENT_FRAMING_BYTES: usize = b"$0\r\n\r\n".len();
+
+/// The input is not RESP, or exceeds a limit. The input after it cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("Protocol error: {0}")]
 pub struct ProtocolError(String);
 
 impl From<&str> for ProtocolError {
-    fn from(what: &str) -> Self {
-        Self(what.to_owned())
+    fn from(reason: &str) -> Self {
+        Self(reason.to_owned())
     }
 }
 
-/// What the parser found.
+/// The limit that a command exceeds. Too many arguments are a [`ProtocolError`] instead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TooLarge {
+    /// [`ParseLimits::word_bytes_max`].
+    Argument,
+    /// [`ParseLimits::command_bytes_max`].
+    Command,
+}
+
+impl TooLarge {
+    /// The error for a client that may not continue after such a command.
+    pub(super) fn protocol_error(self) -> ProtocolError {
+        match self {
+            Self::Argument => "invalid bulk length".into(),
+            Self::Command => "command too large".into(),
+        }
+    }
+}
+
+/// The next item in the input.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Parsed {
     Command(Words),
-    /// A command that is too large, for this reason. The rest of it is skipped when it comes.
-    TooLarge(&'static str),
+    /// A command that exceeds a limit. The parser skips the rest of it as it arrives.
+    TooLarge(TooLarge),
 }
 
-/// Takes bytes, gives commands.
+/// An incremental parser: [`feed`](Self::feed) it bytes, and take commands from
+/// [`next_command`](Self::next_command).
 #[derive(Debug)]
 pub struct Parser {
     limits: ParseLimits,
     buffer: Vec<u8>,
-    /// Where the bytes not yet understood begin.
+    /// The offset in `buffer` of the first unparsed byte.
     at: usize,
-    /// How many of them are known to hold no end of line.
+    /// How many unparsed bytes have already been searched for a line break, without finding one.
     scanned: usize,
-    /// How many bytes have come in all, and how many of them were in front of the last command.
+    /// The number of bytes fed since the connection began.
     fed: u64,
+    /// The offset in the connection's input at which the latest command began.
     begun: u64,
-    partial: Option<Partial>,
-    skipped: Option<Skipped>,
+    partial: Option<PartialCommand>,
+    skipping: Option<Skipping>,
 }
 
-/// What is still to be skipped of a command that is too large.
+/// The remainder of a command that is too large.
 #[derive(Clone, Copy, Debug)]
-struct Skipped {
-    /// How many words are to come, with the one that has begun.
-    words: usize,
-    /// How many bytes of that one.
+struct Skipping {
+    /// The arguments left to skip, including the current one.
+    arguments: usize,
+    /// The bytes left to skip of the current argument, including its CRLF.
     bytes: usize,
 }
 
-/// An array of which some is still to come.
+/// An array whose arguments have not all arrived.
 #[derive(Debug)]
-struct Partial {
-    words: Words,
+struct PartialCommand {
+    arguments: Words,
+    /// The number of arguments that are still to be parsed.
     missing: usize,
-    /// The length of the next word, once its line has come.
-    word_len: Option<usize>,
+    /// The length of the next argument, once its header has been parsed.
+    next_len: Option<usize>,
+    /// The size on the wire of all arguments whose headers have been parsed.
     bytes: usize,
 }
 
-/// The result of reading the next word of an array.
-enum Word {
-    Taken,
-    Missing,
-    /// The command is too large, for this reason; the word has so many bytes.
-    TooLarge(&'static str, usize),
+/// The result of parsing the next argument of an array.
+enum ArgumentStatus {
+    Complete,
+    NeedsInput,
+    /// The argument, which has `len` bytes, makes the command exceed `limit`.
+    TooLarge {
+        limit: TooLarge,
+        len: usize,
+    },
 }
 
 impl Parser {
-    /// A parser at the beginning of a connection.
+    /// A parser for a new connection.
     pub fn new(limits: ParseLimits) -> Self {
-        let (buffer, partial, skipped) = (Vec::new(), None, None);
-        Self { limits, buffer, at: 0, scanned: 0, fed: 0, begun: 0, partial, skipped }
+        Self {
+            limits,
+            buffer: Vec::new(),
+            at: 0,
+            scanned: 0,
+            fed: 0,
+            begun: 0,
+            partial: None,
+            skipping: None,
+        }
     }
 
-    /// Changes the limits, from the next length on.
+    /// Sets the limits for all lengths that are parsed from now on.
     pub fn set_limits(&mut self, limits: ParseLimits) {
         self.limits = limits;
     }
 
-    /// Takes more bytes.
+    /// Appends bytes to the input.
     pub fn feed(&mut self, bytes: &[u8]) {
-        self.make_room();
+        self.compact();
         self.buffer.extend_from_slice(bytes);
         self.fed += bytes.len() as u64;
     }
 
-    /// Forgets the bytes of commands that were parsed, unless more bytes than those would have to be moved.
-    fn make_room(&mut self) {
+    /// Drops the parsed bytes from the buffer, unless that would move more bytes than it frees.
+    fn compact(&mut self) {
         if self.at == 0 || self.at < self.unread_bytes() {
             return;
         }
         self.buffer.drain(..self.at);
         self.at = 0;
-        if self.buffer.capacity() > BUFFER_BYTES_KEPT.max(4 * self.buffer.len()) {
+
+        let is_mostly_empty = self.buffer.capacity() > 4 * self.buffer.len();
+        if is_mostly_empty && self.buffer.capacity() > BUFFER_BYTES_KEPT {
             self.buffer.shrink_to(BUFFER_BYTES_KEPT);
         }
     }
 
-    /// How many bytes have come in all.
+    /// The number of bytes fed since the connection began.
     pub(super) fn fed(&self) -> u64 {
         self.fed
     }
 
-    /// How many of them are in front of the next command.
+    /// The offset in the connection's input at which the next command to be returned begins.
     pub(super) fn next_begins(&self) -> u64 {
         if self.partial.is_some() { self.begun } else { self.fed - self.unread_bytes() as u64 }
     }
 
-    /// How many of them were in front of the last command.
+    /// The offset in the connection's input at which the latest command began.
     pub(super) fn begun(&self) -> u64 {
         self.begun
     }
 
-    /// How much is kept here, in bytes: what has come, and the words of a command that is not complete.
+    /// The memory held for unparsed input and for an incomplete command, in bytes.
     pub(super) fn kept_bytes(&self) -> usize {
-        let of_partial = |partial: &Partial| {
-            partial.bytes - partial.word_len.unwrap_or(0) + size_of_val(&*partial.words)
-        };
-        self.unread_bytes() + self.partial.as_ref().map_or(0, of_partial)
+        let partial_bytes = self.partial.as_ref().map_or(0, |partial| {
+            // The next argument is only announced. The part that has arrived is unparsed input.
+            let parsed_bytes = partial.bytes - partial.next_len.unwrap_or(0);
+            parsed_bytes + size_of_val(&*partial.arguments)
+        });
+        self.unread_bytes() + partial_bytes
     }
 
-    /// How many bytes have come that are in no command yet.
+    /// The number of bytes that have been fed but not parsed.
     pub(super) fn unread_bytes(&self) -> usize {
         self.buffer.len() - self.at
     }
 
-    /// The next complete command, if there is one; never an empty one. After an error the
-    /// connection is of no further use.
+    /// The next complete command, or `None` if more input is needed. A command is never empty.
+    /// After an error the connection must be closed.
     pub fn next_command(&mut self) -> Result<Option<Words>, ProtocolError> {
         match self.next()? {
-            Some(Parsed::Command(words)) => Ok(Some(words)),
-            Some(Parsed::TooLarge(reason)) => Err(reason.into()),
+            Some(Parsed::Command(arguments)) => Ok(Some(arguments)),
+            Some(Parsed::TooLarge(limit)) => Err(limit.protocol_error()),
             None => Ok(None),
         }
     }
 
-    /// The same, but a command that is too large is no error.
+    /// Like [`next_command`](Self::next_command), but parsing can continue after a command that is
+    /// too large.
     pub(super) fn next(&mut self) -> Result<Option<Parsed>, ProtocolError> {
         loop {
-            if !self.skip()? {
-                self.make_room();
+            if !self.finish_skipping()? {
+                self.compact();
                 return Ok(None);
             }
             if self.partial.is_some() {
-                return self.next_of_array();
+                return self.continue_array();
             }
+
             self.begun = self.next_begins();
             match self.buffer.get(self.at) {
                 None => {
-                    self.make_room();
+                    self.compact();
                     return Ok(None);
                 }
                 Some(b'*') => {
-                    let Some(line) = self.line("too big mbulk count string")? else {
+                    let Some(line) = self.take_line("too big mbulk count string")? else {
                         return Ok(None);
                     };
-                    self.begin_array(parse_integer(&self.buffer[line.start + 1..line.end]))?;
+                    self.begin_array(self.header_number(line))?;
                 }
                 Some(_) => {
-                    let Some(line) = self.line("too big inline request")? else {
+                    let Some(line) = self.take_line("too big inline request")? else {
                         return Ok(None);
                     };
-                    let words = split(&self.buffer[line]).ok_or("unbalanced quotes in request")?;
-                    if !words.is_empty() {
-                        return Ok(Some(Parsed::Command(words)));
+                    let arguments = inline::split(&self.buffer[line]);
+                    let arguments = arguments.ok_or("unbalanced quotes in request")?;
+                    if !arguments.is_empty() {
+                        return Ok(Some(Parsed::Command(arguments)));
                     }
                 }
             }
         }
     }
 
+    /// The number in a header line such as `*3` or `$5`.
+    fn header_number(&self, line: Range<usize>) -> Option<i64> {
+        parse_integer(&self.buffer[line.start + 1..line.end])
+    }
+
+    /// Begins a command of `count` arguments. Empty and null arrays are ignored.
     fn begin_array(&mut self, count: Option<i64>) -> Result<(), ProtocolError> {
         let count = count.ok_or("invalid multibulk length")?;
-        // Empty and null arrays are skipped.
         let Ok(missing @ 1..) = usize::try_from(count) else { return Ok(()) };
         if missing > self.limits.words_max {
             return Err("invalid multibulk length".into());
         }
-        self.partial = Some(Partial { words: Words::new(), missing, word_len: None, bytes: 0 });
+
+        let arguments = Words::new();
+        self.partial = Some(PartialCommand { arguments, missing, next_len: None, bytes: 0 });
         Ok(())
     }
 
-    /// Skips the rest of a command that was too large; false if some of it has not come yet.
-    fn skip(&mut self) -> Result<bool, ProtocolError> {
-        while let Some(Skipped { words, bytes }) = self.skipped {
-            let here = bytes.min(self.unread_bytes());
-            self.at += here;
-            self.skipped = Some(Skipped { words, bytes: bytes - here });
-            if here < bytes {
+    /// Skips the remainder of a command that was too large, if there is one. Returns false if more
+    /// of that command is still to arrive.
+    fn finish_skipping(&mut self) -> Result<bool, ProtocolError> {
+        while let Some(Skipping { arguments, bytes }) = self.skipping {
+            let available = bytes.min(self.unread_bytes());
+            self.at += available;
+            self.skipping = Some(Skipping { arguments, bytes: bytes - available });
+            if available < bytes {
                 return Ok(false);
             }
-            self.skipped = match words {
-                1 => None,
-                _ => match self.word_len()? {
-                    Some(len) => Some(Skipped { words: words - 1, bytes: len + 2 }),
-                    None => return Ok(false),
-                },
-            };
+
+            if arguments == 1 {
+                self.skipping = None;
+            } else {
+                let Some(len) = self.take_bulk_header()? else { return Ok(false) };
+                self.skipping =
+                    Some(Skipping { arguments: arguments - 1, bytes: len + CRLF.len() });
+            }
         }
         Ok(true)
     }
 
-    fn next_of_array(&mut self) -> Result<Option<Parsed>, ProtocolError> {
-        let mut partial = self.partial.take().expect("the caller looked");
+    /// Parses the arguments of the partial command, as far as they have arrived.
+    fn continue_array(&mut self) -> Result<Option<Parsed>, ProtocolError> {
+        let mut partial = self.partial.take().expect("an array has begun");
         while partial.missing > 0 {
-            match self.next_word(&mut partial)? {
-                Word::Taken => {}
-                Word::Missing => {
+            match self.take_argument(&mut partial)? {
+                ArgumentStatus::Complete => {}
+                ArgumentStatus::NeedsInput => {
                     self.partial = Some(partial);
                     return Ok(None);
                 }
-                Word::TooLarge(reason, len) => {
-                    self.skipped = Some(Skipped { words: partial.missing, bytes: len + 2 });
-                    return Ok(Some(Parsed::TooLarge(reason)));
+                ArgumentStatus::TooLarge { limit, len } => {
+                    let bytes = len + CRLF.len();
+                    self.skipping = Some(Skipping { arguments: partial.missing, bytes });
+                    return Ok(Some(Parsed::TooLarge(limit)));
                 }
             }
         }
-        Ok(Some(Parsed::Command(partial.words)))
+        Ok(Some(Parsed::Command(partial.arguments)))
     }
 
-    /// Adds one word to `partial`, if it has come and there is room.
-    fn next_word(&mut self, partial: &mut Partial) -> Result<Word, ProtocolError> {
-        let len = if let Some(len) = partial.word_len {
+    /// Adds the next argument to `partial`, if all of it has arrived and it is within the limits.
+    fn take_argument(
+        &mut self,
+        partial: &mut PartialCommand,
+    ) -> Result<ArgumentStatus, ProtocolError> {
+        let len = if let Some(len) = partial.next_len {
             len
         } else {
-            let Some(len) = self.word_len()? else { return Ok(Word::Missing) };
+            let Some(len) = self.take_bulk_header()? else { return Ok(ArgumentStatus::NeedsInput) };
             if len > self.limits.word_bytes_max {
-                return Ok(Word::TooLarge("invalid bulk length", len));
+                return Ok(ArgumentStatus::TooLarge { limit: TooLarge::Argument, len });
             }
-            // The lines count as well: an empty word takes memory, too.
-            partial.bytes = partial.bytes.saturating_add(len + b"$0\r\n\r\n".len());
+            // The framing counts too, since even an empty argument takes memory.
+            partial.bytes = partial.bytes.saturating_add(len + ARGUMENT_FRAMING_BYTES);
             if partial.bytes > self.limits.command_bytes_max {
-                return Ok(Word::TooLarge("command too large", len));
+                return Ok(ArgumentStatus::TooLarge { limit: TooLarge::Command, len });
             }
-            partial.word_len = Some(len);
+            partial.next_len = Some(len);
             len
         };
-        let rest = &self.buffer[self.at..];
-        if rest.len() < len + 2 {
-            return Ok(Word::Missing);
-        }
-        if rest[len..len + 2] != *b"\r\n" {
+
+        let unparsed = &self.buffer[self.at..];
+        let Some(terminator) = unparsed.get(len..len + CRLF.len()) else {
+            return Ok(ArgumentStatus::NeedsInput);
+        };
+        if terminator != CRLF {
             return Err("expected CRLF behind a bulk string".into());
         }
-        partial.words.push(rest[..len].into());
+
+        partial.arguments.push(unparsed[..len].into());
         partial.missing -= 1;
-        partial.word_len = None;
-        self.at += len + 2;
-        Ok(Word::Taken)
+        partial.next_len = None;
+        self.at += len + CRLF.len();
+        Ok(ArgumentStatus::Complete)
     }
 
-    /// The length of the next word, if its line has come.
-    fn word_len(&mut self) -> Result<Option<usize>, ProtocolError> {
+    /// Consumes the header of a bulk string and returns its length, if the header has arrived.
+    fn take_bulk_header(&mut self) -> Result<Option<usize>, ProtocolError> {
         match self.buffer.get(self.at) {
             None => return Ok(None),
             Some(b'$') => {}
@@ -305,109 +374,30 @@ impl Parser {
                 return Err(ProtocolError(format!("expected '$', got '{shown}'")));
             }
         }
-        let Some(line) = self.line("too big bulk count string")? else { return Ok(None) };
-        let len = parse_integer(&self.buffer[line.start + 1..line.end])
-            .and_then(|len| usize::try_from(len).ok());
-        let len = len.filter(|len| *len <= SKIPPED_BYTES_MAX);
-        Ok(Some(len.ok_or("invalid bulk length")?))
+
+        let Some(line) = self.take_line("too big bulk count string")? else { return Ok(None) };
+        match self.header_number(line).map(usize::try_from) {
+            Some(Ok(len @ ..=SKIPPED_BYTES_MAX)) => Ok(Some(len)),
+            _ => Err("invalid bulk length".into()),
+        }
     }
 
-    /// Where the next line without its end is in the buffer, if it has come.
-    fn line(&mut self, too_long: &str) -> Result<Option<Range<usize>>, ProtocolError> {
-        let rest = &self.buffer[self.at..];
-        let within = &rest[..rest.len().min(LINE_BYTES_MAX)];
-        let Some(end) = within[self.scanned..].iter().position(|byte| *byte == b'\n') else {
-            self.scanned = within.len();
-            return if within.len() < LINE_BYTES_MAX { Ok(None) } else { Err(too_long.into()) };
+    /// Consumes the next line, if all of it has arrived. Returns its range in the buffer, without
+    /// the line break. A line that exceeds [`LINE_BYTES_MAX`] fails with the message `too_long`.
+    fn take_line(&mut self, too_long: &str) -> Result<Option<Range<usize>>, ProtocolError> {
+        let unparsed = &self.buffer[self.at..];
+        let window = &unparsed[..unparsed.len().min(LINE_BYTES_MAX)];
+        let Some(distance) = window[self.scanned..].iter().position(|byte| *byte == b'\n') else {
+            self.scanned = window.len();
+            return if window.len() < LINE_BYTES_MAX { Ok(None) } else { Err(too_long.into()) };
         };
-        let end = self.scanned + end;
-        let line_len = rest[..end].strip_suffix(b"\r").map_or(end, <[u8]>::len);
+
+        let newline = self.scanned + distance;
+        let line_len = unparsed[..newline].strip_suffix(b"\r").map_or(newline, <[u8]>::len);
         let line = self.at..self.at + line_len;
-        self.at += end + 1;
+        self.at += newline + 1;
         self.scanned = 0;
         Ok(Some(line))
-    }
-}
-
-/// The words of `line`; `None` if a quote is not closed, or not at the end of its word.
-pub(super) fn split(line: &[u8]) -> Option<Words> {
-    let mut words = Words::new();
-    let mut rest = line;
-    loop {
-        rest = rest.trim_ascii_start();
-        if rest.is_empty() {
-            return Some(words);
-        }
-        let (word, behind) = next_word(rest)?;
-        words.push(word.into());
-        rest = behind;
-    }
-}
-
-fn next_word(mut rest: &[u8]) -> Option<(Vec<u8>, &[u8])> {
-    let mut word = Vec::new();
-    loop {
-        match rest {
-            [] => return Some((word, rest)),
-            [blank, ..] if blank.is_ascii_whitespace() || *blank == 0 => {
-                return Some((word, &rest[1..]));
-            }
-            [quote @ (b'"' | b'\''), inside @ ..] => {
-                let behind = quoted(*quote, inside, &mut word)?;
-                let ends_word = behind.first().is_none_or(u8::is_ascii_whitespace);
-                return ends_word.then_some((word, behind));
-            }
-            [byte, behind @ ..] => {
-                word.push(*byte);
-                rest = behind;
-            }
-        }
-    }
-}
-
-/// Adds what is before the closing quote to `word`; what is behind it.
-fn quoted<'a>(quote: u8, mut rest: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [u8]> {
-    loop {
-        let (&byte, behind) = rest.split_first()?;
-        rest = behind;
-        if byte == quote {
-            return Some(rest);
-        }
-        if byte != b'\\' {
-            word.push(byte);
-            continue;
-        }
-        match (quote, rest) {
-            (b'"', [b'x', high, low, behind @ ..])
-                if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() =>
-            {
-                word.push(hex(*high) << 4 | hex(*low));
-                rest = behind;
-            }
-            (b'"', [escaped, behind @ ..]) => {
-                word.push(match escaped {
-                    b'n' => b'\n',
-                    b'r' => b'\r',
-                    b't' => b'\t',
-                    b'b' => 8,
-                    b'a' => 7,
-                    other => *other,
-                });
-                rest = behind;
-            }
-            (b'\'', [b'\'', behind @ ..]) => {
-                word.push(b'\'');
-                rest = behind;
-            }
-            _ => word.push(b'\\'),
-        }
-    }
-}
-
-fn hex(digit: u8) -> u8 {
-    match digit {
-        b'0'..=b'9' => digit - b'0',
-        _ => (digit | 0x20) - b'a' + 10,
     }
 }
 

@@ -1,7 +1,7 @@
-//! What all connections share: the store, the options, the list of clients, and the counters for `INFO`.
+//! The state that all connections share: the store, the options, the client list, and the counters
+//! for `INFO`.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -15,22 +15,23 @@ use super::Store;
 use super::event_queue::ClientHandle;
 use crate::error::ExecuteError;
 
-/// How a front end runs.
+/// The options of a front end.
 #[derive(Clone, Debug)]
 pub struct RespOptions {
-    /// What `AUTH` must say; `None` lets all clients in.
+    /// The password that `AUTH` must give. With `None`, clients need no password.
     pub password: Option<String>,
     /// The most clients at a time. Default: 10,000.
     pub clients_max: usize,
-    /// What all clients together may keep in memory, in bytes: replies that they have yet to take, commands of which some
-    /// is still to come, and transactions. Beyond it, the client that keeps most is disconnected. Default: 1 GiB.
+    /// The most memory that all clients together may hold, in bytes: unsent replies, incomplete
+    /// commands, and queued transactions. Beyond it, the client that holds the most is disconnected.
+    /// Default: 1 GiB.
     pub clients_bytes_max: usize,
-    /// A client that takes nothing of a reply for this long is disconnected. Default: 10 s.
+    /// A client that reads nothing of its replies for this long is disconnected. Default: 10 s.
     pub write_timeout: Duration,
     /// How long a shutdown waits for commands in flight to be answered. Default: 3 s.
     pub shutdown_grace: Duration,
-    /// How many threads share the connections; at least one. Default: half as many as there are
-    /// processors, and at most four: what one thread takes at a time is executed as one request.
+    /// The number of event loops; 0 counts as 1. Only commands of the same event loop share a request
+    /// to the store, so more loops make smaller batches. Default: half the processors, at most four.
     pub threads: usize,
 }
 
@@ -47,19 +48,19 @@ impl Default for RespOptions {
     }
 }
 
-/// The part of the front end that is not a connection.
+/// The state of a front end that all its connections share.
 pub struct FrontEnd {
     pub(super) store: Arc<dyn Store>,
     pub(super) options: RespOptions,
     pub(super) clients: Clients,
     pub(super) stats: Stats,
-    /// What the clients of all threads keep in memory, as far as it is much.
+    /// The memory that the clients of all event loops hold. Clients that hold little are left out.
     pub(super) kept_bytes: Arc<AtomicUsize>,
     pub(super) started: Instant,
 }
 
 impl FrontEnd {
-    /// A front end of `store` without clients.
+    /// A front end for `store`, without clients.
     pub fn new(store: Arc<dyn Store>, options: RespOptions) -> Arc<Self> {
         Arc::new(Self {
             store,
@@ -71,7 +72,7 @@ impl FrontEnd {
         })
     }
 
-    /// One more client, if there may be one more.
+    /// Adds a client with its remote and local address. Returns `None` if the client list is full.
     pub(super) fn add_client(
         &self,
         addrs: Option<(SocketAddr, SocketAddr)>,
@@ -80,7 +81,7 @@ impl FrontEnd {
         self.clients.add(&self.options, addrs, handle)
     }
 
-    /// Whether `given` is the password. Takes the same time wherever they differ.
+    /// Whether `given` is the password. The time taken does not reveal where the two differ.
     pub(super) fn is_password(&self, given: &[u8]) -> bool {
         let Some(password) = &self.options.password else { return false };
         let differing = password.bytes().zip(given).fold(0, |acc, (a, b)| acc | (a ^ b));
@@ -91,15 +92,16 @@ impl FrontEnd {
 /// There are counters for so many commands.
 pub(super) const COMMANDS_MAX: usize = 255;
 
-/// Errors of further codes are not counted.
+/// Scripts can invent error codes, so `INFO` counts only this many codes, up to this length.
 const ERROR_CODES_MAX: usize = 128;
+const ERROR_CODE_BYTES_MAX: usize = 32;
 
-/// Counts since the start or the last `CONFIG RESETSTAT`, for `INFO`.
+/// The counters for `INFO`, since the start or the last `CONFIG RESETSTAT`.
 #[derive(Debug)]
 pub(super) struct Stats {
     /// By [`Spec::id`](super::commands::Spec::id).
     pub(super) commands: Box<[CommandStats]>,
-    /// Error replies, by their first word.
+    /// The number of error replies for each error code.
     errors: Mutex<BTreeMap<String, u64>>,
     pub(super) connections: AtomicU64,
     pub(super) rejected_connections: AtomicU64,
@@ -112,10 +114,12 @@ pub(super) struct Stats {
 #[derive(Debug, Default)]
 pub(super) struct CommandStats {
     pub(super) calls: AtomicU64,
-    /// How long all calls took together, in microseconds. A command on data takes as long as its way through the cluster.
+    /// The total duration of all calls, in microseconds. For a command on data, this includes its round
+    /// trip through the cluster.
     pub(super) micros: AtomicU64,
-    /// How many were refused before they were executed.
+    /// The calls that were rejected before they were executed.
     pub(super) rejected: AtomicU64,
+    /// The calls that were executed and replied with an error.
     pub(super) failed: AtomicU64,
 }
 
@@ -159,33 +163,37 @@ impl Stats {
     fn count_error(&self, error: &str) {
         let code = error.split(' ').next().unwrap_or_default();
         let mut errors = self.errors.lock();
-        // Scripts choose their own codes.
-        if (errors.len() < ERROR_CODES_MAX && code.len() <= 32) || errors.contains_key(code) {
+        let may_add = errors.len() < ERROR_CODES_MAX && code.len() <= ERROR_CODE_BYTES_MAX;
+        if may_add || errors.contains_key(code) {
             *errors.entry(code.to_owned()).or_default() += 1;
         }
     }
 
-    /// Error replies, by their first word.
+    /// The number of error replies for each error code.
     pub(super) fn errors(&self) -> BTreeMap<String, u64> {
         self.errors.lock().clone()
     }
 
-    /// Begins to count anew.
+    /// Sets all counters to zero.
     pub(super) fn reset(&self) {
-        let of_commands =
-            self.commands.iter().flat_map(|CommandStats { calls, micros, rejected, failed }| {
-                [calls, micros, rejected, failed]
-            });
-        let Self {
-            connections, rejected_connections, evicted_clients, bytes_in, bytes_out, ..
-        } = self;
-        let others = [connections, rejected_connections, evicted_clients, bytes_in, bytes_out];
-        of_commands.chain(others).for_each(|counter| counter.store(0, Ordering::Relaxed));
+        let zero = |counter: &AtomicU64| counter.store(0, Ordering::Relaxed);
+        for command in &self.commands {
+            zero(&command.calls);
+            zero(&command.micros);
+            zero(&command.rejected);
+            zero(&command.failed);
+        }
+
+        zero(&self.connections);
+        zero(&self.rejected_connections);
+        zero(&self.evicted_clients);
+        zero(&self.bytes_in);
+        zero(&self.bytes_out);
         self.errors.lock().clear();
     }
 }
 
-/// Whether clients repeat a command by themselves after this error.
+/// Whether Redis clients retry a command on their own after this error.
 pub(super) fn is_repeated(error: &ExecuteError) -> bool {
     matches!(error, ExecuteError::NoLeader { .. } | ExecuteError::Stopped | ExecuteError::Busy)
 }
@@ -205,18 +213,18 @@ pub(super) fn error_reply(error: &ExecuteError) -> String {
     format!("{code} {error}")
 }
 
-/// What is known of one client.
+/// One client's entry in the client list.
 pub(super) struct Client {
     pub(super) id: u64,
     pub(super) addr: String,
     pub(super) local_addr: String,
     pub(super) connected: Instant,
-    /// Where it is served; `None` if it is on no socket.
+    /// Reaches the client's connection; `None` if the embedding program owns the socket.
     handle: Option<ClientHandle>,
     about: Mutex<About>,
 }
 
-/// What a client says of itself, and its last command.
+/// The changing part of a client's entry: its own description, and the state of its conversation.
 #[derive(Clone, Debug)]
 pub(super) struct About {
     pub(super) name: String,
@@ -225,75 +233,72 @@ pub(super) struct About {
     pub(super) protocol: Protocol,
     pub(super) last_command: &'static str,
     pub(super) last_active: Instant,
-    /// Whether it has given the password, if one is needed.
+    /// Whether the client has given the password, or none is required.
     pub(super) is_authenticated: bool,
-    /// How many bytes had come that were not executed when the last command began, its own included.
+    /// The bytes received but not yet executed when the last command began, including that command.
     pub(super) query_bytes: usize,
-    /// How many commands are queued for a transaction, if there is one.
+    /// The number of queued commands, if the client is inside `MULTI`.
     pub(super) queued: Option<usize>,
     pub(super) db: u8,
-    /// How many keys it watches.
+    /// The number of keys that the client watches.
     pub(super) watched: usize,
 }
 
 impl Client {
-    /// A copy of what is known of the client now.
+    /// A copy of the client's current details.
     pub(super) fn about(&self) -> About {
         self.about.lock().clone()
     }
 
-    /// Changes what is known of the client.
-    pub(super) fn update(&self, f: impl FnOnce(&mut About)) {
-        f(&mut self.about.lock());
+    /// Changes the client's details.
+    pub(super) fn update(&self, change: impl FnOnce(&mut About)) {
+        change(&mut self.about.lock());
     }
 
-    /// Ends the connection once what has come by now is answered, though more comes.
+    /// Closes the connection once the commands received by now are answered.
     pub(super) fn disconnect(&self) {
         if let Some(handle) = &self.handle {
             handle.disconnect();
         }
     }
 
-    /// Its line in `CLIENT LIST`.
+    /// The client's line in `CLIENT LIST`. Fields that mean nothing here have fixed values, since
+    /// client libraries expect them.
     pub(super) fn line(&self) -> String {
+        let Self { id, addr, local_addr, .. } = self;
         let about = self.about();
-        let (age, idle) = (self.connected.elapsed().as_secs(), about.last_active.elapsed());
-        let mut line = format!("id={} addr={} laddr={} ", self.id, self.addr, self.local_addr);
-        let multi = about.queued.map_or_else(|| "-1".to_owned(), |n| n.to_string());
-        let (db, watched) = (about.db, about.watched);
+        let About { name, lib_name, lib_ver, last_command, query_bytes, db, watched, .. } = &about;
+        let age = self.connected.elapsed().as_secs();
+        let idle = about.last_active.elapsed().as_secs();
         let flags = if about.queued.is_some() { "x" } else { "N" };
-        // Writing to a string cannot fail.
-        let _ = write!(
-            line,
-            "fd=-1 name={} age={age} idle={} flags={flags} db={db} sub=0 psub=0 ssub=0 multi={multi} watch={watched} qbuf={} \
-             qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r cmd={} \
-             user=default redir=-1 resp={} lib-name={} lib-ver={}",
-            about.name,
-            idle.as_secs(),
-            about.query_bytes,
-            about.last_command,
-            about.protocol.number(),
-            about.lib_name,
-            about.lib_ver,
-        );
-        line
+        let multi = about.queued.map_or_else(|| "-1".to_owned(), |queued| queued.to_string());
+        let resp = about.protocol.number();
+
+        format!(
+            "id={id} addr={addr} laddr={local_addr} fd=-1 name={name} age={age} idle={idle} \
+             flags={flags} db={db} sub=0 psub=0 ssub=0 multi={multi} watch={watched} \
+             qbuf={query_bytes} qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 \
+             tot-mem=0 events=r cmd={last_command} user=default redir=-1 resp={resp} \
+             lib-name={lib_name} lib-ver={lib_ver}"
+        )
     }
 }
 
-/// All clients.
+/// The client list.
 #[derive(Default)]
 pub(super) struct Clients {
-    state: Mutex<State>,
+    state: Mutex<ClientList>,
 }
 
 #[derive(Default)]
-struct State {
+struct ClientList {
     last_id: u64,
+    /// The clients by their ids.
     connected: BTreeMap<u64, Arc<Client>>,
 }
 
-impl State {
-    /// Takes out the client that has sent nothing for longest, of those that have not given the password.
+impl ClientList {
+    /// Removes the unauthenticated client that has been idle for longest.
     fn remove_unauthenticated(&mut self) -> Option<Arc<Client>> {
         let clients = self.connected.values().filter_map(|client| {
             let about = client.about.lock();
@@ -305,8 +310,10 @@ impl State {
 }
 
 impl Clients {
-    /// Adds a client. If there are as many as allowed, one that has not given the password has to go; otherwise clients
-    /// without the password could keep out clients that have it.
+    /// Adds a client with its remote and local address.
+    ///
+    /// If the list is full, an unauthenticated client is disconnected to make room, so that such
+    /// clients cannot lock out those that know the password. Returns `None` if there is no such client.
     pub(super) fn add(
         &self,
         options: &RespOptions,
@@ -315,11 +322,14 @@ impl Clients {
     ) -> Option<Arc<Client>> {
         let mut state = self.state.lock();
         let is_full = state.connected.len() >= options.clients_max;
-        let removed = if is_full { Some(state.remove_unauthenticated()?) } else { None };
+        let evicted = if is_full { Some(state.remove_unauthenticated()?) } else { None };
+
         state.last_id += 1;
         let now = Instant::now();
-        let (addr, local_addr) =
-            addrs.map_or_else(Default::default, |(a, l)| (a.to_string(), l.to_string()));
+        let (addr, local_addr) = match addrs {
+            Some((remote, local)) => (remote.to_string(), local.to_string()),
+            None => Default::default(),
+        };
         let about = About {
             name: String::new(),
             lib_name: String::new(),
@@ -343,23 +353,24 @@ impl Clients {
         });
         state.connected.insert(client.id, Arc::clone(&client));
         drop(state);
-        if let Some(removed) = removed {
-            removed.disconnect();
+
+        if let Some(evicted) = evicted {
+            evicted.disconnect();
         }
         Some(client)
     }
 
-    /// Takes a client out.
+    /// Removes a client, unless it has been evicted already.
     pub(super) fn remove(&self, id: u64) {
         self.state.lock().connected.remove(&id);
     }
 
-    /// All clients that are connected, by id.
+    /// All clients, in the order of their ids.
     pub(super) fn all(&self) -> Vec<Arc<Client>> {
         self.state.lock().connected.values().cloned().collect()
     }
 
-    /// How many are connected.
+    /// The number of clients.
     pub(super) fn len(&self) -> usize {
         self.state.lock().connected.len()
     }

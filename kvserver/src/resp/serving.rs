@@ -1,5 +1,5 @@
-//! What an event loop does for one of its connections: it tells the protocols apart, reads, executes, replies, and ends
-//! the connection. None of it waits.
+//! Handles the events of one connection: detects its protocol, reads and executes its commands,
+//! writes its replies, and decides when it ends. Nothing here blocks.
 
 use std::io;
 use std::net::TcpStream;
@@ -9,254 +9,286 @@ use std::time::{Duration, Instant};
 
 use oarlock_keyspace::Answer;
 
-use super::batch::{Batches, Returns};
-use super::connection::{ClientSocket, SILENCE_MAX, Stage, is_passing};
+use super::batch::Batches;
+use super::batch::closed_loop::Forecast;
+use super::connection::{ClientSocket, Phase, SILENCE_MAX, is_transient};
 use super::conversation::{Conversation, Next};
-use super::event_queue::{ClientHandle, Ready};
+use super::event_queue::ClientHandle;
+use super::event_queue::poller::Ready;
 use super::pipeline::StoreRequest;
 use super::server_state::FrontEnd;
 use crate::error::ExecuteError;
 
-/// What one read takes at most, in bytes.
+/// The most bytes that one read takes from a socket.
 const READ_BYTES: usize = 64 << 10;
 
-/// No longer than this is a client waited for that goes on sending, though this node ends its connection.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long a connection lingers at most while its client keeps sending.
+const LINGER_MAX: Duration = Duration::from_secs(60);
 
-const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
+const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 
-/// How often a client's replies are written before other connections have their turn: commands that need no store may be
-/// many, and take long.
-const TURNS: usize = 4;
+/// How often in a row a conversation may continue after [`Next::More`], before it must yield to
+/// other connections. Commands that need no store may be many, and slow.
+const TURNS_MAX: usize = 4;
 
-/// A protocol that shares the port.
+/// A protocol that shares the port with Redis clients.
 #[derive(Clone)]
 pub struct OtherProtocol {
-    /// What its connections begin with.
+    /// The first byte of each of its connections.
     pub first_byte: u8,
-    /// Takes over such a connection, of which nothing has been read. Must return soon.
+    /// Takes over such a connection, from which nothing has been read. Runs on an event loop, so it
+    /// must return soon.
     pub serve: Arc<dyn Fn(TcpStream) + Send + Sync>,
 }
 
-/// What a port's threads have in common.
-pub(super) struct Common {
+/// The state that all threads of a port share.
+pub(super) struct PortState {
     pub(super) front: Arc<FrontEnd>,
     pub(super) other: Option<OtherProtocol>,
-    /// How many connections there are.
+    /// The number of connections, including those that are still queued for an event loop.
     pub(super) connections: AtomicUsize,
 }
 
-impl Common {
-    /// There is no room for a connection that was counted.
-    pub(super) fn turn_away(&self) {
+impl PortState {
+    /// Records that a connection, which was already counted, is dropped for lack of room.
+    pub(super) fn reject_connection(&self) {
         self.connections.fetch_sub(1, Ordering::Relaxed);
         self.front.stats.rejected_connections.fetch_add(1, Ordering::Relaxed);
     }
 }
 
-/// What is to become of a connection.
+/// What the event loop does with a connection after an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
-    Stays,
-    /// It is of the other protocol.
-    GoesOver,
-    Ends,
+pub(super) enum Disposition {
+    Keep,
+    /// Pass the connection to the [`OtherProtocol`].
+    OtherProtocol,
+    Close,
 }
 
-/// What an event loop serves its connections with. An error of any of its methods means that the client is gone.
-pub(super) struct Worker {
-    pub(super) common: Arc<Common>,
+/// Drives the connections of one event loop. An error from any method means that the client is
+/// gone.
+pub(super) struct Driver {
+    pub(super) port: Arc<PortState>,
     pub(super) batches: Batches,
-    /// When this round of the event loop began.
+    /// When the current round of the event loop began.
     pub(super) now: Instant,
-    input: Vec<u8>,
+    /// The buffer that all connections read into.
+    read_buffer: Vec<u8>,
 }
 
-impl Worker {
-    pub(super) fn new(common: Arc<Common>, batches: Batches) -> Self {
-        Self { common, batches, now: Instant::now(), input: vec![0; READ_BYTES] }
+impl Driver {
+    pub(super) fn new(port: Arc<PortState>, batches: Batches) -> Self {
+        Self { port, batches, now: Instant::now(), read_buffer: vec![0; READ_BYTES] }
     }
 
-    /// The socket is ready.
+    /// Handles a socket that the poller has reported as ready.
     pub(super) fn on_ready(
         &mut self,
         socket: &mut ClientSocket,
-        Ready { token, read, gone }: Ready,
-    ) -> io::Result<Fate> {
-        let may_read = socket.noted.interest.read;
-        if gone && !may_read {
-            return Ok(Fate::Ends);
+        ready: Ready,
+    ) -> io::Result<Disposition> {
+        let may_read = socket.registered.interest.read;
+        if ready.is_gone && !may_read {
+            return Ok(Disposition::Close);
         }
-        match socket.stage {
-            Stage::Undecided { .. } => self.tell_apart(token, socket),
-            Stage::Talking(_) => {
-                if (read || gone) && may_read {
+
+        match socket.phase {
+            Phase::Detecting { .. } => self.detect_protocol(ready.token, socket),
+            Phase::Active(_) => {
+                if (ready.is_readable || ready.is_gone) && may_read {
                     self.read(socket)?;
                 }
-                self.go_on(token, socket)
+                self.make_progress(ready.token, socket)
             }
-            Stage::Leaving { .. } => {
-                let read = socket.read(&mut self.input)?;
-                if read.is_some() {
-                    socket.stay(self.now);
+            Phase::Lingering { .. } => {
+                let discarded = socket.read(&mut self.read_buffer)?;
+                if discarded.is_some() {
+                    socket.extend_linger(self.now);
                 }
-                Ok(if read == Some(0) { Fate::Ends } else { Fate::Stays })
+                Ok(if discarded == Some(0) { Disposition::Close } else { Disposition::Keep })
             }
         }
     }
 
-    /// The store has answered.
+    /// Handles the store's answers to the connection's request.
     pub(super) fn on_answers(
         &mut self,
         token: u64,
         socket: &mut ClientSocket,
         result: Result<&[Answer], &ExecuteError>,
         took: Duration,
-    ) -> io::Result<Fate> {
-        socket.closed_loop.answered(self.now, took);
-        if let Some(again) = socket.answer(result, took, self.now) {
-            let before = socket.again.replace(again);
-            assert!(before.is_none(), "one request is answered at a time");
+    ) -> io::Result<Disposition> {
+        socket.closed_loop.on_answer(self.now, took);
+        if let Some(retry) = socket.answer(result, took, self.now) {
+            let earlier = socket.retry.replace(retry);
+            assert!(earlier.is_none(), "a connection has one request in flight at a time");
         }
-        self.go_on(token, socket)
+        self.make_progress(token, socket)
     }
 
-    /// The deadline of the connection has come.
+    /// Handles a connection whose deadline has passed.
     pub(super) fn on_deadline(
         &mut self,
         token: u64,
         socket: &mut ClientSocket,
-    ) -> io::Result<Fate> {
-        let Stage::Undecided { .. } = socket.stage else { return Ok(Fate::Ends) };
-        self.welcome(token, socket)?;
-        self.go_on(token, socket)
+    ) -> io::Result<Disposition> {
+        // A connection that has sent nothing is taken for a Redis client. Any other connection has
+        // timed out.
+        let Phase::Detecting { .. } = socket.phase else { return Ok(Disposition::Close) };
+        self.admit_client(token, socket)?;
+        self.make_progress(token, socket)
     }
 
-    /// The connection is to end: what has come by now is answered, and no more.
-    pub(super) fn end_input(&mut self, token: u64, socket: &mut ClientSocket) -> io::Result<Fate> {
-        if matches!(socket.stage, Stage::Leaving { .. }) {
-            return Ok(Fate::Stays);
+    /// Begins to close a connection: the commands received by now are answered, and later ones are
+    /// not read.
+    pub(super) fn on_disconnect(
+        &mut self,
+        token: u64,
+        socket: &mut ClientSocket,
+    ) -> io::Result<Disposition> {
+        if matches!(socket.phase, Phase::Lingering { .. }) {
+            return Ok(Disposition::Keep);
         }
-        socket.end_input();
-        match socket.stage {
-            Stage::Undecided { .. } if socket.ended => Ok(Fate::Ends),
-            Stage::Undecided { .. } => self.tell_apart(token, socket),
-            _ => self.go_on(token, socket),
+
+        socket.cut_off_input();
+        match socket.phase {
+            Phase::Detecting { .. } if socket.input.has_ended => Ok(Disposition::Close),
+            Phase::Detecting { .. } => self.detect_protocol(token, socket),
+            _ => self.make_progress(token, socket),
         }
     }
 
-    /// Finds out which protocol the connection speaks, and begins to serve it if it is a client's.
-    fn tell_apart(&mut self, token: u64, socket: &mut ClientSocket) -> io::Result<Fate> {
-        let Stage::Undecided { crowded } = socket.stage else { return Ok(Fate::Stays) };
+    /// Peeks at the connection's first byte, and begins to serve it if it is a Redis client.
+    fn detect_protocol(
+        &mut self,
+        token: u64,
+        socket: &mut ClientSocket,
+    ) -> io::Result<Disposition> {
+        let Phase::Detecting { is_over_limit } = socket.phase else { return Ok(Disposition::Keep) };
         let mut byte = [0];
-        let first = match socket.stream.peek(&mut byte) {
+        let first_byte = match socket.stream.peek(&mut byte) {
             Ok(len) => (len > 0).then_some(byte[0]),
-            Err(error) if is_passing(&error) => return Ok(Fate::Stays),
+            Err(error) if is_transient(&error) => return Ok(Disposition::Keep),
             Err(error) => return Err(error),
         };
-        let other = self.common.other.as_ref().map(|other| other.first_byte);
-        if first.is_some() && first == other {
-            return Ok(Fate::GoesOver);
+
+        if self.port.other.as_ref().is_some_and(|other| first_byte == Some(other.first_byte)) {
+            return Ok(Disposition::OtherProtocol);
         }
-        if first.is_none() && !crowded {
-            return Ok(Fate::Ends);
+        // The client has closed its side without a command. If it is over the limit, it is still
+        // told so.
+        if first_byte.is_none() && !is_over_limit {
+            return Ok(Disposition::Close);
         }
-        self.welcome(token, socket)?;
-        if matches!(socket.stage, Stage::Talking(_)) {
+
+        self.admit_client(token, socket)?;
+        if matches!(socket.phase, Phase::Active(_)) {
             self.read(socket)?;
         }
-        self.go_on(token, socket)
+        self.make_progress(token, socket)
     }
 
-    /// Begins a conversation, if there may be one more.
-    fn welcome(&mut self, token: u64, socket: &mut ClientSocket) -> io::Result<()> {
-        let front = &self.common.front;
+    /// Begins a conversation. If there are too many clients, sends an error and lingers instead.
+    fn admit_client(&mut self, token: u64, socket: &mut ClientSocket) -> io::Result<()> {
+        let front = &self.port.front;
         socket.stream.set_nodelay(true)?;
         let addrs = (socket.stream.peer_addr()?, socket.stream.local_addr()?);
         let handle = ClientHandle { events: Arc::clone(&self.batches.events), token };
+
         let Some(client) = front.add_client(Some(addrs), Some(handle)) else {
             front.stats.rejected_connections.fetch_add(1, Ordering::Relaxed);
-            socket.say(TOO_MANY);
+            socket.push_reply(TOO_MANY_CLIENTS);
             socket.write(front, self.now)?;
-            return socket.leave(self.now, PATIENCE);
+            return socket.linger(self.now, LINGER_MAX);
         };
+
         front.stats.connections.fetch_add(1, Ordering::Relaxed);
         socket.deadline = None;
-        socket.stage = Stage::Talking(Box::new(Conversation::new(Arc::clone(front), client)));
+        socket.phase = Phase::Active(Box::new(Conversation::new(Arc::clone(front), client)));
         Ok(())
     }
 
+    /// Reads from the socket once, and passes the bytes to its conversation.
     fn read(&mut self, socket: &mut ClientSocket) -> io::Result<()> {
-        if let Some(len @ 1..) = socket.read(&mut self.input)? {
-            socket.feed(&self.input[..len], &self.common.front, self.now);
+        if let Some(len @ 1..) = socket.read(&mut self.read_buffer)? {
+            socket.feed(&self.read_buffer[..len], &self.port.front, self.now);
         }
         Ok(())
     }
 
-    /// Executes what has come, until something is missing: answers, bytes, or a client that takes its
-    /// replies.
-    fn go_on(&mut self, token: u64, socket: &mut ClientSocket) -> io::Result<Fate> {
-        let mut turn = 0;
-        socket.goes_on = false;
+    /// Executes commands and writes replies until the connection has to wait: for the store, for
+    /// more input, for room in the socket, or for its next turn.
+    fn make_progress(&mut self, token: u64, socket: &mut ClientSocket) -> io::Result<Disposition> {
+        let mut turns = 0;
+        socket.has_yielded = false;
         loop {
-            socket.write(&self.common.front, self.now)?;
+            socket.write(&self.port.front, self.now)?;
             if socket.has_replies() {
-                return Ok(Fate::Stays);
+                return Ok(Disposition::Keep);
             }
-            if let Some(again) = socket.again.take() {
-                let returns = socket.closed_loop.goes_on();
-                self.ask(token, socket, again, returns);
+
+            if let Some(retry) = socket.retry.take() {
+                let forecast = socket.closed_loop.forecast_for_retry();
+                self.enqueue(token, socket, retry, forecast);
             }
+
             match socket.advance(self.now) {
-                Some(Next::More) if turn < TURNS => turn += 1,
-                // It goes on once the socket takes what there is: at once, as a rule, but behind others.
+                Some(Next::More) if turns < TURNS_MAX => turns += 1,
                 Some(Next::More) => {
-                    socket.goes_on = true;
-                    if socket.has_replies() {
-                        let patience = self.common.front.options.write_timeout;
-                        socket.deadline.get_or_insert(self.now + patience);
-                    }
-                    return Ok(Fate::Stays);
+                    self.yield_turn(socket);
+                    return Ok(Disposition::Keep);
                 }
-                // There is nothing to send: each reply comes behind those that are missing.
-                Some(Next::NeedsAnswers) => return Ok(Fate::Stays),
+                // Replies keep their order, so none can be written before the store answers.
+                Some(Next::NeedsAnswers) | None => return Ok(Disposition::Keep),
                 Some(Next::Ask(request)) => {
-                    let returns = socket.closed_loop.asks(self.now);
-                    self.ask(token, socket, request, returns);
+                    let forecast = socket.closed_loop.on_command(self.now);
+                    self.enqueue(token, socket, request, forecast);
                 }
+
+                // From here on the conversation needs input or is over. Its last replies go first.
                 Some(next) if socket.has_replies() => {
-                    socket.write(&self.common.front, self.now)?;
-                    let is_over = matches!(next, Next::Close) || socket.ended;
+                    socket.write(&self.port.front, self.now)?;
+                    let is_over = matches!(next, Next::Close) || socket.input.has_ended;
                     if socket.has_replies() || !is_over {
-                        return Ok(Fate::Stays);
+                        return Ok(Disposition::Keep);
                     }
                 }
-                Some(_) if socket.ended && socket.is_cut_short() => {
-                    socket.leave(self.now, PATIENCE)?;
-                    return Ok(Fate::Stays);
+                Some(_) if socket.input.has_ended && socket.was_cut_off_while_busy() => {
+                    socket.linger(self.now, LINGER_MAX)?;
+                    return Ok(Disposition::Keep);
                 }
-                Some(_) if socket.ended => return Ok(Fate::Ends),
-                // The client ended the conversation, or broke the protocol.
+                Some(_) if socket.input.has_ended => return Ok(Disposition::Close),
+                // The client has sent `QUIT`, or has violated the protocol.
                 Some(Next::Close) => {
-                    socket.leave(self.now, SILENCE_MAX)?;
-                    return Ok(Fate::Stays);
+                    socket.linger(self.now, SILENCE_MAX)?;
+                    return Ok(Disposition::Keep);
                 }
-                Some(Next::NeedsInput) | None => return Ok(Fate::Stays),
+                Some(Next::NeedsInput) => return Ok(Disposition::Keep),
             }
         }
     }
 
-    /// Asks the store; if too much is asked already, that is the answer.
-    fn ask(
+    /// Lets other connections run. This one continues when its socket is writable, which is usually
+    /// in the event loop's next round.
+    fn yield_turn(&self, socket: &mut ClientSocket) {
+        socket.has_yielded = true;
+        if socket.has_replies() {
+            socket.deadline.get_or_insert(self.now + self.port.front.options.write_timeout);
+        }
+    }
+
+    /// Queues `request` for the next batch. If the queue is full, answers it with that error.
+    fn enqueue(
         &mut self,
         token: u64,
         socket: &mut ClientSocket,
         request: StoreRequest,
-        returns: Returns,
+        forecast: Forecast,
     ) {
-        if let Err(error) = self.batches.push(token, request, returns, self.now) {
-            let again = socket.answer(Err(&error), Duration::ZERO, self.now);
-            assert!(again.is_none(), "after an error nothing is asked again");
+        if let Err(error) = self.batches.push(token, request, forecast, self.now) {
+            let retry = socket.answer(Err(&error), Duration::ZERO, self.now);
+            assert!(retry.is_none(), "a request that failed is not sent again");
         }
     }
 }

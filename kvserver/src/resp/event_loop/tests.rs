@@ -1,52 +1,68 @@
-//! The memory that clients take, and how the thread is scheduled.
+//! The account of the clients' memory, and the scheduling policy of an event loop.
 
-use super::*;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
+
+use rustix::process::getpriority_process;
+use thread_priority::NormalThreadSchedulePolicy::{Batch, Other};
+use thread_priority::ThreadSchedulePolicy::Normal;
+use thread_priority::thread_schedule_policy;
+
+use super::memory::{COUNTED_BYTES_MIN, ClientMemory};
+use super::scheduling::{set_policy, use_batch_scheduling, with_default_scheduling};
 
 #[test]
-fn memory_is_exceeded_only_in_the_thread_whose_clients_keep_most() {
-    const MIN: usize = COUNTED_BYTES_MIN;
+fn only_the_event_loop_above_its_fair_share_exceeds_the_memory_limit() {
+    const UNIT: usize = COUNTED_BYTES_MIN;
     let total = Arc::new(AtomicUsize::new(0));
-    let threads = || ClientMemory::new(Arc::clone(&total), 10 * MIN, 2);
-    let (mut one, mut other) = (threads(), threads());
-    let (mut a, mut b, mut c, mut d) = (0, 0, 0, 0);
-    one.note(3 * MIN, &mut a);
-    one.note(5 * MIN, &mut b);
-    other.note(2 * MIN, &mut c);
-    other.note(MIN - 1, &mut d);
-    assert!(!one.is_exceeded() && !other.is_exceeded(), "there is room for all");
-    other.note(MIN, &mut d);
-    assert!(one.is_exceeded() && !other.is_exceeded());
-    one.note(0, &mut b);
-    assert!(!one.is_exceeded());
-    drop((one, other));
+    let mut heavy = ClientMemory::new(Arc::clone(&total), 10 * UNIT, 2);
+    let mut light = ClientMemory::new(Arc::clone(&total), 10 * UNIT, 2);
+    let mut counted = [0; 4];
+
+    heavy.update(3 * UNIT, &mut counted[0]);
+    heavy.update(5 * UNIT, &mut counted[1]);
+    light.update(2 * UNIT, &mut counted[2]);
+    light.update(UNIT - 1, &mut counted[3]);
+    assert!(!heavy.is_exceeded() && !light.is_exceeded(), "the small client is not counted");
+
+    light.update(UNIT, &mut counted[3]);
+    assert!(heavy.is_exceeded() && !light.is_exceeded());
+
+    heavy.update(0, &mut counted[1]);
+    assert!(!heavy.is_exceeded());
+
+    drop((heavy, light));
     assert_eq!(total.load(Ordering::Relaxed), 0);
 }
 
 #[test]
-fn the_event_loop_is_scheduled_in_batches_and_the_threads_that_it_starts_are_not() {
-    let here = || (thread_schedule_policy().unwrap(), getpriority_process(None).unwrap());
-    let thread = std::thread::spawn(move || {
-        let before = here();
+fn threads_started_by_an_event_loop_do_not_inherit_batch_scheduling() {
+    let scheduling = || (thread_schedule_policy().unwrap(), getpriority_process(None).unwrap());
+    let event_loop = thread::spawn(move || {
+        let original = scheduling();
+        let expected = if original == (Normal(Other), 0) { (Normal(Batch), 0) } else { original };
         use_batch_scheduling();
-        let after = here();
-        let mut of_started = None;
-        with_usual_scheduling(|| of_started = std::thread::spawn(here).join().ok());
-        (before, after, of_started, here())
+        assert_eq!(scheduling(), expected);
+
+        let mut of_child = None;
+        with_default_scheduling(|| of_child = thread::spawn(scheduling).join().ok());
+        assert_eq!(of_child, Some(original));
+        assert_eq!(scheduling(), expected);
     });
-    let (before, after, of_started, at_last) = thread.join().unwrap();
-    let in_batches = if before == (Normal(Other), 0) { (Normal(Batch), 0) } else { before };
-    assert_eq!((after, of_started, at_last), (in_batches, Some(before), in_batches));
+    event_loop.join().unwrap();
 }
 
 #[test]
-fn a_policy_chosen_by_the_user_stays_for_started_threads_too() {
-    let thread = std::thread::spawn(|| {
-        let chosen = set(Batch);
+fn threads_started_by_an_event_loop_inherit_a_policy_that_the_user_chose() {
+    let policy = || thread_schedule_policy().unwrap();
+    let event_loop = thread::spawn(move || {
+        assert!(set_policy(Batch));
         use_batch_scheduling();
-        let mut of_started = None;
-        let here = || thread_schedule_policy().unwrap();
-        with_usual_scheduling(|| of_started = std::thread::spawn(here).join().ok());
-        (chosen, of_started)
+
+        let mut of_child = None;
+        with_default_scheduling(|| of_child = thread::spawn(policy).join().ok());
+        assert_eq!(of_child, Some(Normal(Batch)));
     });
-    assert_eq!(thread.join().unwrap(), (true, Some(Normal(Batch))));
+    event_loop.join().unwrap();
 }

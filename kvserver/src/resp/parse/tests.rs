@@ -1,15 +1,16 @@
-//! Commands from bytes: a table, then any bytes in any pieces.
+//! The parser on examples, and on random input that arrives in random pieces.
 
 use oarlock_keyspace::Bytes;
 use proptest::prelude::*;
 
 use super::*;
 
-fn words(text: &str) -> Words {
+/// The command whose arguments `text` lists, separated by spaces.
+fn command(text: &str) -> Words {
     text.split(' ').map(Bytes::from).collect()
 }
 
-/// Everything `pieces` hold: the commands, and the error they end in if they do.
+/// Feeds `pieces` to a new parser. Returns all commands, and the error that ended parsing, if any.
 fn parse_all(limits: ParseLimits, pieces: &[&[u8]]) -> (Vec<Words>, Option<ProtocolError>) {
     let mut parser = Parser::new(limits);
     let mut commands = Vec::new();
@@ -29,13 +30,14 @@ fn parse_all(limits: ParseLimits, pieces: &[&[u8]]) -> (Vec<Words>, Option<Proto
 #[track_caller]
 fn check(bytes: &str, commands: &[&str], error: Option<&str>) {
     let (found, found_error) = parse_all(ParseLimits::NORMAL, &[bytes.as_bytes()]);
-    assert_eq!(found, commands.iter().map(|c| words(c)).collect::<Vec<_>>(), "{bytes:?}");
+    let expected: Vec<Words> = commands.iter().map(|text| command(text)).collect();
+    assert_eq!(found, expected, "{bytes:?}");
     let error = error.map(|e| format!("Protocol error: {e}"));
     assert_eq!(found_error.map(|e| e.to_string()), error, "{bytes:?}");
 }
 
 #[test]
-fn arrays_and_lines() {
+fn arrays_and_inline_commands_are_parsed() {
     check("", &[], None);
     check("PING\r\n", &["PING"], None);
     check("PING\n\r\n\nECHO x\r\n", &["PING", "ECHO x"], None);
@@ -48,7 +50,7 @@ fn arrays_and_lines() {
 }
 
 #[test]
-fn error_names_what_is_not_resp() {
+fn malformed_input_is_a_protocol_error() {
     check("*x\r\n", &[], Some("invalid multibulk length"));
     check("*1048577\r\n", &[], Some("invalid multibulk length"));
     check("*1\r\n+PING\r\n", &[], Some("expected '$', got '+'"));
@@ -63,7 +65,7 @@ fn error_names_what_is_not_resp() {
 }
 
 #[test]
-fn before_authentication_the_limits_are_small() {
+fn limits_are_small_before_authentication() {
     let parse = |bytes: &str| parse_all(ParseLimits::UNAUTHENTICATED, &[bytes.as_bytes()]).1;
     assert!(parse("*11\r\n").is_some());
     assert!(parse("*1\r\n$16385\r\n").is_some());
@@ -73,13 +75,14 @@ fn before_authentication_the_limits_are_small() {
 #[test]
 fn the_length_of_a_whole_command_is_bounded() {
     let limits = ParseLimits { command_bytes_max: 100, ..ParseLimits::NORMAL };
-    let word = "$30\r\n".to_owned() + &"x".repeat(30) + "\r\n";
-    let three = "*4\r\n".to_owned() + &word.repeat(3);
+    let argument = "$30\r\n".to_owned() + &"x".repeat(30) + "\r\n";
+    let three = "*4\r\n".to_owned() + &argument.repeat(3);
     let (_, error) = parse_all(limits, &[three.as_bytes()]);
     assert_eq!(error, Some("command too large".into()));
+
     let empty = "*100\r\n".to_owned() + &"$0\r\n\r\n".repeat(17);
     let (_, error) = parse_all(limits, &[empty.as_bytes()]);
-    assert_eq!(error, Some("command too large".into()), "empty words are not free");
+    assert_eq!(error, Some("command too large".into()), "empty arguments count too");
 }
 
 #[test]
@@ -97,12 +100,12 @@ fn a_command_that_is_too_large_is_skipped_in_pieces_of_any_size() {
                 found.push(parsed);
             }
         }
-        let too_large = Parsed::TooLarge;
+
         let expected = [
-            too_large("invalid bulk length"),
-            Parsed::Command(words("PING")),
-            too_large("command too large"),
-            Parsed::Command(words("x")),
+            Parsed::TooLarge(TooLarge::Argument),
+            Parsed::Command(command("PING")),
+            Parsed::TooLarge(TooLarge::Command),
+            Parsed::Command(command("x")),
         ];
         assert_eq!(found, expected, "in pieces of {len} bytes");
     }
@@ -114,10 +117,10 @@ fn announced_length_allocates_no_memory() {
     parser.feed(b"*1048576\r\n$4194304\r\nx");
     assert_eq!(parser.next_command(), Ok(None));
     assert!(parser.buffer.capacity() < 1000);
-    assert!(parser.partial.as_ref().unwrap().words.capacity() < 1000);
+    assert!(parser.partial.as_ref().unwrap().arguments.capacity() < 1000);
 }
 
-/// Bytes that are mostly commands.
+/// Input that consists mostly of valid commands.
 fn traffic() -> impl Strategy<Value = Vec<u8>> {
     let token = prop_oneof![
         4 => Just(b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n".to_vec()),
@@ -135,7 +138,7 @@ fn traffic() -> impl Strategy<Value = Vec<u8>> {
 
 proptest! {
     #[test]
-    fn commands_do_not_depend_on_the_pieces_in_which_bytes_come(
+    fn commands_do_not_depend_on_how_the_input_is_split(
         bytes in traffic(),
         cuts in proptest::collection::vec(any::<prop::sample::Index>(), 0..10),
     ) {
@@ -150,33 +153,33 @@ proptest! {
     }
 
     #[test]
-    fn what_is_written_is_read(
+    fn encoded_commands_are_parsed_unchanged(
         commands in proptest::collection::vec(
             proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..40), 1..6), 0..6),
     ) {
         let mut bytes = Vec::new();
         for command in &commands {
             bytes.extend(format!("*{}\r\n", command.len()).into_bytes());
-            for word in command {
-                bytes.extend(format!("${}\r\n", word.len()).into_bytes());
-                bytes.extend(word);
+            for argument in command {
+                bytes.extend(format!("${}\r\n", argument.len()).into_bytes());
+                bytes.extend(argument);
                 bytes.extend(b"\r\n");
             }
         }
-        let words = |command: Vec<Vec<u8>>| command.into_iter().map(Bytes::from).collect();
-        let commands = commands.into_iter().map(words).collect();
+        let arguments = |command: Vec<Vec<u8>>| command.into_iter().map(Bytes::from).collect();
+        let commands = commands.into_iter().map(arguments).collect();
         prop_assert_eq!(parse_all(ParseLimits::NORMAL, &[&bytes]), (commands, None));
     }
 }
 
 #[track_caller]
-fn check_line(line: &str, words: Option<&[&str]>) {
-    let expected = words.map(|w| w.iter().map(|&w| w.into()).collect::<Words>());
-    assert_eq!(split(line.as_bytes()), expected, "{line}");
+fn check_line(line: &str, arguments: Option<&[&str]>) {
+    let expected = arguments.map(|texts| texts.iter().map(|&text| text.into()).collect::<Words>());
+    assert_eq!(inline::split(line.as_bytes()), expected, "{line}");
 }
 
 #[test]
-fn lines_as_people_type_them() {
+fn inline_commands_are_split_at_whitespace_outside_quotes() {
     check_line("", Some(&[]));
     check_line("  \t ", Some(&[]));
     check_line("PING", Some(&["PING"]));
