@@ -1,4 +1,4 @@
-//! Public names of earlier releases that are no longer used here. They keep working.
+//! Public names of earlier releases that this crate no longer uses itself. They keep working.
 #![expect(deprecated, reason = "these are the deprecated names themselves")]
 
 use std::collections::VecDeque;
@@ -9,19 +9,19 @@ use parking_lot::Mutex;
 
 use crate::error::{Done, ExecuteError};
 
-/// The types of `sessions` under their earlier path.
+/// Another path to [`Limits`](crate::Limits) and [`Refused`](crate::Refused).
 pub mod session {
     pub use crate::sessions::table::{Limits, Refused};
 }
 
-/// Requests to a store that are executed one at a time.
+/// A queue of requests to a store, which are executed one at a time.
 #[deprecated(note = "give operations that belong together to one `execute_with`")]
 pub trait Line: Send {
-    /// Executes `ops` behind everything that was given here before. `done` gets the result.
+    /// Executes `ops` after all requests that were queued earlier. `done` gets the result.
     fn execute_with(&mut self, ops: Vec<Op>, done: Done);
 }
 
-/// Requests that are executed in the order in which they come: each is sent once the one before it is answered.
+/// A queue of requests that are executed in order: each is sent once the previous one is answered.
 #[deprecated(note = "give operations that belong together to one `execute_with`")]
 pub struct RequestLine(Arc<Queue>);
 
@@ -33,26 +33,28 @@ struct Queue {
 #[derive(Default)]
 struct State {
     waiting: VecDeque<(Vec<Op>, Done)>,
-    /// Whether a request is under way.
+    /// Whether a request is in flight.
     is_busy: bool,
-    /// Whether a thread is in [`Queue::go_on`]. An answer that comes there at once must not call it again.
+    /// Whether a thread is in [`Queue::send_next`]. A request may be answered before `send` returns, and
+    /// its callback must then not recurse into that method.
     is_sending: bool,
 }
 
 impl RequestLine {
-    /// Requests that `send` executes.
+    /// A queue that executes its requests by calling `send`.
     pub(crate) fn new(send: impl Fn(Vec<Op>, Done) + Send + Sync + 'static) -> Self {
         Self(Arc::new(Queue { send: Box::new(send), state: Mutex::default() }))
     }
 
-    /// Executes `ops` behind everything that was given here before. `done` gets the result, and must not wait.
+    /// Executes `ops` after all requests that were queued earlier. `done` gets the result, and must not
+    /// block.
     pub fn execute_with(
         &mut self,
         ops: Vec<Op>,
         done: impl FnOnce(Result<Answers, ExecuteError>) + Send + 'static,
     ) {
         self.0.state.lock().waiting.push_back((ops, Box::new(done)));
-        self.0.go_on();
+        self.0.send_next();
     }
 }
 
@@ -63,23 +65,25 @@ impl Line for RequestLine {
 }
 
 impl Queue {
-    /// Sends the next request, unless one is under way.
-    fn go_on(self: &Arc<Self>) {
+    /// Sends the next request, unless one is in flight.
+    fn send_next(self: &Arc<Self>) {
         let mut state = self.state.lock();
         if state.is_sending {
             return;
         }
+
         state.is_sending = true;
         while !state.is_busy
             && let Some((ops, done)) = state.waiting.pop_front()
         {
             state.is_busy = true;
             drop(state);
+
             let queue = Arc::clone(self);
             let answered = move |result| {
                 done(result);
                 queue.state.lock().is_busy = false;
-                queue.go_on();
+                queue.send_next();
             };
             (self.send)(ops, Box::new(answered));
             state = self.state.lock();

@@ -1,48 +1,48 @@
-//! Why a caller gets no answers.
+//! The errors of the two clients: [`ExecuteError`] inside a node, and [`ClerkError`] outside.
 
 use oarlock_keyspace::{Answers, OpError};
 use oarlock_raft::{EntryId, Term};
 
 use crate::service::messages::REQUEST_BYTES_MAX;
 
-/// Gets what a store answers.
+/// The callback that receives the result of a request.
 pub type Done = Box<dyn FnOnce(Result<Answers, ExecuteError>) + Send>;
 
-/// Operations given to [`crate::LocalClient::execute`] were not answered.
+/// Why a request to [`crate::LocalClient::execute`] got no answers.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ExecuteError {
-    /// There was no leader to execute them; none did, and none will.
+    /// No leader was available. The request was not executed, and never will be.
     #[error("no leader: {reason}")]
     NoLeader {
-        /// What this node knows about why.
+        /// The cause, as far as this node can tell.
         reason: String,
     },
-    /// They reached a leader, and nothing was heard of them in time: they may have been executed,
-    /// or be executed later.
+    /// The request was sent to a leader, and no answer came in time. The request may have been
+    /// executed, or may be executed later.
     #[error(
         "the command may or may not take effect ({}term {term}); \
          repeat it only if it is idempotent",
         .id.map_or_else(String::new, |id| format!("index {}, ", id.index))
     )]
     UnknownResult {
-        /// Where in the log they are, if that is known.
+        /// The request's log entry, if it is known.
         id: Option<EntryId>,
-        /// The term of the leader that was asked last.
+        /// The term of the leader to which the last attempt went.
         term: Term,
     },
-    /// Too many requests are waiting; these were not executed.
+    /// Too many requests are waiting. This one was not executed.
     #[error("too many requests are waiting to be replicated")]
     Busy,
-    /// The disks of a majority are full; these were not executed. Reads are.
+    /// The disks of a majority are full. The request was not executed. Reads still succeed.
     #[error(
         "no room on the disks of a majority of the nodes: writes are refused, reads go on; free \
          some space, and writes go on by themselves"
     )]
     NoSpace,
-    /// They are larger than a log entry may be; they were not executed.
+    /// The request is larger than a log entry may be, and was not executed.
     #[error("the command exceeds {REQUEST_BYTES_MAX} bytes; split it up")]
     TooLarge,
-    /// This node has stopped; they were not executed.
+    /// This node has stopped. The request was not executed.
     #[error("this node is shutting down")]
     Stopped,
 }
@@ -59,19 +59,20 @@ impl ExecuteError {
     }
 }
 
-/// A clerk's call was not answered.
+/// Why a call of a [`crate::Clerk`] failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClerkError {
-    /// No server executed it by the deadline, and none will.
+    /// No server executed the request by the deadline, and none will.
     #[error("no server accepted the request in time; it has no effect")]
     NotExecuted,
-    /// No answer came by the deadline, or the answer is not remembered: it may have been executed.
+    /// No answer came by the deadline, or the store no longer keeps the answer. The request may have
+    /// been executed.
     #[error("no answer to the request; it may or may not take effect")]
     UnknownResult,
-    /// It is larger than a request may be; it was not sent.
+    /// The request exceeds [`REQUEST_BYTES_MAX`], and was not executed.
     #[error("the request exceeds {REQUEST_BYTES_MAX} bytes")]
     TooLarge,
-    /// It was executed, and had no effect for this reason.
+    /// The operation was executed, but failed for this reason and had no effect.
     #[error("{0}")]
     Op(#[from] OpError),
 }

@@ -1,5 +1,5 @@
-//! A node of the store: the replicated state machine, the service other processes call, and the
-//! client that this process's front end uses.
+//! Assembles a node of the store: the replicated state machine, the service that other processes
+//! call, and the client that this process's front end uses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,24 +21,25 @@ use crate::service::timekeeper::Timekeeper;
 use crate::sessions::table::Limits;
 use crate::status::NodeStatus;
 
-/// How a node runs.
+/// The options of a node.
 #[derive(Clone, Debug)]
 pub struct KvOptions {
-    /// The consensus under it.
+    /// The options of the node's Raft peer.
     pub raft: Options,
-    /// Once the log behind the last snapshot has more bytes than this, and than half of that snapshot, a
-    /// new one is taken; `None` never takes one. The labs' `maxraftstate`. Default: 8 MiB.
+    /// The node takes a snapshot when the log after the last snapshot is larger than this, and larger
+    /// than half of that snapshot. With `None` it never takes one. The labs call this `maxraftstate`.
+    /// Default: 8 MiB.
     pub snapshot_log_bytes: Option<u64>,
     /// See [`ReplicatedOptions::snapshot_log_bytes_max`]. Default: 512 MiB.
     pub snapshot_log_bytes_max: u64,
-    /// Whether a `Kv.Request` that comes to a follower goes on to the leader. Default: true.
+    /// Whether a follower forwards a `Kv.Request` to the leader. Default: true.
     pub forward: bool,
-    /// How long this node's own client waits for a leader and an answer. Default: 2 s, well below
-    /// the time after which Redis clients send a command again by themselves.
+    /// How long this node's own client waits for a leader and an answer. Default: 2 s, which is well
+    /// below the time after which Redis clients retry on their own.
     pub request_timeout: Duration,
-    /// How much is remembered of clients. All nodes must use the same.
+    /// The limits of the session table. All nodes must use the same limits.
     pub limits: Limits,
-    /// Where the members' clients connect, `host:port`, as far as it is known.
+    /// The `host:port` at which each member serves clients, as far as it is known.
     pub client_addrs: BTreeMap<PeerId, String>,
 }
 
@@ -57,11 +58,12 @@ impl Default for KvOptions {
 }
 
 impl KvOptions {
-    /// What the labs expect: their pace, their limit of the raft state in bytes (`None` forbids
-    /// snapshots), and followers that say so instead of forwarding.
+    /// The options that the labs' tests expect: their timing, their limit on the Raft state in bytes
+    /// (`None` forbids snapshots), and followers that reply `NotLeader` instead of forwarding.
     pub fn lab(maxraftstate: Option<u64>) -> Self {
         Self {
-            // Reads need an entry of the leader's own term, and no test counts our indexes.
+            // A leader serves reads only after it has committed an entry of its own term. The labs'
+            // key-value tests do not check log indexes, so the extra entry does no harm.
             raft: Options { no_op_on_election: true, ..Options::lab() },
             snapshot_log_bytes: maxraftstate,
             snapshot_log_bytes_max: 0,
@@ -71,7 +73,7 @@ impl KvOptions {
     }
 }
 
-/// A handle on a running node. The node is killed with its last handle.
+/// A handle to a running node. Dropping the last handle kills the node.
 #[derive(Clone)]
 pub struct KvServer {
     inner: Arc<Inner>,
@@ -81,12 +83,13 @@ struct Inner {
     node: Arc<Node>,
     service: Arc<KvService>,
     client: Arc<LocalClient>,
+    /// The leader watcher and the clock thread.
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
 impl KvServer {
-    /// Starts the node `me` of a cluster of it and `peers`, all of them voters, from what `persister`
-    /// holds. See [`open_in`](Self::open_in) for clusters whose members change.
+    /// Starts the node `me` from the state in `persister`. The cluster consists of this node and
+    /// `peers`, all of them voters. See [`open_in`](Self::open_in) for clusters whose members change.
     pub fn open(
         me: PeerId,
         peers: Peers,
@@ -96,11 +99,11 @@ impl KvServer {
         Self::open_in(me, Cluster::of(me, peers), persister, options)
     }
 
-    /// Starts the node `me` of `cluster`, from what `persister` holds.
+    /// Starts the node `me` of `cluster` from the state in `persister`.
     ///
-    /// The ends to members carry the methods `Raft.…` and, for forwarding, `Kv.…`. The address of a
-    /// member in the configuration is its own, and behind a slash that of its clients, if it has one
-    /// that shall be known: `host:port/host:port`.
+    /// The ends to the other members must carry the methods `Raft.…` and, for forwarding, `Kv.…`. A
+    /// member's address in the configuration is its address for peers, optionally followed by a slash
+    /// and its address for clients: `host:port/host:port`.
     pub fn open_in(
         me: PeerId,
         cluster: Cluster,
@@ -110,7 +113,7 @@ impl KvServer {
         Self::open_behind(None, me, cluster, persister, options)
     }
 
-    /// [`open_in`](Self::open_in), as a group that may be one of several.
+    /// Like [`open_in`](Self::open_in), for a group that may be one of several.
     #[doc(hidden)]
     pub fn open_behind(
         gate: Option<Box<dyn Gate>>,
@@ -119,13 +122,19 @@ impl KvServer {
         persister: Box<dyn Persister>,
         options: KvOptions,
     ) -> Result<Self, OpenError> {
-        let (mut machine, time) = (KvMachine::new(options.limits), Timekeeper::new());
+        let mut machine = KvMachine::new(options.limits);
         if let Some(gate) = gate {
             machine.set_gate(gate);
         }
-        let (gauges, key_counts) = (machine.gauges(), Arc::clone(&machine.key_counts));
-        let keeper = Arc::clone(&time);
-        machine.on_timing(move |timing| keeper.observe(timing));
+
+        let gauges = machine.gauges();
+        let key_counts = Arc::clone(&machine.key_counts);
+        let timekeeper = Timekeeper::new();
+        machine.on_timing({
+            let timekeeper = Arc::clone(&timekeeper);
+            move |timing| timekeeper.observe(timing)
+        });
+
         let replicated_options = ReplicatedOptions {
             raft: options.raft,
             snapshot_log_bytes: options.snapshot_log_bytes,
@@ -133,61 +142,74 @@ impl KvServer {
             timeout: options.request_timeout,
         };
         let replicated = Replicated::open_in(me, cluster, persister, machine, replicated_options)?;
+
         let raft = replicated.raft().clone();
-        let end_to = Box::new(move |member| raft.end_to(member));
-        let client_addrs = Mutex::new(options.client_addrs);
-        let node =
-            Arc::new(Node { me, replicated, end_to, gauges, key_counts, time, client_addrs });
-        let client = LocalClient::start(Arc::clone(&node), options.request_timeout)?;
-        let watcher = thread::Builder::new().name(format!("kv{me}-watch"));
-        let watcher = watcher.spawn(client.watcher())?;
-        let service = KvService { node: Arc::clone(&node), forward: options.forward };
-        let inner = Inner {
-            node,
-            service: Arc::new(service),
-            client: Arc::new(client),
-            threads: Mutex::new(vec![watcher]),
+        let node = Node {
+            me,
+            replicated,
+            end_to: Box::new(move |member| raft.end_to(member)),
+            gauges,
+            key_counts,
+            timekeeper,
+            client_addrs: Mutex::new(options.client_addrs),
         };
-        let node = Arc::clone(&inner.node);
-        let clock = thread::Builder::new().name(format!("kv{me}-clock"));
-        let clock = clock.spawn(move || node.time.run(me, &node.replicated, Request::tick))?;
+        Self::start(Arc::new(node), options.request_timeout, options.forward)
+    }
+
+    /// Starts the client, the service and the threads of `node`.
+    fn start(node: Arc<Node>, request_timeout: Duration, forward: bool) -> Result<Self, OpenError> {
+        let me = node.me;
+        let client = LocalClient::start(Arc::clone(&node), request_timeout)?;
+        let builder = thread::Builder::new().name(format!("kv{me}-watch"));
+        let leader_watcher = builder.spawn(client.leader_watcher())?;
+
+        // If the clock thread cannot be started, dropping `inner` stops the other threads.
+        let inner = Inner {
+            node: Arc::clone(&node),
+            service: Arc::new(KvService { node: Arc::clone(&node), forward }),
+            client: Arc::new(client),
+            threads: Mutex::new(vec![leader_watcher]),
+        };
+        let builder = thread::Builder::new().name(format!("kv{me}-clock"));
+        let clock =
+            builder.spawn(move || node.timekeeper.run(me, &node.replicated, Request::tick))?;
         inner.threads.lock().push(clock);
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// What answers the methods named `Kv.…`: all that clients need.
+    /// The service for the methods `Kv.…`, which is all that clients need.
     pub fn service(&self) -> Arc<dyn Service> {
         Arc::clone(&self.inner.service) as Arc<dyn Service>
     }
 
-    /// Everything this node answers, `Raft.…` and `Kv.…`: what its peers need.
+    /// The services for the methods `Raft.…` and `Kv.…`, which the other members need.
     pub fn services(&self) -> Router {
         Router::new().with("Raft", self.inner.node.replicated.service()).with("Kv", self.service())
     }
 
-    /// This process's own client.
+    /// The client for requests from this process.
     pub fn client(&self) -> Arc<LocalClient> {
         Arc::clone(&self.inner.client)
     }
 
-    /// The state machine underneath, and through it the peer.
+    /// The replicated state machine, which also gives access to the Raft peer.
     pub fn replicated(&self) -> &Replicated<KvMachine> {
         &self.inner.node.replicated
     }
 
-    /// What there is to say of this node now.
+    /// The current status of this node.
     pub fn status(&self) -> NodeStatus {
         self.inner.node.status()
     }
 
-    /// Notes where a member's clients connect, `host:port`.
+    /// Records the `host:port` at which `member` serves clients.
     pub fn set_client_addr(&self, member: PeerId, addr: String) {
         self.inner.node.client_addrs.lock().insert(member, addr);
     }
 
-    /// Stops the node and waits for its threads. Pending requests end with an error. Idempotent.
+    /// Stops the node and joins its threads. Pending requests fail. A second call does nothing.
     ///
-    /// Must not be called from a thread of the node or its network.
+    /// Must not be called from a thread of the node or of its network.
     pub fn kill(&self) {
         self.inner.kill();
     }
@@ -195,7 +217,8 @@ impl KvServer {
 
 impl Inner {
     fn kill(&self) {
-        // The store is our own state machine: its panic is raised again.
+        // If the state machine has panicked, that is a bug of this crate, and `kill` raises the
+        // panic again here.
         self.node.replicated.raft().kill();
         self.client.close();
         self.threads.lock().drain(..).for_each(crate::join);

@@ -11,88 +11,91 @@ use serde::{Deserialize, Serialize};
 
 use crate::machine::Gauges;
 
-/// The state of one node at one moment, as it sees itself.
+/// The state of one node at one moment, from that node's own point of view.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeStatus {
-    /// Which node.
+    /// The node's id.
     pub id: PeerId,
-    /// Its role.
+    /// The node's role.
     pub role: NodeRole,
-    /// Its current term.
+    /// The node's current term.
     pub term: Term,
-    /// The leader of that term, as far as it knows.
+    /// The leader of that term, if the node knows it.
     pub leader: Option<PeerId>,
-    /// Up to where it knows the log to be committed.
+    /// The highest index that the node knows to be committed.
     pub commit_index: Index,
-    /// Up to where its state machine has been given the log.
+    /// The highest index that has been passed to the state machine.
     pub last_applied: Index,
-    /// The last index of its log.
+    /// The last index of the log.
     pub last_index: Index,
-    /// The first index of its log: what is before it is in the snapshot.
+    /// The first index of the log. Earlier entries are in the snapshot.
     pub first_index: Index,
-    /// The size of its log and hard state, in bytes.
+    /// The size of the log and the hard state, in bytes.
     pub raft_state_bytes: u64,
-    /// Whether its disk has room for new entries.
+    /// Whether the disk has room for new entries.
     pub has_room: bool,
-    /// Why the node cannot take part in its cluster, and what to do about it, if that is so.
+    /// The node's health issue, if it has one: why it cannot take part in its cluster, and the cure.
     pub trouble: Option<String>,
-    /// What a write to its log takes, with its sync: a mean of the last few.
+    /// The mean duration of the last few writes to the log, including their sync.
     pub write_takes: Duration,
-    /// How many keys its state has.
+    /// The number of keys.
     pub keys: u64,
-    /// The length of all its keys and values, in bytes.
+    /// The total length of all keys and values, in bytes.
     pub data_bytes: u64,
-    /// How many clients its state remembers.
+    /// The number of client sessions.
     pub sessions: u64,
-    /// All members of the cluster, this one included, in order.
+    /// All members of the cluster, including this node, in the order of their ids.
     pub members: Vec<MemberStatus>,
 }
 
 impl Wire for NodeStatus {}
 
-/// What a node knows of one member.
+/// A node's view of one member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberStatus {
-    /// Which member.
+    /// The member's id.
     pub id: PeerId,
-    /// What it counts for.
+    /// The member's role in the configuration.
     pub role: MemberRole,
-    /// Where it listens for the other members, if the configuration says so.
+    /// The member's address for peers, if the configuration has it.
     pub peer_addr: Option<String>,
-    /// Where its clients connect, if that is known.
+    /// The member's address for clients, if it is known.
     pub client_addr: Option<String>,
-    /// Up to where its log matches the leader's, durably; known to the leader only.
+    /// The highest index up to which the member's durable log matches the leader's. Only the leader
+    /// knows this.
     pub match_index: Option<Index>,
-    /// How long ago it last answered the leader; known to the leader only, of others.
+    /// The time since the member last answered the leader. Only the leader knows this, and only of
+    /// the other members.
     pub last_contact: Option<Duration>,
 }
 
-/// What a member counts for.
+/// A member's role in the configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberRole {
-    /// It votes.
+    /// The member votes.
     Voter,
-    /// It receives the log, and counts in nothing.
+    /// The member receives the log, but counts towards no majority.
     Learner,
-    /// A change is under way that makes it a voter.
+    /// A membership change is in progress that makes the member a voter.
     Joining,
-    /// A change is under way after which it is a member no more.
+    /// A membership change is in progress that removes the member.
     Leaving,
 }
 
 impl MemberRole {
     /// The role of member `id`.
     pub(crate) fn of(id: PeerId, configuration: &Configuration) -> Self {
-        let joint = configuration.is_joint();
-        match (configuration.voters().contains(&id), configuration.outgoing().contains(&id)) {
-            (true, false) if joint => Self::Joining,
+        let is_incoming = configuration.voters().contains(&id);
+        let is_outgoing = configuration.outgoing().contains(&id);
+        match (is_incoming, is_outgoing) {
+            (true, false) if configuration.is_joint() => Self::Joining,
             (true, _) => Self::Voter,
             (false, true) => Self::Leaving,
             (false, false) => Self::Learner,
         }
     }
 
-    /// Whether it is a voter once no change is under way.
+    /// Whether the member is a voter once the current membership change, if any, is complete.
     fn votes(self) -> bool {
         matches!(self, Self::Voter | Self::Joining)
     }
@@ -109,7 +112,7 @@ impl fmt::Display for MemberRole {
     }
 }
 
-/// A node's role, as it travels.
+/// A node's role in Raft, in the form that is sent over the network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeRole {
     /// Follows a leader, or waits for one.
@@ -144,38 +147,43 @@ impl fmt::Display for NodeRole {
     }
 }
 
+impl MemberStatus {
+    /// The view that the peer with the status `raft` has of the member `id`.
+    fn new(id: PeerId, raft: &Status, client_addrs: &BTreeMap<PeerId, String>) -> Self {
+        // The configuration has the address for peers, optionally with a slash and the address for
+        // clients.
+        let address = raft.configuration.address(id).filter(|address| !address.is_empty());
+        let (peer_addr, configured) = match address.and_then(|address| address.split_once('/')) {
+            Some((for_peers, for_clients)) => (Some(for_peers), Some(for_clients)),
+            None => (address, None),
+        };
+
+        // A node knows its own address better than the configuration does.
+        let told = client_addrs.get(&id).map(String::as_str);
+        let client_addr = if id == raft.id { told.or(configured) } else { configured.or(told) };
+
+        let progress = raft.peers.iter().find(|peer| peer.id == id);
+        Self {
+            id,
+            role: MemberRole::of(id, &raft.configuration),
+            peer_addr: peer_addr.map(str::to_owned),
+            client_addr: client_addr.map(str::to_owned),
+            match_index: progress.map(|peer| peer.match_index),
+            last_contact: progress.map(|peer| peer.last_contact),
+        }
+    }
+}
+
 impl NodeStatus {
-    /// Puts together what consensus and the state machine say. `client_addrs` is where the members' clients connect, as far
-    /// as this node was told.
+    /// Combines the status of the Raft peer with the state machine's gauges. `client_addrs` has the
+    /// members' addresses for clients, as far as this node has been told them.
     pub(crate) fn new(
         raft: Status,
         gauges: &Gauges,
         client_addrs: &BTreeMap<PeerId, String>,
     ) -> Self {
-        let configuration = &raft.configuration;
-        let member = |id: PeerId| {
-            // The address for the other members, and behind a slash that for clients, if it is known.
-            let address = configuration.address(id).filter(|address| !address.is_empty());
-            let (peer_addr, client_addr) = match address.and_then(|address| address.split_once('/'))
-            {
-                Some((peer, client)) => (Some(peer), Some(client)),
-                None => (address, None),
-            };
-            let told = client_addrs.get(&id).map(String::as_str);
-            // Its own address a node knows best.
-            let client_addr =
-                if id == raft.id { told.or(client_addr) } else { client_addr.or(told) };
-            let peer = raft.peers.iter().find(|peer| peer.id == id);
-            MemberStatus {
-                id,
-                role: MemberRole::of(id, configuration),
-                peer_addr: peer_addr.map(str::to_owned),
-                client_addr: client_addr.map(str::to_owned),
-                match_index: peer.map(|peer| peer.match_index),
-                last_contact: peer.map(|peer| peer.last_contact),
-            }
-        };
-        let members = configuration.members().into_iter().map(member).collect();
+        let member_ids = raft.configuration.members().into_iter();
+        let members = member_ids.map(|id| MemberStatus::new(id, &raft, client_addrs)).collect();
         Self {
             id: raft.id,
             role: raft.role.into(),
@@ -196,7 +204,8 @@ impl NodeStatus {
         }
     }
 
-    /// Its disk in one word: whether it has what the cluster counts on, and room for new entries.
+    /// The state of the node's disk in one word: `lost` if the node has a health issue such as lost
+    /// data, `full` if the disk has no room for new entries, and otherwise `ok`.
     pub fn disk(&self) -> &'static str {
         match (&self.trouble, self.has_room) {
             (Some(_), _) => "lost",
@@ -205,46 +214,47 @@ impl NodeStatus {
         }
     }
 
-    /// How many members vote.
+    /// The number of voters.
     pub fn voters(&self) -> usize {
         self.members.iter().filter(|member| member.role.votes()).count()
     }
 
-    /// How many members must agree on anything.
+    /// The number of voters that make a majority.
     pub fn majority(&self) -> usize {
         self.voters() / 2 + 1
     }
 
-    /// Why there is no leader to execute requests, as far as this node can tell.
+    /// Explains why no leader executes requests, as far as this node can tell. A voter counts as
+    /// unreachable if it has not answered for `silent_after`.
     pub(crate) fn why_no_leader(&self, silent_after: Duration) -> String {
         if let Some(trouble) = &self.trouble {
             return trouble.clone();
         }
-        let (voters, need) = (self.voters(), self.majority());
-        if self.role != NodeRole::Leader {
-            let (id, term) = (self.id, self.term);
+
+        let Self { id, role, term, .. } = self;
+        let voters = self.voters();
+        let need = self.majority();
+        if *role != NodeRole::Leader {
             return match self.leader {
                 Some(leader) => format!("n{leader} leads term {term} and does not answer"),
                 None => format!(
-                    "n{id} is {} in term {term} and knows none; {need} of {voters} voters must \
-                     reach each other",
-                    self.role
+                    "n{id} is {role} in term {term} and knows none; {need} of {voters} voters must \
+                     reach each other"
                 ),
             };
         }
         if !self.has_room {
-            let (id, term) = (self.id, self.term);
             return format!(
                 "n{id} leads term {term}, but its disk is full, and no other can take over yet"
             );
         }
-        let silent: Vec<String> = self
-            .members
-            .iter()
-            .filter(|m| m.role.votes())
-            .filter_map(|m| Some((m.id, m.last_contact.filter(|t| *t >= silent_after)?)))
-            .map(|(id, silence)| format!("n{id} silent {:.1}s", silence.as_secs_f64()))
-            .collect();
+
+        let mut silent = Vec::new();
+        for voter in self.members.iter().filter(|member| member.role.votes()) {
+            if let Some(silence) = voter.last_contact.filter(|silence| *silence >= silent_after) {
+                silent.push(format!("n{} silent {:.1}s", voter.id, silence.as_secs_f64()));
+            }
+        }
         let reachable = voters - silent.len();
         format!("{reachable} of {voters} voters reachable, need {need} ({})", silent.join(", "))
     }
@@ -254,17 +264,25 @@ impl NodeStatus {
 impl fmt::Display for NodeStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let leader = self.leader.map_or_else(|| "none".to_owned(), |id| format!("n{id}"));
-        writeln!(f, "id:n{}\nrole:{}\nterm:{}\nleader:{leader}", self.id, self.role, self.term)?;
-        writeln!(f, "commit_index:{}\nlast_applied:{}", self.commit_index, self.last_applied)?;
-        writeln!(f, "first_index:{}\nlast_index:{}", self.first_index, self.last_index)?;
-        writeln!(f, "raft_state_bytes:{}\ndisk:{}", self.raft_state_bytes, self.disk())?;
+        writeln!(f, "id:n{}", self.id)?;
+        writeln!(f, "role:{}", self.role)?;
+        writeln!(f, "term:{}", self.term)?;
+        writeln!(f, "leader:{leader}")?;
+        writeln!(f, "commit_index:{}", self.commit_index)?;
+        writeln!(f, "last_applied:{}", self.last_applied)?;
+        writeln!(f, "first_index:{}", self.first_index)?;
+        writeln!(f, "last_index:{}", self.last_index)?;
+        writeln!(f, "raft_state_bytes:{}", self.raft_state_bytes)?;
+        writeln!(f, "disk:{}", self.disk())?;
         if let Some(trouble) = &self.trouble {
             writeln!(f, "trouble:{trouble}")?;
         }
-        let Self { keys, data_bytes, sessions, members, .. } = self;
-        writeln!(f, "keys:{keys}\ndata_bytes:{data_bytes}\nsessions:{sessions}")?;
-        writeln!(f, "members:{}", members.len())?;
-        for member in members {
+        writeln!(f, "keys:{}", self.keys)?;
+        writeln!(f, "data_bytes:{}", self.data_bytes)?;
+        writeln!(f, "sessions:{}", self.sessions)?;
+
+        writeln!(f, "members:{}", self.members.len())?;
+        for member in &self.members {
             let addr = member.client_addr.as_deref().unwrap_or("unknown");
             write!(f, "member_n{}:addr={addr},role={}", member.id, member.role)?;
             if let (Some(index), Some(contact)) = (member.match_index, member.last_contact) {

@@ -17,24 +17,25 @@ use crate::service::clerk::Clerk;
 use crate::service::messages::{KV_REQUEST, KV_STATUS, KvCall, Request};
 use crate::sessions::table::ClientId;
 
-/// Some nodes, all connected, each with its memory of durable state.
+/// Connected nodes, each with its durable state in memory.
 pub(crate) struct Cluster {
     network: Network,
     pub(crate) servers: Vec<KvServer>,
     persisters: Vec<MemoryPersister>,
     options: KvOptions,
+    /// Counts how often a node has been opened, so that the ends of each start have unique names.
     generation: usize,
 }
 
 impl Cluster {
-    /// Nodes that have a leader, which takes commands.
+    /// Starts `n` nodes, and waits until their leader accepts commands.
     pub(crate) fn new(n: usize, options: KvOptions) -> Self {
         let cluster = Self::start(n, options);
         cluster.leader();
         cluster
     }
 
-    /// Nodes that have just been started.
+    /// Starts `n` nodes, without waiting for a leader.
     pub(crate) fn start(n: usize, options: KvOptions) -> Self {
         let network = Network::new(7);
         let persisters = (0..n).map(|_| MemoryPersister::new()).collect();
@@ -78,8 +79,8 @@ impl Cluster {
         Clerk::new(ends.collect())
     }
 
-    /// The node that leads, once it takes commands. While a new cluster is being founded, the followers already know
-    /// their leader, but the leader refuses commands and does not yet name itself.
+    /// Waits for a leader that accepts commands. While a new cluster is bootstrapped, the followers
+    /// already know their leader, but the leader rejects commands and does not yet name itself.
     pub(crate) fn leader(&self) -> usize {
         let deadline = Instant::now() + Duration::from_secs(10);
         let mut asked = 0;
@@ -98,16 +99,13 @@ impl Cluster {
         (self.leader() + 1) % self.servers.len()
     }
 
-    /// Cuts a node off from the other nodes, or connects it again. Clerks still reach it.
+    /// Cuts a node off from the other nodes, or connects it again. Clerks can always reach it. Works
+    /// only until a node is restarted.
     pub(crate) fn connect(&self, node: usize, connected: bool) {
         for other in (0..self.servers.len()).filter(|other| *other != node) {
             for (from, to) in [(node, other), (other, node)] {
-                for generation in 1..=self.generation {
-                    let name = format!("{from}>{to}#{generation}");
-                    if generation == from + 1 {
-                        self.network.enable(name, connected);
-                    }
-                }
+                // Node `from` made its ends in generation `from + 1`.
+                self.network.enable(format!("{from}>{to}#{}", from + 1), connected);
             }
         }
     }
@@ -122,8 +120,8 @@ impl Drop for Cluster {
     }
 }
 
-/// For tests in which one leader must stay: its followers wait so long for its messages that a busy machine does not
-/// make them elect another.
+/// Options for tests in which the leader must not change. The election time-out is so long that a
+/// busy machine causes no election.
 pub(crate) fn steady() -> KvOptions {
     let election_timeout = Duration::from_millis(1500)..=Duration::from_secs(2);
     let raft = Options { election_timeout, ..Options::default() };
@@ -147,7 +145,7 @@ pub(crate) fn text(answer: &Answer) -> String {
     }
 }
 
-/// Each token `<client>.<n>;` for n below `count`: exactly once, in order.
+/// Checks that `value` has the tokens `<client>.<n>;` for all n below `count`, once each and in order.
 #[track_caller]
 fn check_appends(value: &str, client: usize, count: usize) {
     let mine: Vec<&str> = value
@@ -168,6 +166,7 @@ fn a_clerk_puts_appends_and_gets() {
     assert_eq!(clerk.get("k"), "12");
     clerk.put("k", "3");
     assert_eq!(cluster.clerk("b").get("k"), "3");
+
     let deadline = Instant::now() + Duration::from_secs(5);
     assert_eq!(clerk.get_until(b"none", deadline).unwrap(), None);
     assert_eq!(clerk.append_until(b"k", b"45", deadline).unwrap(), 3);
@@ -203,16 +202,16 @@ fn a_request_made_before_there_is_a_leader_waits_for_one() {
     assert_eq!(cluster.clerk("reader").get("k"), "xxx");
 }
 
-/// An end that hands the first call to the store to `disturb`. All other calls pass.
+/// An end that passes the client's first `Kv.Request` to `disturb`, and lets all other calls through.
 struct Disturbed {
     inner: Arc<dyn End>,
     member: PeerId,
     disturb: Arc<Disturb>,
-    /// How many calls to the store came, over all ends of the client.
+    /// The number of requests so far, over all ends of the client.
     calls: Arc<AtomicUsize>,
 }
 
-/// What is done with a call to a member.
+/// Handles a call in place of the network. Gets the member, the real end to it, and the call.
 type Disturb = dyn Fn(PeerId, &Arc<dyn End>, Vec<u8>, Completion) + Send + Sync;
 
 impl End for Disturbed {
@@ -232,14 +231,15 @@ pub(crate) fn disturbed_client(
 ) -> LocalClient {
     let disturb: Arc<Disturb> = Arc::new(disturb);
     let calls = Arc::new(AtomicUsize::new(0));
-    client_by(cluster, move |member, inner| {
-        let (disturb, calls) = (Arc::clone(&disturb), Arc::clone(&calls));
+    client_with_ends(cluster, move |member, inner| {
+        let disturb = Arc::clone(&disturb);
+        let calls = Arc::clone(&calls);
         Arc::new(Disturbed { inner, member, disturb, calls })
     })
 }
 
-/// A client at a follower of `cluster`. `wrap` may change its ends to the members.
-pub(crate) fn client_by(
+/// A client at a follower of `cluster`, whose ends to the members `wrap` may replace.
+pub(crate) fn client_with_ends(
     cluster: &Cluster,
     wrap: impl Fn(PeerId, Arc<dyn End>) -> Arc<dyn End> + Send + Sync + 'static,
 ) -> LocalClient {
@@ -253,21 +253,22 @@ pub(crate) fn client_by(
         replicated: node.replicated.clone(),
         gauges: Arc::clone(&node.gauges),
         key_counts: Arc::default(),
-        time: Arc::clone(&node.time),
+        timekeeper: Arc::clone(&node.timekeeper),
         client_addrs: Mutex::default(),
     });
     let client = LocalClient::start(node, Duration::from_secs(5)).unwrap();
-    thread::spawn(client.watcher());
+    thread::spawn(client.leader_watcher());
     client
 }
 
-/// The network is cut once the leader has the request. If it were cut before, the request would go to the next leader at
-/// once.
+/// The leader is cut off only after the request has been sent to it. Otherwise the first attempt
+/// would already go to the next leader.
 #[test]
 fn a_request_that_a_vanished_leader_never_answers_goes_to_the_next_one() {
     let cluster = Cluster::new(3, KvOptions::default());
-    // Before the entry that founds the cluster is committed, the other nodes cannot elect another leader.
+    // The other nodes can elect another leader only after the bootstrap entry is committed.
     cluster.clerk("first").put("first", "write");
+
     let (tell, asked) = mpsc::channel();
     let client = disturbed_client(&cluster, move |member, _, _, done| {
         std::mem::forget(done);
@@ -275,7 +276,7 @@ fn a_request_that_a_vanished_leader_never_answers_goes_to_the_next_one() {
     });
     std::thread::scope(|scope| {
         let executing = scope.spawn(|| client.execute(append("k", "x")));
-        // No member is asked if the follower has come to lead meanwhile.
+        // If the follower has meanwhile become the leader, it sends no call.
         if let Ok(PeerId(leader)) = asked.recv_timeout(Duration::from_secs(3)) {
             cluster.connect(usize::try_from(leader).unwrap(), false);
         }
@@ -300,6 +301,7 @@ fn session_lost_during_a_request_makes_its_result_unknown() {
         });
         leader.start(KV_REQUEST, args, executed);
     });
+
     let error = client.execute(append("k", "x")).unwrap_err();
     assert!(error.may_have_taken_effect(), "{error}");
     assert_eq!(cluster.clerk("reader").get("k"), "x");
@@ -307,7 +309,7 @@ fn session_lost_during_a_request_makes_its_result_unknown() {
 }
 
 #[test]
-fn a_follower_that_does_not_forward_says_so() {
+fn follower_that_does_not_forward_executes_nothing() {
     let cluster = Cluster::new(3, KvOptions::lab(None));
     let mut clerk = cluster.clerk_of("only", [cluster.a_follower()]);
     let deadline = Instant::now() + Duration::from_millis(200);
@@ -315,12 +317,13 @@ fn a_follower_that_does_not_forward_says_so() {
 }
 
 #[test]
-fn a_lost_leader_costs_a_pause_and_nothing_executes_twice() {
+fn appends_continue_through_a_leader_change_and_none_is_repeated() {
     let cluster = Cluster::new(3, KvOptions::default());
     let leader = cluster.leader();
     let follower = cluster.a_follower();
     let client = cluster.servers[follower].client();
     client.execute(append("k", "0.0;")).unwrap();
+
     std::thread::scope(|scope| {
         let appending = scope.spawn(move || {
             for n in 1..200 {
@@ -331,27 +334,31 @@ fn a_lost_leader_costs_a_pause_and_nothing_executes_twice() {
         appending.join().unwrap();
         cluster.connect(leader, true);
     });
+
     let value = text(&cluster.servers[leader].client().execute(get("k")).unwrap()[0]);
     check_appends(&value, 0, 200);
 }
 
 #[test]
-fn without_a_majority_the_error_says_whether_it_may_take_effect() {
+fn without_a_majority_the_error_says_whether_a_write_may_take_effect() {
     let options = KvOptions { request_timeout: Duration::from_millis(900), ..KvOptions::default() };
     let cluster = Cluster::new(3, options);
     let leader = cluster.leader();
     let client = cluster.servers[leader].client();
     client.execute(append("k", "a")).unwrap();
+
     for node in 0..3 {
         cluster.connect(node, false);
     }
     let error = client.execute(append("k", "b")).unwrap_err();
     assert!(error.may_have_taken_effect(), "it was appended: {error}");
+
     // By now the node has noticed that it is cut off.
     let error = client.execute(append("k", "c")).unwrap_err();
     assert!(matches!(error, ExecuteError::NoLeader { .. }), "{error}");
     let error = client.execute(get("k")).unwrap_err();
     assert!(matches!(error, ExecuteError::NoLeader { .. }), "{error}");
+
     for node in 0..3 {
         cluster.connect(node, true);
     }
@@ -366,11 +373,11 @@ fn on_an_unreliable_network_every_append_takes_effect_once() {
     cluster.network.set_reliable(false);
     std::thread::scope(|scope| {
         for (id, server) in cluster.servers.iter().enumerate() {
-            for lane in 0..2 {
+            for thread in 0..2 {
                 let client = server.client();
                 scope.spawn(move || {
                     for n in 0..15 {
-                        client.execute(append("k", &format!("{}.{n};", id * 2 + lane))).unwrap();
+                        client.execute(append("k", &format!("{}.{n};", id * 2 + thread))).unwrap();
                     }
                 });
             }
@@ -389,7 +396,8 @@ fn on_an_unreliable_network_every_append_takes_effect_once() {
 fn evicted_session_is_renewed_and_no_append_is_lost_or_repeated() {
     let limits = Limits { sessions: 1, ..Limits::default() };
     let cluster = Cluster::new(3, KvOptions { limits, ..KvOptions::default() });
-    let (mut a, mut b) = (cluster.clerk("a"), cluster.clerk("b"));
+    let mut a = cluster.clerk("a");
+    let mut b = cluster.clerk("b");
     let client = cluster.servers[0].client();
     for n in 0..10 {
         a.append("k", &format!("0.{n};"));
@@ -408,6 +416,7 @@ fn killed_nodes_answer_pending_requests_and_restart_with_their_state() {
     for n in 0..60 {
         client.execute(append("k", &format!("0.{n};"))).unwrap();
     }
+
     for server in &cluster.servers {
         server.kill();
         assert!(server.replicated().raft().stopped().is_some());
@@ -415,6 +424,7 @@ fn killed_nodes_answer_pending_requests_and_restart_with_their_state() {
     assert_eq!(client.execute(get("k")), Err(ExecuteError::Stopped));
     assert_eq!(client.execute(append("k", "late")), Err(ExecuteError::Stopped));
     assert!(cluster.persisters.iter().any(|p| p.snapshot().is_some()), "a snapshot was taken");
+
     for me in 0..3 {
         cluster.servers[me] = cluster.open(me);
     }
@@ -423,11 +433,12 @@ fn killed_nodes_answer_pending_requests_and_restart_with_their_state() {
 }
 
 #[test]
-fn every_node_tells_its_status() {
+fn leader_reports_its_state_and_its_members() {
     let cluster = Cluster::new(3, steady());
     let leader = cluster.leader();
     cluster.servers[0].client().execute(append("key", "value")).unwrap();
     cluster.servers[leader].set_client_addr(PeerId(1), "host:1".to_owned());
+
     let end = cluster.end("status", leader);
     let reply = end.call(KV_STATUS, vec![]).wait().unwrap();
     let status: NodeStatus = codec::decode(&reply).unwrap();
@@ -436,5 +447,5 @@ fn every_node_tells_its_status() {
     assert_eq!(status.members.len(), 3);
     assert_eq!(status.members[1].client_addr.as_deref(), Some("host:1"));
     let known = status.members.iter().filter(|m| m.match_index.is_some()).count();
-    assert_eq!(known, 2, "a leader knows the others");
+    assert_eq!(known, 2, "the leader knows the match index of both followers");
 }

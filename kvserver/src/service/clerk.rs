@@ -1,7 +1,8 @@
-//! The labs' clerk: a client with one call at a time, which tries every server until one answers.
+//! The clerk, as the labs call a client outside the cluster. It makes one call at a time, and tries
+//! one server after another until one answers.
 //!
-//! It has a session of its own and sends a request again under the same number, so that each call
-//! takes effect once however often it was sent. Calls that only read need no number.
+//! A clerk has its own session. It retries a request with the same request id, so each call takes
+//! effect at most once. Calls that only read need no request id.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,25 +13,24 @@ use oarlock_rpc::{Call, End, codec};
 
 use crate::error::ClerkError;
 use crate::service::messages::{KV_REQUEST, KvCall, KvReply};
-use crate::sessions::table::ClientId;
-use crate::sessions::table::Refused;
+use crate::sessions::table::{ClientId, Refused};
 
-/// How long one server may take before the next is asked. A server that has lost its majority may
-/// never answer.
+/// How long the clerk waits for one server before it tries the next. A server that has lost its
+/// majority may never answer.
 const TRY_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The pause after all servers were asked in vain.
-const PAUSE: Duration = Duration::from_millis(30);
+/// The pause after a round in which no server answered.
+const ROUND_PAUSE: Duration = Duration::from_millis(30);
 
 /// A client of the store.
 pub struct Clerk {
     ends: Vec<Arc<dyn End>>,
-    /// The server to ask first: the one that answered last.
+    /// The index in `ends` of the server to try first: the one that answered last.
     leader: usize,
     client: ClientId,
     next_seq: u64,
-    /// Whether the store knows the session, or said what it is to be called.
-    is_open: bool,
+    /// Whether [`open_session`](Self::open_session) has succeeded.
+    has_session: bool,
     try_timeout: Duration,
 }
 
@@ -38,81 +38,90 @@ impl Clerk {
     /// A clerk of the servers behind `ends`, in any order.
     pub fn new(ends: Vec<Arc<dyn End>>) -> Self {
         assert!(!ends.is_empty(), "a clerk needs a server");
-        let client = ClientId::random(0);
-        Self { ends, leader: 0, client, next_seq: 1, is_open: false, try_timeout: TRY_TIMEOUT }
+        Self {
+            ends,
+            leader: 0,
+            client: ClientId::random(0),
+            next_seq: 1,
+            has_session: false,
+            try_timeout: TRY_TIMEOUT,
+        }
     }
 
-    /// Gives a server `timeout` to answer before the next is asked. Default: 500 ms.
+    /// Sets how long the clerk waits for one server before it tries the next. Default: 500 ms.
     #[must_use]
     pub fn with_try_timeout(mut self, timeout: Duration) -> Self {
         self.try_timeout = timeout;
         self
     }
 
-    /// The value of `key`, or the empty string without one. Tries for ever.
+    /// The value of `key`, or the empty string if the key does not exist. Retries forever.
     pub fn get(&mut self, key: &str) -> String {
-        match self.for_ever(Op::Get { key: key.into() }) {
+        match self.execute_forever(Op::Get { key: key.into() }) {
             Answer::Bytes(value) => String::from_utf8_lossy(&value).into_owned(),
             Answer::Nil => String::new(),
             other => panic!("Get of {key:?} was answered {other:?}"),
         }
     }
 
-    /// Sets `key` to `value`. Tries for ever.
+    /// Sets `key` to `value`. Retries forever.
     ///
     /// # Panics
     ///
-    /// If the store refuses it (it is too large), or if its fate can never be known: the session
-    /// was evicted in the middle of the call, by more clients than a store remembers.
+    /// If the key or the value is too large. Also if the result can never be known, because so many
+    /// other clients came during the call that the store evicted this clerk's session.
     pub fn put(&mut self, key: &str, value: &str) {
-        self.for_ever(Op::Put { key: key.into(), value: value.into() });
+        self.execute_forever(Op::Put { key: key.into(), value: value.into() });
     }
 
-    /// Appends `value` to the value of `key`, or sets it. Tries for ever.
+    /// Appends `value` to the value of `key`, or creates the key. Retries forever.
     ///
     /// # Panics
     ///
-    /// As [`Clerk::put`].
+    /// In the same cases as [`Clerk::put`].
     pub fn append(&mut self, key: &str, value: &str) {
-        self.for_ever(Op::Append { key: key.into(), value: value.into() });
+        self.execute_forever(Op::Append { key: key.into(), value: value.into() });
     }
 
-    /// The value of `key`, if there is one. Tries until `deadline`.
+    /// The value of `key`, if the key exists. Retries until `deadline`.
     pub fn get_until(
         &mut self,
         key: &[u8],
         deadline: Instant,
     ) -> Result<Option<Vec<u8>>, ClerkError> {
-        match self.one(Op::Get { key: key.into() }, Some(deadline))? {
+        match self.execute_one(Op::Get { key: key.into() }, Some(deadline))? {
             Answer::Bytes(value) => Ok(Some(value.into_vec())),
             _ => Ok(None),
         }
     }
 
-    /// Sets `key` to `value`. Tries until `deadline`.
+    /// Sets `key` to `value`. Retries until `deadline`.
     pub fn put_until(
         &mut self,
         key: &[u8],
         value: &[u8],
         deadline: Instant,
     ) -> Result<(), ClerkError> {
-        self.one(Op::Put { key: key.into(), value: value.into() }, Some(deadline)).map(drop)
+        self.execute_one(Op::Put { key: key.into(), value: value.into() }, Some(deadline)).map(drop)
     }
 
-    /// Appends `value` to the value of `key`, or sets it; the new length. Tries until `deadline`.
+    /// Appends `value` to the value of `key`, or creates the key, and returns the new length. Retries
+    /// until `deadline`.
     pub fn append_until(
         &mut self,
         key: &[u8],
         value: &[u8],
         deadline: Instant,
     ) -> Result<u64, ClerkError> {
-        match self.one(Op::Append { key: key.into(), value: value.into() }, Some(deadline))? {
+        match self
+            .execute_one(Op::Append { key: key.into(), value: value.into() }, Some(deadline))?
+        {
             Answer::Integer(len) => Ok(u64::try_from(len).unwrap_or(0)),
             other => unreachable!("an append is answered with a length, not {other:?}"),
         }
     }
 
-    /// Sets `key` to `value`, which expires after `time_to_live`. Tries until `deadline`.
+    /// Sets `key` to `value`, and lets the key expire after `time_to_live`. Retries until `deadline`.
     pub fn put_expiring_until(
         &mut self,
         key: &[u8],
@@ -120,36 +129,43 @@ impl Clerk {
         time_to_live: Duration,
         deadline: Instant,
     ) -> Result<(), ClerkError> {
-        let (key, value, expiry) = (key.into(), value.into(), time_to_live.into());
-        let op = Op::SetExpiring { key, value, condition: Condition::Always, get: false, expiry };
-        self.one(op, Some(deadline)).map(drop)
+        let op = Op::SetExpiring {
+            key: key.into(),
+            value: value.into(),
+            condition: Condition::Always,
+            get: false,
+            expiry: time_to_live.into(),
+        };
+        self.execute_one(op, Some(deadline)).map(drop)
     }
 
-    /// Lets `key` expire after `time_to_live`; whether it exists. Tries until `deadline`.
+    /// Lets `key` expire after `time_to_live`, and returns whether the key exists. Retries until
+    /// `deadline`.
     pub fn expire_until(
         &mut self,
         key: &[u8],
         time_to_live: Duration,
         deadline: Instant,
     ) -> Result<bool, ClerkError> {
-        let (key, expiry) = (key.into(), time_to_live.into());
-        let op = Op::Expire { key, condition: Condition::Always, expiry };
-        Ok(self.one(op, Some(deadline))? == Answer::Integer(1))
+        let expiry = time_to_live.into();
+        let op = Op::Expire { key: key.into(), condition: Condition::Always, expiry };
+        Ok(self.execute_one(op, Some(deadline))? == Answer::Integer(1))
     }
 
-    /// How long `key` has to live, if it exists and expires. Tries until `deadline`.
+    /// The time until `key` expires, or `None` if the key does not exist or has no deadline. Retries
+    /// until `deadline`.
     pub fn time_to_live_until(
         &mut self,
         key: &[u8],
         deadline: Instant,
     ) -> Result<Option<Duration>, ClerkError> {
-        match self.one(Op::TimeToLive { key: key.into() }, Some(deadline))? {
+        match self.execute_one(Op::TimeToLive { key: key.into() }, Some(deadline))? {
             Answer::Integer(millis) => Ok(millis.try_into().ok().map(Duration::from_millis)),
             other => unreachable!("a time to live is a number, not {other:?}"),
         }
     }
 
-    /// Executes `ops` together, in order, and at most once. Tries until `deadline`.
+    /// Executes `ops` atomically, in order, and at most once. Retries until `deadline`.
     pub fn execute_until(
         &mut self,
         ops: Vec<Op>,
@@ -158,7 +174,12 @@ impl Clerk {
         self.execute(ops, Some(deadline))
     }
 
-    pub(super) fn one(&mut self, op: Op, deadline: Option<Instant>) -> Result<Answer, ClerkError> {
+    /// Executes one operation. An error answer becomes [`ClerkError::Op`].
+    pub(super) fn execute_one(
+        &mut self,
+        op: Op,
+        deadline: Option<Instant>,
+    ) -> Result<Answer, ClerkError> {
         match self.execute(vec![op], deadline)?.first() {
             Some(Answer::Error(error)) => Err((*error).into()),
             Some(answer) => Ok(answer.clone()),
@@ -166,50 +187,69 @@ impl Clerk {
         }
     }
 
-    fn for_ever(&mut self, op: Op) -> Answer {
-        self.one(op, None).unwrap_or_else(|error| panic!("a request was not executed: {error}"))
+    fn execute_forever(&mut self, op: Op) -> Answer {
+        self.execute_one(op, None)
+            .unwrap_or_else(|error| panic!("a request was not executed: {error}"))
     }
 
     fn execute(&mut self, ops: Vec<Op>, deadline: Option<Instant>) -> Result<Answers, ClerkError> {
         let mut call = KvCall::reading(ops);
         let needs_session = !call.is_read();
-        if needs_session && !self.is_open {
-            // A store that has forgotten sessions refuses one of which it never heard, and says how to begin another. A
-            // write may do so only if no earlier try can have been executed, but the first try may have been lost at a
-            // server that is down. A request without operations always may.
-            let mut nothing = KvCall::reading(Vec::new());
-            self.number(&mut nothing);
-            match self.try_all(&nothing, deadline) {
-                Ok(Outcome::Answers(_)) => {}
-                Ok(Outcome::NoSession(renew_at)) => self.renew(renew_at),
-                Err(_) => return Err(ClerkError::NotExecuted),
-            }
-            self.is_open = true;
+        if needs_session && !self.has_session {
+            self.open_session(deadline)?;
         }
+
         loop {
             if needs_session {
-                self.number(&mut call);
+                self.assign_request_id(&mut call);
             }
-            match self.try_all(&call, deadline)? {
-                Outcome::Answers(answers) => return Ok(answers),
-                Outcome::NoSession(renew_at) => self.renew(renew_at),
+            match self.try_servers(&call, deadline)? {
+                Response::Answers(answers) => return Ok(answers),
+                Response::NoSession { renew_at } => self.renew_session(renew_at),
             }
         }
     }
 
-    /// Gives `call` the next number. One call at a time: all calls before it are answered or given up.
-    fn number(&mut self, call: &mut KvCall) {
-        let (request, seq) = (&mut call.request, self.next_seq);
-        (request.client, request.seq, request.acked_below) = (self.client, seq, seq);
+    /// Sends an empty request, to learn whether the store accepts this clerk's id.
+    ///
+    /// A store that has ever evicted a session refuses the id, and tells the clerk how to make a
+    /// new one. A write may be resent under a new id only if no earlier attempt can have been
+    /// executed, which is unknown as soon as one server fails to answer. An empty request can
+    /// always be resent.
+    fn open_session(&mut self, deadline: Option<Instant>) -> Result<(), ClerkError> {
+        let mut empty = KvCall::reading(Vec::new());
+        self.assign_request_id(&mut empty);
+        match self.try_servers(&empty, deadline) {
+            Ok(Response::Answers(_)) => {}
+            Ok(Response::NoSession { renew_at }) => self.renew_session(renew_at),
+            // The caller's own request has not been sent.
+            Err(_) => return Err(ClerkError::NotExecuted),
+        }
+        self.has_session = true;
+        Ok(())
+    }
+
+    /// Gives `call` the next request id. It acknowledges all earlier calls, since a clerk makes one
+    /// call at a time.
+    fn assign_request_id(&mut self, call: &mut KvCall) {
+        call.request.client = self.client;
+        call.request.seq = self.next_seq;
+        call.request.acked_below = self.next_seq;
         self.next_seq += 1;
     }
 
-    fn renew(&mut self, born: Index) {
-        (self.client, self.next_seq) = (ClientId::random(born), 1);
+    /// Switches to a new client id that is `born` at this log index.
+    fn renew_session(&mut self, born: Index) {
+        self.client = ClientId::random(born);
+        self.next_seq = 1;
     }
 
-    /// Asks one server after the other until one has an outcome.
-    fn try_all(&mut self, call: &KvCall, deadline: Option<Instant>) -> Result<Outcome, ClerkError> {
+    /// Sends `call` to one server after another, until one gives a final reply or `deadline` passes.
+    fn try_servers(
+        &mut self,
+        call: &KvCall,
+        deadline: Option<Instant>,
+    ) -> Result<Response, ClerkError> {
         let args = codec::encode(call).map_err(|_| ClerkError::TooLarge)?;
         let mut may_have_taken_effect = false;
         for tries in 1u64.. {
@@ -217,15 +257,16 @@ impl Clerk {
             if deadline.is_some_and(|deadline| now >= deadline) {
                 break;
             }
+
             let until = earlier(now + self.try_timeout, deadline);
             let reply = self.ends[self.leader].call(KV_REQUEST, args.clone()).wait_until(until);
             let reply = reply.ok().flatten().and_then(|bytes| codec::decode(&bytes).ok());
             match reply {
-                Some(KvReply::Answers(answers)) => return Ok(Outcome::Answers(answers)),
+                Some(KvReply::Answers(answers)) => return Ok(Response::Answers(answers)),
                 Some(KvReply::Refused(Refused::NoSession { renew_at }))
                     if !may_have_taken_effect || call.request.ops.is_empty() =>
                 {
-                    return Ok(Outcome::NoSession(renew_at));
+                    return Ok(Response::NoSession { renew_at });
                 }
                 Some(KvReply::Refused(_)) => return Err(ClerkError::UnknownResult),
                 Some(KvReply::TooLarge) => return Err(ClerkError::TooLarge),
@@ -235,31 +276,36 @@ impl Clerk {
                 ) => {
                     may_have_taken_effect = !call.is_read();
                 }
-                // This try is not executed.
+                // This attempt was not executed.
                 Some(_) => {}
             }
+
             self.leader = (self.leader + 1) % self.ends.len();
             if tries.is_multiple_of(self.ends.len() as u64) {
-                pause_until(earlier(Instant::now() + PAUSE, deadline));
+                pause_until(earlier(Instant::now() + ROUND_PAUSE, deadline));
             }
         }
-        let unknown = may_have_taken_effect.then_some(ClerkError::UnknownResult);
-        Err(unknown.unwrap_or(ClerkError::NotExecuted))
+
+        Err(if may_have_taken_effect { ClerkError::UnknownResult } else { ClerkError::NotExecuted })
     }
 }
 
-/// What the servers made of a call.
-enum Outcome {
+/// A final reply with which the clerk can continue.
+enum Response {
     Answers(Answers),
-    /// It was surely not executed, and its session is gone. A new session may begin at this index.
-    NoSession(Index),
+    /// The store has no session for this clerk, and the request can safely be sent again under a
+    /// client id that is born at `renew_at`.
+    NoSession {
+        renew_at: Index,
+    },
 }
 
+/// The earlier of `at` and `deadline`.
 fn earlier(at: Instant, deadline: Option<Instant>) -> Instant {
     deadline.map_or(at, |deadline| deadline.min(at))
 }
 
-/// Waits for a call that is never answered.
+/// Blocks until `deadline`, by waiting for a call that is never answered.
 pub(super) fn pause_until(deadline: Instant) {
     let (call, unanswered) = Call::pair();
     assert!(call.wait_until(deadline).is_err(), "only the deadline ends the wait");

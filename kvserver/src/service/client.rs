@@ -1,14 +1,16 @@
-//! This node's own client: what its front end calls. It executes at the leader, wherever that is, through elections and
-//! lost messages, exactly once.
+//! The client inside a node, which the Redis front end uses. It executes each request at the
+//! leader, at most once, and retries through elections and lost messages.
 //!
-//! The caller's thread sends a request, and the thread that gets the answers delivers them: the applier if this peer
-//! leads, else the network's reader. One thread sends requests again, or gives them up, if something goes wrong.
+//! The caller's thread sends the first attempt. The thread that receives the answers delivers them:
+//! the applier if this peer leads, and otherwise the network's reader. A retry thread sends further
+//! attempts and abandons requests that time out.
 
 use std::io;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use oarlock_keyspace::{Answers, Op};
 use oarlock_rpc::promise;
 use parking_lot::Mutex;
 
@@ -17,21 +19,22 @@ use crate::deprecated::RequestLine;
 use crate::error::{Done, ExecuteError};
 use crate::machine::KeyCounts;
 use crate::service::node::{Node, Route};
-use crate::service::pending::{Attempt, Id, PAUSE, PendingRequest, PendingRequests, Work};
+use crate::service::pending::{
+    Attempt, DueRequest, PendingId, PendingRequest, PendingRequests, RETRY_PAUSE,
+};
 use crate::sessions::request_ids::RequestIds;
 use crate::status::NodeStatus;
-use oarlock_keyspace::{Answers, Op};
 
-/// A member that has not answered for this long is called silent.
+/// An error message calls a member silent if it has not answered the leader for this long.
 const SILENT_AFTER: Duration = Duration::from_secs(1);
 
 /// Executes operations on behalf of this process. Any number of threads may do so at once.
 pub struct LocalClient {
     shared: Arc<Shared>,
-    thread: Mutex<Option<JoinHandle<()>>>,
+    retry_thread: Mutex<Option<JoinHandle<()>>>,
 }
 
-/// What the client's callers and its threads share.
+/// The state that the client's callers, its retry thread and its leader watcher share.
 struct Shared {
     node: Arc<Node>,
     requests: Arc<PendingRequests>,
@@ -40,55 +43,44 @@ struct Shared {
 }
 
 impl LocalClient {
-    /// A client of the cluster that `node` is in. A request is given up after `request_timeout`.
+    /// Starts a client of the cluster of `node`. It abandons a request after `request_timeout`.
     pub(crate) fn start(node: Arc<Node>, request_timeout: Duration) -> io::Result<Self> {
-        let name = format!("kv{}-requests", node.me);
-        let (requests, ids) = (Arc::new(PendingRequests::default()), Arc::new(RequestIds::new()));
-        let shared = Arc::new(Shared { node, requests, ids, request_timeout });
-        let thread = thread::Builder::new().name(name).spawn({
+        let builder = thread::Builder::new().name(format!("kv{}-requests", node.me));
+        let shared = Arc::new(Shared {
+            node,
+            requests: Arc::default(),
+            ids: Arc::new(RequestIds::new()),
+            request_timeout,
+        });
+        let retry_thread = builder.spawn({
             let shared = Arc::clone(&shared);
-            move || shared.run()
+            move || shared.run_retries()
         })?;
-        Ok(Self { shared, thread: Mutex::new(Some(thread)) })
+        Ok(Self { shared, retry_thread: Mutex::new(Some(retry_thread)) })
     }
 
-    /// What another thread has to do for this client: it waits for changes of the leader. A request whose leader has
-    /// vanished may never be answered, so it is sent to the next one. Ends when the peer stops.
-    pub(crate) fn watcher(&self) -> impl FnOnce() + Send + use<> {
-        // Long enough to be idle; the loop goes on after it.
-        const LONG: Duration = Duration::from_secs(3600);
+    /// The body of a thread that the caller must start. It watches for changes of the leader, and
+    /// returns when the peer stops.
+    pub(crate) fn leader_watcher(&self) -> impl FnOnce() + Send + use<> {
         let shared = Arc::clone(&self.shared);
-        move || {
-            let (replicated, mut known) = (&shared.node.replicated, (0, None));
-            while replicated.raft().stopped().is_none() {
-                let leader = replicated.wait_for_leader(known, Instant::now() + LONG);
-                if leader.1.is_some() && leader != known {
-                    known = leader;
-                    shared
-                        .node
-                        .time
-                        .set_leader((leader.1 == Some(shared.node.me)).then_some(leader.0));
-                    shared.requests.retry_all();
-                }
-            }
-            shared.requests.close();
-            shared.node.time.close();
-        }
+        move || shared.watch_leader()
     }
 
-    /// Executes `ops` together, in order, and exactly once if at all. Waits for a leader and for
-    /// the answers no longer than the request time-out.
+    /// Executes `ops` atomically, in order, and at most once. Waits for a leader and for the answers no
+    /// longer than the request time-out.
     ///
-    /// If they all only read, they do not go through the log.
+    /// If all operations only read, they bypass the log.
     pub fn execute(&self, ops: Vec<Op>) -> Result<Answers, ExecuteError> {
         let (promise, awaited) = promise();
         self.execute_with(ops, move |result| promise.keep(result));
-        awaited.wait().expect("every request is ended, at the latest when its client is")
+        awaited.wait().expect("every request gets a result, at the latest when the client closes")
     }
 
-    /// [`execute`](Self::execute) without waiting: `done` gets the result, exactly once, at the
-    /// latest at the request time-out. It runs on the applier, or another thread that others rely on,
-    /// or on this one, and must not wait.
+    /// Like [`execute`](Self::execute), but does not block. `done` gets the result exactly once, at the
+    /// latest after the request time-out.
+    ///
+    /// `done` must not block: it runs on the caller's thread, on the applier, or on another thread that
+    /// the whole node depends on.
     pub fn execute_with(
         &self,
         ops: Vec<Op>,
@@ -97,7 +89,7 @@ impl LocalClient {
         self.shared.execute(ops, Box::new(done));
     }
 
-    /// Requests that are executed in the order in which they come, one at a time.
+    /// A queue whose requests are executed one at a time, in the order of their arrival.
     #[deprecated(note = "give operations that belong together to one `execute_with`")]
     #[expect(deprecated, reason = "this makes one")]
     pub fn line(&self) -> RequestLine {
@@ -105,21 +97,21 @@ impl LocalClient {
         RequestLine::new(move |ops, done| shared.execute(ops, done))
     }
 
-    /// What there is to say of this node now.
+    /// The current status of this node.
     pub fn status(&self) -> NodeStatus {
         self.shared.node.status()
     }
 
-    /// How many keys this node has now.
+    /// The current number of keys on this node.
     pub fn key_counts(&self) -> KeyCounts {
         self.shared.node.key_counts.lock().clone()
     }
 
-    /// Ends all requests that are open, and takes no more. Idempotent.
+    /// Fails all pending requests, and rejects further ones. A second call does nothing.
     pub(crate) fn close(&self) {
         self.shared.requests.close();
-        let Some(thread) = self.thread.lock().take() else { return };
-        // A callback may hold the last reference to this client, and drop it on this thread.
+        let Some(thread) = self.retry_thread.lock().take() else { return };
+        // A callback may drop the last reference to this client on the retry thread itself.
         if thread.thread().id() != thread::current().id() {
             crate::join(thread);
         }
@@ -135,7 +127,7 @@ impl Drop for LocalClient {
 impl Shared {
     fn execute(&self, ops: Vec<Op>, done: Done) {
         let request = PendingRequest::new(ops, done);
-        if !request.only_reads {
+        if !request.is_read_only {
             self.ids.begin(|| self.node.replicated.status().last_applied);
         }
         if let Some(id) = self.requests.add(request, self.request_timeout) {
@@ -143,16 +135,18 @@ impl Shared {
         }
     }
 
-    /// Sends a request to the leader, unless the leader has it. Without a leader, or a free number, the request is tried
-    /// again after a pause.
-    fn attempt(&self, id: Id) {
-        // The request is pending by now. If the leader changes from here on, the watcher has it tried again.
-        let leader = self.node.replicated.leader();
-        let route = self.node.route_to(leader.1);
+    /// Sends a request to the leader, unless an attempt is in flight to that leader. If no leader
+    /// is known or no request id is free, schedules a retry instead.
+    fn attempt(&self, id: PendingId) {
+        // The request is already pending, so the leader watcher retries it if the leader changes
+        // after this line.
+        let (term, leader) = self.node.replicated.leader();
+        let route = self.node.route_to(leader);
         if matches!(route, Route::Nowhere) {
-            return self.requests.retry(id, PAUSE);
+            return self.requests.retry(id, RETRY_PAUSE);
         }
-        match self.requests.begin_attempt(id, leader, &self.ids) {
+
+        match self.requests.begin_attempt(id, (term, leader), &self.ids) {
             Some(Attempt::Send(call, attempt)) => {
                 let requests = Arc::clone(&self.requests);
                 let on_reply = move |reply| requests.on_reply(id, attempt, reply);
@@ -161,24 +155,46 @@ impl Shared {
                     _ => self.node.execute_here(call, move |reply| on_reply(Some(reply))),
                 }
             }
-            Some(Attempt::NoNumber) => self.requests.retry(id, PAUSE),
-            Some(Attempt::UnderWay) | None => {}
+            Some(Attempt::NoRequestId) => self.requests.retry(id, RETRY_PAUSE),
+            Some(Attempt::InFlight) | None => {}
         }
     }
 
-    /// The client's thread: returns when the client is closed, and then ends all pending requests.
-    fn run(&self) {
-        while let Some(work) = self.requests.next() {
-            match work {
-                Work::Retry(id) => self.attempt(id),
-                Work::GiveUp(request) if request.lacks_number() && self.ids.is_full() => {
+    /// Tells the timekeeper of each new leader, and sends all pending requests to that leader: the
+    /// previous one may never answer them. When the peer stops, closes client and timekeeper.
+    fn watch_leader(&self) {
+        /// The wait needs a deadline. When it passes, the loop waits again.
+        const IDLE_WAIT: Duration = Duration::from_secs(3600);
+
+        let Node { me, replicated, timekeeper, .. } = &*self.node;
+        let mut known = (0, None);
+        while replicated.raft().stopped().is_none() {
+            let (term, leader) = replicated.wait_for_leader(known, Instant::now() + IDLE_WAIT);
+            if leader.is_some() && (term, leader) != known {
+                known = (term, leader);
+                timekeeper.set_leader((leader == Some(*me)).then_some(term));
+                self.requests.retry_all();
+            }
+        }
+
+        self.requests.close();
+        timekeeper.close();
+    }
+
+    /// The body of the retry thread. When the client closes, it fails all pending requests.
+    fn run_retries(&self) {
+        while let Some(due) = self.requests.wait_for_due() {
+            match due {
+                DueRequest::Retry(id) => self.attempt(id),
+                DueRequest::GiveUp(request) if request.lacks_request_id() && self.ids.is_full() => {
                     request.give_up(|| ExecuteError::Busy);
                 }
-                Work::GiveUp(request) => request.give_up(|| ExecuteError::NoLeader {
+                DueRequest::GiveUp(request) => request.give_up(|| ExecuteError::NoLeader {
                     reason: self.node.status().why_no_leader(SILENT_AFTER),
                 }),
             }
         }
+
         self.requests.take_all().for_each(|request| request.give_up(|| ExecuteError::Stopped));
     }
 }

@@ -1,5 +1,8 @@
-//! What one node knows of the time: it makes the stamps while the node leads, and says when a tick is due. The caller
-//! reads the clocks.
+//! One node's knowledge of the time.
+//!
+//! Keys expire by a *replicated clock* in the state machine, which only log entries advance. While
+//! a node leads, its [`NodeClock`] makes the stamps for those entries, and says when a tick is due.
+//! This file reads no system clock: the caller passes the time in.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,43 +13,46 @@ use oarlock_raft::{PeerId, Term};
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
 
-/// The least and the most time from a stamp to the next tick, while any key has a deadline.
+/// The shortest and the longest time from one stamp to the next tick, while any key has a deadline.
 const TICK_MICROS_MIN: i64 = 5_000;
 const TICK_MICROS_MAX: i64 = 500_000;
 
-/// Wall clocks agree if they differ by no more than this.
+/// Wall clocks agree if they differ by at most this much.
 const AGREED_MICROS: i64 = 1_000_000;
 
-/// Unix time may differ by so much from wall clocks that agree: so its offset seldom changes, and `PEXPIRETIME` tells
-/// exactly what `PEXPIREAT` was given.
+/// The replicated Unix time may differ by this much from wall clocks that agree. With this slack
+/// it is seldom corrected, so `PEXPIRETIME` returns exactly the time that `PEXPIREAT` was given.
 const WALL_ERROR_MICROS: i64 = 100_000;
 
 /// A node's two clocks at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Now {
-    /// Since any moment, the same for as long as the [`NodeClock`] lives.
+    /// The time since any fixed moment. That moment must stay the same for one [`NodeClock`].
     pub monotonic: Duration,
-    /// Since the Unix epoch. It may be wrong, and may jump.
+    /// The time since the Unix epoch. It may be wrong, and it may jump.
     pub wall: Duration,
 }
 
-/// What a node tells the other members of the time.
+/// A node's knowledge of the time, as it reports it to the other members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockReport {
+    /// The node's latest reading of the replicated clock, and the age of that reading.
     last: Reading,
+    /// The node's wall clock, in microseconds since the Unix epoch.
     wall: i64,
 }
 
 impl Wire for ClockReport {}
 
-/// The time at one node, for a program that runs a [`KvMachine`](crate::KvMachine) itself. A
-/// [`KvServer`](crate::KvServer) has its own.
+/// The clock of one node, for a program that runs a [`KvMachine`](crate::KvMachine) itself. A
+/// [`KvServer`](crate::KvServer) already has one.
 ///
 /// ```
 /// use std::time::Duration;
 /// use oarlock_kvserver::{KvMachine, NodeClock, Now, Request};
 ///
-/// let (mut machine, mut clock) = (KvMachine::default(), NodeClock::default());
+/// let mut machine = KvMachine::default();
+/// let mut clock = NodeClock::default();
 /// for second in 1..=3 {
 ///     let now = Now { monotonic: Duration::from_secs(second), wall: Duration::ZERO };
 ///     machine.apply_at(second, Request::tick(clock.stamp(1, now))).unwrap();
@@ -57,80 +63,92 @@ impl Wire for ClockReport {}
 #[derive(Clone, Debug, Default)]
 pub struct NodeClock {
     timing: Timing,
-    /// The best reading of the state's clock, with the age that it would have at monotonic time 0.
+    /// The latest reading of the replicated clock. Its age is stored as of monotonic time 0, so the
+    /// current age is that value plus the current monotonic time.
     last: Reading,
-    /// The wall time of each other member at monotonic time 0, once it has told.
+    /// Each other member's wall time as of monotonic time 0, or `None` until that member has reported.
     walls: BTreeMap<PeerId, Option<i64>>,
 }
 
 impl NodeClock {
-    /// This node's machine has applied an entry or a snapshot.
+    /// Records the state machine's `timing`, after the machine has applied an entry or a snapshot.
     pub fn observe(&mut self, timing: Timing, now: Now) {
         self.timing = timing;
-        self.note(Reading { term: timing.clock.term, micros: timing.clock.micros, age: 0 }, now);
+        let reading = Reading { term: timing.clock.term, micros: timing.clock.micros, age: 0 };
+        self.keep_if_later(reading, now);
     }
 
-    /// Whether the entry with `ops` needs a stamp. A store that uses no time pays nothing for it.
+    /// Whether the entry with `ops` needs a stamp. It does if an operation uses the time, or if any key
+    /// has a deadline. So a store without expiry pays nothing for the clock.
     pub fn must_stamp(&self, ops: &[Op]) -> bool {
         self.timing.next_deadline.is_some() || ops.iter().any(Op::needs_time)
     }
 
-    /// The stamp of this node, which leads in `term`.
+    /// A stamp with the time `now`, for this node as the leader of `term`.
     pub fn stamp(&self, term: Term, now: Now) -> Stamp {
-        let (wall, wall_error) = self.wall(now);
+        let (wall, wall_error) = self.estimate_wall(now);
         let last = self.report(now).last;
         Stamp { term, monotonic: micros(now.monotonic), last, wall, wall_error }
     }
 
-    /// How long until this node, which leads in `term`, is to append a [tick](crate::Request::tick).
+    /// How long this node, as the leader of `term`, may wait before it appends a
+    /// [tick](crate::Request::tick). Returns `None` if no tick is needed.
     pub fn next_tick(&self, term: Term, now: Now) -> Option<Duration> {
         let Timing { clock, next_deadline } = self.timing;
-        let due = micros(Duration::from_millis(next_deadline?.saturating_add(1)));
-        let pause = (due - clock.micros).clamp(TICK_MICROS_MIN, TICK_MICROS_MAX);
-        let passed = clock.after(&self.stamp(term, now))?.micros - clock.micros;
-        Some(Duration::from_micros((pause - passed).try_into().unwrap_or(0)))
+        // A key expires in the first millisecond after its deadline.
+        let expires_at = micros(Duration::from_millis(next_deadline?.saturating_add(1)));
+        let interval = (expires_at - clock.micros).clamp(TICK_MICROS_MIN, TICK_MICROS_MAX);
+        let elapsed = clock.after(&self.stamp(term, now))?.micros - clock.micros;
+        Some(Duration::from_micros((interval - elapsed).try_into().unwrap_or(0)))
     }
 
-    /// Names the other members. Without any, this node's wall clock alone counts.
+    /// Sets the other members whose wall clocks count. Without any, this node's wall clock decides
+    /// alone.
     pub fn set_members(&mut self, others: impl IntoIterator<Item = PeerId>) {
         let known = |peer| (peer, self.walls.get(&peer).copied().flatten());
         self.walls = others.into_iter().map(known).collect();
     }
 
-    /// What to tell another member. A node that has restarted learns from it how old the last stamp is.
+    /// The report for another member. A member that has restarted learns from it how much time has
+    /// passed since the last stamp.
     pub fn report(&self, now: Now) -> ClockReport {
-        let age = self.last.age.saturating_add(micros(now.monotonic));
-        let age = if self.last.term == 0 { 0 } else { age };
+        let has_reading = self.last.term != 0;
+        let age = if has_reading { self.last.age.saturating_add(micros(now.monotonic)) } else { 0 };
         ClockReport { last: Reading { age, ..self.last }, wall: micros(now.wall) }
     }
 
-    /// The member `peer` made this report, any time before `now`.
+    /// Records a report that the member `peer` made at any time before `now`.
     pub fn hear(&mut self, peer: PeerId, report: ClockReport, now: Now) {
-        self.note(report.last, now);
+        self.keep_if_later(report.last, now);
         if let Some(wall) = self.walls.get_mut(&peer) {
             *wall = Some(report.wall.saturating_sub(micros(now.monotonic)));
         }
     }
 
-    fn note(&mut self, reading: Reading, now: Now) {
+    /// Keeps `reading`, whose age is as of `now`, if it is later than the reading known so far.
+    fn keep_if_later(&mut self, reading: Reading, now: Now) {
         let age = reading.age.saturating_sub(micros(now.monotonic));
         self.last = self.last.max(Reading { age, ..reading });
     }
 
-    /// The members' wall time, and by how much it may be wrong.
-    fn wall(&self, now: Now) -> (i64, i64) {
-        let (own, monotonic) = (micros(now.wall), micros(now.monotonic));
+    /// Returns the median of the members' wall clocks, and a bound on its error, in microseconds.
+    /// Until a majority has reported, returns this node's wall clock with an unbounded error.
+    fn estimate_wall(&self, now: Now) -> (i64, i64) {
+        let own = micros(now.wall);
+        let monotonic = micros(now.monotonic);
         let others = self.walls.values().flatten().map(|wall| wall.saturating_add(monotonic));
         let mut walls: Vec<i64> = others.chain([own]).collect();
         walls.sort_unstable();
+
         let majority = self.walls.len().div_ceil(2) + 1;
         if walls.len() < majority {
             return (own, i64::MAX);
         }
-        let spread = |walls: &[i64]| walls[walls.len() - 1].saturating_sub(walls[0]);
-        let median = walls[walls.len() / 2];
-        let is_agreed = walls.windows(majority).any(|walls| spread(walls) <= AGREED_MICROS);
-        (median, if is_agreed { WALL_ERROR_MICROS } else { spread(&walls) })
+
+        let spread = |sorted: &[i64]| sorted[sorted.len() - 1].saturating_sub(sorted[0]);
+        let majority_agrees = walls.windows(majority).any(|group| spread(group) <= AGREED_MICROS);
+        let error = if majority_agrees { WALL_ERROR_MICROS } else { spread(&walls) };
+        (walls[walls.len() / 2], error)
     }
 }
 

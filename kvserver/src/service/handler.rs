@@ -1,5 +1,6 @@
-//! Answers the methods named `Kv.…`, which clerks and the front ends of other nodes call. Nothing here waits: the thread
-//! that gets the answers replies.
+//! Serves the methods named `Kv.…`, which clerks and the clients of other nodes call.
+//!
+//! Nothing here blocks. The thread that receives a request's answers also sends the reply.
 
 use std::sync::Arc;
 
@@ -9,10 +10,10 @@ use oarlock_rpc::{ReplySlot, Service, UnknownMethod};
 use crate::service::messages::{KV_CLOCK, KV_REQUEST, KV_STATUS, KvCall};
 use crate::service::node::{Node, Route};
 
-/// Answers clerks, and the clients of other nodes.
+/// The server side of the key-value service.
 pub(crate) struct KvService {
     pub(crate) node: Arc<Node>,
-    /// Whether requests that come to a follower go on to the leader.
+    /// Whether a follower forwards requests to the leader. Otherwise it replies `NotLeader`.
     pub(crate) forward: bool,
 }
 
@@ -20,48 +21,51 @@ impl Service for KvService {
     fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
         if method == KV_REQUEST.name {
             match codec::decode(args) {
-                Ok(call) => self.request(call, reply),
-                // Not answered: the sender is of another build.
+                Ok(call) => self.serve(call, reply),
+                // The sender is probably an incompatible build, and gets no reply.
                 Err(error) => log::warn!(target: "CLNT", "{method}: {error}"),
             }
         } else if method == KV_STATUS.name {
             answer(reply, &self.node.status());
         } else if method == KV_CLOCK.name {
-            answer(reply, &self.node.time.report());
+            answer(reply, &self.node.timekeeper.report());
         } else {
             return Err(UnknownMethod(method.to_owned()));
         }
         Ok(())
     }
 
-    /// A call takes one step of the rules, or a call to the leader. The applier fills the slot, and holds no lock
-    /// meanwhile that other threads wait for.
+    /// Handling a call takes one step of Raft's rules, or starts one call to the leader. The applier
+    /// sends the reply later, and holds no lock meanwhile that other threads wait for.
     fn is_prompt(&self) -> bool {
         true
     }
 }
 
 impl KvService {
-    fn request(&self, mut call: KvCall, reply: ReplySlot) {
+    /// Forwards `call` to the leader if that is allowed, and otherwise executes it at this peer.
+    fn serve(&self, mut call: KvCall, reply: ReplySlot) {
         if self.forward
             && call.forwarded.is_none()
             && let (_, leader) = self.node.replicated.leader()
             && let Route::Peer(leader) = self.node.route_to(leader)
         {
-            // The leader's reply is this node's, byte for byte.
+            // The leader's reply goes back to the caller byte for byte.
             call.set_forwarded();
             match codec::encode(&call) {
                 Ok(args) => leader.start(call.method(), args, reply),
-                Err(error) => log::warn!(target: "CLNT", "a call that came cannot go on: {error}"),
+                Err(error) => log::warn!(target: "CLNT", "a call cannot be forwarded: {error}"),
             }
             return;
         }
+
+        // A read is cancelled if its call is dropped, so the callback keeps the call alive. A write
+        // is encoded at once, and its call can be freed before the applier gets to it.
         let call = Arc::new(call);
-        // A write is encoded at once; what it was made of need not wait for the applier.
-        let kept = call.is_read().then(|| Arc::clone(&call));
-        self.node.execute_here(call, move |outcome| {
-            answer(reply, &outcome);
-            drop(kept);
+        let pending_read = call.is_read().then(|| Arc::clone(&call));
+        self.node.execute_here(call, move |result| {
+            answer(reply, &result);
+            drop(pending_read);
         });
     }
 }
@@ -69,7 +73,7 @@ impl KvService {
 fn answer<T: Wire>(reply: ReplySlot, value: &T) {
     match codec::encode(value) {
         Ok(bytes) => reply.reply(bytes),
-        // Answers are bounded far below the codec's limit.
+        // The limit on answers is far below the codec's limit, so this should not happen.
         Err(error) => log::error!(target: "CLNT", "a reply cannot be encoded: {error}"),
     }
 }

@@ -1,7 +1,10 @@
-//! A lock with a fencing number: a key that expires, whose value names its holder.
+//! A distributed lock with a fencing number.
 //!
-//! The key never expires early, so the holder counts the time to live from the moment before it sent the request. The fencing
-//! number is the index of the log entry that took the lock.
+//! The lock is a key that expires, and its value identifies the holder. The fencing number is the
+//! index of the log entry that took the lock.
+//!
+//! A key never expires early. So the holder is safe if it counts the time to live from the moment
+//! before it sent its request.
 
 use std::time::{Duration, Instant};
 
@@ -11,16 +14,20 @@ use crate::error::ClerkError;
 use crate::service::clerk::{Clerk, pause_until};
 use crate::sessions::table::ClientId;
 
-/// The store sends no notifications, so a waiting clerk reads the key again after this time.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+/// How often a waiting clerk reads the key. The store sends no notification when a lock is freed.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The holder's clock may be slower than the leader's by one part in so many.
-const DRIFT_PARTS: u32 = 100;
+/// The holder gives up this percentage of the time to live, in case its clock runs slower than the
+/// leader's.
+const CLOCK_DRIFT_PERCENT: u32 = 1;
+
+const NANOS_PER_MILLI: u128 = 1_000_000;
 
 /// A longer time to live is cut to a hundred years.
 const TIME_TO_LIVE_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
-/// A lock that a [`Clerk`] has taken. It ends with [`Clerk::unlock`], or when it is not renewed within its time to live.
+/// A lock that a [`Clerk`] has taken. It ends with [`Clerk::unlock`], or when its time to live
+/// passes without a renewal.
 ///
 /// ```no_run
 /// # use std::time::{Duration, Instant};
@@ -40,6 +47,7 @@ const TIME_TO_LIVE_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 #[must_use = "a lock that is dropped stays taken until its time to live has passed"]
 pub struct Lock {
     key: Bytes,
+    /// The key's value, which is unique to this acquisition.
     holder: Bytes,
     time_to_live: Duration,
     fencing_number: u64,
@@ -47,30 +55,36 @@ pub struct Lock {
 }
 
 impl Lock {
-    /// A number greater than that of each earlier holder. A resource that refuses numbers below the greatest it has seen
-    /// is safe from a holder that was paused beyond its time.
+    /// A number that is greater than that of every earlier holder. A resource that rejects numbers
+    /// below the greatest it has seen is safe from a holder that was paused until its lock expired.
     pub fn fencing_number(&self) -> u64 {
         self.fencing_number
     }
 
-    /// Until this time no other clerk gets the lock, unless a client deletes its key. After a slow request it may be past.
+    /// Until this time no other clerk gets the lock, unless a client deletes its key. After a slow
+    /// request this time may already have passed.
     pub fn valid_until(&self) -> Instant {
         self.valid_until
     }
 
+    /// The time to live, rounded up to whole milliseconds.
     fn expiry(&self) -> Expiry {
-        Expiry::AfterMillis(self.time_to_live.as_nanos().div_ceil(1_000_000).max(1) as u64)
+        let millis = self.time_to_live.as_nanos().div_ceil(NANOS_PER_MILLI);
+        Expiry::AfterMillis(millis.max(1) as u64)
     }
 
+    /// Restarts the validity, after a successful request that was `sent` at this time.
     fn count_from(&mut self, sent: Instant) {
-        self.valid_until = sent + self.time_to_live / DRIFT_PARTS * (DRIFT_PARTS - 1);
+        self.valid_until = sent + self.time_to_live / 100 * (100 - CLOCK_DRIFT_PERCENT);
     }
 }
 
 impl Clerk {
-    /// Takes the lock `key` for `time_to_live`; `None` if the key exists. Tries to reach the store until `deadline`.
+    /// Takes the lock `key` for `time_to_live`, or returns `None` if the key exists. Tries to reach the
+    /// store until `deadline`.
     ///
-    /// After [`ClerkError::UnknownResult`] the lock may be taken, and then expires without a holder.
+    /// After [`ClerkError::UnknownResult`] the lock may have been taken. It then has no holder, and
+    /// stays taken until it expires.
     pub fn try_lock(
         &mut self,
         key: &[u8],
@@ -86,6 +100,7 @@ impl Clerk {
             fencing_number: 0,
             valid_until: sent,
         };
+
         let take = Op::SetExpiring {
             key: lock.key.clone(),
             value: lock.holder.clone(),
@@ -104,7 +119,8 @@ impl Clerk {
         }
     }
 
-    /// [`try_lock`](Self::try_lock), which waits for the lock until `deadline`. Waiting clerks get it in no particular order.
+    /// Like [`try_lock`](Self::try_lock), but waits until `deadline` for the lock to become free.
+    /// Waiting clerks get the lock in no particular order.
     pub fn lock_until(
         &mut self,
         key: &[u8],
@@ -113,22 +129,25 @@ impl Clerk {
     ) -> Result<Option<Lock>, ClerkError> {
         let mut lock = self.try_lock(key, time_to_live, deadline)?;
         while lock.is_none() && Instant::now() < deadline {
-            pause_until(deadline.min(Instant::now() + LOOK_AGAIN));
-            // A read costs no entry of the log.
-            if self.one(Op::Exists { keys: vec![key.into()] }, Some(deadline))
-                == Ok(Answer::Integer(0))
-            {
+            pause_until(deadline.min(Instant::now() + POLL_INTERVAL));
+
+            // Poll with a read, which costs no log entry.
+            let exists = self.execute_one(Op::Exists { keys: vec![key.into()] }, Some(deadline));
+            if exists == Ok(Answer::Integer(0)) {
                 lock = self.try_lock(key, time_to_live, deadline)?;
             }
         }
         Ok(lock)
     }
 
-    /// Begins the lock's time to live anew; false if the lock is lost. Tries until `deadline`.
+    /// Restarts the lock's time to live. Returns false if the lock has been lost. Retries until
+    /// `deadline`.
     pub fn renew_lock(&mut self, lock: &mut Lock, deadline: Instant) -> Result<bool, ClerkError> {
-        let (sent, condition) = (Instant::now(), Condition::Equals(lock.holder.clone()));
+        let sent = Instant::now();
+        let condition = Condition::Equals(lock.holder.clone());
         let renew = Op::Expire { key: lock.key.clone(), condition, expiry: lock.expiry() };
-        let is_held = self.one(renew, Some(deadline))? == Answer::Integer(1);
+
+        let is_held = self.execute_one(renew, Some(deadline))? == Answer::Integer(1);
         if is_held {
             lock.count_from(sent);
         } else {
@@ -137,9 +156,9 @@ impl Clerk {
         Ok(is_held)
     }
 
-    /// Releases the lock; false if it was lost before. Tries until `deadline`.
+    /// Releases the lock. Returns false if it had already been lost. Retries until `deadline`.
     pub fn unlock(&mut self, lock: Lock, deadline: Instant) -> Result<bool, ClerkError> {
         let release = Op::DelIf { key: lock.key, condition: Condition::Equals(lock.holder) };
-        Ok(self.one(release, Some(deadline))? == Answer::Integer(1))
+        Ok(self.execute_one(release, Some(deadline))? == Answer::Integer(1))
     }
 }

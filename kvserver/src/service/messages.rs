@@ -1,5 +1,5 @@
-//! Requests as they travel: into the log, from a clerk to a server, and from a follower to the
-//! leader.
+//! The requests and replies of the key-value service. A request is encoded in the same way in the
+//! log, from a clerk to a server, and from a follower to the leader.
 
 use oarlock_keyspace::clock::Stamp;
 use oarlock_keyspace::{Answers, Bytes, Op};
@@ -13,7 +13,7 @@ use crate::sessions::table::{ClientId, Refused};
 /// The largest encoded request, in bytes.
 pub const REQUEST_BYTES_MAX: usize = 8 << 20;
 
-/// The method a [`KvCall`] is sent by.
+/// The method that carries a [`KvCall`].
 pub const KV_REQUEST: Method = Method::urgent("Kv.Request");
 
 /// The method that asks a node for its [`crate::NodeStatus`].
@@ -22,56 +22,64 @@ pub const KV_STATUS: Method = Method::urgent("Kv.Status");
 /// The method that asks a member for its [`crate::ClockReport`].
 pub(crate) const KV_CLOCK: Method = Method::urgent("Kv.Clock");
 
-/// One entry of the log: operations that execute together, in order, once. Their keys and values are
-/// their own, or borrowed from where the request was decoded.
+/// One entry of the log: operations that are executed atomically, in order, and at most once.
+///
+/// `client` and `seq` form the request id, by which the session table recognises a duplicate. `B`
+/// is the type of keys and values, which may borrow from the encoded request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request<B = Bytes> {
-    /// The client that sent it.
+    /// The client that sent the request.
     pub client: ClientId,
-    /// The client's number for it, from 1; the same each time it is sent again. In logs of earlier releases the upper
-    /// bits may say [behind which other request](Self::behind) it is to be executed.
+    /// The client's sequence number for the request, counted from 1. A retry has the same number. In
+    /// logs of earlier releases, the upper bits may name a [predecessor](Self::behind).
     pub seq: u64,
-    /// The client will never again send a request numbered below this one: each is answered or
-    /// given up.
+    /// The client promises never to send a request with a lower sequence number again: each of those
+    /// has been answered or abandoned.
     pub acked_below: u64,
-    /// What to do.
+    /// The operations to execute.
     pub ops: Vec<Op<B>>,
 }
 
-/// So many lower bits of [`Request::seq`] are the number. Those above it say how many numbers before it the
-/// request is that comes first; 0 if none must.
+/// The lower bits of [`Request::seq`] that hold the sequence number. The bits above them hold the
+/// distance to the predecessor's number, or 0 if the request has no predecessor.
 const NUMBER_BITS: u32 = 48;
 
+/// The client of requests that need no session.
+const NO_CLIENT: ClientId = ClientId { born: 0, nonce: 0 };
+
+/// An upper bound on the bytes that a [`KvCall`] adds to its request.
+const CALL_OVERHEAD_BYTES: usize = 64;
+
 impl<B> Request<B> {
-    /// An entry that only moves the state's clock. It has no session.
+    /// An entry that only advances the replicated clock. It has no session.
     pub fn tick(stamp: Stamp) -> Self {
-        let client = ClientId { born: 0, nonce: 0 };
-        Self { client, seq: 0, acked_below: 0, ops: vec![Op::Stamp(Box::new(stamp))] }
+        Self { client: NO_CLIENT, seq: 0, acked_below: 0, ops: vec![Op::Stamp(Box::new(stamp))] }
     }
 
-    /// Adds the leader's time, behind the operations. The clock moves before they are executed. The stamp has no answer.
+    /// Appends the leader's time as a last operation. The state machine advances its clock before it
+    /// executes the other operations, and gives no answer for the stamp.
     pub fn stamp(&mut self, stamp: Stamp) {
         self.ops.push(Op::Stamp(Box::new(stamp)));
     }
 
-    /// The client's number for it.
+    /// The client's sequence number for the request.
     pub fn number(&self) -> u64 {
         self.seq % (1 << NUMBER_BITS)
     }
 
-    /// The number of the client's request that is to be executed before this one, if there is such a
-    /// one.
+    /// The sequence number of the predecessor: the client's request that must be executed before this
+    /// one, if there is one.
     pub fn behind(&self) -> Option<u64> {
         let distance = self.seq >> NUMBER_BITS;
         (distance > 0).then(|| self.number().saturating_sub(distance))
     }
 
-    /// Says behind which of the client's requests this one is to be executed. One that is answered, or
-    /// given up, need not be said.
+    /// Makes the client's request `other` the predecessor of this one. A request that has been answered
+    /// or abandoned need not be named.
     ///
     /// # Panics
     ///
-    /// If that has no lower number, or one that is lower by more than 65,535.
+    /// If `other` is not lower than this request's number, or is lower by more than 65,535.
     #[deprecated(note = "send a request once the one before it is answered")]
     pub fn place_behind(&mut self, other: Option<u64>) {
         let number = self.number();
@@ -91,82 +99,88 @@ impl Wire for Request {
 /// A request on its way to a server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KvCall {
-    /// Set if another server passed it on: then it is not passed on again. What it says has no effect.
+    /// `Some` if a server has forwarded the call, which is then not forwarded again. The content is
+    /// ignored.
     pub forwarded: Option<Vouch>,
-    /// The request. If it only reads and has no number, its client means nothing.
+    /// The request. For a [read](Self::is_read), its client is ignored.
     pub request: Request,
 }
 
 impl KvCall {
-    /// Operations that only read: no session is needed.
+    /// A call without a request id, which is enough for operations that only read.
     pub fn reading(ops: Vec<Op>) -> Self {
-        let client = ClientId { born: 0, nonce: 0 };
-        Self { forwarded: None, request: Request { client, seq: 0, acked_below: 0, ops } }
+        let request = Request { client: NO_CLIENT, seq: 0, acked_below: 0, ops };
+        Self { forwarded: None, request }
     }
 
-    /// Notes that this server passes it on. No leader has term 0, so a leader of an earlier version proves to a majority that
-    /// it still leads before it serves a read.
+    /// Marks the call as forwarded.
+    ///
+    /// A leader of an earlier release trusts a [`Vouch`] of its own term. No leader has term 0, so such
+    /// a leader confirms its leadership with a majority before it serves a read.
     pub(crate) fn set_forwarded(&mut self) {
         self.forwarded = Some(Vouch { peer: PeerId(0), term: 0, applied: 0 });
     }
 
-    /// Whether the request only reads, and so need not go through the log. A request with a number goes through the log in
-    /// any case.
+    /// Whether the call can bypass the log: it only reads, and has no sequence number.
     pub fn is_read(&self) -> bool {
         self.request.seq == 0 && self.request.ops.iter().all(Op::is_read)
     }
 
-    /// The method to send it by. A call with a long answer goes over a connection of its own, so that no other call waits
-    /// behind it.
+    /// The method by which to send the call. A read whose answer may be long uses the bulk
+    /// connection, so that it delays no other call.
     pub(crate) fn method(&self) -> Method {
-        let may_be_long = |op: &Op| match op {
-            Op::Command { words, .. } => words.first().is_some_and(|name| {
-                [b"MGET", b"KEYS", b"SCAN"].iter().any(|long| name.eq_ignore_ascii_case(*long))
-            }),
-            _ => matches!(op, Op::MGet { .. } | Op::Keys { .. } | Op::Scan { .. }),
-        };
-        if self.is_read() && self.request.ops.iter().any(may_be_long) {
+        if self.is_read() && self.request.ops.iter().any(may_have_long_answer) {
             return Method::bulk(KV_REQUEST.name);
         }
         KV_REQUEST
     }
 }
 
+fn may_have_long_answer(op: &Op) -> bool {
+    match op {
+        Op::Command { words, .. } => words.first().is_some_and(|name| {
+            [b"MGET", b"KEYS", b"SCAN"].iter().any(|long| name.eq_ignore_ascii_case(*long))
+        }),
+        _ => matches!(op, Op::MGet { .. } | Op::Keys { .. } | Op::Scan { .. }),
+    }
+}
+
 impl Wire for KvCall {
-    const MAX_BYTES: usize = REQUEST_BYTES_MAX + 64;
+    const MAX_BYTES: usize = REQUEST_BYTES_MAX + CALL_OVERHEAD_BYTES;
 }
 
 /// The reply of a server to a [`KvCall`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KvReply {
-    /// Executed, now or when it was first sent.
+    /// The request was executed, by this attempt or by an earlier one.
     Answers(Answers),
-    /// The session's rules forbid executing it.
+    /// The session table did not let the request execute.
     Refused(Refused),
-    /// Not executed: this peer does not lead, and `leader` may.
+    /// Not executed: this peer is not the leader.
     NotLeader {
-        /// Who leads, as far as this peer knows.
+        /// The leader, as far as this peer knows.
         leader: Option<PeerId>,
     },
-    /// Appended, but another entry took its place: not executed.
+    /// Not executed: the request was appended to the log, but another entry replaced it.
     Superseded,
-    /// Appended; whether it will be executed is not known here.
+    /// The request was appended to the log, and this peer does not know whether it will be executed.
     Unknown {
-        /// The entry.
+        /// The request's entry in the log.
         id: EntryId,
     },
-    /// Not executed: too much is waiting already.
+    /// Not executed: too many requests are waiting.
     Busy,
-    /// Not executed, and never will be: it is too large.
+    /// Not executed: the request is too large, so a retry is of no use.
     TooLarge,
     /// This peer has stopped.
     Stopped {
-        /// Whether the request may be executed all the same.
+        /// Whether the other peers may still execute the request.
         may_have_taken_effect: bool,
     },
     /// Not executed: the disks of a majority are full.
     NoSpace,
-    /// A read, left to the server that passed it on. Only servers of earlier versions say this, to such servers.
+    /// The server that forwarded this read is to serve it. Only servers of earlier releases send this
+    /// reply, and only to each other.
     ReadThere,
 }
 

@@ -1,4 +1,13 @@
-//! How requests travel and are executed: at this node, at the leader, and again if something goes wrong.
+//! Carries requests to the leader, and retries them until they are answered.
+//!
+//! | module | job |
+//! |---|---|
+//! | `messages` | requests and replies, in the log and on the wire |
+//! | `clock`, `timekeeper` | the node's time, with which the leader stamps requests |
+//! | `node` | submits a request to the local peer, or sends it to the leader |
+//! | `pending`, `client` | the client inside a node, which the Redis front end uses |
+//! | `handler` | serves the calls of clerks and of other nodes |
+//! | `clerk`, `lock` | the client outside the cluster, and its locks |
 
 pub(crate) mod clerk;
 pub(crate) mod client;

@@ -1,5 +1,5 @@
-//! One node's ways to get a request executed: here, if this peer leads, or at the peer that does.
-//! Nothing here waits.
+//! Makes one attempt to execute a request: at this peer if it leads, or else at the leader. Nothing
+//! here blocks or retries.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -19,26 +19,27 @@ use crate::status::NodeStatus;
 
 /// Where a request goes.
 pub(crate) enum Route {
-    /// To this peer, which leads as far as it knows.
+    /// To this peer, which believes that it leads.
     Here,
-    /// To another peer.
+    /// To the leader behind this end.
     Peer(Arc<dyn End>),
-    /// No leader is known.
+    /// No leader is known, or this peer has no end to it.
     Nowhere,
 }
 
-/// Finds the end to a member.
+/// Finds the end of the connection to a member.
 pub(crate) type EndTo = Box<dyn Fn(PeerId) -> Option<Arc<dyn End>> + Send + Sync>;
 
-/// This peer of the replicated store, and its ends to the others.
+/// The local peer of the replicated store, and the state that its service needs.
 pub(crate) struct Node {
     pub(crate) me: PeerId,
     pub(crate) replicated: Replicated<KvMachine>,
-    /// The end to a member.
     pub(crate) end_to: EndTo,
+    /// The state machine publishes these two, so that they can be read without waiting for it.
     pub(crate) gauges: Arc<Gauges>,
     pub(crate) key_counts: Arc<Mutex<KeyCounts>>,
-    pub(crate) time: Arc<Timekeeper>,
+    pub(crate) timekeeper: Arc<Timekeeper>,
+    /// The `host:port` at which each member serves clients, as far as this node has been told.
     pub(crate) client_addrs: Mutex<BTreeMap<PeerId, String>>,
 }
 
@@ -52,44 +53,50 @@ impl Node {
         }
     }
 
-    /// Executes `call` at this peer if it leads. `done` runs once, perhaps on the applier: it must
-    /// not wait. A read is given up by dropping all other references to `call`.
+    /// Executes `call` at this peer, if it leads. `done` runs once, possibly on the applier, and must
+    /// not block.
+    ///
+    /// For a read, the caller must keep a reference to `call`. Dropping it cancels the read.
     pub(crate) fn execute_here(
         &self,
         mut call: Arc<KvCall>,
         done: impl FnOnce(KvReply) + Send + 'static,
     ) {
-        let (is_read, ops) = (call.is_read(), &call.request.ops);
+        let is_read = call.is_read();
+        let ops = &call.request.ops;
         let needs_time =
-            if is_read { ops.iter().any(Op::needs_time) } else { self.time.must_stamp(ops) };
+            if is_read { ops.iter().any(Op::needs_time) } else { self.timekeeper.must_stamp(ops) };
         let stamp = match needs_time.then(|| self.replicated.leader()) {
             None => None,
-            Some((term, leader)) if leader == Some(self.me) => Some(self.time.stamp(term)),
+            Some((term, leader)) if leader == Some(self.me) => Some(self.timekeeper.stamp(term)),
             Some((_, leader)) => return done(KvReply::NotLeader { leader }),
         };
+
         if is_read {
             let call = Arc::downgrade(&call);
             return self.replicated.read_with(move |machine| done(read(machine, &call, stamp)));
         }
+
         if let Some(stamp) = stamp {
             Arc::make_mut(&mut call).request.stamp(stamp);
         }
-        let is_in_line = call.request.behind().is_some();
+        let has_predecessor = call.request.behind().is_some();
         self.replicated.submit_with(&call.request, move |result| match result {
-            // The stamp was too old. Every client sends a superseded request again.
-            Ok(Err(Refused::TooEarly)) if !is_in_line => done(KvReply::Superseded),
+            // Without a predecessor, `TooEarly` means that the stamp was of an earlier term. The
+            // reply becomes `Superseded`, because every client retries after that one.
+            Ok(Err(Refused::TooEarly)) if !has_predecessor => done(KvReply::Superseded),
             result => done(result.into()),
         });
     }
 
-    /// Asks the peer behind `end` to execute `call`; `done` gets its reply, or `None`, once. It must
-    /// not wait.
+    /// Sends `call` to the peer behind `end`. `done` runs once, with the reply or with `None` if the
+    /// call or its reply was lost, and must not block.
     pub(crate) fn execute_there(
         end: &dyn End,
         call: &KvCall,
         done: impl FnOnce(Option<KvReply>) + Send + 'static,
     ) {
-        assert!(call.forwarded.is_some(), "or it might be passed round for ever");
+        assert!(call.forwarded.is_some(), "an unmarked call could be forwarded in a circle");
         match codec::encode(call) {
             Err(_) => done(Some(KvReply::TooLarge)),
             Ok(args) => {
@@ -99,12 +106,13 @@ impl Node {
         }
     }
 
-    /// What there is to say of this node now.
+    /// The current status of this node.
     pub(crate) fn status(&self) -> NodeStatus {
         NodeStatus::new(self.replicated.status(), &self.gauges, &self.client_addrs.lock())
     }
 }
 
+/// Serves a read from the state machine, after this peer has confirmed that it still leads.
 fn read(
     machine: Result<&KvMachine, ReadError>,
     call: &Weak<KvCall>,
@@ -115,18 +123,19 @@ fn read(
             Some(stamp) => machine.read_at(&call.request.ops, &stamp),
             None => machine.read(&call.request.ops),
         }),
-        // It was given up, or another attempt has taken its place.
+        // The caller has abandoned the request, or has replaced this attempt with another.
         (Ok(_), None) => KvReply::Superseded,
         (Err(error), _) => error.into(),
     }
 }
 
+/// Decodes a reply. One that is malformed is logged, and counts as lost.
 fn decode(bytes: &[u8]) -> Option<KvReply> {
     let reply = codec::decode(bytes);
     reply.map_err(|error| log::warn!(target: "CLNT", "a reply cannot be read: {error}")).ok()
 }
 
-/// The reply that tells a submission's result.
+/// The reply for the result of submitting a request to the log.
 impl From<Result<Outcome, SubmitError>> for KvReply {
     fn from(result: Result<Outcome, SubmitError>) -> Self {
         match result {
@@ -134,7 +143,7 @@ impl From<Result<Outcome, SubmitError>> for KvReply {
             Ok(Err(refused)) => Self::Refused(refused),
             Err(SubmitError::NotLeader { leader }) => Self::NotLeader { leader },
             Err(SubmitError::Superseded) => Self::Superseded,
-            // Appended here, so the place is known.
+            // This peer appended the entry itself, so the id is always known.
             Err(SubmitError::Unknown { id }) => Self::Unknown { id: id.unwrap_or_default() },
             Err(SubmitError::Busy) => Self::Busy,
             Err(SubmitError::NoSpace) => Self::NoSpace,
@@ -146,7 +155,7 @@ impl From<Result<Outcome, SubmitError>> for KvReply {
     }
 }
 
-/// The reply that tells why a read was not served.
+/// The reply for a read that could not be served.
 impl From<ReadError> for KvReply {
     fn from(error: ReadError) -> Self {
         match error {

@@ -1,11 +1,12 @@
-//! The requests of this process that have not ended: what is known of each, and when to try it again or give it up.
+//! The pending requests of this node's client, and when to retry or abandon each of them.
 //!
-//! A request may have several attempts under way: it is sent again when a new leader appears, and after a pause when an
-//! attempt ended without answers. All attempts carry the same number, so the request takes effect once, whichever of
-//! them is executed.
+//! A request may have several *attempts* in flight. It is sent again when a new leader appears, and
+//! after a pause when an attempt fails. All attempts carry the same request id, so the request
+//! takes effect once, whichever attempt is executed.
 //!
-//! The thread that gets a reply delivers the answers. Requests are given up in the order in which they came, so a request
-//! that goes well wakes no other thread.
+//! The thread that receives a reply also delivers the answers. The retry thread only handles
+//! retries and time-outs. Requests time out in the order of their arrival, so a new request seldom
+//! has to wake that thread.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,218 +19,247 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::error::{Done, ExecuteError};
 use crate::service::messages::{KvCall, KvReply};
-use crate::sessions::request_ids::{Number, RequestIds};
+use crate::sessions::request_ids::{RequestId, RequestIds};
 use crate::sessions::table::Refused;
 
+/// The first answer of a group that does not own the request's keys.
 const NOT_ROUTED: Answer = Answer::Error(OpError::NotRouted);
 
-/// The most requests at a time. One more is refused: its client is to try again.
+/// The most pending requests. Further requests fail with [`ExecuteError::Busy`].
 pub(super) const REQUESTS_MAX: usize = 16 << 10;
 
-/// How long after an attempt that came to nothing the next one is made, if no new leader appears.
-pub(super) const PAUSE: Duration = Duration::from_millis(30);
+/// The time from a failed attempt to the next one, unless a new leader appears sooner.
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(30);
 
 /// A term, and its leader as far as this peer knows.
 pub(super) type Leader = (Term, Option<PeerId>);
 
-/// The number of a pending request.
-pub(super) type Id = u64;
+/// The key of a request in [`PendingRequests`]. It never leaves this process.
+pub(super) type PendingId = u64;
 
-/// What follows from a reply.
+/// What happens to a request after one of its attempts has ended.
 #[derive(Debug, PartialEq)]
-enum Next {
-    /// Nothing: another attempt is under way.
+enum AfterReply {
+    /// Wait for another attempt, which is in flight.
     Wait,
-    /// Another attempt, after this pause.
+    /// Make another attempt after this pause.
     Retry(Duration),
+    /// Deliver this result to the caller.
     End(Result<Answers, ExecuteError>),
 }
 
-/// What there is to send of a request.
+/// The result of trying to begin an attempt.
 pub(super) enum Attempt {
-    /// The call, and which attempt it is.
+    /// Send this call. The number identifies the attempt, counted from 1.
     Send(Arc<KvCall>, u32),
-    /// Nothing: this leader has yet to answer the last attempt.
-    UnderWay,
-    /// Nothing yet: too many numbers are in use.
-    NoNumber,
+    /// Send nothing: the same leader has not yet answered the last attempt.
+    InFlight,
+    /// Send nothing for now: the window of request ids is full.
+    NoRequestId,
 }
 
-/// One request that has not ended.
+/// A request whose caller has not got a result yet.
 pub(super) struct PendingRequest {
     call: Arc<KvCall>,
     done: Done,
     deadline: Instant,
-    /// Whether it changes nothing, so that it needs no number.
-    pub(super) only_reads: bool,
-    number: Option<Number>,
-    /// How many attempts were made, and how many of them have ended.
-    attempts: u32,
-    ended: u32,
-    /// The leader that was asked last, and whether it has yet to answer.
-    asked: Leader,
-    is_asked: bool,
-    /// Whether an attempt has ended that may have been executed, or may yet be; and its entry in the log, if that is
-    /// known.
+    /// A read needs no request id, since executing it twice does no harm.
+    pub(super) is_read_only: bool,
+    request_id: Option<RequestId>,
+    attempts_begun: u32,
+    attempts_ended: u32,
+    /// The leader to which the last attempt went.
+    last_leader: Leader,
+    is_last_attempt_in_flight: bool,
+    /// Whether an attempt has ended with an unknown result: it was executed, or may still be.
     may_be_executed: bool,
+    /// The log entry of such an attempt, if it is known.
     entry: Option<EntryId>,
 }
 
 impl PendingRequest {
-    /// A request that has not been sent.
+    /// A request that has not been sent. [`PendingRequests::add`] sets its deadline.
     pub(super) fn new(ops: Vec<Op>, done: Done) -> Self {
         let call = KvCall::reading(ops);
         Self {
-            only_reads: call.is_read(),
+            is_read_only: call.is_read(),
             call: Arc::new(call),
             done,
             deadline: Instant::now(),
-            number: None,
-            attempts: 0,
-            ended: 0,
-            asked: (0, None),
-            is_asked: false,
+            request_id: None,
+            attempts_begun: 0,
+            attempts_ended: 0,
+            last_leader: (0, None),
+            is_last_attempt_in_flight: false,
             may_be_executed: false,
             entry: None,
         }
     }
 
-    /// Begins an attempt at `leader`, unless one is under way there.
+    /// Begins an attempt at `leader`, unless one is in flight to that leader.
     pub(super) fn begin_attempt(&mut self, leader: Leader, ids: &Arc<RequestIds>) -> Attempt {
-        if self.is_asked && self.asked == leader {
-            return Attempt::UnderWay;
+        if self.is_last_attempt_in_flight && self.last_leader == leader {
+            return Attempt::InFlight;
         }
-        if self.number.is_none() && !self.only_reads {
-            self.number = ids.open();
+        if self.lacks_request_id() {
+            self.request_id = ids.open();
         }
+
         let call = Arc::make_mut(&mut self.call);
-        match &self.number {
-            Some(number) => {
-                call.request.client = number.client;
-                call.request.seq = number.seq;
-                call.request.acked_below = number.acked_below();
+        match &self.request_id {
+            Some(id) => {
+                call.request.client = id.client;
+                call.request.seq = id.seq;
+                call.request.acked_below = id.acked_below();
             }
-            None if self.only_reads => {}
-            None => return Attempt::NoNumber,
+            None if self.is_read_only => {}
+            None => return Attempt::NoRequestId,
         }
         call.set_forwarded();
-        self.attempts += 1;
-        (self.asked, self.is_asked) = (leader, true);
-        Attempt::Send(Arc::clone(&self.call), self.attempts)
+
+        self.attempts_begun += 1;
+        self.last_leader = leader;
+        self.is_last_attempt_in_flight = true;
+        Attempt::Send(Arc::clone(&self.call), self.attempts_begun)
     }
 
-    /// An attempt ended with this reply, or without one.
-    fn on_reply(&mut self, attempt: u32, reply: Option<KvReply>) -> Next {
-        self.ended += 1;
-        self.is_asked &= attempt != self.attempts;
-        let is_last = self.ended == self.attempts;
-        let is_surely_not_executed = is_last && !self.may_be_executed;
+    /// Records the end of `attempt`. `reply` is `None` if the call or its reply was lost.
+    fn on_reply(&mut self, attempt: u32, reply: Option<KvReply>) -> AfterReply {
+        self.attempts_ended += 1;
+        if attempt == self.attempts_begun {
+            self.is_last_attempt_in_flight = false;
+        }
+        let have_all_ended = self.attempts_ended == self.attempts_begun;
+        let no_other_may_execute = have_all_ended && !self.may_be_executed;
+
         match reply {
-            // The caller gets its request back, to route it. So it need not keep a copy while there is one group.
             Some(KvReply::Answers(answers)) if answers.first() == Some(&NOT_ROUTED) => {
-                let request = codec::encode(&self.call.request).map_err(|_| ExecuteError::TooLarge);
-                Next::End(request.map(|bytes| vec![NOT_ROUTED, Answer::Bytes(bytes.into())].into()))
+                AfterReply::End(self.return_for_routing())
             }
-            Some(KvReply::Answers(answers)) => Next::End(Ok(answers)),
-            Some(KvReply::Refused(Refused::NoSession { renew_at })) if is_surely_not_executed => {
-                // It begins again under a number of a new identity.
-                if let Some(number) = self.number.take() {
-                    number.expire(renew_at);
+            Some(KvReply::Answers(answers)) => AfterReply::End(Ok(answers)),
+
+            // The session was evicted, and the request was never executed. So it can start again
+            // with a request id of a new session.
+            Some(KvReply::Refused(Refused::NoSession { renew_at })) if no_other_may_execute => {
+                if let Some(id) = self.request_id.take() {
+                    id.expire(renew_at);
                 }
-                Next::Retry(Duration::ZERO)
+                AfterReply::Retry(Duration::ZERO)
             }
+            // The session table no longer knows whether the request was executed. Only an attempt
+            // that is still in flight can tell.
             Some(KvReply::Refused(refused @ (Refused::NoSession { .. } | Refused::Forgotten))) => {
-                self.may_be_executed |= is_last || refused == Refused::Forgotten;
-                // Another attempt may tell, or bring the answers.
-                if is_last { Next::End(Err(self.unknown())) } else { Next::Wait }
+                self.may_be_executed |= have_all_ended || refused == Refused::Forgotten;
+                if have_all_ended {
+                    AfterReply::End(Err(self.unknown_result()))
+                } else {
+                    AfterReply::Wait
+                }
             }
-            Some(KvReply::TooLarge) => Next::End(Err(ExecuteError::TooLarge)),
-            Some(KvReply::Busy) if is_surely_not_executed => Next::End(Err(ExecuteError::Busy)),
-            Some(KvReply::NoSpace) if is_surely_not_executed => {
-                Next::End(Err(ExecuteError::NoSpace))
+
+            Some(KvReply::TooLarge) => AfterReply::End(Err(ExecuteError::TooLarge)),
+            Some(KvReply::Busy) if no_other_may_execute => AfterReply::End(Err(ExecuteError::Busy)),
+            Some(KvReply::NoSpace) if no_other_may_execute => {
+                AfterReply::End(Err(ExecuteError::NoSpace))
             }
+
             Some(KvReply::Unknown { id }) => {
-                (self.may_be_executed, self.entry) = (true, Some(id));
-                Next::Retry(PAUSE)
+                self.may_be_executed = true;
+                self.entry = Some(id);
+                AfterReply::Retry(RETRY_PAUSE)
             }
             None | Some(KvReply::Stopped { may_have_taken_effect: true }) => {
                 self.may_be_executed = true;
-                Next::Retry(PAUSE)
+                AfterReply::Retry(RETRY_PAUSE)
             }
-            // This attempt was not executed. If there was no room, an earlier one may have been: then the next attempt gets its
-            // answers.
-            Some(_) => Next::Retry(PAUSE),
+            // This attempt was not executed. If another one was, the retry gets its answers from
+            // the session table.
+            Some(_) => AfterReply::Retry(RETRY_PAUSE),
         }
     }
 
-    fn unknown(&self) -> ExecuteError {
-        ExecuteError::UnknownResult { id: self.entry, term: self.asked.0 }
+    /// The answers that give the encoded request back to the caller, which routes it to another
+    /// group. This spares the caller a copy of every request while the store has only one group.
+    fn return_for_routing(&self) -> Result<Answers, ExecuteError> {
+        let request = codec::encode(&self.call.request).map_err(|_| ExecuteError::TooLarge)?;
+        Ok(vec![NOT_ROUTED, Answer::Bytes(request.into())].into())
     }
 
-    /// Ends the request. Its number is free before the result is told, for the request that may follow.
+    fn unknown_result(&self) -> ExecuteError {
+        ExecuteError::UnknownResult { id: self.entry, term: self.last_leader.0 }
+    }
+
+    /// Delivers `result`. The request id is released first, so that the callback's next request
+    /// finds room in the window.
     fn end(self, result: Result<Answers, ExecuteError>) {
-        let Self { number, call, done, .. } = self;
-        drop((number, call));
+        let Self { request_id, call, done, .. } = self;
+        drop(request_id);
+        drop(call);
         done(result);
     }
 
-    /// Ends the request without answers: with `error`, unless an attempt may have been executed, or may yet be.
+    /// Abandons the request. Its caller gets `error`, or [`ExecuteError::UnknownResult`] if the
+    /// request writes and may have been executed, or may still be.
     pub(super) fn give_up(self, error: impl FnOnce() -> ExecuteError) {
-        let may_take_effect = self.ended < self.attempts || self.may_be_executed;
-        let error = if self.only_reads || !may_take_effect { error() } else { self.unknown() };
+        let may_execute = self.attempts_ended < self.attempts_begun || self.may_be_executed;
+        let error = if may_execute && !self.is_read_only { self.unknown_result() } else { error() };
         self.end(Err(error));
     }
 
-    /// Whether it has never been sent because too many numbers are in use.
-    pub(super) fn lacks_number(&self) -> bool {
-        !self.only_reads && self.number.is_none()
+    /// Whether the request needs a request id and has none.
+    pub(super) fn lacks_request_id(&self) -> bool {
+        !self.is_read_only && self.request_id.is_none()
     }
 }
 
-/// What the client's thread is to do.
-pub(super) enum Work {
-    Retry(Id),
-    /// The deadline of this request has come, and it is no longer pending.
+/// A request that the retry thread has to handle now.
+pub(super) enum DueRequest {
+    Retry(PendingId),
+    /// The request's deadline has passed. It has been removed from the pending requests.
     GiveUp(PendingRequest),
 }
 
-/// All requests that have not ended.
+/// All pending requests of this node's client.
 #[derive(Default)]
 pub(super) struct PendingRequests {
     /// Locked before the state of [`RequestIds`].
     state: Mutex<State>,
-    /// Predicate: something is due earlier than `wakes_at`, or `is_closed`. Only the client's thread waits for it.
+    /// Predicate: a retry or a deadline is earlier than `wakes_at`, or `is_closed`. Only the retry
+    /// thread waits for it.
     changed: Condvar,
 }
 
 #[derive(Default)]
 struct State {
-    last_id: Id,
-    /// In the order of their deadlines.
-    open: BTreeMap<Id, PendingRequest>,
-    /// When to try again. The request may have ended by then.
-    retries: BTreeSet<(Instant, Id)>,
-    /// When the client's thread wakes by itself.
+    last_id: PendingId,
+    /// The order of the ids is also the order of the deadlines.
+    requests: BTreeMap<PendingId, PendingRequest>,
+    /// When to retry which request. A request may have ended before its retry is due.
+    retries: BTreeSet<(Instant, PendingId)>,
+    /// When the retry thread wakes without a notification.
     wakes_at: Option<Instant>,
     is_closed: bool,
 }
 
 impl PendingRequests {
-    /// Adds a request, to be given up after `timeout`. A request that is refused ends at once.
-    pub(super) fn add(&self, mut request: PendingRequest, timeout: Duration) -> Option<Id> {
+    /// Adds a request, which is abandoned after `timeout`. If the client is closed or has too many
+    /// requests, fails the request at once and returns `None`.
+    pub(super) fn add(&self, mut request: PendingRequest, timeout: Duration) -> Option<PendingId> {
         let mut state = self.state.lock();
-        if state.is_closed || state.open.len() >= REQUESTS_MAX {
+        if state.is_closed || state.requests.len() >= REQUESTS_MAX {
             let error = if state.is_closed { ExecuteError::Stopped } else { ExecuteError::Busy };
             drop(state);
             request.end(Err(error));
             return None;
         }
+
         state.last_id += 1;
         let id = state.last_id;
-        // Under the lock, so that later requests do not end earlier.
+        // The clock is read under the lock, so that deadlines are in the order of the ids.
         let deadline = Instant::now() + timeout;
         request.deadline = deadline;
-        state.open.insert(id, request);
+        state.requests.insert(id, request);
+
         let must_wake = state.wakes_at.is_none_or(|at| deadline < at);
         drop(state);
         if must_wake {
@@ -238,75 +268,77 @@ impl PendingRequests {
         Some(id)
     }
 
-    /// Begins an attempt at a request, if it is still pending.
+    /// Begins an attempt of a request at `leader`. Returns `None` if the request has ended.
     pub(super) fn begin_attempt(
         &self,
-        id: Id,
+        id: PendingId,
         leader: Leader,
         ids: &Arc<RequestIds>,
     ) -> Option<Attempt> {
         let mut state = self.state.lock();
-        state.open.get_mut(&id).map(|request| request.begin_attempt(leader, ids))
+        state.requests.get_mut(&id).map(|request| request.begin_attempt(leader, ids))
     }
 
-    /// An attempt at a request ended with this reply, or without one.
-    pub(super) fn on_reply(&self, id: Id, attempt: u32, reply: Option<KvReply>) {
+    /// Handles the end of an attempt. `reply` is `None` if the call or its reply was lost.
+    pub(super) fn on_reply(&self, id: PendingId, attempt: u32, reply: Option<KvReply>) {
         let mut state = self.state.lock();
-        let Some(request) = state.open.get_mut(&id) else { return };
+        let Some(request) = state.requests.get_mut(&id) else { return };
         match request.on_reply(attempt, reply) {
-            Next::Wait => {}
-            Next::Retry(pause) => {
+            AfterReply::Wait => {}
+            AfterReply::Retry(pause) => {
                 drop(state);
                 self.retry(id, pause);
             }
-            Next::End(result) => {
-                let request = state.open.remove(&id).expect("it was there a moment ago");
+            AfterReply::End(result) => {
+                let request = state.requests.remove(&id).expect("the lock has been held");
                 drop(state);
                 request.end(result);
             }
         }
     }
 
-    /// Has a request tried again after a pause.
-    pub(super) fn retry(&self, id: Id, pause: Duration) {
+    /// Schedules a retry of a request after `pause`.
+    pub(super) fn retry(&self, id: PendingId, pause: Duration) {
         self.state.lock().retries.insert((Instant::now() + pause, id));
         self.changed.notify_all();
     }
 
-    /// Has all requests tried again now: another leader is known.
+    /// Schedules an immediate retry of all requests, because the leader has changed.
     pub(super) fn retry_all(&self) {
         let mut state = self.state.lock();
-        let State { open, retries, .. } = &mut *state;
+        let State { requests, retries, .. } = &mut *state;
         let now = Instant::now();
-        retries.extend(open.keys().map(|&id| (now, id)));
+        retries.extend(requests.keys().map(|&id| (now, id)));
         drop(state);
         self.changed.notify_all();
     }
 
-    /// Refuses all further requests, and lets the client's thread end.
+    /// Rejects all further requests, and lets the retry thread end.
     pub(super) fn close(&self) {
         self.state.lock().is_closed = true;
         self.changed.notify_all();
     }
 
-    /// Sleeps until there is something to do; `None` once [`close`](Self::close) was called.
-    pub(super) fn next(&self) -> Option<Work> {
+    /// Blocks until a retry or a deadline is due. Returns `None` after [`close`](Self::close).
+    pub(super) fn wait_for_due(&self) -> Option<DueRequest> {
         let mut state = self.state.lock();
         while !state.is_closed {
-            let retry = state.retries.first().copied();
-            let oldest = state.open.first_key_value().map(|(_, request)| request.deadline);
+            let next_retry = state.retries.first().copied();
+            let next_deadline = state.requests.first_key_value().map(|(_, first)| first.deadline);
             let now = Instant::now();
-            if let Some((at, id)) = retry
+            if let Some((at, id)) = next_retry
                 && at <= now
             {
                 state.retries.pop_first();
-                return Some(Work::Retry(id));
+                return Some(DueRequest::Retry(id));
             }
-            if oldest.is_some_and(|deadline| deadline <= now) {
-                return state.open.pop_first().map(|(_, request)| Work::GiveUp(request));
+            if next_deadline.is_some_and(|deadline| deadline <= now) {
+                return state.requests.pop_first().map(|(_, request)| DueRequest::GiveUp(request));
             }
-            // Kept when the request that it is for has ended: the next one need not wake this thread.
-            state.wakes_at = retry.map(|(at, _)| at).into_iter().chain(oldest).min();
+
+            // The thread keeps this alarm even if the oldest request ends first. Requests that are
+            // added meanwhile have later deadlines, so they need not wake the thread.
+            state.wakes_at = next_retry.map(|(at, _)| at).into_iter().chain(next_deadline).min();
             match state.wakes_at {
                 Some(at) => drop(self.changed.wait_until(&mut state, at)),
                 None => self.changed.wait(&mut state),
@@ -315,9 +347,9 @@ impl PendingRequests {
         None
     }
 
-    /// Takes out all requests.
+    /// Removes and returns all requests.
     pub(super) fn take_all(&self) -> impl Iterator<Item = PendingRequest> + use<> {
-        std::mem::take(&mut self.state.lock().open).into_values()
+        std::mem::take(&mut self.state.lock().requests).into_values()
     }
 }
 

@@ -1,8 +1,9 @@
-//! Exactly once, for any state machine: the answers to its commands become part of the state.
+//! Deduplication for any state machine: [`Once`] makes the answers to its commands part of the
+//! replicated state.
 //!
-//! A program [numbers](Numbers) its commands, and may submit a command again under its number, at any node, as long as it
-//! does not know whether the command took effect. The rules are those of the store's
-//! [sessions](crate::sessions::table).
+//! A program gives each command a request id, which this API calls its [number](Numbers). While the
+//! program does not know whether a command took effect, it may submit that command again with the
+//! same number, at any node. The rules are those of the store's [sessions](crate::sessions::table).
 
 use std::io::{self, Write};
 use std::ops::Deref;
@@ -16,14 +17,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::sessions::encoding;
 use crate::sessions::request_ids::{self, RequestIds};
-use crate::sessions::table::ClientId;
-use crate::sessions::table::{Admission, Kept, Limits, Refused, SessionTable, Sessions};
+use crate::sessions::table::{
+    Admission, CachedAnswer, ClientId, Limits, Refused, SessionTable, Sessions,
+};
 
-/// A snapshot begins with this. Behind it are the sessions, and behind those the machine's own bytes.
+/// A snapshot consists of these bytes, the session table, and the inner machine's snapshot.
 const MAGIC: [u8; 8] = oarlock_raft::ONCE_MAGIC;
 
-/// A client here is a whole process, so more is remembered of it than of a client of the store. Part of the state's
-/// definition, like the cost of an [`Encoded`] answer.
+/// A client here is a whole process, so its session may keep more than that of a client of the
+/// store. These limits determine the replicated state, and so must never change.
 const LIMITS: Limits = Limits {
     sessions: 10_000,
     answers_per_session: 4096,
@@ -31,26 +33,30 @@ const LIMITS: Limits = Limits {
     bytes: 256 << 20,
 };
 
-/// So many bytes of an encoded command are its number, behind one for the schema.
+/// The bytes that the request id and `acked_below` add to an encoded command.
 const NUMBER_BYTES: usize = 32;
 
-/// A state machine that executes each command once, however often it is submitted, and answers it the same each time.
+/// Wraps a state machine so that each command is executed once, however often it is submitted.
+/// Every duplicate gets the answer of that one execution.
 ///
-/// A cluster must begin with it: it reads neither a log nor a snapshot that was written without. Answers become part of the
-/// state: they must be the same at every node, and, like commands, stay encoded as they are
-/// ([`codec::assert_encoded`]).
+/// A cluster must use `Once` from its first entry on: `Once` reads neither a log nor a snapshot
+/// that was written without it.
 ///
-/// It remembers the answers of the last 10,000 clients, which are processes as a rule, while they may still ask for them:
-/// 64 MiB for each client, and 256 MiB for all.
-/// Snapshots are those of [`StateMachine::snapshot`] and [`freeze`](StateMachine::freeze), written as a whole: a machine that looks at
-/// its state in them (`restore_from`, `published`) had better keep what it has answered by itself.
+/// Answers become part of the state. They must be the same on every node, and their encoding must
+/// stay as stable as that of commands ([`codec::assert_encoded`]). `Once` keeps the answers that
+/// the last 10,000 clients (usually processes) may still ask for: up to 64 MiB for each client, and
+/// 256 MiB in all.
+///
+/// Snapshots come from [`StateMachine::snapshot`] or [`freeze`](StateMachine::freeze), and are
+/// always written whole. A machine that serves its state out of its snapshots (`restore_from`,
+/// `published`) should deduplicate commands itself.
 pub struct Once<M> {
     machine: M,
-    sessions: SessionTable<Encoded>,
+    sessions: SessionTable<EncodedAnswer>,
 }
 
 impl<M> Once<M> {
-    /// `machine`, which has executed nothing yet.
+    /// Wraps `machine`, which must not have executed any command yet.
     pub fn new(machine: M) -> Self {
         Self { machine, sessions: SessionTable::new(LIMITS) }
     }
@@ -62,7 +68,7 @@ impl<M: Default> Default for Once<M> {
     }
 }
 
-/// Reads see the machine itself.
+/// Reads go straight to the inner machine.
 impl<M> Deref for Once<M> {
     type Target = M;
 
@@ -71,14 +77,16 @@ impl<M> Deref for Once<M> {
     }
 }
 
-/// An encoded answer.
+/// The encoded output of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Encoded(Arc<[u8]>);
+struct EncodedAnswer(Arc<[u8]>);
 
-impl Kept for Encoded {
+impl CachedAnswer for EncodedAnswer {
     fn cost_bytes(&self) -> usize {
-        const EACH: usize = 32;
-        EACH + self.0.len()
+        /// Like [`LIMITS`], this determines the replicated state.
+        const OVERHEAD_BYTES: usize = 32;
+
+        OVERHEAD_BYTES + self.0.len()
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -90,7 +98,7 @@ impl Kept for Encoded {
     }
 }
 
-/// A command and its number.
+/// A command together with its request id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Numbered<C> {
     client: ClientId,
@@ -100,7 +108,7 @@ pub struct Numbered<C> {
 }
 
 impl<C> Numbered<C> {
-    /// The command, which is to have another number.
+    /// Returns the command, so that it can be given another number.
     pub fn into_command(self) -> C {
         self.command
     }
@@ -125,13 +133,14 @@ impl<M: StateMachine<Output: Wire>> StateMachine for Once<M> {
         match self.sessions.admit(id.index, client, seq, None, acked_below) {
             Admission::Execute => {
                 let output = self.machine.apply(id, command);
-                // One that cannot be encoded cannot be told to another node either.
-                let encoded = codec::encode(&output).ok().map(|bytes| Encoded(bytes.into()));
+                // An output that cannot be encoded is not kept. It could not be sent to another
+                // node either.
+                let encoded = codec::encode(&output).ok().map(|bytes| EncodedAnswer(bytes.into()));
                 self.sessions.remember(client, seq, encoded);
                 Ok(output)
             }
-            // An answer of an earlier build that this one cannot read counts as forgotten.
-            Admission::Remembered(Encoded(bytes)) => {
+            // If this build cannot decode an earlier build's answer, the answer counts as forgotten.
+            Admission::Remembered(EncodedAnswer(bytes)) => {
                 codec::decode(&bytes).map_err(|_| Refused::Forgotten)
             }
             Admission::Refused(refused) => Err(refused),
@@ -139,8 +148,9 @@ impl<M: StateMachine<Output: Wire>> StateMachine for Once<M> {
     }
 
     fn check_encoded(bytes: &[u8]) -> Result<(), CodecError> {
-        let read = codec::decode::<Self::Command>(bytes).map(drop);
-        read.map_err(|error| match codec::decode::<M::Command>(bytes) {
+        let decoded = codec::decode::<Self::Command>(bytes).map(drop);
+        // If the bytes are a command of the inner machine, the error can name the likely cause.
+        decoded.map_err(|error| match codec::decode::<M::Command>(bytes) {
             Ok(_) => {
                 let type_name = std::any::type_name::<Self::Command>();
                 let reason = "it was submitted without `Once`".to_owned();
@@ -164,8 +174,8 @@ impl<M: StateMachine<Output: Wire>> StateMachine for Once<M> {
 
     fn snapshot(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
-        let (horizon, sessions) = (self.sessions.horizon(), self.sessions.sessions());
-        write_head(&mut bytes, horizon, sessions).expect("memory takes everything");
+        write_sessions(&mut bytes, self.sessions.horizon(), self.sessions.sessions())
+            .expect("writing to a vector cannot fail");
         bytes.extend(self.machine.snapshot());
         bytes
     }
@@ -176,6 +186,7 @@ impl<M: StateMachine<Output: Wire>> StateMachine for Once<M> {
             let why = "it was written without `Once`: a cluster that began without goes on without";
             return Err(RestoreError(why.to_owned()));
         }
+
         let sessions = encoding::read(&mut input, LIMITS).map_err(RestoreError)?;
         self.machine.restore(input.0)?;
         self.sessions = sessions;
@@ -184,8 +195,9 @@ impl<M: StateMachine<Output: Wire>> StateMachine for Once<M> {
 
     fn freeze(&mut self, _current: Option<&Snapshot>, room: Room) -> Option<Box<dyn Frozen>> {
         let machine = self.machine.freeze(None, room)?;
-        debug_assert!(machine.below().is_empty(), "it was given nothing to go on from");
-        let (horizon, sessions) = (self.sessions.horizon(), self.sessions.sessions().clone());
+        debug_assert!(machine.below().is_empty(), "the machine got no snapshot to build on");
+        let horizon = self.sessions.horizon();
+        let sessions = self.sessions.sessions().clone();
         Some(Box::new(FrozenOnce { horizon, sessions, machine }))
     }
 
@@ -194,21 +206,26 @@ impl<M: StateMachine<Output: Wire>> StateMachine for Once<M> {
     }
 }
 
-fn write_head(out: &mut dyn Write, horizon: Index, sessions: &Sessions<Encoded>) -> io::Result<()> {
+/// Writes the part of a snapshot that precedes the inner machine's bytes.
+fn write_sessions(
+    out: &mut dyn Write,
+    horizon: Index,
+    sessions: &Sessions<EncodedAnswer>,
+) -> io::Result<()> {
     out.write_all(&MAGIC)?;
     encoding::write(out, horizon, sessions).map(|_| ())
 }
 
-/// All of it at one moment.
+/// The sessions and the inner machine at one log index, for the snapshot thread.
 struct FrozenOnce {
     horizon: Index,
-    sessions: Sessions<Encoded>,
+    sessions: Sessions<EncodedAnswer>,
     machine: Box<dyn Frozen>,
 }
 
 impl Frozen for FrozenOnce {
     fn write_to(&self, out: &mut dyn Write) -> io::Result<()> {
-        write_head(out, self.horizon, &self.sessions)?;
+        write_sessions(out, self.horizon, &self.sessions)?;
         self.machine.write_to(out)
     }
 
@@ -217,11 +234,12 @@ impl Frozen for FrozenOnce {
     }
 }
 
-/// Numbers the commands of one client: a process, or a part of one, for as long as it remembers what it has submitted.
+/// Gives request ids to the commands of one client. A client is a process, or a part of one, for as
+/// long as it remembers what it has submitted.
 pub struct Numbers(Arc<RequestIds>);
 
-/// The number of a command. Drop it once the command is answered or given up.
-pub struct Number(request_ids::Number);
+/// The request id of a command. Drop it once the command is answered or abandoned.
+pub struct Number(request_ids::RequestId);
 
 impl Default for Numbers {
     fn default() -> Self {
@@ -230,8 +248,11 @@ impl Default for Numbers {
 }
 
 impl Numbers {
-    /// Numbers `command`. Waits while a command that is 1,024 numbers older has no answer yet; `None` if that lasts until
-    /// `deadline`. `applied` says up to which index the node that is asked has applied the log; that is asked once.
+    /// Gives `command` the next number.
+    ///
+    /// Blocks while the command that is 1,024 numbers older is still open, and returns `None` if that
+    /// lasts until `deadline`. `applied` returns the last index that the node has applied; it is called
+    /// only for the client's first command.
     pub fn number<C>(
         &self,
         command: C,
@@ -240,15 +261,15 @@ impl Numbers {
     ) -> Option<(Number, Numbered<C>)> {
         self.0.begin(applied);
         let number = self.0.open_until(deadline)?;
-        let (client, seq, acked_below) = (number.client, number.seq, number.acked_below());
-        let numbered = Numbered { client, seq, acked_below, command };
+        let acked_below = number.acked_below();
+        let numbered = Numbered { client: number.client, seq: number.seq, acked_below, command };
         Some((Number(number), numbered))
     }
 }
 
 impl Number {
-    /// The client was refused, having been silent for long ([`Refused::NoSession`]): its next numbers are those of a new
-    /// one, which begins at the index that it was told.
+    /// Call this after [`Refused::NoSession`], which means that the client was idle for so long that its
+    /// session was evicted. Later numbers belong to a new session that is born at `renew_at`.
     pub fn expire(self, renew_at: Index) {
         self.0.expire(renew_at);
     }

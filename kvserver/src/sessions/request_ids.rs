@@ -1,8 +1,9 @@
-//! Numbers this process's own requests: the client's half of the [sessions](crate::sessions::table).
+//! Gives ids to this process's requests: the client's half of the
+//! [sessions](crate::sessions::table).
 //!
-//! The process draws one identity for its first request and may have many requests under way. A number is open until its
-//! request is answered or given up; `acked_below` is the lowest open number. Open numbers never span more than
-//! [`WINDOW`], so a session never holds more answers than the table keeps.
+//! A request id is the process's client id and a sequence number. The id is *open* until its request
+//! is answered or abandoned, and `acked_below` is the lowest open sequence number. Open numbers never
+//! span more than [`WINDOW`], so the session never needs more answers than the table keeps.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,28 +14,30 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::sessions::table::ClientId;
 
-/// How far the highest open number may be above the lowest. Below
+/// The most sequence numbers from the lowest open one to the highest. It must be less than
 /// [`crate::Limits::answers_per_session`].
 pub(crate) const WINDOW: u64 = 1024;
 
-/// Gives out numbers.
+/// Gives out request ids.
 pub(crate) struct RequestIds {
-    /// Locked after the state of `PendingRequests`, where a thread holds both.
+    /// A thread that also holds the state of `PendingRequests` locks that one first.
     state: Mutex<State>,
-    /// Notified when a number is closed, or a new identity begins.
+    /// Predicate: the window has room. Notified when an id is closed, or a new session begins.
     closed: Condvar,
 }
 
 struct State {
     client: ClientId,
+    /// Whether `client` has its proper birth. See [`RequestIds::begin`].
     has_begun: bool,
+    /// The next sequence number.
     next: u64,
-    /// Numbers whose requests are neither answered nor given up.
+    /// The sequence numbers of the requests that are neither answered nor abandoned.
     open: BTreeSet<u64>,
 }
 
 impl State {
-    /// An identity that has sent nothing.
+    /// A new session, in which no request has been sent.
     fn new(born: Index, has_begun: bool) -> Self {
         Self { client: ClientId::random(born), has_begun, next: 1, open: BTreeSet::new() }
     }
@@ -53,12 +56,16 @@ impl RequestIds {
         Self { state: Mutex::new(State::new(0, false)), closed: Condvar::new() }
     }
 
-    /// Must be called before the first number is taken: the identity is born at the index that is `applied` then.
-    /// An identity with an earlier birth could be mistaken for an evicted session.
+    /// Begins the session, unless it has begun. Must be called before the first id is opened.
+    ///
+    /// The client id is born at the index that `applied` returns. With an earlier birth, the session
+    /// table could mistake the client for an evicted one.
     pub(crate) fn begin(&self, applied: impl FnOnce() -> Index) {
         if self.state.lock().has_begun {
             return;
         }
+
+        // `applied` takes other locks, so it runs outside this one.
         let born = applied();
         let mut state = self.state.lock();
         if !state.has_begun {
@@ -66,13 +73,13 @@ impl RequestIds {
         }
     }
 
-    /// The next number, open until dropped. `None` while the window is full.
-    pub(crate) fn open(self: &Arc<Self>) -> Option<Number> {
+    /// The next request id, which is open until it is dropped. Returns `None` if the window is full.
+    pub(crate) fn open(self: &Arc<Self>) -> Option<RequestId> {
         self.open_in(&mut self.state.lock())
     }
 
-    /// [`open`](Self::open), but waits while the window is full, until `deadline`.
-    pub(crate) fn open_until(self: &Arc<Self>, deadline: Instant) -> Option<Number> {
+    /// Like [`open`](Self::open), but waits until `deadline` for room in the window.
+    pub(crate) fn open_until(self: &Arc<Self>, deadline: Instant) -> Option<RequestId> {
         let mut state = self.state.lock();
         loop {
             let opened = self.open_in(&mut state);
@@ -82,38 +89,40 @@ impl RequestIds {
         }
     }
 
-    fn open_in(self: &Arc<Self>, state: &mut State) -> Option<Number> {
+    fn open_in(self: &Arc<Self>, state: &mut State) -> Option<RequestId> {
         if state.is_full() {
             return None;
         }
         let seq = state.next;
         state.next += 1;
         state.open.insert(seq);
-        Some(Number { ids: Arc::clone(self), client: state.client, seq })
+        Some(RequestId { ids: Arc::clone(self), client: state.client, seq })
     }
 
-    /// Whether there is no number until the lowest open one is closed.
+    /// Whether the window is full, so that no id can be opened until the lowest open one is closed.
     pub(crate) fn is_full(&self) -> bool {
         self.state.lock().is_full()
     }
 }
 
-/// One request's number.
-pub(crate) struct Number {
+/// An open request id. Dropping it closes it.
+pub(crate) struct RequestId {
     ids: Arc<RequestIds>,
     pub(crate) client: ClientId,
     pub(crate) seq: u64,
 }
 
-impl Number {
-    /// The number below which its identity sends no request again. An expired identity does not tell any more: 0.
+impl RequestId {
+    /// The lowest sequence number that this id's session may still send. If that session has expired,
+    /// returns 0, which acknowledges nothing.
     pub(crate) fn acked_below(&self) -> u64 {
         let state = self.ids.state.lock();
         if state.client == self.client { state.acked_below() } else { 0 }
     }
 
-    /// Gives back a number whose session is gone. A new identity begins, born at `born`, unless another request has begun
-    /// it already. Numbers that are still open belong to the old identity.
+    /// Closes an id whose session the store has evicted, and begins a new session that is `born` at this
+    /// index, unless another request has already begun one. Ids that are still open stay with the old
+    /// session.
     pub(crate) fn expire(self, born: Index) {
         let mut state = self.ids.state.lock();
         if state.client == self.client {
@@ -124,7 +133,7 @@ impl Number {
     }
 }
 
-impl Drop for Number {
+impl Drop for RequestId {
     fn drop(&mut self) {
         let mut state = self.ids.state.lock();
         if state.client == self.client {

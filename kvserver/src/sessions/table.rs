@@ -1,55 +1,62 @@
-//! Exactly once: which requests of which clients have been executed, and what they were answered.
+//! The session table: which requests of which clients have been executed, and their answers.
 //!
-//! A client may have several requests under way, each may be sent and appended any number of times, and they may arrive
-//! in any order. Each is executed at most once, and a client that sends it again gets the answer of that one time. The
-//! table is part of the replicated state, so every rule here depends on nothing but the log.
+//! A client may have several requests in flight. Each may be sent and appended to the log any
+//! number of times, in any order. The table lets each request execute at most once, and gives every
+//! duplicate the answer of that one execution. The table is part of the replicated state, so its
+//! rules depend on nothing but the log.
 //!
 //! # The rules
 //!
-//! Per client there is a *floor* and the answers to executed requests at or above it. For a request
-//! `(client, seq, acked_below)`:
+//! A client's *session* has a *floor*, and the answers to the executed requests whose sequence
+//! numbers are at or above the floor. For a request `(client, seq, acked_below)`:
 //!
-//! 1. The floor rises to `acked_below`, and answers below the floor are dropped.
-//! 2. A `seq` below the floor is refused ([`Refused::Forgotten`]).
-//! 3. A `seq` that has an answer gets that answer.
-//! 4. One that is to come [behind another](crate::Request::behind), which has no answer and is not below
-//!    the floor, is refused for now ([`Refused::TooEarly`]).
-//! 5. Any other is executed and its answer kept.
+//! 1. The floor rises to `acked_below`, and the answers below the floor are dropped.
+//! 2. If `seq` is below the floor, the request is refused ([`Refused::Forgotten`]).
+//! 3. If `seq` has an answer, the request gets that answer.
+//! 4. If the request names a [predecessor](crate::Request::behind) that has no answer and is not
+//!    below the floor, the request is refused for now ([`Refused::TooEarly`]).
+//! 5. Otherwise the request is executed, and its answer is kept.
 //!
-//! *Why it is safe.* A request is executed only by rule 5. Afterwards its answer is there until the
-//! floor passes it, so a repetition meets rule 3, and then rule 2 for ever, since the floor never
-//! falls. `acked_below` promises that the floor passes only requests that are answered or given up. A given-up request that
-//! is still under way is executed, or refused if the floor has passed it; its client no longer waits for either.
+//! *Why no request is executed twice.* Only rule 5 executes. Afterwards a duplicate meets rule 3
+//! until the floor passes it, and rule 2 from then on, since the floor never falls. With
+//! `acked_below` the client lets the floor pass only requests that are answered or abandoned. An
+//! abandoned request that is still in flight may be executed or refused; its client waits for
+//! neither.
 //!
-//! *Why they stay in order.* Requests that follow each other may be lost, and sent again, one by one, so
-//! the log may have them in any order. Each names the one before it, and is executed behind that or
-//! not at all, by rule 4; one that was refused so has no answer, and comes again.
+//! *Why requests with predecessors stay in order.* Requests are lost and retried one by one, so the
+//! log may have them in any order. By rule 4 a request is executed after its predecessor or not at
+//! all. A request that rule 4 refuses leaves no answer, so its retry can still be executed.
 //!
-//! # Memory is bounded
+//! # Bounded memory
 //!
-//! At most [`Limits::answers_per_session`] answers are kept for a client: beyond it the floor rises
-//! above the lowest. If the answers have more than [`Limits::bytes_per_session`] together, the table keeps of the lowest
-//! only that they were executed; sending such a request again is refused. And at most
-//! [`Limits::sessions`] clients are remembered, with [`Limits::bytes`] of answers: beyond it the
-//! session used least recently, by log index, is evicted.
+//! - A session keeps at most [`Limits::answers_per_session`] answers. Beyond that, its floor rises
+//!   past the lowest.
+//! - A session keeps at most [`Limits::bytes_per_session`] of answers. Beyond that, it keeps of the
+//!   lowest requests only the fact that they were executed, and refuses their duplicates.
+//! - The table keeps at most [`Limits::sessions`] sessions and [`Limits::bytes`] of answers. Beyond
+//!   that, it evicts the session that was least recently used, by log index.
 //!
-//! *The trouble with eviction.* An unknown client is either new or evicted, and a request of an
-//! evicted one may have been executed already. Taking "new" to mean `seq == 1` would not do: the
-//! first request may itself have been executed before the eviction, and the first few requests of a
-//! pipelining client may arrive in any order.
+//! # Telling a new client from an evicted one
 //!
-//! *The rule.* The table remembers its *horizon*: the highest log index at which a session that was
-//! evicted later was used. A client's identity says when it was [born](ClientId::born): some index
-//! applied before its first request was made. An unknown client is new, and gets a session, exactly
-//! if `born ≥ horizon`; else it is refused ([`Refused::NoSession`]).
+//! An unknown client is either new or evicted, and the request of an evicted client may have been
+//! executed already. `seq == 1` does not prove that a client is new: its first request may have
+//! been executed before the eviction. Nor does `seq > 1` prove an eviction, since a client's first
+//! few requests may arrive in any order.
 //!
-//! *Why it is sound.* Each use of a session is at an index above its client's birth (checked: an
-//! entry at or below it is refused). If it was evicted, the horizon rose to at least that index, so
-//! `born < horizon` from then on: it never gets a second session, whatever is still on its way. It
-//! does not depend on `seq`, so the order of the first requests does not matter. A new client that
-//! knows no index says `born = 0`, which serves until the first eviction ever; after that it is
-//! refused once, told an index to be born at, and starts again under a new identity. It may do so at once if it has sent
-//! that request only once: then the request was surely not executed.
+//! So the table keeps a *horizon*: the highest log index at which any evicted session was used. And
+//! a client's id says when the client was [born](ClientId::born): at some index that was applied
+//! before its first request. An unknown client gets a session exactly if `born ≥ horizon`.
+//! Otherwise it is refused ([`Refused::NoSession`]).
+//!
+//! *Why an evicted client never gets a second session.* Every use of a session has an index above
+//! the client's birth; the table refuses any other entry. The eviction raises the horizon to at
+//! least the index of the last use, so `born < horizon` holds from then on. The argument does not
+//! use `seq`, so the order of requests does not matter.
+//!
+//! A new client that knows no index uses `born = 0`, which works until the table's first eviction.
+//! After that such a client is refused once, is told an index to be born at, and starts again under
+//! a new id. It may resend the refused request under that id only if it had sent it just once,
+//! because only then was the request certainly not executed.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -63,25 +70,25 @@ use oarlock_rpc::codec;
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
 
-/// The identity of a client, for as long as the client remembers which requests it has sent.
+/// Identifies a client's session. A client keeps its id for as long as it remembers which requests
+/// it has sent.
 ///
-/// Two sessions are the same only if both numbers are. See above for what `born` is
-/// good for.
+/// Two ids are the same only if both fields are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClientId {
-    /// A log index that had been applied somewhere before the session's first request; 0 always
-    /// has.
+    /// A log index that some peer had applied before the session's first request; 0 always qualifies.
+    /// It lets the store tell a new client from one whose session it has evicted.
     pub born: Index,
-    /// Drawn at random from all 64-bit numbers.
+    /// A random number.
     pub nonce: u64,
 }
 
 impl ClientId {
-    /// A new client, for a session that begins after `born`.
+    /// A new id, for a session that begins after the log index `born`.
     pub fn random(born: Index) -> Self {
-        // The system's own randomness is in the hasher's keys.
-        let now = (std::process::id(), SystemTime::now());
-        Self { born, nonce: RandomState::new().hash_one(now) }
+        // The hasher's keys come from the system's random number generator.
+        let process_and_time = (std::process::id(), SystemTime::now());
+        Self { born, nonce: RandomState::new().hash_one(process_and_time) }
     }
 }
 
@@ -91,8 +98,8 @@ impl fmt::Display for ClientId {
     }
 }
 
-/// How much the table may hold. Part of the replicated state's definition: every peer must use the
-/// same.
+/// The limits of the session table. They determine the replicated state, so every peer must use the
+/// same limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// The most sessions.
@@ -116,70 +123,73 @@ impl Default for Limits {
     }
 }
 
-/// Why a request was not executed this time. But for [`TooEarly`](Self::TooEarly) it never will be under its
-/// number.
+/// Why the session table did not let a request execute. Except after [`TooEarly`](Self::TooEarly),
+/// a retry with the same request id will not be executed either.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refused {
-    /// The client has no session, and is too old for a new one. If this is the only time the
-    /// request was ever sent, it has not been executed.
+    /// The client has no session, and its id is too old for a new one. If the request was sent only
+    /// this once, it has not been executed.
     #[error("the session was evicted; begin a new one born at index {renew_at}")]
     NoSession {
-        /// A good birth for a new identity.
+        /// The log index at which a new [`ClientId`] should be born.
         renew_at: Index,
     },
-    /// The request may have been executed before, and its answer is not kept.
+    /// The request may have been executed earlier, and its answer is no longer kept.
     #[error("the request is older than what its session remembers")]
     Forgotten,
-    /// This time it was not executed, since the request that it comes behind has not been, or since its stamp is of an
-    /// earlier leadership. It may be sent again under its number.
+    /// The request's predecessor has not been executed, or the request's stamp is of an earlier term.
+    /// The request may be retried with the same request id.
     #[error("the request before it has not been executed yet")]
     TooEarly,
 }
 
 impl Wire for Refused {}
 
-/// The answer to a request that was executed.
-pub(crate) trait Kept: Clone {
-    /// About how much memory it takes, in bytes. What is remembered depends on it, at every node alike; so it
-    /// must not depend on the program that was built.
+/// An answer that the table can keep for duplicates of its request.
+pub(crate) trait CachedAnswer: Clone {
+    /// The approximate memory that the answer takes. This figure decides what the table forgets, so
+    /// it must be the same on every node and in every build.
     fn cost_bytes(&self) -> usize;
-    /// The answer in a snapshot: at least one byte.
+
+    /// The answer's bytes in a snapshot. They must not be empty.
     fn encode(&self) -> Vec<u8>;
+
     fn decode(bytes: &[u8]) -> Result<Self, String>;
 }
 
-/// What the table says to a request.
+/// The table's decision on a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Admission<A> {
-    /// Execute it, then [`SessionTable::remember`] the answers.
+    /// Execute the request, and pass its answers to [`SessionTable::remember`].
     Execute,
-    /// It was executed before, with these answers.
+    /// The request is a duplicate. These are the answers of its execution.
     Remembered(A),
-    /// Do not execute it.
+    /// Do not execute the request.
     Refused(Refused),
 }
 
-/// What is known of one client.
+/// The table's record of one client.
 ///
-/// Invariants: every key of `answers` is at least `floor`; `bytes` is the sum of the answers' cost.
+/// Invariants: every key of `answers` is at least `floor`, and `bytes` is the sum of the answers'
+/// costs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Session<A> {
-    /// The log index of the latest request; no two sessions have the same.
+    /// The log index of the client's latest request. No two sessions have the same.
     pub(crate) last_used: Index,
-    /// Requests numbered below this one are refused.
+    /// Requests with a lower sequence number are refused.
     pub(crate) floor: u64,
-    /// The answers to the requests that were executed, at or above the floor; `None` if an answer is not kept.
+    /// The answers to executed requests by sequence number; `None` for an answer that is not kept.
     pub(crate) answers: BTreeMap<u64, Option<A>>,
     bytes: usize,
 }
 
-impl<A: Kept> Session<A> {
+impl<A: CachedAnswer> Session<A> {
     /// A session without answers.
     pub(crate) fn new(last_used: Index, floor: u64) -> Self {
         Self { last_used, floor, answers: BTreeMap::new(), bytes: 0 }
     }
 
-    /// Adds the answers to request `seq`, whatever the limits say.
+    /// Adds the answers to the request `seq`, without enforcing the limits.
     pub(crate) fn insert(&mut self, seq: u64, answers: Option<A>) {
         assert!(seq >= self.floor, "seq {seq} is below the floor {}", self.floor);
         self.bytes += cost_bytes(answers.as_ref());
@@ -187,6 +197,7 @@ impl<A: Kept> Session<A> {
         assert!(previous.is_none(), "seq {seq} is remembered twice");
     }
 
+    /// Raises the floor, and drops the answers below it.
     fn raise_floor(&mut self, to: u64) {
         if to <= self.floor {
             return;
@@ -200,11 +211,13 @@ impl<A: Kept> Session<A> {
         }
     }
 
+    /// Drops the answers with the lowest sequence numbers until the session is within `limits`.
     fn enforce(&mut self, limits: &Limits) {
         while self.answers.len() > limits.answers_per_session {
             let lowest = self.answers.first_key_value().map_or(self.floor, |(&seq, _)| seq);
             self.raise_floor(lowest + 1);
         }
+
         if self.bytes > limits.bytes_per_session {
             for answers in self.answers.values_mut() {
                 self.bytes -= cost_bytes(answers.take().as_ref());
@@ -216,7 +229,7 @@ impl<A: Kept> Session<A> {
     }
 }
 
-impl Kept for Answers {
+impl CachedAnswer for Answers {
     fn cost_bytes(&self) -> usize {
         self.0.iter().map(Answer::cost_bytes).sum()
     }
@@ -230,41 +243,46 @@ impl Kept for Answers {
     }
 }
 
-fn cost_bytes<A: Kept>(answers: Option<&A>) -> usize {
+fn cost_bytes<A: CachedAnswer>(answers: Option<&A>) -> usize {
     answers.map_or(0, A::cost_bytes)
 }
 
-/// The session of each client. The snapshot thread shares them while the table changes.
+/// The sessions by client. A session is copy-on-write, so that the snapshot thread can read it while
+/// the table changes.
 pub(crate) type Sessions<A> = BTreeMap<ClientId, Arc<Session<A>>>;
 
 /// All sessions.
 ///
-/// Invariants: `by_use` holds exactly each session under its `last_used`; `bytes` is the sum of
-/// the sessions' bytes; no limit is exceeded between two requests.
+/// Invariants: `by_use` holds each session under its `last_used`, `bytes` is the sum of the
+/// sessions' bytes, and no limit is exceeded between two requests.
 #[derive(Debug)]
 pub(crate) struct SessionTable<A> {
     sessions: Sessions<A>,
+    /// The clients in the order of eviction.
     by_use: BTreeMap<Index, ClientId>,
+    /// The highest log index at which an evicted session was used.
     horizon: Index,
     bytes: usize,
     limits: Limits,
 }
 
-impl<A: Kept> SessionTable<A> {
+impl<A: CachedAnswer> SessionTable<A> {
     /// An empty table.
     pub(crate) fn new(limits: Limits) -> Self {
-        assert!(limits.sessions > 0 && limits.answers_per_session > 0, "a table of nothing");
-        let (sessions, by_use) = (BTreeMap::new(), BTreeMap::new());
-        Self { sessions, by_use, horizon: 0, bytes: 0, limits }
+        assert!(
+            limits.sessions > 0 && limits.answers_per_session > 0,
+            "a session table needs room for one answer: {limits:?}"
+        );
+        Self { sessions: BTreeMap::new(), by_use: BTreeMap::new(), horizon: 0, bytes: 0, limits }
     }
 
-    /// What to do with a request found in the log at `index`, which is to come behind another or not.
+    /// Decides on the request in the log entry `index`, by the rules at the top of this file.
     pub(crate) fn admit(
         &mut self,
         index: Index,
         client: ClientId,
         seq: u64,
-        behind: Option<u64>,
+        predecessor: Option<u64>,
         acked_below: u64,
     ) -> Admission<A> {
         if client.born >= index {
@@ -278,61 +296,71 @@ impl<A: Kept> SessionTable<A> {
             self.evict();
         }
         self.touch(client, index);
-        let session = self.session(client);
-        let before = session.bytes;
+
+        // Rule 1.
+        let session = self.session_mut(client);
+        let bytes_before = session.bytes;
         session.raise_floor(acked_below);
-        let freed = before - session.bytes;
-        self.bytes -= freed;
+        let freed_bytes = bytes_before - session.bytes;
+        self.bytes -= freed_bytes;
+
+        // Rule 2.
         let session = &self.sessions[&client];
         if seq < session.floor {
             return Admission::Refused(Refused::Forgotten);
         }
-        let is_open = |seq| seq >= session.floor && !session.answers.contains_key(&seq);
+
+        // Rules 3 to 5.
+        let is_outstanding = |seq| seq >= session.floor && !session.answers.contains_key(&seq);
         match session.answers.get(&seq) {
-            None if behind.is_some_and(is_open) => Admission::Refused(Refused::TooEarly),
+            None if predecessor.is_some_and(is_outstanding) => {
+                Admission::Refused(Refused::TooEarly)
+            }
             None => Admission::Execute,
             Some(Some(answers)) => Admission::Remembered(answers.clone()),
             Some(None) => Admission::Refused(Refused::Forgotten),
         }
     }
 
-    /// Keeps the answers to a request that [`SessionTable::admit`] let through just now; without any, only that it was
-    /// executed.
+    /// Keeps the answers to the request that [`SessionTable::admit`] has just let through. With
+    /// `None`, keeps only the fact that the request was executed.
     pub(crate) fn remember(&mut self, client: ClientId, seq: u64, answers: Option<A>) {
         let limits = self.limits;
-        let session = self.session(client);
-        let before = session.bytes;
-        // An answer that is too large by itself does not drive out the others.
-        let is_small = |answers: &A| answers.cost_bytes() <= limits.bytes_per_session;
-        session.insert(seq, answers.filter(is_small));
+        let session = self.session_mut(client);
+        let bytes_before = session.bytes;
+
+        // An answer that alone exceeds the limit is not kept, so that it displaces no others.
+        let fits = |answers: &A| answers.cost_bytes() <= limits.bytes_per_session;
+        session.insert(seq, answers.filter(fits));
         session.enforce(&limits);
-        let after = session.bytes;
-        self.bytes = self.bytes - before + after;
+
+        let bytes_after = session.bytes;
+        self.bytes = self.bytes - bytes_before + bytes_after;
         self.evict();
     }
 
-    /// The highest index at which a session that is gone was used.
+    /// The highest log index at which an evicted session was used.
     pub(crate) fn horizon(&self) -> Index {
         self.horizon
     }
 
-    /// Every session. A copy of the map shares the sessions, and costs some 20 ns for each. A session that is still shared
-    /// at its next use is copied then.
+    /// All sessions. Cloning the map takes about 20 ns a session, and shares the sessions. The table
+    /// copies a shared session when it next changes it.
     pub(crate) fn sessions(&self) -> &Sessions<A> {
         &self.sessions
     }
 
-    /// How many bytes of answers there are.
+    /// The size of all kept answers.
     pub(crate) fn len_bytes(&self) -> usize {
         self.bytes
     }
 
-    /// How many sessions there are.
+    /// The number of sessions.
     pub(crate) fn len(&self) -> usize {
         self.sessions.len()
     }
 
-    /// The table a snapshot describes; an error says what about it cannot be.
+    /// Rebuilds the table from a snapshot. An error names the invariant that the snapshot violates.
     pub(crate) fn from_parts(
         limits: Limits,
         horizon: Index,
@@ -361,27 +389,28 @@ impl<A: Kept> SessionTable<A> {
         self.sessions.insert(client, Arc::new(session));
     }
 
+    /// Records that the session of `client` is used at `index`.
     fn touch(&mut self, client: ClientId, index: Index) {
-        let session = self.session(client);
-        assert!(session.last_used <= index, "index {} → {index}", session.last_used);
-        let before = std::mem::replace(&mut session.last_used, index);
-        self.by_use.remove(&before);
+        let session = self.session_mut(client);
+        assert!(session.last_used <= index, "index {index} follows {}", session.last_used);
+        let previous_use = std::mem::replace(&mut session.last_used, index);
+        self.by_use.remove(&previous_use);
         self.by_use.insert(index, client);
     }
 
-    /// A session that is known, to be changed: here alone, if it is shared.
-    fn session(&mut self, client: ClientId) -> &mut Session<A> {
-        Arc::make_mut(self.sessions.get_mut(&client).expect("only a known client is asked for"))
+    /// The session of a known client. If a snapshot shares that session, it is copied first.
+    fn session_mut(&mut self, client: ClientId) -> &mut Session<A> {
+        Arc::make_mut(self.sessions.get_mut(&client).expect("the client has a session"))
     }
 
-    /// Drops the least recently used until the limits hold. The one in use is never among them:
-    /// it is the most recent, and alone it is within the limits.
+    /// Evicts the least recently used sessions until the table is within its limits. The session in use
+    /// is the most recent, so it is never evicted.
     fn evict(&mut self) {
         while self.sessions.len() > self.limits.sessions
             || (self.bytes > self.limits.bytes && self.sessions.len() > 1)
         {
-            let (last_used, client) = self.by_use.pop_first().expect("one for each session");
-            let session = self.sessions.remove(&client).expect("both hold the same sessions");
+            let (last_used, client) = self.by_use.pop_first().expect("the table is not empty");
+            let session = self.sessions.remove(&client).expect("`by_use` lists only sessions");
             assert!(last_used > client.born, "{client} was used at {last_used}");
             self.bytes -= session.bytes;
             self.horizon = self.horizon.max(last_used);

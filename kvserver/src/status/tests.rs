@@ -1,4 +1,4 @@
-//! The texts that a status becomes.
+//! The texts that are made from a status: its fields, and the reason why there is no leader.
 
 use super::*;
 

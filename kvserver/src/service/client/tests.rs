@@ -1,4 +1,4 @@
-//! Requests of the node's own client, on whole nodes: answered, lost, refused, given up.
+//! The client inside a node, on whole nodes: requests that are answered, lost, rejected or abandoned.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,8 +14,8 @@ use crate::sessions::request_ids::WINDOW;
 
 type Results = Receiver<Result<Answers, ExecuteError>>;
 
-/// Begins `count` appends at once.
-fn begin(client: &LocalClient, count: usize) -> Results {
+/// Starts `count` appends of one byte, without waiting for them.
+fn begin_appends(client: &LocalClient, count: usize) -> Results {
     let (sender, results) = unbounded();
     for _ in 0..count {
         let sender = sender.clone();
@@ -24,9 +24,9 @@ fn begin(client: &LocalClient, count: usize) -> Results {
     results
 }
 
-/// The results, each of which must come in time; and no more than `count`.
+/// Waits for `count` results, and checks that no further result comes.
 #[track_caller]
-fn results(results: &Results, count: usize) -> Vec<Result<Answers, ExecuteError>> {
+fn collect_results(results: &Results, count: usize) -> Vec<Result<Answers, ExecuteError>> {
     let deadline = Instant::now() + Duration::from_secs(20);
     let found = (0..count).map(|n| {
         results.recv_deadline(deadline).unwrap_or_else(|error| panic!("result {n}: {error}"))
@@ -36,8 +36,8 @@ fn results(results: &Results, count: usize) -> Vec<Result<Answers, ExecuteError>
     found
 }
 
-/// The answers to appends of one byte, in order.
-fn lengths(found: Vec<Result<Answers, ExecuteError>>) -> Vec<i64> {
+/// The lengths that the appends returned, in ascending order.
+fn sorted_lengths(found: Vec<Result<Answers, ExecuteError>>) -> Vec<i64> {
     let length = |result: Result<Answers, _>| match result.unwrap()[0] {
         Answer::Integer(length) => length,
         ref other => panic!("{other:?}"),
@@ -48,25 +48,25 @@ fn lengths(found: Vec<Result<Answers, ExecuteError>>) -> Vec<i64> {
 }
 
 #[test]
-fn more_requests_than_numbers_are_each_executed_once() {
+fn requests_beyond_the_window_of_request_ids_are_each_executed_once() {
     let cluster = Cluster::new(3, KvOptions::default());
     let count = usize::try_from(WINDOW).unwrap() + 200;
     let mut before = 0;
     for node in [cluster.leader(), cluster.a_follower()] {
-        let found = results(&begin(&cluster.servers[node].client(), count), count);
+        let found = collect_results(&begin_appends(&cluster.servers[node].client(), count), count);
         let expected: Vec<i64> = (1..=i64::try_from(count).unwrap()).map(|n| before + n).collect();
-        assert_eq!(lengths(found), expected);
+        assert_eq!(sorted_lengths(found), expected);
         before = *expected.last().unwrap();
     }
 }
 
 #[test]
-fn before_there_is_a_leader_requests_wait_for_one() {
+fn requests_wait_for_the_first_leader() {
     let cluster = Cluster::start(3, KvOptions::default());
     let begun: Vec<Results> =
-        cluster.servers.iter().map(|server| begin(&server.client(), 10)).collect();
-    let found = begun.iter().flat_map(|begun| results(begun, 10)).collect();
-    assert_eq!(lengths(found), (1..=30).collect::<Vec<i64>>());
+        cluster.servers.iter().map(|server| begin_appends(&server.client(), 10)).collect();
+    let found = begun.iter().flat_map(|begun| collect_results(begun, 10)).collect();
+    assert_eq!(sorted_lengths(found), (1..=30).collect::<Vec<i64>>());
 }
 
 #[test]
@@ -76,6 +76,7 @@ fn requests_that_found_no_leader_are_sent_when_the_same_leader_returns() {
     let replicated = cluster.servers[follower].replicated();
     let client = cluster.servers[follower].client();
     client.execute(append("k", "a")).unwrap();
+
     cluster.connect(follower, false);
     let deadline = Instant::now() + Duration::from_secs(10);
     let before = replicated.leader();
@@ -83,9 +84,10 @@ fn requests_that_found_no_leader_are_sent_when_the_same_leader_returns() {
         assert!(Instant::now() < deadline, "the cut-off node never notices it");
         std::thread::yield_now();
     }
-    let begun = begin(&client, 3);
+
+    let begun = begin_appends(&client, 3);
     cluster.connect(follower, true);
-    assert_eq!(lengths(results(&begun, 3)), [2, 3, 4]);
+    assert_eq!(sorted_lengths(collect_results(&begun, 3)), [2, 3, 4]);
     assert_eq!(replicated.leader(), before, "the same leader in the same term");
 }
 
@@ -96,65 +98,70 @@ fn error_at_the_deadline_says_whether_a_request_may_take_effect() {
     let leader = cluster.leader();
     let client = cluster.servers[leader].client();
     client.execute(append("k", "a")).unwrap();
+
     (0..3).for_each(|node| cluster.connect(node, false));
     let begun = Instant::now();
-    let writes = begin(&client, 5);
+    let writes = begin_appends(&client, 5);
     let (sender, reads) = unbounded();
     client.execute_with(get("k"), move |result| sender.send(result).unwrap());
-    for result in results(&writes, 5) {
+
+    for result in collect_results(&writes, 5) {
         assert!(result.unwrap_err().may_have_taken_effect(), "it was appended");
     }
-    let read = results(&reads, 1).pop().unwrap();
+    let read = collect_results(&reads, 1).pop().unwrap();
     assert!(matches!(read, Err(ExecuteError::NoLeader { .. })), "{read:?}");
     let took = begun.elapsed();
     assert!(took >= Duration::from_millis(700), "given up after {took:?}");
 }
 
 #[test]
-fn one_request_too_many_is_refused_at_once() {
+fn requests_beyond_the_limit_are_rejected_at_once() {
     let cluster = Cluster::new(3, steady());
     let leader = cluster.leader();
     let client = cluster.servers[leader].client();
     client.execute(append("k", "a")).unwrap();
+
     (0..3).for_each(|node| cluster.connect(node, false));
-    let begun = begin(&client, REQUESTS_MAX + 3);
+    let begun = begin_appends(&client, REQUESTS_MAX + 3);
     for _ in 0..3 {
         assert_eq!(begun.try_recv().unwrap(), Err(ExecuteError::Busy));
     }
+
     cluster.servers[leader].kill();
-    let found = results(&begun, REQUESTS_MAX);
-    let unknown = found.iter().filter(|f| matches!(f, Err(e) if e.may_have_taken_effect()));
-    let count = unknown.count();
-    assert!(count >= usize::try_from(WINDOW).unwrap(), "only {count} have had a number");
-    let stopped = found.iter().filter(|f| **f == Err(ExecuteError::Stopped)).count();
-    assert_eq!(count + stopped, REQUESTS_MAX, "the others were never sent");
+    let found = collect_results(&begun, REQUESTS_MAX);
+    let errors = found.into_iter().filter_map(Result::err);
+    let (sent, unsent): (Vec<_>, Vec<_>) = errors.partition(ExecuteError::may_have_taken_effect);
+    assert!(sent.len() >= usize::try_from(WINDOW).unwrap(), "only {} were sent", sent.len());
+    assert!(unsent.iter().all(|error| *error == ExecuteError::Stopped));
+    assert_eq!(sent.len() + unsent.len(), REQUESTS_MAX);
 }
 
 #[test]
-fn a_lost_reply_is_asked_for_again() {
+fn request_whose_reply_is_lost_is_retried_and_executed_once() {
     let cluster = Cluster::new(3, KvOptions::default());
     let client = disturbed_client(&cluster, |_, leader, args, done| {
-        // Executed, and the reply lost.
+        // The leader executes the request, but its reply is dropped.
         let lost = oarlock_rpc::Completion::new(move |_| drop(done));
         leader.start(crate::service::messages::KV_REQUEST, args, lost);
     });
-    assert_eq!(lengths(results(&begin(&client, 3), 3)), [1, 2, 3]);
+    assert_eq!(sorted_lengths(collect_results(&begin_appends(&client, 3), 3)), [1, 2, 3]);
     assert_eq!(text(&client.execute(get("k")).unwrap()[0]), "xxx");
 }
 
 #[test]
-fn the_end_of_a_node_ends_its_requests() {
+fn killing_a_node_fails_its_pending_requests() {
     let cluster = Cluster::new(3, steady());
     let leader = cluster.leader();
     let client = cluster.servers[leader].client();
     client.execute(append("k", "a")).unwrap();
+
     (0..3).for_each(|node| cluster.connect(node, false));
-    let begun = begin(&client, 10);
+    let begun = begin_appends(&client, 10);
     cluster.servers[leader].kill();
-    for result in results(&begun, 10) {
+    for result in collect_results(&begun, 10) {
         assert!(result.unwrap_err().may_have_taken_effect());
     }
-    assert_eq!(results(&begin(&client, 1), 1), [Err(ExecuteError::Stopped)]);
+    assert_eq!(collect_results(&begin_appends(&client, 1), 1), [Err(ExecuteError::Stopped)]);
 }
 
 #[test]
@@ -173,7 +180,7 @@ fn client_may_be_dropped_in_its_own_callback() {
 }
 
 #[test]
-#[expect(deprecated, reason = "it goes on working")]
+#[expect(deprecated, reason = "the deprecated queue must keep working")]
 fn requests_on_a_line_are_executed_in_order_though_a_message_is_lost() {
     let cluster = Cluster::new(3, KvOptions::default());
     let client = disturbed_client(&cluster, |_, _, _, done| drop(done));
@@ -186,7 +193,8 @@ fn requests_on_a_line_are_executed_in_order_though_a_message_is_lost() {
         });
     }
     drop((sender, line));
-    assert!(results(&found, 20).iter().all(Result::is_ok));
+
+    assert!(collect_results(&found, 20).iter().all(Result::is_ok));
     let value = text(&client.execute(get("k")).unwrap()[0]);
     assert!(value.split_terminator(';').eq((0..20).map(|n| n.to_string())), "{value}");
 }

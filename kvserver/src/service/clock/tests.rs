@@ -1,4 +1,5 @@
-//! The state's clock under changing leaders and wrong wall clocks, in stated time.
+//! The replicated clock under changing leaders and wrong wall clocks. The tests state the time, in
+//! milliseconds, instead of waiting for it.
 
 use std::time::Duration;
 
@@ -8,22 +9,23 @@ use oarlock_raft::PeerId;
 use super::*;
 
 const HOUR: i64 = 3_600_000;
+/// The Unix time at real time 0.
 const UNIX: i64 = 2_000_000_000_000;
 
-/// The clocks of a node at a real time, if its wall clock is wrong by so much. Both are in milliseconds.
+/// A node's clocks at the time `real`, if its wall clock is off by `wrong`.
 fn at(real: i64, wrong: i64) -> Now {
     let time = |millis: i64| Duration::from_millis(millis.try_into().unwrap());
     Now { monotonic: time(real), wall: time(UNIX + real + wrong) }
 }
 
-/// A node that has applied `clock` at a real time.
+/// A node that has applied `clock` at the time `real`.
 fn node(clock: Clock, real: i64) -> NodeClock {
     let mut node = NodeClock::default();
     node.observe(Timing { clock, next_deadline: None }, at(real, 0));
     node
 }
 
-/// The clock of a state whose first leader has stamped at 0 and at `real`.
+/// The replicated clock after the first leader has stamped entries at the times 0 and `real`.
 fn led_until(real: i64) -> Clock {
     let stamps = [0, real].map(|real| NodeClock::default().stamp(1, at(real, 0)));
     stamps.iter().try_fold(Clock::default(), Clock::after).unwrap()
@@ -33,32 +35,55 @@ fn unix_millis(clock: Clock) -> i64 {
     clock.unix_micros().cast_signed() / 1000 - UNIX
 }
 
+/// A node in the random test.
+#[derive(Default)]
+struct RandomNode {
+    clock: NodeClock,
+    /// The real time at which its monotonic clock began.
+    started: i64,
+    /// The index of the last entry that it has applied.
+    applied: usize,
+}
+
 #[test]
 fn clock_never_goes_back_nor_runs_faster_than_real_time() {
     for seed in 0..500 {
         let mut random = fastrand::Rng::with_seed(seed);
-        // Each with its start, and how many entries it has applied.
-        let mut nodes = [(); 3].map(|()| (NodeClock::default(), 0, 0));
-        let (mut log, mut real, mut term, mut leader) = (vec![(Clock::default(), 0)], 0, 1, 0);
+        let mut nodes: [RandomNode; 3] = Default::default();
+        // The replicated clock after each entry, and the real time of that entry.
+        let mut log = vec![(Clock::default(), 0)];
+        let mut real = 0;
+        let mut term = 1;
+        let mut leader = 0;
+
         for _ in 0..200 {
             real += random.i64(0..300);
-            let now = nodes.each_ref().map(|node| at(real - node.1, random.i64(-HOUR..HOUR)));
-            let (n, other) = (random.usize(..3), random.usize(..3));
+            let now = nodes.each_ref().map(|node| at(real - node.started, random.i64(-HOUR..HOUR)));
+            let n = random.usize(..3);
+            let other = random.usize(..3);
             match random.u32(..12) {
-                0 => (term, leader) = (term + 1, n),
-                1 if n != leader => nodes[n] = (NodeClock::default(), real, 0),
+                // The node wins an election.
+                0 => {
+                    term += 1;
+                    leader = n;
+                }
+                // The node restarts.
+                1 if n != leader => nodes[n] = RandomNode { started: real, ..Default::default() },
+                // The node gets another node's report.
                 2 => {
-                    let report = nodes[other].0.report(now[other]);
-                    nodes[n].0.hear(PeerId(0), report, now[n]);
+                    let report = nodes[other].clock.report(now[other]);
+                    nodes[n].clock.hear(PeerId(0), report, now[n]);
                 }
+                // The node applies some entries.
                 3..=8 => {
-                    nodes[n].2 = random.usize(nodes[n].2..log.len());
-                    let timing = Timing { clock: log[nodes[n].2].0, next_deadline: None };
-                    nodes[n].0.observe(timing, now[n]);
+                    nodes[n].applied = random.usize(nodes[n].applied..log.len());
+                    let timing = Timing { clock: log[nodes[n].applied].0, next_deadline: None };
+                    nodes[n].clock.observe(timing, now[n]);
                 }
+                // The leader appends a stamp.
                 _ => {
                     let (last, then) = log[log.len() - 1];
-                    let next = last.after(&nodes[leader].0.stamp(term, now[leader])).unwrap();
+                    let next = last.after(&nodes[leader].clock.stamp(term, now[leader])).unwrap();
                     let moved = next.micros - last.micros;
                     assert!((0..=1000 * (real - then)).contains(&moved), "seed {seed}: {moved}");
                     log.push((next, real));
@@ -73,7 +98,8 @@ fn new_leader_counts_the_time_since_it_applied_a_stamp() {
     let clock = led_until(1000);
     let next = |node: &NodeClock| clock.after(&node.stamp(2, at(5000, HOUR))).unwrap().millis();
     assert_eq!(next(&node(clock, 1010)), 4990);
-    assert_eq!(next(&node(led_until(0), 10)), 4989, "it has not applied the last one");
+    assert_eq!(next(&node(led_until(0), 10)), 4989, "a leader that has not applied the last stamp");
+
     let mut restarted = node(clock, 4900);
     assert_eq!(next(&restarted), 1100);
     restarted.hear(PeerId(1), node(clock, 1010).report(at(4950, 0)), at(4951, 0));
@@ -88,6 +114,7 @@ fn stamp_of_an_earlier_term_is_refused() {
 
 #[test]
 fn unix_time_follows_the_wall_clocks_of_a_majority() {
+    // The Unix time after one second, given the errors of the leader's and the others' wall clocks.
     let after = |own, others: &[i64]| {
         let mut leader = node(led_until(0), 0);
         leader.set_members([PeerId(0), PeerId(1)]);
@@ -103,7 +130,7 @@ fn unix_time_follows_the_wall_clocks_of_a_majority() {
     assert_eq!(after(-HOUR, &[0, 20]), 1000);
     assert_eq!(after(HOUR, &[HOUR / 2, -HOUR]), 1000);
     assert_eq!(after(0, &[HOUR, HOUR]), 1000 + HOUR, "as after an outage");
-    assert_eq!(after(-1500, &[-1500]), 500, "it slows down");
+    assert_eq!(after(-1500, &[-1500]), 500, "Unix time slows down instead of going back");
 }
 
 #[test]
@@ -118,5 +145,5 @@ fn tick_is_due_only_while_a_key_has_a_deadline() {
     assert_eq!(pause(Some(1100), 1040), Some(61));
     assert_eq!(pause(Some(1100), 1200), Some(0));
     assert_eq!(pause(Some(u64::MAX), 1040), Some(460));
-    assert_eq!(pause(Some(7), 1000), Some(5), "expired keys are left");
+    assert_eq!(pause(Some(7), 1000), Some(5), "keys that are overdue remain to be deleted");
 }

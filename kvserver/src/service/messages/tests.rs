@@ -1,5 +1,5 @@
-//! The bytes of requests in the log and between nodes: later builds must read the log, and nodes of other builds must
-//! read the messages.
+//! Pins the bytes of requests and replies. Later builds must read this build's log, and nodes of
+//! different builds must read each other's messages.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ fn request(ops: Vec<Op>) -> Request {
 }
 
 #[test]
-fn requests_that_write() {
+fn encoding_of_writes_is_stable() {
     let [key, value, other] = [b"k", b"v", b"w"].map(Bytes::from);
     let pairs = vec![(key.clone(), value.clone())];
     let set = |condition, get| Op::Set { key: key.clone(), value: value.clone(), condition, get };
@@ -40,10 +40,11 @@ fn requests_that_write() {
 }
 
 #[test]
-fn requests_with_time_and_the_state_that_they_leave() {
+fn encoding_of_requests_with_time_and_of_the_resulting_state_is_stable() {
     let key = || Bytes::from(b"k");
     let change = |expiry| Op::Expire { key: key(), condition: Condition::Always, expiry };
-    let (condition, expiry) = (Condition::Absent, Expiry::AfterMillis(9));
+    let condition = Condition::Absent;
+    let expiry = Expiry::AfterMillis(9);
     let mut request = request(vec![
         Op::SetExpiring { key: key(), value: b"v".into(), condition, get: false, expiry },
         change(Expiry::Never),
@@ -66,6 +67,7 @@ fn requests_with_time_and_the_state_that_they_leave() {
         &request,
         "012c01(6)ffffffffffffffff05(7)04(7)0a(7)10(3)01(7)6b01(7)7601(4)02(3)09(7)11(3)01(7)6b(8)11(3)01(7)6b(4)03(3)2c01(6)11(3)01(7)6b(4)01(3)12(3)01(7)6b13(3)14(3)0101(7)6b15(3)01(7)0101(7)6b02(7)01(3)16(3)0201(3)0102(7)04(7)494e435201(7)6b17(3)03(7)07(31)08(7)a08601(5)",
     );
+
     let mut machine = KvMachine::default();
     machine.apply_at(301, request).unwrap();
     assert_encoded(
@@ -75,7 +77,7 @@ fn requests_with_time_and_the_state_that_they_leave() {
 }
 
 #[test]
-fn calls_that_read() {
+fn encoding_of_reads_is_stable() {
     let key = Bytes::from(b"k");
     let ops = vec![
         Op::Get { key: key.clone() },
@@ -94,7 +96,7 @@ fn calls_that_read() {
 }
 
 #[test]
-fn answers() {
+fn encoding_of_replies_is_stable() {
     let value = Bytes::from(b"v");
     let errors = [
         OpError::NotAnInteger,
@@ -117,6 +119,7 @@ fn answers() {
         &KvReply::Answers(all.into()),
         "01(4)0c(11)01(3)02(3)ffffffffffffffff03(3)01(7)7604(3)02(7)0101(7)760005(3)09(7)01(7)01(7)7606(7)06(3)01(3)06(3)02(3)06(3)03(3)06(3)04(3)06(3)05(3)",
     );
+
     let others = [
         (KvReply::Refused(Refused::NoSession { renew_at: 7 }), "0101(7)07(7)"),
         (KvReply::Refused(Refused::Forgotten), "0101(3)01(3)"),
@@ -130,17 +133,16 @@ fn answers() {
         (KvReply::NoSpace, "0108(3)"),
         (KvReply::ReadThere, "0109(3)"),
     ];
-    for (reply, always) in others {
-        assert_encoded(&reply, always);
+    for (reply, expected) in others {
+        assert_encoded(&reply, expected);
     }
 }
 
 #[test]
-fn reads_with_long_answers_have_a_connection_of_their_own() {
-    let (get, keys) = (Op::Get { key: Bytes::from(b"k") }, vec![Bytes::from(b"k")]);
-    let mut call = KvCall::reading(vec![get.clone()]);
+fn reads_with_long_answers_use_the_bulk_connection() {
+    let mut call = KvCall::reading(vec![Op::Get { key: Bytes::from(b"k") }]);
     assert_eq!(call.method(), KV_REQUEST);
-    call.request.ops.push(Op::MGet { keys });
+    call.request.ops.push(Op::MGet { keys: vec![Bytes::from(b"k")] });
     assert_eq!(call.method(), Method::bulk("Kv.Request"));
     call.request.seq = 1;
     assert_eq!(call.method(), KV_REQUEST);
@@ -156,8 +158,8 @@ fn a_small_put_is_a_small_entry() {
 }
 
 #[test]
-#[expect(deprecated, reason = "logs have such requests")]
-fn a_request_says_behind_which_other_it_comes_and_keeps_its_number() {
+#[expect(deprecated, reason = "logs of earlier releases have such requests")]
+fn naming_a_predecessor_keeps_the_sequence_number() {
     let client = ClientId::random(0);
     let mut request: Request = Request { client, seq: 70_000, acked_below: 1, ops: vec![] };
     assert_eq!((request.number(), request.behind()), (70_000, None));
@@ -175,12 +177,13 @@ fn client_ids_are_unique() {
 }
 
 #[test]
-fn call_reads_only_if_all_operations_do() {
+fn call_is_a_read_only_if_all_operations_read_and_it_has_no_sequence_number() {
     let get = Op::Get { key: Bytes::from(b"k") };
     let del = Op::GetDel { key: Bytes::from(b"k") };
     assert!(KvCall::reading(vec![get.clone(), Op::DbSize]).is_read());
     assert!(!KvCall::reading(vec![get.clone(), del]).is_read());
-    let mut in_its_place = KvCall::reading(vec![get]);
-    in_its_place.request.seq = 1;
-    assert!(!in_its_place.is_read());
+
+    let mut numbered = KvCall::reading(vec![get]);
+    numbered.request.seq = 1;
+    assert!(!numbered.is_read());
 }

@@ -1,4 +1,4 @@
-//! Reads at nodes that do not lead, on whole nodes and the simulated network.
+//! Reads at followers, on whole nodes and the simulated network.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -22,16 +22,17 @@ fn steady_cluster() -> Cluster {
 fn a_clerk_that_asks_a_follower_gets_the_leaders_answer() {
     let cluster = steady_cluster();
     let end = cluster.end("clerk", cluster.a_follower());
-    let (tell, told) = mpsc::channel();
-    let heard = Completion::new(move |reply: Option<Vec<u8>>| tell.send(reply).unwrap());
-    end.start(KV_REQUEST, codec::encode(&KvCall::reading(get("k"))).unwrap(), heard);
-    let reply: KvReply =
-        codec::decode(&told.recv_timeout(LONG).unwrap().expect("a reply")).unwrap();
+    let (sender, replies) = mpsc::channel();
+    let done = Completion::new(move |reply: Option<Vec<u8>>| sender.send(reply).unwrap());
+    end.start(KV_REQUEST, codec::encode(&KvCall::reading(get("k"))).unwrap(), done);
+
+    let bytes = replies.recv_timeout(LONG).unwrap().expect("a reply");
+    let reply: KvReply = codec::decode(&bytes).unwrap();
     let KvReply::Answers(answers) = reply else { panic!("{reply:?}") };
     assert_eq!(text(&answers[0]), "v");
 }
 
-/// Only servers of earlier versions reply this, and only to reads.
+/// Only servers of earlier releases send this reply, and only for reads.
 #[test]
 fn write_answered_with_read_there_is_sent_again() {
     let cluster = steady_cluster();
@@ -42,7 +43,7 @@ fn write_answered_with_read_there_is_sent_again() {
 }
 
 #[test]
-fn reads_at_any_node_see_what_was_answered_at_any_other() {
+fn read_at_any_node_sees_each_write_that_any_node_has_answered() {
     let cluster = steady_cluster();
     let clients: Vec<_> = cluster.servers.iter().map(KvServer::client).collect();
     let mut expected = "v".to_owned();

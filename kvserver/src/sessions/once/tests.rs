@@ -1,10 +1,10 @@
-//! Commands that are submitted again, before and after a snapshot, and snapshots of damaged bytes.
+//! Duplicate commands before and after a snapshot, and damaged snapshots.
 
 use std::time::Duration;
 
 use super::*;
 
-/// Notes each command, and answers how many it has.
+/// A state machine that records each command, and answers with the number of commands so far.
 #[derive(Default)]
 struct Notes(Vec<u8>);
 
@@ -34,7 +34,7 @@ impl StateMachine for Notes {
     }
 }
 
-/// Applies the commands, each at the next index behind `at`.
+/// Applies `commands` at the indexes that follow `at`.
 fn apply(
     once: &mut Once<Notes>,
     at: Index,
@@ -51,14 +51,17 @@ fn number(numbers: &Numbers, command: u8) -> (Number, Numbered<u8>) {
 
 #[test]
 fn a_command_submitted_again_gets_its_first_answer() {
-    let (numbers, others) = (Numbers::default(), Numbers::default());
+    let numbers = Numbers::default();
+    let others = Numbers::default();
     let (first, a) = number(&numbers, 1);
     let (second, b) = number(&numbers, 2);
     let (_third, c) = number(&others, 3);
+
     let mut once = Once::new(Notes::default());
     let answers = apply(&mut once, 0, &[&b, &a, &b, &c, &a]);
     assert_eq!(answers, [Ok(1), Ok(2), Ok(1), Ok(3), Ok(2)]);
     assert_eq!(once.0, [2, 1, 3]);
+
     // Acknowledged answers are forgotten, and their commands are not executed again.
     drop((first, second));
     let (_fourth, d) = number(&numbers, 4);
@@ -72,12 +75,14 @@ fn a_snapshot_remembers_executed_commands() {
     let (_second, b) = number(&numbers, 2);
     let mut once = Once::new(Notes::default());
     assert_eq!(apply(&mut once, 0, &[&a]), [Ok(1)]);
+
     let snapshot = once.snapshot();
     let frozen = once.freeze(None, Room::Enough).expect("the machine has one");
     assert_eq!(apply(&mut once, 1, &[&b]), [Ok(2)]);
     let mut written = Vec::new();
     frozen.write_to(&mut written).unwrap();
     assert_eq!(written, snapshot);
+
     let mut restored = Once::new(Notes::default());
     restored.restore(&snapshot).unwrap();
     assert_eq!(restored.snapshot(), snapshot);
@@ -91,7 +96,8 @@ fn a_damaged_snapshot_changes_nothing() {
     let mut once = Once::new(Notes::default());
     apply(&mut once, 0, &[&a]);
     let snapshot = once.snapshot();
-    // The last byte is the machine's own, which may be without.
+
+    // The last byte belongs to the inner machine, whose snapshot is valid without it.
     for cut in 0..snapshot.len() - 1 {
         assert!(once.restore(&snapshot[..cut]).is_err(), "cut at {cut}");
     }

@@ -1,4 +1,4 @@
-//! Which numbers are open, and when a new identity begins.
+//! Which request ids are open, and when a new session begins.
 
 use std::time::Duration;
 
@@ -7,18 +7,21 @@ use super::*;
 #[test]
 fn acked_below_is_the_lowest_open_number() {
     let ids = Arc::new(RequestIds::new());
-    let (first, second) = (ids.open().unwrap(), ids.open().unwrap());
+    let first = ids.open().unwrap();
+    let second = ids.open().unwrap();
     assert_eq!((first.seq, second.seq, second.acked_below()), (1, 2, 1));
+
     drop(first);
     let third = ids.open().unwrap();
     assert_eq!((third.seq, third.acked_below()), (3, 2));
+
     drop((second, third));
     let fourth = ids.open().unwrap();
     assert_eq!((fourth.seq, fourth.acked_below()), (4, 4));
 }
 
 #[test]
-fn identity_is_born_with_the_first_request() {
+fn session_is_born_at_the_index_of_the_first_request() {
     let ids = Arc::new(RequestIds::new());
     ids.begin(|| 7);
     let number = ids.open().unwrap();
@@ -28,13 +31,14 @@ fn identity_is_born_with_the_first_request() {
 }
 
 #[test]
-fn full_window_gives_no_number_until_the_lowest_is_closed() {
+fn full_window_gives_no_id_until_the_lowest_is_closed() {
     let ids = Arc::new(RequestIds::new());
     let mut open: Vec<_> = (0..WINDOW).map(|_| ids.open().unwrap()).collect();
     open.remove(5);
-    assert!(ids.is_full() && ids.open().is_none(), "the lowest still holds the window");
+    assert!(ids.is_full() && ids.open().is_none(), "the lowest id is still open");
     let soon = Instant::now() + Duration::from_millis(10);
     assert!(ids.open_until(soon).is_none());
+
     let long = Instant::now() + Duration::from_secs(10);
     std::thread::scope(|scope| {
         let waits = scope.spawn(|| ids.open_until(long).unwrap().seq);
@@ -44,7 +48,7 @@ fn full_window_gives_no_number_until_the_lowest_is_closed() {
 }
 
 #[test]
-fn new_identity_numbers_from_one_and_ignores_old_numbers() {
+fn new_session_counts_from_one_and_ignores_ids_of_the_old_session() {
     let ids = Arc::new(RequestIds::new());
     let [first, second, third] = [(); 3].map(|()| ids.open().unwrap());
     let old = first.client;
@@ -52,9 +56,10 @@ fn new_identity_numbers_from_one_and_ignores_old_numbers() {
     let new = ids.open().unwrap();
     assert_ne!(new.client, old);
     assert_eq!((new.client.born, new.seq, new.acked_below()), (9, 1, 1));
-    assert_eq!(second.acked_below(), 0, "a number that acknowledges nothing");
+    assert_eq!(second.acked_below(), 0, "an id of the old session acknowledges nothing");
+
     second.expire(12);
     drop(third);
     let next = ids.open().unwrap();
-    assert_eq!((next.client, next.acked_below()), (new.client, 1), "renewed once");
+    assert_eq!((next.client, next.acked_below()), (new.client, 1), "no second renewal");
 }

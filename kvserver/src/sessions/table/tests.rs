@@ -1,4 +1,4 @@
-//! The table's rules one by one, then against a model under random duplication and reordering.
+//! The table's rules one by one, and then under random duplication and reordering.
 
 use oarlock_keyspace::{Answer, Answers};
 use proptest::prelude::*;
@@ -9,32 +9,35 @@ const A: ClientId = ClientId { born: 0, nonce: 1 };
 const B: ClientId = ClientId { born: 0, nonce: 2 };
 const C: ClientId = ClientId { born: 0, nonce: 3 };
 
-/// A table and the log's next index.
-struct Log(SessionTable<Answers>, Index);
+/// A session table that is fed with consecutive log entries.
+struct Log {
+    table: SessionTable<Answers>,
+    last_index: Index,
+}
 
 impl Log {
     fn new(limits: Limits) -> Self {
-        Self(SessionTable::new(limits), 0)
+        Self { table: SessionTable::new(limits), last_index: 0 }
     }
 
-    /// Appends a request, executing it if admitted: then its answer is the index.
+    /// Appends a request. If the table admits it, it is answered with the index of its entry.
     fn append(&mut self, client: ClientId, seq: u64, acked_below: u64) -> Admission<Answers> {
-        self.append_behind(client, seq, None, acked_below)
+        self.append_after(client, seq, None, acked_below)
     }
 
-    fn append_behind(
+    fn append_after(
         &mut self,
         client: ClientId,
         seq: u64,
-        behind: Option<u64>,
+        predecessor: Option<u64>,
         acked_below: u64,
     ) -> Admission<Answers> {
-        self.1 += 1;
-        let admission = self.0.admit(self.1, client, seq, behind, acked_below);
+        self.last_index += 1;
+        let admission = self.table.admit(self.last_index, client, seq, predecessor, acked_below);
         if admission == Admission::Execute {
-            self.0.remember(client, seq, Some(answer(self.1)));
+            self.table.remember(client, seq, Some(answer(self.last_index)));
         }
-        check_invariants(&self.0);
+        check_invariants(&self.table);
         admission
     }
 }
@@ -75,16 +78,16 @@ fn requests_of_one_client_may_arrive_in_any_order_and_repeatedly() {
 }
 
 #[test]
-fn request_behind_another_is_refused_until_that_is_executed() {
+fn request_is_refused_until_its_predecessor_is_executed() {
     let mut log = Log::new(Limits::default());
     let too_early = Admission::Refused(Refused::TooEarly);
-    assert_eq!(log.append_behind(A, 3, Some(1), 1), too_early);
+    assert_eq!(log.append_after(A, 3, Some(1), 1), too_early);
     assert_eq!(log.append(A, 1, 1), Admission::Execute);
-    assert_eq!(log.append_behind(A, 3, Some(1), 1), Admission::Execute, "2 is another matter");
-    assert_eq!(log.append_behind(A, 3, Some(1), 1), Admission::Remembered(answer(3)));
-    assert_eq!(log.append_behind(A, 5, Some(4), 1), too_early);
-    assert_eq!(log.append_behind(A, 5, Some(4), 5), Admission::Execute, "4 was given up");
-    assert_eq!(log.append(A, 4, 1), FORGOTTEN, "and is never executed behind it");
+    assert_eq!(log.append_after(A, 3, Some(1), 1), Admission::Execute, "3 does not wait for 2");
+    assert_eq!(log.append_after(A, 3, Some(1), 1), Admission::Remembered(answer(3)));
+    assert_eq!(log.append_after(A, 5, Some(4), 1), too_early);
+    assert_eq!(log.append_after(A, 5, Some(4), 5), Admission::Execute, "4 was abandoned");
+    assert_eq!(log.append(A, 4, 1), FORGOTTEN, "4 must not be executed after 5");
 }
 
 #[test]
@@ -96,15 +99,15 @@ fn acknowledged_requests_are_forgotten_and_never_executed_again() {
     assert_eq!(log.append(A, 5, 3), Admission::Execute);
     assert_eq!(log.append(A, 2, 1), FORGOTTEN);
     assert_eq!(log.append(A, 3, 1), Admission::Remembered(answer(3)));
-    assert_eq!(log.0.sessions[&A].answers.len(), 3);
+    assert_eq!(log.table.sessions[&A].answers.len(), 3);
 }
 
 #[test]
-fn a_given_up_request_that_arrives_late_is_refused() {
+fn abandoned_request_that_arrives_late_is_refused() {
     let mut log = Log::new(Limits::default());
     assert_eq!(log.append(A, 9, 9), Admission::Execute);
     assert_eq!(log.append(A, 8, 8), FORGOTTEN, "never executed, but its client is not waiting");
-    assert_eq!(log.append(A, 10, 12), FORGOTTEN, "below the floor it brings itself");
+    assert_eq!(log.append(A, 10, 12), FORGOTTEN, "the request is below its own `acked_below`");
 }
 
 #[test]
@@ -120,19 +123,19 @@ fn an_evicted_client_is_refused_for_ever_even_with_its_first_request() {
 }
 
 #[test]
-fn a_new_client_after_evictions_needs_a_birth() {
+fn new_client_after_an_eviction_must_be_born_at_the_horizon_or_later() {
     let mut log = Log::new(Limits { sessions: 1, ..Limits::default() });
     log.append(A, 1, 1);
     log.append(B, 1, 1);
-    assert_eq!(log.0.horizon(), 1);
-    assert_eq!(log.append(C, 4, 1), no_session(3), "as old as A, it might have been evicted");
+    assert_eq!(log.table.horizon(), 1);
+    assert_eq!(log.append(C, 4, 1), no_session(3), "C is as old as A, so it may have been evicted");
     let born = ClientId { born: 3, ..C };
-    assert_eq!(log.append(born, 4, 1), Admission::Execute, "whatever its first number is");
+    assert_eq!(log.append(born, 4, 1), Admission::Execute, "a session may begin with any number");
     assert_eq!(log.append(born, 2, 1), Admission::Execute);
 }
 
 #[test]
-fn client_born_at_a_later_index_is_refused() {
+fn client_that_is_not_born_before_its_entry_is_refused() {
     let mut log = Log::new(Limits::default());
     assert_eq!(log.append(ClientId { born: 1, ..A }, 1, 1), no_session(1));
     assert_eq!(log.append(ClientId { born: 1, ..A }, 1, 1), Admission::Execute);
@@ -145,34 +148,37 @@ fn the_number_of_answers_is_bounded_by_forgetting_the_lowest() {
         assert_eq!(log.append(A, seq, 1), Admission::Execute);
     }
     assert_eq!(log.append(A, 2, 1), FORGOTTEN);
-    assert_eq!(log.append(A, 1, 1), FORGOTTEN, "it can no longer be told apart");
+    assert_eq!(log.append(A, 1, 1), FORGOTTEN, "the floor has passed 1, which never ran");
     assert_eq!(log.append(A, 3, 1), Admission::Remembered(answer(2)));
 }
 
 #[test]
-fn the_bytes_of_answers_are_bounded_by_keeping_the_mere_fact() {
-    let each = answer(1).cost_bytes();
-    let mut log = Log::new(Limits { bytes_per_session: 2 * each, ..Limits::default() });
+fn session_over_its_byte_limit_drops_answers_but_still_refuses_duplicates() {
+    let answer_bytes = answer(1).cost_bytes();
+    let mut log = Log::new(Limits { bytes_per_session: 2 * answer_bytes, ..Limits::default() });
     for seq in [2, 3, 4] {
         log.append(A, seq, 1);
     }
     assert_eq!(log.append(A, 2, 1), FORGOTTEN);
-    assert_eq!(log.append(A, 1, 1), Admission::Execute, "others are not concerned");
+    assert_eq!(log.append(A, 1, 1), Admission::Execute, "the floor has not moved");
     assert_eq!(log.append(A, 4, 1), Admission::Remembered(answer(3)));
 }
 
 #[test]
 fn the_bytes_of_all_sessions_are_bounded_by_eviction() {
-    let each = answer(1).cost_bytes();
-    let mut log =
-        Log::new(Limits { bytes: 2 * each, bytes_per_session: 3 * each, ..Limits::default() });
+    let answer_bytes = answer(1).cost_bytes();
+    let mut log = Log::new(Limits {
+        bytes: 2 * answer_bytes,
+        bytes_per_session: 3 * answer_bytes,
+        ..Limits::default()
+    });
     log.append(A, 1, 1);
     log.append(B, 1, 1);
     log.append(B, 2, 1);
-    assert_eq!(log.0.len(), 1);
+    assert_eq!(log.table.len(), 1);
     assert_eq!(log.append(A, 1, 1), no_session(4));
     log.append(B, 3, 1);
-    assert_eq!(log.0.len(), 1, "the last one is within its own limit");
+    assert_eq!(log.table.len(), 1, "the last session is never evicted");
 }
 
 #[derive(Clone, Debug)]
@@ -182,14 +188,14 @@ struct Sent {
     acked_below: u64,
 }
 
-/// The requests of some clients, each sent once or more, with any `acked_below` that was true when it was sent. They
-/// arrive in any order.
+/// The requests of four clients in any order, each sent up to three times. `acked_below` lags behind
+/// `seq` by a random amount.
 fn traffic() -> impl Strategy<Value = Vec<Sent>> {
     let one = (0..4usize, 1..12u64, 0..4u64, 1..4usize);
     proptest::collection::vec(one, 1..60)
         .prop_map(|sends| {
-            let copies = sends.into_iter().flat_map(|(client, seq, behind, copies)| {
-                let acked_below = seq.saturating_sub(behind).max(1);
+            let copies = sends.into_iter().flat_map(|(client, seq, lag, copies)| {
+                let acked_below = seq.saturating_sub(lag).max(1);
                 std::iter::repeat_n(Sent { client, seq, acked_below }, copies)
             });
             copies.collect::<Vec<_>>()
@@ -214,7 +220,7 @@ proptest! {
             let id = clients[client];
             match log.append(id, seq, acked_below) {
                 Admission::Execute => {
-                    let previous = executed.insert((id, seq), answer(log.1));
+                    let previous = executed.insert((id, seq), answer(log.last_index));
                     prop_assert_eq!(previous, None, "{} {} executed twice", id, seq);
                 }
                 Admission::Remembered(answers) => {
@@ -228,17 +234,18 @@ proptest! {
         }
     }
 
-    /// Each request comes behind the one before it, whatever the network loses, repeats and reorders.
+    /// Each request names the previous one as its predecessor. The network loses, repeats and
+    /// reorders them.
     #[test]
-    fn requests_behind_each_other_are_executed_in_order(
+    fn requests_with_predecessors_are_executed_in_order(
         arrivals in proptest::collection::vec(1..8u64, 1..80),
         answers_per_session in 1..6usize,
     ) {
         let mut log = Log::new(Limits { answers_per_session, ..Limits::default() });
         let mut executed = Vec::new();
         for seq in arrivals {
-            let behind = (seq > 1).then(|| seq - 1);
-            if log.append_behind(A, seq, behind, 1) == Admission::Execute {
+            let predecessor = (seq > 1).then(|| seq - 1);
+            if log.append_after(A, seq, predecessor, 1) == Admission::Execute {
                 executed.push(seq);
             }
         }
