@@ -11,7 +11,7 @@ fn check(lines: &str, replies: &str) {
 }
 
 #[test]
-fn commands_on_data() {
+fn commands_on_data_reply_as_in_redis() {
     check("SET k v\nGET k\nGET none", "+OK\r\n$1\r\nv\r\n$-1\r\n");
     check("SET k v NX\nSET k w NX\nGET k", "+OK\r\n$-1\r\n$1\r\nv\r\n");
     check(
@@ -39,7 +39,7 @@ fn commands_on_data() {
 }
 
 #[test]
-fn mistakes_get_the_errors_of_redis() {
+fn invalid_commands_get_the_errors_of_redis() {
     check("GET", "-ERR wrong number of arguments for 'get' command\r\n");
     check("FLY to moon", "-ERR unknown command 'FLY', with args beginning with: 'to' 'moon' \r\n");
     check("SET k v\nINCR k", "+OK\r\n-ERR value is not an integer or out of range\r\n");
@@ -77,21 +77,21 @@ fn errors_keep_the_order_of_commands() {
 }
 
 #[test]
-fn pipelined_commands_are_bundled() {
+fn pipelined_commands_share_a_request() {
     let mut talk = Talk::new();
     talk.say(&"INCR n\n".repeat(100));
     assert_eq!(talk.requests(), [100]);
     talk.say("SET k v\nGET k\nSET k w\nGET k");
     assert_eq!(talk.requests(), [4]);
     talk.say(&("GET k\n".repeat(20) + "SET k v\nGET k"));
-    assert_eq!(talk.requests(), [20, 2], "reads in front stay out of the log");
+    assert_eq!(talk.requests(), [20, 2], "many reads before a write stay out of the log");
     talk.say(&"INCR n\n".repeat(1500));
     assert_eq!(talk.requests(), [1024, 476]);
     assert_eq!(talk.say("GET n"), "$4\r\n1600\r\n");
 }
 
 #[test]
-fn large_commands_are_not_bundled_without_end() {
+fn pipeline_of_large_commands_is_split_into_several_requests() {
     let mut talk = Talk::new();
     let replies = talk.say(&format!("SET a {}\n", "x".repeat(60_000)).repeat(40));
     assert_eq!(replies, "+OK\r\n".repeat(40));
@@ -100,7 +100,7 @@ fn large_commands_are_not_bundled_without_end() {
 }
 
 #[test]
-fn pipelined_answers_too_large_together_are_asked_for_again() {
+fn pipelined_reads_whose_answers_do_not_fit_one_request_are_sent_again() {
     let mut talk = Talk::new();
     let value = "x".repeat(VALUE_BYTES_MAX);
     let set = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${VALUE_BYTES_MAX}\r\n{value}\r\n");
@@ -143,7 +143,7 @@ fn a_transaction_is_one_request() {
 }
 
 #[test]
-fn transactions_and_their_mistakes() {
+fn misuse_of_transactions_gets_the_errors_of_redis() {
     check("EXEC\nDISCARD", "-ERR EXEC without MULTI\r\n-ERR DISCARD without MULTI\r\n");
     check(
         "MULTI\nMULTI\nSET k v\nDISCARD\nGET k",
@@ -195,11 +195,14 @@ fn exec_with_an_argument_ends_the_transaction() {
 fn transaction_after_a_refused_watch_is_aborted() {
     let mut talk = Talk::new();
     let write = "MULTI\nSET k v\nEXEC";
-    let (done, aborted) = ("*1\r\n+OK\r\n", "because of previous errors.\r\n");
+    let done = "*1\r\n+OK\r\n";
+    let aborted = "because of previous errors.\r\n";
+
     talk.fail_next(ExecuteError::Busy);
     talk.say("WATCH k");
     assert!(talk.say(write).ends_with(aborted));
-    assert!(talk.say(write).ends_with(done), "once");
+    assert!(talk.say(write).ends_with(done), "only the first transaction is aborted");
+
     for forgets in ["UNWATCH", "RESET"] {
         talk.fail_next(ExecuteError::Busy);
         talk.say(&format!("WATCH k\n{forgets}"));
@@ -245,11 +248,12 @@ fn replies_of_local_commands_are_bounded() {
     let replies = talk.say(&format!("MULTI\n{}EXEC\nPING", "COMMAND\n".repeat(20_000)));
     assert!(replies.ends_with("ask for less at a time\r\n+PONG\r\n"), "{}", replies.len());
     assert!(replies.len() < 3 * ANSWER_BYTES_MAX, "{}", replies.len());
+
     let many = "get ".repeat(1000);
     let too_many = "-ERR there are not so many commands\r\n";
     assert_eq!(talk.say(&format!("COMMAND INFO {many}\nCOMMAND DOCS {many}")), too_many.repeat(2));
     let keys = talk.say(&format!("COMMAND GETKEYS MGET {many}"));
-    assert!(keys.starts_with("*1000\r\n"), "these are not");
+    assert!(keys.starts_with("*1000\r\n"), "the limit is on command names, not on keys");
 }
 
 #[test]
@@ -262,7 +266,8 @@ fn kept_memory_of_a_client_is_counted_once() {
     let within =
         |found: usize, least: usize| assert!((least..least + 200).contains(&found), "{found}");
     within(kept("PING\r\n"), 0);
-    // Of an announced value only the bytes that have come count.
+
+    // Of an announced value, only the bytes that have arrived count.
     within(kept("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$100000\r\n"), 0);
     let some = "x".repeat(50_000);
     within(kept(&format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$100000\r\n{some}")), 50_000);
@@ -276,11 +281,11 @@ fn kept_memory_of_a_client_is_counted_once() {
 #[test]
 fn long_patterns_are_refused() {
     let long = format!("*[{}", "x".repeat(PATTERN_BYTES_MAX));
-    let refusal = "-ERR pattern exceeds maximum allowed size (1024 bytes)\r\n";
+    let error = "-ERR pattern exceeds maximum allowed size (1024 bytes)\r\n";
     for line in
         [format!("KEYS {long}"), format!("SCAN 0 MATCH {long}"), format!("CONFIG GET {long}")]
     {
-        check(&line, refusal);
+        check(&line, error);
     }
     let at_most = &long[..PATTERN_BYTES_MAX];
     check(&format!("SET ax 1\nKEYS {at_most}"), "+OK\r\n*1\r\n$2\r\nax\r\n");
@@ -319,18 +324,20 @@ fn errors_of_the_store_begin_with_their_code() {
     }
 }
 
-/// Some clients repeat all commands that they sent together.
+/// Some clients retry all commands that they sent together, so none of those may be executed.
 #[test]
 fn commands_sent_together_with_a_refused_one_are_refused() {
     let mut talk = Talk::new();
     let refused = "-TRYAGAIN too many requests are waiting to be replicated\r\n";
     let together = "INCR n\nMULTI\nINCR n\nEXEC\nGET n\nPING";
+
     talk.fail_next(ExecuteError::Busy);
     let replies = format!("{refused}+OK\r\n+QUEUED\r\n{refused}{refused}+PONG\r\n");
     assert_eq!(talk.say(together), replies);
     let replies = ":1\r\n+OK\r\n+QUEUED\r\n*1\r\n:2\r\n$1\r\n2\r\n+PONG\r\n";
     assert_eq!(talk.say(together), replies, "later commands are executed");
-    // The rest of a command may come later than its beginning.
+
+    // A command that had begun to arrive is rejected too, even if its end arrives later.
     talk.fail_next(ExecuteError::Busy);
     let (replies, _) = talk.send(b"INCR n\r\nPING\r\n*2\r\n$4\r\nINCR\r\n$1");
     assert_eq!(replies, format!("{refused}+PONG\r\n"));
@@ -340,7 +347,8 @@ fn commands_sent_together_with_a_refused_one_are_refused() {
         format!("{refused}$1\r\n2\r\n"),
         "the command that began later is executed"
     );
-    // Many reads in front of a write are a request of their own, and refused with it.
+
+    // Many reads before a write are a request of their own. Its error also rejects the write.
     talk.fail_next(ExecuteError::Busy);
     assert_eq!(talk.say(&("GET n\n".repeat(8) + "INCR n\nGET n")), refused.repeat(10));
     assert_eq!(talk.say("GET n"), "$1\r\n2\r\n");
@@ -367,7 +375,7 @@ fn many_replies_are_sent_in_parts() {
 
 proptest::proptest! {
     #[test]
-    fn no_bytes_make_it_panic(
+    fn no_input_makes_a_conversation_panic(
         pieces in proptest::collection::vec(proptest::prop_oneof![
             proptest::sample::select(vec![
                 &b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n"[..], b"MULTI\r\n", b"EXEC\r\n", b"SET k v\r\n",

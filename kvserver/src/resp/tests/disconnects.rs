@@ -1,4 +1,4 @@
-//! How connections end: which replies a client gets if it, another client or the node ends the connection.
+//! Which replies a client still gets when it, another client or the node closes its connection.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Shutdown, TcpStream};
@@ -6,16 +6,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Instant;
 
-use super::sockets::{Port, ask, read_all};
+use super::port::{Port, exchange, read_all};
 use super::*;
 
-/// Increments a number without a pause until the node ends the connection. Returns how many replies came.
-fn chatter(stream: &TcpStream) -> usize {
+/// Sends `INCR` without a pause until the node closes the connection. Returns the number of replies.
+fn send_until_disconnected(stream: &TcpStream) -> usize {
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
         scope.spawn(|| {
-            // The node executes the megabytes that wait in the socket. With a long key those are few commands.
-            let (mut stream, commands) = (stream, format!("INCR {:0200}\r\n", 0).repeat(100));
+            // The node must still execute the megabytes that wait in the socket. A long key keeps
+            // the number of those commands low.
+            let commands = format!("INCR {:0200}\r\n", 0).repeat(100);
+            let mut stream = stream;
             let mut is_connected = true;
             while is_connected && !is_over.load(Ordering::Relaxed) {
                 is_connected = stream.write_all(commands.as_bytes()).is_ok();
@@ -23,6 +25,7 @@ fn chatter(stream: &TcpStream) -> usize {
             // An error means that the connection has ended, as it should.
             let _ = stream.shutdown(Shutdown::Write);
         });
+
         let deadline = Instant::now() + Duration::from_secs(20);
         let replies = BufReader::new(stream).lines();
         let count = replies.take_while(|reply| reply.is_ok() && Instant::now() < deadline).count();
@@ -33,7 +36,7 @@ fn chatter(stream: &TcpStream) -> usize {
 }
 
 impl Port {
-    /// How many operations were executed.
+    /// The number of operations that the store has executed.
     fn executed(&self) -> usize {
         self.store.state.lock().requests.iter().sum()
     }
@@ -43,16 +46,18 @@ impl Port {
 fn shutdown_answers_received_commands_and_joins_all_threads() {
     let shutdown_grace = Duration::from_secs(60);
     let port = Port::open(RespOptions { shutdown_grace, ..RespOptions::default() }, None);
-    let mut idle = port.dial();
-    ask(&mut idle, "PING\r\n", "+PONG\r\n");
-    let mut busy = port.dial();
-    ask(&mut busy, "PING\r\n", "+PONG\r\n");
+    let mut idle = port.connect();
+    exchange(&mut idle, "PING\r\n", "+PONG\r\n");
+    let mut busy = port.connect();
+    exchange(&mut busy, "PING\r\n", "+PONG\r\n");
+
     port.store.state.lock().delay = Some(Duration::from_millis(300));
     busy.write_all(b"SET k v\r\n").unwrap();
-    port.wait_for_bytes(6 + 6 + 9);
+    port.wait_for_bytes("PING\r\nPING\r\nSET k v\r\n".len() as u64);
+
     let began = Instant::now();
     port.listener.shutdown();
-    assert!(began.elapsed() < shutdown_grace / 2, "it waits for clients that are gone");
+    assert!(began.elapsed() < shutdown_grace / 2, "the shutdown waited for closed connections");
     assert_eq!(read_all(busy), "+OK\r\n");
     assert_eq!(read_all(idle), "");
     assert!(TcpStream::connect(port.listener.local_addr()).is_err(), "the port is closed");
@@ -63,57 +68,65 @@ fn shutdown_answers_received_commands_and_joins_all_threads() {
 fn unauthenticated_clients_give_way_to_authenticated_ones() {
     let password = Some("secret".to_owned());
     let port = Port::open(RespOptions { clients_max: 2, password, ..RespOptions::default() }, None);
-    let (mut first, mut second) = (port.dial(), port.dial());
+    let mut first = port.connect();
+    let mut second = port.connect();
     for stranger in [&mut first, &mut second] {
-        ask(stranger, "GET k\r\n", "-NOAUTH Authentication required.\r\n");
+        exchange(stranger, "GET k\r\n", "-NOAUTH Authentication required.\r\n");
     }
+
     let known: Vec<TcpStream> = (0..2)
         .map(|_| {
-            let mut stream = port.dial();
-            ask(&mut stream, "AUTH secret\r\nPING\r\n", "+OK\r\n+PONG\r\n");
+            let mut stream = port.connect();
+            exchange(&mut stream, "AUTH secret\r\nPING\r\n", "+OK\r\n+PONG\r\n");
             stream
         })
         .collect();
+
     assert_eq!((read_all(first), read_all(second)), (String::new(), String::new()));
-    assert_eq!(read_all(port.dial()), "-ERR max number of clients reached\r\n");
+    assert_eq!(read_all(port.connect()), "-ERR max number of clients reached\r\n");
     for mut stream in known {
-        ask(&mut stream, "PING\r\n", "+PONG\r\n");
+        exchange(&mut stream, "PING\r\n", "+PONG\r\n");
     }
 }
 
 #[test]
 fn a_client_can_disconnect_another() {
     let port = Port::open(RespOptions::default(), None);
-    let (mut first, mut second) = (port.dial(), port.dial());
-    ask(&mut first, "CLIENT ID\r\n", ":1\r\n");
-    ask(&mut second, "CLIENT KILL ID 1\r\n", ":1\r\n");
+    let mut first = port.connect();
+    let mut second = port.connect();
+    exchange(&mut first, "CLIENT ID\r\n", ":1\r\n");
+    exchange(&mut second, "CLIENT KILL ID 1\r\n", ":1\r\n");
     assert_eq!(read_all(first), "");
-    ask(&mut second, "CLIENT KILL ID 1\r\n", ":0\r\n");
+    exchange(&mut second, "CLIENT KILL ID 1\r\n", ":0\r\n");
 }
 
 #[test]
 fn killed_client_gets_its_pending_answers() {
     let port = Port::open(RespOptions::default(), None);
-    let (mut first, mut second) = (port.dial(), port.dial());
-    ask(&mut first, "CLIENT ID\r\n", ":1\r\n");
-    ask(&mut second, "CLIENT ID\r\n", ":2\r\n");
+    let mut first = port.connect();
+    let mut second = port.connect();
+    exchange(&mut first, "CLIENT ID\r\n", ":1\r\n");
+    exchange(&mut second, "CLIENT ID\r\n", ":2\r\n");
+
     port.store.state.lock().delay = Some(Duration::from_millis(200));
     let before = port.listener.bytes_in();
     first.write_all(b"SET k v\r\n").unwrap();
-    port.wait_for_bytes(before + 9);
-    ask(&mut second, "CLIENT KILL ID 1\r\n", ":1\r\n");
+    port.wait_for_bytes(before + "SET k v\r\n".len() as u64);
+
+    exchange(&mut second, "CLIENT KILL ID 1\r\n", ":1\r\n");
     assert_eq!(read_all(first), "+OK\r\n");
 }
 
 #[test]
 fn killed_client_that_keeps_sending_is_disconnected() {
     let port = Port::open(RespOptions::default(), None);
-    let (mut busy, mut other) = (port.dial(), port.dial());
-    ask(&mut busy, "CLIENT ID\r\n", ":1\r\n");
+    let mut busy = port.connect();
+    let mut other = port.connect();
+    exchange(&mut busy, "CLIENT ID\r\n", ":1\r\n");
     thread::scope(|scope| {
-        let replies = scope.spawn(|| chatter(&busy));
+        let replies = scope.spawn(|| send_until_disconnected(&busy));
         port.wait_for(|state| state.requests.len() > 10);
-        ask(&mut other, "CLIENT KILL ID 1\r\n", ":1\r\n");
+        exchange(&mut other, "CLIENT KILL ID 1\r\n", ":1\r\n");
         assert_eq!(replies.join().unwrap(), port.executed(), "each executed command was answered");
     });
 }
@@ -122,10 +135,10 @@ fn killed_client_that_keeps_sending_is_disconnected() {
 fn shutdown_answers_every_executed_command_while_clients_keep_sending() {
     let shutdown_grace = Duration::from_secs(60);
     let port = Port::open(RespOptions { shutdown_grace, ..RespOptions::default() }, None);
-    let clients: Vec<TcpStream> = (0..4).map(|_| port.dial()).collect();
+    let clients: Vec<TcpStream> = (0..4).map(|_| port.connect()).collect();
     thread::scope(|scope| {
         let replies: Vec<_> =
-            clients.iter().map(|stream| scope.spawn(|| chatter(stream))).collect();
+            clients.iter().map(|stream| scope.spawn(|| send_until_disconnected(stream))).collect();
         port.wait_for(|state| state.requests.len() > 10);
         port.listener.shutdown();
         let replies: usize = replies.into_iter().map(|thread| thread.join().unwrap()).sum();
@@ -137,23 +150,23 @@ fn shutdown_answers_every_executed_command_while_clients_keep_sending() {
 fn silent_connections_give_way_to_authenticated_clients() {
     let password = Some("secret".to_owned());
     let port = Port::open(RespOptions { clients_max: 2, password, ..RespOptions::default() }, None);
-    let mut known = port.dial();
-    ask(&mut known, "AUTH secret\r\n", "+OK\r\n");
-    let silent: Vec<TcpStream> = (0..200).map(|_| port.dial()).collect();
-    let mut late = port.dial();
-    ask(&mut late, "AUTH secret\r\nPING\r\n", "+OK\r\n+PONG\r\n");
-    ask(&mut known, "PING\r\n", "+PONG\r\n");
+    let mut known = port.connect();
+    exchange(&mut known, "AUTH secret\r\n", "+OK\r\n");
+    let silent: Vec<TcpStream> = (0..200).map(|_| port.connect()).collect();
+    let mut late = port.connect();
+    exchange(&mut late, "AUTH secret\r\nPING\r\n", "+OK\r\n+PONG\r\n");
+    exchange(&mut known, "PING\r\n", "+PONG\r\n");
     drop(silent);
 }
 
 #[test]
-fn refusal_does_not_cover_the_next_command_of_a_client_that_waited() {
+fn error_does_not_spread_to_a_command_that_is_sent_after_its_reply() {
     let port = Port::open(RespOptions::default(), None);
-    let mut stream = port.dial();
+    let mut stream = port.connect();
     port.store.state.lock().delay = Some(Duration::from_millis(80));
     for _ in 0..5 {
         port.store.state.lock().failures.push_back(ExecuteError::Stopped);
-        ask(&mut stream, "SET k v\r\n", "-CLUSTERDOWN this node is shutting down\r\n");
-        ask(&mut stream, "SET k v\r\n", "+OK\r\n");
+        exchange(&mut stream, "SET k v\r\n", "-CLUSTERDOWN this node is shutting down\r\n");
+        exchange(&mut stream, "SET k v\r\n", "+OK\r\n");
     }
 }

@@ -6,6 +6,7 @@ mod data;
 mod disconnects;
 mod handshakes;
 mod pipelines;
+mod port;
 mod sockets;
 
 use std::collections::VecDeque;
@@ -22,7 +23,7 @@ use crate::service::messages::Request;
 use crate::sessions::table::ClientId;
 use crate::status::{MemberRole, MemberStatus, NodeRole};
 
-/// A store of one machine, that can be told to fail.
+/// A store of one state machine without Raft. A test can make its requests fail, or delay them.
 #[derive(Default)]
 struct TestStore {
     state: Mutex<TestState>,
@@ -31,16 +32,20 @@ struct TestStore {
 #[derive(Default)]
 struct TestState {
     machine: KvMachine,
+    /// The log index of the last write.
     index: u64,
-    /// How much time has passed. Only the test lets it pass.
+    /// The time since the start. Only the test advances it.
     passed: Duration,
-    /// How many operations each request had.
+    /// The number of operations of each executed request.
     requests: Vec<usize>,
+    /// The errors with which the next requests fail.
     failures: VecDeque<ExecuteError>,
+    /// Delays the answer to every request.
     delay: Option<Duration>,
-    /// Holds the answer to the next request until the test waits here, too.
+    /// Withholds the answer to the next request until the test waits at this barrier too.
     release: Option<Arc<std::sync::Barrier>>,
-    /// Holds the next request and its caller between two waits.
+    /// Blocks the thread that sends the next request. The test's first wait at this barrier returns
+    /// when that thread is blocked, and its second wait lets the thread continue.
     gate: Option<Arc<std::sync::Barrier>>,
     /// The names of the threads that sent requests.
     callers: Vec<String>,
@@ -50,11 +55,13 @@ impl Store for TestStore {
     fn execute_with(&self, ops: Vec<Op>, done: Done) {
         let caller = std::thread::current().name().unwrap_or_default().to_owned();
         self.state.lock().callers.push(caller);
+
         let gate = self.state.lock().gate.take();
         if let Some(gate) = gate {
             gate.wait();
             gate.wait();
         }
+
         let (delay, release) = {
             let mut state = self.state.lock();
             (state.delay, state.release.take())
@@ -63,19 +70,20 @@ impl Store for TestStore {
         if delay.is_none() && release.is_none() {
             return done(result);
         }
+
         let thread = std::thread::Builder::new().name("answers".to_owned());
         let thread = thread.spawn(move || {
             if let Some(release) = release {
                 release.wait();
             } else if let Some(delay) = delay {
-                // A wait that only its deadline ends.
+                // Sleep, by waiting for a call that is never answered.
                 let (call, unanswered) = oarlock_rpc::Call::pair();
                 assert!(call.wait_until(std::time::Instant::now() + delay).is_err());
                 drop(unanswered);
             }
             done(result);
         });
-        thread.expect("one more thread");
+        thread.expect("the test can start a thread");
     }
 
     fn status(&self) -> NodeStatus {
@@ -111,12 +119,14 @@ impl Store for TestStore {
 }
 
 impl TestStore {
+    /// Executes a request on the calling thread, unless the test has queued a failure.
     fn execute_now(&self, ops: Vec<Op>) -> Result<Answers, ExecuteError> {
         let mut state = self.state.lock();
         if let Some(error) = state.failures.pop_front() {
             return Err(error);
         }
         state.requests.push(ops.len());
+
         let now = Now {
             monotonic: state.passed,
             wall: Duration::from_secs(2_000_000_000) + state.passed,
@@ -125,6 +135,7 @@ impl TestStore {
         if ops.iter().all(Op::is_read) {
             return Ok(state.machine.read_at(&ops, &stamp));
         }
+
         state.index += 1;
         let index = state.index;
         let client = ClientId { born: 0, nonce: 1 };
@@ -153,12 +164,13 @@ impl Talk {
         Self { store, connection, front }
     }
 
-    /// Sends lines, each a command; all that comes back.
+    /// Sends each line as an inline command, and returns all replies.
     fn say(&mut self, lines: &str) -> String {
         let bytes: String = lines.lines().map(|line| line.trim().to_owned() + "\r\n").collect();
         self.send(bytes.as_bytes()).0
     }
 
+    /// Sends raw bytes. Returns all replies, and whether the conversation needs input or is closed.
     fn send(&mut self, bytes: &[u8]) -> (String, Flow) {
         self.connection.feed(bytes);
         let mut replies = Vec::new();
@@ -176,7 +188,7 @@ impl Talk {
         self.store.state.lock().failures.push_back(error);
     }
 
-    /// How many operations each request to the store had since the last call.
+    /// The number of operations of each request to the store since the last call.
     fn requests(&self) -> Vec<usize> {
         std::mem::take(&mut self.store.state.lock().requests)
     }

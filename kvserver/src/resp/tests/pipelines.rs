@@ -1,4 +1,4 @@
-//! Commands that come before the store has answered earlier ones.
+//! Commands that arrive before the store has answered earlier ones.
 
 use std::time::Instant;
 
@@ -11,7 +11,7 @@ use crate::resp::conversation::{Conversation, Next};
 struct Pipeline {
     store: Arc<TestStore>,
     conversation: Conversation,
-    under_way: Option<Result<Answers, ExecuteError>>,
+    in_flight: Option<Result<Answers, ExecuteError>>,
     out: Vec<u8>,
 }
 
@@ -21,38 +21,38 @@ impl Pipeline {
         let front = FrontEnd::new(Arc::clone(&store) as Arc<dyn Store>, RespOptions::default());
         let client = front.add_client(None, None).unwrap();
         let conversation = Conversation::new(front, client);
-        Self { store, conversation, under_way: None, out: Vec::new() }
+        Self { store, conversation, in_flight: None, out: Vec::new() }
     }
 
-    fn ask(&mut self, ask: crate::resp::pipeline::StoreRequest) {
-        assert!(self.under_way.is_none(), "one request at a time");
-        self.under_way = Some(self.store.execute_now(ask.ops.into_vec()));
+    fn submit(&mut self, request: crate::resp::pipeline::StoreRequest) {
+        assert!(self.in_flight.is_none(), "one request at a time");
+        self.in_flight = Some(self.store.execute_now(request.ops.into_vec()));
     }
 
     fn feed(&mut self, bytes: &[u8]) {
         self.conversation.feed(bytes);
-        self.go_on();
+        self.advance();
     }
 
-    fn go_on(&mut self) {
+    fn advance(&mut self) {
         loop {
             match self.conversation.advance(Instant::now(), &mut self.out) {
-                Next::Ask(ask) => self.ask(ask),
+                Next::Ask(request) => self.submit(request),
                 Next::More => {}
                 _ => return,
             }
         }
     }
 
-    /// The store answers the request that is under way, if there is one.
+    /// Delivers the answers to the request in flight. Returns false if there is none.
     fn answer(&mut self) -> bool {
-        let Some(result) = self.under_way.take() else { return false };
+        let Some(result) = self.in_flight.take() else { return false };
         if let Some(again) =
             self.conversation.answer(result.as_deref(), Duration::ZERO, &mut self.out)
         {
-            self.ask(again);
+            self.submit(again);
         }
-        self.go_on();
+        self.advance();
         true
     }
 }
@@ -81,7 +81,7 @@ fn command() -> impl Strategy<Value = &'static str> {
 
 proptest! {
     #[test]
-    fn pipelined_commands_have_the_replies_that_they_have_one_by_one(
+    fn pipelining_does_not_change_the_replies(
         commands in prop::collection::vec((command(), any::<bool>()), 1..40),
     ) {
         let mut pipeline = Pipeline::new();
@@ -92,6 +92,7 @@ proptest! {
             }
         }
         while pipeline.answer() {}
+
         let mut one_by_one = Talk::new();
         let replies: String =
             commands.iter().map(|(command, _)| one_by_one.say(command)).collect();

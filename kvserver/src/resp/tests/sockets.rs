@@ -1,7 +1,7 @@
-//! Real sockets, and a client library of another project.
+//! The event loops on real sockets, with raw clients and with the crate `redis`.
 
 use std::io::{Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::net::{Shutdown, TcpStream};
 use std::sync::Barrier;
 use std::thread;
 use std::time::Instant;
@@ -9,92 +9,39 @@ use std::time::Instant;
 use oarlock_keyspace::ANSWER_BYTES_MAX;
 use redis::Commands;
 
+use super::port::{Port, exchange, expect_replies, read_all};
 use super::*;
 
-pub(super) struct Port {
-    pub(super) store: Arc<TestStore>,
-    pub(super) listener: RespListener,
-}
-
-impl Port {
-    pub(super) fn open(options: RespOptions, other: Option<OtherProtocol>) -> Self {
-        let store = Arc::new(TestStore::default());
-        let front = FrontEnd::new(Arc::clone(&store) as Arc<dyn Store>, options);
-        let socket = TcpListener::bind("127.0.0.1:0").unwrap();
-        let listener = RespListener::start(socket, front, other).unwrap();
-        Self { store, listener }
-    }
-
-    pub(super) fn dial(&self) -> TcpStream {
-        let stream = TcpStream::connect(self.listener.local_addr()).unwrap();
-        stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
-        stream
-    }
-
-    /// Waits until the store is as wanted.
-    pub(super) fn wait_for(&self, is_so: impl Fn(&TestState) -> bool) {
-        let started = Instant::now();
-        while !is_so(&self.store.state.lock()) {
-            assert!(started.elapsed() < Duration::from_secs(5), "the store was never asked");
-            thread::yield_now();
-        }
-    }
-
-    /// Waits until so many bytes have come in all.
-    pub(super) fn wait_for_bytes(&self, bytes: u64) {
-        let started = Instant::now();
-        while self.listener.bytes_in() < bytes {
-            assert!(started.elapsed() < Duration::from_secs(5), "the command never came");
-            thread::yield_now();
-        }
-    }
-
-    fn redis(&self, parameters: &str) -> redis::Connection {
-        let url = format!("redis://{}/{parameters}", self.listener.local_addr());
-        redis::Client::open(url).unwrap().get_connection().unwrap()
-    }
-}
-
-pub(super) fn ask(stream: &mut TcpStream, command: &str, reply: &str) {
-    stream.write_all(command.as_bytes()).unwrap();
-    let mut found = vec![0; reply.len()];
-    stream.read_exact(&mut found).unwrap();
-    assert_eq!(String::from_utf8(found).unwrap(), reply, "{command}");
-}
-
-pub(super) fn read_all(mut stream: TcpStream) -> String {
-    let mut text = String::new();
-    stream.read_to_string(&mut text).unwrap();
-    text
-}
-
 #[test]
-fn answers_are_delivered_by_the_event_loop_which_then_asks_for_the_next_commands() {
-    let port = Port::open(RespOptions { threads: 1, ..RespOptions::default() }, None);
+fn only_the_event_loop_sends_requests_to_the_store() {
+    let port = Port::with_one_event_loop();
     port.store.state.lock().delay = Some(Duration::from_millis(20));
-    let mut client = port.dial();
-    // A transaction is a request of its own, so three of them follow each other.
+    let mut client = port.connect();
+
+    // Each transaction is a request of its own, which is sent when the previous one is answered.
     let transaction = "MULTI\r\nINCR k\r\nEXEC\r\n";
     let reply = |n| format!("+OK\r\n+QUEUED\r\n*1\r\n:{n}\r\n");
-    ask(&mut client, &transaction.repeat(3), &[reply(1), reply(2), reply(3)].concat());
+    exchange(&mut client, &transaction.repeat(3), &[reply(1), reply(2), reply(3)].concat());
     assert_eq!(port.store.state.lock().callers, ["resp-0"; 3]);
 }
 
 #[test]
-fn commands_that_come_while_a_request_is_under_way_go_with_the_next_one() {
-    let port = Port::open(RespOptions { threads: 1, ..RespOptions::default() }, None);
+fn commands_that_arrive_while_a_request_is_in_flight_go_with_the_next_one() {
+    let port = Port::with_one_event_loop();
     let release = Arc::new(Barrier::new(2));
     port.store.state.lock().release = Some(Arc::clone(&release));
-    let mut client = port.dial();
+    let mut client = port.connect();
     client.write_all(b"INCR n\r\n").unwrap();
     port.wait_for(|store| store.requests.len() == 1);
+
     for _ in 0..5 {
         let before = port.listener.bytes_in();
         client.write_all(b"INCR n\r\n").unwrap();
-        port.wait_for_bytes(before + 8);
+        port.wait_for_bytes(before + "INCR n\r\n".len() as u64);
     }
+
     release.wait();
-    ask(&mut client, "", ":1\r\n:2\r\n:3\r\n:4\r\n:5\r\n:6\r\n");
+    expect_replies(&mut client, ":1\r\n:2\r\n:3\r\n:4\r\n:5\r\n:6\r\n");
     assert_eq!(port.store.state.lock().requests, [1, 5]);
 }
 
@@ -110,12 +57,14 @@ fn redis_crate_works_with_both_protocol_versions() {
         assert_eq!(none, None);
         let n: i64 = client.incr("n", 2).unwrap();
         assert_eq!(n % 2, 0);
+
         let _: () = client.mset(&[("a", "1"), ("b", "2")]).unwrap();
         let values: Vec<Option<String>> = client.mget(&["a", "x", "b"]).unwrap();
         assert_eq!(values, [Some("1".to_owned()), None, Some("2".to_owned())]);
         let (x, y): (i64, String) =
             redis::pipe().atomic().incr("m", 1).get("k").query(&mut client).unwrap();
         assert!(x > 0 && y == "v");
+
         let mut keys: Vec<String> =
             client.scan::<String>().unwrap().map(|key| key.unwrap()).collect();
         keys.sort();
@@ -128,7 +77,7 @@ fn redis_crate_works_with_both_protocol_versions() {
 }
 
 #[test]
-fn many_clients_at_once_increment_without_losing_any() {
+fn concurrent_increments_are_all_counted() {
     let port = Port::open(RespOptions { threads: 3, ..RespOptions::default() }, None);
     thread::scope(|scope| {
         for _ in 0..8 {
@@ -147,22 +96,23 @@ fn many_clients_at_once_increment_without_losing_any() {
 #[test]
 fn client_beyond_the_limit_gets_an_error() {
     let port = Port::open(RespOptions { clients_max: 1, ..RespOptions::default() }, None);
-    let mut first = port.dial();
-    ask(&mut first, "PING\r\n", "+PONG\r\n");
-    let mut second = port.dial();
+    let mut first = port.connect();
+    exchange(&mut first, "PING\r\n", "+PONG\r\n");
+    let mut second = port.connect();
     second.write_all(b"PING\r\n").unwrap();
     assert_eq!(read_all(second), "-ERR max number of clients reached\r\n");
-    let silent = port.dial();
+    let silent = port.connect();
     assert_eq!(read_all(silent), "-ERR max number of clients reached\r\n");
+
     drop(first);
     let deadline = Instant::now() + Duration::from_secs(5);
     loop {
-        let mut third = port.dial();
+        let mut third = port.connect();
         third.write_all(b"QUIT\r\n").unwrap();
         if read_all(third) == "+OK\r\n" {
             break;
         }
-        assert!(Instant::now() < deadline, "the first one's place is never free");
+        assert!(Instant::now() < deadline, "the first client's place never becomes free");
     }
 }
 
@@ -180,13 +130,14 @@ fn another_protocol_shares_the_port() {
         }),
     };
     let port = Port::open(RespOptions { clients_max: 1, ..RespOptions::default() }, Some(other));
-    let mut client = port.dial();
-    ask(&mut client, "PING\r\n", "+PONG\r\n");
-    let mut other = port.dial();
+    let mut client = port.connect();
+    exchange(&mut client, "PING\r\n", "+PONG\r\n");
+
+    let mut other = port.connect();
     other.write_all(&[0xa7, 1, 2]).unwrap();
-    assert_eq!(read_all(other), "other", "though no client could be taken");
+    assert_eq!(read_all(other), "other", "the limit on clients does not apply to it");
     assert_eq!(*handed.lock(), [[0xa7, 1, 2]]);
-    ask(&mut client, "PING\r\n", "+PONG\r\n");
+    exchange(&mut client, "PING\r\n", "+PONG\r\n");
 }
 
 #[test]
@@ -197,15 +148,17 @@ fn client_that_reads_nothing_is_disconnected_and_delays_no_other() {
         ..RespOptions::default()
     };
     let port = Port::open(options, None);
-    let mut slow = port.dial();
-    ask(&mut slow, &format!("SET k {}\r\n", "x".repeat(60_000)), "+OK\r\n");
-    // Far more than sockets hold.
+    let mut slow = port.connect();
+    exchange(&mut slow, &format!("SET k {}\r\n", "x".repeat(60_000)), "+OK\r\n");
+
+    // The replies are far larger than the sockets' buffers.
     slow.write_all("GET k\r\n".repeat(1000).as_bytes()).unwrap();
-    let mut quick = port.dial();
-    ask(&mut quick, "PING\r\n", "+PONG\r\n");
+    let mut quick = port.connect();
+    exchange(&mut quick, "PING\r\n", "+PONG\r\n");
+
     let deadline = Instant::now() + Duration::from_secs(10);
     loop {
-        ask(&mut quick, "CLIENT ID\r\n", ":2\r\n");
+        exchange(&mut quick, "CLIENT ID\r\n", ":2\r\n");
         quick.write_all(b"INFO clients\r\n").unwrap();
         let mut buffer = [0; 1024];
         let len = quick.read(&mut buffer).unwrap();
@@ -219,43 +172,58 @@ fn client_that_reads_nothing_is_disconnected_and_delays_no_other() {
 }
 
 #[test]
-fn client_that_keeps_most_memory_is_disconnected_beyond_the_limit() {
+fn client_with_the_most_memory_is_evicted_when_the_limit_is_exceeded() {
     let options = RespOptions { clients_bytes_max: 32 << 20, threads: 1, ..RespOptions::default() };
     let port = Port::open(options, None);
     let len = crate::VALUE_BYTES_MAX;
-    let (value, mut quick) = ("x".repeat(len), port.dial());
-    ask(&mut quick, &format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${len}\r\n{value}\r\n"), "+OK\r\n");
-    // Far more than sockets hold; then a value of which the end is missing, and a transaction without EXEC.
-    let (mut takes_nothing, mut half, mut queued) = (port.dial(), port.dial(), port.dial());
+    let value = "x".repeat(len);
+    let mut quick = port.connect();
+    exchange(
+        &mut quick,
+        &format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${len}\r\n{value}\r\n"),
+        "+OK\r\n",
+    );
+
+    // One client will read no replies, one leaves a value unfinished, and one leaves a transaction
+    // without EXEC.
+    let mut takes_nothing = port.connect();
+    let mut half = port.connect();
+    let mut queued = port.connect();
     half.write_all(format!("*3\r\n$3\r\nSET\r\n$1\r\nh\r\n${len}\r\n{}", &value[1..]).as_bytes())
         .unwrap();
     let queue = format!("MULTI\r\n*3\r\n$3\r\nSET\r\n$1\r\nq\r\n${len}\r\n{value}\r\n");
-    ask(&mut queued, &queue, "+OK\r\n+QUEUED\r\n");
+    exchange(&mut queued, &queue, "+OK\r\n+QUEUED\r\n");
+
     let evicted = |client: &mut TcpStream| {
         client.write_all(b"INFO stats\r\n").unwrap();
         let mut buffer = [0; 1024];
         let len = client.read(&mut buffer).unwrap();
         String::from_utf8_lossy(&buffer[..len]).contains("evicted_clients:1\r\n")
     };
-    assert!(!evicted(&mut quick), "there is room for these");
+    assert!(!evicted(&mut quick), "the last two clients are within the limit");
+
     takes_nothing.write_all("GET k\r\n".repeat(11).as_bytes()).unwrap();
     let deadline = Instant::now() + Duration::from_secs(10);
     while !evicted(&mut quick) {
         assert!(Instant::now() < deadline, "no client is disconnected");
     }
+
     assert!(takes_nothing.read_to_end(&mut Vec::new()).unwrap_or(0) < 11 * len);
-    ask(&mut half, "x\r\n", "+OK\r\n");
-    ask(&mut queued, "EXEC\r\n", "*1\r\n+OK\r\n");
+    exchange(&mut half, "x\r\n", "+OK\r\n");
+    exchange(&mut queued, "EXEC\r\n", "*1\r\n+OK\r\n");
 }
 
 #[test]
-fn muted_commands_let_other_clients_have_their_turn() {
+fn client_with_replies_turned_off_still_yields_to_others() {
     const COMMANDS: usize = 300;
-    let port = Port::open(RespOptions { threads: 1, ..RespOptions::default() }, None);
-    let (mut first, mut busy, mut other) = (port.dial(), port.dial(), port.dial());
+    let port = Port::with_one_event_loop();
+    let mut first = port.connect();
+    let mut busy = port.connect();
+    let mut other = port.connect();
     for client in [&mut busy, &mut other] {
-        ask(client, "PING\r\n", "+PONG\r\n");
+        exchange(client, "PING\r\n", "+PONG\r\n");
     }
+
     // The event loop is held in the store until both clients have sent their commands.
     let gate = Arc::new(Barrier::new(2));
     port.store.state.lock().gate = Some(Arc::clone(&gate));
@@ -266,42 +234,47 @@ fn muted_commands_let_other_clients_have_their_turn() {
         .unwrap();
     other.write_all(b"INFO commandstats\r\n").unwrap();
     gate.wait();
+
     let mut stats = [0; 4096];
     let len = other.read(&mut stats).unwrap();
     let stats = String::from_utf8_lossy(&stats[..len]);
     let calls = stats.split_once("cmdstat_command:calls=").expect("some are executed").1;
     let calls: usize = calls.split_once(',').unwrap().0.parse().unwrap();
     assert!(calls < COMMANDS, "the other client had to wait for all of them");
-    // The busy client's commands go on by themselves, though there is nothing to send.
-    ask(&mut busy, "PING\r\n", "+OK\r\n+PONG\r\n");
+
+    // The busy client's commands continue, although it sends nothing and gets no replies.
+    exchange(&mut busy, "PING\r\n", "+OK\r\n+PONG\r\n");
 }
 
 #[test]
 fn commands_of_many_clients_share_few_requests() {
-    let port = Port::open(RespOptions { threads: 1, ..RespOptions::default() }, None);
-    let mut streams: Vec<TcpStream> = (0..60).map(|_| port.dial()).collect();
+    let port = Port::with_one_event_loop();
+    let mut streams: Vec<TcpStream> = (0..60).map(|_| port.connect()).collect();
     for stream in &mut streams {
-        ask(stream, "PING\r\n", "+PONG\r\n");
+        exchange(stream, "PING\r\n", "+PONG\r\n");
     }
+
     port.store.state.lock().delay = Some(Duration::from_millis(200));
     for (n, stream) in streams.iter_mut().enumerate() {
         stream
             .write_all(format!("MULTI\r\nINCR n\r\nSET k{n} {n}\r\nEXEC\r\n").as_bytes())
             .unwrap();
     }
+
     let mut counts = Vec::new();
     for stream in &mut streams {
         let expected = "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n:";
-        ask(stream, "", expected);
+        expect_replies(stream, expected);
         let mut line = Vec::new();
         while !line.ends_with(b"\r\n") {
             let mut byte = [0];
             stream.read_exact(&mut byte).unwrap();
             line.extend(byte);
         }
-        ask(stream, "", "+OK\r\n");
+        expect_replies(stream, "+OK\r\n");
         counts.push(String::from_utf8(line).unwrap().trim().parse::<usize>().unwrap());
     }
+
     counts.sort_unstable();
     assert_eq!(counts, (1..=60).collect::<Vec<_>>(), "each was executed once");
     let requests = port.store.state.lock().requests.clone();
@@ -310,27 +283,30 @@ fn commands_of_many_clients_share_few_requests() {
 }
 
 #[test]
-fn answers_too_large_together_are_asked_for_again() {
+fn reads_whose_answers_do_not_fit_one_batch_are_sent_again() {
     const CLIENTS: usize = 20;
-    let port = Port::open(RespOptions { threads: 1, ..RespOptions::default() }, None);
-    let mut streams: Vec<TcpStream> = (0..CLIENTS).map(|_| port.dial()).collect();
+    let port = Port::with_one_event_loop();
+    let mut streams: Vec<TcpStream> = (0..CLIENTS).map(|_| port.connect()).collect();
     let len = crate::VALUE_BYTES_MAX;
     let value = "x".repeat(len);
     let set = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${len}\r\n{value}\r\n");
-    ask(&mut streams[0], &set, "+OK\r\n");
-    // The thread is held in the store until all have asked: so it finds all but the first together.
+    exchange(&mut streams[0], &set, "+OK\r\n");
+
+    // The event loop is blocked in the store until all clients have sent their reads. So all reads
+    // but the first client's share a batch.
     let gate = Arc::new(Barrier::new(2));
     port.store.state.lock().gate = Some(Arc::clone(&gate));
-    let (asks, replies) = ("GET k\r\nGET none\r\n", format!("${len}\r\n{value}\r\n$-1\r\n"));
     for (nth, stream) in streams.iter_mut().enumerate() {
-        stream.write_all(asks.as_bytes()).unwrap();
+        stream.write_all(b"GET k\r\nGET none\r\n").unwrap();
         if nth == 0 {
             gate.wait();
         }
     }
     gate.wait();
+
+    let replies = format!("${len}\r\n{value}\r\n$-1\r\n");
     for stream in &mut streams {
-        ask(stream, "", &replies);
+        expect_replies(stream, &replies);
     }
     let state = port.store.state.lock();
     let largest = state.requests.iter().max().copied();
@@ -338,63 +314,67 @@ fn answers_too_large_together_are_asked_for_again() {
 }
 
 #[test]
-fn store_is_not_asked_again_until_the_client_takes_its_replies() {
-    let port = Port::open(RespOptions { threads: 1, ..RespOptions::default() }, None);
-    let mut slow = port.dial();
+fn remaining_reads_wait_until_the_client_takes_its_replies() {
+    let port = Port::with_one_event_loop();
+    let mut slow = port.connect();
     let len = crate::VALUE_BYTES_MAX;
     let value = "x".repeat(len);
     let set = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${len}\r\n{value}\r\n");
-    ask(&mut slow, &set, "+OK\r\n");
+    exchange(&mut slow, &set, "+OK\r\n");
+
     let count = 2 * ANSWER_BYTES_MAX / len;
     slow.write_all("GET k\r\n".repeat(count).as_bytes()).unwrap();
     let large = |state: &TestState| state.requests.iter().filter(|ops| **ops > 1).count();
     port.wait_for(|state| large(state) == 1);
-    // The one thread has gone on to others, and come back.
-    let mut quick = port.dial();
+
+    // Another client's commands make the event loop go through several rounds.
+    let mut quick = port.connect();
     for _ in 0..10 {
-        ask(&mut quick, "GET none\r\n", "$-1\r\n");
+        exchange(&mut quick, "GET none\r\n", "$-1\r\n");
     }
-    assert_eq!(large(&port.store.state.lock()), 1, "the rest is for later");
+    assert_eq!(large(&port.store.state.lock()), 1, "the remaining reads have not been sent");
+
     let reply = format!("${len}\r\n{value}\r\n");
     for _ in 0..count {
-        ask(&mut slow, "", &reply);
+        expect_replies(&mut slow, &reply);
     }
     assert!(large(&port.store.state.lock()) > 1);
 }
 
 #[test]
 fn transaction_that_reads_is_a_request_of_its_own() {
-    let port = Port::open(RespOptions { threads: 1, ..RespOptions::default() }, None);
-    let mut streams: Vec<TcpStream> = (0..10).map(|_| port.dial()).collect();
+    let port = Port::with_one_event_loop();
+    let mut streams: Vec<TcpStream> = (0..10).map(|_| port.connect()).collect();
     port.store.state.lock().delay = Some(Duration::from_millis(100));
     for stream in &mut streams {
         stream.write_all(b"MULTI\r\nGET a\r\nSTRLEN a\r\nGET b\r\nEXEC\r\n").unwrap();
     }
     let queued = "+QUEUED\r\n".repeat(3);
     for stream in &mut streams {
-        ask(stream, "", &format!("+OK\r\n{queued}*3\r\n$-1\r\n:0\r\n$-1\r\n"));
+        expect_replies(stream, &format!("+OK\r\n{queued}*3\r\n$-1\r\n:0\r\n$-1\r\n"));
     }
     assert_eq!(port.store.state.lock().requests, [3; 10]);
 }
 
 #[test]
 fn slow_requests_hold_up_no_others() {
-    let port = Port::open(RespOptions { threads: 1, ..RespOptions::default() }, None);
+    let port = Port::with_one_event_loop();
     port.store.state.lock().delay = Some(Duration::from_secs(5));
-    let mut stuck: Vec<TcpStream> = (0..4).map(|_| port.dial()).collect();
+    let mut stuck: Vec<TcpStream> = (0..4).map(|_| port.connect()).collect();
     for stream in &mut stuck {
         let before = port.store.state.lock().requests.len();
         stream.write_all(b"SET k v\r\n").unwrap();
         let deadline = Instant::now() + Duration::from_secs(5);
         while port.store.state.lock().requests.len() == before {
-            assert!(Instant::now() < deadline, "it is held back for ever");
+            assert!(Instant::now() < deadline, "the command is held back for too long");
             thread::yield_now();
         }
     }
+
     port.store.state.lock().delay = None;
-    let mut other = port.dial();
+    let mut other = port.connect();
     let began = Instant::now();
-    ask(&mut other, "SET k w\r\nGET k\r\n", "+OK\r\n$1\r\nw\r\n");
+    exchange(&mut other, "SET k w\r\nGET k\r\n", "+OK\r\n$1\r\nw\r\n");
     assert!(began.elapsed() < Duration::from_secs(3), "{:?}", began.elapsed());
 }
 
@@ -402,37 +382,39 @@ fn slow_requests_hold_up_no_others() {
 fn a_client_that_sends_faster_than_it_is_served_is_held_back() {
     let port = Port::open(RespOptions::default(), None);
     port.store.state.lock().delay = Some(Duration::from_secs(2));
-    let mut eager = port.dial();
+    let mut eager = port.connect();
     eager.write_all(b"GET k\r\n").unwrap();
     port.wait_for_bytes(7);
+
     eager.set_write_timeout(Some(Duration::from_millis(300))).unwrap();
     let commands = "SET k 0123456789\r\n".repeat(1 << 20);
     eager.write_all(commands.as_bytes()).unwrap_err();
     let read = port.listener.bytes_in();
     assert!(read < 256 << 10, "{read} bytes were read ahead");
-    ask(&mut eager, "", "$-1\r\n+OK\r\n");
+    expect_replies(&mut eager, "$-1\r\n+OK\r\n");
 }
 
 #[test]
 fn client_may_send_all_commands_before_it_reads_a_reply() {
     let port = Port::open(RespOptions::default(), None);
-    let mut stream = port.dial();
+    let mut stream = port.connect();
     let value = "x".repeat(200);
-    ask(&mut stream, &format!("SET k {value}\r\n"), "+OK\r\n");
+    exchange(&mut stream, &format!("SET k {value}\r\n"), "+OK\r\n");
     stream.set_write_timeout(Some(Duration::from_secs(10))).unwrap();
-    // More than sockets hold, either way.
+
+    // Both the commands and the replies are larger than the sockets' buffers.
     let count = 1 << 20;
     stream.write_all("*2\r\n$3\r\nGET\r\n$1\r\nk\r\n".repeat(count).as_bytes()).unwrap();
     let reply = format!("$200\r\n{value}\r\n").repeat(count / 64);
     for _ in 0..64 {
-        ask(&mut stream, "", &reply);
+        expect_replies(&mut stream, &reply);
     }
 }
 
 #[test]
 fn a_half_closed_connection_gets_its_answers() {
     let port = Port::open(RespOptions::default(), None);
-    let mut stream = port.dial();
+    let mut stream = port.connect();
     stream.write_all(b"SET k v\r\nGET k\r\n").unwrap();
     stream.shutdown(Shutdown::Write).unwrap();
     assert_eq!(read_all(stream), "+OK\r\n$1\r\nv\r\n");
@@ -441,30 +423,33 @@ fn a_half_closed_connection_gets_its_answers() {
 #[test]
 fn a_command_that_is_too_large_fails_alone_and_the_pipeline_goes_on() {
     let port = Port::open(RespOptions::default(), None);
-    let mut stream = port.dial();
+    let mut stream = port.connect();
     let value = |len: usize| format!("$1\r\nk\r\n${len}\r\n{}\r\n", "x".repeat(len));
     let too_long = crate::VALUE_BYTES_MAX + 1;
+
     let set = format!("*3\r\n$3\r\nSET\r\n{}", value(too_long));
-    let refusal = "-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n";
-    ask(&mut stream, &format!("INCR n\r\n{set}INCR n\r\n"), &format!(":1\r\n{refusal}:2\r\n"));
+    let error = "-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n";
+    exchange(&mut stream, &format!("INCR n\r\n{set}INCR n\r\n"), &format!(":1\r\n{error}:2\r\n"));
+
     let mset = format!("*7\r\n$4\r\nMSET\r\n{}", value(too_long - 1).repeat(3));
-    let refusal = "-ERR the command exceeds 8388608 bytes; split it up\r\n";
-    ask(&mut stream, &format!("{mset}INCR n\r\n"), &format!("{refusal}:3\r\n"));
+    let error = "-ERR the command exceeds 8388608 bytes; split it up\r\n";
+    exchange(&mut stream, &format!("{mset}INCR n\r\n"), &format!("{error}:3\r\n"));
+
     let aborted = "-EXECABORT Transaction discarded because of previous errors.\r\n";
     stream.write_all(format!("MULTI\r\nINCR n\r\n{set}EXEC\r\nGET n\r\n").as_bytes()).unwrap();
-    ask(
+    exchange(
         &mut stream,
         "",
         "+OK\r\n+QUEUED\r\n-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n",
     );
-    ask(&mut stream, "", &format!("{aborted}$1\r\n3\r\n"));
+    expect_replies(&mut stream, &format!("{aborted}$1\r\n3\r\n"));
 }
 
 #[test]
-fn a_protocol_error_closes_the_connection_though_the_client_goes_on_sending() {
+fn protocol_error_closes_the_connection_even_if_the_client_keeps_sending() {
     let port = Port::open(RespOptions::default(), None);
-    let mut stream = port.dial();
-    ask(&mut stream, "*1\r\n+x\r\n", "-ERR Protocol error: expected '$', got '+'\r\n");
+    let mut stream = port.connect();
+    exchange(&mut stream, "*1\r\n+x\r\n", "-ERR Protocol error: expected '$', got '+'\r\n");
     let began = Instant::now();
     while stream.write_all(&[b'x'; 1024]).is_ok() {
         assert!(began.elapsed() < Duration::from_secs(10), "it stays open");
