@@ -1,78 +1,99 @@
-//! The limits of one request: how long its answers may be, and through how many keys it may go.
+//! The limits of one request: how large its answers may be, and how much work it may cause.
+//!
+//! All other requests wait while one is executed, and every peer does its work again at each restart.
+//! The charges are part of the log's format: they decide which operations of a request fail, and a
+//! script pays steps for them.
 
 use crate::glob::Pattern;
 use crate::operation::{ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, OpError};
 
-/// Once the operations of a request have gone through so many keys, no further operation of it may go through keys: all
-/// other requests wait while one is executed.
-pub(super) const KEYS_SEEN_MAX: usize = 1 << 20;
+/// Once a request has scanned this many keys, none of its further operations may begin a scan.
+pub(crate) const SCAN_BEGIN_KEYS_MAX: usize = 1 << 20;
 
-/// One that has begun goes through so many.
-pub(super) const KEYS_SEEN_BY_ONE: usize = 16 * KEYS_SEEN_MAX;
+/// A scan that has begun fails once its request has scanned this many keys.
+pub(crate) const SCAN_KEYS_MAX: usize = 16 * SCAN_BEGIN_KEYS_MAX;
 
-/// A key that takes so many comparisons counts as two.
-const STEPS_OF_A_KEY: usize = 512;
+/// This many comparisons of a pattern take about as long as scanning one key.
+const COMPARISONS_PER_KEY: usize = 512;
 
-/// To compute on so many bytes takes about as long as to go through a key.
-const BYTES_OF_A_KEY: usize = 64;
+/// Work on this many bytes takes about as long as scanning one key.
+const WORK_BYTES_PER_KEY: usize = 64;
 
-/// The operations of a request work on no more bytes than this.
+/// The most bytes that the operations of one request may work on.
 const WORK_BYTES_MAX: usize = 256 << 20;
 
-/// Work on so few bytes is never refused: other clients may have used up the request that they share.
-const FREE_BYTES: usize = 4096;
+/// Work on up to this many bytes is never refused. Clients share a request, so another client may have
+/// used up its budget.
+const FREE_WORK_BYTES: usize = 4096;
 
-/// What one request may take.
+/// The room and the work that one request has left.
 #[derive(Clone, Debug)]
-pub struct Budget {
-    /// How much more the answers may hold.
-    pub bytes: usize,
-    /// How many keys were gone through.
-    pub seen: usize,
-    /// On how many more bytes its operations may work.
-    pub(super) work_bytes: usize,
+pub(crate) struct Budget {
+    /// How many more bytes the request's answers may have.
+    pub(crate) answer_bytes_left: usize,
+    /// How many keys the request has scanned. Other work counts as the keys that would take as long.
+    pub(crate) keys_scanned: usize,
+    /// On how many more bytes the request's operations may work.
+    pub(crate) work_bytes_left: usize,
 }
 
 impl Default for Budget {
     fn default() -> Self {
-        Self::of(ANSWER_BYTES_MAX)
+        Self {
+            answer_bytes_left: ANSWER_BYTES_MAX,
+            keys_scanned: 0,
+            work_bytes_left: WORK_BYTES_MAX,
+        }
     }
 }
 
 impl Budget {
-    /// One of so many bytes.
-    pub const fn of(bytes: usize) -> Self {
-        Self { bytes, seen: 0, work_bytes: WORK_BYTES_MAX }
+    /// Charges the fixed price of an operation: one empty item of an answer.
+    ///
+    /// The function behind a typed operation calls this before it has any effect. So an operation
+    /// fails as a whole if the request has no room left for its answer.
+    pub(crate) fn charge_operation(&mut self) -> Result<(), OpError> {
+        self.charge_answer(0)
     }
 
-    /// Whether one more operation may go through keys.
-    pub fn check_seen(&self) -> Result<(), OpError> {
-        if self.seen < KEYS_SEEN_MAX { Ok(()) } else { Err(OpError::AnswerTooLarge) }
-    }
-
-    /// Whether `pattern` matches `key`, which is gone through.
-    pub fn matches(&mut self, pattern: Option<&Pattern>, key: &[u8]) -> Result<bool, OpError> {
-        self.seen += 1 + pattern.map_or(0, |pattern| pattern.steps_max(key) / STEPS_OF_A_KEY);
-        if self.seen > KEYS_SEEN_BY_ONE {
+    /// Charges an item of `len` bytes in an answer.
+    pub(crate) fn charge_answer(&mut self, len: usize) -> Result<(), OpError> {
+        if !self.has_room_for_answer(len) {
             return Err(OpError::AnswerTooLarge);
         }
-        Ok(pattern.is_none_or(|pattern| pattern.matches(key)))
+        self.answer_bytes_left -= len + ANSWER_ITEM_BYTES;
+        Ok(())
     }
 
-    /// An operation is about to copy, create or compute on so many bytes. A short command can ask for many, and every peer
-    /// does the work again at each restart.
-    pub fn work(&mut self, bytes: usize) -> Result<(), OpError> {
-        if bytes > FREE_BYTES {
-            self.work_bytes = self.work_bytes.checked_sub(bytes).ok_or(OpError::AnswerTooLarge)?;
+    /// Whether [`charge_answer`](Self::charge_answer) would succeed.
+    pub(crate) fn has_room_for_answer(&self, len: usize) -> bool {
+        len.saturating_add(ANSWER_ITEM_BYTES) <= self.answer_bytes_left
+    }
+
+    /// Charges for copying, creating or computing on this many bytes. A command calls this before the
+    /// work if it can be much larger than the command itself.
+    pub(crate) fn charge_work(&mut self, bytes: usize) -> Result<(), OpError> {
+        if bytes > FREE_WORK_BYTES {
+            let left = self.work_bytes_left.checked_sub(bytes);
+            self.work_bytes_left = left.ok_or(OpError::AnswerTooLarge)?;
         }
-        self.seen += bytes / BYTES_OF_A_KEY;
+        self.keys_scanned += bytes / WORK_BYTES_PER_KEY;
         Ok(())
     }
 
-    /// Takes `len` bytes of it, or an error if it has not so many.
-    pub fn spend(&mut self, len: usize) -> Result<(), OpError> {
-        let cost = len.saturating_add(ANSWER_ITEM_BYTES);
-        self.bytes = self.bytes.checked_sub(cost).ok_or(OpError::AnswerTooLarge)?;
-        Ok(())
+    /// Fails if the request may begin no further scan.
+    pub(crate) fn check_scan_allowed(&self) -> Result<(), OpError> {
+        if self.keys_scanned < SCAN_BEGIN_KEYS_MAX { Ok(()) } else { Err(OpError::AnswerTooLarge) }
+    }
+
+    /// Charges for scanning `key`, and for matching it against `pattern`.
+    pub(crate) fn charge_scanned_key(
+        &mut self,
+        pattern: Option<&Pattern>,
+        key: &[u8],
+    ) -> Result<(), OpError> {
+        let comparisons = pattern.map_or(0, |pattern| pattern.comparisons_max(key));
+        self.keys_scanned += 1 + comparisons / COMPARISONS_PER_KEY;
+        if self.keys_scanned > SCAN_KEYS_MAX { Err(OpError::AnswerTooLarge) } else { Ok(()) }
     }
 }

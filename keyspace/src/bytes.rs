@@ -1,8 +1,11 @@
-//! Byte strings: the words of a command, keys, values, and what is answered.
+//! Byte strings: the arguments of a command, keys, values and answers.
 //!
-//! Most are short and lie where a pointer to longer ones would be, so that to copy or compare them touches no other
-//! memory. A longer key or value that came with an entry of the log may stay in that entry: the log keeps its entries in
-//! memory until a snapshot covers them, and the store needs its newest writes for about as long.
+//! Most byte strings are short. These are stored inline, so copying or comparing one touches no other
+//! memory.
+//!
+//! A longer key or value that came with an entry of the log may point into that entry instead of being
+//! copied. That takes no additional memory: the log keeps an entry in memory until a snapshot covers
+//! it, and the memtable needs the key and the value for about as long.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -15,24 +18,24 @@ use oarlock_storage::Payload;
 use serde::de::Visitor;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// The longest byte string that takes no memory of its own.
-const SHORT_MAX: usize = 22;
+/// The longest byte string that is stored inline.
+const INLINE_BYTES_MAX: usize = 22;
 
-/// An entry of the log, if keys and values may stay in it.
-pub type Entry<'a> = Option<&'a Arc<Payload>>;
+/// The entry of the log that a request came in, if keys and values may point into it.
+pub type LogEntry<'a> = Option<&'a Arc<Payload>>;
 
-/// A byte string: keys and values are any bytes at all. A short one, of up to 22 bytes, takes no memory of its own.
+/// A byte string of any bytes. One of up to 22 bytes needs no allocation.
 #[derive(Clone)]
 pub struct Bytes(Repr);
 
 #[derive(Clone)]
 enum Repr {
-    Short {
+    Inline {
         len: u8,
-        bytes: [u8; SHORT_MAX],
+        bytes: [u8; INLINE_BYTES_MAX],
     },
-    #[expect(clippy::box_collection, reason = "most are short, and would be larger without it")]
-    Own(Box<Vec<u8>>),
+    #[expect(clippy::box_collection, reason = "an unboxed `Vec` would make every `Bytes` larger")]
+    Owned(Box<Vec<u8>>),
     InEntry {
         entry: Arc<Payload>,
         at: u32,
@@ -41,17 +44,17 @@ enum Repr {
 }
 
 impl Repr {
-    fn short(bytes: &[u8]) -> Option<Self> {
-        let mut place = [0; SHORT_MAX];
-        place.get_mut(..bytes.len())?.copy_from_slice(bytes);
-        Some(Self::Short { len: u8::try_from(bytes.len()).ok()?, bytes: place })
+    fn inline(bytes: &[u8]) -> Option<Self> {
+        let mut inline = [0; INLINE_BYTES_MAX];
+        inline.get_mut(..bytes.len())?.copy_from_slice(bytes);
+        Some(Self::Inline { len: u8::try_from(bytes.len()).ok()?, bytes: inline })
     }
 }
 
 impl Bytes {
-    /// The same as `bytes`. If they lie in `entry` they stay there, unless they are short.
-    pub fn in_entry(bytes: &[u8], entry: Entry<'_>) -> Self {
-        if bytes.len() > SHORT_MAX
+    /// A byte string equal to `bytes`. If they are long and lie in `entry`, it points into the entry.
+    pub(crate) fn in_entry(bytes: &[u8], entry: LogEntry<'_>) -> Self {
+        if bytes.len() > INLINE_BYTES_MAX
             && let Some(entry) = entry
             && let Some(at) = entry.position_of(bytes)
             && let (Ok(at), Ok(len)) = (at.try_into(), bytes.len().try_into())
@@ -61,16 +64,16 @@ impl Bytes {
         bytes.into()
     }
 
-    /// The same, in no entry of the log.
-    pub fn out_of_entry(self) -> Self {
+    /// The same bytes, copied out of the entry of the log if they lie in one.
+    pub(crate) fn detached(self) -> Self {
         if let Repr::InEntry { .. } = self.0 { self.to_vec().into() } else { self }
     }
 
-    /// The same in memory of its own, copied only if it has none.
+    /// The bytes as a vector. They are copied only if this byte string owns no vector.
     pub fn into_vec(self) -> Vec<u8> {
         match self.0 {
-            Repr::Own(bytes) => *bytes,
-            Repr::Short { .. } | Repr::InEntry { .. } => self.to_vec(),
+            Repr::Owned(bytes) => *bytes,
+            Repr::Inline { .. } | Repr::InEntry { .. } => self.to_vec(),
         }
     }
 }
@@ -80,8 +83,8 @@ impl Deref for Bytes {
 
     fn deref(&self) -> &[u8] {
         match &self.0 {
-            Repr::Short { len, bytes } => &bytes[..usize::from(*len)],
-            Repr::Own(bytes) => bytes,
+            Repr::Inline { len, bytes } => &bytes[..usize::from(*len)],
+            Repr::Owned(bytes) => bytes,
             Repr::InEntry { entry, at, len } => &entry[*at as usize..][..*len as usize],
         }
     }
@@ -95,13 +98,13 @@ impl Default for Bytes {
 
 impl From<&[u8]> for Bytes {
     fn from(bytes: &[u8]) -> Self {
-        Self(Repr::short(bytes).unwrap_or_else(|| Repr::Own(Box::new(bytes.to_vec()))))
+        Self(Repr::inline(bytes).unwrap_or_else(|| Repr::Owned(Box::new(bytes.to_vec()))))
     }
 }
 
 impl From<Vec<u8>> for Bytes {
     fn from(bytes: Vec<u8>) -> Self {
-        Self(Repr::short(&bytes).unwrap_or_else(|| Repr::Own(Box::new(bytes))))
+        Self(Repr::inline(&bytes).unwrap_or_else(|| Repr::Owned(Box::new(bytes))))
     }
 }
 
@@ -162,7 +165,7 @@ impl Hash for Bytes {
 }
 
 impl fmt::Debug for Bytes {
-    /// As the literal in a program.
+    /// Shows the bytes as a literal of Rust.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "b\"{}\"", self.escape_ascii())
     }

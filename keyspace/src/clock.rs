@@ -1,121 +1,150 @@
-//! Replicated time: the clock in the state, by which keys expire, and the stamps with which leaders move it. Nothing here
-//! reads a clock.
+//! Replicated time: the clock in the state, by which keys expire, and the *stamps* in the log with
+//! which leaders move it. Nothing in this file reads a real clock.
 //!
-//! **Never early.** The state's clock never goes back, and never runs faster than real time. Within a term it follows the
-//! leader's monotonic clock. The first stamp of the next term moves it only by time that has surely passed: the time since
-//! a member applied the last stamp. So it stands still while all nodes are down, and no wall clock moves it.
+//! **A key never expires early.** The state's clock never goes back, and never runs faster than real
+//! time. Within a term it follows the leader's monotonic clock. The first stamp of the next term moves
+//! it only by time that has surely passed, namely the time since some member applied the last stamp.
+//! So the clock stands still while all nodes are down, and no wall clock can move it.
 //!
-//! **Hardly late.** While any key has a deadline, the leader stamps every entry. Without other entries it appends a *tick*
-//! when a key is due, and every 500 ms, so that a restart of all nodes forgets no more time than that.
+//! **A key hardly expires late.** While any key has a deadline, the leader stamps every entry. If no
+//! client writes, the leader appends an entry with only a stamp, a *tick*, when a key is due. It also
+//! ticks every 500 ms, so that a restart of all nodes loses no more time than that.
 //!
-//! **Unix time** is the state's clock plus an offset, which follows the wall clocks of a majority. An absolute time becomes
-//! a deadline when it is given, so a later change of the offset expires nothing.
+//! **Unix time** is the state's clock plus an offset, which follows the wall clocks of a majority. A
+//! command converts a Unix time to a deadline at once, so a later change of the offset expires no key.
 
 use serde::{Deserialize, Serialize};
 
-/// Unix time that is ahead of the wall clocks by less than this runs at half speed. Beyond it the wall clocks were set,
-/// and Unix time is set, too.
+/// If Unix time is ahead of the wall clocks by less than this, it runs at half speed until they catch
+/// up. A larger difference means that the wall clocks were set, and Unix time jumps with them.
 const SLEW_MICROS_MAX: i64 = 2_000_000;
 
-/// Monotonic clocks of two machines differ by less than one part in so many.
+/// The monotonic clocks of two machines drift apart by less than one part in this many.
 const DRIFT_PARTS: i64 = 1000;
 
 /// The clock of the replicated state. Times are in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Clock {
-    /// The term of the last stamp; 0 before the first.
+    /// The term of the last stamp; 0 before the first stamp.
     pub term: u64,
-    /// Never negative.
+    /// The state's time. It is never negative.
     pub micros: i64,
-    /// Added to the monotonic time of that term's leader, it gives the state's time.
+    /// The state's time minus the monotonic time of the leader of `term`.
     pub leader_offset: i64,
-    /// Added to the state's time, it gives Unix time.
+    /// Unix time minus the state's time.
     pub unix_offset: i64,
 }
 
-/// The state's clock showed `micros` in `term`, at least `age` microseconds ago. A greater reading is a better one.
+/// A node's observation of the state's clock. Of two readings, the greater one tells more.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Reading {
+    /// The clock's term at that moment.
     pub term: u64,
+    /// The clock's time at that moment.
     pub micros: i64,
+    /// At least this many microseconds have passed since that moment.
     pub age: i64,
 }
 
-/// A leader's time, in an entry of the log: see [`NodeClock`](crate::NodeClock).
+/// A leader's time, in an entry of the log. The `NodeClock` of `oarlock-kvserver` makes stamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
+    /// The leader's term.
+    #[doc(hidden)]
     pub term: u64,
+    /// The leader's monotonic time.
+    #[doc(hidden)]
     pub monotonic: i64,
+    /// The best reading of the state's clock that the leader knows of.
+    #[doc(hidden)]
     pub last: Reading,
-    /// The members' wall time, and by how much it may be wrong.
+    /// The wall time of the members.
+    #[doc(hidden)]
     pub wall: i64,
+    /// By how much `wall` may be wrong.
+    #[doc(hidden)]
     pub wall_error: i64,
 }
 
 impl Clock {
-    /// The clock after `stamp`; `None` if a later leader has moved it since.
+    /// The clock after `stamp`; `None` if a leader of a later term has moved the clock since.
     pub fn after(self, stamp: &Stamp) -> Option<Self> {
         if stamp.term < self.term {
             return None;
         }
+
+        // The first stamp of a term ties the new leader's monotonic clock to the state's clock.
         let leader_offset = if stamp.term == self.term {
             self.leader_offset
         } else {
-            self.micros.saturating_add(self.age_by(stamp.last)).saturating_sub(stamp.monotonic)
+            let now = self.micros.saturating_add(self.time_surely_passed(stamp.last));
+            now.saturating_sub(stamp.monotonic)
         };
-        let stamped = stamp.monotonic.saturating_add(leader_offset);
-        let micros = self.micros.max(stamped);
-        let wanted = stamp.wall.saturating_sub(stamped);
-        let ahead = self.unix_offset.saturating_sub(wanted);
-        let unix_offset = match ahead {
-            _ if self.term == 0 => wanted,
-            _ if ahead.saturating_abs() <= stamp.wall_error => self.unix_offset,
-            0..SLEW_MICROS_MAX => self.unix_offset - ahead.min((micros - self.micros) / 2),
-            _ => wanted,
+        let stamped_micros = stamp.monotonic.saturating_add(leader_offset);
+        let micros = self.micros.max(stamped_micros);
+
+        let wall_offset = stamp.wall.saturating_sub(stamped_micros);
+        let ahead_of_wall = self.unix_offset.saturating_sub(wall_offset);
+        let unix_offset = if self.term == 0 {
+            wall_offset
+        } else if ahead_of_wall.saturating_abs() <= stamp.wall_error {
+            self.unix_offset
+        } else if (0..SLEW_MICROS_MAX).contains(&ahead_of_wall) {
+            self.unix_offset - ahead_of_wall.min((micros - self.micros) / 2)
+        } else {
+            wall_offset
         };
         Some(Self { term: stamp.term, micros, leader_offset, unix_offset })
     }
 
-    /// How much time has surely passed since the last stamp. A new leader may not have applied that stamp yet, so that its
-    /// reading is of an earlier one.
-    fn age_by(self, reading: Reading) -> i64 {
+    /// How much time has surely passed since the last stamp, according to a new leader's `reading`.
+    ///
+    /// The new leader may not have applied the last stamp yet. Then its reading is of an earlier stamp,
+    /// and the time between the two stamps has been counted already.
+    fn time_surely_passed(self, reading: Reading) -> i64 {
         if reading.term != self.term {
             return 0;
         }
         let counted = self.micros.saturating_sub(reading.micros).max(0);
-        reading.age.saturating_sub(counted).saturating_sub(counted / DRIFT_PARTS).max(0)
+        let drift = counted / DRIFT_PARTS;
+        reading.age.saturating_sub(counted).saturating_sub(drift).max(0)
     }
 
-    /// The time in the unit of deadlines.
+    /// The state's time in milliseconds, the unit of deadlines.
     pub fn millis(self) -> u64 {
         self.micros.unsigned_abs() / 1000
     }
 
+    /// Unix time in microseconds.
     pub fn unix_micros(self) -> u64 {
         self.micros.unsigned_abs().saturating_add_signed(self.unix_offset)
     }
 
     /// The deadline for a Unix time in milliseconds.
-    pub fn deadline_at(self, unix_millis: u64) -> u64 {
+    pub(crate) fn deadline_at(self, unix_millis: u64) -> u64 {
         unix_millis.saturating_add_signed(-self.unix_offset.div_euclid(1000))
     }
 
     /// The Unix time of a deadline, in milliseconds.
-    pub fn unix_millis_of(self, deadline: u64) -> u64 {
+    pub(crate) fn unix_millis_of(self, deadline: u64) -> u64 {
         deadline.saturating_add_signed(self.unix_offset.div_euclid(1000))
     }
 }
 
-/// The time of a state, and when a key of it is due next.
+/// The time of a state, and when its next key expires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Timing {
+    /// The state's clock.
+    #[doc(hidden)]
     pub clock: Clock,
-    /// No key has an earlier deadline; `None` if no key has one.
+    /// No key has an earlier deadline; `None` if no key has a deadline.
+    #[doc(hidden)]
     pub next_deadline: Option<u64>,
 }
 
 impl Timing {
-    /// The state's clock: milliseconds since its first stamp. A key is gone once this is beyond its deadline.
+    /// The state's clock: milliseconds since its first stamp. A key is gone once this time is beyond
+    /// its deadline.
     pub fn millis(&self) -> u64 {
         self.clock.millis()
     }

@@ -1,8 +1,8 @@
 //! The glob language of `KEYS` and `SCAN … MATCH`: `*`, `?`, `[abc]`, `[^a-c]`, and `\` before a
 //! character that is meant literally.
 //!
-//! Matching takes time proportional to the pattern times the text at worst: a failed attempt goes
-//! back to the last `*` alone, since an earlier one could not help where the later one did not.
+//! At worst, matching takes time proportional to the pattern's length times the text's length. After a
+//! mismatch it backtracks to the last `*` only: an earlier `*` cannot succeed where a later one failed.
 
 /// A pattern, parsed once for many texts.
 #[derive(Debug)]
@@ -15,11 +15,12 @@ enum Element {
     /// Any byte.
     Any,
     Byte(u8),
-    /// A byte whose bit is set.
+    /// Any byte of a set, which has one bit for each of the 256 bytes.
     Class(Box<[u64; 4]>),
 }
 
 impl Pattern {
+    /// Parses a pattern. Any bytes are a valid pattern.
     pub fn new(mut rest: &[u8]) -> Self {
         let mut elements = Vec::new();
         while let [first, behind @ ..] = rest {
@@ -27,7 +28,7 @@ impl Pattern {
                 (b'*', _) => (Element::Star, behind),
                 (b'?', _) => (Element::Any, behind),
                 (b'\\', [literal, behind @ ..]) => (Element::Byte(*literal), behind),
-                (b'[', _) => class(behind),
+                (b'[', _) => parse_class(behind),
                 _ => (Element::Byte(*first), behind),
             };
             elements.push(element);
@@ -37,28 +38,33 @@ impl Pattern {
     }
 
     /// The most comparisons that it takes to match `text`.
-    pub fn steps_max(&self, text: &[u8]) -> usize {
+    pub(crate) fn comparisons_max(&self, text: &[u8]) -> usize {
         self.0.len() * text.len()
     }
 
     /// Whether `text` matches as a whole.
     pub fn matches(&self, text: &[u8]) -> bool {
         let pattern = &self.0;
-        let (mut p, mut t) = (0, 0);
-        // Behind the last `*` seen, and how far into the text it reaches so far.
-        let mut star: Option<(usize, usize)> = None;
+        let mut in_pattern = 0;
+        let mut in_text = 0;
+        // The element behind the last `*`, and the end of the text that this `*` covers so far.
+        let mut last_star: Option<(usize, usize)> = None;
         loop {
-            if let Some(Element::Star) = pattern.get(p) {
-                p += 1;
-                star = Some((p, t));
+            if let Some(Element::Star) = pattern.get(in_pattern) {
+                in_pattern += 1;
+                last_star = Some((in_pattern, in_text));
                 continue;
             }
-            let Some(&byte) = text.get(t) else { return p == pattern.len() };
-            if pattern.get(p).is_some_and(|element| element.takes(byte)) {
-                (p, t) = (p + 1, t + 1);
-            } else if let Some((behind, reach)) = star {
-                (p, t) = (behind, reach + 1);
-                star = Some((behind, t));
+
+            let Some(&byte) = text.get(in_text) else { return in_pattern == pattern.len() };
+            if pattern.get(in_pattern).is_some_and(|element| element.matches(byte)) {
+                in_pattern += 1;
+                in_text += 1;
+            } else if let Some((behind_star, covered_end)) = &mut last_star {
+                // Let the `*` cover one byte more, and try again.
+                *covered_end += 1;
+                in_pattern = *behind_star;
+                in_text = *covered_end;
             } else {
                 return false;
             }
@@ -67,7 +73,7 @@ impl Pattern {
 }
 
 impl Element {
-    fn takes(&self, byte: u8) -> bool {
+    fn matches(&self, byte: u8) -> bool {
         match self {
             Self::Star => false,
             Self::Any => true,
@@ -77,9 +83,9 @@ impl Element {
     }
 }
 
-/// The class that `rest` begins with, its `[` taken off, and what is behind its `]`; an unclosed one ends with the
-/// pattern.
-fn class(mut rest: &[u8]) -> (Element, &[u8]) {
+/// Parses a class from the bytes behind its `[`. Returns the class, and the bytes behind its `]`. A
+/// class without a `]` ends with the pattern.
+fn parse_class(mut rest: &[u8]) -> (Element, &[u8]) {
     let mut bits = [0; 4];
     let mut add = |low: u8, high: u8| {
         for byte in low.min(high)..=low.max(high) {

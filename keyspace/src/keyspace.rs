@@ -1,42 +1,53 @@
 //! All databases, with the clock by which their keys expire.
 //!
-//! A key with a deadline has a second record, in the order of deadlines (`key`). That index is part of the tree, so it is in
-//! every snapshot and costs nothing at a restart. A key is gone for all operations once the clock is beyond its deadline.
-//! Its records are removed later, some with each stamped entry.
+//! A key with a deadline has a second record, its *deadline record*, and these records are sorted by
+//! deadline (`key`). They are part of the tree, so they are in every snapshot, and a restart does not
+//! rebuild them.
+//!
+//! A key is gone for all operations as soon as the clock is beyond its deadline. Its two records are
+//! removed later: each entry that moves the clock [sweeps](Keyspace::sweep) some expired keys.
+
+use std::ops::Range;
 
 use crate::bytes::Bytes;
 use crate::clock::{Clock, Timing};
-use crate::key::{DEADLINES, Key, Record, Value, deadline_of, space_begin};
+use crate::key::{DEADLINES, Key, KeyRef, Record, Value, deadline_of, slot_begin, space_begin};
 use crate::tree::lsm::LsmTree;
 use crate::tree::totals::Totals;
 use crate::watches::Watches;
 
-/// What a store knows of other groups.
+/// What a keyspace must know if it belongs to one of several groups.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sharding {
-    /// Whether there are any.
+    /// Whether there are several groups.
     pub is_on: bool,
-    /// Added to the index that clients are told, so that fencing numbers grow when a lock moves here.
+    /// Added to the log index that clients are told. So the fencing numbers of a lock keep growing
+    /// when the lock moves here from a group with a longer log.
     pub index_offset: u64,
 }
 
-/// The replicated state but for the sessions.
+/// The replicated state of the store, except for the sessions.
 #[derive(Debug, Default)]
 pub struct Keyspace {
+    /// The records of all databases.
     pub tree: LsmTree,
+    /// The time by which keys expire.
     pub clock: Clock,
-    pub watches: Watches,
+    /// The keyspace's place among several groups.
     pub sharding: Sharding,
-    /// With several groups: the keys of database 0 that the entry which is being applied has written or swept.
-    pub written: Vec<Bytes>,
-    /// Whether the last sweep ended at its limit.
-    pub is_sweep_cut_short: bool,
-    /// No deadline of each database has a lower position. Peers may differ in it: it only saves searching.
-    first_due: [u64; DEADLINES as usize],
+    pub(crate) watches: Watches,
+    /// With several groups: the keys of database 0 that were written or swept since the last
+    /// [`take_written_keys`](Self::take_written_keys).
+    written_keys: Vec<Bytes>,
+    /// Whether the last sweep stopped at its limit.
+    is_sweep_cut_short: bool,
+    /// For each database, a position that none of its deadline records lies before. It only shortens
+    /// the search, so it may differ between peers.
+    first_deadline_position: [u64; DEADLINES as usize],
 }
 
 impl Keyspace {
-    pub fn new(tree: LsmTree, clock: Clock, watches: Watches) -> Self {
+    pub(crate) fn new(tree: LsmTree, clock: Clock, watches: Watches) -> Self {
         Self { tree, clock, watches, ..Self::default() }
     }
 
@@ -50,89 +61,166 @@ impl Keyspace {
         self.tree.get(key).filter(|value| self.is_alive(value))
     }
 
-    pub fn is_alive(&self, value: &Value<&[u8]>) -> bool {
+    /// Whether a value has not expired.
+    pub(crate) fn is_alive(&self, value: &Value<&[u8]>) -> bool {
         value.deadline.is_none_or(|deadline| self.clock.millis() <= deadline)
     }
 
-    /// Sets or deletes a key.
-    pub fn write(&mut self, key: Key, value: Option<Value>) {
-        self.note_written(key.space(), key.place().key);
-        self.watches.remove(key.place().position);
-        let new = value.as_ref().and_then(|value| value.deadline);
-        if new.is_some() || self.has_deadlines(key.space()) {
-            // Only a tree that counts looks for the value that a write replaces.
+    /// Sets or deletes a key, and keeps its deadline record in step.
+    pub(crate) fn write(&mut self, key: Key, value: Option<Value>) {
+        let db = key.space();
+        self.note_written(db, key.bytes());
+        self.watches.remove(key.position());
+
+        // The old deadline is needed below, and the tree looks for the old value only while it counts.
+        let new_deadline = value.as_ref().and_then(|value| value.deadline);
+        if new_deadline.is_some() || self.has_deadlines(db) {
             self.tree.set_counting(true);
         }
-        let old = self.tree.put(&key, value);
-        if old == new {
+        let old_deadline = self.tree.put(&key, value);
+        if old_deadline == new_deadline {
             return;
         }
-        if let Some(old) = old {
-            self.tree.put(&key.due_at(old), None);
+
+        if let Some(deadline) = old_deadline {
+            self.tree.put(&key.deadline_record(deadline), None);
         }
-        if let Some(new) = new {
-            let (due, first) = (key.due_at(new), &mut self.first_due[usize::from(key.space())]);
-            *first = due.place().position.min(*first);
-            self.tree.put(&due, Some(Value::default()));
+        if let Some(deadline) = new_deadline {
+            let record = key.deadline_record(deadline);
+            let first = &mut self.first_deadline_position[usize::from(db)];
+            *first = record.position().min(*first);
+            self.tree.put(&record, Some(Value::default()));
         }
     }
 
-    /// Deletes all keys of a database, in a moment however many they are.
-    pub fn clear(&mut self, db: u8) {
+    /// Deletes all keys of a database. That takes the same short time however many they are.
+    pub(crate) fn clear(&mut self, db: u8) {
         self.tree.clear(db);
         self.tree.clear(DEADLINES + db);
     }
+}
 
-    /// Removes the records of up to `limit` keys that have expired; returns of how many.
+/// Expiry.
+impl Keyspace {
+    /// Removes the records of up to `limit` expired keys, and returns of how many keys it did.
     pub fn sweep(&mut self, limit: usize) -> usize {
-        let (now, mut swept) = (self.clock.millis(), 0);
+        let mut swept = 0;
         for db in 0..DEADLINES {
-            let first = self.first_due[usize::from(db)].max(space_begin(DEADLINES + db));
-            if !self.has_deadlines(db) || deadline_of(first) >= now {
-                continue;
-            }
-            let (mut due, mut next) = (Vec::new(), u64::MAX);
-            // A deleted deadline ends the search, too: there may be any number of them before the next one that counts.
-            for record in self.tree.writes_from(first) {
-                if deadline_of(record.place.position) >= now || swept + due.len() == limit {
-                    next = record.place.position;
-                    break;
-                }
-                due.extend(record.value.map(|_| record.place.to_key()));
-            }
-            self.first_due[usize::from(db)] = next;
-            swept += due.len();
-            self.tree.set_counting(true);
-            for due in due {
-                self.note_written(db, due.place().key);
-                self.tree.put(&Key::new(db, due.place().key, None), None);
-                self.tree.put(&due, None);
-            }
+            swept += self.sweep_database(db, limit - swept);
         }
         self.is_sweep_cut_short = swept == limit;
         swept
     }
 
-    fn note_written(&mut self, db: u8, key: &[u8]) {
-        if self.sharding.is_on && db == 0 {
-            self.written.push(key.into());
+    fn sweep_database(&mut self, db: u8, limit: usize) -> usize {
+        let now = self.clock.millis();
+        let first = self.first_deadline_position[usize::from(db)].max(space_begin(DEADLINES + db));
+        if !self.has_deadlines(db) || deadline_of(first) >= now {
+            return 0;
         }
+
+        // A tombstone with a future deadline ends the search, too. Otherwise the search would have to
+        // pass any number of tombstones to reach the next live record.
+        let mut expired = Vec::new();
+        let mut next_position = u64::MAX;
+        for record in self.tree.iter_with_tombstones_from(first) {
+            if deadline_of(record.key.position) >= now || expired.len() == limit {
+                next_position = record.key.position;
+                break;
+            }
+            if record.value.is_some() {
+                expired.push(record.key.to_key());
+            }
+        }
+        self.first_deadline_position[usize::from(db)] = next_position;
+
+        self.tree.set_counting(true);
+        for deadline_record in &expired {
+            self.note_written(db, deadline_record.bytes());
+            self.tree.put(&Key::new(db, deadline_record.bytes(), None), None);
+            self.tree.put(deadline_record, None);
+        }
+        expired.len()
     }
 
+    /// Whether the last sweep may have left expired keys behind.
+    pub fn has_unswept_keys(&self) -> bool {
+        self.is_sweep_cut_short
+    }
+
+    /// The keyspace's time, and a time before which no key expires.
     pub fn timing(&self) -> Timing {
         let with_deadlines = (0..DEADLINES).filter(|db| self.has_deadlines(*db));
-        let first = with_deadlines.map(|db| deadline_of(self.first_due[usize::from(db)]));
-        Timing { clock: self.clock, next_deadline: first.min() }
+        let first_deadlines =
+            with_deadlines.map(|db| deadline_of(self.first_deadline_position[usize::from(db)]));
+        Timing { clock: self.clock, next_deadline: first_deadlines.min() }
+    }
+
+    /// Whether any key of the database has a deadline.
+    pub fn has_deadlines(&self, db: u8) -> bool {
+        // This count is exact, because `write` turns counting on before it writes a deadline.
+        self.tree.counted()[DEADLINES + db].records > 0
+    }
+}
+
+/// `WATCH`.
+impl Keyspace {
+    /// Begins to watch a key, and returns its [token](Self::watch_token).
+    pub(crate) fn watch(&mut self, db: u8, key: &[u8]) -> Option<i64> {
+        self.watches.add(KeyRef::of(db, key).position);
+        self.watch_token(db, key)
     }
 
     /// A number that stays the same until a watched key is written, expires or is flushed.
-    pub fn watch_token(&self, key: &Key) -> Option<i64> {
-        let mark = self.watches.mark(key.place().position)?;
-        Some((mark.cast_signed() << 1) | i64::from(self.get(key).is_some()))
+    ///
+    /// Only a write removes the key's mark. So the token also says whether the key exists, which
+    /// shows an expiry or a flush.
+    pub(crate) fn watch_token(&self, db: u8, key: &[u8]) -> Option<i64> {
+        let key = Key::new(db, key, None);
+        let mark = self.watches.mark(key.position())?;
+        Some((mark.cast_signed() << 1) | i64::from(self.get(&key).is_some()))
+    }
+}
+
+/// What the migration of slots between groups needs. With several groups there is database 0 only.
+impl Keyspace {
+    /// The live keys of `slots` with their values, in an order that is the same at every peer. With
+    /// `after`, only the keys behind that one.
+    pub fn pairs_in_slots<'a>(
+        &'a self,
+        slots: Range<u16>,
+        after: Option<&'a [u8]>,
+    ) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+        let after = after.map(|key| KeyRef::of(0, key));
+        let begin = slot_begin(0, slots.start).max(after.map_or(0, |after| after.position));
+        let end = slot_begin(0, slots.end).min(space_begin(1));
+
+        // With the tombstones in view the iteration stops at `end`, and does not pass all tombstones
+        // of later slots in search of a live key.
+        self.tree
+            .iter_with_tombstones_from(begin)
+            .take_while(move |record| record.key.position < end)
+            .skip_while(move |record| Some(record.key) <= after)
+            .filter_map(|record| {
+                let value = record.value.filter(|value| self.is_alive(value))?;
+                Some((record.key.bytes, value.bytes))
+            })
     }
 
-    pub fn has_deadlines(&self, db: u8) -> bool {
-        // The tree counts whenever a deadline is written.
-        self.tree.counted()[DEADLINES + db].len > 0
+    /// Fails the transactions that watch keys of `slots`, and numbers further watches from `first`
+    /// at least.
+    pub fn reset_watches(&mut self, slots: Range<u16>, first: u64) {
+        self.watches.reset(slot_begin(0, slots.start)..slot_begin(0, slots.end), first);
+    }
+
+    /// The keys that were written or swept since the last call. Empty if there is only one group.
+    pub fn take_written_keys(&mut self) -> Vec<Bytes> {
+        std::mem::take(&mut self.written_keys)
+    }
+
+    fn note_written(&mut self, db: u8, key: &[u8]) {
+        if self.sharding.is_on && db == 0 {
+            self.written_keys.push(key.into());
+        }
     }
 }

@@ -1,25 +1,52 @@
-//! The data of the key-value store, and the Redis commands on it. Pure and deterministic.
-#![allow(missing_docs)]
+//! The data of Oarlock's key-value store, and the Redis commands on it.
+//!
+//! This crate is pure and deterministic: the same operations in the same order give the same answers
+//! and the same data at every peer. It has no thread, socket, session or rule of Raft, and it reads no
+//! clock. `oarlock-kvserver` replicates it, and re-exports the types that programs need.
+//!
+//! From the bottom up:
+//! - [`key`] defines the records and their order, and [`tree`] stores them.
+//! - [`Keyspace`] adds the [`clock`] by which keys expire, and the keys that clients watch. [`snapshot`]
+//!   writes and reads it.
+//! - [`Database`] is one database as a request sees it, within that request's budget.
+//! - [`commands`] has the Redis commands, by data type. Their [`reply`] is encoded here, too.
+//! - [`execute`] runs the operations ([`Op`]) of one request.
+//!
+//! ```
+//! use oarlock_keyspace::{Answer, Database, Keyspace, Op, Protocol, execute};
+//!
+//! let mut keyspace = Keyspace::default();
+//! let words = vec!["INCRBY".into(), "visits".into(), "7".into()];
+//! let ops: [Op; 2] = [
+//!     Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words },
+//!     Op::Get { key: "visits".into() },
+//! ];
+//!
+//! let answers = execute(Database::writing(&mut keyspace, 1, None), &ops);
+//! assert_eq!(*answers, [Answer::Reply(":7\r\n".into()), Answer::Bytes("7".into())]);
+//! ```
 
-pub mod budget;
-pub mod bytes;
+mod budget;
+mod bytes;
 pub mod clock;
 pub mod commands;
-pub mod database;
+mod database;
 pub mod encoding;
-pub mod execute;
+mod execute;
 pub mod glob;
 pub mod key;
 mod keyspace;
-pub mod operation;
+mod operation;
 pub mod reply;
 pub mod snapshot;
 pub mod tree;
-pub mod watches;
+mod watches;
 
-pub use bytes::Bytes;
+pub use bytes::{Bytes, LogEntry};
+pub use commands::generic::scan::CURSORS_PER_SLOT;
+pub use commands::parse_integer;
 pub use database::Database;
-pub use execute::{CURSORS_PER_SLOT, parse_integer};
+pub use execute::{Unsupported, check_supported, execute, keys_of, merge_rule_of, scope_of};
 pub use key::{DATABASES, SLOTS, key_slot};
 pub use keyspace::{Keyspace, Sharding};
 pub use operation::{

@@ -1,33 +1,54 @@
-//! Replies into bytes, in either version of the protocol.
+//! The reply to a command, and its encoding in RESP2 and RESP3.
 
-use crate::operation::Answer;
-pub use crate::operation::Protocol;
+use std::fmt::Display;
 
-/// A reply, before it is known which version of the protocol it is for.
+use crate::bytes::Bytes;
+use crate::commands::error::CommandError;
+use crate::operation::{Answer, Protocol};
+
+/// A reply, in the types of RESP3. For a client that speaks RESP2, each type that RESP2 lacks is
+/// written as the nearest type that it has.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Reply {
     /// A short status, such as `OK`.
     Status(String),
-    /// A failure; its first word is a code that clients look at.
+    /// The line of an error, which begins with its code.
     Error(String),
-    /// A number.
+    /// An integer.
     Integer(i64),
+    /// True or false; 1 or 0 in RESP2.
+    Boolean(bool),
+    /// A floating-point number as text; a byte string in RESP2.
+    Double(String),
+    /// The digits of an integer of any size; a byte string in RESP2.
+    BigNumber(String),
     /// A byte string.
     Bulk(Vec<u8>),
-    /// Text for people; a verbatim string in RESP3.
-    Text(String),
-    /// Nothing.
+    /// Text for people; a byte string in RESP2.
+    Verbatim {
+        /// The kind of text, such as `txt`.
+        format: [u8; 3],
+        /// The text.
+        text: Vec<u8>,
+    },
+    /// No value.
     Null,
+    /// No value where the client expects an array. RESP2 tells the two kinds of null apart.
+    NullArray,
     /// A list.
     Array(Vec<Reply>),
     /// A list whose order means nothing; an array in RESP2.
     Set(Vec<Reply>),
-    /// Names and values; in RESP2 an array of both in turn.
+    /// Names and values; in RESP2 an array that has both in turn.
     Map(Vec<(Reply, Reply)>),
+    /// A script's reply, already encoded for the client. `EVAL` encodes it early, because the reply's
+    /// length decides whether the script's writes are kept.
+    Encoded(Vec<u8>),
 }
 
 impl Reply {
-    /// `OK`.
+    /// The status `OK`.
     pub fn ok() -> Self {
         Self::status("OK")
     }
@@ -37,82 +58,102 @@ impl Reply {
         Self::Status(text.to_owned())
     }
 
-    /// A failure under the general code.
-    pub fn error(text: impl std::fmt::Display) -> Self {
-        Self::Error(format!("ERR {text}"))
-    }
-
     /// A byte string.
-    pub fn bulk(text: impl Into<Vec<u8>>) -> Self {
-        Self::Bulk(text.into())
+    pub fn bulk(bytes: impl Into<Vec<u8>>) -> Self {
+        Self::Bulk(bytes.into())
     }
 
-    /// A number; the largest there is, if it does not fit.
-    pub fn count(n: impl TryInto<i64>) -> Self {
-        Self::Integer(n.try_into().unwrap_or(i64::MAX))
+    /// Plain text for people.
+    pub fn text(text: String) -> Self {
+        Self::Verbatim { format: *b"txt", text: text.into_bytes() }
     }
 
-    /// Names and values.
+    /// An integer from a number of any type, or 1 or 0 from a `bool`. A number that does not fit
+    /// becomes [`i64::MAX`].
+    pub fn integer(number: impl TryInto<i64>) -> Self {
+        Self::Integer(number.try_into().unwrap_or(i64::MAX))
+    }
+
+    /// A map whose names are texts.
     pub fn map<'a>(fields: impl IntoIterator<Item = (&'a str, Self)>) -> Self {
         Self::Map(fields.into_iter().map(|(name, value)| (Self::bulk(name), value)).collect())
     }
 
-    /// Whether it tells of a failure.
-    pub fn is_error(&self) -> bool {
-        self.error_text().is_some()
-    }
-
-    /// The text of a failure.
-    pub fn error_text(&self) -> Option<&str> {
-        if let Self::Error(text) = self { Some(text) } else { None }
+    /// The reply as bytes.
+    pub fn encode(&self, protocol: Protocol) -> Vec<u8> {
+        let mut out = Vec::new();
+        Writer { out: &mut out, protocol }.reply(self);
+        out
     }
 }
 
-/// Writes replies behind each other.
+impl From<Option<Bytes>> for Reply {
+    /// A value as a byte string, and a missing value as null.
+    fn from(value: Option<Bytes>) -> Self {
+        value.map_or(Self::Null, Self::bulk)
+    }
+}
+
+impl From<CommandError> for Reply {
+    fn from(error: CommandError) -> Self {
+        Self::Error(error.to_string())
+    }
+}
+
+/// Encodes replies, and appends them to a buffer.
 #[derive(Debug)]
 pub struct Writer<'a> {
-    /// Where to.
+    /// The buffer.
     pub out: &'a mut Vec<u8>,
-    /// In which version.
+    /// The version of the protocol that the client speaks.
     pub protocol: Protocol,
 }
 
 impl Writer<'_> {
     /// Writes a whole reply.
     pub fn reply(&mut self, reply: &Reply) {
+        let is_resp3 = self.protocol == Protocol::Resp3;
         match reply {
             Reply::Status(text) => self.line(b'+', text.as_bytes()),
-            Reply::Error(text) => self.error(text),
-            Reply::Integer(n) => self.integer(*n),
-            Reply::Bulk(bytes) => self.bulk(bytes),
-            Reply::Text(text) => self.text(text),
-            Reply::Null => self.null(),
-            Reply::Array(items) | Reply::Set(items) => {
-                let is_set = self.protocol == Protocol::Resp3 && matches!(reply, Reply::Set(_));
-                self.head(if is_set { b'~' } else { b'*' }, items.len());
-                for item in items {
-                    self.reply(item);
-                }
+            Reply::Error(line) => self.error(line),
+            Reply::Integer(number) => self.integer(*number),
+            Reply::Boolean(value) if is_resp3 => self.line(b'#', if *value { b"t" } else { b"f" }),
+            Reply::Boolean(value) => self.integer((*value).into()),
+            Reply::Double(text) if is_resp3 => self.line(b',', text.as_bytes()),
+            Reply::BigNumber(digits) if is_resp3 => self.line(b'(', digits.as_bytes()),
+            Reply::Double(text) | Reply::BigNumber(text) => self.bulk(text.as_bytes()),
+            Reply::Verbatim { format, text } if is_resp3 => {
+                self.header(b'=', format.len() + ":".len() + text.len());
+                self.out.extend_from_slice(format);
+                self.line(b':', text);
             }
+            Reply::Bulk(bytes) | Reply::Verbatim { text: bytes, .. } => self.bulk(bytes),
+            Reply::NullArray if !is_resp3 => self.header(b'*', -1),
+            Reply::Null | Reply::NullArray => self.null(),
+            Reply::Set(items) if is_resp3 => self.list(b'~', items),
+            Reply::Array(items) | Reply::Set(items) => self.list(b'*', items),
             Reply::Map(pairs) => {
-                match self.protocol {
-                    Protocol::Resp2 => self.head(b'*', 2 * pairs.len()),
-                    Protocol::Resp3 => self.head(b'%', pairs.len()),
+                if is_resp3 {
+                    self.header(b'%', pairs.len());
+                } else {
+                    self.array(2 * pairs.len());
                 }
                 for (name, value) in pairs {
                     self.reply(name);
                     self.reply(value);
                 }
             }
+            Reply::Encoded(bytes) => self.out.extend_from_slice(bytes),
         }
     }
 
-    /// Writes what an operation came back with.
+    /// Writes the answer to an operation as a reply.
     pub fn answer(&mut self, answer: &Answer) {
         match answer {
+            Answer::Reply(encoded) => self.out.extend_from_slice(encoded),
             Answer::Nil => self.null(),
             Answer::Ok => self.line(b'+', b"OK"),
-            Answer::Integer(n) => self.integer(*n),
+            Answer::Integer(number) => self.integer(*number),
             Answer::Bytes(bytes) => self.bulk(bytes),
             Answer::List(items) => {
                 self.array(items.len());
@@ -131,29 +172,30 @@ impl Writer<'_> {
                     self.bulk(key);
                 }
             }
-            Answer::Reply(bytes) => self.out.extend_from_slice(bytes),
-            Answer::Error(error) => self.error(&String::from(*error)),
+            Answer::Error(error) => self.error(CommandError::Store(*error)),
         }
     }
 
-    /// Begins an array; the caller writes its items.
+    /// Begins an array. The caller writes its items.
     pub fn array(&mut self, len: usize) {
-        self.head(b'*', len);
+        self.header(b'*', len);
     }
 
     /// Writes a byte string.
     pub fn bulk(&mut self, bytes: &[u8]) {
-        self.head(b'$', bytes.len());
+        self.header(b'$', bytes.len());
+        // One reservation, so that the line end does not make a large buffer grow a second time.
+        self.out.reserve(bytes.len() + LINE_END.len());
         self.out.extend_from_slice(bytes);
-        self.out.extend_from_slice(b"\r\n");
+        self.out.extend_from_slice(LINE_END);
     }
 
-    /// Writes a number.
-    pub fn integer(&mut self, n: i64) {
-        self.head(b':', n);
+    /// Writes an integer.
+    pub fn integer(&mut self, number: i64) {
+        self.header(b':', number);
     }
 
-    /// Writes nothing, as a reply.
+    /// Writes null.
     pub fn null(&mut self) {
         self.out.extend_from_slice(match self.protocol {
             Protocol::Resp2 => b"$-1\r\n",
@@ -161,42 +203,30 @@ impl Writer<'_> {
         });
     }
 
-    /// Writes nothing, where an array would be.
-    pub fn null_array(&mut self) {
-        match self.protocol {
-            Protocol::Resp2 => self.head(b'*', -1),
-            Protocol::Resp3 => self.null(),
+    /// Writes an error. A line break would end the reply early, so each becomes a space.
+    pub fn error(&mut self, line: impl Display) {
+        self.line(b'-', line.to_string().replace(['\r', '\n'], " ").as_bytes());
+    }
+
+    fn list(&mut self, type_byte: u8, items: &[Reply]) {
+        self.header(type_byte, items.len());
+        for item in items {
+            self.reply(item);
         }
     }
 
-    /// Writes an error; a line break in it would end it early, so it becomes a blank.
-    pub fn error(&mut self, text: &str) {
-        let blank_out = |byte| if byte == b'\r' || byte == b'\n' { b' ' } else { byte };
-        self.out.push(b'-');
-        self.out.extend(text.bytes().map(blank_out));
-        self.out.extend_from_slice(b"\r\n");
+    fn header(&mut self, type_byte: u8, number: impl itoa::Integer) {
+        self.line(type_byte, itoa::Buffer::new().format(number).as_bytes());
     }
 
-    fn text(&mut self, text: &str) {
-        if self.protocol == Protocol::Resp2 {
-            return self.bulk(text.as_bytes());
-        }
-        self.head(b'=', b"txt:".len() + text.len());
-        self.out.extend_from_slice(b"txt:");
-        self.out.extend_from_slice(text.as_bytes());
-        self.out.extend_from_slice(b"\r\n");
-    }
-
-    pub fn head(&mut self, kind: u8, n: impl itoa::Integer) {
-        self.line(kind, itoa::Buffer::new().format(n).as_bytes());
-    }
-
-    pub fn line(&mut self, kind: u8, text: &[u8]) {
-        self.out.push(kind);
+    fn line(&mut self, type_byte: u8, text: &[u8]) {
+        self.out.push(type_byte);
         self.out.extend_from_slice(text);
-        self.out.extend_from_slice(b"\r\n");
+        self.out.extend_from_slice(LINE_END);
     }
 }
+
+const LINE_END: &[u8] = b"\r\n";
 
 #[cfg(test)]
 mod tests;

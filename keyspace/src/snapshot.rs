@@ -40,7 +40,7 @@ impl Keyspace {
         put_varint(out, totals.used_spaces().count() as u64);
         for space in totals.used_spaces() {
             put_varint(out, space.into());
-            put_varint(out, totals[space].len);
+            put_varint(out, totals[space].records);
             put_varint(out, totals[space].bytes);
         }
 
@@ -62,7 +62,7 @@ impl Keyspace {
         for _ in 0..head.varint("total")? {
             let space = head.varint("total")? % SPACES as u64;
             totals[space as u8] =
-                Total { len: head.varint("total")?, bytes: head.varint("total")? };
+                Total { records: head.varint("total")?, bytes: head.varint("total")? };
         }
 
         let watches = Watches::read(head)?;
@@ -72,7 +72,7 @@ impl Keyspace {
     /// Every record in order, for a snapshot of one section.
     pub fn records(&self) -> impl Iterator<Item = Record<'_>> {
         let spaces: Vec<u8> = self.tree.totals().used_spaces().collect();
-        spaces.into_iter().flat_map(|space| self.tree.from(space_begin(space)))
+        spaces.into_iter().flat_map(|space| self.tree.iter_from(space_begin(space)))
     }
 
     /// Reads every record, and fails if the totals in the head are not those of the records.

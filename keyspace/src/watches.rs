@@ -1,59 +1,83 @@
 //! The keys that clients watch, as part of the replicated state.
 //!
-//! To watch a key gives it a mark with a new number, unless it has one. Every write to the key removes the mark. So a key
-//! that still has the same mark was not written, even if it was absent then and is absent now. Marks belong to no client:
-//! when there are too many, those that were watched longest ago go, and their transactions fail as if the key had changed.
+//! `WATCH` gives a key a *mark* with a new number, unless the key has a mark already. Every write to
+//! the key removes the mark. So a key that still has the same mark has not been written, even if it
+//! was absent before and is absent now.
+//!
+//! Marks belong to no client, and no client removes one. Marks that have not been watched for a long
+//! time are dropped instead, and their transactions fail as if the key had changed.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use crate::encoding::{Input, put_varint};
 
-/// A mark outlives so many further watches, of any keys. There are at most twice as many marks.
-const LIFE: u64 = 1 << 16;
+/// A mark lasts for at least this many further watches of any keys. So there are at most twice as
+/// many marks.
+const MARK_LIFETIME: u64 = 1 << 16;
 
 /// The marks, by the position of their key.
 #[derive(Clone, Debug, Default)]
-pub struct Watches {
-    /// The numbers of the first and the last watch since the key was written.
-    marks: BTreeMap<u64, (u64, u64)>,
+pub(crate) struct Watches {
+    marks: BTreeMap<u64, Mark>,
+    /// The number of the latest watch. Watches are numbered from 1.
     count: u64,
 }
 
+/// The numbers of the first and of the last watch of a key since it was written.
+#[derive(Clone, Copy, Debug)]
+struct Mark {
+    first: u64,
+    last: u64,
+}
+
 impl Watches {
-    pub fn add(&mut self, position: u64) {
+    /// Notes a watch of the key at `position`.
+    pub(crate) fn add(&mut self, position: u64) {
         self.count += 1;
-        self.marks.entry(position).or_insert((self.count, 0)).1 = self.count;
-        if self.count.is_multiple_of(LIFE) {
-            self.marks.retain(|_, (_, last)| *last >= self.count - LIFE);
+        let new_mark = Mark { first: self.count, last: self.count };
+        self.marks.entry(position).or_insert(new_mark).last = self.count;
+
+        if self.count.is_multiple_of(MARK_LIFETIME) {
+            self.marks.retain(|_, mark| mark.last >= self.count - MARK_LIFETIME);
         }
     }
 
-    pub fn mark(&self, position: u64) -> Option<u64> {
-        self.marks.get(&position).map(|(first, _)| *first)
+    /// The number of the mark of the key at `position`.
+    pub(crate) fn mark(&self, position: u64) -> Option<u64> {
+        self.marks.get(&position).map(|mark| mark.first)
     }
 
-    pub fn remove(&mut self, position: u64) {
+    /// Notes a write to the key at `position`.
+    pub(crate) fn remove(&mut self, position: u64) {
         self.marks.remove(&position);
     }
 
-    /// Removes the marks at `positions`, and counts on from `first` at least.
-    pub fn reset(&mut self, positions: std::ops::Range<u64>, first: u64) {
+    /// Removes the marks at `positions`, and numbers further watches from `first` at least.
+    pub(crate) fn reset(&mut self, positions: Range<u64>, first: u64) {
         self.marks.retain(|position, _| !positions.contains(position));
         self.count = self.count.max(first);
     }
 
-    pub fn write(&self, out: &mut Vec<u8>) {
-        let marks =
-            self.marks.iter().flat_map(|(&position, &(first, last))| [position, first, last]);
-        for number in [self.count, self.marks.len() as u64].into_iter().chain(marks) {
-            put_varint(out, number);
+    /// Appends the watches to the head of a snapshot's section.
+    pub(crate) fn write(&self, out: &mut Vec<u8>) {
+        put_varint(out, self.count);
+        put_varint(out, self.marks.len() as u64);
+        for (position, mark) in &self.marks {
+            put_varint(out, *position);
+            put_varint(out, mark.first);
+            put_varint(out, mark.last);
         }
     }
 
-    pub fn read(input: &mut Input<'_>) -> Result<Self, String> {
+    /// Reads what [`write`](Self::write) wrote.
+    pub(crate) fn read(input: &mut Input<'_>) -> Result<Self, String> {
         let mut next = || input.varint("watch");
-        let (count, len) = (next()?, next()?);
-        let marks = (0..len).map(|_| Ok((next()?, (next()?, next()?))));
-        Ok(Self { marks: marks.collect::<Result<_, String>>()?, count })
+        let mut watches = Self { marks: BTreeMap::new(), count: next()? };
+        for _ in 0..next()? {
+            let position = next()?;
+            watches.marks.insert(position, Mark { first: next()?, last: next()? });
+        }
+        Ok(watches)
     }
 }

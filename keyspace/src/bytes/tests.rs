@@ -16,8 +16,8 @@ fn equal_bytes_are_equal_wherever_they_lie() {
         assert_ne!(bytes, Bytes::from(&LONG[..=len]));
         let in_entry = Bytes::in_entry(&entry[..len], Some(&entry));
         assert_eq!(in_entry, bytes);
-        assert_eq!(entry.position_of(&in_entry).is_some(), len > SHORT_MAX, "{len}");
-        assert!(entry.position_of(&in_entry.out_of_entry()).is_none());
+        assert_eq!(entry.position_of(&in_entry).is_some(), len > INLINE_BYTES_MAX, "{len}");
+        assert!(entry.position_of(&in_entry.detached()).is_none());
     }
 }
 
@@ -27,7 +27,7 @@ fn short_bytes_take_no_more_room_than_a_pointer_to_others() {
 }
 
 #[test]
-fn bytes_are_shown_as_a_program_has_them() {
+fn bytes_are_shown_as_a_literal() {
     assert_eq!(format!("{:?}", Bytes::from(b"a\r\x00")), r#"b"a\r\x00""#);
 }
 

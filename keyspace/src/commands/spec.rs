@@ -1,168 +1,354 @@
-//! What is known of a command before it runs, and how it is found by its words.
-
-use std::borrow::Cow;
-
-use smallvec::SmallVec;
+//! A command's row: everything that is known of a command before it runs.
+//!
+//! The front end, the router of a sharded store, scripts and `COMMAND INFO` all read these rows.
+//! None of them knows a command on data by its name.
 
 use crate::bytes::Bytes;
+use crate::commands::error::CommandError;
+use crate::commands::routing::{Routing, Scope};
+use crate::operation::{Op, OpError};
 
-/// An error shows no more bytes of a client's words than this.
-const SHOWN_MAX: usize = 128;
+/// A command's position in its [`Table`](crate::commands::table::Table).
+pub type CommandId = u16;
 
-/// A command: its name, and its arguments. Most have no more than two, and take no memory for the list.
-pub type Words = SmallVec<[Bytes; 3]>;
+/// Turns a command's name and arguments into a typed operation, or declines with `None`. It takes
+/// the arguments out of the slice only if it returns an operation.
+pub type ToOperation = fn(&mut [Bytes]) -> Result<Option<Op>, CommandError>;
 
-/// One command, or one subcommand such as `client|kill`. `H` says what executes it.
-#[derive(Clone)]
+/// The row of one command, or of one subcommand such as `client|kill`. `H` is the type of its handler.
+#[derive(Clone, Copy)]
 pub struct Spec<H> {
-    /// Its position among [`Commands`].
-    pub id: u8,
-    /// In lower case.
+    /// The name in lower case.
     pub name: &'static str,
-    /// How many words it has, its name included; if negative, at least so many.
-    pub arity: i64,
-    /// Its flags in Redis's terms, separated by blanks; then categories that do not follow from the flags, with an `@`.
-    pub flags: &'static str,
-    /// Which words are keys: the first, the last (from the end, if negative), and the step.
-    pub keys: (i64, i64, i64),
-    /// How it uses its keys, in Redis's terms.
-    pub key_flags: &'static str,
-    /// The chapter of the manual it belongs to.
-    pub group: &'static str,
-    /// The version of Redis that had it first.
-    pub since: &'static str,
+    /// One line for `HELP` and `COMMAND DOCS`.
     pub summary: &'static str,
+    /// The first version of Redis that had the command.
+    pub since: &'static str,
+    /// The chapter of Redis's manual that the command belongs to.
+    pub group: Group,
+    /// How many arguments the command takes.
+    pub arity: Arity,
+    /// The command's properties, in the order in which `COMMAND INFO` lists them.
+    pub flags: &'static [Flag],
+    /// The ACL categories that do not follow from the group and the flags.
+    pub categories: &'static [Category],
+    /// Which arguments are keys.
+    pub keys: Keys,
+    /// How the command uses its keys.
+    pub key_flags: &'static [KeyFlag],
+    /// Which groups of a sharded store execute the command.
+    pub routing: Routing,
+    /// How large the reply can be.
+    pub reply_size: ReplySize,
+    /// The steps that a script pays for a call, on top of those for the bytes and keys that it touches.
+    pub script_steps: usize,
+    /// Lets the front end send a typed [`Op`] in place of the arguments. The typed operations are
+    /// closed to new commands, and each row that sets this field says why it does.
+    pub to_operation: Option<ToOperation>,
+    /// Executes the command.
     pub handler: H,
+    /// Set by the table; rows leave it out.
+    pub id: CommandId,
+}
+
+/// The number of a command's arguments. As in Redis, the command's name counts as one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Arity {
+    /// This many.
+    Exactly(usize),
+    /// This many or more.
+    AtLeast(usize),
+}
+
+/// Where a command's keys are. The command's name has position 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Keys {
+    /// The command names no key.
+    None,
+    /// The keys are at fixed positions.
+    Range {
+        /// The position of the first key.
+        first: usize,
+        /// The position of the last key; `None` if keys follow up to the last argument.
+        last: Option<usize>,
+        /// The distance from one key to the next.
+        step: usize,
+    },
+    /// The argument at this position says how many keys follow it, as in `EVAL`.
+    CountedAt(usize),
+}
+
+impl Keys {
+    /// The first argument is the only key.
+    pub const FIRST: Self = Self::Range { first: 1, last: Some(1), step: 1 };
+    /// The first two arguments are keys.
+    pub const FIRST_TWO: Self = Self::Range { first: 1, last: Some(2), step: 1 };
+    /// The second argument is the only key, as in a subcommand.
+    pub const SECOND: Self = Self::Range { first: 2, last: Some(2), step: 1 };
+    /// Every argument is a key.
+    pub const ALL: Self = Self::Range { first: 1, last: None, step: 1 };
+    /// The arguments are pairs of a key and a value.
+    pub const PAIRS: Self = Self::Range { first: 1, last: None, step: 2 };
+}
+
+/// The largest reply that a command can have.
+///
+/// The front end puts writes into one request only as long as their replies are sure to fit. A size
+/// that is too small here can make another client's command fail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ReplySize {
+    /// A status, an error, or a number for each argument.
+    Short,
+    /// One value.
+    Value,
+    /// One value if the client gives this option, and otherwise a short reply.
+    ValueWithOption(&'static str),
+    /// One value for each key.
+    ValuePerKey,
+    /// The room that is reserved for a script's reply.
+    Script,
+    /// All the room that a request has.
+    Unbounded,
+}
+
+/// Declares an enum whose variants have a name in the Redis protocol.
+macro_rules! named_enum {
+    ($(#[$doc:meta])* $type:ident { $($(#[$variant_doc:meta])* $variant:ident = $name:literal,)* }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[non_exhaustive]
+        pub enum $type {
+            $(#[doc = concat!("`", $name, "`.")] $(#[$variant_doc])* $variant,)*
+        }
+
+        impl $type {
+            /// Every variant, in the order of the declaration.
+            pub const ALL: &[Self] = &[$(Self::$variant),*];
+
+            /// The name in the Redis protocol.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $name,)*
+                }
+            }
+        }
+    };
+}
+
+named_enum! {
+    /// A chapter of Redis's manual.
+    Group {
+        Bitmap = "bitmap",
+        Cluster = "cluster",
+        Connection = "connection",
+        /// Commands on keys of any type.
+        Generic = "generic",
+        /// A script cannot call these commands, and a build without the feature `scripts` lacks them.
+        Scripting = "scripting",
+        Server = "server",
+        String = "string",
+        Transactions = "transactions",
+    }
+}
+
+named_enum! {
+    /// A property of a command, as Redis defines it. The flags without a note are only shown to clients.
+    Flag {
+        /// The command may change keys, so it goes through the log.
+        Write = "write",
+        /// The command goes through the log though it has no flag `write`. Redis does not show this flag.
+        MayReplicate = "may_replicate",
+        ReadOnly = "readonly",
+        DenyOom = "denyoom",
+        Admin = "admin",
+        NoScript = "noscript",
+        Loading = "loading",
+        Stale = "stale",
+        /// The front end does not measure how long such a command of its own takes.
+        Fast = "fast",
+        /// A client may give the command before the password.
+        NoAuth = "no_auth",
+        AllowBusy = "allow_busy",
+        SkipSlowlog = "skip_slowlog",
+        MovableKeys = "movablekeys",
+    }
+}
+
+named_enum! {
+    /// How a command uses a key, in the terms of Redis's key specifications. They are only shown to clients.
+    KeyFlag {
+        /// The command only reads the key.
+        Ro = "RO",
+        /// The command reads and changes the key.
+        Rw = "RW",
+        /// The command overwrites the key without reading it.
+        Ow = "OW",
+        /// The command removes the key.
+        Rm = "RM",
+        /// The client learns the value.
+        Access = "access",
+        Update = "update",
+        Insert = "insert",
+        Delete = "delete",
+        /// The use depends on the command's options.
+        VariableFlags = "variable_flags",
+    }
+}
+
+named_enum! {
+    /// A category of commands for access control, in Redis's order.
+    Category {
+        Keyspace = "@keyspace",
+        Read = "@read",
+        Write = "@write",
+        String = "@string",
+        Bitmap = "@bitmap",
+        Admin = "@admin",
+        Fast = "@fast",
+        Slow = "@slow",
+        Dangerous = "@dangerous",
+        Connection = "@connection",
+        Transaction = "@transaction",
+        Scripting = "@scripting",
+    }
 }
 
 impl<H> Spec<H> {
-    /// The same command with another handler.
-    pub fn with<G>(&self, handler: G) -> Spec<G> {
-        let Self { id, name, arity, flags, keys, key_flags, group, since, summary, .. } = *self;
-        Spec { id, name, arity, flags, keys, key_flags, group, since, summary, handler }
+    /// The values of the fields that a row leaves out.
+    pub const fn defaults(handler: H) -> Self {
+        Self {
+            name: "",
+            summary: "",
+            since: "",
+            group: Group::Generic,
+            arity: Arity::Exactly(1),
+            flags: &[],
+            categories: &[],
+            keys: Keys::None,
+            key_flags: &[],
+            routing: Routing::ByKeys,
+            reply_size: ReplySize::Short,
+            script_steps: 0,
+            to_operation: None,
+            handler,
+            id: 0,
+        }
     }
 
-    /// Whether the command may have `count` words.
-    pub fn takes(&self, count: usize) -> bool {
-        let count = i64::try_from(count).unwrap_or(i64::MAX);
-        if self.arity < 0 { count >= -self.arity } else { count == self.arity }
+    /// The same row with another handler.
+    pub fn with_handler<G>(&self, handler: G) -> Spec<G> {
+        Spec {
+            name: self.name,
+            summary: self.summary,
+            since: self.since,
+            group: self.group,
+            arity: self.arity,
+            flags: self.flags,
+            categories: self.categories,
+            keys: self.keys,
+            key_flags: self.key_flags,
+            routing: self.routing,
+            reply_size: self.reply_size,
+            script_steps: self.script_steps,
+            to_operation: self.to_operation,
+            handler,
+            id: self.id,
+        }
     }
 
-    pub fn has_flag(&self, wanted: &str) -> bool {
-        self.flags.split(' ').any(|flag| flag == wanted)
+    /// Whether the command accepts `count` arguments, its name included.
+    pub fn accepts(&self, count: usize) -> bool {
+        match self.arity {
+            Arity::Exactly(expected) => count == expected,
+            Arity::AtLeast(least) => count >= least,
+        }
     }
 
+    /// The arity as Redis writes it: a minimum is negative.
+    pub fn signed_arity(&self) -> i64 {
+        let signed = |count: usize| i64::try_from(count).expect("an arity is small");
+        match self.arity {
+            Arity::Exactly(count) => signed(count),
+            Arity::AtLeast(count) => -signed(count),
+        }
+    }
+
+    /// Whether the row has this flag.
+    pub fn has(&self, flag: Flag) -> bool {
+        self.flags.contains(&flag)
+    }
+
+    /// Whether the command may change the state, and so must go through the log.
+    pub fn writes(&self) -> bool {
+        self.has(Flag::Write) || self.has(Flag::MayReplicate)
+    }
+
+    /// Whether this is the row of a subcommand.
     pub fn is_subcommand(&self) -> bool {
         self.name.contains('|')
     }
 
-    /// The keys among the words of this command.
-    pub fn keys_in<'a>(&self, words: &'a [Bytes]) -> impl Iterator<Item = &'a Bytes> + use<'a, H> {
-        // A script says in its third word how many keys follow.
-        let count = words.get(2).filter(|_| self.has_flag("movablekeys"));
-        let count = count.and_then(|count| str::from_utf8(count).ok()?.parse().ok());
-        let declared = words.iter().skip(3).take(count.unwrap_or(0));
-        self.key_positions(words.len()).map(|at| &words[at]).chain(declared)
-    }
-
-    /// The positions of the keys in a command of `count` words; empty if it has none.
-    pub fn key_positions(&self, count: usize) -> impl Iterator<Item = usize> + use<H> {
-        let (first, last, step) = self.keys;
-        let count = i64::try_from(count).unwrap_or(i64::MAX);
-        let last = if last < 0 { count + last } else { last.min(count - 1) };
-        let positions = std::iter::successors(Some(first), move |at| Some(at + step));
-        let positions = positions.take_while(move |at| first > 0 && *at <= last);
-        positions.filter_map(|at| usize::try_from(at).ok())
-    }
-}
-
-/// All commands, sorted by name.
-pub struct Commands<H>(pub Vec<Spec<H>>);
-
-impl<H> Commands<H> {
-    pub fn new(mut specs: Vec<Spec<H>>) -> Self {
-        // Subcommands follow their command.
-        specs.sort_by_key(|spec| spec.name);
-        Self(specs.into_iter().zip(0..).map(|(spec, id)| Spec { id, ..spec }).collect())
-    }
-
-    /// The command or subcommand of this name, in any case of letters.
-    pub fn find(&self, name: &[u8]) -> Option<&Spec<H>> {
-        let name = name.iter().map(u8::to_ascii_lowercase);
-        let at = self.0.binary_search_by(|spec| spec.name.bytes().cmp(name.clone())).ok()?;
-        Some(&self.0[at])
-    }
-
-    /// The subcommands of a command.
-    pub fn subcommands(&self, of: &Spec<H>) -> &[Spec<H>] {
-        let rest = &self.0[usize::from(of.id) + 1..];
-        let is_of = |spec: &Spec<H>| {
-            spec.name.strip_prefix(of.name).is_some_and(|rest| rest.starts_with('|'))
+    /// Whether the command belongs to an ACL category.
+    pub fn is_in(&self, category: Category) -> bool {
+        let is_implied = match category {
+            Category::Keyspace => self.group == Group::Generic && !self.has(Flag::NoScript),
+            Category::Read => self.has(Flag::ReadOnly),
+            Category::Write => self.has(Flag::Write),
+            Category::String => self.group == Group::String,
+            Category::Bitmap => self.group == Group::Bitmap,
+            Category::Admin | Category::Dangerous => self.has(Flag::Admin),
+            Category::Fast => self.has(Flag::Fast),
+            Category::Slow => !self.has(Flag::Fast),
+            // A command without flags only holds subcommands, which have categories of their own.
+            Category::Connection => self.group == Group::Connection && !self.flags.is_empty(),
+            Category::Transaction => self.group == Group::Transactions,
+            Category::Scripting => self.group == Group::Scripting,
         };
-        &rest[..rest.iter().take_while(|spec| is_of(spec)).count()]
+        is_implied || self.categories.contains(&category)
     }
 
-    /// The command or subcommand that `words` name. An error is the reply to a command that is not known.
-    pub fn resolve(&self, words: &[Bytes]) -> Result<&Spec<H>, String> {
-        let found = self
-            .find(words.first().ok_or("ERR a command needs a name")?)
-            .filter(|spec| !spec.is_subcommand());
-        let spec = found.ok_or_else(|| unknown_command(words))?;
-        let (subcommands, Some(wanted)) = (self.subcommands(spec), words.get(1)) else {
-            return Ok(spec);
+    /// The keys among `arguments`, which begin with the command's name.
+    pub fn keys_in<'a>(
+        &self,
+        arguments: &'a [Bytes],
+    ) -> impl Iterator<Item = &'a Bytes> + use<'a, H> {
+        let (first, span, step) = match self.keys {
+            Keys::None => (0, 0, 1),
+            Keys::Range { first, last: Some(last), step } => (first, last + 1 - first, step),
+            Keys::Range { first, last: None, step } => (first, usize::MAX, step),
+            Keys::CountedAt(position) => {
+                let count = arguments.get(position).and_then(|count| str::from_utf8(count).ok());
+                (position + 1, count.and_then(|count| count.parse().ok()).unwrap_or(0), 1)
+            }
         };
-        if subcommands.is_empty() {
-            return Ok(spec);
+        arguments.iter().skip(first).take(span).step_by(step)
+    }
+
+    /// Whether `option` is among the arguments that follow the required ones.
+    pub(crate) fn has_option(&self, arguments: &[Bytes], option: &str) -> bool {
+        let (Arity::Exactly(required) | Arity::AtLeast(required)) = self.arity;
+        let mut optional = arguments.iter().skip(required);
+        optional.any(|argument| argument.eq_ignore_ascii_case(option.as_bytes()))
+    }
+
+    /// The groups that the command needs in a store of several groups, or why none can execute it.
+    pub(crate) fn scope(&self, db: u8, arguments: &[Bytes]) -> Result<Scope, OpError> {
+        if db != 0 {
+            return Err(OpError::NeedsOneGroup);
         }
-        let is_wanted = |sub: &&Spec<H>| {
-            sub.name.as_bytes()[spec.name.len() + 1..].eq_ignore_ascii_case(wanted)
-        };
-        subcommands.iter().find(is_wanted).ok_or_else(|| {
-            let shown = shown(wanted);
-            format!("ERR unknown subcommand '{shown}'. Try {} HELP.", spec.name.to_uppercase())
-        })
-    }
-}
-
-/// Name, arity, flags, keys, how the keys are used, group, first version of Redis; handler and summary.
-#[macro_export]
-macro_rules! table {
-    ($($name:literal $arity:literal [$flags:literal] $keys:tt [$key_flags:literal] $group:ident $since:literal
-       $handler:expr, $summary:literal)*) => {
-        &[$($crate::commands::spec::Spec {
-            id: 0,
-            name: $name,
-            arity: $arity,
-            flags: $flags,
-            keys: $keys,
-            key_flags: $key_flags,
-            group: stringify!($group),
-            since: $since,
-            summary: $summary,
-            handler: $handler,
-        }),*]
-    };
-}
-
-pub use table;
-
-/// The beginning of a word, for an error.
-pub fn shown(word: &[u8]) -> Cow<'_, str> {
-    String::from_utf8_lossy(&word[..word.len().min(SHOWN_MAX)])
-}
-
-/// The usual text, which clients look for: with the beginnings of the arguments.
-fn unknown_command(words: &[Bytes]) -> String {
-    let show =
-        |word: &[u8], max| String::from_utf8_lossy(&word[..word.len().min(max)]).into_owned();
-    let mut arguments = String::new();
-    for word in &words[1..] {
-        if arguments.len() >= SHOWN_MAX {
-            break;
+        match self.routing {
+            Routing::OneGroupOnly => Err(OpError::NeedsOneGroup),
+            Routing::OneGroupOnlyWithOption(option) if self.has_option(arguments, option) => {
+                Err(OpError::NeedsOneGroup)
+            }
+            Routing::ByKeys | Routing::OneGroupOnlyWithOption(_) => {
+                Scope::of_keys(self.keys_in(arguments))
+            }
+            Routing::AllKeys(_) | Routing::AllKeysAsOperation => Ok(Scope::AllKeys),
+            Routing::AllScripts(_) => Ok(Scope::AllScripts),
         }
-        let shown = show(word, SHOWN_MAX - arguments.len());
-        arguments.extend(["'", &shown, "' "]);
     }
-    let name = show(&words[0], SHOWN_MAX);
-    format!("ERR unknown command '{name}', with args beginning with: {arguments}")
 }

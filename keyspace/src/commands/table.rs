@@ -1,148 +1,90 @@
-//! The table of the commands on data.
+//! A table of commands, in which a command's row is found by the arguments that a client sent.
 
-use std::sync::LazyLock;
+use crate::bytes::Bytes;
+use crate::commands::error::{CommandError, QUOTED_BYTES_MAX, quoted};
+use crate::commands::spec::{CommandId, Spec};
 
-use crate::commands::call::Run::{self, Container, Plan, Read, Write};
-use crate::commands::spec::{Commands, Spec, table};
-use crate::commands::{bitfield, bits, dump, expiry, float, keys, plan, strings};
+/// The rows of some commands. They are sorted by name, so the subcommands of a command follow it.
+pub struct Table<H> {
+    rows: Vec<Spec<H>>,
+}
 
-/// The commands that the state machine runs.
-pub static DATA_COMMANDS: LazyLock<Commands<Run>> = LazyLock::new(|| {
-    let tables = [
-        TABLE,
-        #[cfg(feature = "scripts")]
-        crate::commands::scripts::TABLE,
-    ];
-    Commands::new(tables.concat())
-});
+impl<H> Table<H> {
+    /// Sorts `rows`, and gives each its [`id`](Spec::id).
+    ///
+    /// # Panics
+    ///
+    /// If two rows have the same name, or a name is not in lower case.
+    pub fn new(rows: impl IntoIterator<Item = Spec<H>>) -> Self {
+        let mut rows: Vec<Spec<H>> = rows.into_iter().collect();
+        rows.sort_by_key(|row| row.name);
 
-static TABLE: &[Spec<Run>] = table! {
-    "append" 3 ["write denyoom fast"] (1, 1, 1) ["RW insert"] string "2.0.0"
-        Plan(plan::append), "Adds to the end of a value, or sets it"
-    "bitcount" -2 ["readonly"] (1, 1, 1) ["RO access"] bitmap "2.6.0"
-        Read(bits::bitcount), "Counts the bits that are 1"
-    "bitfield" -2 ["write denyoom"] (1, 1, 1) ["RW access update variable_flags"] bitmap "3.2.0"
-        Write(bitfield::bitfield), "Reads and changes integers within a value"
-    "bitfield_ro" -2 ["readonly fast"] (1, 1, 1) ["RO access"] bitmap "6.0.0"
-        Read(bitfield::bitfield), "Reads integers within a value"
-    "bitop" -4 ["write denyoom"] (2, -1, 1) ["RW access update"] bitmap "2.6.0"
-        Write(bits::bitop), "Combines values bit by bit"
-    "bitpos" -3 ["readonly"] (1, 1, 1) ["RO access"] bitmap "2.8.7"
-        Read(bits::bitpos), "Finds the first bit that is 1, or 0"
-    "copy" -3 ["write denyoom"] (1, 2, 1) ["RW access update"] generic "6.2.0"
-        Write(keys::copy), "Copies a key with its expiry"
-    "dbsize" 1 ["readonly fast @keyspace"] (0, 0, 0) [""] server "1.0.0"
-        Plan(plan::dbsize), "Counts the keys"
-    "decr" 2 ["write denyoom fast"] (1, 1, 1) ["RW access update"] string "1.0.0"
-        Plan(plan::decr), "Subtracts one from a number"
-    "decrby" 3 ["write denyoom fast"] (1, 1, 1) ["RW access update"] string "1.0.0"
-        Plan(plan::decrby), "Subtracts from a number"
-    "del" -2 ["write"] (1, -1, 1) ["RM delete"] generic "1.0.0"
-        Plan(plan::del), "Deletes keys"
-    "delex" -2 ["write fast"] (1, 1, 1) ["RW access delete"] string "8.4.0"
-        Plan(plan::delex), "Deletes a key if its value is, or is not, the one given"
-    "delifeq" 3 ["write fast"] (1, 1, 1) ["RW access delete"] string "9.0.0"
-        Plan(plan::delifeq), "Deletes a key if its value is the one given"
-    "dump" 2 ["readonly"] (1, 1, 1) ["RO access"] generic "2.6.0"
-        Read(dump::dump), "Returns a value in the form that RESTORE takes"
-    "exists" -2 ["readonly fast"] (1, -1, 1) ["RO"] generic "1.0.0"
-        Plan(plan::exists), "Counts which of the keys exist"
-    "expire" -3 ["write fast"] (1, 1, 1) ["RW update"] generic "1.0.0"
-        Write(expiry::expire), "Lets a key expire after some seconds"
-    "expireat" -3 ["write fast"] (1, 1, 1) ["RW update"] generic "1.2.0"
-        Write(expiry::expire), "Lets a key expire at a Unix time in seconds"
-    "expiretime" 2 ["readonly fast"] (1, 1, 1) ["RO access"] generic "7.0.0"
-        Read(expiry::expiretime), "Tells when a key expires, in Unix seconds"
-    "flushall" -1 ["write @keyspace @dangerous"] (0, 0, 0) [""] server "1.0.0"
-        Write(keys::flush), "Deletes the keys of all databases"
-    "flushdb" -1 ["write @keyspace @dangerous"] (0, 0, 0) [""] server "1.0.0"
-        Write(keys::flush), "Deletes the keys of this database"
-    "get" 2 ["readonly fast"] (1, 1, 1) ["RO access"] string "1.0.0"
-        Plan(plan::get), "Returns the value of a key"
-    "getbit" 3 ["readonly fast"] (1, 1, 1) ["RO access"] bitmap "2.2.0"
-        Read(bits::getbit), "Returns one bit"
-    "getdel" 2 ["write fast"] (1, 1, 1) ["RW access delete"] string "6.2.0"
-        Plan(plan::getdel), "Deletes a key and returns its value"
-    "getex" -2 ["write fast"] (1, 1, 1) ["RW access update"] string "6.2.0"
-        Write(expiry::getex), "Returns a value and changes its expiry"
-    "getrange" 4 ["readonly"] (1, 1, 1) ["RO access"] string "2.4.0"
-        Read(strings::getrange), "Returns a part of a value"
-    "getset" 3 ["write denyoom fast"] (1, 1, 1) ["RW access update"] string "1.0.0"
-        Plan(plan::getset), "Sets a value and returns the previous one"
-    "incr" 2 ["write denyoom fast"] (1, 1, 1) ["RW access update"] string "1.0.0"
-        Plan(plan::incr), "Adds one to a number"
-    "incrby" 3 ["write denyoom fast"] (1, 1, 1) ["RW access update"] string "1.0.0"
-        Plan(plan::incrby), "Adds to a number"
-    "incrbyfloat" 3 ["write denyoom fast"] (1, 1, 1) ["RW access update"] string "2.6.0"
-        Write(float::incrbyfloat), "Adds to a number with a fraction"
-    "keys" 2 ["readonly @dangerous"] (0, 0, 0) [""] generic "1.0.0"
-        Plan(plan::keys), "Lists all keys that match a pattern"
-    "lcs" -3 ["readonly"] (1, 2, 1) ["RO access"] string "7.0.0"
-        Read(strings::lcs), "Compares two values by their longest common subsequence"
-    "mget" -2 ["readonly fast"] (1, -1, 1) ["RO access"] string "1.0.0"
-        Plan(plan::mget), "Returns several values"
-    "move" 3 ["write fast"] (1, 1, 1) ["RW access update"] generic "1.0.0"
-        Write(keys::move_key), "Takes a key to another database"
-    "mset" -3 ["write denyoom"] (1, -1, 2) ["OW update"] string "1.0.1"
-        Plan(plan::mset), "Sets several values as one"
-    "msetnx" -3 ["write denyoom"] (1, -1, 2) ["OW insert"] string "1.0.1"
-        Plan(plan::msetnx), "Sets several values as one, if none of the keys exists"
-    "object" -2 [""] (0, 0, 0) [""] generic "2.2.3"
-        Container, "Describes a value in the terms of Redis"
-    "object|encoding" 3 ["readonly"] (2, 2, 1) ["RO"] generic "2.2.3"
-        Read(keys::object), "Tells how Redis would keep the value"
-    "object|freq" 3 ["readonly"] (2, 2, 1) ["RO"] generic "4.0.0"
-        Read(keys::object), "Not supported"
-    "object|idletime" 3 ["readonly"] (2, 2, 1) ["RO"] generic "2.2.3"
-        Read(keys::object), "Returns 0: reads are not noted"
-    "object|refcount" 3 ["readonly"] (2, 2, 1) ["RO"] generic "2.2.3"
-        Read(keys::object), "Returns 1: values are not shared"
-    "persist" 2 ["write fast"] (1, 1, 1) ["RW update"] generic "2.2.0"
-        Write(expiry::persist), "Makes a key stay"
-    "pexpire" -3 ["write fast"] (1, 1, 1) ["RW update"] generic "2.6.0"
-        Write(expiry::expire), "Lets a key expire after some milliseconds"
-    "pexpireat" -3 ["write fast"] (1, 1, 1) ["RW update"] generic "2.6.0"
-        Write(expiry::expire), "Lets a key expire at a Unix time in milliseconds"
-    "pexpiretime" 2 ["readonly fast"] (1, 1, 1) ["RO access"] generic "7.0.0"
-        Read(expiry::expiretime), "Tells when a key expires, in Unix milliseconds"
-    "psetex" 4 ["write denyoom"] (1, 1, 1) ["OW update"] string "2.6.0"
-        Plan(plan::psetex), "Sets a value for some milliseconds"
-    "pttl" 2 ["readonly fast"] (1, 1, 1) ["RO access"] generic "2.6.0"
-        Plan(plan::pttl), "Tells in how many milliseconds a key expires"
-    "randomkey" 1 ["readonly"] (0, 0, 0) [""] generic "1.0.0"
-        Read(keys::randomkey), "Returns any key"
-    "rename" 3 ["write"] (1, 2, 1) ["RW access update"] generic "1.0.0"
-        Write(keys::rename), "Gives a key another name"
-    "renamenx" 3 ["write fast"] (1, 2, 1) ["RW access update"] generic "1.0.0"
-        Write(keys::rename), "Gives a key another name, if that is free"
-    "restore" -4 ["write denyoom @dangerous"] (1, 1, 1) ["OW update"] generic "2.6.0"
-        Write(dump::restore), "Sets a value from what DUMP returned"
-    "scan" -2 ["readonly"] (0, 0, 0) [""] generic "2.8.0"
-        Plan(plan::scan), "Lists all keys, some at a time"
-    "set" -3 ["write denyoom"] (1, 1, 1) ["RW access update variable_flags"] string "1.0.0"
-        Plan(plan::set), "Sets a value, perhaps on a condition"
-    "setbit" 4 ["write denyoom"] (1, 1, 1) ["RW access update"] bitmap "2.2.0"
-        Write(bits::setbit), "Sets one bit"
-    "setex" 4 ["write denyoom"] (1, 1, 1) ["OW update"] string "2.0.0"
-        Plan(plan::setex), "Sets a value for some seconds"
-    "setnx" 3 ["write denyoom fast"] (1, 1, 1) ["OW insert"] string "1.0.0"
-        Plan(plan::setnx), "Sets a value if there is none"
-    "setrange" 4 ["write denyoom"] (1, 1, 1) ["RW update"] string "2.2.0"
-        Write(strings::setrange), "Writes over a part of a value"
-    "strlen" 2 ["readonly fast"] (1, 1, 1) ["RO"] string "2.2.0"
-        Plan(plan::strlen), "Returns the length of a value"
-    "substr" 4 ["readonly"] (1, 1, 1) ["RO access"] string "1.0.0"
-        Read(strings::getrange), "Returns a part of a value"
-    "swapdb" 3 ["write fast @keyspace @dangerous"] (0, 0, 0) [""] server "4.0.0"
-        Write(keys::swapdb), "Exchanges the keys of two small databases"
-    "time" 1 ["loading stale fast"] (0, 0, 0) [""] server "2.6.0"
-        Read(expiry::time), "Returns the time of the cluster"
-    "touch" -2 ["readonly fast"] (1, -1, 1) ["RO"] generic "3.2.1"
-        Plan(plan::exists), "Counts which of the keys exist"
-    "ttl" 2 ["readonly fast"] (1, 1, 1) ["RO access"] generic "1.0.0"
-        Plan(plan::ttl), "Tells in how many seconds a key expires"
-    "type" 2 ["readonly fast"] (1, 1, 1) ["RO"] generic "1.0.0"
-        Plan(plan::kind), "Returns the type of a value"
-    "unlink" -2 ["write fast"] (1, -1, 1) ["RM delete"] generic "4.0.0"
-        Plan(plan::del), "Deletes keys"
-};
+        let mut previous = "";
+        for (position, row) in rows.iter_mut().enumerate() {
+            assert!(row.name != previous, "two commands have the name {previous:?}");
+            assert!(row.name == row.name.to_lowercase(), "{:?} is not in lower case", row.name);
+            previous = row.name;
+            row.id = CommandId::try_from(position).expect("there are fewer commands than ids");
+        }
+        Self { rows }
+    }
+
+    /// All rows, in the order of their ids.
+    pub fn rows(&self) -> &[Spec<H>] {
+        &self.rows
+    }
+
+    /// The row with this name, in any case of letters. A subcommand's name is `command|subcommand`.
+    pub fn find(&self, name: &[u8]) -> Option<&Spec<H>> {
+        let name = name.iter().map(u8::to_ascii_lowercase);
+        let position = self.rows.binary_search_by(|row| row.name.bytes().cmp(name.clone())).ok()?;
+        Some(&self.rows[position])
+    }
+
+    /// The rows of a command's subcommands.
+    pub fn subcommands(&self, command: &Spec<H>) -> &[Spec<H>] {
+        let is_subcommand = |row: &&Spec<H>| {
+            row.name.strip_prefix(command.name).is_some_and(|rest| rest.starts_with('|'))
+        };
+        let following = &self.rows[usize::from(command.id) + 1..];
+        &following[..following.iter().take_while(is_subcommand).count()]
+    }
+
+    /// The row of the command or subcommand that `arguments` begin with.
+    pub fn resolve(&self, arguments: &[Bytes]) -> Result<&Spec<H>, CommandError> {
+        let Some((name, rest)) = arguments.split_first() else {
+            return Err(CommandError::new("a command needs a name"));
+        };
+        let Some(command) = self.find(name).filter(|row| !row.is_subcommand()) else {
+            return Err(unknown_command(name, rest));
+        };
+
+        let subcommands = self.subcommands(command);
+        let Some(wanted) = rest.first().filter(|_| !subcommands.is_empty()) else {
+            return Ok(command);
+        };
+        let prefix_len = command.name.len() + "|".len();
+        let is_wanted =
+            |row: &&Spec<H>| row.name.as_bytes()[prefix_len..].eq_ignore_ascii_case(wanted);
+        subcommands.iter().find(is_wanted).ok_or_else(|| {
+            let command = command.name.to_uppercase();
+            let wanted = quoted(wanted);
+            CommandError::new(format!("unknown subcommand '{wanted}'. Try {command} HELP."))
+        })
+    }
+}
+
+/// The error for an unknown command. It has Redis's form, since clients look for that text.
+fn unknown_command(name: &[u8], arguments: &[Bytes]) -> CommandError {
+    let mut listed = String::new();
+    for argument in arguments {
+        if listed.len() >= QUOTED_BYTES_MAX {
+            break;
+        }
+        let room = QUOTED_BYTES_MAX - listed.len();
+        listed.extend(["'", &quoted(&argument[..argument.len().min(room)]), "' "]);
+    }
+
+    let name = quoted(name);
+    CommandError::new(format!("unknown command '{name}', with args beginning with: {listed}"))
+}

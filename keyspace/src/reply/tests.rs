@@ -18,11 +18,14 @@ fn check(reply: &Reply, resp2: &str, resp3: &str) {
 #[test]
 fn each_kind_of_reply_in_both_versions() {
     check(&Reply::ok(), "+OK\r\n", "+OK\r\n");
-    check(&Reply::error("a\r\nb"), "-ERR a  b\r\n", "-ERR a  b\r\n");
+    check(&CommandError::new("a\r\nb").into(), "-ERR a  b\r\n", "-ERR a  b\r\n");
     check(&Reply::Integer(-3), ":-3\r\n", ":-3\r\n");
     check(&Reply::bulk("ab"), "$2\r\nab\r\n", "$2\r\nab\r\n");
-    check(&Reply::Text("ab".to_owned()), "$2\r\nab\r\n", "=6\r\ntxt:ab\r\n");
+    check(&Reply::text("ab".to_owned()), "$2\r\nab\r\n", "=6\r\ntxt:ab\r\n");
     check(&Reply::Null, "$-1\r\n", "_\r\n");
+    check(&Reply::NullArray, "*-1\r\n", "_\r\n");
+    check(&Reply::Boolean(true), ":1\r\n", "#t\r\n");
+    check(&Reply::Double("0.5".to_owned()), "$3\r\n0.5\r\n", ",0.5\r\n");
     let items = vec![Reply::Integer(1), Reply::Null];
     check(&Reply::Array(items), "*2\r\n:1\r\n$-1\r\n", "*2\r\n:1\r\n_\r\n");
     check(&Reply::Set(vec![Reply::Integer(1)]), "*1\r\n:1\r\n", "~1\r\n:1\r\n");

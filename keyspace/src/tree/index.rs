@@ -1,122 +1,135 @@
-//! The sparse index of a section: where some of its records begin, so that any record is found in a few steps.
+//! The sparse index of a section. It says where some of the records begin, so that a search reads only
+//! a few of them.
 //!
-//! There is an index entry for each KiB of records. It has 16 bytes: `u64` the position of a record, and `u64` how far
-//! the record is behind the first one. Entries are read as bytes where they lie: in memory, or behind the records of a
-//! mapped snapshot.
+//! There is one index entry for about each KiB of records. An entry has 16 bytes: the position of a
+//! record, and the record's offset from the first record. Entries are read in place, like the records.
 
 use std::ops::Range;
 
 use crate::key::{SPACE_BITS, SPACES, space_of};
 
-/// An index entry stands for so many bytes of records, or for one longer record. A search reads half of them.
+/// The length of an index entry.
+pub(crate) const ENTRY_BYTES: usize = 16;
+
+/// Two indexed records are at least this many bytes apart. On average a search reads half of them.
 const STEP_BYTES: usize = 1024;
 
-/// A search first looks at so many entries on either side of where the position should be.
-const NEAR: usize = 64;
+/// A search first looks at this many entries on either side of its estimate.
+const NEAR_ENTRIES: usize = 64;
 
-/// The length of an index entry.
-pub const ENTRY_BYTES: usize = 16;
-
-/// Makes the index of records that are written, or read, one after the other.
+/// Builds the index of records that are written, or read, one after the other.
 #[derive(Debug, Default)]
-pub struct IndexBuilder {
+pub(crate) struct IndexBuilder {
     entries: Vec<u8>,
-    /// Where the record of the last entry begins.
-    last: usize,
-    /// The end of the records so far.
-    end: usize,
+    /// The offset of the last record that got an entry.
+    last_indexed: usize,
+    /// The offset of the next record.
+    next_offset: usize,
 }
 
 impl IndexBuilder {
-    /// The next record has this position and so many bytes.
-    pub fn push(&mut self, position: u64, len: usize) {
-        if self.end - self.last >= STEP_BYTES {
-            self.entries.extend([position, self.end as u64].map(u64::to_le_bytes).as_flattened());
-            self.last = self.end;
+    /// Notes the next record, which has this position and `len` bytes.
+    pub(crate) fn push(&mut self, position: u64, len: usize) {
+        if self.next_offset - self.last_indexed >= STEP_BYTES {
+            self.entries.extend(position.to_le_bytes());
+            self.entries.extend((self.next_offset as u64).to_le_bytes());
+            self.last_indexed = self.next_offset;
         }
-        self.end += len;
+        self.next_offset += len;
     }
 
-    /// The index, as bytes.
-    pub fn into_bytes(self) -> Vec<u8> {
+    /// The index as bytes.
+    pub(crate) fn into_bytes(self) -> Vec<u8> {
         self.entries
     }
 }
 
-/// The index of records that have `end` bytes together.
+/// The index of a section.
 ///
-/// Invariants: positions never fall, and offsets rise, by a step at least, to the last one below the end.
+/// From one entry to the next, the position never falls, and the offset rises by at least
+/// [`STEP_BYTES`]. Every offset lies within the records.
 #[derive(Clone, Copy, Debug)]
-pub struct SparseIndex<'a> {
+pub(crate) struct SparseIndex<'a> {
     entries: &'a [[u8; ENTRY_BYTES]],
-    end: usize,
+    /// The length of all records together.
+    records_len: usize,
 }
 
 impl<'a> SparseIndex<'a> {
-    /// An index that was checked, or made here.
-    pub fn new(bytes: &'a [u8], end: usize) -> Self {
-        Self { entries: bytes.as_chunks().0, end }
+    /// The index in `bytes`. Bytes from a file must pass [`check`](Self::check) before a search.
+    pub(crate) fn new(bytes: &'a [u8], records_len: usize) -> Self {
+        Self { entries: bytes.as_chunks().0, records_len }
     }
 
-    /// An error says what is wrong with the index.
-    pub fn check(&self) -> Result<(), String> {
-        let (mut position, mut offset) = (0, 0_usize);
-        for (n, entry) in self.entries.iter().enumerate() {
-            let (next_position, next_offset) = (position_of(entry), offset_of(entry));
-            let is_next =
-                next_position >= position && next_offset >= offset.saturating_add(STEP_BYTES);
-            if !is_next || next_offset >= self.end {
-                return Err(format!("entry {n} of the index is out of order"));
+    /// Checks the order of the entries. An error says what is wrong.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        let mut previous_position = 0;
+        let mut previous_offset = 0_usize;
+        for (nth, entry) in self.entries.iter().enumerate() {
+            let position = position_of(entry);
+            let offset = offset_of(entry);
+            let allowed_offsets = previous_offset.saturating_add(STEP_BYTES)..self.records_len;
+            if position < previous_position || !allowed_offsets.contains(&offset) {
+                return Err(format!("entry {nth} of the index is out of order"));
             }
-            (position, offset) = (next_position, next_offset);
+            previous_position = position;
+            previous_offset = offset;
         }
         Ok(())
     }
 
-    /// How many entries come before each space, and how many there are in all.
-    pub fn spaces(&self) -> Vec<usize> {
-        let before =
+    /// For each space the number of entries before it, and at the end the number of all entries.
+    pub(crate) fn space_starts(&self) -> Vec<usize> {
+        let entries_before =
             |space| self.entries.partition_point(|entry| space_of(position_of(entry)) < space);
-        (0..=SPACES as u8).map(before).collect()
+        (0..=SPACES as u8).map(entries_before).collect()
     }
 
-    /// A range of the records that has all those of `position`, and some before and behind. `spaces` are [this
-    /// index's](Self::spaces).
-    pub fn around(&self, position: u64, spaces: &[usize]) -> Range<usize> {
+    /// A range of offsets that holds all records of `position`, and a few records around them.
+    /// `space_starts` are [those of this index](Self::space_starts).
+    pub(crate) fn range_around(&self, position: u64, space_starts: &[usize]) -> Range<usize> {
         let space = usize::from(space_of(position));
-        let of_space = Self { entries: &self.entries[spaces[space]..spaces[space + 1]], ..*self };
-        let (before, rest) = self.entries.split_at(spaces[space] + of_space.count_below(position));
-        let behind = rest.iter().find(|entry| position_of(entry) > position);
-        before.last().map_or(0, offset_of)..behind.map_or(self.end, offset_of)
+        let entries_of_space = space_starts[space]..space_starts[space + 1];
+        let index_of_space = Self { entries: &self.entries[entries_of_space.clone()], ..*self };
+
+        let split = entries_of_space.start + index_of_space.count_below(position);
+        let (below, rest) = self.entries.split_at(split);
+        let first_above = rest.iter().find(|entry| position_of(entry) > position);
+        below.last().map_or(0, offset_of)..first_above.map_or(self.records_len, offset_of)
     }
 
-    /// How many entries, all of one space, have a lower position than this.
+    /// How many entries have a lower position than `position`. All entries must be of its space.
     ///
-    /// Positions of keys are as good as random, so the search begins where the entry lies if all are spread evenly. In an index of
-    /// 2 MiB that takes a quarter of the time of a binary search through all entries, which waits for memory at each step.
-    /// Such a search remains for deadlines, and for keys that share a slot.
+    /// The positions of keys are spread evenly, so this is an interpolation search. In an index of
+    /// 2 MiB it takes a quarter of the time of a binary search, which waits for memory at each step.
+    /// If the estimate is far off, as for deadlines or for keys that share a slot, a binary search
+    /// through all entries follows.
     fn count_below(&self, position: u64) -> usize {
-        let all = 0..self.entries.len();
-        if all.is_empty() {
+        let len = self.entries.len();
+        if len == 0 {
             return 0;
         }
-        let guess = self.guess(self.guess(0, position), position);
-        let near = guess.saturating_sub(NEAR)..all.end.min(guess + NEAR);
-        let is_below = |n: usize| position_of(&self.entries[n]) < position;
+
+        let estimate = self.estimate(self.estimate(0, position), position);
+        let near = estimate.saturating_sub(NEAR_ENTRIES)..len.min(estimate + NEAR_ENTRIES);
+        let is_below = |nth: usize| position_of(&self.entries[nth]) < position;
         let is_near = near.start.checked_sub(1).is_none_or(is_below)
-            && (near.end == all.end || !is_below(near.end));
-        let range = if is_near { near } else { all };
+            && (near.end == len || !is_below(near.end));
+
+        let range = if is_near { near } else { 0..len };
         range.start + self.entries[range].partition_point(|entry| position_of(entry) < position)
     }
 
-    /// Where `position` lies, as seen from the entry `from`, if positions are spread evenly.
-    fn guess(&self, from: usize, position: u64) -> usize {
-        let (count, here) = (self.entries.len(), position_of(&self.entries[from]));
-        let distance =
-            (u128::from(position.abs_diff(here)) * count as u128) >> (u64::BITS - SPACE_BITS);
+    /// The entry at which `position` would lie if positions were spread evenly, as seen from the entry
+    /// `from`.
+    fn estimate(&self, from: usize, position: u64) -> usize {
+        let len = self.entries.len();
+        let from_position = position_of(&self.entries[from]);
+        let gap = u128::from(position.abs_diff(from_position));
+        let distance = (gap * len as u128) >> (u64::BITS - SPACE_BITS);
         let distance = usize::try_from(distance).expect("less than there are entries");
-        if position >= here {
-            (from + distance).min(count - 1)
+        if position >= from_position {
+            (from + distance).min(len - 1)
         } else {
             from.saturating_sub(distance)
         }

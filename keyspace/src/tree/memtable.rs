@@ -1,4 +1,4 @@
-//! The newest writes, in memory: for each space, a map from each key to the last write to it.
+//! The memtable, which holds the newest writes: for each space, a map from each key to the last write to it.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -8,21 +8,21 @@ use crate::bytes::Bytes;
 use crate::key::{Key, Record, SPACES, Value};
 use crate::tree::totals::RECORD_HEAD_BYTES;
 
-/// A value, or `None` if the key was deleted.
-pub type Write = Option<Value>;
+/// A key's new value, or `None` for a tombstone.
+pub(crate) type Write = Option<Value>;
 
 /// Writes that are in no snapshot yet.
 #[derive(Clone, Debug)]
-pub struct MemTable(Vec<Space>);
+pub(crate) struct MemTable(Vec<Space>);
 
 /// The writes to one space.
 #[derive(Clone, Debug, Default)]
-pub struct Space {
+pub(crate) struct Space {
     writes: BTreeMap<Key, Write>,
     /// The sum of the lengths of keys and values.
     bytes: u64,
-    /// The space was cleared before these writes: its records in older tables do not count.
-    pub is_cleared: bool,
+    /// Whether the space was cleared before these writes. Then its records in older tables are deleted.
+    pub(crate) is_cleared: bool,
 }
 
 impl Default for MemTable {
@@ -33,44 +33,45 @@ impl Default for MemTable {
 
 impl MemTable {
     /// Whether it has no records.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.iter().all(|space| space.writes.is_empty())
     }
 
     /// About how many bytes its records take in a snapshot.
-    pub fn record_bytes(&self) -> u64 {
+    pub(crate) fn record_bytes(&self) -> u64 {
         self.0.iter().map(Space::record_bytes).sum()
     }
 
     /// A bit for each space that was cleared.
-    pub fn cleared(&self) -> u64 {
+    pub(crate) fn cleared_spaces(&self) -> u64 {
         self.0.iter().rev().fold(0, |bits, space| (bits << 1) | u64::from(space.is_cleared))
     }
 
     /// Adds the writes of `newer`, which came later.
-    pub fn extend(&mut self, newer: Self) {
+    pub(crate) fn extend(&mut self, newer: Self) {
         for (space, newer) in self.0.iter_mut().zip(newer.0) {
             if newer.is_cleared {
                 *space = newer;
             } else {
-                newer.writes.into_iter().for_each(|(key, write)| drop(space.put(key, write)));
+                for (key, write) in newer.writes {
+                    space.put(key, write);
+                }
             }
         }
     }
 
-    /// Copies all keys and values that lie in entries of the log, so that the entries can go.
-    pub fn leave_entries(&mut self) {
-        let copy = |value: Value| Value { bytes: value.bytes.out_of_entry(), ..value };
+    /// Copies all keys and values out of the entries of the log, so that the entries can be freed.
+    pub(crate) fn detach_from_log(&mut self) {
+        let copy = |value: Value| Value { bytes: value.bytes.detached(), ..value };
         for space in &mut self.0 {
             let writes = take(&mut space.writes).into_iter();
-            space.writes =
-                writes.map(|(key, write)| (key.out_of_entry(), write.map(copy))).collect();
+            space.writes = writes.map(|(key, write)| (key.detached(), write.map(copy))).collect();
         }
     }
 
     /// Every write, in order.
-    pub fn all(&self) -> impl Iterator<Item = Record<'_>> {
-        self.0.iter().flat_map(|space| space.from(0))
+    pub(crate) fn all(&self) -> impl Iterator<Item = Record<'_>> {
+        self.0.iter().flat_map(|space| space.iter_from(0))
     }
 }
 
@@ -89,42 +90,42 @@ impl IndexMut<u8> for MemTable {
 }
 
 impl Space {
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.writes.len()
     }
 
-    pub fn record_bytes(&self) -> u64 {
+    pub(crate) fn record_bytes(&self) -> u64 {
         self.bytes + RECORD_HEAD_BYTES * self.writes.len() as u64
     }
 
     /// The last write to `key`, if there is one here.
-    pub fn get(&self, key: &Key) -> Option<Record<'_>> {
+    pub(crate) fn get(&self, key: &Key) -> Option<Record<'_>> {
         self.writes.get_key_value(key).map(record)
     }
 
-    /// Notes a write; returns the one that it replaces.
-    pub fn put(&mut self, key: Key, write: Write) -> Option<Write> {
-        let key_len = key.place().key.len() as u64;
+    /// Stores a write, and returns the write that it replaces.
+    pub(crate) fn put(&mut self, key: Key, write: Write) -> Option<Write> {
+        let key_len = key.bytes().len() as u64;
         self.bytes += key_len + len_of(&write);
         self.writes.insert(key, write).inspect(|old| self.bytes -= key_len + len_of(old))
     }
 
     /// Forgets the write to `key`, and returns it.
-    pub fn remove(&mut self, key: &Key) -> Option<Write> {
-        let key_len = key.place().key.len() as u64;
+    pub(crate) fn remove(&mut self, key: &Key) -> Option<Write> {
+        let key_len = key.bytes().len() as u64;
         self.writes.remove(key).inspect(|old| self.bytes -= key_len + len_of(old))
     }
 
-    /// Takes the bytes out of the value of `key`, if it has one here, and leaves an empty value.
-    pub fn take_bytes(&mut self, key: &Key) -> Option<Bytes> {
+    /// Moves the bytes out of the value of `key`, if this table has one, and leaves the value empty.
+    pub(crate) fn take_bytes(&mut self, key: &Key) -> Option<Bytes> {
         let bytes = take(&mut self.writes.get_mut(key)?.as_mut()?.bytes);
         self.bytes -= bytes.len() as u64;
         Some(bytes)
     }
 
     /// Every write from this position on, in order.
-    pub fn from(&self, position: u64) -> impl Iterator<Item = Record<'_>> {
-        self.writes.range(Key::first_of(position)..).map(record)
+    pub(crate) fn iter_from(&self, position: u64) -> impl Iterator<Item = Record<'_>> {
+        self.writes.range(Key::lowest_at(position)..).map(record)
     }
 }
 
@@ -133,7 +134,7 @@ fn len_of(write: &Write) -> u64 {
 }
 
 fn record<'a>((key, write): (&'a Key, &'a Write)) -> Record<'a> {
-    Record { place: key.place(), value: write.as_ref().map(Value::borrowed) }
+    Record { key: key.borrowed(), value: write.as_ref().map(Value::borrowed) }
 }
 
 #[cfg(test)]

@@ -1,13 +1,20 @@
 //! The log-structured merge tree in which the records are kept.
 //!
-//! The newest writes are in a map in memory (`memtable`), older ones in the sections of the last snapshot (`section`, with
-//! its `index`), where they are read in place. `merge` reads all of them as one, `lsm` holds them together, `totals` counts
-//! them, and `compaction` decides how much of a snapshot is written again.
+//! - `memtable`: the newest writes, in memory.
+//! - [`section`]: older writes, which are read in place from the last snapshot, through an `index`.
+//! - `merge`: reads several tables as one.
+//! - `older`: the tables that do not change until the next snapshot.
+//! - [`lsm`]: the tree, which holds all tables together.
+//! - [`totals`]: the counts of records and bytes.
+//! - [`compaction`]: decides how much of the last snapshot the next one writes again.
 
 pub mod compaction;
-pub mod index;
+mod index;
 pub mod lsm;
-pub mod memtable;
-pub mod merge;
+mod memtable;
+mod merge;
+mod older;
 pub mod section;
 pub mod totals;
+
+pub use older::OlderTables;

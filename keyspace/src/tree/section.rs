@@ -1,193 +1,255 @@
-//! A section of a snapshot: records in order, read where they lie, in mapped bytes or in memory.
+//! A section of a snapshot: sorted records, which are read in place from mapped bytes or from memory.
 //!
-//! A snapshot has one section with everything, or several, of which the later say what has changed since the one before.
-//! `snapshot` has the format.
-//! Behind the records is their index ([`SparseIndex`]), so that a large state is open at once, without a look at each
-//! record.
+//! ```text
+//!      the head (`snapshot`)
+//! for each record, in the order of the keys:
+//!        u64 position, u32 length of the rest of the record
+//!        u8  kind: 0 a tombstone, 1 a string; plus 128 if it has a deadline
+//!        a tombstone: the key
+//!        a string: var deadline if it has one, var index of its last change, var length of the key,
+//!                  the key, the value
+//! for each entry of the sparse index (`index`):
+//!        u64 position of a record, u64 its offset from the first record
+//! the trailer:
+//! u64  number of index entries
+//! u64  offset of the first record from the beginning of the section
+//! u64  length of the section
+//! u64  a bit for each space that was cleared since the section before
+//! ```
+//!
+//! A section is found from its trailer. Because the index is stored, opening a section reads no record.
 
 use std::cell::OnceCell;
 use std::io::{self, ErrorKind, Write};
+use std::iter;
 use std::ops::Range;
 
 use oarlock_storage::Part;
 
 use crate::encoding::{Input, length, put_varint};
-use crate::key::{DEADLINES, Place, Record, Value, space_of};
+use crate::key::{DEADLINES, KeyRef, Record, Value, space_of};
 use crate::operation::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::tree::index::{ENTRY_BYTES, IndexBuilder, SparseIndex};
 
-/// The kinds of records, and the bit that is added to the kind of a record with a deadline.
-const DELETED: u8 = 0;
+/// The kinds of records.
+const TOMBSTONE: u8 = 0;
 const STRING: u8 = 1;
-const EXPIRES: u8 = 0x80;
 
-/// A section ends in so many numbers.
-const TAIL_NUMBERS: usize = 4;
+/// The bit that is added to the kind of a record with a deadline.
+const HAS_DEADLINE: u8 = 0x80;
 
-/// A record is no longer than this.
+/// The trailer has this many numbers of eight bytes.
+const TRAILER_NUMBERS: usize = 4;
+
+/// Where the length stands in a record, behind the position.
+const LENGTH_FIELD: Range<usize> = 8..12;
+
+/// No record is longer than this.
 const RECORD_BYTES_MAX: usize = 64 + KEY_BYTES_MAX + VALUE_BYTES_MAX;
 
-/// So many bytes are compared with their checksums at a time: a multiple of what has one checksum.
-const CHECK_BYTES: usize = 1 << 20;
+/// Checksums are verified for at least this many bytes at a time. It is a multiple of the bytes that
+/// one checksum covers.
+const VERIFIED_AT_ONCE_BYTES: usize = 1 << 20;
 
-/// Where in its part a section begins, and where its records and their index are.
+/// The reason why a record that storage has verified can be decoded.
+const INTACT: &str = "records are as they were written";
+
+/// Where a section, its records and its index lie in their part.
 #[derive(Clone, Debug)]
 pub struct Layout {
+    /// Where the section begins.
     pub begin: usize,
+    /// Where its records are.
     pub records: Range<usize>,
     index: Range<usize>,
-    /// The fourth of the numbers that the section ends in. Its meaning depends on the version.
+    /// The fourth number of the trailer. Its meaning depends on the version of the snapshot.
     pub fourth: u64,
 }
 
 impl Layout {
-    /// That of the last section of `bytes`, which ends in so many `numbers`.
-    pub fn of_last(bytes: &[u8], numbers: usize) -> Result<Self, &'static str> {
-        let locate = || {
-            let index_end = bytes.len().checked_sub(8 * numbers)?;
-            let tail = bytes[index_end..].as_chunks().0;
-            let number = |n: usize| usize::try_from(u64::from_le_bytes(tail[n])).ok();
-            let begin = bytes.len().checked_sub(number(2)?)?;
-            let records_end = index_end.checked_sub(number(0)?.checked_mul(ENTRY_BYTES)?)?;
-            let records_at = begin.checked_add(number(1)?)?;
-            let (records, index) = (records_at..records_end, records_end..index_end);
-            let is_possible = begin < records_at && records_at <= records_end;
-            is_possible.then(|| Self { begin, records, index, fourth: u64::from_le_bytes(tail[3]) })
-        };
-        locate().ok_or("a section is cut")
+    /// The layout of the last section in `bytes`, whose trailer has `trailer_numbers` numbers.
+    pub fn of_last(bytes: &[u8], trailer_numbers: usize) -> Result<Self, &'static str> {
+        Self::from_trailer(bytes, trailer_numbers).ok_or("a section is cut")
+    }
+
+    fn from_trailer(bytes: &[u8], trailer_numbers: usize) -> Option<Self> {
+        let index_end = bytes.len().checked_sub(size_of::<u64>() * trailer_numbers)?;
+        let trailer = bytes[index_end..].as_chunks().0;
+        let number = |nth: usize| usize::try_from(u64::from_le_bytes(trailer[nth])).ok();
+        let index_entries = number(0)?;
+        let head_len = number(1)?;
+        let section_len = number(2)?;
+
+        let begin = bytes.len().checked_sub(section_len)?;
+        let records_begin = begin.checked_add(head_len)?;
+        let records_end = index_end.checked_sub(index_entries.checked_mul(ENTRY_BYTES)?)?;
+        (begin < records_begin && records_begin <= records_end).then(|| Self {
+            begin,
+            records: records_begin..records_end,
+            index: records_end..index_end,
+            fourth: u64::from_le_bytes(trailer[3]),
+        })
     }
 }
 
-/// The records of a section.
-#[derive(Clone, Debug)]
-pub struct Section {
-    pub part: Part,
-    pub layout: Layout,
-    /// See [`SparseIndex::spaces`].
-    spaces: Vec<usize>,
-}
-
-/// Writes `records`, which are in order, and the end of a section whose first `records_at` bytes are written. For
-/// `cleared`, see [`Section::cleared`].
+/// Writes the rest of a section whose head of `head_len` bytes is written: `records`, which are in
+/// order, their index, and the trailer.
 pub fn write<'a>(
     out: &mut dyn Write,
-    records_at: usize,
-    cleared: u64,
+    head_len: usize,
+    cleared_spaces: u64,
     records: impl Iterator<Item = Record<'a>>,
 ) -> io::Result<()> {
-    let (mut index, mut end, mut head) = (IndexBuilder::default(), records_at, Vec::new());
+    let mut index = IndexBuilder::default();
+    let mut prefix = Vec::new();
+    let mut records_end = head_len;
     for record in records {
-        let value = encode(record, &mut head);
-        out.write_all(&head)?;
+        let value = encode_up_to_value(record, &mut prefix);
+        out.write_all(&prefix)?;
         out.write_all(value)?;
-        index.push(record.place.position, head.len() + value.len());
-        end += head.len() + value.len();
+
+        let record_len = prefix.len() + value.len();
+        index.push(record.key.position, record_len);
+        records_end += record_len;
     }
+
     let index = index.into_bytes();
     out.write_all(&index)?;
-    let (entries, len) = (index.len() / ENTRY_BYTES, end + index.len() + 8 * TAIL_NUMBERS);
-    let tail = [entries as u64, records_at as u64, len as u64, cleared];
-    out.write_all(tail.map(u64::to_le_bytes).as_flattened())
+
+    let index_entries = index.len() / ENTRY_BYTES;
+    let section_len = records_end + index.len() + size_of::<u64>() * TRAILER_NUMBERS;
+    let trailer = [index_entries as u64, head_len as u64, section_len as u64, cleared_spaces];
+    out.write_all(trailer.map(u64::to_le_bytes).as_flattened())
+}
+
+/// One section, open for reading.
+#[derive(Clone, Debug)]
+pub struct Section {
+    pub(crate) part: Part,
+    pub(crate) layout: Layout,
+    /// See [`SparseIndex::space_starts`].
+    space_starts: Vec<usize>,
 }
 
 impl Section {
-    /// The last section of the first `end` bytes of `part`. The index and the numbers behind it are checked. The records
-    /// are not read: storage has verified them.
-    pub fn last_of(part: &Part, end: usize) -> Result<Self, String> {
-        let layout = Layout::of_last(&part[..end], TAIL_NUMBERS)?;
-        let section = Self { part: part.clone(), layout, spaces: Vec::new() };
+    /// Opens the last section in the first `end` bytes of `part`. It checks the trailer and the index,
+    /// and reads no record.
+    pub(crate) fn last_of(part: &Part, end: usize) -> Result<Self, String> {
+        let layout = Layout::of_last(&part[..end], TRAILER_NUMBERS)?;
+        let section = Self { part: part.clone(), layout, space_starts: Vec::new() };
         section.index().check()?;
-        Ok(Self { spaces: section.index().spaces(), ..section })
+        Ok(Self { space_starts: section.index().space_starts(), ..section })
     }
 
-    /// The one section of a part that this peer has written.
+    /// Opens the one section of a part that this peer has written.
     pub fn of_whole(part: &Part) -> Self {
         let section = Self::last_of(part, part.len()).expect("storage verifies snapshots");
         assert_eq!(section.layout.begin, 0, "a part is written as one section");
         section
     }
 
-    /// A bit for each space whose records in older sections do not count.
-    pub fn cleared(&self) -> u64 {
-        self.layout.fourth
-    }
-
-    /// Reads every record; an error says what is wrong. Only the first section is about `everything`, and deletes nothing.
-    pub fn check(&self, everything: bool) -> Result<(), String> {
-        let (mut rest, mut index) = (Input(self.records()), IndexBuilder::default());
-        let (mut last, mut head, mut deletes) = (None, Vec::new(), self.cleared() != 0);
-        while !rest.0.is_empty() {
-            let before = rest.0;
-            let record @ Record { place, value } = decode(take(&mut rest)?)?;
-            deletes |= value.is_none();
-            let (value, space) = (encode(record, &mut head), space_of(place.position));
-            if place.key.len() > KEY_BYTES_MAX || value.len() > VALUE_BYTES_MAX {
-                return Err("a key or a value is too long".to_owned());
-            }
-            if !before.starts_with(&head) {
-                return Err("a record is not in its shortest form".to_owned());
-            }
-            if last >= Some(place) || (space < DEADLINES && place != Place::of(space, place.key)) {
-                return Err("the keys are out of order".to_owned());
-            }
-            last = Some(place);
-            index.push(place.position, before.len() - rest.0.len());
-        }
-        if everything && deletes {
-            return Err("a deleted key in the first section".to_owned());
-        }
-        if index.into_bytes() != self.part[self.layout.index.clone()] {
-            return Err("the index is another than that of the records".to_owned());
-        }
-        Ok(())
-    }
-
-    /// The record of this key, if there is one.
-    pub fn get(&self, place: Place<'_>) -> Option<Record<'_>> {
-        let equal = self.raw_from(place.position).take_while(|raw| raw.0 == place.position);
-        equal.map(|raw| decode(raw).expect(WRITTEN)).find(|record| record.place.key == place.key)
-    }
-
-    /// Every record from this position to the end of its space, in order.
-    pub fn from(&self, position: u64) -> impl Iterator<Item = Record<'_>> {
-        let is_in_space = move |raw: &Raw<'_>| space_of(raw.0) == space_of(position);
-        self.raw_from(position).take_while(is_in_space).map(|raw| decode(raw).expect(WRITTEN))
-    }
-
-    fn raw_from(&self, position: u64) -> impl Iterator<Item = Raw<'_>> {
-        let mut rest = Input(&self.records()[self.index().around(position, &self.spaces).start..]);
-        std::iter::from_fn(move || (!rest.0.is_empty()).then(|| take(&mut rest).expect(WRITTEN)))
-            .skip_while(move |raw| raw.0 < position)
-    }
-
-    /// Every record, for a copy. Each is compared with its checksum before: what a disk has spoilt would get a good
-    /// checksum in the copy. Damage ends the records and is put into `damage`, as [`ErrorKind::InvalidData`].
-    pub fn checked<'a>(
-        &'a self,
-        damage: &'a OnceCell<io::Error>,
-    ) -> impl Iterator<Item = Record<'a>> {
-        let Range { start: mut checked, end } = self.layout.records;
-        let mut rest = Input(self.records());
-        std::iter::from_fn(move || {
-            let at = end - rest.0.len();
-            if checked < end.min(at + RECORD_BYTES_MAX) {
-                let until = end.min(at + RECORD_BYTES_MAX + CHECK_BYTES);
-                if let Err(error) = self.part.check(checked..until) {
-                    damage.get_or_init(|| io::Error::new(ErrorKind::InvalidData, error));
-                    return None;
-                }
-                checked = until;
-            }
-            (at < end).then(|| take(&mut rest).and_then(decode).expect(WRITTEN))
-        })
-    }
-
-    /// What is in front of the records.
+    /// The bytes in front of the records.
     pub fn head(&self) -> &[u8] {
         &self.part[self.layout.begin..self.layout.records.start]
     }
 
-    fn records(&self) -> &[u8] {
+    /// A bit for each space whose records in older sections are deleted.
+    pub(crate) fn cleared_spaces(&self) -> u64 {
+        self.layout.fourth
+    }
+
+    /// Reads every record, and checks it against the format and the index. An error says what is wrong.
+    /// The first section of a snapshot may not delete anything, since there is nothing before it.
+    pub fn check(&self, is_first: bool) -> Result<(), String> {
+        let mut input = Input(self.record_bytes());
+        let mut index = IndexBuilder::default();
+        let mut prefix = Vec::new();
+        let mut previous_key = None;
+        let mut deletes = self.cleared_spaces() != 0;
+        while !input.0.is_empty() {
+            let from_record_on = input.0;
+            let record = RawRecord::take(&mut input)?.decode()?;
+            let key = record.key;
+            deletes |= record.value.is_none();
+
+            let value = encode_up_to_value(record, &mut prefix);
+            if key.bytes.len() > KEY_BYTES_MAX || value.len() > VALUE_BYTES_MAX {
+                return Err("a key or a value is too long".to_owned());
+            }
+            if !from_record_on.starts_with(&prefix) {
+                return Err("a record is not in its shortest form".to_owned());
+            }
+            let space = space_of(key.position);
+            let has_wrong_position = space < DEADLINES && key != KeyRef::of(space, key.bytes);
+            if has_wrong_position || previous_key >= Some(key) {
+                return Err("the keys are out of order".to_owned());
+            }
+
+            previous_key = Some(key);
+            index.push(key.position, from_record_on.len() - input.0.len());
+        }
+
+        if is_first && deletes {
+            return Err("a deleted key in the first section".to_owned());
+        }
+        if index.into_bytes() != self.part[self.layout.index.clone()] {
+            return Err("the index does not match the records".to_owned());
+        }
+        Ok(())
+    }
+
+    /// The record of `key`, if the section has one.
+    pub(crate) fn get(&self, key: KeyRef<'_>) -> Option<Record<'_>> {
+        self.raw_records_from(key.position)
+            .take_while(|raw| raw.position == key.position)
+            .map(|raw| raw.decode().expect(INTACT))
+            .find(|record| record.key.bytes == key.bytes)
+    }
+
+    /// The records from `position` to the end of its space, in order.
+    pub(crate) fn iter_from(&self, position: u64) -> impl Iterator<Item = Record<'_>> {
+        self.raw_records_from(position)
+            .take_while(move |raw| space_of(raw.position) == space_of(position))
+            .map(|raw| raw.decode().expect(INTACT))
+    }
+
+    fn raw_records_from(&self, position: u64) -> impl Iterator<Item = RawRecord<'_>> {
+        let start = self.index().range_around(position, &self.space_starts).start;
+        let mut input = Input(&self.record_bytes()[start..]);
+        iter::from_fn(move || {
+            (!input.0.is_empty()).then(|| RawRecord::take(&mut input).expect(INTACT))
+        })
+        .skip_while(move |raw| raw.position < position)
+    }
+
+    /// All records, to be copied into the next snapshot.
+    ///
+    /// Their checksums are verified first. Otherwise bytes that the disk has damaged would get a valid
+    /// checksum in the copy. At damage the records end, and `damage` gets an error of the kind
+    /// [`ErrorKind::InvalidData`].
+    pub(crate) fn verified_records<'a>(
+        &'a self,
+        damage: &'a OnceCell<io::Error>,
+    ) -> impl Iterator<Item = Record<'a>> {
+        let Range { start: mut verified_end, end } = self.layout.records;
+        let mut input = Input(self.record_bytes());
+        iter::from_fn(move || {
+            // The length of the next record is not known yet, so the longest possible one is verified.
+            let offset = end - input.0.len();
+            if verified_end < end.min(offset + RECORD_BYTES_MAX) {
+                let new_end = end.min(offset + RECORD_BYTES_MAX + VERIFIED_AT_ONCE_BYTES);
+                if let Err(error) = self.part.check(verified_end..new_end) {
+                    damage.get_or_init(|| io::Error::new(ErrorKind::InvalidData, error));
+                    return None;
+                }
+                verified_end = new_end;
+            }
+            (offset < end)
+                .then(|| RawRecord::take(&mut input).and_then(RawRecord::decode).expect(INTACT))
+        })
+    }
+
+    fn record_bytes(&self) -> &[u8] {
         &self.part[self.layout.records.clone()]
     }
 
@@ -196,45 +258,60 @@ impl Section {
     }
 }
 
-const WRITTEN: &str = "records are as they were written";
-
-/// The position of a record, and the rest of it.
-type Raw<'a> = (u64, &'a [u8]);
-
-fn take<'a>(rest: &mut Input<'a>) -> Result<Raw<'a>, String> {
-    Ok((rest.u64("position")?, rest.bytes("a record", RECORD_BYTES_MAX)?))
+/// A record of which only the position is decoded. A search skips most records in this form.
+struct RawRecord<'a> {
+    position: u64,
+    rest: &'a [u8],
 }
 
-fn decode((position, rest): Raw<'_>) -> Result<Record<'_>, String> {
-    let mut rest = Input(rest);
-    let deadline = match rest.array("kind")? {
-        [DELETED] => return Ok(Record { place: Place { position, key: rest.0 }, value: None }),
-        [STRING] => None,
-        [kind] if kind == STRING | EXPIRES => Some(rest.varint("deadline")?),
-        [kind] => return Err(format!("a record of the unknown kind {kind}")),
-    };
-    let (changed, key_len) = (rest.varint("index")?, rest.varint("length")?);
-    let (key, bytes) = rest.0.split_at_checked(key_len as usize).ok_or("a key is cut")?;
-    Ok(Record { place: Place { position, key }, value: Some(Value { bytes, deadline, changed }) })
-}
+impl<'a> RawRecord<'a> {
+    fn take(input: &mut Input<'a>) -> Result<Self, String> {
+        Ok(Self {
+            position: input.u64("position")?,
+            rest: input.bytes("a record", RECORD_BYTES_MAX)?,
+        })
+    }
 
-/// Puts all of a record into `head` but for the bytes of its value, which are returned.
-fn encode<'a>(Record { place, value }: Record<'a>, head: &mut Vec<u8>) -> &'a [u8] {
-    head.clear();
-    head.extend(place.position.to_le_bytes());
-    head.extend([0; 4]);
-    match value {
-        None => head.push(DELETED),
-        Some(Value { deadline, changed, .. }) => {
-            head.push(if deadline.is_some() { STRING | EXPIRES } else { STRING });
-            for number in deadline.into_iter().chain([changed, place.key.len() as u64]) {
-                put_varint(head, number);
+    fn decode(self) -> Result<Record<'a>, String> {
+        let position = self.position;
+        let mut input = Input(self.rest);
+        let deadline = match input.array("kind")? {
+            [TOMBSTONE] => {
+                return Ok(Record { key: KeyRef { position, bytes: input.0 }, value: None });
             }
+            [STRING] => None,
+            [kind] if kind == STRING | HAS_DEADLINE => Some(input.varint("deadline")?),
+            [kind] => return Err(format!("a record of the unknown kind {kind}")),
+        };
+        let changed = input.varint("index")?;
+        let key_len = input.varint("length")?;
+
+        let (key, bytes) = input.0.split_at_checked(key_len as usize).ok_or("a key is cut")?;
+        let value = Value { bytes, deadline, changed };
+        Ok(Record { key: KeyRef { position, bytes: key }, value: Some(value) })
+    }
+}
+
+/// Encodes a record into `prefix`, up to the bytes of its value. Returns these bytes, uncopied.
+fn encode_up_to_value<'a>(Record { key, value }: Record<'a>, prefix: &mut Vec<u8>) -> &'a [u8] {
+    prefix.clear();
+    prefix.extend(key.position.to_le_bytes());
+    prefix.resize(LENGTH_FIELD.end, 0);
+    match value {
+        None => prefix.push(TOMBSTONE),
+        Some(Value { deadline, changed, .. }) => {
+            prefix.push(if deadline.is_some() { STRING | HAS_DEADLINE } else { STRING });
+            if let Some(deadline) = deadline {
+                put_varint(prefix, deadline);
+            }
+            put_varint(prefix, changed);
+            put_varint(prefix, key.bytes.len() as u64);
         }
     }
-    head.extend(place.key);
-    let bytes = value.unwrap_or_default().bytes;
-    let len = length(head.len() - 12 + bytes.len());
-    head[8..12].copy_from_slice(&len);
-    bytes
+    prefix.extend(key.bytes);
+
+    let value_bytes = value.unwrap_or_default().bytes;
+    let rest_len = length(prefix.len() - LENGTH_FIELD.end + value_bytes.len());
+    prefix[LENGTH_FIELD].copy_from_slice(&rest_len);
+    value_bytes
 }

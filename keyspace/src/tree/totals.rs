@@ -1,20 +1,22 @@
-//! How many records a state has, and how long they are.
+//! How many records each space has, and how many bytes they hold.
 
 use std::ops::{Index, IndexMut, Range};
 
-use crate::key::{Place, Record, SPACES, Value, space_of};
+use crate::key::{KeyRef, Record, SPACES, Value, space_of};
 
-/// The fewest bytes that a record takes in a snapshot besides its key and value.
-pub const RECORD_HEAD_BYTES: u64 = 15;
+/// The fewest bytes that a record takes in a snapshot besides its key and its value.
+pub(crate) const RECORD_HEAD_BYTES: u64 = 15;
 
-/// A number of records, and the sum of the lengths of their keys and values.
+/// The size of one or more spaces. Tombstones do not count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Total {
-    pub len: u64,
+    /// The number of records.
+    pub records: u64,
+    /// The sum of the lengths of their keys and values.
     pub bytes: u64,
 }
 
-/// The total of each space.
+/// The [`Total`] of each space, indexed by the space's number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Totals([Total; SPACES]);
 
@@ -26,40 +28,41 @@ impl Default for Totals {
 
 impl Totals {
     /// The totals of these records.
-    pub fn of<'a>(records: impl Iterator<Item = Record<'a>>) -> Self {
+    pub(crate) fn of<'a>(records: impl Iterator<Item = Record<'a>>) -> Self {
         let mut totals = Self::default();
-        records.for_each(|record| totals.count(record.place, None, record.value));
+        records.for_each(|record| totals.count(record.key, None, record.value));
         totals
     }
 
-    /// The spaces that have records, in order.
-    pub fn used_spaces(&self) -> impl Iterator<Item = u8> {
-        (0..SPACES as u8).filter(|space| self[*space].len > 0)
-    }
-
-    /// The value at `place` was replaced.
-    pub fn count(
+    /// Counts that the `old` value of `key` was replaced by the `new` one.
+    pub(crate) fn count(
         &mut self,
-        place: Place<'_>,
+        key: KeyRef<'_>,
         old: Option<Value<&[u8]>>,
         new: Option<Value<&[u8]>>,
     ) {
-        let cost = |value: Value<&[u8]>| (place.key.len() + value.bytes.len()) as u64;
-        let total = &mut self[space_of(place.position)];
-        total.len = total.len + u64::from(new.is_some()) - u64::from(old.is_some());
-        total.bytes = total.bytes + new.map_or(0, cost) - old.map_or(0, cost);
+        let bytes_of = |value: Value<&[u8]>| (key.bytes.len() + value.bytes.len()) as u64;
+        let total = &mut self[space_of(key.position)];
+        total.records = total.records + u64::from(new.is_some()) - u64::from(old.is_some());
+        total.bytes = total.bytes + new.map_or(0, bytes_of) - old.map_or(0, bytes_of);
     }
 
+    /// The spaces that have records, in order.
+    pub(crate) fn used_spaces(&self) -> impl Iterator<Item = u8> {
+        (0..SPACES as u8).filter(|space| self[*space].records > 0)
+    }
+
+    /// The total of these spaces together.
     pub fn sum(&self, spaces: Range<u8>) -> Total {
         spaces.fold(Total::default(), |sum, space| Total {
-            len: sum.len + self[space].len,
+            records: sum.records + self[space].records,
             bytes: sum.bytes + self[space].bytes,
         })
     }
 
     /// About how many bytes all records take in a snapshot.
     pub fn record_bytes(&self) -> u64 {
-        self.0.iter().map(|total| total.bytes + RECORD_HEAD_BYTES * total.len).sum()
+        self.0.iter().map(|total| total.bytes + RECORD_HEAD_BYTES * total.records).sum()
     }
 }
 

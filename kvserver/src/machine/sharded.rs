@@ -1,157 +1,162 @@
-//! What a sharded group needs of the store that it is built around: the keys of database 0 by slot, writes without
-//! the store's sessions, room in its snapshots, and a gate before a server's store.
+//! The hooks with which `oarlock-shards` makes the store one of several groups.
+//!
+//! A group needs to list the keys of a slot, to write without the store's sessions, and to keep its own
+//! state in the store's snapshots. A server's group also puts a [`ShardState`] in front of the store,
+//! which decides whether the group owns the keys of a request.
 
 use std::fmt::Debug;
 use std::ops::Range;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 
 use oarlock_keyspace::clock::Clock;
-use oarlock_keyspace::key::{DATABASES, Key, Place, slot_begin, space_begin};
-use oarlock_keyspace::{Answer, Answers, Bytes, Database, Op, OpError, Sharding, commands};
+use oarlock_keyspace::key::Key;
+use oarlock_keyspace::{Answer, Answers, Bytes, DATABASES, Database, Op, OpError, Sharding, execute};
 
-use super::KvMachine;
-use crate::machine::snapshot;
+use super::{KvMachine, snapshot};
+
+/// The part of a group's replicated state that knows which slots the group owns.
+pub trait ShardState: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
+    /// Applies the `call` of an [`Op::Sharded`] in the entry at `index`.
+    fn apply(&mut self, store: &mut KvMachine, index: u64, call: &[u8]) -> Answer;
+
+    /// Answers a `call` that only reads. The function `read` executes operations on the store.
+    fn read(&self, store: &KvMachine, read: &dyn Fn(&[Op]) -> Answers, call: &[u8]) -> Answer;
+
+    /// Is told the keys that were written, or removed after they had expired.
+    fn note(&mut self, keys: &[Bytes]);
+
+    /// What the keyspace must know of the groups now.
+    fn sharding(&self) -> Sharding;
+
+    /// Encodes this state as the extension of a snapshot.
+    fn snapshot_extension(&self) -> Vec<u8>;
+
+    /// Replaces this state by the one in the extension of a snapshot.
+    fn restore(&mut self, extension: &[u8]) -> Result<(), String>;
+}
 
 impl KvMachine {
     /// The value of `key` in database 0.
     pub fn value(&self, key: &[u8]) -> Option<&[u8]> {
-        self.data.get(&Key::new(0, key, None)).map(|value| value.bytes)
+        self.keyspace.get(&Key::new(0, key, None)).map(|value| value.bytes)
     }
 
-    /// The keys and values of `slots` in database 0, in an order that is the same at every peer; with `after`, those
-    /// behind that key.
+    /// The keys and values of `slots` in database 0, in an order that is the same at every peer. With
+    /// `after`, only the keys behind that one.
     pub fn records<'a>(
         &'a self,
         slots: Range<u16>,
         after: Option<&'a [u8]>,
     ) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
-        let (begin, end) = (slot_begin(0, slots.start), slot_begin(0, slots.end));
-        let after = after.map(|key| Place::of(0, key));
-        // With deletions, so that those of later slots are not gone through.
-        let writes =
-            self.data.tree.writes_from(after.map_or(begin, |after| after.position.max(begin)));
-        writes
-            .take_while(move |record| record.place.position < end.min(space_begin(1)))
-            .skip_while(move |record| Some(record.place) <= after)
-            .filter_map(|record| {
-                let value = record.value.filter(|value| self.data.is_alive(value))?;
-                Some((record.place.key, value.bytes))
-            })
+        self.keyspace.pairs_in_slots(slots, after)
     }
-
-    /// Executes `ops` for the entry at `index`. The caller sees to it that a request is executed once.
-    #[doc(hidden)]
-    pub fn execute_at(&mut self, index: u64, ops: &[Op]) -> Answers {
-        let answers = commands::execute(Database::writing(&mut self.data, index, None), ops);
-        self.publish();
-        answers
-    }
-
-    /// The annex of the snapshot that the state was restored from.
-    #[doc(hidden)]
-    pub fn annex(&self) -> &[u8] {
-        &self.annex
-    }
-
-    /// Sets the annex of the next snapshots.
-    #[doc(hidden)]
-    pub fn set_annex(&mut self, annex: Vec<u8>) {
-        self.annex = annex;
-    }
-
-    /// [`to_bytes`](Self::to_bytes), with another annex.
-    #[doc(hidden)]
-    pub fn to_bytes_with(&self, annex: &[u8]) -> Vec<u8> {
-        snapshot::encode(&self.sessions, &self.data, annex)
-    }
-}
-
-/// What makes a [`KvServer`](crate::KvServer) one of several groups. It is part of the replicated state.
-pub trait Gate: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
-    /// Applies the `call` of an [`Op::Sharded`] at `index`.
-    fn apply(&mut self, store: &mut KvMachine, index: u64, call: &[u8]) -> Answer;
-    /// Answers a call that only reads; `read` answers operations.
-    fn read(&self, store: &KvMachine, read: &dyn Fn(&[Op]) -> Answers, call: &[u8]) -> Answer;
-    /// These keys were written, or removed after they had expired.
-    fn note(&mut self, keys: &[Bytes]);
-    /// What the store is to know now.
-    fn sharding(&self) -> Sharding;
-    /// The state, for the annex of a snapshot.
-    fn annex(&self) -> Vec<u8>;
-    /// Replaces the state by that of an annex.
-    fn restore(&mut self, annex: &[u8]) -> Result<(), String>;
 }
 
 #[doc(hidden)]
 impl KvMachine {
-    /// Puts `gate` before this new store.
-    pub fn set_gate(&mut self, gate: Box<dyn Gate>) {
-        self.data.sharding = gate.sharding();
-        self.gate = Some(gate);
+    /// Executes `ops` for the entry at `index`, without a session. The caller must see to it that a
+    /// request is executed only once.
+    pub fn execute_at(&mut self, index: u64, ops: &[Op]) -> Answers {
+        let answers = execute(Database::writing(&mut self.keyspace, index, None), ops);
+        self.publish();
+        answers
     }
 
-    /// The annex of a snapshot that is taken now.
-    pub fn current_annex(&self) -> Vec<u8> {
-        self.gate.as_ref().map_or_else(|| self.annex.clone(), |gate| gate.annex())
+    /// Puts `shard_state` in front of this store.
+    pub fn set_shard_state(&mut self, shard_state: Box<dyn ShardState>) {
+        self.keyspace.sharding = shard_state.sharding();
+        self.shard_state = Some(shard_state);
     }
 
-    /// The milliseconds that `key` has to live, rounded up, if it expires.
+    /// The extension that a snapshot taken now would carry.
+    pub fn current_extension(&self) -> Vec<u8> {
+        match &self.shard_state {
+            Some(shard_state) => shard_state.snapshot_extension(),
+            None => self.extension.clone(),
+        }
+    }
+
+    /// The extension of the snapshot that the state was restored from, unless it has been set since.
+    pub fn extension(&self) -> &[u8] {
+        &self.extension
+    }
+
+    /// Sets the extension of the next snapshots of a store without a shard state.
+    pub fn set_extension(&mut self, extension: Vec<u8>) {
+        self.extension = extension;
+    }
+
+    /// Like [`to_bytes`](Self::to_bytes), with another extension.
+    pub fn to_bytes_with(&self, extension: &[u8]) -> Vec<u8> {
+        snapshot::encode(&self.sessions, &self.keyspace, extension)
+    }
+
+    /// How many milliseconds `key` has to live, rounded up; `None` if it does not expire.
     pub fn millis_left(&self, key: &[u8]) -> Option<u64> {
-        let key = self.data.has_deadlines(0).then(|| Key::new(0, key, None))?;
-        Some((self.data.get(&key)?.deadline? - self.data.clock.millis()).saturating_add(1))
+        if !self.keyspace.has_deadlines(0) {
+            return None;
+        }
+        let deadline = self.keyspace.get(&Key::new(0, key, None))?.deadline?;
+        Some((deadline - self.keyspace.clock.millis()).saturating_add(1))
     }
 
-    /// Whether the stamp of the entry that is being applied may have left expired keys unremoved.
+    /// Whether expired keys may be left after the sweep of the entry that is being applied.
     pub fn has_unswept_keys(&self) -> bool {
-        self.data.is_sweep_cut_short
+        self.keyspace.has_unswept_keys()
     }
 
-    /// The first database but 0 that holds keys.
+    /// The first database other than 0 that holds keys.
     pub fn other_database(&self) -> Option<u8> {
-        let totals = self.data.tree.totals();
-        (1..DATABASES).find(|db| totals[*db].len > 0)
+        let totals = self.keyspace.tree.totals();
+        (1..DATABASES).find(|db| totals[*db].records > 0)
     }
 
-    /// Has transactions fail that watch keys of `slots`, and numbers further watches from `first` at least.
+    /// Fails the transactions that watch keys of `slots`, and numbers further watches from `first` at least.
     pub fn reset_watches(&mut self, slots: Range<u16>, first: u64) {
-        self.data.watches.reset(slot_begin(0, slots.start)..slot_begin(0, slots.end), first);
+        self.keyspace.reset_watches(slots, first);
     }
 }
 
 impl KvMachine {
-    /// The answers to a write, if they are the gate's affair.
-    pub(super) fn apply_at_gate<B: AsRef<[u8]>>(
-        &mut self,
-        index: u64,
-        ops: &[Op<B>],
-    ) -> Option<Answers> {
-        let [Op::Sharded { call, .. }] = ops else { return self.turn_away(index, ops) };
-        let mut gate = self.gate.take()?;
-        let answer = gate.apply(self, index, call.as_ref());
-        self.set_gate(gate);
-        self.note_written();
+    /// Applies a request through the shard state. Returns `None` if the store is to execute it directly.
+    pub(super) fn apply_as_shard<B: AsRef<[u8]>>(&mut self, index: u64, ops: &[Op<B>]) -> Option<Answers> {
+        let [Op::Sharded { call, .. }] = ops else { return self.refuse_unrouted(index, ops) };
+
+        // The shard state leaves the machine for the call, so that it can borrow the machine.
+        let mut shard_state = self.shard_state.take()?;
+        let answer = shard_state.apply(self, index, call.as_ref());
+        self.set_shard_state(shard_state);
+
+        self.report_written_keys();
         Some(vec![answer].into())
     }
 
-    /// Answers reads, at the time of `clock`.
-    pub(super) fn read_through_gate(&self, ops: &[Op], clock: Clock) -> Answers {
-        let read = |ops: &[Op]| commands::execute(Database::reading(&self.data, clock), ops);
-        match (ops, &self.gate) {
-            ([Op::Sharded { call, .. }], Some(gate)) => vec![gate.read(self, &read, call)].into(),
-            _ => self.turn_away(0, ops).unwrap_or_else(|| read(ops)),
+    /// Answers reads at the time of `clock`, through the shard state if they are addressed to it.
+    pub(super) fn read_at_time(&self, ops: &[Op], clock: Clock) -> Answers {
+        let read = |ops: &[Op]| execute(Database::reading(&self.keyspace, clock), ops);
+        match (ops, &self.shard_state) {
+            ([Op::Sharded { call, .. }], Some(shard_state)) => {
+                vec![shard_state.read(self, &read, call)].into()
+            }
+            _ => self.refuse_unrouted(0, ops).unwrap_or_else(|| read(ops)),
         }
     }
 
-    /// One of several groups executes only what was routed to it. The index tells a write from all others.
-    fn turn_away<B>(&self, index: u64, ops: &[Op<B>]) -> Option<Answers> {
-        let answers =
-            || vec![Answer::Error(OpError::NotRouted), Answer::Integer(index.cast_signed())];
-        (self.data.sharding.is_on && !ops.is_empty()).then(|| answers().into())
+    /// With several groups, refuses operations that have not come through a router.
+    ///
+    /// The second answer is the index of the entry. The node then routes the operations, and uses that
+    /// index as their request id for deduplication.
+    fn refuse_unrouted<B>(&self, index: u64, ops: &[Op<B>]) -> Option<Answers> {
+        if !self.keyspace.sharding.is_on || ops.is_empty() {
+            return None;
+        }
+        Some(vec![Answer::Error(OpError::NotRouted), Answer::Integer(index.cast_signed())].into())
     }
 
-    pub(super) fn note_written(&mut self) {
-        if let Some(gate) = &mut self.gate {
-            gate.note(&std::mem::take(&mut self.data.written));
+    /// Tells the shard state which keys have changed, so that a migration copies them again.
+    pub(super) fn report_written_keys(&mut self) {
+        if let Some(shard_state) = &mut self.shard_state {
+            shard_state.note(&self.keyspace.take_written_keys());
         }
     }
 }

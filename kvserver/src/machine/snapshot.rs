@@ -126,7 +126,7 @@ fn sections_of(content: &Snapshot, limits: Limits) -> Result<Vec<Vec<Section>>, 
 fn migrate(content: &Snapshot, limits: Limits) -> Result<Section, String> {
     let (sessions, pairs) = version_4::read(content, limits)?;
     let records = pairs.iter().map(|&(key, bytes)| Record {
-        place: key,
+        key,
         value: bytes.map(|bytes| Value { bytes, ..Value::default() }),
     });
 

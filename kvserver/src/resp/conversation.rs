@@ -1,200 +1,228 @@
-//! One client's conversation: bytes in, bytes out, and in between what is to be asked of the store.
-//! It knows no socket, and it never waits: its owner calls [`Conversation::feed`] with the bytes that have come, then
-//! [`Conversation::advance`], and does as that says.
+//! One client's conversation: it turns the client's bytes into requests to the store, and the store's
+//! answers into replies.
 //!
-//! Commands are executed and answered in their order, so a client has one request to the store under way at a time.
-//! Commands that come meanwhile go with its next request.
+//! A conversation knows no socket, and never waits. Its owner passes the received bytes to
+//! [`Conversation::feed`], calls [`Conversation::advance`], and does what the result says.
+//!
+//! Commands are executed and answered in order. So a client has at most one request in flight, and the
+//! commands that arrive meanwhile go with its next request.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::commands::plan::{Planned, wrong_number};
-use oarlock_keyspace::reply::{Protocol, Reply, Writer};
+use oarlock_keyspace::commands::{Args, Arguments, CommandError, CommandResult, Flag, Planned};
+use oarlock_keyspace::reply::{Reply, Writer};
 use oarlock_keyspace::{Answer, OpError};
 
-use super::commands::client::begin_or_end;
+use super::commands::context::{ClientState, Command, Context, Handler, Mute};
 use super::commands::table::COMMANDS;
-use super::commands::{
-    AskedTransaction, Context, Handler, Mute, Spec, Special, State, Transaction, Watching, is_http,
-};
-use super::parse::{ParseLimits, Parsed, Parser, TooLarge, Words, bytes_of};
-use super::pipeline::{AskedPipeline, Pipeline, StoreRequest};
-use super::refusal::Refused;
+use super::commands::transactions::{self, SentTransaction, TransactionStep};
+use super::parse::{ParseLimits, Parsed, Parser, TooLarge, bytes_of};
+use super::pipeline::{Pipeline, SentPipeline, StoreRequest};
+use super::rejection::RejectedPipeline;
 use super::server_state::{Client, FrontEnd, error_reply, is_repeated};
 use crate::error::ExecuteError;
 use crate::service::messages::REQUEST_BYTES_MAX;
 
-/// Replies are handed over once they have this many bytes, though more commands may be waiting.
-const OUT_BYTES_MAX: usize = 1 << 20;
+/// A turn ends once this many bytes of replies are waiting to be sent, even if more commands have come.
+const TURN_REPLY_BYTES_MAX: usize = 1 << 20;
 
-/// The same once commands that ask no store took so long, whether or not the client wants their replies.
-const SPENT_MAX: Duration = Duration::from_millis(1);
+/// A turn also ends once the commands that the front end answers itself have taken this long.
+const TURN_TIME_MAX: Duration = Duration::from_millis(1);
 
-/// What to do after [`Conversation::advance`].
+/// What the owner must do after [`Conversation::advance`].
 #[derive(Debug)]
 pub(super) enum Next {
     /// Send the replies, then feed more bytes.
     NeedsInput,
-    /// Go on when the store has answered. Meanwhile more bytes may be fed.
+    /// Wait for the answers to the request in flight. More bytes may be fed meanwhile.
     NeedsAnswers,
     /// Send the replies, then advance again.
     More,
-    /// Ask the store, and give its answers to [`Conversation::answer`]; then advance again. The replies so
-    /// far may be sent at once.
+    /// Send this request to the store, pass its answers to [`Conversation::answer`], and advance again.
+    /// The replies so far may be sent at once.
     Ask(StoreRequest),
-    /// Send the replies, then close.
+    /// Send the replies, then close the connection.
     Close,
 }
 
-/// What a client has sent.
+/// The next thing that the client has sent.
 enum Input {
-    /// A command for the store, and about how many bytes it takes.
-    Data(&'static Spec, Planned, usize),
-    /// A command that is answered here, or waits for `EXEC`.
-    Local(&'static Spec, Words),
-    /// A command on data whose arguments have a mistake, and the reply that says so.
-    Mistake(&'static Spec, String),
-    /// Something that is no command, or none that this client may give now. Some of it ends the conversation.
-    Rejected { spec: Option<&'static Spec>, refusal: String, is_end: bool },
+    /// A command for the store, which takes about `bytes` of memory.
+    Data { command: &'static Command, planned: Planned, bytes: usize },
+    /// A command that the front end answers itself, or that is queued for `EXEC`.
+    Local(&'static Command, Arguments),
+    /// A command on data that fails without reaching the store.
+    Failed(&'static Command, CommandError),
+    /// Bytes that are no command, or a command that this client may not give.
+    Rejected { command: Option<&'static Command>, error: CommandError, closes: bool },
 }
 
-/// What the answers of the request that is under way are for.
-enum Asked {
-    Pipeline(AskedPipeline),
-    Transaction { asked: AskedTransaction, muted: bool },
+/// The commands that the request in flight was sent for.
+enum InFlight {
+    Pipeline(SentPipeline),
+    Transaction { sent: SentTransaction, is_muted: bool },
 }
 
 /// One client's conversation.
 pub(super) struct Conversation {
     front: Arc<FrontEnd>,
     parser: Parser,
+    state: ClientState,
     pipeline: Pipeline,
-    /// How many bytes had come before the first command of the pipeline.
-    pipeline_begun: u64,
-    /// What came behind the pipeline, and has its turn once that is answered.
+    /// The offset in the client's input at which the pipeline's first command begins.
+    pipeline_offset: u64,
+    /// The input that followed the pipeline. Its turn comes when the pipeline has been answered.
     held: Option<Input>,
-    /// The request that is under way.
-    asked: Option<Asked>,
-    /// What the store refused last.
-    refused: Option<Refused>,
-    state: State,
-    /// How long commands that ask no store took in this turn.
-    spent: Duration,
-    /// The last command that the list of clients has yet to be told of.
-    last: Option<&'static Spec>,
+    in_flight: Option<InFlight>,
+    /// The last pipeline that failed with an error which clients retry.
+    rejected: Option<RejectedPipeline>,
+    /// How long the commands that the front end answers itself have taken in this turn.
+    turn_time: Duration,
+    /// The client's last command, until the client list has been told of it.
+    unreported_command: Option<&'static Command>,
 }
 
 impl Conversation {
-    /// A conversation that begins. `client` is in the front end's list until it is dropped.
+    /// Begins a conversation. Dropping it takes `client` out of the client list.
     pub(super) fn new(front: Arc<FrontEnd>, client: Arc<Client>) -> Self {
-        let authenticated = front.options.password.is_none();
-        let parser = Parser::new(parse_limits(authenticated));
-        let state = State {
-            client,
-            protocol: Protocol::Resp2,
-            authenticated,
-            transaction: None,
-            mute: Mute::No,
-            db: 0,
-            watching: Watching::default(),
-            closing: false,
-        };
+        let state = ClientState::new(client, &front);
         Self {
             front,
-            parser,
-            pipeline: Pipeline::default(),
-            pipeline_begun: 0,
-            held: None,
-            asked: None,
-            refused: None,
+            parser: Parser::new(parse_limits(&state)),
             state,
-            spent: Duration::ZERO,
-            last: None,
+            pipeline: Pipeline::default(),
+            pipeline_offset: 0,
+            held: None,
+            in_flight: None,
+            rejected: None,
+            turn_time: Duration::ZERO,
+            unreported_command: None,
         }
     }
 
-    /// Takes bytes that have come.
+    /// Takes bytes that the client has sent.
     pub(super) fn feed(&mut self, bytes: &[u8]) {
         self.front.stats.bytes_in.fetch_add(bytes.len() as u64, Ordering::Relaxed);
         self.parser.feed(bytes);
     }
 
-    /// How many bytes have come that are not yet understood.
+    /// How many received bytes have not been parsed yet.
     pub(super) fn unread_bytes(&self) -> usize {
         self.parser.unread_bytes()
     }
 
-    /// How much is kept for the client until it goes on, in bytes.
+    /// About how much memory the conversation holds for the client, in bytes.
     pub(super) fn kept_bytes(&self) -> usize {
-        let held = if let Some(Input::Local(_, words)) = &self.held { bytes_of(words) } else { 0 };
-        let queued = self.state.transaction.as_ref().map_or(0, Transaction::bytes);
-        self.parser.kept_bytes() + self.pipeline.bytes() + held + queued + self.state.watching.bytes
+        let held_bytes = match &self.held {
+            Some(Input::Local(_, arguments)) => bytes_of(arguments),
+            _ => 0,
+        };
+        self.parser.kept_bytes() + self.pipeline.bytes() + held_bytes + self.state.kept_bytes()
     }
 
-    /// Whether the client has given the password, if one is needed.
+    /// Whether the client has given the password, or none is required.
     pub(super) fn is_authenticated(&self) -> bool {
-        self.state.authenticated
+        self.state.is_authenticated
     }
 
-    /// Whether what comes now belongs to what is refused.
+    /// Whether a request to the store is in flight.
+    pub(super) fn is_waiting(&self) -> bool {
+        self.in_flight.is_some()
+    }
+
+    /// Whether bytes that arrive at `now` belong to a rejected pipeline.
     pub(super) fn is_refusing(&self, now: Instant) -> bool {
-        let next = self.parser.next_begins();
-        self.refused.as_ref().is_some_and(|refused| refused.covers(next) || refused.goes_on(now))
+        let offset = self.parser.next_begins();
+        self.rejected.as_ref().is_some_and(|rejected| rejected.covers(offset) || rejected.continues(now))
     }
 
-    /// Refuses what waits in the socket, too, if anything is refused.
-    /// `last` is when something came last.
-    pub(super) fn refuse_more(&mut self, waiting: u64, last: Instant, now: Instant) {
-        if let Some(refused) = &mut self.refused {
-            refused.extend(self.parser.fed() + waiting, last, now);
+    /// If a pipeline is rejected, extends it over all bytes fed so far and over `in_socket` more.
+    pub(super) fn refuse_more(&mut self, in_socket: u64, last_arrival: Instant, now: Instant) {
+        if let Some(rejected) = &mut self.rejected {
+            rejected.extend(self.parser.fed() + in_socket, last_arrival, now);
         }
     }
 
-    /// Whether a request to the store is under way.
-    pub(super) fn is_waiting(&self) -> bool {
-        self.asked.is_some()
-    }
-
-    /// Executes what has come, and adds the replies to `out`.
+    /// Handles the commands that have been fed, and appends the replies to `out`.
     pub(super) fn advance(&mut self, now: Instant, out: &mut Vec<u8>) -> Next {
-        let next = self.go_on(out);
-        self.note(now, self.parser.unread_bytes());
+        let next = self.take_turn(out);
+        self.report_to_client_list(now, self.parser.unread_bytes());
         next
     }
 
-    fn go_on(&mut self, out: &mut Vec<u8>) -> Next {
+    /// Takes the store's result for the request in flight, and appends the replies to `out`.
+    ///
+    /// If it returns a request, the owner sends that request next. Otherwise it calls
+    /// [`advance`](Self::advance).
+    pub(super) fn answer(
+        &mut self,
+        result: Result<&[Answer], &ExecuteError>,
+        took: Duration,
+        out: &mut Vec<u8>,
+    ) -> Option<StoreRequest> {
+        let in_flight = self.in_flight.take().expect("the store answers only requests in flight");
+        if let Err(error) = result
+            && is_repeated(error)
+        {
+            self.rejected = Some(RejectedPipeline::new(error_reply(error), self.parser.fed()));
+        }
+
+        let mut writer = Writer { out, protocol: self.state.protocol };
+        match (in_flight, result.map_err(error_reply)) {
+            (InFlight::Pipeline(sent), Ok(answers)) => {
+                let (request, sent) = sent.answer(answers, took, &self.front.stats, &mut writer)?;
+                self.in_flight = Some(InFlight::Pipeline(sent));
+                return Some(request);
+            }
+            (InFlight::Pipeline(sent), Err(error)) => {
+                sent.fail(&error, took, &self.front.stats, &mut writer);
+            }
+            (InFlight::Transaction { sent, is_muted }, result) => {
+                self.reply_to_transaction(sent, is_muted, result, took, out);
+            }
+        }
+        None
+    }
+
+    fn take_turn(&mut self, out: &mut Vec<u8>) -> Next {
         loop {
             if self.is_waiting() {
                 return Next::NeedsAnswers;
             }
-            if self.state.closing {
+            if self.state.is_closing {
                 return Next::Close;
             }
-            if out.len() >= OUT_BYTES_MAX || self.spent >= SPENT_MAX {
-                self.spent = Duration::ZERO;
+            if out.len() >= TURN_REPLY_BYTES_MAX || self.turn_time >= TURN_TIME_MAX {
+                self.turn_time = Duration::ZERO;
                 return Next::More;
             }
+
             let request = match self.held.take().or_else(|| self.next_input()) {
-                Some(Input::Data(spec, planned, bytes)) => self.add(spec, planned, bytes, out),
-                // Replies keep the order of the commands.
-                next if !self.pipeline.is_empty() => {
-                    self.held = next;
-                    self.ask_pipeline(out)
+                Some(Input::Data { command, planned, bytes }) => {
+                    self.add_to_pipeline(command, planned, bytes, out)
                 }
-                Some(Input::Local(spec, words)) => {
-                    let request = self.answer_here(spec, words, out);
-                    self.parser.set_limits(parse_limits(self.state.authenticated));
-                    self.last = Some(spec);
+                // Replies keep the order of the commands, so the pipeline must be answered first.
+                input if !self.pipeline.is_empty() => {
+                    self.held = input;
+                    self.send_pipeline(out)
+                }
+                Some(Input::Local(command, arguments)) => {
+                    let request = self.handle_locally(command, arguments, out);
+                    self.parser.set_limits(parse_limits(&self.state));
+                    self.unreported_command = Some(command);
                     request
                 }
-                Some(Input::Mistake(spec, refusal)) => {
-                    self.front.stats.count_call(spec.id, Duration::ZERO, Some(&refusal));
-                    self.reply(&Reply::Error(refusal), out)
+                Some(Input::Failed(command, error)) => {
+                    self.front.stats.count_call(command.id, Duration::ZERO, Some(error.code()));
+                    self.reply(Err(error), out);
+                    None
                 }
-                Some(Input::Rejected { spec, refusal, is_end }) => {
-                    self.state.closing = is_end;
-                    self.reject(spec, refusal, out)
+                Some(Input::Rejected { command, error, closes }) => {
+                    self.state.is_closing = closes;
+                    self.reject(command, error, out);
+                    None
                 }
                 None => return Next::NeedsInput,
             };
@@ -204,259 +232,205 @@ impl Conversation {
         }
     }
 
-    /// What the client has sent next, if all of it has come.
+    /// Parses the next command, if all of it has arrived.
     fn next_input(&mut self) -> Option<Input> {
-        let (refusal, is_end) = match self.parser.next() {
+        // Only an authenticated client may go on after a command that is too large.
+        let (error, closes) = match self.parser.next() {
             Ok(None) => return None,
-            Ok(Some(Parsed::Command(words))) => return Some(self.understand(words)),
-            // The client gets an error for a command that is too large, and may go on, if it is authenticated.
-            Ok(Some(Parsed::TooLarge(reason))) if !self.state.authenticated => {
-                (format!("ERR {}", reason.protocol_error()), true)
+            Ok(Some(Parsed::Command(arguments))) => return Some(self.classify(arguments)),
+            Ok(Some(Parsed::TooLarge(reason))) if !self.state.is_authenticated => {
+                (CommandError::new(reason.protocol_error().to_string()), true)
             }
-            Ok(Some(Parsed::TooLarge(TooLarge::Argument))) => {
-                (format!("ERR {}", OpError::ValueTooLong), false)
-            }
+            Ok(Some(Parsed::TooLarge(TooLarge::Argument))) => (OpError::ValueTooLong.into(), false),
             Ok(Some(Parsed::TooLarge(_))) => {
-                (format!("ERR the command exceeds {REQUEST_BYTES_MAX} bytes; split it up"), false)
+                let message = format!("the command exceeds {REQUEST_BYTES_MAX} bytes; split it up");
+                (CommandError::new(message), false)
             }
-            Err(error) => (format!("ERR {error}"), true),
+            Err(error) => (CommandError::new(error.to_string()), true),
         };
-        Some(Input::Rejected { spec: None, refusal, is_end })
+        Some(Input::Rejected { command: None, error, closes })
     }
 
-    fn understand(&mut self, words: Words) -> Input {
-        let spec = match self.look_up(&words) {
-            Ok(spec) => spec,
-            Err((spec, refusal)) => {
-                return Input::Rejected { spec, refusal, is_end: is_http(&words[0]) };
-            }
+    /// Finds the command's row, checks that the client may give it, and decides who executes it.
+    fn classify(&mut self, arguments: Arguments) -> Input {
+        let command = match COMMANDS.resolve(&arguments) {
+            Ok(command) => command,
+            Err(error) => return Input::Rejected { command: None, error, closes: is_http(&arguments[0]) },
         };
-        let Handler::Data(data) = spec.handler else { return Input::Local(spec, words) };
-        if self.state.transaction.is_some() {
-            return Input::Local(spec, words);
+        let reject = |error| Input::Rejected { command: Some(command), error, closes: false };
+        if !command.accepts(arguments.len()) {
+            return reject(CommandError::WrongArity(command.name));
         }
-        self.last = Some(spec);
-        let bytes = bytes_of(&words);
-        match data.plan(words, self.state.db, self.state.protocol) {
-            Ok(planned) => Input::Data(spec, planned, bytes),
-            Err(refusal) => Input::Mistake(spec, refusal),
+        if !self.state.is_authenticated && !command.has(Flag::NoAuth) {
+            return reject(CommandError::with_code("NOAUTH", "Authentication required."));
+        }
+
+        let (Handler::Data(data_command), None) = (command.handler, &self.state.transaction) else {
+            return Input::Local(command, arguments);
+        };
+        self.unreported_command = Some(command);
+        let bytes = bytes_of(&arguments);
+        match data_command.plan(arguments, self.state.db, self.state.protocol) {
+            Ok(planned) => Input::Data { command, planned, bytes },
+            Err(error) => Input::Failed(command, error),
         }
     }
 
-    /// The command these words name, if this client may give it now. If not, the reply that says so.
-    fn look_up(&self, words: &Words) -> Result<&'static Spec, (Option<&'static Spec>, String)> {
-        let spec = COMMANDS.resolve(words).map_err(|refusal| (None, refusal))?;
-        if !spec.takes(words.len()) {
-            return Err((Some(spec), wrong_number(spec.name)));
-        }
-        if !self.state.authenticated && !spec.has_flag("no_auth") {
-            return Err((Some(spec), "NOAUTH Authentication required.".to_owned()));
-        }
-        Ok(spec)
-    }
-
-    /// Takes the store's answers, which took so long, and adds the replies to `out`. If some did not fit, the store is to
-    /// be asked again; if not, go on with [`Conversation::advance`].
-    pub(super) fn answer(
+    /// Adds a command on data to the pipeline. If it cannot join the commands there, they are sent first.
+    fn add_to_pipeline(
         &mut self,
-        result: Result<&[Answer], &ExecuteError>,
-        took: Duration,
+        command: &'static Command,
+        planned: Planned,
+        bytes: usize,
         out: &mut Vec<u8>,
     ) -> Option<StoreRequest> {
-        let asked = self.asked.take().expect("the store answers what it was asked");
-        let result = result.map_err(|error| (is_repeated(error), error_reply(error)));
-        if let Err((true, reply)) = &result {
-            self.refused = Some(Refused::new(reply.clone(), self.parser.fed()));
+        // A command that came after a rejected pipeline must not be rejected together with it.
+        let offset = self.parser.begun();
+        let follows_rejected =
+            self.rejection_at(self.pipeline_offset).is_some() && self.rejection_at(offset).is_none();
+        let may_join = !follows_rejected && self.pipeline.has_room_for(&planned, bytes);
+        let request = if may_join { None } else { self.send_pipeline(out) };
+
+        if self.pipeline.is_empty() {
+            self.pipeline_offset = offset;
         }
-        let result = result.as_deref().map_err(|(_, reply)| reply.as_str());
-        match asked {
-            Asked::Pipeline(asked) => {
-                let mut writer = Writer { out, protocol: self.state.protocol };
-                let (request, asked) =
-                    asked.answer(result, took, &self.front.stats, &mut writer)?;
-                self.asked = Some(Asked::Pipeline(asked));
-                Some(request)
+        let is_muted = self.state.mute.take();
+        self.pipeline.push(command.id, planned, bytes, is_muted);
+        request
+    }
+
+    /// Returns the request for the pipeline. A rejected pipeline is answered at once instead.
+    fn send_pipeline(&mut self, out: &mut Vec<u8>) -> Option<StoreRequest> {
+        let (request, sent) = self.pipeline.take_request()?;
+        if let Some(error) = self.rejection_at(self.pipeline_offset) {
+            let mut writer = Writer { out, protocol: self.state.protocol };
+            sent.fail(error, Duration::ZERO, &self.front.stats, &mut writer);
+            return None;
+        }
+        self.in_flight = Some(InFlight::Pipeline(sent));
+        Some(request)
+    }
+
+    /// The error for the command that begins at `offset`, if it belongs to a rejected pipeline.
+    fn rejection_at(&self, offset: u64) -> Option<&CommandError> {
+        // A client that has turned replies off sees no error, and so retries nothing.
+        let rejected = self.rejected.as_ref().filter(|_| self.state.mute != Mute::Always)?;
+        rejected.covers(offset).then_some(&rejected.error)
+    }
+
+    /// Replies to a command that cannot be executed. Inside `MULTI` that aborts the transaction.
+    fn reject(&mut self, command: Option<&'static Command>, error: CommandError, out: &mut Vec<u8>) {
+        self.front.stats.count_rejection(command.map(|command| command.id), error.code());
+        let is_exec = command.is_some_and(|command| matches!(command.handler, Handler::Exec));
+        let error = transactions::abort(&mut self.state, error, is_exec);
+        self.reply(Err(error), out);
+    }
+
+    /// Handles a command that is not on data, or any command inside `MULTI`.
+    fn handle_locally(
+        &mut self,
+        command: &'static Command,
+        arguments: Arguments,
+        out: &mut Vec<u8>,
+    ) -> Option<StoreRequest> {
+        let step = match (command.handler, &mut self.state.transaction) {
+            (Handler::Exec, _) => transactions::exec(&mut self.state),
+            (Handler::Watch, _) => transactions::watch(&mut self.state, &arguments),
+            (Handler::Data(_) | Handler::Local(_) | Handler::Select(_), Some(transaction)) => {
+                let queued = transactions::queue(transaction, command, arguments, self.state.protocol);
+                self.reply(queued, out);
+                return None;
             }
-            Asked::Transaction { asked, muted } => {
-                self.write_transaction(asked, muted, result, took, out);
+            _ => {
+                self.run_local(command, &arguments, out);
+                return None;
+            }
+        };
+
+        let error_code = step.as_ref().err().map(CommandError::code);
+        self.front.stats.count_call(command.id, Duration::ZERO, error_code);
+        match step {
+            Ok(step) => self.send_transaction(step, out),
+            Err(error) => {
+                self.reply(Err(error), out);
                 None
             }
         }
     }
 
-    fn write_transaction(
+    fn run_local(&mut self, command: &'static Command, arguments: &Arguments, out: &mut Vec<u8>) {
+        // The command may be `CLIENT LIST`, which must show this client as it is now.
+        if !command.has(Flag::Fast) {
+            self.unreported_command = Some(command);
+            let query_bytes = self.parser.fed() - self.parser.begun();
+            self.report_to_client_list(Instant::now(), query_bytes.try_into().unwrap_or(usize::MAX));
+        }
+
+        let (result, took) = self.context().run(command, Args::new(command, arguments));
+        self.turn_time += took;
+        self.reply(result, out);
+    }
+
+    /// Returns the request for a `WATCH` or an `EXEC`. If the step needs no request, or belongs to a
+    /// rejected pipeline, it is answered at once instead.
+    fn send_transaction(&mut self, step: TransactionStep, out: &mut Vec<u8>) -> Option<StoreRequest> {
+        let TransactionStep { request, sent } = step;
+        let is_muted = self.state.mute.take();
+        let result = match (request, self.rejection_at(self.parser.begun())) {
+            (Some(request), None) => {
+                self.in_flight = Some(InFlight::Transaction { sent, is_muted });
+                return Some(request);
+            }
+            (Some(_), Some(error)) => Err(error.clone()),
+            (None, _) => Ok(&[][..]),
+        };
+        self.reply_to_transaction(sent, is_muted, result, Duration::ZERO, out);
+        None
+    }
+
+    fn reply_to_transaction(
         &mut self,
-        asked: AskedTransaction,
-        muted: bool,
-        result: Result<&[Answer], &str>,
+        sent: SentTransaction,
+        is_muted: bool,
+        result: CommandResult<&[Answer]>,
         took: Duration,
         out: &mut Vec<u8>,
     ) {
-        let protocol = self.state.protocol;
+        // Even a muted transaction is answered, since that executes its local commands.
         let mut discarded = Vec::new();
-        let out = if muted { &mut discarded } else { out };
-        asked.answer(result, took, &mut self.context(), &mut Writer { out, protocol });
-        if self.state.mute == Mute::Next {
-            // The command that asked for it was in there, and has its reply.
+        let out = if is_muted { &mut discarded } else { out };
+        let mut writer = Writer { out, protocol: self.state.protocol };
+        sent.answer(result, took, &mut self.context(), &mut writer);
+
+        // A `CLIENT REPLY SKIP` inside the transaction has had its reply, as part of that of `EXEC`.
+        if self.state.mute == Mute::ThisAndNext {
             self.state.mute = Mute::This;
         }
     }
 
-    /// The reply to what begins there, if it came with something that the store refused.
-    fn refusal(&self, begun: u64) -> Option<String> {
-        // A client that gets no replies repeats nothing.
-        let refused = self.refused.as_ref().filter(|_| self.state.mute != Mute::Always)?;
-        refused.covers(begun).then(|| refused.reply.clone())
-    }
-
-    /// Asks the store to execute the pipeline. If that is refused, the pipeline is answered at once.
-    fn ask_pipeline(&mut self, out: &mut Vec<u8>) -> Option<StoreRequest> {
-        let (request, asked) = self.pipeline.ask()?;
-        if let Some(refusal) = self.refusal(self.pipeline_begun) {
-            let mut writer = Writer { out, protocol: self.state.protocol };
-            let again = asked.answer(Err(&refusal), Duration::ZERO, &self.front.stats, &mut writer);
-            debug_assert!(again.is_none(), "after an error nothing is asked again");
-            return None;
+    /// Appends a command's reply to `out`, unless the client has turned it off.
+    fn reply(&mut self, result: CommandResult, out: &mut Vec<u8>) {
+        if !self.state.mute.take() {
+            Writer { out, protocol: self.state.protocol }.reply(&result.unwrap_or_else(Reply::from));
         }
-        self.asked = Some(Asked::Pipeline(asked));
-        Some(request)
-    }
-
-    /// Adds a command on data to the pipeline. If there is no room in it, the pipeline goes first.
-    fn add(
-        &mut self,
-        spec: &'static Spec,
-        planned: Planned,
-        bytes: usize,
-        out: &mut Vec<u8>,
-    ) -> Option<StoreRequest> {
-        // A refusal covers only what came with the refused command.
-        let begun = self.parser.begun();
-        let is_apart = self.refusal(self.pipeline_begun).is_some() && self.refusal(begun).is_none();
-        let has_room = !is_apart && self.pipeline.has_room_for(&planned, bytes);
-        let request = if has_room { None } else { self.ask_pipeline(out) };
-        if self.pipeline.is_empty() {
-            self.pipeline_begun = begun;
-        }
-        let muted = self.is_muted();
-        self.pipeline.push(spec.id, planned, bytes, muted);
-        request
-    }
-
-    /// Refuses a command that cannot be executed, and with it the transaction that it was for.
-    fn reject(
-        &mut self,
-        spec: Option<&'static Spec>,
-        mut refusal: String,
-        out: &mut Vec<u8>,
-    ) -> Option<StoreRequest> {
-        self.front.stats.count_rejection(spec.map(|spec| spec.id), &refusal);
-        let is_exec = spec.is_some_and(|spec| spec.name == "exec");
-        if is_exec && self.state.end_transaction().is_some() {
-            let reason = refusal.trim_start_matches("ERR ");
-            refusal = format!("EXECABORT Transaction discarded because of: {reason}");
-        }
-        if let Some(transaction) = &mut self.state.transaction {
-            transaction.spoiled = true;
-        }
-        self.reply(&Reply::Error(refusal), out)
-    }
-
-    /// A command that is not on data, or is on its way into a transaction.
-    fn answer_here(
-        &mut self,
-        spec: &'static Spec,
-        words: Words,
-        out: &mut Vec<u8>,
-    ) -> Option<StoreRequest> {
-        if let Some(transaction) = &mut self.state.transaction
-            && !matches!(spec.handler, Handler::Conversation(_))
-        {
-            let reply = transaction.queue(spec, words, self.state.protocol);
-            return self.reply(&reply, out);
-        }
-        let reply = match spec.handler {
-            Handler::Conversation(Special::Exec | Special::Watch) => {
-                return self.exec_or_watch(spec, words, out);
-            }
-            Handler::Conversation(special) => {
-                let reply = begin_or_end(&mut self.context(), special);
-                self.front.stats.count_call(spec.id, Duration::ZERO, reply.error_text());
-                reply
-            }
-            _ => {
-                if !spec.has_flag("fast") {
-                    // It may tell of this client.
-                    self.last = Some(spec);
-                    let query_bytes = self.parser.fed() - self.parser.begun();
-                    self.note(Instant::now(), usize::try_from(query_bytes).unwrap_or(usize::MAX));
-                }
-                let (reply, took) = self.context().answer(spec, words);
-                self.spent += took;
-                reply
-            }
-        };
-        self.reply(&reply, out)
     }
 
     fn context(&mut self) -> Context<'_> {
         Context { commands: &COMMANDS, front: &self.front, state: &mut self.state }
     }
 
-    fn exec_or_watch(
-        &mut self,
-        spec: &Spec,
-        words: Words,
-        out: &mut Vec<u8>,
-    ) -> Option<StoreRequest> {
-        let asked = if spec.name == "exec" { self.state.exec() } else { self.state.watch(words) };
-        self.front.stats.count_call(spec.id, Duration::ZERO, asked.as_ref().err().copied());
-        let (request, asked) = match asked {
-            Ok(asked) => asked,
-            Err(refusal) => return self.reply(&Reply::Error(refusal.to_owned()), out),
-        };
-        let muted = self.is_muted();
-        let refusal = request.as_ref().and_then(|_| self.refusal(self.parser.begun()));
-        if request.is_some() && refusal.is_none() {
-            self.asked = Some(Asked::Transaction { asked, muted });
-            return request;
-        }
-        let result = refusal.as_deref().map_or(Ok(&[][..]), Err);
-        self.write_transaction(asked, muted, result, Duration::ZERO, out);
-        None
-    }
-
-    /// Adds a reply, which asks for nothing.
-    fn reply(&mut self, reply: &Reply, out: &mut Vec<u8>) -> Option<StoreRequest> {
-        if !self.is_muted() {
-            Writer { out, protocol: self.state.protocol }.reply(reply);
-        }
-        None
-    }
-
-    /// Whether the reply to this command is not wanted. Asked once for each command.
-    fn is_muted(&mut self) -> bool {
-        let (muted, next) = match self.state.mute {
-            Mute::No => (false, Mute::No),
-            Mute::Next => (true, Mute::This),
-            Mute::This => (true, Mute::No),
-            Mute::Always => (true, Mute::Always),
-        };
-        self.state.mute = next;
-        muted
-    }
-
-    /// Tells the list of clients which command was last, and how many bytes wait to be executed.
-    fn note(&mut self, now: Instant, query_bytes: usize) {
-        let Some(spec) = self.last.take() else { return };
-        let queued = self.state.transaction.as_ref().map(Transaction::len);
-        self.state.client.update(|about| {
-            about.last_command = spec.name;
+    /// Updates this client's entry in the client list, if it has given a command since the last update.
+    fn report_to_client_list(&mut self, now: Instant, query_bytes: usize) {
+        let Some(command) = self.unreported_command.take() else { return };
+        let state = &self.state;
+        state.client.update(|about| {
+            about.last_command = command.name;
             about.last_active = now;
-            about.is_authenticated = self.state.authenticated;
+            about.is_authenticated = state.is_authenticated;
             about.query_bytes = query_bytes;
-            about.queued = queued;
-            (about.db, about.watched) = (self.state.db, self.state.watching.keys.len());
+            about.queued = state.transaction.as_ref().map(|transaction| transaction.commands.len());
+            about.db = state.db;
+            about.watched = state.watching.keys.len();
         });
     }
 }
@@ -467,6 +441,12 @@ impl Drop for Conversation {
     }
 }
 
-fn parse_limits(authenticated: bool) -> ParseLimits {
-    if authenticated { ParseLimits::NORMAL } else { ParseLimits::UNAUTHENTICATED }
+fn parse_limits(state: &ClientState) -> ParseLimits {
+    if state.is_authenticated { ParseLimits::NORMAL } else { ParseLimits::UNAUTHENTICATED }
+}
+
+/// Whether an unknown command is the beginning of an HTTP request. A web page can make a browser send
+/// one to this port, with commands in its body. The connection is closed before these are read.
+fn is_http(name: &[u8]) -> bool {
+    name.eq_ignore_ascii_case(b"POST") || name.eq_ignore_ascii_case(b"Host:")
 }

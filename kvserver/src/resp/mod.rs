@@ -19,7 +19,7 @@
 //! | `server_state` | the options, the client list and the counters that all connections share |
 //! | `pipeline` | turns one client's pipelined commands into one request to the store |
 //! | `commands` | the command table, transactions, and the commands about connection and node |
-//! | `refusal` | rejects the rest of a pipeline after an error that clients retry |
+//! | `rejection` | rejects the rest of a pipeline after an error that clients retry |
 //! | `conversation` | one client's commands and replies, without a socket and without blocking |
 //! | `blocking` | a blocking conversation, for programs that bring their own sockets |
 //! | `batch` | combines the commands of many connections into one request to the store |
@@ -40,7 +40,8 @@ mod event_queue;
 mod listener;
 mod parse;
 mod pipeline;
-mod refusal;
+mod rejection;
+mod released_reply;
 mod server_state;
 mod serving;
 #[cfg(test)]
@@ -50,7 +51,8 @@ mod tests;
 pub use crate::deprecated::Line;
 pub use blocking::{Connection, Flow};
 pub use listener::RespListener;
-pub use oarlock_keyspace::reply::{Protocol, Reply, Writer};
+pub use oarlock_keyspace::Protocol;
+pub use released_reply::{Reply, Writer};
 pub use parse::{ParseLimits, Parser, ProtocolError, Words};
 pub use server_state::{FrontEnd, RespOptions};
 pub use serving::OtherProtocol;

@@ -12,7 +12,7 @@ use std::ops::Range;
 
 use crate::service::messages::REQUEST_BYTES_MAX;
 use oarlock_keyspace::VALUE_BYTES_MAX;
-pub use oarlock_keyspace::commands::spec::Words;
+pub use oarlock_keyspace::commands::Arguments as Words;
 use oarlock_keyspace::parse_integer;
 
 /// The approximate memory that an argument takes besides its content.

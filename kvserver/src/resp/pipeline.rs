@@ -1,188 +1,200 @@
-//! A client's pipeline: commands on data that came together are executed as one request to the store.
+//! One client's pipeline: the commands on data that arrived together become one request to the store.
 //!
-//! Its commands execute in order and are answered in order, and each fails alone. The limit on the size of a
-//! request's answers does not show: a request that writes holds no more than surely fits, and one that only
-//! reads is asked again from the first command that did not fit.
+//! The commands are executed and answered in order, and each fails alone. The limit on the size of a
+//! request's answers is hidden from the client in two ways. A request that writes takes only as many
+//! commands as are sure to fit. A request that only reads takes all, and is sent again from the first
+//! command whose answer did not fit.
 
+use std::mem;
 use std::time::Duration;
 
-use oarlock_keyspace::commands::plan::{Planned, Shape, error_of};
+use oarlock_keyspace::commands::{CommandError, CommandId, Planned};
 use oarlock_keyspace::reply::Writer;
 use oarlock_keyspace::{ANSWER_BYTES_MAX, Answer, Op, OpError};
 use smallvec::SmallVec;
 
 use super::server_state::Stats;
 
-/// Operations of one client: one, mostly, and then not worth memory of their own.
+/// The operations of one client. Mostly there is one, which needs no allocation.
 pub(super) type Ops = SmallVec<[Op; 1]>;
 
-/// The most operations of a request that is put together from several commands.
+/// The most operations of a request that combines several commands.
 pub(super) const COMMANDS_MAX: usize = 1024;
 
-/// A request that is put together from several commands has no more bytes than this.
+/// The most bytes of a request that combines several commands.
 pub(super) const BYTES_MAX: usize = 1 << 20;
 
-/// Operations to be executed together, in order.
+/// If this many reads precede a write, they become a request of their own, and so stay out of the log.
+const READS_WORTH_A_REQUEST: usize = 8;
+
+/// One client's operations, to be executed together and in order.
 #[derive(Debug)]
 pub(super) struct StoreRequest {
     pub(super) ops: Ops,
-    /// About how many bytes they have.
+    /// About how many bytes the operations have.
     pub(super) bytes: usize,
-    /// The most bytes that their answers may have. It matters only if other clients' operations share the request.
+    /// The most bytes that their answers can have. It matters only if other clients share the request.
     pub(super) answer_bytes_max: usize,
     pub(super) sharing: Sharing,
-    /// Whether the client relies on their being one atomic step.
+    /// Whether the client relies on the operations being one atomic step.
     pub(super) is_transaction: bool,
 }
 
-/// Which other operations may share a request with a [`StoreRequest`].
+/// With which other clients' operations a [`StoreRequest`] may be combined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sharing {
-    /// Others that only read, whatever their answers: the store is asked again for those that do not fit.
+    /// With other reads, whatever the size of their answers. Reads that do not fit are sent again.
     Reads,
-    /// Others that write, as long as all answers surely fit.
+    /// With other writes, as long as all answers are sure to fit.
     Writes,
-    /// None.
+    /// With no others.
     None,
 }
 
-/// So many reads in front of a write go as a request of their own: then they stay out of the log.
-const READS_WORTH_A_REQUEST: usize = 8;
-
-/// Commands that are understood, but not yet executed.
+/// Commands that are parsed, but not yet sent to the store.
 #[derive(Debug, Default)]
 pub(super) struct Pipeline {
     ops: Ops,
-    shapes: Shapes,
+    commands: Commands,
     bytes: usize,
     answer_bytes_max: usize,
     writes: bool,
 }
 
-type Shapes = SmallVec<[Expected; 8]>;
+type Commands = SmallVec<[AwaitedCommand; 8]>;
 
-/// What an answer is for.
+/// The command that an answer belongs to.
 #[derive(Clone, Copy, Debug)]
-struct Expected {
-    /// The command's [`Spec::id`](oarlock_keyspace::commands::spec::Spec::id).
-    command: u8,
-    shape: Shape,
-    /// The client wants no reply.
-    muted: bool,
+struct AwaitedCommand {
+    id: CommandId,
+    /// Whether the client has turned the reply off.
+    is_muted: bool,
 }
 
 impl Pipeline {
-    /// Whether `planned`, of about `bytes`, may join the commands that are here.
+    /// Whether a command of about `bytes` may join the pipeline.
     pub(super) fn has_room_for(&self, planned: &Planned, bytes: usize) -> bool {
         if self.ops.is_empty() {
             return true;
         }
-        let begins_to_write = !self.writes && !planned.op.is_read();
-        if begins_to_write && self.ops.len() >= READS_WORTH_A_REQUEST {
+        let is_first_write = !self.writes && !planned.op.is_read();
+        if is_first_write && self.ops.len() >= READS_WORTH_A_REQUEST {
             return false;
         }
-        let answer_bytes = self.answer_bytes_max.saturating_add(planned.answer_bytes_max);
-        let answers_fit = answer_bytes <= ANSWER_BYTES_MAX;
+
         let only_reads = !self.writes && planned.op.is_read();
+        let answer_bytes_max = self.answer_bytes_max.saturating_add(planned.answer_bytes_max);
         self.ops.len() < COMMANDS_MAX
             && self.bytes + bytes <= BYTES_MAX
-            && (only_reads || answers_fit)
+            && (only_reads || answer_bytes_max <= ANSWER_BYTES_MAX)
     }
 
-    /// Adds a command.
-    pub(super) fn push(&mut self, command: u8, planned: Planned, bytes: usize, muted: bool) {
-        let Planned { op, shape, answer_bytes_max } = planned;
+    /// Adds a command of about `bytes`.
+    pub(super) fn push(&mut self, id: CommandId, planned: Planned, bytes: usize, is_muted: bool) {
         self.bytes += bytes;
-        self.answer_bytes_max = self.answer_bytes_max.saturating_add(answer_bytes_max);
-        self.writes |= !op.is_read();
-        self.ops.push(op);
-        self.shapes.push(Expected { command, shape, muted });
+        self.answer_bytes_max = self.answer_bytes_max.saturating_add(planned.answer_bytes_max);
+        self.writes |= !planned.op.is_read();
+        self.ops.push(planned.op);
+        self.commands.push(AwaitedCommand { id, is_muted });
     }
 
-    /// How much they take, in bytes, about.
+    /// About how much memory the commands take, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Whether nothing waits to be executed.
     pub(super) fn is_empty(&self) -> bool {
         self.ops.is_empty()
     }
 
-    /// The request for all commands here, and what its answers are for.
-    pub(super) fn ask(&mut self) -> Option<(StoreRequest, AskedPipeline)> {
-        let Self { ops, shapes, writes, bytes, answer_bytes_max } = std::mem::take(self);
+    /// Empties the pipeline. Returns the request for its commands, and the state that awaits the answers.
+    pub(super) fn take_request(&mut self) -> Option<(StoreRequest, SentPipeline)> {
+        let Self { ops, commands, writes, bytes, answer_bytes_max } = mem::take(self);
         if ops.is_empty() {
             return None;
         }
+
+        let reads = if writes { Ops::new() } else { ops.clone() };
         let sharing = if writes { Sharing::Writes } else { Sharing::Reads };
-        // Only reads may have to be asked again.
-        let kept = if writes { Ops::new() } else { ops.clone() };
-        let ask = StoreRequest { ops, bytes, answer_bytes_max, sharing, is_transaction: false };
-        Some((ask, AskedPipeline { kept, shapes, alone: false }))
+        let request = StoreRequest { ops, bytes, answer_bytes_max, sharing, is_transaction: false };
+        Some((request, SentPipeline { reads, commands, is_unshared: false }))
     }
 }
 
-/// Commands that are being executed.
+/// Commands that the store is executing.
 #[derive(Debug)]
-pub(super) struct AskedPipeline {
-    /// The operations, if they only read.
-    kept: Ops,
-    shapes: Shapes,
-    /// No other answers count towards the limit.
-    alone: bool,
+pub(super) struct SentPipeline {
+    /// A copy of the operations if all are reads, since these may have to be sent again. Otherwise empty.
+    reads: Ops,
+    commands: Commands,
+    /// Whether the request holds no other client's operations.
+    is_unshared: bool,
 }
 
-impl AskedPipeline {
-    /// Writes the replies to commands that took so long. What did not fit is to be asked again.
+impl SentPipeline {
+    /// Writes the same error as the reply to every command.
+    pub(super) fn fail(self, error: &CommandError, took: Duration, stats: &Stats, writer: &mut Writer<'_>) {
+        for command in &self.commands {
+            stats.count_call(command.id, took, Some(error.code()));
+            if !command.is_muted {
+                writer.error(error);
+            }
+        }
+    }
+
+    /// Writes the replies. If the answers to some reads did not fit, returns a request for these.
     pub(super) fn answer(
         mut self,
-        result: Result<&[Answer], &str>,
+        answers: &[Answer],
         took: Duration,
         stats: &Stats,
         writer: &mut Writer<'_>,
     ) -> Option<(StoreRequest, Self)> {
-        let answers = match result {
-            Ok(answers) => answers,
-            Err(error) => {
-                for expected in &self.shapes {
-                    stats.count_call(expected.command, took, Some(error));
-                    if !expected.muted {
-                        writer.error(error);
-                    }
-                }
-                return None;
-            }
-        };
-        let fitting = self.fitting(answers);
-        for (answer, expected) in answers[..fitting].iter().zip(self.shapes.drain(..fitting)) {
-            stats.count_call(expected.command, took, error_of(answer));
-            if !expected.muted {
-                expected.shape.write(answer, writer);
+        let final_count = self.count_final(answers);
+        for (answer, command) in answers.iter().zip(self.commands.drain(..final_count)) {
+            stats.count_call(command.id, took, error_code_of(answer));
+            if !command.is_muted {
+                writer.answer(answer);
             }
         }
-        if self.shapes.is_empty() {
+        if self.commands.is_empty() {
             return None;
         }
-        let kept: Ops = self.kept.drain(fitting..).collect();
-        let (ops, sharing) = (kept.clone(), Sharing::None);
-        let ask =
-            StoreRequest { ops, bytes: 0, answer_bytes_max: 0, sharing, is_transaction: false };
-        Some((ask, Self { kept, shapes: self.shapes, alone: true }))
+
+        let reads: Ops = self.reads.drain(final_count..).collect();
+        let request = StoreRequest {
+            ops: reads.clone(),
+            bytes: 0,
+            answer_bytes_max: 0,
+            sharing: Sharing::None,
+            is_transaction: false,
+        };
+        Some((request, Self { reads, commands: self.commands, is_unshared: true }))
     }
 
-    /// How many of the answers are final: if other operations shared the request, or were in front, the first
-    /// that did not fit may fit when it is asked again.
-    fn fitting(&self, answers: &[Answer]) -> usize {
-        if self.kept.is_empty() {
+    /// How many of the answers are final.
+    ///
+    /// A read that did not fit may fit in a request with fewer operations in front of it. Only the
+    /// first read of an unshared request has had all the room there is.
+    fn count_final(&self, answers: &[Answer]) -> usize {
+        if self.reads.is_empty() {
             return answers.len();
         }
-        let surely = usize::from(self.alone);
-        let first = answers[surely..].iter().position(did_not_fit);
-        first.map_or(answers.len(), |first| surely + first)
+        let had_all_room = usize::from(self.is_unshared);
+        let did_not_fit = |answer: &Answer| *answer == Answer::Error(OpError::AnswerTooLarge);
+        let first_to_resend = answers[had_all_room..].iter().position(did_not_fit);
+        first_to_resend.map_or(answers.len(), |position| had_all_room + position)
     }
 }
 
-fn did_not_fit(answer: &Answer) -> bool {
-    *answer == Answer::Error(OpError::AnswerTooLarge)
+/// The code under which `INFO` counts an answer, if the answer is an error.
+pub(super) fn error_code_of(answer: &Answer) -> Option<&str> {
+    match answer {
+        Answer::Error(_) => Some("ERR"),
+        Answer::Reply(encoded) => {
+            let line = str::from_utf8(encoded.strip_prefix(b"-")?.trim_ascii_end()).ok()?;
+            line.split(' ').next()
+        }
+        _ => None,
+    }
 }

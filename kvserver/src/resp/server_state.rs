@@ -9,6 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::Protocol;
+use oarlock_keyspace::commands::{CommandError, CommandId};
 use parking_lot::Mutex;
 
 use super::Store;
@@ -89,8 +90,8 @@ impl FrontEnd {
     }
 }
 
-/// There are counters for so many commands.
-pub(super) const COMMANDS_MAX: usize = 255;
+/// There are counters for this many commands and subcommands.
+pub(super) const COMMANDS_MAX: usize = 1024;
 
 /// Scripts can invent error codes, so `INFO` counts only this many codes, up to this length.
 const ERROR_CODES_MAX: usize = 128;
@@ -99,7 +100,7 @@ const ERROR_CODE_BYTES_MAX: usize = 32;
 /// The counters for `INFO`, since the start or the last `CONFIG RESETSTAT`.
 #[derive(Debug)]
 pub(super) struct Stats {
-    /// By [`Spec::id`](super::commands::Spec::id).
+    /// Indexed by [`CommandId`].
     pub(super) commands: Box<[CommandStats]>,
     /// The number of error replies for each error code.
     errors: Mutex<BTreeMap<String, u64>>,
@@ -138,30 +139,29 @@ impl Default for Stats {
 }
 
 impl Stats {
-    /// Counts a command that was executed, and its error reply if it has one.
-    pub(super) fn count_call(&self, command: u8, took: Duration, error: Option<&str>) {
+    /// Counts a command that was executed, and the code of its error if it failed.
+    pub(super) fn count_call(&self, command: CommandId, took: Duration, error_code: Option<&str>) {
         let stats = &self.commands[usize::from(command)];
         stats.calls.fetch_add(1, Ordering::Relaxed);
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         if micros > 0 {
             stats.micros.fetch_add(micros, Ordering::Relaxed);
         }
-        if let Some(error) = error {
+        if let Some(code) = error_code {
             stats.failed.fetch_add(1, Ordering::Relaxed);
-            self.count_error(error);
+            self.count_error(code);
         }
     }
 
     /// Counts a command that was refused before it was executed.
-    pub(super) fn count_rejection(&self, command: Option<u8>, error: &str) {
+    pub(super) fn count_rejection(&self, command: Option<CommandId>, code: &str) {
         if let Some(command) = command {
             self.commands[usize::from(command)].rejected.fetch_add(1, Ordering::Relaxed);
         }
-        self.count_error(error);
+        self.count_error(code);
     }
 
-    fn count_error(&self, error: &str) {
-        let code = error.split(' ').next().unwrap_or_default();
+    fn count_error(&self, code: &str) {
         let mut errors = self.errors.lock();
         let may_add = errors.len() < ERROR_CODES_MAX && code.len() <= ERROR_CODE_BYTES_MAX;
         if may_add || errors.contains_key(code) {
@@ -198,19 +198,18 @@ pub(super) fn is_repeated(error: &ExecuteError) -> bool {
     matches!(error, ExecuteError::NoLeader { .. } | ExecuteError::Stopped | ExecuteError::Busy)
 }
 
-/// The reply that tells why a command was not answered. Clients repeat a command by themselves after the
-/// first words used here, except after `UNKNOWNRESULT`, `MISCONF` and `ERR`.
-pub(super) fn error_reply(error: &ExecuteError) -> String {
+/// The error for the commands of a request that the store did not answer. Its code makes clients retry
+/// exactly if [`is_repeated`] says so.
+pub(super) fn error_reply(error: &ExecuteError) -> CommandError {
     let code = match error {
         ExecuteError::NoLeader { .. } | ExecuteError::Stopped => "CLUSTERDOWN",
         ExecuteError::UnknownResult { .. } => "UNKNOWNRESULT",
         ExecuteError::Busy => "TRYAGAIN",
-        // Redis uses this word if it cannot write its disk. Clients do not repeat the command by themselves, which would be no
-        // use.
+        // Redis uses this code when it cannot write to its disk. Clients do not retry after it.
         ExecuteError::NoSpace => "MISCONF",
         ExecuteError::TooLarge => "ERR",
     };
-    format!("{code} {error}")
+    CommandError::with_code(code, error.to_string())
 }
 
 /// One client's entry in the client list.

@@ -11,7 +11,7 @@ fn check(hashes: &[u64], len: usize) {
     let index = SparseIndex::new(&bytes, end);
     index.check().unwrap();
     for &wanted in hashes.iter().chain(&[0, 5, 1 << 40, u64::MAX]) {
-        let found = index.around(wanted, &index.spaces());
+        let found = index.range_around(wanted, &index.space_starts());
         let first = hashes.partition_point(|&hash| hash < wanted) * len;
         let behind = hashes.partition_point(|&hash| hash <= wanted) * len;
         assert!(found.start <= first && found.end >= behind, "{wanted}: {found:?}");

@@ -5,6 +5,7 @@
 //! `BTreeMap`; after each step some answers are compared, and every frozen state is written at some
 //! later time and must be what the map was when it was frozen.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use oarlock_rpc::codec;
@@ -14,8 +15,9 @@ use oarlock_storage::SnapshotMeta;
 use super::*;
 use crate::bytes::Bytes;
 use crate::database::Database;
+use crate::execute::execute;
 use crate::key::tests::TWINS;
-use crate::key::{DEADLINES, Place};
+use crate::key::{DEADLINES, KeyRef};
 use crate::keyspace::Keyspace;
 use crate::operation::{Answer, Condition, Expiry, Op};
 use crate::snapshot::tests::{decode, encode, head_of, section_of, snapshot_of};
@@ -31,7 +33,7 @@ impl codec::Wire for Logged {}
 
 /// A state that is being written.
 struct Freezing {
-    frozen: Immutable,
+    frozen: OlderTables,
     head: Vec<u8>,
     /// The state, written as a whole.
     whole: Vec<u8>,
@@ -55,13 +57,14 @@ struct World {
 fn compare(tree: &LsmTree, model: &Model) {
     let (mut meant, mut totals) = (BTreeMap::new(), Totals::default());
     for ((position, key), (bytes, deadline)) in model {
-        let key = Place { position: *position, key }.to_key();
-        meant.extend(deadline.map(|at| (key.due_at(at), Value::default())));
+        let key = KeyRef { position: *position, bytes: key }.to_key();
+        meant.extend(deadline.map(|at| (key.deadline_record(at), Value::default())));
         meant.insert(key, Value { bytes: &bytes[..], deadline: *deadline, changed: 0 });
     }
-    let meant = meant.iter().map(|(key, value)| Record { place: key.place(), value: Some(*value) });
+    let meant =
+        meant.iter().map(|(key, value)| Record { key: key.borrowed(), value: Some(*value) });
     assert!(tree.all().eq(meant.clone()), "the same in the same order");
-    meant.for_each(|record| totals.count(record.place, None, record.value));
+    meant.for_each(|record| totals.count(record.key, None, record.value));
     assert_eq!(tree.totals(), totals);
     assert_eq!(tree.counted()[DEADLINES], totals[DEADLINES], "deadlines are always counted");
 }
@@ -99,13 +102,13 @@ impl World {
         if self.random.bool() {
             let mut data = Database::writing(&mut self.data, 1, None);
             data.db = self.db;
-            return data.execute(&op);
+            return execute(data, &[op])[0].clone();
         }
         let entry = Arc::new(Payload::from(codec::encode(&Logged(op)).unwrap()));
         let Logged::<&serde_bytes::Bytes>(op) = codec::decode_as::<Logged, _>(&entry).unwrap();
         let mut data = Database::writing(&mut self.data, 1, Some(&entry));
         data.db = self.db;
-        data.execute(&op)
+        execute(data, &[op])[0].clone()
     }
 
     fn operate(&mut self) {
@@ -116,7 +119,7 @@ impl World {
             self.data.clear(self.db);
             self.model.retain(|(position, _), _| space_of(*position) != self.db);
         }
-        let at = (Place::of(self.db, &key).position, key);
+        let at = (KeyRef::of(self.db, &key).position, key);
         let int = |n: usize| Answer::Integer(i64::try_from(n).unwrap());
         let before = self.model.get(&at).map(|(value, _)| value.clone());
         let (op, meant) = match self.random.u32(..12) {
@@ -154,7 +157,7 @@ impl World {
     fn scan(&mut self) {
         let cursor = match self.random.u32(..3) {
             0 => 0,
-            1 => Place::of(0, &self.key()).position >> 5,
+            1 => KeyRef::of(0, &self.key()).position >> 5,
             _ => self.random.u64(..1 << 53),
         };
         let range = (space_begin(self.db) + (cursor << 5), Vec::new())
@@ -273,9 +276,9 @@ fn states_that_cannot_be_written_take_one_table() {
         tree.put(&Key::new(0, &(n / 2).to_le_bytes(), None), None);
         drop(tree.freeze(None, 0, |_, _, _| 0));
     }
-    assert!(tree.newest.is_empty());
+    assert!(tree.memtable.is_empty());
     assert_eq!(
-        (tree.totals()[0].len, tree.from(0).count(), tree.totals()[0].bytes),
+        (tree.totals()[0].records, tree.iter_from(0).count(), tree.totals()[0].bytes),
         (50, 50, 50 * 4)
     );
 }
@@ -285,5 +288,5 @@ fn a_key_that_was_set_and_deleted_takes_no_memory() {
     let mut tree = LsmTree::default();
     tree.put(&Key::new(0, b"key", None), Some(Value::default()));
     tree.put(&Key::new(0, b"key", None), None);
-    assert!(tree.newest.is_empty());
+    assert!(tree.memtable.is_empty());
 }

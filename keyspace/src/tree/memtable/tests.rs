@@ -34,11 +34,11 @@ fn a_long_key_stays_in_its_entry_until_it_is_told_to_leave() {
     let mut table = MemTable::default();
     table[0].put(Key::new(0, &entry, Some(&entry)), Some(value(b"1")));
     let lies_there = |table: &MemTable| {
-        let record = table[0].from(0).next().unwrap();
-        assert_eq!(record.place.key, &entry[..]);
-        entry.position_of(record.place.key).is_some()
+        let record = table[0].iter_from(0).next().unwrap();
+        assert_eq!(record.key.bytes, &entry[..]);
+        entry.position_of(record.key.bytes).is_some()
     };
     assert!(lies_there(&table));
-    table.leave_entries();
+    table.detach_from_log();
     assert!(!lies_there(&table));
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use oarlock_keyspace::key::Place;
+use oarlock_keyspace::key::KeyRef;
 use oarlock_keyspace::{Bytes, Database, Op};
 use oarlock_raft::SnapshotMeta;
 use proptest::prelude::*;
@@ -87,7 +87,7 @@ fn equal_states_have_equal_bytes() {
         let mut data = Keyspace::default();
         for key in order {
             let op = Op::Put { key: Bytes::from(key.as_bytes()), value: Bytes::from(b"v") };
-            Database::writing(&mut data, 1, None).execute(&op);
+            oarlock_keyspace::execute(Database::writing(&mut data, 1, None), &[op]);
         }
         encode(&SessionTable::new(limits()), &data, &[])
     };
@@ -103,7 +103,7 @@ fn error_names_an_unknown_snapshot_version() {
 /// Bytes of a snapshot without sessions and index: `keys`, each with an empty value.
 fn of_keys(keys: &[&str]) -> Vec<u8> {
     let value = Some(Value::default());
-    let records = keys.iter().map(|key| Record { place: Place::of(0, key.as_bytes()), value });
+    let records = keys.iter().map(|key| Record { key: KeyRef::of(0, key.as_bytes()), value });
     let data = Keyspace::with_totals_of(records.clone());
     Head::new(&SessionTable::new(limits()), &data, &[]).to_snapshot(records)
 }

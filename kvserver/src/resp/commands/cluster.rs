@@ -1,170 +1,308 @@
-//! `CLUSTER`: the members, in the words of a Redis cluster with one shard. The leader owns every slot and the others are
-//! its replicas: a client that sends its commands accordingly saves the forwarding. With several groups each node is a master
-//! without replicas, of the slots whose groups it leads.
+//! `CLUSTER`: describes the members as a Redis cluster, so that cluster clients can use them.
+//!
+//! With one group, the leader is the master of all slots, and the other members are its replicas. With
+//! several groups, each node is a master without replicas, and has the slots of the groups that it leads.
+//!
+//! Every node takes every command. A client that follows this description only saves the forwarding.
 
 use std::fmt::Write as _;
+use std::iter;
 use std::ops::Range;
 
-use oarlock_keyspace::key::{SLOTS, key_slot};
-use oarlock_keyspace::reply::Reply;
+use oarlock_keyspace::{SLOTS, key_slot};
 use oarlock_raft::PeerId;
 
-use super::Context;
-use crate::resp::parse::Words;
+use super::command::help;
+use super::prelude::*;
 use crate::status::NodeStatus;
 
-pub(crate) fn nodes(context: &mut Context<'_>, _: Words) -> Reply {
-    // StackExchange.Redis takes a server that answers this for a cluster of many slots, and refuses commands on several
-    // keys.
-    if context.state.client.about().lib_name.starts_with("SE.Redis") {
-        return Reply::error("This instance has cluster support disabled");
-    }
-    let status = context.front.store.status();
-    Reply::Text(nodes_of(&status, &shards_of(context, &status)))
-}
+pub(super) static COMMANDS: &[Command] = &[
+    Command {
+        name: "cluster",
+        summary: "Describes the members as a Redis cluster",
+        since: "3.0.0",
+        group: Group::Cluster,
+        arity: AtLeast(2),
+        ..DEFAULTS
+    },
+    Command {
+        name: "cluster|help",
+        summary: "Returns this text",
+        since: "5.0.0",
+        group: Group::Cluster,
+        arity: Exactly(2),
+        flags: &[Loading, Stale],
+        handler: Local(help),
+        ..DEFAULTS
+    },
+    Command {
+        name: "cluster|info",
+        summary: "Tells whether there is a leader",
+        since: "3.0.0",
+        group: Group::Cluster,
+        arity: Exactly(2),
+        flags: &[Stale],
+        handler: Local(info),
+        ..DEFAULTS
+    },
+    Command {
+        name: "cluster|myid",
+        summary: "Returns the name of this node",
+        since: "3.0.0",
+        group: Group::Cluster,
+        arity: Exactly(2),
+        flags: &[Stale],
+        handler: Local(myid),
+        ..DEFAULTS
+    },
+    Command {
+        name: "cluster|keyslot",
+        summary: "Returns the slot that a Redis cluster would put a key in",
+        since: "3.0.0",
+        group: Group::Cluster,
+        arity: Exactly(3),
+        flags: &[Stale],
+        handler: Local(keyslot),
+        ..DEFAULTS
+    },
+    Command {
+        name: "cluster|slots",
+        summary: "Lists the ranges of slots, each with the node that leads it",
+        since: "3.0.0",
+        group: Group::Cluster,
+        arity: Exactly(2),
+        flags: &[Stale],
+        handler: Local(slots),
+        ..DEFAULTS
+    },
+    Command {
+        name: "cluster|shards",
+        summary: "Lists each leading node with its slots and its replicas",
+        since: "7.0.0",
+        group: Group::Cluster,
+        arity: Exactly(2),
+        flags: &[Stale],
+        handler: Local(shards),
+        ..DEFAULTS
+    },
+    Command {
+        name: "cluster|nodes",
+        summary: "Lists the members, each with the slots that it leads",
+        since: "3.0.0",
+        group: Group::Cluster,
+        arity: Exactly(2),
+        flags: &[Stale],
+        handler: Local(nodes),
+        ..DEFAULTS
+    },
+    Command {
+        name: "asking",
+        summary: "Accepted; every node takes every command",
+        since: "3.0.0",
+        group: Group::Cluster,
+        arity: Exactly(1),
+        flags: &[Fast],
+        categories: &[Category::Connection],
+        handler: Local(accept),
+        ..DEFAULTS
+    },
+    Command {
+        name: "readonly",
+        summary: "Accepted; every node takes every command",
+        since: "3.0.0",
+        group: Group::Cluster,
+        arity: Exactly(1),
+        flags: &[Loading, Stale, Fast],
+        categories: &[Category::Connection],
+        handler: Local(accept),
+        ..DEFAULTS
+    },
+    Command {
+        name: "readwrite",
+        summary: "Accepted; every node takes every command",
+        since: "3.0.0",
+        group: Group::Cluster,
+        arity: Exactly(1),
+        flags: &[Loading, Stale, Fast],
+        categories: &[Category::Connection],
+        handler: Local(accept),
+        ..DEFAULTS
+    },
+];
 
-pub(crate) fn myid(context: &mut Context<'_>, _: Words) -> Reply {
-    Reply::bulk(member_name(context.front.store.status().id))
-}
-
-pub(crate) fn keyslot(_: &mut Context<'_>, words: Words) -> Reply {
-    Reply::Integer(i64::from(key_slot(&words[2])))
-}
-
-/// Whether `CLUSTER SLOTS` can tell clients where to go: whether a member's address for clients is known.
-pub(crate) fn is_enabled(status: &NodeStatus) -> bool {
-    status.members.iter().any(|member| member.client_addr.is_some())
-}
-
-/// The forty hexadecimal digits clients expect of a node's name.
-pub(crate) fn member_name(id: PeerId) -> String {
-    format!("{:040x}", id.0)
-}
-
-/// A member whose clients' address is known.
-struct Reachable<'a> {
+/// A member whose address for clients is known.
+struct Node<'a> {
     id: PeerId,
     host: &'a str,
     port: u16,
 }
 
-/// A master with its replicas behind it, and its slots.
-type Shard<'a> = (Vec<Reachable<'a>>, Vec<Range<u16>>);
+/// A shard in Redis's sense: a master, its replicas, and its slots.
+struct Shard<'a> {
+    master: Node<'a>,
+    replicas: Vec<Node<'a>>,
+    slots: Vec<Range<u16>>,
+}
 
-/// Of the members whose address is known; none if the only leader's is not.
-fn shards_of<'a>(context: &Context<'_>, status: &'a NodeStatus) -> Vec<Shard<'a>> {
-    let mut members: Vec<Reachable<'_>> = status
-        .members
-        .iter()
-        .filter_map(|member| {
-            let (host, port) = member.client_addr.as_deref()?.rsplit_once(':')?;
-            let host = host.trim_start_matches('[').trim_end_matches(']');
-            Some(Reachable { id: member.id, host, port: port.parse().ok()? })
-        })
-        .collect();
-    if let Some(leaders) = context.front.store.slot_leaders() {
-        let known: Vec<PeerId> = members.iter().map(|member| member.id).collect();
-        let shard = |member: Reachable<'a>| {
-            let leads =
-                |leader| member.id == if known.contains(leader) { *leader } else { known[0] };
-            let slots = leaders
-                .iter()
-                .filter(|(_, leader)| leads(leader))
-                .map(|(slots, _)| slots.clone())
-                .collect();
-            (vec![member], slots)
-        };
-        return members.into_iter().map(shard).collect();
-    }
-    members.sort_by_key(|member| Some(member.id) != status.leader);
-    match members.first() {
-        Some(first) if Some(first.id) == status.leader => {
-            vec![(members, std::iter::once(0..SLOTS).collect())]
-        }
-        _ => Vec::new(),
+impl<'a> Shard<'a> {
+    /// The master, and then the replicas.
+    fn nodes(&self) -> impl Iterator<Item = &Node<'a>> {
+        iter::once(&self.master).chain(&self.replicas)
     }
 }
 
-fn first_and_last(slots: &Range<u16>) -> [Reply; 2] {
-    [slots.start, slots.end - 1].map(|slot| Reply::Integer(slot.into()))
+/// `ASKING`, `READONLY` and `READWRITE`. They steer redirections, and this store never redirects.
+fn accept(_: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    Ok(Reply::ok())
 }
 
-pub(crate) fn slots(context: &mut Context<'_>, _: Words) -> Reply {
-    let status = context.front.store.status();
-    let node = |member: &Reachable<'_>| {
-        Reply::Array(vec![
-            Reply::bulk(member.host),
-            Reply::Integer(i64::from(member.port)),
-            Reply::bulk(member_name(member.id)),
-            Reply::Array(Vec::new()),
-        ])
-    };
-    let mut ranges = Vec::new();
-    for (members, slots) in shards_of(context, &status) {
-        let range =
-            |slots| first_and_last(slots).into_iter().chain(members.iter().map(node)).collect();
-        ranges.extend(slots.iter().map(range).map(Reply::Array));
-    }
-    Reply::Array(ranges)
+/// `CLUSTER MYID`
+fn myid(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    Ok(Reply::bulk(member_name(context.front.store.status().id)))
 }
 
-pub(crate) fn shards(context: &mut Context<'_>, _: Words) -> Reply {
-    let status = context.front.store.status();
-    let node = |(n, member): (usize, &Reachable<'_>)| {
-        Reply::map([
-            ("id", Reply::bulk(member_name(member.id))),
-            ("port", Reply::Integer(i64::from(member.port))),
-            ("ip", Reply::bulk(member.host)),
-            ("endpoint", Reply::bulk(member.host)),
-            ("role", Reply::bulk(if n == 0 { "master" } else { "replica" })),
-            ("replication-offset", Reply::count(status.commit_index)),
-            ("health", Reply::bulk("online")),
-        ])
-    };
-    let shard = |(members, slots): &Shard<'_>| {
-        Reply::map([
-            ("slots", Reply::Array(slots.iter().flat_map(first_and_last).collect())),
-            ("nodes", Reply::Array(members.iter().enumerate().map(node).collect())),
-        ])
-    };
-    Reply::Array(shards_of(context, &status).iter().map(shard).collect())
+/// `CLUSTER KEYSLOT key`
+fn keyslot(_: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    Ok(Reply::integer(key_slot(args.take()?)))
 }
 
-fn nodes_of(status: &NodeStatus, shards: &[Shard<'_>]) -> String {
-    let (mut text, term) = (String::new(), status.term);
-    for (members, slots) in shards {
-        for (n, Reachable { id, host, port }) in members.iter().enumerate() {
-            let me = if *id == status.id { "myself," } else { "" };
-            let role = if n == 0 {
-                "master -".to_owned()
-            } else {
-                format!("slave {}", member_name(members[0].id))
-            };
-            // Writing to a string cannot fail.
-            _ = write!(
-                text,
-                "{} {host}:{port}@{port} {me}{role} 0 0 {term} connected",
-                member_name(*id)
-            );
-            for slots in slots.iter().filter(|_| n == 0) {
-                _ = write!(text, " {}-{}", slots.start, slots.end - 1);
-            }
-            text.push('\n');
-        }
-    }
-    text
-}
-
-pub(crate) fn info(context: &mut Context<'_>, _: Words) -> Reply {
+/// `CLUSTER INFO`
+fn info(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     let status = context.front.store.status();
     let state = if status.leader.is_some() { "ok" } else { "fail" };
-    let size =
-        shards_of(context, &status).iter().filter(|(_, slots)| !slots.is_empty()).count().max(1);
-    let (members, term) = (status.members.len(), status.term);
-    Reply::Text(format!(
+    let shards = shards_of(context, &status);
+    let size = shards.iter().filter(|shard| !shard.slots.is_empty()).count().max(1);
+    let members = status.members.len();
+    let term = status.term;
+    Ok(Reply::text(format!(
         "cluster_enabled:1\r\ncluster_state:{state}\r\ncluster_slots_assigned:{SLOTS}\r\n\
          cluster_slots_ok:{SLOTS}\r\ncluster_slots_pfail:0\r\ncluster_slots_fail:0\r\n\
          cluster_known_nodes:{members}\r\ncluster_size:{size}\r\ncluster_current_epoch:{term}\r\n\
          cluster_my_epoch:{term}\r\n"
-    ))
+    )))
+}
+
+/// `CLUSTER SLOTS`
+fn slots(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    let describe_node = |node: &Node<'_>| {
+        let metadata = Reply::Array(Vec::new());
+        let name = Reply::bulk(member_name(node.id));
+        Reply::Array(vec![Reply::bulk(node.host), Reply::integer(node.port), name, metadata])
+    };
+
+    let status = context.front.store.status();
+    let mut ranges = Vec::new();
+    for shard in shards_of(context, &status) {
+        for slots in &shard.slots {
+            let items = first_and_last(slots).into_iter().chain(shard.nodes().map(describe_node));
+            ranges.push(Reply::Array(items.collect()));
+        }
+    }
+    Ok(Reply::Array(ranges))
+}
+
+/// `CLUSTER SHARDS`
+fn shards(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    let status = context.front.store.status();
+    let describe_shard = |shard: &Shard<'_>| {
+        let describe_node = |node: &Node<'_>| {
+            let role = if node.id == shard.master.id { "master" } else { "replica" };
+            Reply::map([
+                ("id", Reply::bulk(member_name(node.id))),
+                ("port", Reply::integer(node.port)),
+                ("ip", Reply::bulk(node.host)),
+                ("endpoint", Reply::bulk(node.host)),
+                ("role", Reply::bulk(role)),
+                ("replication-offset", Reply::integer(status.commit_index)),
+                ("health", Reply::bulk("online")),
+            ])
+        };
+        Reply::map([
+            ("slots", Reply::Array(shard.slots.iter().flat_map(first_and_last).collect())),
+            ("nodes", Reply::Array(shard.nodes().map(describe_node).collect())),
+        ])
+    };
+    Ok(Reply::Array(shards_of(context, &status).iter().map(describe_shard).collect()))
+}
+
+/// `CLUSTER NODES`
+fn nodes(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    // If this command succeeds, StackExchange.Redis switches to its cluster mode, in which it refuses
+    // commands on keys of several slots.
+    if context.state.client.about().lib_name.starts_with("SE.Redis") {
+        return Err(CommandError::new("This instance has cluster support disabled"));
+    }
+
+    let status = context.front.store.status();
+    let line_of = |Node { id, host, port }: &Node<'_>, role: &str| {
+        let name = member_name(*id);
+        let myself = if *id == status.id { "myself," } else { "" };
+        format!("{name} {host}:{port}@{port} {myself}{role} 0 0 {} connected", status.term)
+    };
+
+    let mut text = String::new();
+    for shard in shards_of(context, &status) {
+        text += &line_of(&shard.master, "master -");
+        for slots in &shard.slots {
+            // Writing to a string cannot fail.
+            _ = write!(text, " {}-{}", slots.start, slots.end - 1);
+        }
+        text.push('\n');
+
+        let replica_role = format!("slave {}", member_name(shard.master.id));
+        for replica in &shard.replicas {
+            text += &line_of(replica, &replica_role);
+            text.push('\n');
+        }
+    }
+    Ok(Reply::text(text))
+}
+
+/// Whether `CLUSTER SLOTS` can direct clients, which needs the client address of at least one member.
+pub(super) fn is_enabled(status: &NodeStatus) -> bool {
+    status.members.iter().any(|member| member.client_addr.is_some())
+}
+
+/// A member's name in the form that clients expect: forty hexadecimal digits.
+pub(super) fn member_name(id: PeerId) -> String {
+    format!("{:040x}", id.0)
+}
+
+/// The shards, made of the members whose address is known. With one group, there is no shard while the
+/// leader or its address is unknown.
+fn shards_of<'a>(context: &Context<'_>, status: &'a NodeStatus) -> Vec<Shard<'a>> {
+    let mut nodes = nodes_of(status);
+    let Some(slot_leaders) = context.front.store.slot_leaders() else {
+        let Some(leader) = nodes.iter().position(|node| Some(node.id) == status.leader) else {
+            return Vec::new();
+        };
+        let master = nodes.remove(leader);
+        return vec![Shard { master, replicas: nodes, slots: iter::once(0..SLOTS).collect() }];
+    };
+
+    let mut shards: Vec<Shard<'_>> = nodes
+        .into_iter()
+        .map(|master| Shard { master, replicas: Vec::new(), slots: Vec::new() })
+        .collect();
+    for (slots, leader) in slot_leaders {
+        // Clients need a node for every slot. If the leader's address is unknown, the first node stands in.
+        let position = shards.iter().position(|shard| shard.master.id == leader).unwrap_or(0);
+        if let Some(shard) = shards.get_mut(position) {
+            shard.slots.push(slots);
+        }
+    }
+    shards
+}
+
+fn nodes_of(status: &NodeStatus) -> Vec<Node<'_>> {
+    let nodes = status.members.iter().filter_map(|member| {
+        let (host, port) = member.client_addr.as_deref()?.rsplit_once(':')?;
+        let host = host.trim_start_matches('[').trim_end_matches(']');
+        Some(Node { id: member.id, host, port: port.parse().ok()? })
+    });
+    nodes.collect()
+}
+
+fn first_and_last(slots: &Range<u16>) -> [Reply; 2] {
+    [Reply::integer(slots.start), Reply::integer(slots.end - 1)]
 }

@@ -4,32 +4,88 @@ use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
-use oarlock_keyspace::reply::Reply;
-
-use super::client::REDIS_VERSION;
-use super::{Commands, Context, cluster};
+use super::cluster;
+use super::connection::REDIS_VERSION;
+use super::prelude::*;
 use crate::machine::KeyCounts;
-use crate::resp::parse::Words;
-use crate::resp::server_state::Stats;
 use crate::status::NodeStatus;
 
-/// Names and values.
-type Lines = Vec<(String, String)>;
+pub(super) static COMMANDS: &[Command] = &[
+    Command {
+        name: "info",
+        summary: "Describes this node",
+        since: "1.0.0",
+        group: Group::Server,
+        arity: AtLeast(1),
+        flags: &[Loading, Stale],
+        categories: &[Category::Dangerous],
+        handler: Local(info),
+        ..DEFAULTS
+    },
+];
 
-/// All as text.
-macro_rules! lines {
+/// The lines of a section: names and values.
+type Fields = Vec<(String, String)>;
+
+/// Makes [`Fields`] of names and of values that can be displayed.
+macro_rules! fields {
     ($($name:literal: $value:expr),* $(,)?) => { vec![$(($name.to_owned(), $value.to_string())),*] };
 }
 
-/// A section of `INFO`: its name, whether `INFO` without an argument has it, and its lines.
-type Section = (&'static str, bool, fn(&Context<'_>, &NodeStatus) -> Lines);
+/// One section of the reply.
+struct Section {
+    /// A client asks for the section by this name, in any case of letters.
+    title: &'static str,
+    /// Whether `INFO` without an argument includes the section.
+    is_default: bool,
+    fields: fn(&Context<'_>, &NodeStatus) -> Fields,
+}
 
 static SECTIONS: &[Section] = &[
-    ("server", true, |context, status| {
+    Section { title: "Server", is_default: true, fields: server_section },
+    Section { title: "Clients", is_default: true, fields: clients_section },
+    Section { title: "Memory", is_default: true, fields: memory_section },
+    Section { title: "Persistence", is_default: true, fields: persistence_section },
+    Section { title: "Stats", is_default: true, fields: stats_section },
+    Section { title: "Replication", is_default: true, fields: replication_section },
+    Section { title: "CPU", is_default: true, fields: |_, _| cpu() },
+    Section { title: "Commandstats", is_default: false, fields: |context, _| command_stats(context) },
+    Section { title: "Latencystats", is_default: false, fields: |_, _| Fields::new() },
+    Section { title: "Errorstats", is_default: true, fields: errorstats_section },
+    Section { title: "Cluster", is_default: true, fields: cluster_section },
+    Section { title: "Raft", is_default: true, fields: raft_section },
+    Section { title: "Keyspace", is_default: true, fields: keyspace_section },
+];
+
+/// `INFO [section | DEFAULT | ALL | EVERYTHING …]`
+fn info(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    let is_named = |name: &str| args.rest().iter().any(|arg| arg.eq_ignore_ascii_case(name.as_bytes()));
+    let wants_all = is_named("all") || is_named("everything");
+    let wants_default = args.rest().is_empty() || is_named("default");
+    let is_wanted = |section: &&Section| {
+        wants_all || (wants_default && section.is_default) || is_named(section.title)
+    };
+
+    let status = context.front.store.status();
+    let mut text = String::new();
+    for section in SECTIONS.iter().filter(is_wanted) {
+        if !text.is_empty() {
+            text.push_str("\r\n");
+        }
+        // Writing to a string cannot fail.
+        _ = write!(text, "# {}\r\n", section.title);
+        for (name, value) in (section.fields)(context, &status) {
+            _ = write!(text, "{name}:{value}\r\n");
+        }
+    }
+    Ok(Reply::text(text))
+}
+
+fn server_section(context: &Context<'_>, status: &NodeStatus) -> Fields {
         let uptime = context.front.started.elapsed().as_secs();
         let local_addr = &context.state.client.local_addr;
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        lines! {
+        fields! {
             "redis_version": REDIS_VERSION,
             "redis_mode": "standalone",
             "oarlock_version": env!("CARGO_PKG_VERSION"),
@@ -44,19 +100,21 @@ static SECTIONS: &[Section] = &[
             "server_time_usec": now.as_micros(),
             "uptime_in_seconds": uptime,
             "uptime_in_days": uptime / 86_400,
-            // Some clients take no connection before they have read this.
+            // Some clients use a connection only after they have read this field.
             "loading": 0,
         }
-    }),
-    ("clients", true, |context, _| {
-        lines! {
+    }
+
+fn clients_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
+        fields! {
             "connected_clients": context.front.clients.len(),
             "maxclients": context.front.options.clients_max,
             "blocked_clients": 0,
         }
-    }),
-    ("memory", true, |context, status| {
-        lines! {
+    }
+
+fn memory_section(context: &Context<'_>, status: &NodeStatus) -> Fields {
+        fields! {
             "used_memory": status.data_bytes,
             "used_memory_human": human(status.data_bytes),
             "used_memory_rss": resident_bytes(),
@@ -64,10 +122,11 @@ static SECTIONS: &[Section] = &[
             "maxmemory": 0,
             "maxmemory_policy": "noeviction",
         }
-    }),
-    // The log takes the part of Redis's append-only file.
-    ("persistence", true, |_, status| {
-        lines! {
+    }
+
+/// The log takes the place of Redis's append-only file.
+fn persistence_section(_: &Context<'_>, status: &NodeStatus) -> Fields {
+        fields! {
             "loading": 0,
             "async_loading": 0,
             "rdb_changes_since_last_save": 0,
@@ -78,11 +137,12 @@ static SECTIONS: &[Section] = &[
             "aof_last_bgrewrite_status": "ok",
             "aof_last_write_status": if status.has_room { "ok" } else { "err" },
         }
-    }),
-    ("stats", true, |context, _| {
+    }
+
+fn stats_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
         let stats = &context.front.stats;
         let calls = stats.commands.iter().map(|command| count(&command.calls));
-        lines! {
+        fields! {
             "total_connections_received": count(&stats.connections),
             "total_commands_processed": calls.sum::<u64>(),
             "total_net_input_bytes": count(&stats.bytes_in),
@@ -93,24 +153,24 @@ static SECTIONS: &[Section] = &[
             "evicted_clients": count(&stats.evicted_clients),
             "total_error_replies": stats.errors().values().sum::<u64>(),
         }
-    }),
-    ("replication", true, |_, status| {
-        lines! {
+    }
+
+fn replication_section(_: &Context<'_>, status: &NodeStatus) -> Fields {
+        fields! {
             "role": "master",
             "connected_slaves": 0,
             "master_repl_offset": status.commit_index,
         }
-    }),
-    ("cpu", true, |_, _| cpu()),
-    ("commandstats", false, |context, _| command_stats(&context.front.stats, context.commands)),
-    ("latencystats", false, |_, _| Lines::new()),
-    ("errorstats", true, |context, _| {
+    }
+
+fn errorstats_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
         let errors = context.front.stats.errors().into_iter();
         errors.map(|(code, n)| (format!("errorstat_{code}"), format!("count={n}"))).collect()
-    }),
-    // Numbers alone, under names that exporters of Redis pass on.
-    ("cluster", true, |_, status| {
-        lines! {
+    }
+
+/// Exporters for Redis pass on only numbers, and only under names of this form.
+fn cluster_section(_: &Context<'_>, status: &NodeStatus) -> Fields {
+        fields! {
             "cluster_enabled": u8::from(cluster::is_enabled(status)),
             "cluster_has_leader": u8::from(status.leader.is_some()),
             "cluster_is_leader": u8::from(status.leader == Some(status.id)),
@@ -120,9 +180,10 @@ static SECTIONS: &[Section] = &[
             "cluster_disk_has_room": u8::from(status.has_room),
             "cluster_disk_write_usec": status.write_takes.as_micros(),
         }
-    }),
-    ("raft", true, |_, status| {
-        lines! {
+    }
+
+fn raft_section(_: &Context<'_>, status: &NodeStatus) -> Fields {
+        fields! {
             "raft_id": format_args!("n{}", status.id),
             "raft_role": status.role,
             "raft_term": status.term,
@@ -136,64 +197,44 @@ static SECTIONS: &[Section] = &[
             "raft_disk": status.disk(),
             "raft_sessions": status.sessions,
         }
-    }),
-    ("keyspace", true, |context, _| {
+    }
+
+fn keyspace_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
         let KeyCounts { keys, expiring, .. } = context.front.store.key_counts();
         let text = |db: usize| format!("keys={},expires={},avg_ttl=0", keys[db], expiring[db]);
         (0..keys.len()).filter(|db| keys[*db] > 0).map(|db| (format!("db{db}"), text(db))).collect()
-    }),
-];
-
-pub(crate) fn info(context: &mut Context<'_>, words: Words) -> Reply {
-    let asked: Vec<String> =
-        words[1..].iter().map(|word| String::from_utf8_lossy(word).to_lowercase()).collect();
-    let has = |name: &str| asked.iter().any(|asked| asked == name);
-    let everything = has("all") || has("everything");
-    let usual = asked.is_empty() || has("default");
-    let status = context.front.store.status();
-    let mut text = String::new();
-    for (name, is_usual, lines) in SECTIONS {
-        if !(everything || (usual && *is_usual) || has(name)) {
-            continue;
-        }
-        if !text.is_empty() {
-            text.push_str("\r\n");
-        }
-        let title = match *name {
-            "cpu" => "CPU".to_owned(),
-            _ => name[..1].to_uppercase() + &name[1..],
-        };
-        // Writing to a string cannot fail, here and below.
-        let _ = write!(text, "# {title}\r\n");
-        for (name, value) in lines(context, &status) {
-            let _ = write!(text, "{name}:{value}\r\n");
-        }
     }
-    Reply::Text(text)
-}
 
 fn count(counter: &AtomicU64) -> u64 {
     counter.load(Ordering::Relaxed)
 }
 
-fn command_stats(stats: &Stats, commands: &Commands) -> Lines {
-    let of_each = commands.0.iter().zip(stats.commands.iter()).filter_map(|(spec, of)| {
-        let (calls, usec, rejected) = (count(&of.calls), count(&of.micros), count(&of.rejected));
-        let mean = 100 * usec / calls.max(1);
-        let failed = count(&of.failed);
-        let text = format!(
-            "calls={calls},usec={usec},usec_per_call={}.{:02},rejected_calls={rejected},failed_calls={failed}",
-            mean / 100,
-            mean % 100,
+/// One line for each command that has been called or rejected.
+fn command_stats(context: &Context<'_>) -> Fields {
+    let mut fields = Fields::new();
+    for (command, stats) in context.commands.rows().iter().zip(&context.front.stats.commands) {
+        let calls = count(&stats.calls);
+        let rejected = count(&stats.rejected);
+        if calls + rejected == 0 {
+            continue;
+        }
+
+        let micros = count(&stats.micros);
+        let hundredths = 100 * micros / calls.max(1);
+        let mean = format!("{}.{:02}", hundredths / 100, hundredths % 100);
+        let failed = count(&stats.failed);
+        let value = format!(
+            "calls={calls},usec={micros},usec_per_call={mean},rejected_calls={rejected},failed_calls={failed}"
         );
-        (calls + rejected > 0).then(|| (format!("cmdstat_{}", spec.name), text))
-    });
-    of_each.collect()
+        fields.push((format!("cmdstat_{}", command.name), value));
+    }
+    fields
 }
 
-/// The time this process has had of the processors.
-fn cpu() -> Lines {
-    // Behind the name in parentheses, the 12th and 13th fields are the ticks in user mode and in the kernel.
+/// The processor time that this process has used.
+fn cpu() -> Fields {
+    // Behind the program's name in parentheses, fields 12 and 13 are the clock ticks in user mode and
+    // in the kernel.
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let fields = stat.rsplit_once(") ").map_or("", |(_, fields)| fields);
     let mut ticks = fields.split(' ').skip(11).map(|field| field.parse().unwrap_or(0));
@@ -202,8 +243,9 @@ fn cpu() -> Lines {
             ticks.next().unwrap_or(0) * 1_000_000 / rustix::param::clock_ticks_per_second();
         Duration::from_micros(micros).as_secs_f64()
     };
-    let (user, system) = (seconds(), seconds());
-    lines! {
+    let user = seconds();
+let system = seconds();
+    fields! {
         "used_cpu_sys": format_args!("{system:.6}"),
         "used_cpu_user": format_args!("{user:.6}"),
         "used_cpu_sys_children": "0.000000",
@@ -218,18 +260,18 @@ fn resident_bytes() -> usize {
     resident.unwrap_or(0) * rustix::param::page_size()
 }
 
-/// About so many bytes, with a unit.
+/// A number of bytes with one decimal place and a binary unit, such as `1.5K`.
 fn human(bytes: u64) -> String {
-    let thousands = bytes.checked_ilog2().unwrap_or(0) / 10;
-    if thousands == 0 {
+    let unit = bytes.checked_ilog2().unwrap_or(0) / 10;
+    if unit == 0 {
         return format!("{bytes}B");
     }
-    let tenths = (u128::from(bytes) * 10) >> (10 * thousands);
+    let tenths = (u128::from(bytes) * 10) >> (10 * unit);
     format!(
         "{}.{}{}",
         tenths / 10,
         tenths % 10,
-        ["", "K", "M", "G", "T", "P", "E"][thousands as usize]
+        ["", "K", "M", "G", "T", "P", "E"][unit as usize]
     )
 }
 

@@ -3,7 +3,7 @@
 //! Whitespace separates arguments, and quotes protect it. Double quotes allow escapes such as `\n`
 //! and `\x41`; single quotes allow only `\'`.
 
-use oarlock_keyspace::commands::spec::Words;
+use oarlock_keyspace::commands::Arguments as Words;
 
 const BELL: u8 = 7;
 const BACKSPACE: u8 = 8;

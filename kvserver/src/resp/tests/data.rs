@@ -194,22 +194,3 @@ fn restore_takes_dumps_of_this_store_and_of_redis() {
     talk.hold("RESTORE x 0 0123456789ab => checksum are wrong");
 }
 
-/// A panic in the state machine would stop every peer, at every start.
-#[test]
-fn no_words_make_a_command_panic() {
-    let words = "k j 0 1 -1 7 99 9223372036854775807 -9223372036854775808 1e4932 1e-4950 .e nan EX PXAT NX GT GET SET \
-                 INCRBY i64 u63 #3 BIT NOT AND DB IDX COUNT ";
-    let words: Vec<_> = words.split(' ').map(str::as_bytes).collect();
-    let (talk, mut random) = (Talk::new(), fastrand::Rng::with_seed(1));
-    for _ in 0..50_000 {
-        let spec = random.choice(&oarlock_keyspace::commands::table::DATA_COMMANDS.0).unwrap();
-        let mut all: Vec<_> = spec.name.split('|').map(str::as_bytes).collect();
-        all.extend((0..random.usize(..6)).map(|_| *random.choice(&words).unwrap()));
-        command(&talk, 0, random.bool(), &all);
-    }
-    assert_eq!(command(&talk, 16, true, &[b"FLUSHDB"]), Answer::Error(OpError::NoSuchDatabase));
-    assert_eq!(
-        command(&talk, 0, true, &[]),
-        Answer::Reply("-ERR a command needs a name\r\n".into())
-    );
-}

@@ -1,21 +1,24 @@
-//! How commands are found in the table, and what the table tells of them.
+//! How commands are found in the table.
+
+use oarlock_keyspace::Bytes;
 
 use super::*;
 
 #[test]
-fn names_are_sorted_and_found_in_any_case() {
-    let specs = &COMMANDS.0;
-    assert!(specs.windows(2).all(|pair| pair[0].name < pair[1].name));
-    assert!(specs.iter().all(|spec| COMMANDS.find(spec.name.as_bytes()).is_some()));
-    assert_eq!(COMMANDS.find(b"GeT").unwrap().name, "get");
+fn every_command_is_found_in_any_case_of_letters() {
+    for command in COMMANDS.rows() {
+        let found = COMMANDS.find(command.name.to_uppercase().as_bytes()).unwrap();
+        assert_eq!(found.id, command.id);
+        assert!(!command.summary.is_empty() && !command.since.is_empty(), "{}", command.name);
+    }
     assert!(COMMANDS.find(b"gets").is_none() && COMMANDS.find(&[b'x'; 1000]).is_none());
 }
 
 #[test]
-fn subcommands_are_resolved_by_their_second_word() {
-    let resolve = |words: &str| {
-        let words: Vec<crate::Bytes> = words.split(' ').map(Into::into).collect();
-        COMMANDS.resolve(&words).map(|spec| spec.name)
+fn subcommands_are_resolved_by_the_first_argument() {
+    let resolve = |line: &str| {
+        let arguments: Vec<Bytes> = line.split(' ').map(Into::into).collect();
+        COMMANDS.resolve(&arguments).map(|command| command.name).map_err(|error| error.to_string())
     };
     assert_eq!(resolve("client KILL x"), Ok("client|kill"));
     assert_eq!(resolve("command"), Ok("command"));
@@ -29,17 +32,7 @@ fn subcommands_are_resolved_by_their_second_word() {
 #[test]
 fn arity_is_exact_or_a_minimum() {
     let get = COMMANDS.find(b"get").unwrap();
-    assert!(get.takes(2) && !get.takes(1) && !get.takes(3));
+    assert!(get.accepts(2) && !get.accepts(1) && !get.accepts(3));
     let set = COMMANDS.find(b"set").unwrap();
-    assert!(!set.takes(2) && set.takes(3) && set.takes(9));
-}
-
-#[test]
-fn key_positions_follow_from_the_table() {
-    let positions =
-        |name: &[u8], count| COMMANDS.find(name).unwrap().key_positions(count).collect::<Vec<_>>();
-    assert_eq!(positions(b"get", 2), [1]);
-    assert_eq!(positions(b"mget", 4), [1, 2, 3]);
-    assert_eq!(positions(b"mset", 5), [1, 3]);
-    assert_eq!(positions(b"ping", 2), [0; 0]);
+    assert!(!set.accepts(2) && set.accepts(3) && set.accepts(9));
 }

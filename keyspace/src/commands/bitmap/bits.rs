@@ -1,0 +1,232 @@
+//! The commands that read, write, count, find and combine the bits of strings.
+
+use std::iter;
+use std::ops::Range;
+
+use crate::commands::prelude::*;
+use crate::commands::string::range::{clamp_range, is_reversed};
+
+pub(crate) static COMMANDS: &[DataCommand] = &[
+    DataCommand {
+        name: "getbit",
+        summary: "Returns one bit",
+        since: "2.2.0",
+        group: Group::Bitmap,
+        arity: Exactly(3),
+        flags: &[ReadOnly, Fast],
+        keys: Keys::FIRST,
+        key_flags: &[Ro, Access],
+        handler: getbit,
+        ..DEFAULTS
+    },
+    DataCommand {
+        name: "setbit",
+        summary: "Sets one bit",
+        since: "2.2.0",
+        group: Group::Bitmap,
+        arity: Exactly(4),
+        flags: &[Write, DenyOom],
+        keys: Keys::FIRST,
+        key_flags: &[Rw, Access, Update],
+        handler: setbit,
+        ..DEFAULTS
+    },
+    DataCommand {
+        name: "bitcount",
+        summary: "Counts the bits that are 1",
+        since: "2.6.0",
+        group: Group::Bitmap,
+        arity: AtLeast(2),
+        flags: &[ReadOnly],
+        keys: Keys::FIRST,
+        key_flags: &[Ro, Access],
+        handler: bitcount,
+        ..DEFAULTS
+    },
+    DataCommand {
+        name: "bitpos",
+        summary: "Finds the first bit that is 1, or 0",
+        since: "2.8.7",
+        group: Group::Bitmap,
+        arity: AtLeast(3),
+        flags: &[ReadOnly],
+        keys: Keys::FIRST,
+        key_flags: &[Ro, Access],
+        handler: bitpos,
+        ..DEFAULTS
+    },
+    DataCommand {
+        name: "bitop",
+        summary: "Combines values bit by bit",
+        since: "2.6.0",
+        group: Group::Bitmap,
+        arity: AtLeast(4),
+        flags: &[Write, DenyOom],
+        keys: Keys::Range { first: 2, last: None, step: 1 },
+        key_flags: &[Rw, Access, Update],
+        handler: bitop,
+        ..DEFAULTS
+    },
+];
+
+/// `GETBIT key offset`
+fn getbit(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    let key = args.take()?;
+    let offset = parse_offset(args.take()?, 1)?;
+    Ok(Reply::integer(bit_at(context.data.get_or_empty(key), offset)))
+}
+
+/// `SETBIT key offset bit`
+fn setbit(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    let key = args.take()?;
+    let offset = parse_offset(args.take()?, 1)?;
+    let bit = match parse_integer(args.take()?) {
+        Some(0) => false,
+        Some(1) => true,
+        _ => return Err(CommandError::new("bit is not an integer or out of range")),
+    };
+
+    let value = context.data.get_or_empty(key);
+    let previous = bit_at(value, offset);
+    let len_needed = offset / 8 + 1;
+    // As in Redis, a call that changes nothing does not fail the transactions that watch the key.
+    if previous != bit || value.len() < len_needed {
+        context.data.edit(key, len_needed, |value| set_bit(value, offset, bit))?;
+    }
+    Ok(Reply::integer(previous))
+}
+
+/// `BITCOUNT key [first last [BYTE | BIT]]`
+fn bitcount(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    let key = args.take()?;
+    let is_empty_range = match args.rest() {
+        [] => false,
+        [first, last] | [first, last, _] => is_reversed(integer(first)?, integer(last)?),
+        _ => return Err(CommandError::Syntax),
+    };
+
+    context.data.charge_for_reading(key)?;
+    let value = if is_empty_range { &[] } else { context.data.get_or_empty(key) };
+    let bits = parse_bit_range(args.rest(), value.len())?;
+    let ones = byte_masks(bits).map(|(index, mask)| (value[index] & mask).count_ones());
+    Ok(Reply::integer(ones.sum::<u32>()))
+}
+
+/// `BITPOS key bit [first [last [BYTE | BIT]]]`
+fn bitpos(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    const NOT_FOUND: Reply = Reply::Integer(-1);
+
+    let key = args.take()?;
+    let seeks_one = match args.take_integer()? {
+        0 => false,
+        1 => true,
+        _ => return Err(CommandError::new("The bit argument must be 1 or 0.")),
+    };
+    let len = context.data.charge_for_reading(key)?;
+    let bits = parse_bit_range(args.rest(), len)?;
+
+    // A missing key counts as an endless string of zeros.
+    let Some(value) = context.data.get(key) else {
+        return Ok(if seeks_one { NOT_FOUND } else { Reply::Integer(0) });
+    };
+    let found = byte_masks(bits.clone()).find_map(|(index, mask)| {
+        let hits = mask & if seeks_one { value[index] } else { !value[index] };
+        (hits != 0).then(|| 8 * index + hits.leading_zeros() as usize)
+    });
+
+    // If the client names no last position, the value counts as followed by zeros.
+    let has_last = args.rest().len() >= 2;
+    Ok(match found {
+        Some(position) => Reply::integer(position),
+        None if !seeks_one && !has_last && !bits.is_empty() => Reply::integer(bits.end),
+        None => NOT_FOUND,
+    })
+}
+
+/// `BITOP AND | OR | XOR | NOT destination key [key …]`
+fn bitop(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    let operator = args.take()?.to_ascii_uppercase();
+    let destination = args.take()?;
+    let sources = args.rest();
+    let (initial, combine): (u8, fn(u8, u8) -> u8) = match operator.as_slice() {
+        b"AND" => (0xff, |result, source| result & source),
+        b"OR" => (0, |result, source| result | source),
+        b"XOR" => (0, |result, source| result ^ source),
+        b"NOT" if sources.len() == 1 => (0, |_, source| !source),
+        b"NOT" => {
+            return Err(CommandError::new("BITOP NOT must be called with a single source key."));
+        }
+        _ => return Err(CommandError::Syntax),
+    };
+
+    // The result is as long as the longest source. Shorter sources are padded with zeros.
+    let data = &mut context.data;
+    let len = sources.iter().map(|key| data.get_or_empty(key).len()).max().unwrap_or(0);
+    data.budget.charge_work(len.saturating_mul(sources.len()))?;
+    let mut result = vec![initial; len];
+    for key in sources {
+        let padded = data.get_or_empty(key).iter().chain(iter::repeat(&0));
+        for (byte, source) in result.iter_mut().zip(padded) {
+            *byte = combine(*byte, *source);
+        }
+    }
+
+    if result.is_empty() {
+        data.remove(destination);
+    } else {
+        data.put(destination, &result, None)?;
+    }
+    Ok(Reply::integer(len))
+}
+
+/// Parses an offset that counts in units of `unit_bits`, and returns it in bits.
+pub(super) fn parse_offset(argument: &[u8], unit_bits: u8) -> CommandResult<usize> {
+    let units = parse_integer(argument).and_then(|units| u32::try_from(units).ok());
+    match units.and_then(|units| units.checked_mul(unit_bits.into())) {
+        Some(bits) => Ok(bits as usize),
+        None => Err(CommandError::new("bit offset is not an integer or out of range")),
+    }
+}
+
+/// Parses `[first [last [BYTE | BIT]]]` as a range of bits in a value of `len` bytes.
+fn parse_bit_range(arguments: &[Bytes], len: usize) -> CommandResult<Range<usize>> {
+    let first = arguments.first().map_or(Ok(0), |first| integer(first))?;
+    let unit_bits = match arguments.get(2..).unwrap_or_default() {
+        [] => 8,
+        [unit] if unit.eq_ignore_ascii_case(b"BYTE") => 8,
+        [unit] if unit.eq_ignore_ascii_case(b"BIT") => 1,
+        _ => return Err(CommandError::Syntax),
+    };
+    let last = arguments.get(1).map_or(Ok(-1), |last| integer(last))?;
+
+    let units = clamp_range(first, last, 8 * len / unit_bits);
+    Ok(units.start * unit_bits..units.end * unit_bits)
+}
+
+/// The index of each byte that overlaps `bits`, with a mask of the overlapping bits.
+fn byte_masks(bits: Range<usize>) -> impl Iterator<Item = (usize, u8)> {
+    (bits.start / 8..bits.end.div_ceil(8)).map(move |index| {
+        let bits_before_range = bits.start.saturating_sub(8 * index);
+        let bits_behind_range = (8 * index + 8).saturating_sub(bits.end);
+        (index, (0xff >> bits_before_range) & (0xff << bits_behind_range))
+    })
+}
+
+/// The bit at `offset`. Bits behind the end of the value are 0.
+pub(super) fn bit_at(value: &[u8], offset: usize) -> bool {
+    value.get(offset / 8).is_some_and(|byte| byte & mask_of(offset) != 0)
+}
+
+/// Sets the bit at `offset`, which must lie within the value.
+pub(super) fn set_bit(value: &mut [u8], offset: usize, bit: bool) {
+    if bit {
+        value[offset / 8] |= mask_of(offset);
+    } else {
+        value[offset / 8] &= !mask_of(offset);
+    }
+}
+
+/// The mask that selects the bit at `offset` in its byte.
+fn mask_of(offset: usize) -> u8 {
+    0x80 >> (offset % 8)
+}

@@ -1,0 +1,109 @@
+//! The two ends of a command's way: the operation that the front end sends for it, and the call of
+//! its function in the state machine.
+
+use crate::bytes::Bytes;
+use crate::commands::args::{Args, Arguments};
+use crate::commands::error::CommandError;
+use crate::commands::spec::{Group, ReplySize, Spec};
+use crate::commands::table::Table;
+use crate::database::Database;
+use crate::operation::{ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Op, Protocol, VALUE_BYTES_MAX};
+use crate::reply::Reply;
+
+/// A reply without a value takes at most this many bytes, plus [`ANSWER_ITEM_BYTES`] for each
+/// argument of its command.
+const SHORT_REPLY_BYTES: usize = 1024;
+
+/// The room that a request reserves for the reply of a script. A longer reply may find room, too.
+pub(crate) const SCRIPT_REPLY_BYTES: usize = 128 << 10;
+
+/// The result of every command.
+pub type CommandResult<T = Reply> = Result<T, CommandError>;
+
+/// The function of a command on data.
+pub type Handler = fn(&mut Context<'_>, Args<'_>) -> CommandResult;
+
+/// The row of a command on data.
+pub type DataCommand = Spec<Handler>;
+
+/// The values of the fields that a row leaves out. A row without a handler only holds subcommands,
+/// so a call that reaches it lacks the subcommand's name.
+pub(crate) const DEFAULTS: DataCommand =
+    Spec::defaults(|_, args| Err(CommandError::WrongArity(args.command())));
+
+/// Everything that the function of a command can use. All commands of one request share it.
+pub struct Context<'a> {
+    /// The selected database, with the request's budget.
+    pub(crate) data: Database<'a>,
+    /// The commands that a request or a script can call.
+    pub(crate) commands: &'static Table<Handler>,
+    /// The version of the protocol that the client speaks.
+    pub(crate) protocol: Protocol,
+    /// The steps that the scripts of this request have taken so far.
+    #[cfg(feature = "scripts")]
+    pub(crate) script_steps: u64,
+}
+
+impl Context<'_> {
+    /// Runs a command. Outside the log it must be a command that does not [write](Spec::writes).
+    pub(crate) fn run(&mut self, command: &DataCommand, arguments: &[Bytes]) -> CommandResult {
+        if !command.accepts(arguments.len()) {
+            return Err(CommandError::WrongArity(command.name));
+        }
+        (command.handler)(self, Args::new(command, arguments))
+    }
+}
+
+/// A command that is ready to be sent to the store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Planned {
+    /// The operation that carries the command.
+    pub op: Op,
+    /// The most that the answer can take of a request's [`ANSWER_BYTES_MAX`].
+    pub answer_bytes_max: usize,
+}
+
+impl DataCommand {
+    /// Whether this build can execute the command.
+    pub fn is_supported(&self) -> bool {
+        cfg!(feature = "scripts") || self.group != Group::Scripting
+    }
+
+    /// The operation to send for a client that has selected `db` and speaks `protocol`. The command
+    /// must [accept](Spec::accepts) that many arguments.
+    pub fn plan(
+        &self,
+        mut arguments: Arguments,
+        db: u8,
+        protocol: Protocol,
+    ) -> CommandResult<Planned> {
+        // Typed operations are on database 0.
+        if db == 0
+            && let Some(to_operation) = self.to_operation
+            && let Some(op) = to_operation(&mut arguments)?
+        {
+            return Ok(Planned { answer_bytes_max: op.answer_bytes_max(), op });
+        }
+
+        let answer_bytes_max = self.reply_bytes_max(&arguments);
+        let op = Op::Command { db, protocol, writes: self.writes(), words: arguments.into_vec() };
+        Ok(Planned { op, answer_bytes_max })
+    }
+
+    fn reply_bytes_max(&self, arguments: &[Bytes]) -> usize {
+        let values_bytes = match self.reply_size {
+            ReplySize::Value => VALUE_BYTES_MAX,
+            ReplySize::ValueWithOption(option) if self.has_option(arguments, option) => {
+                VALUE_BYTES_MAX
+            }
+            ReplySize::Short | ReplySize::ValueWithOption(_) => 0,
+            ReplySize::ValuePerKey => {
+                self.keys_in(arguments).count().saturating_mul(VALUE_BYTES_MAX)
+            }
+            ReplySize::Script => SCRIPT_REPLY_BYTES,
+            ReplySize::Unbounded => ANSWER_BYTES_MAX,
+        };
+        values_bytes.saturating_add(SHORT_REPLY_BYTES + ANSWER_ITEM_BYTES * arguments.len())
+    }
+}

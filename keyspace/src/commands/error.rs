@@ -1,0 +1,80 @@
+//! The error that a command replies with.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use crate::operation::OpError;
+
+/// An error message quotes at most this many bytes of a client's arguments.
+pub(crate) const QUOTED_BYTES_MAX: usize = 128;
+
+/// Why a command failed. It displays as the line that the client gets, such as `ERR syntax error`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CommandError {
+    /// The arguments do not have the command's form.
+    Syntax,
+    /// The command of this name got too few or too many arguments.
+    WrongArity(&'static str),
+    /// The store refused the command.
+    Store(OpError),
+    /// An error that only the client looks at.
+    Other {
+        /// The first word of the line, by which clients tell errors apart.
+        code: Cow<'static, str>,
+        /// The rest of the line.
+        message: Cow<'static, str>,
+    },
+}
+
+impl CommandError {
+    /// An error with the general code `ERR`.
+    pub fn new(message: impl Into<Cow<'static, str>>) -> Self {
+        Self::with_code("ERR", message)
+    }
+
+    /// An error with a code of its own, such as `NOSCRIPT`.
+    pub fn with_code(code: &'static str, message: impl Into<Cow<'static, str>>) -> Self {
+        Self::Other { code: code.into(), message: message.into() }
+    }
+
+    /// The first word of the error's line.
+    pub fn code(&self) -> &str {
+        match self {
+            Self::Store(error) => error.code(),
+            Self::Other { code, .. } => code,
+            Self::Syntax | Self::WrongArity(_) => "ERR",
+        }
+    }
+
+    /// The error's line without its code.
+    pub fn message(&self) -> Cow<'_, str> {
+        match self {
+            Self::Syntax => "syntax error".into(),
+            Self::WrongArity(name) => {
+                format!("wrong number of arguments for '{name}' command").into()
+            }
+            Self::Store(error) => error.to_string().into(),
+            Self::Other { message, .. } => message.as_ref().into(),
+        }
+    }
+}
+
+impl fmt::Display for CommandError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.code(), self.message())
+    }
+}
+
+impl std::error::Error for CommandError {}
+
+impl From<OpError> for CommandError {
+    fn from(error: OpError) -> Self {
+        Self::Store(error)
+    }
+}
+
+/// The beginning of an argument, to be quoted in an error message.
+pub(crate) fn quoted(argument: &[u8]) -> Cow<'_, str> {
+    String::from_utf8_lossy(&argument[..argument.len().min(QUOTED_BYTES_MAX)])
+}

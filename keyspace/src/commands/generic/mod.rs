@@ -1,0 +1,7 @@
+//! The commands on keys, whatever type of value they hold.
+
+pub(crate) mod dump;
+pub(crate) mod expire;
+pub(crate) mod keys;
+pub(crate) mod object;
+pub(crate) mod scan;

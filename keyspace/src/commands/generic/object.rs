@@ -1,0 +1,94 @@
+//! `OBJECT`: Redis's internal properties of a value. This store has none of them, so it replies what
+//! Redis would reply for a value that has just been set.
+
+use crate::commands::prelude::*;
+
+pub(crate) static COMMANDS: &[DataCommand] = &[
+    DataCommand {
+        name: "object",
+        summary: "Describes a value in the terms of Redis",
+        since: "2.2.3",
+        group: Group::Generic,
+        arity: AtLeast(2),
+        ..DEFAULTS
+    },
+    DataCommand {
+        name: "object|encoding",
+        summary: "Tells how Redis would keep the value",
+        since: "2.2.3",
+        group: Group::Generic,
+        arity: Exactly(3),
+        flags: &[ReadOnly],
+        keys: Keys::SECOND,
+        key_flags: &[Ro],
+        handler: encoding,
+        ..DEFAULTS
+    },
+    DataCommand {
+        name: "object|freq",
+        summary: "Not supported",
+        since: "4.0.0",
+        group: Group::Generic,
+        arity: Exactly(3),
+        flags: &[ReadOnly],
+        keys: Keys::SECOND,
+        key_flags: &[Ro],
+        handler: freq,
+        ..DEFAULTS
+    },
+    DataCommand {
+        name: "object|idletime",
+        summary: "Returns 0: reads are not noted",
+        since: "2.2.3",
+        group: Group::Generic,
+        arity: Exactly(3),
+        flags: &[ReadOnly],
+        keys: Keys::SECOND,
+        key_flags: &[Ro],
+        handler: idletime,
+        ..DEFAULTS
+    },
+    DataCommand {
+        name: "object|refcount",
+        summary: "Returns 1: values are not shared",
+        since: "2.2.3",
+        group: Group::Generic,
+        arity: Exactly(3),
+        flags: &[ReadOnly],
+        keys: Keys::SECOND,
+        key_flags: &[Ro],
+        handler: refcount,
+        ..DEFAULTS
+    },
+];
+
+/// Redis keeps a string of up to this many bytes in one allocation with its header.
+const EMBEDDED_BYTES_MAX: usize = 44;
+
+/// `OBJECT ENCODING key`
+fn encoding(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    Ok(match context.data.get(args.take()?) {
+        None => Reply::Null,
+        Some(value) if parse_integer(value).is_some() => Reply::bulk("int"),
+        Some(value) if value.len() <= EMBEDDED_BYTES_MAX => Reply::bulk("embstr"),
+        Some(_) => Reply::bulk("raw"),
+    })
+}
+
+/// `OBJECT FREQ key`
+fn freq(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    if context.data.get(args.take()?).is_none() {
+        return Ok(Reply::Null);
+    }
+    Err(CommandError::new("An LFU maxmemory policy is not selected, access frequency not tracked."))
+}
+
+/// `OBJECT IDLETIME key`
+fn idletime(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    Ok(context.data.get(args.take()?).map_or(Reply::Null, |_| Reply::Integer(0)))
+}
+
+/// `OBJECT REFCOUNT key`
+fn refcount(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    Ok(context.data.get(args.take()?).map_or(Reply::Null, |_| Reply::Integer(1)))
+}

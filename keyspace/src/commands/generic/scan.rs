@@ -1,0 +1,210 @@
+//! The commands that go through the keys of a database, in the order of their positions (`key`).
+
+use std::mem;
+
+use crate::commands::prelude::*;
+use crate::glob::Pattern;
+use crate::key::{SLOTS, SPACE_BITS, hash};
+use crate::operation::PATTERN_BYTES_MAX;
+
+pub(crate) static COMMANDS: &[DataCommand] = &[
+    DataCommand {
+        name: "scan",
+        summary: "Lists all keys, some at a time",
+        since: "2.8.0",
+        group: Group::Generic,
+        arity: AtLeast(2),
+        flags: &[ReadOnly],
+        routing: Routing::AllKeysAsOperation,
+        reply_size: ReplySize::Unbounded,
+        script_steps: SLOW_COMMAND_STEPS,
+        // With several groups the router reads the cursor to find the next group.
+        to_operation: Some(scan_as_operation),
+        handler: scan,
+        ..DEFAULTS
+    },
+    DataCommand {
+        name: "keys",
+        summary: "Lists all keys that match a pattern",
+        since: "1.0.0",
+        group: Group::Generic,
+        arity: Exactly(2),
+        flags: &[ReadOnly],
+        categories: &[Category::Dangerous],
+        routing: Routing::AllKeysAsOperation,
+        reply_size: ReplySize::Unbounded,
+        script_steps: SLOW_COMMAND_STEPS,
+        // With several groups the router concatenates their lists.
+        to_operation: Some(keys_as_operation),
+        handler: keys,
+        ..DEFAULTS
+    },
+    DataCommand {
+        name: "randomkey",
+        summary: "Returns any key",
+        since: "1.0.0",
+        group: Group::Generic,
+        arity: Exactly(1),
+        flags: &[ReadOnly],
+        routing: Routing::AllKeys(Merge::FirstNotNull),
+        reply_size: ReplySize::Value,
+        script_steps: SLOW_COMMAND_STEPS,
+        handler: randomkey,
+        ..DEFAULTS
+    },
+];
+
+/// A cursor is a key's position without the bits of the database, and without this many of its lowest
+/// bits. That leaves 53 bits, because some clients keep a cursor in a floating-point number.
+const CURSOR_SHIFT: u32 = 5;
+
+/// Every cursor is below this number.
+const CURSOR_END: u64 = 1 << (u64::BITS - SPACE_BITS - CURSOR_SHIFT);
+
+/// Each slot has this many cursors, and they follow those of the slot before it.
+pub const CURSORS_PER_SLOT: u64 = CURSOR_END / SLOTS as u64;
+
+const COUNT_DEFAULT: u64 = 10;
+
+/// A larger `COUNT` is reduced to this.
+const COUNT_MAX: i64 = 100_000;
+
+/// `RANDOMKEY` chooses among this many neighbouring keys, so that the uneven gaps between positions
+/// hardly favour any key.
+const RANDOM_CANDIDATES: usize = 16;
+
+/// The arguments of `SCAN`.
+struct Scan {
+    cursor: u64,
+    count: u64,
+    pattern: Option<Bytes>,
+}
+
+/// Some keys of a database, and the cursor of the next page: 0 after the last page.
+pub(crate) struct Page {
+    pub(crate) cursor: u64,
+    pub(crate) keys: Vec<Bytes>,
+}
+
+/// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`
+fn scan(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    let Scan { cursor, count, pattern } = parse_scan(args)?;
+    let page = read_page(&mut context.data, cursor, count, pattern.as_deref())?;
+
+    let keys = page.keys.into_iter().map(Reply::bulk).collect();
+    Ok(Reply::Array(vec![Reply::bulk(page.cursor.to_string()), Reply::Array(keys)]))
+}
+
+fn scan_as_operation(arguments: &mut [Bytes]) -> CommandResult<Option<Op>> {
+    let Scan { cursor, count, pattern } = parse_scan(Args::of("scan", &arguments[1..]))?;
+    Ok(Some(Op::Scan { cursor, count, pattern }))
+}
+
+fn parse_scan(mut args: Args<'_>) -> CommandResult<Scan> {
+    let cursor = str::from_utf8(args.take()?).ok().and_then(|text| text.parse().ok());
+    let cursor = cursor.ok_or_else(|| CommandError::new("invalid cursor"))?;
+
+    let mut scan = Scan { cursor, count: COUNT_DEFAULT, pattern: None };
+    while let Some(option) = args.take_keyword() {
+        let value = args.take()?;
+        match option.as_slice() {
+            b"MATCH" => scan.pattern = Some(value.clone()),
+            b"COUNT" => match integer(value)? {
+                count @ 1.. => scan.count = count.min(COUNT_MAX).unsigned_abs(),
+                _ => return Err(CommandError::Syntax),
+            },
+            b"TYPE" if value.eq_ignore_ascii_case(b"string") => {}
+            // No key has another type. The scan starts behind the last key, so it ends at once.
+            b"TYPE" => {
+                scan.cursor = u64::MAX;
+                scan.pattern = Some(Bytes::from(b"[]"));
+            }
+            _ => return Err(CommandError::Syntax),
+        }
+    }
+    Ok(scan)
+}
+
+/// `KEYS pattern`
+fn keys(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    let keys = matching_keys(&mut context.data, args.take()?)?;
+    Ok(Reply::Array(keys.into_iter().map(Reply::bulk).collect()))
+}
+
+fn keys_as_operation(arguments: &mut [Bytes]) -> CommandResult<Option<Op>> {
+    Ok(Some(Op::Keys { pattern: mem::take(&mut arguments[1]) }))
+}
+
+/// All keys that match `pattern`.
+pub(crate) fn matching_keys(
+    data: &mut Database<'_>,
+    pattern: &[u8],
+) -> Result<Vec<Bytes>, OpError> {
+    Ok(read_page(data, 0, u64::MAX, Some(pattern))?.keys)
+}
+
+/// Looks at `count` keys from `cursor` on, and returns those that match `pattern`.
+///
+/// A cursor cannot point between keys that share it. So the page also takes all further keys that
+/// have the cursor of its last key.
+pub(crate) fn read_page(
+    data: &mut Database<'_>,
+    cursor: u64,
+    count: u64,
+    pattern: Option<&[u8]>,
+) -> Result<Page, OpError> {
+    data.budget.charge_operation()?;
+    if pattern.is_some_and(|pattern| pattern.len() > PATTERN_BYTES_MAX) {
+        return Err(OpError::PatternTooLong);
+    }
+    let pattern = pattern.map(Pattern::new);
+    data.budget.check_scan_allowed()?;
+
+    let mut page = Page { cursor: 0, keys: Vec::new() };
+    if cursor >= CURSOR_END {
+        return Ok(page);
+    }
+
+    let mut last_cursor = None;
+    let (keys, budget) = data.keys_from(cursor << CURSOR_SHIFT);
+    for (looked_at, (key, is_alive)) in (0..).zip(keys) {
+        let key_cursor = (key.position >> CURSOR_SHIFT) % CURSOR_END;
+        if looked_at >= count.max(1) && last_cursor != Some(key_cursor) {
+            page.cursor = key_cursor;
+            break;
+        }
+        last_cursor = Some(key_cursor);
+
+        budget.charge_scanned_key(pattern.as_ref(), key.bytes)?;
+        if is_alive && pattern.as_ref().is_none_or(|pattern| pattern.matches(key.bytes)) {
+            budget.charge_answer(key.bytes.len())?;
+            page.keys.push(key.bytes.into());
+        }
+    }
+    Ok(page)
+}
+
+/// `RANDOMKEY`
+fn randomkey(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    // Every peer must choose the same key, so the random number comes from the replicated state.
+    let data = &mut context.data;
+    let seed = [data.clock.unix_micros(), data.index, data.budget.keys_scanned as u64];
+    let random = hash(seed.map(u64::to_le_bytes).as_flattened());
+
+    // Collect the keys behind a random position, and wrap around if they are too few.
+    let mut candidates = Vec::new();
+    for offset in [random >> SPACE_BITS, 0] {
+        let (mut keys, budget) = data.keys_from(offset);
+        while candidates.len() < RANDOM_CANDIDATES
+            && let Some((key, is_alive)) = keys.next()
+        {
+            budget.charge_scanned_key(None, key.bytes)?;
+            if is_alive {
+                candidates.push(Reply::bulk(key.bytes));
+            }
+        }
+    }
+
+    let chosen = random.checked_rem(candidates.len() as u64);
+    Ok(chosen.map_or(Reply::Null, |index| candidates.swap_remove(index as usize)))
+}

@@ -1,0 +1,18 @@
+//! The names that a file of commands needs for its rows and its functions.
+
+pub(crate) use crate::bytes::Bytes;
+pub(crate) use crate::commands::args::{Args, database, integer, parse_integer};
+pub(crate) use crate::commands::context::{CommandResult, Context, DEFAULTS, DataCommand};
+pub(crate) use crate::commands::error::CommandError;
+pub(crate) use crate::commands::routing::{Merge, Routing};
+pub(crate) use crate::commands::spec::Arity::{AtLeast, Exactly};
+pub(crate) use crate::commands::spec::Flag::*;
+pub(crate) use crate::commands::spec::KeyFlag::*;
+pub(crate) use crate::commands::spec::{Category, Group, Keys, ReplySize};
+pub(crate) use crate::database::Database;
+pub(crate) use crate::operation::{Condition, Expiry, Op, OpError};
+pub(crate) use crate::reply::Reply;
+
+/// The [`script_steps`](DataCommand::script_steps) of a command that merges all tables of the store,
+/// or that computes with long numbers.
+pub(crate) const SLOW_COMMAND_STEPS: usize = 2000;

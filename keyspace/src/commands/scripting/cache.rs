@@ -1,0 +1,78 @@
+//! The script cache: the sources of scripts by their SHA-1.
+//!
+//! The cache is a database that clients cannot select, so snapshots and backups hold scripts just as
+//! they hold keys. A key is the hash in hexadecimal. Its value is one byte for the [`Origin`], followed
+//! by the source.
+
+use crate::database::Database;
+use crate::key::{Key, SCRIPTS, Value, space_begin};
+use crate::keyspace::Keyspace;
+
+/// The cache is full with this many scripts, or with this many bytes.
+pub(super) const SCRIPTS_MAX: u64 = 4096;
+const BYTES_MAX: u64 = 16 << 20;
+
+const HASH_DIGITS: usize = 40;
+
+/// The command that brought a script. Scripts of `EVAL` are evicted first, since a client that has
+/// sent the source once can send it again.
+#[derive(Clone, Copy)]
+pub(super) enum Origin {
+    #[cfg_attr(not(feature = "scripts"), expect(dead_code, reason = "this build runs no `EVAL`"))]
+    Eval = 0,
+    Load = 1,
+}
+
+/// The source of the script with this hash, in any case of letters.
+pub(super) fn get<'a>(data: &'a Database<'_>, hash: &[u8]) -> Option<&'a [u8]> {
+    let mut hash: [u8; HASH_DIGITS] = hash.try_into().ok()?;
+    hash.make_ascii_lowercase();
+
+    let value = data.keyspace().get(&Key::new(SCRIPTS, &hash, None))?;
+    let (_origin, source) = value.bytes.split_first()?;
+    Some(source)
+}
+
+/// Caches a script. If it is cached already, only `SCRIPT LOAD` after `EVAL` changes anything.
+pub(super) fn insert(data: &mut Database<'_>, hash: &str, source: &[u8], origin: Origin) {
+    let key = Key::new(SCRIPTS, hash.as_bytes(), None);
+    let changed = data.index;
+    let keyspace = data.keyspace_mut();
+    let cached_origin = keyspace.get(&key).and_then(|cached| cached.bytes.first().copied());
+    if cached_origin >= Some(origin as u8) {
+        return;
+    }
+
+    keyspace.tree.set_counting(true);
+    if is_filled_to(keyspace, 4) {
+        evict(keyspace);
+    }
+    let bytes = [&[origin as u8], source].concat().into();
+    keyspace.write(key, Some(Value { bytes, deadline: None, changed }));
+}
+
+/// Forgets all scripts.
+pub(super) fn clear(data: &mut Database<'_>) {
+    data.keyspace_mut().clear(SCRIPTS);
+}
+
+/// Whether the cache is filled to this many quarters of one of its limits.
+fn is_filled_to(keyspace: &Keyspace, quarters: u64) -> bool {
+    let total = &keyspace.tree.counted()[SCRIPTS];
+    total.records >= SCRIPTS_MAX / 4 * quarters || total.bytes >= BYTES_MAX / 4 * quarters
+}
+
+/// Frees a quarter of the cache. Scripts go in the order of their origin, and then oldest first.
+fn evict(keyspace: &mut Keyspace) {
+    let origin_and_age = |value: Value<&[u8]>| (value.bytes.first().copied(), value.changed);
+    let records = keyspace.tree.iter_from(space_begin(SCRIPTS));
+    let mut scripts: Vec<_> =
+        records.map(|record| (record.value.map(origin_and_age), record.key.to_key())).collect();
+    scripts.sort_unstable();
+
+    for (_, key) in scripts {
+        if is_filled_to(keyspace, 3) {
+            keyspace.write(key, None);
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! `EVAL` and `SCRIPT`. Every peer runs a script when it applies the entry, and `oarlock-lua` sees to
+//! it that all peers get the same result.
+//!
+//! A script that raises an error keeps the writes that it has made, as in Redis. A script that exceeds
+//! a limit is rolled back.
+//!
+//! `cache` keeps the scripts by their hash, `run` runs one within its limits, and `host` executes the
+//! commands that it calls. A build without the feature `scripts` has the rows, so that it recognises
+//! a script in its log, but cannot run one.
+
+mod cache;
+#[cfg(feature = "scripts")]
+mod connection;
+#[cfg(feature = "scripts")]
+mod host;
+#[cfg(feature = "scripts")]
+mod replies;
+#[cfg(feature = "scripts")]
+mod run;
+#[cfg(not(feature = "scripts"))]
+#[path = "without_lua.rs"]
+mod run;
+
+use crate::commands::prelude::*;
+use crate::commands::server::check_flush_mode;
+
+pub(crate) static COMMANDS: &[DataCommand] = &[
+    DataCommand {
+        name: "eval",
+        summary: "Runs a Lua script as one atomic step",
+        since: "2.6.0",
+        group: Group::Scripting,
+        arity: AtLeast(3),
+        flags: &[NoScript, Stale, MovableKeys, MayReplicate],
+        keys: Keys::CountedAt(2),
+        key_flags: &[Rw, Access, Update],
+        reply_size: ReplySize::Script,
+        handler: eval,
+        ..DEFAULTS
+    },
+    DataCommand {
+        name: "eval_ro",
+        summary: "Runs a Lua script that only reads, outside the log",
+        since: "7.0.0",
+        group: Group::Scripting,
+        arity: AtLeast(3),
+        flags: &[ReadOnly, NoScript, Stale, MovableKeys],
+        keys: Keys::CountedAt(2),
+        key_flags: &[Ro, Access],
+        reply_size: ReplySize::Script,
+        handler: eval_ro,
+        ..DEFAULTS
+    },
+    DataCommand {
+        name: "evalsha",
+        summary: "Runs the script that has this SHA-1",
+        since: "2.6.0",
+        group: Group::Scripting,
+        arity: AtLeast(3),
+        flags: &[NoScript, Stale, MovableKeys, MayReplicate],
+        keys: Keys::CountedAt(2),
+        key_flags: &[Rw, Access, Update],
+        reply_size: ReplySize::Script,
+        handler: evalsha,
+        ..DEFAULTS
+    },
+    DataCommand {
+        name: "evalsha_ro",
+        summary: "Runs the script that has this SHA-1 and only reads, outside the log",
+        since: "7.0.0",
+        group: Group::Scripting,
+        arity: AtLeast(3),
+        flags: &[ReadOnly, NoScript, Stale, MovableKeys],
+        keys: Keys::CountedAt(2),
+        key_flags: &[Ro, Access],
+        reply_size: ReplySize::Script,
+        handler: evalsha_ro,
+        ..DEFAULTS
+    },
+    DataCommand {
+        name: "script",
+        summary: "Commands about the scripts that the cluster keeps",
+        since: "2.6.0",
+        group: Group::Scripting,
+        arity: AtLeast(2),
+        ..DEFAULTS
+    },
+    DataCommand {
+        name: "script|load",
+        summary: "Keeps a script, and returns its SHA-1",
+        since: "2.6.0",
+        group: Group::Scripting,
+        arity: Exactly(3),
+        flags: &[NoScript, Stale, MayReplicate],
+        routing: Routing::AllScripts(Merge::First),
+        reply_size: ReplySize::Script,
+        handler: script_load,
+        ..DEFAULTS
+    },
+    DataCommand {
+        name: "script|exists",
+        summary: "Tells for each SHA-1 whether its script is kept",
+        since: "2.6.0",
+        group: Group::Scripting,
+        arity: AtLeast(3),
+        flags: &[NoScript],
+        routing: Routing::AllScripts(Merge::LogicalAnd),
+        reply_size: ReplySize::Script,
+        handler: script_exists,
+        ..DEFAULTS
+    },
+    DataCommand {
+        name: "script|flush",
+        summary: "Forgets all scripts",
+        since: "2.6.0",
+        group: Group::Scripting,
+        arity: AtLeast(2),
+        flags: &[NoScript, MayReplicate],
+        routing: Routing::AllScripts(Merge::First),
+        reply_size: ReplySize::Script,
+        handler: script_flush,
+        ..DEFAULTS
+    },
+    DataCommand {
+        name: "script|kill",
+        summary: "Never needed: a script ends at its limit of steps",
+        since: "2.6.0",
+        group: Group::Scripting,
+        arity: Exactly(2),
+        flags: &[NoScript],
+        routing: Routing::AllScripts(Merge::First),
+        reply_size: ReplySize::Script,
+        handler: script_kill,
+        ..DEFAULTS
+    },
+];
+
+/// `EVAL script key-count [key …] [argument …]`
+fn eval(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    run::from_source(context, args, run::Access::ReadWrite)
+}
+
+/// `EVAL_RO script key-count [key …] [argument …]`
+fn eval_ro(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    run::from_source(context, args, run::Access::ReadOnly)
+}
+
+/// `EVALSHA sha1 key-count [key …] [argument …]`
+fn evalsha(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    run::from_hash(context, args, run::Access::ReadWrite)
+}
+
+/// `EVALSHA_RO sha1 key-count [key …] [argument …]`
+fn evalsha_ro(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    run::from_hash(context, args, run::Access::ReadOnly)
+}
+
+/// `SCRIPT LOAD script`
+fn script_load(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    let source = args.take()?;
+    let hash = run::check_and_hash(context, source)?;
+    cache::insert(&mut context.data, &hash, source, cache::Origin::Load);
+    Ok(Reply::bulk(hash))
+}
+
+/// `SCRIPT EXISTS sha1 [sha1 …]`
+fn script_exists(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    let is_cached = |hash: &Bytes| Reply::integer(cache::get(&context.data, hash).is_some());
+    Ok(Reply::Array(args.rest().iter().map(is_cached).collect()))
+}
+
+/// `SCRIPT FLUSH [SYNC | ASYNC]`
+fn script_flush(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    check_flush_mode(args)
+        .map_err(|_| CommandError::new("SCRIPT FLUSH only support SYNC|ASYNC option"))?;
+    cache::clear(&mut context.data);
+    Ok(Reply::ok())
+}
+
+/// `SCRIPT KILL`. Commands run one at a time, so no script runs while this command does.
+fn script_kill(_: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    Err(CommandError::with_code("NOTBUSY", "No scripts in execution right now."))
+}
+
+#[cfg(all(test, feature = "scripts"))]
+mod tests;

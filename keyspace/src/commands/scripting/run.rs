@@ -1,0 +1,197 @@
+//! Compiles and runs one script within the limits of its request, and rolls it back if it exceeds one.
+
+use oarlock_lua::{self as lua, STEPS_MAX, Script};
+
+use super::cache::{self, Origin};
+use super::host::Host;
+use super::replies;
+use crate::budget::Budget;
+use crate::commands::context::SCRIPT_REPLY_BYTES;
+use crate::commands::prelude::*;
+use crate::commands::routing::Scope;
+use crate::key::hash;
+use crate::operation::ANSWER_BYTES_MAX;
+
+/// The steps that all scripts of one request may take together.
+const REQUEST_STEPS_MAX: u64 = 4 * STEPS_MAX;
+
+/// Each script gets this many steps even if the request has none left. So the short scripts of other
+/// clients do not fail behind endless ones.
+const STEPS_MIN: u64 = 10_000;
+
+/// Whether the command that runs a script may write.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Access {
+    ReadOnly,
+    ReadWrite,
+}
+
+/// Runs the script whose source is the first argument.
+pub(super) fn from_source(
+    context: &mut Context<'_>,
+    mut args: Args<'_>,
+    access: Access,
+) -> CommandResult {
+    let source = args.take()?;
+    let input = parse_input(context, args)?;
+    let script = compile(context, source)?;
+    if access == Access::ReadWrite {
+        cache::insert(&mut context.data, script.hash(), source, Origin::Eval);
+    }
+    run(context, &script, input, access)
+}
+
+/// Runs the cached script whose hash is the first argument.
+pub(super) fn from_hash(
+    context: &mut Context<'_>,
+    mut args: Args<'_>,
+    access: Access,
+) -> CommandResult {
+    let hash = args.take()?;
+    let input = parse_input(context, args)?;
+    let Some(source) = cache::get(&context.data, hash) else {
+        return Err(CommandError::with_code("NOSCRIPT", "No matching script. Please use EVAL."));
+    };
+    check_steps_to_compile(context, source)?;
+    let script = Script::new(source).map_err(compile_error)?;
+    run(context, &script, input, access)
+}
+
+/// Checks that `source` compiles, charges the steps for that, and returns the script's hash.
+pub(super) fn check_and_hash(context: &mut Context<'_>, source: &[u8]) -> CommandResult<String> {
+    let script = compile(context, source)?;
+    context.script_steps += Script::compile_steps(source);
+    Ok(script.hash().to_owned())
+}
+
+/// Parses `key-count [key …] [argument …]`, and adds the script's random seed and its limit of steps.
+fn parse_input<'a>(
+    context: &Context<'_>,
+    mut args: Args<'a>,
+) -> CommandResult<lua::Call<'a, Bytes>> {
+    let Ok(key_count) = usize::try_from(args.take_integer()?) else {
+        return Err(CommandError::new("Number of keys can't be negative"));
+    };
+    let Some((keys, arguments)) = args.rest().split_at_checked(key_count) else {
+        return Err(CommandError::new("Number of keys can't be greater than number of args"));
+    };
+
+    // The steps so far give each script of one request a seed of its own.
+    let seed = [context.data.index, context.data.clock.unix_micros(), context.script_steps];
+    let seed = hash(seed.map(u64::to_le_bytes).as_flattened());
+    let mut input = lua::Call::new(keys, arguments, seed);
+    input.steps = steps_left(context);
+    Ok(input)
+}
+
+/// The most steps that the next script of the request may take.
+fn steps_left(context: &Context<'_>) -> u64 {
+    REQUEST_STEPS_MAX.saturating_sub(context.script_steps).clamp(STEPS_MIN, STEPS_MAX)
+}
+
+/// Compiles `source`. A failure is charged here; a script that runs is charged with its run.
+fn compile(context: &mut Context<'_>, source: &[u8]) -> CommandResult<Script> {
+    check_steps_to_compile(context, source)?;
+    Script::new(source).map_err(|line| {
+        context.script_steps += Script::compile_steps(source).min(STEPS_MAX);
+        compile_error(line)
+    })
+}
+
+/// Fails if earlier scripts of the request have left too few steps to compile `source`.
+fn check_steps_to_compile(context: &Context<'_>, source: &[u8]) -> CommandResult<()> {
+    let left = steps_left(context);
+    // The length is a lower bound of the steps, and is known without reading the source.
+    if left < STEPS_MAX && (left < source.len() as u64 || left < Script::compile_steps(source)) {
+        return Err(out_of_steps());
+    }
+    Ok(())
+}
+
+fn run(
+    context: &mut Context<'_>,
+    script: &Script,
+    input: lua::Call<'_, Bytes>,
+    access: Access,
+) -> CommandResult {
+    if access == Access::ReadOnly && script.declares_writes() == Some(true) {
+        context.script_steps += script.steps();
+        let message = "Can not execute a script with write flag using *_ro command.";
+        return Err(CommandError::new(message));
+    }
+
+    if let Some(keyspace) = context.data.writable() {
+        keyspace.tree.begin();
+    }
+    let result = run_and_encode(context, script, input, access);
+    match context.data.writable() {
+        Some(keyspace) if result.is_ok() => keyspace.tree.commit(),
+        Some(keyspace) => keyspace.tree.roll_back(),
+        None => {}
+    }
+    result
+}
+
+/// Returns the script's encoded reply, which is an error reply if the script raised an error. Fails if
+/// the script exceeded a limit.
+fn run_and_encode(
+    context: &mut Context<'_>,
+    script: &Script,
+    input: lua::Call<'_, Bytes>,
+    access: Access,
+) -> CommandResult {
+    let has_all_steps = input.steps == STEPS_MAX;
+    let may_write = script.declares_writes().unwrap_or(access == Access::ReadWrite);
+    let is_sharded = context.data.keyspace().sharding.is_on;
+    let declared_scope = is_sharded.then(|| Scope::of_keys(input.keys).unwrap_or(Scope::Any));
+
+    let mut host = Host { context, may_write, declared_scope, is_over_budget: false };
+    let finished = script.run(input, &mut host);
+    let is_over_budget = host.is_over_budget;
+    context.script_steps += finished.steps;
+
+    match finished.reply {
+        Ok(reply) => {
+            let encoded = replies::from_script(reply).encode(context.protocol);
+            check_room_for_reply(context, encoded.len())?;
+            Ok(Reply::Encoded(encoded))
+        }
+        Err(_) if is_over_budget => Err(OpError::AnswerTooLarge.into()),
+        Err(lua::Exceeded::Steps) if !has_all_steps => Err(out_of_steps()),
+        Err(limit) => Err(CommandError::new(format!(
+            "{limit}; nothing was done. Do less in one call. script: {}",
+            script.hash()
+        ))),
+    }
+}
+
+/// Fails if the request has no room for a script's reply of `len` bytes.
+///
+/// The front end has reserved [`SCRIPT_REPLY_BYTES`] for each script. Longer replies may fill only half
+/// of the request's room, so that the other half is left for the commands of other clients.
+fn check_room_for_reply(context: &Context<'_>, len: usize) -> CommandResult<()> {
+    let left_for_others = if len > SCRIPT_REPLY_BYTES { ANSWER_BYTES_MAX / 2 } else { 0 };
+    let needed = left_for_others + len;
+    if context.data.budget.has_room_for_answer(needed) {
+        return Ok(());
+    }
+
+    // A read needs no `TRYAGAIN`: after `AnswerTooLarge` the front end sends it again by itself.
+    let is_write = context.data.index > 0;
+    if is_write && Budget::default().has_room_for_answer(needed) {
+        let message = "other replies of the same batch took too much room; nothing was done";
+        return Err(CommandError::with_code("TRYAGAIN", message));
+    }
+    Err(OpError::AnswerTooLarge.into())
+}
+
+fn out_of_steps() -> CommandError {
+    let message = "other scripts of the same batch took too many steps; nothing was done";
+    CommandError::with_code("TRYAGAIN", message)
+}
+
+/// The compiler words its errors as whole lines for the client, with the code in front.
+fn compile_error(line: String) -> CommandError {
+    let (code, message) = line.split_once(' ').unwrap_or(("ERR", &line));
+    CommandError::Other { code: code.to_owned().into(), message: message.to_owned().into() }
+}

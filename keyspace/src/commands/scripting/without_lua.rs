@@ -1,0 +1,27 @@
+//! Takes the place of `run` in a build without the feature `scripts`.
+//!
+//! The front end of such a build refuses scripts, and its state machine stops at an entry with one. So
+//! only a read from another node can get here.
+
+use crate::commands::prelude::*;
+
+pub(super) enum Access {
+    ReadOnly,
+    ReadWrite,
+}
+
+pub(super) fn from_source(_: &mut Context<'_>, _: Args<'_>, _: Access) -> CommandResult {
+    Err(unsupported())
+}
+
+pub(super) fn from_hash(_: &mut Context<'_>, _: Args<'_>, _: Access) -> CommandResult {
+    Err(unsupported())
+}
+
+pub(super) fn check_and_hash(_: &mut Context<'_>, _: &[u8]) -> CommandResult<String> {
+    Err(unsupported())
+}
+
+fn unsupported() -> CommandError {
+    CommandError::new("this node was built without the feature `scripts`")
+}

@@ -1,0 +1,168 @@
+//! The commands on whole databases, and `TIME`.
+
+use crate::commands::prelude::*;
+use crate::key::{DATABASES, Value};
+
+pub(crate) static COMMANDS: &[DataCommand] = &[
+    DataCommand {
+        name: "dbsize",
+        summary: "Counts the keys",
+        since: "1.0.0",
+        group: Group::Server,
+        arity: Exactly(1),
+        flags: &[ReadOnly, Fast],
+        categories: &[Category::Keyspace],
+        routing: Routing::AllKeysAsOperation,
+        // With several groups the router adds up their counts.
+        to_operation: Some(|_| Ok(Some(Op::DbSize))),
+        handler: dbsize,
+        ..DEFAULTS
+    },
+    DataCommand {
+        name: "flushdb",
+        summary: "Deletes the keys of this database",
+        since: "1.0.0",
+        group: Group::Server,
+        arity: AtLeast(1),
+        flags: &[Write],
+        categories: &[Category::Keyspace, Category::Dangerous],
+        routing: Routing::AllKeys(Merge::First),
+        handler: flushdb,
+        ..DEFAULTS
+    },
+    DataCommand {
+        name: "flushall",
+        summary: "Deletes the keys of all databases",
+        since: "1.0.0",
+        group: Group::Server,
+        arity: AtLeast(1),
+        flags: &[Write],
+        categories: &[Category::Keyspace, Category::Dangerous],
+        routing: Routing::AllKeys(Merge::First),
+        script_steps: SLOW_COMMAND_STEPS,
+        handler: flushall,
+        ..DEFAULTS
+    },
+    DataCommand {
+        name: "swapdb",
+        summary: "Exchanges the keys of two small databases",
+        since: "4.0.0",
+        group: Group::Server,
+        arity: Exactly(3),
+        flags: &[Write, Fast],
+        categories: &[Category::Keyspace, Category::Dangerous],
+        routing: Routing::OneGroupOnly,
+        script_steps: SLOW_COMMAND_STEPS,
+        handler: swapdb,
+        ..DEFAULTS
+    },
+    DataCommand {
+        name: "time",
+        summary: "Returns the time of the cluster",
+        since: "2.6.0",
+        group: Group::Server,
+        arity: Exactly(1),
+        flags: &[Loading, Stale, Fast],
+        handler: time,
+        ..DEFAULTS
+    },
+];
+
+/// `SWAPDB` moves every key while all other commands wait, so it refuses larger databases.
+const SWAP_KEYS_MAX: u64 = 10_000;
+const SWAP_BYTES_MAX: u64 = 32 << 20;
+
+/// Moving a key takes about as long as copying this many bytes.
+const SWAP_WORK_BYTES_PER_KEY: u64 = 1024;
+
+/// `DBSIZE`
+fn dbsize(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    Ok(Reply::integer(count_keys(&mut context.data)?))
+}
+
+/// How many keys the selected database has.
+pub(crate) fn count_keys(data: &mut Database<'_>) -> Result<u64, OpError> {
+    data.budget.charge_operation()?;
+    Ok(data.key_count())
+}
+
+/// `FLUSHDB [SYNC | ASYNC]`
+fn flushdb(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    check_flush_mode(args)?;
+    context.data.clear();
+    Ok(Reply::ok())
+}
+
+/// `FLUSHALL [SYNC | ASYNC]`
+fn flushall(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    check_flush_mode(args)?;
+    for db in 0..DATABASES {
+        context.data.keyspace_mut().clear(db);
+    }
+    Ok(Reply::ok())
+}
+
+/// Accepts `SYNC`, `ASYNC` or no argument. The mode has no effect, since a flush takes no time.
+pub(super) fn check_flush_mode(mut args: Args<'_>) -> CommandResult<()> {
+    match args.take_keyword().as_deref() {
+        None | Some(b"SYNC" | b"ASYNC") => args.finish(),
+        Some(_) => Err(CommandError::Syntax),
+    }
+}
+
+/// `SWAPDB db db`
+fn swapdb(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    let first = args.take()?;
+    let second = args.take()?;
+    parse_integer(first).ok_or_else(|| CommandError::new("invalid first DB index"))?;
+    parse_integer(second).ok_or_else(|| CommandError::new("invalid second DB index"))?;
+    let first = database(first)?;
+    let second = database(second)?;
+    if first == second {
+        return Ok(Reply::ok());
+    }
+
+    let data = &mut context.data;
+    let totals = data.keyspace().tree.totals();
+    let keys = totals[first].records + totals[second].records;
+    let bytes = totals[first].bytes + totals[second].bytes;
+    if keys > SWAP_KEYS_MAX || bytes > SWAP_BYTES_MAX {
+        return Err(CommandError::new(format!(
+            "SWAPDB takes at most {SWAP_KEYS_MAX} keys of {SWAP_BYTES_MAX} bytes; use SCAN and MOVE"
+        )));
+    }
+    data.budget.charge_work((bytes + SWAP_WORK_BYTES_PER_KEY * keys) as usize)?;
+
+    let from_first = data.in_database(first, take_all);
+    let from_second = data.in_database(second, take_all);
+    data.in_database(second, |data| put_all(data, from_first))?;
+    data.in_database(first, |data| put_all(data, from_second))?;
+    Ok(Reply::ok())
+}
+
+/// Empties the selected database, and returns the keys that had not expired with their values.
+fn take_all(data: &mut Database<'_>) -> Vec<(Bytes, Value)> {
+    let (keys, _) = data.keys_from(0);
+    let keys: Vec<Bytes> = keys.map(|(key, _)| key.bytes.into()).collect();
+    let with_value = |key: Bytes| {
+        let value = data.value(&key)?.to_owned_value();
+        Some((key, value))
+    };
+    let taken = keys.into_iter().filter_map(with_value).collect();
+    data.clear();
+    taken
+}
+
+fn put_all(data: &mut Database<'_>, pairs: Vec<(Bytes, Value)>) -> Result<(), OpError> {
+    pairs.iter().try_for_each(|(key, value)| data.put(key, &value.bytes, value.deadline))
+}
+
+/// `TIME`
+fn time(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    const MICROS_PER_SECOND: u64 = 1_000_000;
+
+    let now = context.data.clock.unix_micros();
+    let seconds = now / MICROS_PER_SECOND;
+    let micros = now % MICROS_PER_SECOND;
+    Ok(Reply::Array(vec![Reply::bulk(seconds.to_string()), Reply::bulk(micros.to_string())]))
+}

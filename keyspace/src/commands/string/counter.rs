@@ -1,0 +1,96 @@
+//! The commands that count in a string which holds a decimal integer.
+
+use crate::commands::prelude::*;
+
+pub(crate) static COMMANDS: &[DataCommand] = &[
+    DataCommand {
+        name: "incr",
+        summary: "Adds one to a number",
+        since: "1.0.0",
+        group: Group::String,
+        arity: Exactly(2),
+        flags: &[Write, DenyOom, Fast],
+        keys: Keys::FIRST,
+        key_flags: &[Rw, Access, Update],
+        handler: incr,
+        ..DEFAULTS
+    },
+    DataCommand {
+        name: "decr",
+        summary: "Subtracts one from a number",
+        since: "1.0.0",
+        group: Group::String,
+        arity: Exactly(2),
+        flags: &[Write, DenyOom, Fast],
+        keys: Keys::FIRST,
+        key_flags: &[Rw, Access, Update],
+        handler: decr,
+        ..DEFAULTS
+    },
+    DataCommand {
+        name: "incrby",
+        summary: "Adds to a number",
+        since: "1.0.0",
+        group: Group::String,
+        arity: Exactly(3),
+        flags: &[Write, DenyOom, Fast],
+        keys: Keys::FIRST,
+        key_flags: &[Rw, Access, Update],
+        handler: incrby,
+        ..DEFAULTS
+    },
+    DataCommand {
+        name: "decrby",
+        summary: "Subtracts from a number",
+        since: "1.0.0",
+        group: Group::String,
+        arity: Exactly(3),
+        flags: &[Write, DenyOom, Fast],
+        keys: Keys::FIRST,
+        key_flags: &[Rw, Access, Update],
+        handler: decrby,
+        ..DEFAULTS
+    },
+];
+
+/// `INCR key`
+fn incr(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    let key = args.take()?;
+    Ok(Reply::Integer(add(&mut context.data, key, 1)?))
+}
+
+/// `DECR key`
+fn decr(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    let key = args.take()?;
+    Ok(Reply::Integer(add(&mut context.data, key, -1)?))
+}
+
+/// `INCRBY key increment`
+fn incrby(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    let key = args.take()?;
+    let increment = args.take_integer()?;
+    Ok(Reply::Integer(add(&mut context.data, key, increment)?))
+}
+
+/// `DECRBY key decrement`
+fn decrby(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    let key = args.take()?;
+    let Some(increment) = args.take_integer()?.checked_neg() else {
+        return Err(CommandError::new("decrement would overflow"));
+    };
+    Ok(Reply::Integer(add(&mut context.data, key, increment)?))
+}
+
+/// Adds to the number in `key`, and returns the sum. A missing key counts as 0, and an existing one
+/// keeps its expiry.
+pub(crate) fn add(data: &mut Database<'_>, key: &[u8], increment: i64) -> Result<i64, OpError> {
+    data.budget.charge_operation()?;
+    let (number, deadline) = match data.value(key) {
+        Some(value) => (parse_integer(value.bytes).ok_or(OpError::NotAnInteger)?, value.deadline),
+        None => (0, None),
+    };
+
+    let sum = number.checked_add(increment).ok_or(OpError::Overflow)?;
+    data.put(key, itoa::Buffer::new().format(sum).as_bytes(), deadline)?;
+    Ok(sum)
+}

@@ -1,0 +1,165 @@
+//! Rules that hold for every row. A new command is checked by them without a test of its own.
+
+use super::*;
+use crate::bytes::Bytes;
+use crate::database::Database;
+use crate::execute::{execute, merge_rule_of};
+use crate::keyspace::Keyspace;
+use crate::operation::{Answer, Op, OpError, Protocol, VALUE_BYTES_MAX};
+
+/// Arguments that commands take, or nearly take.
+const ARGUMENTS: &str = "k j 0 1 -1 7 99 9223372036854775807 -9223372036854775808 1e4932 1e-4950 \
+    .e nan EX PXAT NX GT GET SET INCRBY i64 u63 #3 BIT NOT AND DB IDX COUNT ";
+
+fn arguments(line: &str) -> Arguments {
+    line.split(' ').map(Bytes::from).collect()
+}
+
+fn plan(line: &str, db: u8) -> CommandResult<Planned> {
+    let arguments = arguments(line);
+    DATA_COMMANDS.resolve(&arguments)?.plan(arguments, db, Protocol::Resp2)
+}
+
+fn supported_commands() -> Vec<&'static DataCommand> {
+    DATA_COMMANDS.rows().iter().filter(|command| command.is_supported()).collect()
+}
+
+#[test]
+fn every_row_describes_its_command() {
+    for command in DATA_COMMANDS.rows() {
+        let name = command.name;
+        assert!(!command.summary.is_empty() && !command.since.is_empty(), "{name}");
+        assert_eq!(command.keys == Keys::None, command.key_flags.is_empty(), "{name}: key flags");
+        assert!(!(command.writes() && command.has(Flag::ReadOnly)), "{name} writes and only reads");
+    }
+}
+
+/// A panic in the state machine would stop every peer, and stop it again at every start. A command
+/// whose row does not say that it writes runs as a read here, where a write panics.
+#[test]
+fn no_arguments_make_a_command_panic_or_write_in_a_read() {
+    let commands = supported_commands();
+    let choices = arguments(ARGUMENTS);
+    let mut keyspace = Keyspace::default();
+    let mut random = fastrand::Rng::with_seed(1);
+    for index in 1..50_000 {
+        let command = random.choice(&commands).unwrap();
+        let mut words: Vec<Bytes> = command.name.split('|').map(Bytes::from).collect();
+        words.extend((0..random.usize(..6)).map(|_| random.choice(&choices).unwrap().clone()));
+
+        let writes = command.writes() && random.u32(..10) > 0;
+        let ops = [Op::Command { db: 0, protocol: Protocol::Resp2, writes, words }];
+        if writes {
+            execute(Database::writing(&mut keyspace, index, None), &ops);
+        } else {
+            execute(Database::reading(&keyspace, keyspace.clock), &ops);
+        }
+    }
+}
+
+/// The front end relies on `reply_size` when it puts the writes of several clients into one request.
+#[test]
+fn no_reply_is_larger_than_its_row_says() {
+    const LARGE_BYTES: usize = 100_000;
+
+    let tails = ["k", "k k", "k k k", "k 0 -1", "k v GET", "k PERSIST", "k 0 v"];
+    for command in supported_commands() {
+        for tail in tails {
+            let arguments = arguments(&format!("{} {tail}", command.name.replace('|', " ")));
+            if !command.accepts(arguments.len()) {
+                continue;
+            }
+            let planned = command.plan(arguments, 1, Protocol::Resp2).unwrap();
+
+            let mut keyspace = Keyspace::default();
+            let mut data = Database::writing(&mut keyspace, 1, None);
+            data.in_database(1, |data| data.put(b"k", &vec![b'x'; LARGE_BYTES], None)).unwrap();
+            let answers = execute(data, &[planned.op]);
+            let Answer::Reply(reply) = &answers[0] else { panic!("{answers:?}") };
+            assert!(reply.len() <= planned.answer_bytes_max, "{} {tail}", command.name);
+        }
+    }
+}
+
+#[test]
+fn room_for_a_value_is_reserved_only_if_the_reply_can_have_one() {
+    let values = |line| plan(line, 0).unwrap().answer_bytes_max / VALUE_BYTES_MAX;
+    assert_eq!(values("SET k v NX PX 5"), 0);
+    assert_eq!(values("SET GET GET NX"), 0);
+    assert_eq!(values("SET k v NX get"), 1);
+    assert_eq!(values("MGET a b c"), 3);
+}
+
+#[test]
+fn only_five_commands_travel_as_typed_operations() {
+    let typed = DATA_COMMANDS.rows().iter().filter(|command| command.to_operation.is_some());
+    let names: Vec<_> = typed.map(|command| command.name).collect();
+    assert_eq!(names, ["dbsize", "get", "keys", "scan", "set"]);
+
+    let op = |line, db| plan(line, db).map(|planned| planned.op);
+    assert_eq!(op("GET k", 0), Ok(Op::Get { key: "k".into() }));
+    assert_eq!(op("SET k v", 0), Ok(Op::Put { key: "k".into(), value: "v".into() }));
+    assert_eq!(
+        op("SCAN 7 COUNT 99999999", 0),
+        Ok(Op::Scan { cursor: 7, count: 100_000, pattern: None })
+    );
+    assert_eq!(op("SCAN 0 COUNT 0", 0), Err(CommandError::Syntax));
+
+    for (line, db) in [("SET k v NX", 0), ("SET k v", 1)] {
+        let words = arguments(line).into_vec();
+        assert_eq!(
+            op(line, db),
+            Ok(Op::Command { db, protocol: Protocol::Resp2, writes: true, words })
+        );
+    }
+}
+
+#[test]
+fn keys_follow_from_the_row() {
+    let keys = |line| {
+        let arguments = arguments(line);
+        let keys = DATA_COMMANDS.resolve(&arguments).unwrap().keys_in(&arguments);
+        keys.map(|key| String::from_utf8_lossy(key)).collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(keys("GET a"), "a");
+    assert_eq!(keys("MGET a b c"), "a b c");
+    assert_eq!(keys("MSET a 1 b 2"), "a b");
+    assert_eq!(keys("COPY a b REPLACE"), "a b");
+    assert_eq!(keys("OBJECT ENCODING a"), "a");
+    assert_eq!(keys("EVAL script 2 a b c"), "a b");
+    assert_eq!(keys("TIME"), "");
+}
+
+#[test]
+fn replies_of_groups_merge_as_the_row_says() {
+    let merge = |line, replies: [&str; 3]| {
+        let rule = merge_rule_of(&plan(line, 0).unwrap().op);
+        let answers = replies.map(|reply| Answer::Reply(reply.into()));
+        answers.into_iter().reduce(|merged, next| rule.combine(merged, next)).unwrap()
+    };
+    let found = merge("RANDOMKEY", ["$-1\r\n", "$1\r\na\r\n", "$1\r\nb\r\n"]);
+    assert_eq!(found, Answer::Reply("$1\r\na\r\n".into()));
+
+    let [both, first] = ["*2\r\n:1\r\n:1\r\n", "*2\r\n:1\r\n:0\r\n"];
+    assert_eq!(merge("SCRIPT EXISTS a b", [both, first, both]), Answer::Reply(first.into()));
+}
+
+#[test]
+fn a_command_needs_a_name_and_a_database_that_exists() {
+    let answer = |db, words| {
+        let op: Op = Op::Command { db, protocol: Protocol::Resp2, writes: true, words };
+        execute(Database::writing(&mut Keyspace::default(), 1, None), &[op])[0].clone()
+    };
+    assert_eq!(answer(16, vec!["FLUSHDB".into()]), Answer::Error(OpError::NoSuchDatabase));
+    assert_eq!(answer(0, Vec::new()), Answer::Reply("-ERR a command needs a name\r\n".into()));
+}
+
+#[test]
+fn only_canonical_numbers_are_integers() {
+    for good in ["0", "7", "-7", "9223372036854775807", "-9223372036854775808"] {
+        assert_eq!(parse_integer(good.as_bytes()), good.parse().ok(), "{good}");
+    }
+    for bad in ["", "-", "+1", "01", "-0", "1 ", " 1", "1.0", "9223372036854775808", "٣"] {
+        assert_eq!(parse_integer(bad.as_bytes()), None, "{bad}");
+    }
+}

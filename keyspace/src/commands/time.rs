@@ -1,0 +1,57 @@
+//! The four ways in which an argument gives the time at which a key expires.
+
+use crate::commands::args::integer;
+use crate::commands::error::CommandError;
+use crate::operation::Expiry;
+
+/// The longest time to live, in milliseconds. Any Unix time of this century can be added to it.
+const TIME_TO_LIVE_MAX: i64 = i64::MAX - (1 << 42);
+
+/// The unit of a time argument, and the moment from which it counts.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum TimeForm {
+    Seconds,
+    Millis,
+    UnixSeconds,
+    UnixMillis,
+}
+
+impl TimeForm {
+    /// The form that an option of `SET` or `GETEX` announces. The option is in upper case.
+    pub(crate) fn of_option(option: &[u8]) -> Option<Self> {
+        match option {
+            b"EX" => Some(Self::Seconds),
+            b"PX" => Some(Self::Millis),
+            b"EXAT" => Some(Self::UnixSeconds),
+            b"PXAT" => Some(Self::UnixMillis),
+            _ => None,
+        }
+    }
+
+    /// The expiry that `time` stands for. A time of 0 or less has come already. An error names `command`.
+    pub(crate) fn expiry(self, time: i64, command: &str) -> Result<Expiry, CommandError> {
+        let millis = match self {
+            Self::Millis | Self::UnixMillis => Some(time),
+            Self::Seconds | Self::UnixSeconds => time.checked_mul(1000),
+        };
+        let is_absolute = matches!(self, Self::UnixSeconds | Self::UnixMillis);
+        match millis {
+            Some(..=0) => Ok(Expiry::AfterMillis(0)),
+            Some(millis) if is_absolute => Ok(Expiry::AtUnixMillis(millis.unsigned_abs())),
+            Some(millis @ 1..=TIME_TO_LIVE_MAX) => Ok(Expiry::AfterMillis(millis.unsigned_abs())),
+            _ => Err(invalid_time(command)),
+        }
+    }
+
+    /// Parses an argument as an [`expiry`](Self::expiry), for commands that take no time below 1.
+    pub(crate) fn parse_positive(self, time: &[u8], command: &str) -> Result<Expiry, CommandError> {
+        match integer(time)? {
+            time @ 1.. => self.expiry(time, command),
+            _ => Err(invalid_time(command)),
+        }
+    }
+}
+
+fn invalid_time(command: &str) -> CommandError {
+    CommandError::new(format!("invalid expire time in '{command}' command"))
+}

@@ -1,0 +1,145 @@
+//! Executes the operations of one request, in order.
+//!
+//! An operation is a Redis command with its arguments, or one of the library's `typed` operations.
+//! Both end in the functions of [`commands`](crate::commands). `scope` tells a router which keys and
+//! groups an operation needs.
+
+mod scope;
+mod typed;
+
+pub use scope::{keys_of, merge_rule_of, scope_of};
+
+use crate::bytes::Bytes;
+use crate::commands::{Arguments, CommandError, CommandResult, Context, DATA_COMMANDS};
+use crate::database::Database;
+use crate::key::DATABASES;
+use crate::operation::{Answer, Answers, Op, OpError, Protocol};
+use crate::reply::Reply;
+
+/// An entry of the log has a command that this build cannot execute.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("this build lacks the feature `scripts`")]
+#[non_exhaustive]
+pub struct Unsupported;
+
+/// Checks that this build executes `ops` as every other build does.
+///
+/// If the check fails for an entry of the log, the peer must stop. To answer with an error instead
+/// would let its state differ from that of the other peers.
+pub fn check_supported<B: AsRef<[u8]>>(ops: &[Op<B>]) -> Result<(), Unsupported> {
+    // A build with every feature saves the search for each command.
+    if cfg!(feature = "scripts") {
+        return Ok(());
+    }
+
+    for op in ops {
+        if let Op::Command { words, .. } = op
+            && let Some(command) = words.first().and_then(|name| DATA_COMMANDS.find(name.as_ref()))
+            && !command.is_supported()
+        {
+            return Err(Unsupported);
+        }
+    }
+    Ok(())
+}
+
+/// Executes the operations of one request, and returns one answer for each.
+///
+/// # Panics
+///
+/// If `data` is [for reading](Database::reading) and an operation writes, or if an entry of the log
+/// fails [`check_supported`].
+pub fn execute<B: AsRef<[u8]>>(data: Database<'_>, ops: &[Op<B>]) -> Answers {
+    if data.index > 0
+        && let Err(unsupported) = check_supported(ops)
+    {
+        panic!("entry {}: {unsupported}", data.index);
+    }
+
+    let mut context = Context {
+        data,
+        commands: &DATA_COMMANDS,
+        protocol: Protocol::Resp2,
+        #[cfg(feature = "scripts")]
+        script_steps: 0,
+    };
+
+    // How many of the next operations belong to a transaction whose watched keys have changed.
+    let mut to_skip = 0;
+    let answer_to = |op: &Op<B>| {
+        if to_skip > 0 {
+            to_skip -= 1;
+            return Answer::Nil;
+        }
+        let answer = execute_one(&mut context, op).unwrap_or_else(Answer::Error);
+        if let Op::IfUnchanged { ops: dependent, .. } = op
+            && answer != Answer::Ok
+        {
+            to_skip = *dependent;
+        }
+        answer
+    };
+    Answers(ops.iter().map(answer_to).collect())
+}
+
+fn execute_one<B: AsRef<[u8]>>(context: &mut Context<'_>, op: &Op<B>) -> Result<Answer, OpError> {
+    let Op::Command { db, protocol, writes, words } = op else {
+        return typed::execute(&mut context.data, op);
+    };
+    if *db >= DATABASES {
+        return Err(OpError::NoSuchDatabase);
+    }
+
+    let entry = context.data.entry;
+    let arguments: Arguments =
+        words.iter().map(|argument| Bytes::in_entry(argument.as_ref(), entry)).collect();
+    context.protocol = *protocol;
+    context.data.db = *db;
+    let answer = answer_command(context, &arguments, *writes);
+    context.data.db = 0;
+    answer
+}
+
+/// Runs a command, encodes its reply, and charges the reply to the request's budget.
+fn answer_command(
+    context: &mut Context<'_>,
+    arguments: &[Bytes],
+    may_write: bool,
+) -> Result<Answer, OpError> {
+    let room_before = context.data.budget.answer_bytes_left;
+    context.data.budget.charge_operation()?;
+
+    let reply = match run_command(context, arguments, may_write) {
+        // A script has checked that its reply fits, before it made its writes final.
+        Ok(Reply::Encoded(encoded)) => {
+            context.data.budget.charge_answer(encoded.len())?;
+            return Ok(Answer::Reply(encoded.into()));
+        }
+        Ok(reply) => reply,
+        // This error stays typed, so that the front end can send a read again if the answers of
+        // other operations left no room for it.
+        Err(CommandError::Store(OpError::AnswerTooLarge)) => return Err(OpError::AnswerTooLarge),
+        Err(error) => error.into(),
+    };
+    let encoded = reply.encode(context.protocol);
+
+    // In the end only the reply counts, not the values that the command has read to make it.
+    let budget = &mut context.data.budget;
+    budget.answer_bytes_left = room_before;
+    match budget.charge_answer(encoded.len()) {
+        Ok(()) => {}
+        // The write has taken effect, so it must be answered. The operations behind it are refused.
+        Err(_) if may_write => budget.answer_bytes_left = 0,
+        Err(too_large) => return Err(too_large),
+    }
+    Ok(Answer::Reply(encoded.into()))
+}
+
+fn run_command(context: &mut Context<'_>, arguments: &[Bytes], may_write: bool) -> CommandResult {
+    let command = context.commands.resolve(arguments)?;
+    if command.writes() && !may_write {
+        let name = command.name;
+        return Err(CommandError::new(format!("'{name}' may write, but was sent as a read")));
+    }
+    context.run(command, arguments)
+}

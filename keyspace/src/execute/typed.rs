@@ -1,0 +1,107 @@
+//! Executes the typed operations: the library's API, and the format of existing logs.
+//!
+//! An operation that has a Redis command calls the function in that command's file. No variant is
+//! added for a new command, which travels as an [`Op::Command`].
+
+use crate::commands::generic::{expire, keys, scan};
+use crate::commands::server;
+use crate::commands::string::set::SetOptions;
+use crate::commands::string::{counter, get, range, set};
+use crate::database::Database;
+use crate::key::DATABASES;
+use crate::operation::{Answer, Expiry, Op, OpError, Watched};
+
+/// Executes one operation other than an [`Op::Command`].
+pub(super) fn execute<B: AsRef<[u8]>>(
+    data: &mut Database<'_>,
+    op: &Op<B>,
+) -> Result<Answer, OpError> {
+    Ok(match op {
+        Op::Get { key } => get::read(data, key.as_ref())?.into(),
+        Op::MGet { keys } => Answer::List(get::read_many(data, keys)?),
+        Op::GetDel { key } => get::read_and_delete(data, key.as_ref())?.into(),
+        Op::DelIf { key, condition } => integer(get::delete_if(data, key.as_ref(), condition)?),
+        Op::Put { key, value } => set_value(data, key, value, &SetOptions::NONE)?,
+        Op::Set { key, value, condition, get } => {
+            let options = SetOptions { condition, expiry: Expiry::Never, returns_previous: *get };
+            set_value(data, key, value, &options)?
+        }
+        Op::SetExpiring { key, value, condition, get, expiry } => {
+            let options = SetOptions { condition, expiry: *expiry, returns_previous: *get };
+            set_value(data, key, value, &options)?
+        }
+        Op::MSet { pairs } => set::write_many(data, borrowed(pairs)).map(|()| Answer::Ok)?,
+        Op::MSetNx { pairs } => integer(set::write_many_if_absent(data, borrowed(pairs))?),
+        Op::StrLen { key } => integer(range::length(data, key.as_ref())?),
+        Op::Append { key, value } => integer(range::extend(data, key.as_ref(), value.as_ref())?),
+        Op::IncrBy { key, by } => integer(counter::add(data, key.as_ref(), *by)?),
+        Op::Exists { keys } => integer(keys::count_existing(data, keys)?),
+        Op::Del { keys } => integer(keys::delete(data, keys)?),
+        Op::TimeToLive { key } => integer(expire::millis_to_live(data, key.as_ref())?),
+        Op::DbSize => integer(server::count_keys(data)?),
+        Op::Keys { pattern } => {
+            let keys = scan::matching_keys(data, pattern.as_ref())?;
+            Answer::List(keys.into_iter().map(Some).collect())
+        }
+        Op::Scan { cursor, count, pattern } => {
+            let page = scan::read_page(data, *cursor, *count, pattern.as_ref().map(B::as_ref))?;
+            Answer::Page { cursor: page.cursor, keys: page.keys }
+        }
+        // Only the machine of one of several groups executes this, and it does not pass it on.
+        Op::Sharded { .. } => Answer::Nil,
+        _ => execute_without_command(data, op)?,
+    })
+}
+
+/// Executes the operations that no Redis command on data corresponds to.
+fn execute_without_command<B: AsRef<[u8]>>(
+    data: &mut Database<'_>,
+    op: &Op<B>,
+) -> Result<Answer, OpError> {
+    data.budget.charge_operation()?;
+    Ok(match op {
+        Op::Expire { key, condition, expiry } => {
+            let holds = condition.holds(data.get(key.as_ref()));
+            integer(holds && data.expire(key.as_ref(), *expiry)?)
+        }
+        Op::Index => integer(data.index.saturating_add(data.keyspace().sharding.index_offset)),
+        Op::Watch { db: DATABASES.., .. } => return Err(OpError::NoSuchDatabase),
+        Op::Watch { db, key } => {
+            data.keyspace_mut().watch(*db, key.as_ref()).map_or(Answer::Nil, Answer::Integer)
+        }
+        Op::IfUnchanged { watched, .. } => {
+            let is_unchanged = |watched: &Watched<B>| {
+                data.keyspace().watch_token(watched.db, watched.key.as_ref()) == Some(watched.token)
+            };
+            if watched.iter().all(is_unchanged) { Answer::Ok } else { Answer::Nil }
+        }
+        // The state machine takes the leader's stamp out of the request. So this stamp is a client's.
+        Op::Stamp(_) => Answer::Nil,
+        _ => unreachable!("the caller executes all other operations"),
+    })
+}
+
+fn set_value<B: AsRef<[u8]>>(
+    data: &mut Database<'_>,
+    key: &B,
+    value: &B,
+    options: &SetOptions<'_, impl AsRef<[u8]>>,
+) -> Result<Answer, OpError> {
+    let written = set::write(data, key.as_ref(), value.as_ref(), options)?;
+    Ok(if written.is_set && !options.returns_previous {
+        Answer::Ok
+    } else {
+        written.previous.into()
+    })
+}
+
+fn borrowed<B: AsRef<[u8]>>(pairs: &[(B, B)]) -> impl Iterator<Item = (&[u8], &[u8])> + Clone {
+    pairs.iter().map(|(key, value)| (key.as_ref(), value.as_ref()))
+}
+
+fn integer(number: impl TryInto<i64>) -> Answer {
+    Answer::Integer(number.try_into().unwrap_or(i64::MAX))
+}
+
+#[cfg(test)]
+mod tests;

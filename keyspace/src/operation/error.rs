@@ -1,0 +1,60 @@
+//! The errors that an operation can answer with. They are encoded in answers, so the order of the
+//! variants must not change.
+
+use serde::{Deserialize, Serialize};
+
+use crate::operation::limits::{ANSWER_BYTES_MAX, KEY_BYTES_MAX, PATTERN_BYTES_MAX};
+
+/// Why an operation had no effect. It displays as Redis's message, without the code in front.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[non_exhaustive]
+pub enum OpError {
+    /// The value is not a decimal number of 64 bits.
+    #[error("value is not an integer or out of range")]
+    NotAnInteger,
+    /// The sum does not fit in 64 bits.
+    #[error("increment or decrement would overflow")]
+    Overflow,
+    /// The key would be longer than [`KEY_BYTES_MAX`].
+    #[error("key exceeds maximum allowed size ({KEY_BYTES_MAX} bytes)")]
+    KeyTooLong,
+    /// The value would be longer than [`VALUE_BYTES_MAX`](crate::VALUE_BYTES_MAX).
+    #[error("string exceeds maximum allowed size (proto-max-bulk-len)")]
+    ValueTooLong,
+    /// The answers would be larger than [`ANSWER_BYTES_MAX`], or the request would scan too many keys
+    /// or work on too many bytes.
+    #[error(
+        "the reply would exceed {ANSWER_BYTES_MAX} bytes, or too many keys are gone through; ask for less at a time"
+    )]
+    AnswerTooLarge,
+    /// The pattern is longer than [`PATTERN_BYTES_MAX`].
+    #[error("pattern exceeds maximum allowed size ({PATTERN_BYTES_MAX} bytes)")]
+    PatternTooLong,
+    /// The database is not one of the [`DATABASES`](crate::DATABASES).
+    #[error("DB index is out of range")]
+    NoSuchDatabase,
+    /// There are several groups, and one atomic step has keys of several slots.
+    #[error("Keys in request don't hash to the same slot; give them the same {{tag}}")]
+    CrossSlot,
+    /// There are several groups, and so no other database than 0.
+    #[error("a cluster of several groups has database 0 only")]
+    NeedsOneGroup,
+    /// The group that was asked does not own the keys. The node then asks another group, so clients
+    /// do not see this error.
+    #[error("the request has not reached the group that owns its keys")]
+    NotRouted,
+}
+
+impl OpError {
+    /// The first word of the error in the Redis protocol.
+    pub(crate) fn code(self) -> &'static str {
+        if self == Self::CrossSlot { "CROSSSLOT" } else { "ERR" }
+    }
+}
+
+impl From<OpError> for String {
+    /// The whole text of the error in the Redis protocol.
+    fn from(error: OpError) -> Self {
+        format!("{} {error}", error.code())
+    }
+}

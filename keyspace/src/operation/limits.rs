@@ -1,0 +1,19 @@
+//! The limits on keys, values and answers.
+
+/// The longest key, in bytes.
+pub const KEY_BYTES_MAX: usize = 64 << 10;
+
+/// The longest value, in bytes.
+pub const VALUE_BYTES_MAX: usize = 4 << 20;
+
+/// The longest pattern of `KEYS` and `SCAN`, in bytes. At worst each of its bytes is compared with each
+/// byte of each key, and all other commands wait meanwhile.
+pub const PATTERN_BYTES_MAX: usize = 1024;
+
+/// The most bytes that the answers to one request may have together. An operation whose answer would
+/// exceed the limit has no effect, and answers [`AnswerTooLarge`](crate::OpError::AnswerTooLarge).
+pub const ANSWER_BYTES_MAX: usize = 48 << 20;
+
+/// An answer, and each item in an answer, counts this many bytes more than it holds, because even an
+/// empty one takes memory.
+pub const ANSWER_ITEM_BYTES: usize = 16;

@@ -1,0 +1,132 @@
+//! The tables below the memtable: the frozen memtable, if a snapshot is being written, and the sections
+//! of the last snapshot. They do not change, so the snapshot thread shares them with the applier.
+
+use std::cell::OnceCell;
+use std::io;
+use std::sync::Arc;
+
+use oarlock_storage::{Part, Snapshot};
+
+use crate::key::{Key, Record, Value, space_of};
+use crate::tree::compaction::{Policy, SECTIONS_MAX};
+use crate::tree::memtable::MemTable;
+use crate::tree::merge::{Merged, Source};
+use crate::tree::section::Section;
+use crate::tree::totals::Totals;
+
+/// The tables that do not change until the next snapshot.
+#[derive(Clone, Debug, Default)]
+pub struct OlderTables {
+    /// The writes that the next snapshot adds. They are newer than all sections.
+    pub(super) frozen: Option<Arc<MemTable>>,
+    /// The sections of each part of the last snapshot, oldest first.
+    pub(super) parts: Vec<Vec<Section>>,
+    /// The next snapshot keeps this many of the oldest parts as they are.
+    pub(super) kept: usize,
+}
+
+impl OlderTables {
+    pub(super) fn get(&self, key: &Key) -> Option<Value<&[u8]>> {
+        let in_frozen = self.frozen.as_ref().and_then(|table| table[key.space()].get(key));
+        let in_sections =
+            || self.sections(key.space()).find_map(|section| section.get(key.borrowed()));
+        in_frozen.or_else(in_sections)?.value
+    }
+
+    /// The sections that may hold live records of `space`, newest first. A table that has cleared the
+    /// space hides all older tables.
+    pub(super) fn sections(&self, space: u8) -> impl Iterator<Item = &Section> {
+        let mut is_hidden = self.frozen.as_ref().is_some_and(|table| table[space].is_cleared);
+        self.parts.iter().flatten().rev().take_while(move |section| {
+            let is_visible = !is_hidden;
+            is_hidden = has_space(section.cleared_spaces(), space);
+            is_visible
+        })
+    }
+
+    /// The content of the next snapshot's new section: a bit for each space that it clears, and its
+    /// records. These are the frozen writes, merged with the parts that are not kept.
+    ///
+    /// If a part is damaged, the records end early, and the error is put into `damage`.
+    pub fn to_write<'a>(
+        &'a self,
+        damage: &'a OnceCell<io::Error>,
+    ) -> (u64, impl Iterator<Item = Record<'a>>) {
+        let mut sources: Vec<Source<'a>> = Vec::new();
+        let mut cleared_spaces = 0;
+        if let Some(table) = &self.frozen {
+            sources.push(Box::new(table.all()));
+            cleared_spaces = table.cleared_spaces();
+        }
+        for section in self.parts[self.kept..].iter().flatten().rev() {
+            let hidden = cleared_spaces;
+            let is_visible =
+                move |record: &Record<'_>| !has_space(hidden, space_of(record.key.position));
+            sources.push(Box::new(section.verified_records(damage).filter(is_visible)));
+            cleared_spaces |= section.cleared_spaces();
+        }
+
+        // Tombstones and cleared spaces are only needed to hide the records of kept parts.
+        let keeps_parts = self.kept > 0;
+        let records = Merged::new(sources.into_iter())
+            .take_while(|_| damage.get().is_none())
+            .filter(move |record| keeps_parts || record.value.is_some());
+        (if keeps_parts { cleared_spaces } else { 0 }, records)
+    }
+
+    /// About how many bytes the records of [`to_write`](Self::to_write) take. `totals` are those of the
+    /// whole tree.
+    pub fn len_to_write(&self, totals: &Totals) -> u64 {
+        if self.kept == 0 {
+            return totals.record_bytes();
+        }
+        let rewritten: u64 = self.part_files().skip(self.kept).map(|part| part.len() as u64).sum();
+        self.frozen_bytes() + rewritten
+    }
+
+    /// The parts of the last snapshot that the next one keeps.
+    pub fn kept_parts(&self) -> Vec<Part> {
+        self.part_files().take(self.kept).cloned().collect()
+    }
+
+    /// Lets `policy` decide how many parts the next snapshot keeps.
+    ///
+    /// `current` is the snapshot that storage has. Every section has a head of `head_bytes`, and a
+    /// snapshot that keeps no part would take `whole_bytes`.
+    pub(super) fn choose_kept_parts(
+        &mut self,
+        current: Option<&Snapshot>,
+        head_bytes: u64,
+        whole_bytes: u64,
+        policy: Policy,
+    ) {
+        let section_count: usize = self.parts.iter().map(Vec::len).sum();
+        let may_keep =
+            section_count < SECTIONS_MAX && current.is_some_and(|it| self.are_parts_of(it));
+        self.kept = if may_keep {
+            let part_lens: Vec<u64> = self.part_files().map(|part| part.len() as u64).collect();
+            policy(&part_lens, head_bytes + self.frozen_bytes(), whole_bytes)
+        } else {
+            0
+        };
+    }
+
+    /// Whether the sections lie in the very parts of `snapshot`. Only then can storage keep them.
+    fn are_parts_of(&self, snapshot: &Snapshot) -> bool {
+        let mut pairs = self.part_files().zip(snapshot.parts());
+        self.parts.len() == snapshot.parts().len() && pairs.all(|(ours, theirs)| ours.is(theirs))
+    }
+
+    fn frozen_bytes(&self) -> u64 {
+        self.frozen.as_ref().map_or(0, |table| table.record_bytes())
+    }
+
+    pub(super) fn part_files(&self) -> impl Iterator<Item = &Part> {
+        self.parts.iter().map(|sections| &sections[0].part)
+    }
+}
+
+/// Whether a set of spaces, with one bit for each, has `space`.
+fn has_space(spaces: u64, space: u8) -> bool {
+    spaces & (1 << space) != 0
+}

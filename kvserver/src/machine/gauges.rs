@@ -1,0 +1,56 @@
+//! The numbers that the state machine publishes for `INFO` and `oarlock status`.
+
+use std::array;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use oarlock_keyspace::DATABASES;
+use oarlock_keyspace::key::{DEADLINES, SCRIPTS};
+use oarlock_keyspace::tree::totals::Totals;
+
+/// Numbers about the state, which other threads can read without asking the state machine.
+///
+/// The machine updates them after each entry, except during the replay of the log after a restart. They
+/// were true at this peer a moment ago, and may be behind the leader's. So they are for display only.
+#[derive(Debug, Default)]
+pub struct Gauges {
+    /// How many keys there are.
+    pub keys: AtomicU64,
+    /// The sum of the lengths of all keys and values.
+    pub data_bytes: AtomicU64,
+    /// How many clients have a session.
+    pub sessions: AtomicU64,
+}
+
+impl Gauges {
+    pub(super) fn set_data(&self, totals: &Totals) {
+        let total = totals.sum(0..DATABASES);
+        self.keys.store(total.records, Ordering::Relaxed);
+        self.data_bytes.store(total.bytes, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_sessions(&self, count: usize) {
+        self.sessions.store(count as u64, Ordering::Relaxed);
+    }
+}
+
+/// How many keys a peer has. Like the [`Gauges`], these numbers are for display only.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KeyCounts {
+    /// The number of keys in each database.
+    pub keys: [u64; DATABASES as usize],
+    /// The number of keys with an expiry in each database.
+    pub expiring: [u64; DATABASES as usize],
+    /// How many expired keys this process has removed.
+    pub expired: u64,
+    /// How many scripts are cached.
+    pub scripts: u64,
+}
+
+impl KeyCounts {
+    pub(super) fn set_data(&mut self, totals: &Totals) {
+        self.keys = array::from_fn(|db| totals[db as u8].records);
+        self.expiring = array::from_fn(|db| totals[DEADLINES + db as u8].records);
+        self.scripts = totals[SCRIPTS].records;
+    }
+}

@@ -1,0 +1,386 @@
+//! The replicated state machine: the keyspace, and the sessions that make each request take effect once.
+//! Its state depends on the log alone.
+
+mod gauges;
+pub(crate) mod sharded;
+mod snapshot;
+mod version_4;
+
+use std::cell::OnceCell;
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::{fmt, mem};
+
+use oarlock_keyspace::clock::{Stamp, Timing};
+use oarlock_keyspace::tree::OlderTables;
+use oarlock_keyspace::tree::compaction::{Policy, parts_kept};
+use oarlock_keyspace::tree::section::Section;
+use oarlock_keyspace::{Answers, Database, Keyspace, LogEntry, Op, check_supported, execute};
+use oarlock_raft::{
+    EntryId, Frozen, Part, RestoreError, Room, Snapshot, SnapshotMeta, StateMachine,
+};
+use oarlock_rpc::codec::{self, CodecError};
+use oarlock_storage::Payload;
+use parking_lot::Mutex;
+
+pub use gauges::{Gauges, KeyCounts};
+
+use crate::service::messages::Request;
+use crate::sessions::table::{Admission, Limits, Refused, SessionTable};
+use snapshot::Head;
+
+/// The applier writes the snapshot of a state of up to this many bytes itself. That takes less time
+/// than handing it to the snapshot thread.
+const SMALL_STATE_BYTES: u64 = 64 << 10;
+
+/// An entry with a stamp removes this many expired keys, and one more for each of its operations. That
+/// is about a millisecond of work.
+const SWEPT_KEYS_PER_ENTRY: usize = 512;
+
+/// The result of applying a request: its answers, or why it was not executed.
+pub type ApplyResult = Result<Answers, Refused>;
+
+/// Another name for [`ApplyResult`].
+pub type Outcome = ApplyResult;
+
+/// The callback of [`KvMachine::on_timing`].
+struct TimingObserver {
+    last_reported: Timing,
+    report: Box<dyn Fn(Timing) + Send + Sync>,
+}
+
+impl fmt::Debug for TimingObserver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TimingObserver").finish_non_exhaustive()
+    }
+}
+
+/// The key-value store as a state machine.
+#[derive(Debug)]
+pub struct KvMachine {
+    keyspace: Keyspace,
+    sessions: SessionTable<Answers>,
+    limits: Limits,
+    /// Present if the store is one of several groups that share the slots.
+    shard_state: Option<Box<dyn sharded::ShardState>>,
+    /// The *snapshot extension*: the state of a machine that is built around this one. Every snapshot
+    /// carries it.
+    extension: Vec<u8>,
+    /// Decides how much of the last snapshot the next one keeps.
+    compaction: Policy,
+    /// Whether the next snapshot that is published is the one that was frozen last.
+    has_frozen: bool,
+    gauges: Arc<Gauges>,
+    pub(crate) key_counts: Arc<Mutex<KeyCounts>>,
+    timing_observer: Option<TimingObserver>,
+}
+
+impl Default for KvMachine {
+    fn default() -> Self {
+        Self::new(Limits::default())
+    }
+}
+
+impl KvMachine {
+    /// An empty store.
+    pub fn new(limits: Limits) -> Self {
+        Self {
+            keyspace: Keyspace::default(),
+            sessions: SessionTable::new(limits),
+            limits,
+            shard_state: None,
+            extension: Vec::new(),
+            compaction: parts_kept,
+            has_frozen: false,
+            gauges: Arc::default(),
+            key_counts: Arc::default(),
+            timing_observer: None,
+        }
+    }
+
+    /// The state's time, for a [`NodeClock`](crate::NodeClock).
+    pub fn timing(&self) -> Timing {
+        self.keyspace.timing()
+    }
+
+    /// Calls `tell` whenever an entry or a snapshot changes the [`timing`](Self::timing). The applier
+    /// makes the call, so `tell` must not wait.
+    pub fn on_timing(&mut self, tell: impl Fn(Timing) + Send + Sync + 'static) {
+        self.timing_observer = Some(TimingObserver { last_reported: self.timing(), report: Box::new(tell) });
+    }
+
+    /// Replaces the policy that decides how many parts of the last snapshot the next one keeps. It is
+    /// for tests, whose states are too small for the usual policy to keep any part.
+    #[doc(hidden)]
+    pub fn set_keep(&mut self, keep: Policy) {
+        self.compaction = keep;
+    }
+
+    /// The numbers that other threads can read.
+    pub fn gauges(&self) -> Arc<Gauges> {
+        Arc::clone(&self.gauges)
+    }
+
+    /// Executes the request in the entry at `index`. A request that was executed before gets the answers
+    /// that its session remembers.
+    pub fn apply_at(&mut self, index: u64, request: Request) -> ApplyResult {
+        self.apply_request(index, request, None)
+    }
+
+    /// Like [`apply_at`](Self::apply_at), for the request that is encoded as `entry`. Long keys and
+    /// values are not copied out of the entry.
+    pub fn apply_entry_at(&mut self, index: u64, entry: &Payload) -> Result<ApplyResult, CodecError> {
+        let request = decode_request(entry)?;
+        Ok(self.apply_request(index, request, Some(&Arc::new(entry.clone()))))
+    }
+
+    fn apply_request<B: AsRef<[u8]>>(
+        &mut self,
+        index: u64,
+        request: Request<B>,
+        entry: LogEntry<'_>,
+    ) -> ApplyResult {
+        let seq = request.number();
+        let behind = request.behind();
+        let Request { client, acked_below, mut ops, .. } = request;
+
+        if let Some(Op::Stamp(stamp)) = ops.pop_if(|op| matches!(op, Op::Stamp(_))) {
+            self.advance_clock(&stamp, ops.len())?;
+            let is_tick = seq == 0 && ops.is_empty();
+            if is_tick {
+                self.publish();
+                return Ok(Vec::new().into());
+            }
+        }
+
+        let result = match self.sessions.admit(index, client, seq, behind, acked_below) {
+            Admission::Remembered(answers) => Ok(answers),
+            Admission::Refused(reason) => Err(reason),
+            Admission::Execute => {
+                let answers = self.apply_as_shard(index, &ops).unwrap_or_else(|| {
+                    execute(Database::writing(&mut self.keyspace, index, entry), &ops)
+                });
+                self.sessions.remember(client, seq, Some(answers.clone()));
+                Ok(answers)
+            }
+        };
+        self.publish();
+        result
+    }
+
+    /// Moves the clock to `stamp`, and removes some expired keys.
+    fn advance_clock(&mut self, stamp: &Stamp, op_count: usize) -> Result<(), Refused> {
+        // The stamp of an earlier leader cannot move the clock. A time to live that began at the old
+        // time would end too early, so the request is refused, and comes again with a new stamp.
+        self.keyspace.clock = self.keyspace.clock.after(stamp).ok_or(Refused::TooEarly)?;
+
+        let swept = self.keyspace.sweep(SWEPT_KEYS_PER_ENTRY + op_count);
+        self.key_counts.lock().expired += swept as u64;
+        self.report_written_keys();
+        Ok(())
+    }
+
+    /// Answers operations that only read, all at the present point of the log.
+    ///
+    /// # Panics
+    ///
+    /// If an operation writes: writes must go through the log.
+    pub fn read(&self, ops: &[Op]) -> Answers {
+        self.read_at_time(ops, self.keyspace.clock)
+    }
+
+    /// Like [`read`](Self::read), at a leader. Times to live are counted from the leader's `stamp`, not
+    /// from the last stamp in the log.
+    pub fn read_at(&self, ops: &[Op], stamp: &Stamp) -> Answers {
+        let clock = self.keyspace.clock.after(stamp).unwrap_or(self.keyspace.clock);
+        self.read_at_time(ops, clock)
+    }
+
+    /// The whole state as bytes. Equal states give equal bytes.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        snapshot::encode(&self.sessions, &self.keyspace, &self.current_extension())
+    }
+
+    /// Replaces the state by the one in `bytes`. An error says what is wrong with the bytes, and leaves
+    /// the state as it was.
+    pub fn replace_by(&mut self, bytes: &[u8]) -> Result<(), String> {
+        let content = Snapshot::new(SnapshotMeta::default(), Arc::new(bytes.to_vec()));
+        self.replace(snapshot::decode(&content, self.limits)?)
+    }
+
+    /// Like [`replace_by`](Self::replace_by), for a snapshot that storage has verified. Keys and values
+    /// are read in place, and not copied.
+    pub fn replace_by_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), String> {
+        self.replace(snapshot::open(snapshot, self.limits)?)
+    }
+
+    fn replace(&mut self, mut state: snapshot::State) -> Result<(), String> {
+        if let Some(shard_state) = &mut self.shard_state {
+            shard_state.restore(&state.extension)?;
+            state.keyspace.sharding = shard_state.sharding();
+        }
+        self.sessions = state.sessions;
+        self.keyspace = state.keyspace;
+        self.extension = state.extension;
+        self.has_frozen = false;
+        self.publish();
+        Ok(())
+    }
+
+    /// Freezes the state, so that another thread can write it while this machine goes on changing.
+    ///
+    /// It copies only the watches, and a pointer for each session. `current` is the last snapshot, if
+    /// the new one may keep parts of it.
+    pub fn freeze_state(&mut self, current: Option<&Snapshot>, room: Room) -> FrozenKv {
+        // With little room on the disk, the snapshot keeps every part, so that it adds only the changes.
+        let policy = match room {
+            Room::Enough => self.compaction,
+            Room::Short => |parts: &[u64], _, _| parts.len(),
+        };
+        let sessions_bytes = self.sessions.len_bytes() as u64;
+        let tables = self.keyspace.tree.freeze(current, sessions_bytes, policy);
+        self.has_frozen = true;
+
+        FrozenKv {
+            head: Head::new(&self.sessions, &self.keyspace, &self.current_extension()),
+            len_hint: sessions_bytes + tables.len_to_write(&self.keyspace.tree.totals()),
+            kept_parts: tables.kept_parts(),
+            tables,
+        }
+    }
+
+    /// Tells the machine that the state which it froze last has been written as `snapshot`. From now on
+    /// it reads that state from the snapshot.
+    ///
+    /// Returns the memory that held the frozen state. Freeing it may take long.
+    pub fn rebase(&mut self, snapshot: &Snapshot) -> Option<Box<dyn Send>> {
+        if !mem::take(&mut self.has_frozen) {
+            return None;
+        }
+        let new_part = snapshot.parts().last().expect("a snapshot has a part");
+        Some(self.keyspace.tree.rebase(Section::of_whole(new_part)))
+    }
+
+    /// Updates the gauges, and reports a change of the timing.
+    fn publish(&mut self) {
+        if let Some(observer) = &mut self.timing_observer {
+            let timing = self.keyspace.timing();
+            if mem::replace(&mut observer.last_reported, timing) != timing {
+                (observer.report)(timing);
+            }
+        }
+
+        if self.keyspace.tree.is_counted() {
+            let totals = self.keyspace.tree.counted();
+            self.key_counts.lock().set_data(totals);
+            self.gauges.set_data(totals);
+        }
+        self.gauges.set_sessions(self.sessions.len());
+    }
+}
+
+/// Decodes the request in an entry. Fails if this build cannot apply it as other builds do.
+fn decode_request(entry: &[u8]) -> Result<Request<&serde_bytes::Bytes>, CodecError> {
+    let request: Request<_> = codec::decode_as::<Request, _>(entry)?;
+    check_supported(&request.ops).map_err(|unsupported| CodecError::Malformed {
+        type_name: "a script",
+        reason: unsupported.to_string(),
+    })?;
+    Ok(request)
+}
+
+impl StateMachine for KvMachine {
+    type Command = Request;
+    type Output = ApplyResult;
+
+    fn apply(&mut self, id: EntryId, command: Request) -> ApplyResult {
+        self.apply_at(id.index, command)
+    }
+
+    fn apply_encoded(&mut self, id: EntryId, bytes: &Payload) -> Result<ApplyResult, CodecError> {
+        self.apply_entry_at(id.index, bytes)
+    }
+
+    fn check_encoded(bytes: &[u8]) -> Result<(), CodecError> {
+        decode_request(bytes).map(drop)
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        self.to_bytes()
+    }
+
+    fn unsaved_bytes(&self) -> u64 {
+        self.keyspace.tree.unsaved_bytes()
+    }
+
+    fn state_bytes(&self) -> Option<u64> {
+        let tree = &self.keyspace.tree;
+        tree.is_counted().then(|| tree.counted().record_bytes())
+    }
+
+    fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
+        self.replace_by(snapshot).map_err(RestoreError)
+    }
+
+    fn freeze(&mut self, current: Option<&Snapshot>, room: Room) -> Option<Box<dyn Frozen>> {
+        // If an earlier frozen state is still unpublished, writing it has failed.
+        self.has_frozen = false;
+        self.keyspace.tree.set_counting(true);
+
+        // A state whose snapshot is damaged never counts as small, because only the snapshot thread
+        // reports which file is damaged.
+        let is_small = self.sessions.len_bytes() as u64 <= SMALL_STATE_BYTES
+            && self.keyspace.tree.is_small(SMALL_STATE_BYTES);
+        if !is_small {
+            return Some(Box::new(self.freeze_state(current, room)));
+        }
+
+        // The caller now drops the log up to here. A small value must not keep a large entry in memory.
+        self.keyspace.tree.detach_from_log();
+        None
+    }
+
+    fn published(&mut self, snapshot: &Snapshot) -> Option<Box<dyn Send>> {
+        self.rebase(snapshot)
+    }
+
+    fn restore_from(&mut self, snapshot: &Snapshot) -> Result<(), RestoreError> {
+        self.replace_by_snapshot(snapshot).map_err(RestoreError)
+    }
+
+    fn set_replaying(&mut self, replaying: bool) {
+        self.keyspace.tree.set_counting(!replaying);
+        self.publish();
+    }
+}
+
+/// The whole store at one moment, ready to be written as a snapshot.
+#[derive(Debug)]
+pub struct FrozenKv {
+    head: Head,
+    tables: OlderTables,
+    /// The parts of the last snapshot that the new one keeps.
+    kept_parts: Vec<Part>,
+    /// About how many bytes will be written.
+    len_hint: u64,
+}
+
+impl Frozen for FrozenKv {
+    fn below(&self) -> &[Part] {
+        &self.kept_parts
+    }
+
+    fn write_to(&self, out: &mut dyn Write) -> io::Result<()> {
+        let damage = OnceCell::new();
+        let (cleared_spaces, records) = self.tables.to_write(&damage);
+        self.head.write_section(out, cleared_spaces, records)?;
+        damage.into_inner().map_or(Ok(()), Err)
+    }
+
+    fn len_hint(&self) -> Option<u64> {
+        Some(self.len_hint)
+    }
+}
+
+#[cfg(test)]
+mod tests;

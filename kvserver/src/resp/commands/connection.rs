@@ -1,0 +1,200 @@
+//! The commands with which a client sets up, tests and ends its own connection.
+
+use std::sync::Arc;
+
+use oarlock_keyspace::{Protocol, parse_integer};
+
+use super::client::{DEFAULT_USER, set_name};
+use super::context::{ClientState, Handler};
+use super::prelude::*;
+
+pub(super) static COMMANDS: &[Command] = &[
+    Command {
+        name: "ping",
+        summary: "Replies with PONG, or with its argument",
+        since: "1.0.0",
+        group: Group::Connection,
+        arity: AtLeast(1),
+        flags: &[Fast],
+        handler: Local(ping),
+        ..DEFAULTS
+    },
+    Command {
+        name: "echo",
+        summary: "Returns its argument",
+        since: "1.0.0",
+        group: Group::Connection,
+        arity: Exactly(2),
+        flags: &[Loading, Stale, Fast],
+        handler: Local(echo),
+        ..DEFAULTS
+    },
+    Command {
+        name: "select",
+        summary: "Chooses the database, 0 to 15",
+        since: "1.0.0",
+        group: Group::Connection,
+        arity: Exactly(2),
+        flags: &[Loading, Stale, Fast],
+        handler: Handler::Select(select),
+        ..DEFAULTS
+    },
+    Command {
+        name: "auth",
+        summary: "Authenticates this connection with the password",
+        since: "1.0.0",
+        group: Group::Connection,
+        arity: AtLeast(2),
+        flags: &[NoScript, Loading, Stale, Fast, NoAuth, AllowBusy],
+        handler: Local(auth),
+        ..DEFAULTS
+    },
+    Command {
+        name: "hello",
+        summary: "Chooses the version of the protocol",
+        since: "6.0.0",
+        group: Group::Connection,
+        arity: AtLeast(1),
+        flags: &[NoScript, Loading, Stale, Fast, NoAuth, AllowBusy],
+        handler: Local(hello),
+        ..DEFAULTS
+    },
+    Command {
+        name: "reset",
+        summary: "Makes the connection like a new one",
+        since: "6.2.0",
+        group: Group::Connection,
+        arity: Exactly(1),
+        flags: &[NoScript, Loading, Stale, Fast, NoAuth, AllowBusy],
+        handler: Unqueued(reset),
+        ..DEFAULTS
+    },
+    Command {
+        name: "quit",
+        summary: "Ends the connection",
+        since: "1.0.0",
+        group: Group::Connection,
+        arity: AtLeast(1),
+        flags: &[NoScript, Loading, Stale, Fast, NoAuth, AllowBusy],
+        handler: Unqueued(quit),
+        ..DEFAULTS
+    },
+];
+
+/// The version of Redis that the front end behaves like. Clients enable features by it.
+pub(super) const REDIS_VERSION: &str = "7.4.0";
+
+
+const NO_PASSWORD_SET: &str = "AUTH <password> called without any password configured for the default \
+     user. Are you sure your configuration is correct?";
+
+const HELLO_NEEDS_AUTH: &str = "HELLO must be called with the client already authenticated, otherwise \
+     the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the \
+     RESP protocol version at the same time";
+
+/// `PING [text]`
+fn ping(_: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    match args.rest() {
+        [] => Ok(Reply::status("PONG")),
+        [text] => Ok(Reply::bulk(text.clone())),
+        _ => Err(CommandError::WrongArity(args.command())),
+    }
+}
+
+/// `ECHO text`
+fn echo(_: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    Ok(Reply::bulk(args.take()?.clone()))
+}
+
+/// `SELECT db`
+fn select(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    context.state.db = args.take_database()?;
+    Ok(Reply::ok())
+}
+
+/// `AUTH [user] password`
+fn auth(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    match args.rest() {
+        [_] if context.front.options.password.is_none() => {
+            return Err(CommandError::new(NO_PASSWORD_SET));
+        }
+        [password] => authenticate(context, DEFAULT_USER, password)?,
+        [user, password] => authenticate(context, user, password)?,
+        _ => return Err(CommandError::Syntax),
+    }
+    Ok(Reply::ok())
+}
+
+/// If the node has no password, any password of the default user is accepted, as in Redis.
+fn authenticate(context: &mut Context<'_>, user: &[u8], password: &[u8]) -> CommandResult<()> {
+    let is_accepted = context.front.options.password.is_none() || context.front.is_password(password);
+    if user != DEFAULT_USER || !is_accepted {
+        let message = "invalid username-password pair or user is disabled.";
+        return Err(CommandError::with_code("WRONGPASS", message));
+    }
+    context.state.is_authenticated = true;
+    Ok(())
+}
+
+/// `HELLO [version [AUTH user password] [SETNAME name]]`
+fn hello(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    let protocol = match args.take_optional() {
+        Some(version) => parse_protocol(version)?,
+        None => context.state.protocol,
+    };
+
+    let mut name = None;
+    while let Some(option) = args.take_optional() {
+        match option.to_ascii_uppercase().as_slice() {
+            b"AUTH" if args.rest().len() >= 2 => authenticate(context, args.take()?, args.take()?)?,
+            b"SETNAME" if !args.rest().is_empty() => name = Some(args.take()?),
+            _ => {
+                let option = String::from_utf8_lossy(option);
+                return Err(CommandError::new(format!("Syntax error in HELLO option '{option}'")));
+            }
+        }
+    }
+    if !context.state.is_authenticated {
+        return Err(CommandError::with_code("NOAUTH", HELLO_NEEDS_AUTH));
+    }
+
+    if let Some(name) = name {
+        set_name(context, name)?;
+    }
+    context.state.protocol = protocol;
+    context.state.client.update(|about| about.protocol = protocol);
+    Ok(Reply::map([
+        ("server", Reply::bulk("redis")),
+        ("version", Reply::bulk(REDIS_VERSION)),
+        ("proto", Reply::Integer(protocol.number())),
+        ("id", Reply::integer(context.state.client.id)),
+        ("mode", Reply::bulk("standalone")),
+        ("role", Reply::bulk("master")),
+        ("modules", Reply::Array(Vec::new())),
+    ]))
+}
+
+fn parse_protocol(version: &[u8]) -> CommandResult<Protocol> {
+    match parse_integer(version) {
+        Some(2) => Ok(Protocol::Resp2),
+        Some(3) => Ok(Protocol::Resp3),
+        Some(_) => Err(CommandError::with_code("NOPROTO", "unsupported protocol version")),
+        None => Err(CommandError::new("Protocol version is not an integer or out of range")),
+    }
+}
+
+/// `RESET`
+fn reset(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    *context.state = ClientState::new(Arc::clone(&context.state.client), context.front);
+    context.state.client.update(|about| {
+        about.name.clear();
+        about.protocol = Protocol::Resp2;
+    });
+    Ok(Reply::status("RESET"))
+}
+
+/// `QUIT`
+fn quit(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    context.state.is_closing = true;
+    Ok(Reply::ok())
+}

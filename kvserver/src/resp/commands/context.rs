@@ -1,0 +1,176 @@
+//! The state of one client that commands see and change, and the kinds of handlers that a row can have.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use oarlock_keyspace::commands::{
+    Args, Arguments, CommandError, CommandId, CommandResult, DataCommand, Flag, Spec, Table,
+};
+use oarlock_keyspace::{Protocol, Watched};
+
+use crate::resp::pipeline::Ops;
+use crate::resp::server_state::{Client, FrontEnd};
+
+/// The row of a command in the front end's table.
+pub(crate) type Command = Spec<Handler>;
+
+/// The function of a command that the front end answers itself.
+pub(crate) type LocalHandler = fn(&mut Context<'_>, Args<'_>) -> CommandResult;
+
+/// How the front end executes a command.
+#[derive(Clone, Copy)]
+pub(crate) enum Handler {
+    /// It sends the command to the store.
+    Data(&'static DataCommand),
+    /// It calls the function. Inside `MULTI` the call waits for `EXEC`.
+    Local(LocalHandler),
+    /// Like `Local`, and inside `MULTI` the command also chooses the database of the commands behind it.
+    Select(LocalHandler),
+    /// It calls the function at once, even inside `MULTI`.
+    Unqueued(LocalHandler),
+    /// It sends the queued commands to the store.
+    Exec,
+    /// It asks the store to watch keys.
+    Watch,
+}
+
+/// The values of the fields that a row leaves out. A row without a handler only holds subcommands, so a
+/// call that reaches it lacks the subcommand's name.
+pub(crate) const DEFAULTS: Command =
+    Spec::defaults(Handler::Local(|_, args| Err(CommandError::WrongArity(args.command()))));
+
+/// Everything that the function of a local command can use.
+pub(crate) struct Context<'a> {
+    pub(crate) commands: &'static Table<Handler>,
+    pub(crate) front: &'a FrontEnd,
+    pub(crate) state: &'a mut ClientState,
+}
+
+impl Context<'_> {
+    /// Calls the function of a local command, and counts the call. Also returns how long it took.
+    pub(crate) fn run(&mut self, command: &Command, args: Args<'_>) -> (CommandResult, Duration) {
+        let (Handler::Local(function) | Handler::Select(function) | Handler::Unqueued(function)) =
+            command.handler
+        else {
+            unreachable!("{} needs the store", command.name)
+        };
+
+        // A fast command takes less time than reading the clock would.
+        let began = (!command.has(Flag::Fast)).then(Instant::now);
+        let result = function(self, args);
+        let took = began.map_or(Duration::ZERO, |began| began.elapsed());
+
+        self.front.stats.count_call(command.id, took, result.as_ref().err().map(CommandError::code));
+        (result, took)
+    }
+}
+
+/// The settings of one connection, and its transaction.
+pub(crate) struct ClientState {
+    /// The connection's entry in the client list.
+    pub(in crate::resp) client: Arc<Client>,
+    pub(crate) protocol: Protocol,
+    /// Whether the client has given the password, or none is required.
+    pub(crate) is_authenticated: bool,
+    /// The selected database.
+    pub(crate) db: u8,
+    pub(crate) mute: Mute,
+    /// Present between `MULTI` and `EXEC`.
+    pub(crate) transaction: Option<Transaction>,
+    pub(crate) watching: Watching,
+    /// Whether the connection is closed once the replies so far are sent.
+    pub(crate) is_closing: bool,
+}
+
+impl ClientState {
+    /// The state of a new connection.
+    pub(in crate::resp) fn new(client: Arc<Client>, front: &FrontEnd) -> Self {
+        Self {
+            client,
+            protocol: Protocol::Resp2,
+            is_authenticated: front.options.password.is_none(),
+            db: 0,
+            mute: Mute::No,
+            transaction: None,
+            watching: Watching::default(),
+            is_closing: false,
+        }
+    }
+
+    /// About how much memory the queued commands and the watched keys take, in bytes.
+    pub(crate) fn kept_bytes(&self) -> usize {
+        self.transaction.as_ref().map_or(0, Transaction::kept_bytes) + self.watching.bytes
+    }
+}
+
+/// The replies that the client has turned off with `CLIENT REPLY`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mute {
+    No,
+    /// The reply to the command that is being handled.
+    This,
+    /// That reply, and the reply to the command after it.
+    ThisAndNext,
+    Always,
+}
+
+impl Mute {
+    /// Returns whether the reply to the present command is turned off, and moves on to the next command.
+    pub(crate) fn take(&mut self) -> bool {
+        let is_muted = *self != Self::No;
+        *self = match *self {
+            Self::No | Self::This => Self::No,
+            Self::ThisAndNext => Self::This,
+            Self::Always => Self::Always,
+        };
+        is_muted
+    }
+}
+
+/// The keys that a client watches.
+#[derive(Default)]
+pub(crate) struct Watching {
+    pub(crate) keys: Vec<Watched>,
+    /// About how much memory the keys take.
+    pub(crate) bytes: usize,
+    /// Whether a `WATCH` has failed. That aborts the next transaction: some clients ignore the reply to
+    /// `WATCH`, and would believe that the transaction is guarded.
+    pub(crate) has_failed: bool,
+}
+
+/// The commands that wait for `EXEC`.
+#[derive(Default)]
+pub(crate) struct Transaction {
+    pub(crate) commands: Vec<Queued>,
+    /// The operations of the commands on data, in order.
+    pub(crate) ops: Ops,
+    /// About how much memory the commands' arguments take.
+    pub(crate) argument_bytes: usize,
+    /// About how long the request for the commands is.
+    pub(crate) request_bytes: usize,
+    /// The most bytes that the answers to `ops` can have.
+    pub(crate) answer_bytes_max: usize,
+    /// The database of the next command that is queued.
+    pub(crate) db: u8,
+    /// Whether a command could not be queued. Then `EXEC` executes none.
+    pub(crate) is_aborted: bool,
+}
+
+impl Transaction {
+    fn kept_bytes(&self) -> usize {
+        if self.commands.is_empty() {
+            return 0;
+        }
+        self.argument_bytes + size_of_val(&*self.ops) + size_of_val(&*self.commands)
+    }
+}
+
+/// One command that waits for `EXEC`.
+pub(crate) enum Queued {
+    /// A command on data. Its reply is the store's next answer.
+    Data(CommandId),
+    /// A command that the front end executes when it writes the reply to `EXEC`.
+    Local(CommandId, Arguments),
+    /// A command on data whose reply is this error.
+    Failed(CommandId, CommandError),
+}

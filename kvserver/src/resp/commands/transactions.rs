@@ -1,0 +1,330 @@
+//! `MULTI`, `EXEC` and `WATCH`.
+//!
+//! The commands between `MULTI` and `EXEC` are queued, and then sent to the store as one request, which
+//! is one entry of the log. If the client watches keys, the request begins with an operation that
+//! checks them, and the store skips the rest if one has changed.
+
+use std::mem;
+use std::time::Duration;
+
+use oarlock_keyspace::commands::KeyFlag::Ro;
+use oarlock_keyspace::commands::{Arguments, Keys, database};
+use oarlock_keyspace::reply::Writer;
+use oarlock_keyspace::{
+    ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Bytes, Op, OpError, Protocol, Watched,
+};
+
+use super::context::{ClientState, Handler, Queued, Transaction, Watching};
+use super::prelude::*;
+use super::server::scripting_unsupported;
+use crate::resp::parse::bytes_of;
+use crate::resp::pipeline::{BYTES_MAX, Sharing, StoreRequest, error_code_of};
+use crate::service::messages::REQUEST_BYTES_MAX;
+
+pub(super) static COMMANDS: &[Command] = &[
+    Command {
+        name: "multi",
+        summary: "Begins a transaction",
+        since: "1.2.0",
+        group: Group::Transactions,
+        arity: Exactly(1),
+        flags: &[NoScript, Loading, Stale, Fast, AllowBusy],
+        handler: Unqueued(multi),
+        ..DEFAULTS
+    },
+    Command {
+        name: "exec",
+        summary: "Executes the commands since MULTI as one",
+        since: "1.2.0",
+        group: Group::Transactions,
+        arity: Exactly(1),
+        flags: &[NoScript, Loading, Stale, SkipSlowlog],
+        handler: Handler::Exec,
+        ..DEFAULTS
+    },
+    Command {
+        name: "discard",
+        summary: "Forgets the commands since MULTI",
+        since: "2.0.0",
+        group: Group::Transactions,
+        arity: Exactly(1),
+        flags: &[NoScript, Loading, Stale, Fast, AllowBusy],
+        handler: Unqueued(discard),
+        ..DEFAULTS
+    },
+    Command {
+        name: "watch",
+        summary: "Lets the next transaction fail if one of the keys changes",
+        since: "2.2.0",
+        group: Group::Transactions,
+        arity: AtLeast(2),
+        flags: &[NoScript, Loading, Stale, Fast, AllowBusy],
+        keys: Keys::ALL,
+        key_flags: &[Ro],
+        handler: Handler::Watch,
+        ..DEFAULTS
+    },
+    Command {
+        name: "unwatch",
+        summary: "Forgets the watched keys",
+        since: "2.2.0",
+        group: Group::Transactions,
+        arity: Exactly(1),
+        flags: &[NoScript, Loading, Stale, Fast, AllowBusy],
+        handler: Local(unwatch),
+        ..DEFAULTS
+    },
+];
+
+/// The most bytes of keys that a client may watch. They are part of its next transaction's request.
+const WATCHED_BYTES_MAX: usize = 1 << 20;
+
+/// The most bytes of replies to the local commands of one transaction. The store limits its answers,
+/// but these replies come on top, and all are written in one go.
+const LOCAL_REPLY_BYTES_MAX: usize = 4 << 20;
+
+/// An argument takes at most this many bytes in a request besides its content.
+const ARGUMENT_HEADER_BYTES: usize = 6;
+
+/// A `WATCH` or an `EXEC` that is ready for the store.
+pub(in crate::resp) struct TransactionStep {
+    /// `None` for a transaction that has no command on data, and watches no key.
+    pub(in crate::resp) request: Option<StoreRequest>,
+    pub(in crate::resp) sent: SentTransaction,
+}
+
+/// A `WATCH` or an `EXEC` that awaits the store's answers.
+pub(crate) enum SentTransaction {
+    /// There is one answer for each key.
+    Watch { keys: Vec<Bytes> },
+    /// If the transaction is guarded, the first answer says whether the watched keys are unchanged.
+    Exec { commands: Vec<Queued>, is_guarded: bool },
+}
+
+/// `MULTI`
+fn multi(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    let state = &mut context.state;
+    if state.transaction.is_some() {
+        return Err(CommandError::new("MULTI calls can not be nested"));
+    }
+    state.transaction = Some(Transaction { db: state.db, ..Transaction::default() });
+    Ok(Reply::ok())
+}
+
+/// `DISCARD`
+fn discard(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    end_transaction(context.state).ok_or_else(|| CommandError::new("DISCARD without MULTI"))?;
+    Ok(Reply::ok())
+}
+
+/// `UNWATCH`
+fn unwatch(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    context.state.watching = Watching::default();
+    Ok(Reply::ok())
+}
+
+/// `WATCH key [key …]`
+pub(in crate::resp) fn watch(state: &mut ClientState, arguments: &Arguments) -> CommandResult<TransactionStep> {
+    if state.transaction.is_some() {
+        return Err(CommandError::new("WATCH inside MULTI is not allowed"));
+    }
+    let bytes = bytes_of(arguments);
+    if state.watching.bytes + bytes > WATCHED_BYTES_MAX {
+        state.watching.has_failed = true;
+        return Err(CommandError::new("the watched keys exceed 1 MiB; UNWATCH, and watch fewer"));
+    }
+    state.watching.bytes += bytes;
+
+    let keys = arguments[1..].to_vec();
+    let request = StoreRequest {
+        ops: keys.iter().map(|key| Op::Watch { db: state.db, key: key.clone() }).collect(),
+        bytes,
+        answer_bytes_max: arguments.len() * ANSWER_ITEM_BYTES,
+        sharing: Sharing::Writes,
+        is_transaction: true,
+    };
+    Ok(TransactionStep { request: Some(request), sent: SentTransaction::Watch { keys } })
+}
+
+/// `EXEC`
+pub(in crate::resp) fn exec(state: &mut ClientState) -> CommandResult<TransactionStep> {
+    let Some((transaction, watching)) = end_transaction(state) else {
+        return Err(CommandError::new("EXEC without MULTI"));
+    };
+    if transaction.is_aborted || watching.has_failed {
+        let message = "Transaction discarded because of previous errors.";
+        return Err(CommandError::with_code("EXECABORT", message));
+    }
+
+    let mut ops = transaction.ops;
+    let is_guarded = !watching.keys.is_empty();
+    if is_guarded {
+        ops.insert(0, Op::IfUnchanged { watched: watching.keys, ops: ops.len() as u32 });
+    }
+    let sent = SentTransaction::Exec { commands: transaction.commands, is_guarded };
+    if ops.is_empty() {
+        return Ok(TransactionStep { request: None, sent });
+    }
+
+    // A transaction of reads shares no request. If the answers of other clients left it no room, its
+    // reads would have to be sent again, and would then see another state.
+    let bytes = transaction.argument_bytes + watching.bytes;
+    let answer_bytes_max = transaction.answer_bytes_max.saturating_add(ANSWER_ITEM_BYTES);
+    let is_small = bytes <= BYTES_MAX && answer_bytes_max <= ANSWER_BYTES_MAX;
+    let writes = !ops.iter().all(Op::is_read);
+    let sharing = if writes && is_small { Sharing::Writes } else { Sharing::None };
+
+    let request = StoreRequest { ops, bytes, answer_bytes_max, sharing, is_transaction: true };
+    Ok(TransactionStep { request: Some(request), sent })
+}
+
+/// Queues a command for `EXEC`.
+pub(crate) fn queue(
+    transaction: &mut Transaction,
+    command: &Command,
+    arguments: Arguments,
+    protocol: Protocol,
+) -> CommandResult {
+    let encoded_lens = arguments.iter().map(|argument| argument.len() + ARGUMENT_HEADER_BYTES);
+    transaction.request_bytes += encoded_lens.sum::<usize>();
+    transaction.argument_bytes += bytes_of(&arguments);
+    if transaction.request_bytes > REQUEST_BYTES_MAX {
+        transaction.is_aborted = true;
+        drop(mem::take(&mut transaction.ops));
+        drop(mem::take(&mut transaction.commands));
+        let message = format!("the transaction exceeds {REQUEST_BYTES_MAX} bytes; split it up");
+        return Err(CommandError::new(message));
+    }
+
+    let queued = match command.handler {
+        Handler::Data(data_command) => match data_command.plan(arguments, transaction.db, protocol) {
+            Ok(planned) => {
+                transaction.answer_bytes_max =
+                    transaction.answer_bytes_max.saturating_add(planned.answer_bytes_max);
+                transaction.ops.push(planned.op);
+                Queued::Data(command.id)
+            }
+            Err(error) => Queued::Failed(command.id, error),
+        },
+        // This command is sure to fail, so it fails now. Otherwise `EXEC` would execute the rest of
+        // the transaction without it.
+        _ if command.group == Group::Scripting => {
+            transaction.is_aborted = true;
+            return Err(scripting_unsupported());
+        }
+        Handler::Select(_) => {
+            transaction.db = database(&arguments[1]).unwrap_or(transaction.db);
+            Queued::Local(command.id, arguments)
+        }
+        _ => Queued::Local(command.id, arguments),
+    };
+    transaction.commands.push(queued);
+    Ok(Reply::status("QUEUED"))
+}
+
+/// Aborts the client's transaction, if it has one, because a command was rejected with `error`. Returns
+/// the error for the client. A rejected `EXEC` also ends the transaction.
+pub(crate) fn abort(state: &mut ClientState, error: CommandError, is_exec: bool) -> CommandError {
+    if is_exec && end_transaction(state).is_some() {
+        let message = format!("Transaction discarded because of: {}", error.message());
+        return CommandError::with_code("EXECABORT", message);
+    }
+    if let Some(transaction) = &mut state.transaction {
+        transaction.is_aborted = true;
+    }
+    error
+}
+
+/// Ends the client's transaction, if it has one. The client then watches no key any more.
+fn end_transaction(state: &mut ClientState) -> Option<(Transaction, Watching)> {
+    Some((state.transaction.take()?, mem::take(&mut state.watching)))
+}
+
+impl SentTransaction {
+    /// Writes the one reply to the `WATCH` or the `EXEC`.
+    pub(crate) fn answer(
+        self,
+        result: CommandResult<&[Answer]>,
+        took: Duration,
+        context: &mut Context<'_>,
+        writer: &mut Writer<'_>,
+    ) {
+        // A store of several groups refuses a transaction as a whole, with one of these errors.
+        let result = result.and_then(|answers| match answers.first() {
+            Some(Answer::Error(error @ (OpError::CrossSlot | OpError::NeedsOneGroup))) => {
+                Err((*error).into())
+            }
+            _ => Ok(answers),
+        });
+
+        match (self, result) {
+            (sent, Err(error)) => {
+                context.state.watching.has_failed |= matches!(sent, Self::Watch { .. });
+                context.front.stats.count_rejection(None, error.code());
+                writer.error(error);
+            }
+            (Self::Watch { keys }, Ok(answers)) => {
+                keep_tokens(context.state, keys, answers);
+                writer.answer(&Answer::Ok);
+            }
+            (Self::Exec { commands, is_guarded: false }, Ok(answers))
+            | (Self::Exec { commands, is_guarded: true }, Ok([Answer::Ok, answers @ ..])) => {
+                write_replies(commands, answers, took, context, writer);
+            }
+            // A watched key has changed.
+            (Self::Exec { .. }, Ok(_)) => writer.reply(&Reply::NullArray),
+        }
+    }
+}
+
+/// Keeps the token of each newly watched key, for the guard of the next transaction.
+fn keep_tokens(state: &mut ClientState, keys: Vec<Bytes>, answers: &[Answer]) {
+    let watching = &mut state.watching;
+    for (key, answer) in keys.into_iter().zip(answers) {
+        match *answer {
+            Answer::Integer(token) => watching.keys.push(Watched { db: state.db, key, token }),
+            _ => watching.has_failed = true,
+        }
+    }
+    state.client.update(|about| about.watched = watching.keys.len());
+}
+
+/// Writes the array of replies to an `EXEC`, and executes the local commands on the way.
+fn write_replies(
+    commands: Vec<Queued>,
+    answers: &[Answer],
+    took: Duration,
+    context: &mut Context<'_>,
+    writer: &mut Writer<'_>,
+) {
+    let stats = &context.front.stats;
+    let mut answers = answers.iter();
+    let mut local_reply_bytes = 0;
+
+    writer.array(commands.len());
+    for queued in commands {
+        match queued {
+            Queued::Data(id) => {
+                let answer = answers.next().expect("the store answers each operation");
+                stats.count_call(id, took, error_code_of(answer));
+                writer.answer(answer);
+            }
+            Queued::Local(id, _) if local_reply_bytes > LOCAL_REPLY_BYTES_MAX => {
+                let error = CommandError::Store(OpError::AnswerTooLarge);
+                stats.count_call(id, Duration::ZERO, Some(error.code()));
+                writer.error(error);
+            }
+            Queued::Local(id, arguments) => {
+                let command = &context.commands.rows()[usize::from(id)];
+                let (result, _) = context.run(command, Args::new(command, &arguments));
+                let len_before = writer.out.len();
+                writer.reply(&result.unwrap_or_else(Reply::from));
+                local_reply_bytes += writer.out.len() - len_before;
+            }
+            Queued::Failed(id, error) => {
+                stats.count_call(id, Duration::ZERO, Some(error.code()));
+                writer.error(error);
+            }
+        }
+    }
+}
