@@ -12,7 +12,7 @@ use oarlock_storage::Persister;
 use parking_lot::Mutex;
 
 use crate::machine::KvMachine;
-use crate::machine::sharded::Gate;
+use crate::machine::sharded::ShardState;
 use crate::service::client::LocalClient;
 use crate::service::handler::KvService;
 use crate::service::messages::Request;
@@ -116,15 +116,15 @@ impl KvServer {
     /// Like [`open_in`](Self::open_in), for a group that may be one of several.
     #[doc(hidden)]
     pub fn open_behind(
-        gate: Option<Box<dyn Gate>>,
+        shard_state: Option<Box<dyn ShardState>>,
         me: PeerId,
         cluster: Cluster,
         persister: Box<dyn Persister>,
         options: KvOptions,
     ) -> Result<Self, OpenError> {
         let mut machine = KvMachine::new(options.limits);
-        if let Some(gate) = gate {
-            machine.set_gate(gate);
+        if let Some(shard_state) = shard_state {
+            machine.set_shard_state(shard_state);
         }
 
         let gauges = machine.gauges();

@@ -106,7 +106,8 @@ impl KvMachine {
     /// Calls `tell` whenever an entry or a snapshot changes the [`timing`](Self::timing). The applier
     /// makes the call, so `tell` must not wait.
     pub fn on_timing(&mut self, tell: impl Fn(Timing) + Send + Sync + 'static) {
-        self.timing_observer = Some(TimingObserver { last_reported: self.timing(), report: Box::new(tell) });
+        self.timing_observer =
+            Some(TimingObserver { last_reported: self.timing(), report: Box::new(tell) });
     }
 
     /// Replaces the policy that decides how many parts of the last snapshot the next one keeps. It is
@@ -129,7 +130,11 @@ impl KvMachine {
 
     /// Like [`apply_at`](Self::apply_at), for the request that is encoded as `entry`. Long keys and
     /// values are not copied out of the entry.
-    pub fn apply_entry_at(&mut self, index: u64, entry: &Payload) -> Result<ApplyResult, CodecError> {
+    pub fn apply_entry_at(
+        &mut self,
+        index: u64,
+        entry: &Payload,
+    ) -> Result<ApplyResult, CodecError> {
         let request = decode_request(entry)?;
         Ok(self.apply_request(index, request, Some(&Arc::new(entry.clone()))))
     }

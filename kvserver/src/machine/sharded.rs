@@ -10,7 +10,9 @@ use std::panic::{RefUnwindSafe, UnwindSafe};
 
 use oarlock_keyspace::clock::Clock;
 use oarlock_keyspace::key::Key;
-use oarlock_keyspace::{Answer, Answers, Bytes, DATABASES, Database, Op, OpError, Sharding, execute};
+use oarlock_keyspace::{
+    Answer, Answers, Bytes, DATABASES, Database, Op, OpError, Sharding, execute,
+};
 
 use super::{KvMachine, snapshot};
 
@@ -119,7 +121,11 @@ impl KvMachine {
 
 impl KvMachine {
     /// Applies a request through the shard state. Returns `None` if the store is to execute it directly.
-    pub(super) fn apply_as_shard<B: AsRef<[u8]>>(&mut self, index: u64, ops: &[Op<B>]) -> Option<Answers> {
+    pub(super) fn apply_as_shard<B: AsRef<[u8]>>(
+        &mut self,
+        index: u64,
+        ops: &[Op<B>],
+    ) -> Option<Answers> {
         let [Op::Sharded { call, .. }] = ops else { return self.refuse_unrouted(index, ops) };
 
         // The shard state leaves the machine for the call, so that it can borrow the machine.

@@ -1,6 +1,7 @@
 //! The state machine without a cluster: requests, snapshots, the memory of sessions.
 
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 
 use oarlock_keyspace::{Answer, Bytes};
 use oarlock_storage::{SnapshotBytes, StorageError};
@@ -130,11 +131,11 @@ fn dbsize_during_replay_counts_the_keys_once() {
     let mut machine = KvMachine::default();
     machine.set_replaying(true);
     machine.apply_at(1, append(1, 1, "a")).unwrap();
-    assert!(!machine.data.tree.is_counted());
+    assert!(!machine.keyspace.tree.is_counted());
     for index in 2..4 {
         let request = Request { ops: vec![Op::DbSize], ..append(index, 1, "") };
         assert_eq!(machine.apply_at(index, request).unwrap()[0], Answer::Integer(1));
-        assert!(machine.data.tree.is_counted());
+        assert!(machine.keyspace.tree.is_counted());
     }
 }
 

@@ -135,7 +135,9 @@ impl Conversation {
     /// Whether bytes that arrive at `now` belong to a rejected pipeline.
     pub(super) fn is_refusing(&self, now: Instant) -> bool {
         let offset = self.parser.next_begins();
-        self.rejected.as_ref().is_some_and(|rejected| rejected.covers(offset) || rejected.continues(now))
+        self.rejected
+            .as_ref()
+            .is_some_and(|rejected| rejected.covers(offset) || rejected.continues(now))
     }
 
     /// If a pipeline is rejected, extends it over all bytes fed so far and over `in_socket` more.
@@ -255,7 +257,9 @@ impl Conversation {
     fn classify(&mut self, arguments: Arguments) -> Input {
         let command = match COMMANDS.resolve(&arguments) {
             Ok(command) => command,
-            Err(error) => return Input::Rejected { command: None, error, closes: is_http(&arguments[0]) },
+            Err(error) => {
+                return Input::Rejected { command: None, error, closes: is_http(&arguments[0]) };
+            }
         };
         let reject = |error| Input::Rejected { command: Some(command), error, closes: false };
         if !command.accepts(arguments.len()) {
@@ -286,8 +290,8 @@ impl Conversation {
     ) -> Option<StoreRequest> {
         // A command that came after a rejected pipeline must not be rejected together with it.
         let offset = self.parser.begun();
-        let follows_rejected =
-            self.rejection_at(self.pipeline_offset).is_some() && self.rejection_at(offset).is_none();
+        let follows_rejected = self.rejection_at(self.pipeline_offset).is_some()
+            && self.rejection_at(offset).is_none();
         let may_join = !follows_rejected && self.pipeline.has_room_for(&planned, bytes);
         let request = if may_join { None } else { self.send_pipeline(out) };
 
@@ -319,7 +323,12 @@ impl Conversation {
     }
 
     /// Replies to a command that cannot be executed. Inside `MULTI` that aborts the transaction.
-    fn reject(&mut self, command: Option<&'static Command>, error: CommandError, out: &mut Vec<u8>) {
+    fn reject(
+        &mut self,
+        command: Option<&'static Command>,
+        error: CommandError,
+        out: &mut Vec<u8>,
+    ) {
         self.front.stats.count_rejection(command.map(|command| command.id), error.code());
         let is_exec = command.is_some_and(|command| matches!(command.handler, Handler::Exec));
         let error = transactions::abort(&mut self.state, error, is_exec);
@@ -337,7 +346,8 @@ impl Conversation {
             (Handler::Exec, _) => transactions::exec(&mut self.state),
             (Handler::Watch, _) => transactions::watch(&mut self.state, &arguments),
             (Handler::Data(_) | Handler::Local(_) | Handler::Select(_), Some(transaction)) => {
-                let queued = transactions::queue(transaction, command, arguments, self.state.protocol);
+                let queued =
+                    transactions::queue(transaction, command, arguments, self.state.protocol);
                 self.reply(queued, out);
                 return None;
             }
@@ -363,7 +373,10 @@ impl Conversation {
         if !command.has(Flag::Fast) {
             self.unreported_command = Some(command);
             let query_bytes = self.parser.fed() - self.parser.begun();
-            self.report_to_client_list(Instant::now(), query_bytes.try_into().unwrap_or(usize::MAX));
+            self.report_to_client_list(
+                Instant::now(),
+                query_bytes.try_into().unwrap_or(usize::MAX),
+            );
         }
 
         let (result, took) = self.context().run(command, Args::new(command, arguments));
@@ -373,7 +386,11 @@ impl Conversation {
 
     /// Returns the request for a `WATCH` or an `EXEC`. If the step needs no request, or belongs to a
     /// rejected pipeline, it is answered at once instead.
-    fn send_transaction(&mut self, step: TransactionStep, out: &mut Vec<u8>) -> Option<StoreRequest> {
+    fn send_transaction(
+        &mut self,
+        step: TransactionStep,
+        out: &mut Vec<u8>,
+    ) -> Option<StoreRequest> {
         let TransactionStep { request, sent } = step;
         let is_muted = self.state.mute.take();
         let result = match (request, self.rejection_at(self.parser.begun())) {
@@ -411,7 +428,8 @@ impl Conversation {
     /// Appends a command's reply to `out`, unless the client has turned it off.
     fn reply(&mut self, result: CommandResult, out: &mut Vec<u8>) {
         if !self.state.mute.take() {
-            Writer { out, protocol: self.state.protocol }.reply(&result.unwrap_or_else(Reply::from));
+            Writer { out, protocol: self.state.protocol }
+                .reply(&result.unwrap_or_else(Reply::from));
         }
     }
 

@@ -52,8 +52,8 @@ pub use crate::deprecated::Line;
 pub use blocking::{Connection, Flow};
 pub use listener::RespListener;
 pub use oarlock_keyspace::Protocol;
-pub use released_reply::{Reply, Writer};
 pub use parse::{ParseLimits, Parser, ProtocolError, Words};
+pub use released_reply::{Reply, Writer};
 pub use server_state::{FrontEnd, RespOptions};
 pub use serving::OtherProtocol;
 

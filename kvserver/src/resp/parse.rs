@@ -10,8 +10,9 @@ mod inline;
 
 use std::ops::Range;
 
-use crate::service::messages::REQUEST_BYTES_MAX;
 use oarlock_keyspace::VALUE_BYTES_MAX;
+
+use crate::service::messages::REQUEST_BYTES_MAX;
 pub use oarlock_keyspace::commands::Arguments as Words;
 use oarlock_keyspace::parse_integer;
 

@@ -133,7 +133,13 @@ pub(super) struct SentPipeline {
 
 impl SentPipeline {
     /// Writes the same error as the reply to every command.
-    pub(super) fn fail(self, error: &CommandError, took: Duration, stats: &Stats, writer: &mut Writer<'_>) {
+    pub(super) fn fail(
+        self,
+        error: &CommandError,
+        took: Duration,
+        stats: &Stats,
+        writer: &mut Writer<'_>,
+    ) {
         for command in &self.commands {
             stats.count_call(command.id, took, Some(error.code()));
             if !command.is_muted {

@@ -53,7 +53,8 @@ impl RejectedPipeline {
 
     /// Whether bytes that arrive at `now` continue the pipeline.
     pub(super) fn continues(&self, now: Instant) -> bool {
-        let is_within = |limit, since: Option<Instant>| since.is_some_and(|since| now < since + limit);
+        let is_within =
+            |limit, since: Option<Instant>| since.is_some_and(|since| now < since + limit);
         is_within(PAUSE_MAX, self.last_arrival) && is_within(DURATION_MAX, self.failed_at)
     }
 

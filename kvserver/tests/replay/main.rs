@@ -105,5 +105,9 @@ fn entries_of_one_of_several_groups_replay_as_released() {
 
 #[test]
 fn entries_at_the_limit_of_their_answers_replay_as_released() {
-    assert_eq!(replay(KvMachine::default(), 3, 150, Generator::entry_at_limit), 0x2943_06b5, "seed 3");
+    assert_eq!(
+        replay(KvMachine::default(), 3, 150, Generator::entry_at_limit),
+        0x2943_06b5,
+        "seed 3"
+    );
 }

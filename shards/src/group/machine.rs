@@ -128,7 +128,7 @@ impl Group {
     /// Replaces the whole state by `store`, which was just restored from a snapshot, and by the
     /// extension of that snapshot.
     fn replace_by(&mut self, store: KvMachine) -> Result<(), RestoreError> {
-        let mut extension: SnapshotExtension = codec::of_state(|| codec::decode(store.annex()))
+        let mut extension: SnapshotExtension = codec::of_state(|| codec::decode(store.extension()))
             .map_err(|error| RestoreError(format!("it is not of a sharded group: {error}")))?;
 
         if mistake!(ForgetsChangedKeys) {
@@ -218,7 +218,7 @@ impl StateMachine for Group {
     }
 
     fn freeze(&mut self, current: Option<&Snapshot>, room: Room) -> Option<Box<dyn Frozen>> {
-        self.store.set_annex(self.encoded_extension());
+        self.store.set_extension(self.encoded_extension());
         self.store.freeze(current, room)
     }
 

@@ -76,7 +76,7 @@ impl Replayed {
         entries: &[Entry],
     ) -> Result<Self, String> {
         let mut store = KvMachine::default();
-        store.set_gate(GroupShardState::new(group, SharedView::unwatched()));
+        store.set_shard_state(GroupShardState::new(group, SharedView::unwatched()));
 
         let mut meta = SnapshotMeta::default();
         if let Some(snapshot) = snapshot {
@@ -97,7 +97,7 @@ impl Replayed {
             meta.last_included = *id;
         }
 
-        let state = GroupState::from_extension(&store.current_annex())?;
+        let state = GroupState::from_extension(&store.current_extension())?;
         Ok(Self { store, state, meta })
     }
 
@@ -109,7 +109,8 @@ impl Replayed {
         let fencing_number =
             others.iter().map(Self::fencing_number).fold(self.fencing_number(), u64::max);
         let index_offset = fencing_number - self.index();
-        self.store.set_gate(GroupShardState::of_merged(index_offset, SharedView::unwatched()));
+        self.store
+            .set_shard_state(GroupShardState::of_merged(index_offset, SharedView::unwatched()));
 
         // Sessions are not merged, so pages are installed with an empty table.
         let sessions = &mut Sessions::new(SESSIONS_MAX);

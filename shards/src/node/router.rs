@@ -274,7 +274,8 @@ impl PendingRequest {
         }
         if !self.broadcast_answers.is_empty() {
             let broadcast = &mut self.ops[positions.start];
-            broadcast.answer = merge(broadcast.scope, std::mem::take(&mut self.broadcast_answers));
+            broadcast.answer =
+                merge(&broadcast.op, broadcast.scope, std::mem::take(&mut self.broadcast_answers));
         }
         if are_answered(&self.ops) {
             return None;

@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 
-use oarlock_kvserver::sharding::{CURSORS_PER_SLOT, Gate, Scope, Sharding, scope_of};
+use oarlock_kvserver::sharding::{CURSORS_PER_SLOT, Scope, ShardState, Sharding, scope_of};
 use oarlock_kvserver::{Answer, Answers, Bytes, KvMachine, Op, OpError, key_slot};
 use oarlock_rpc::codec::{self, Wire};
 use serde::{Deserialize, Serialize};
@@ -268,7 +268,7 @@ impl GroupShardState {
     }
 }
 
-impl Gate for GroupShardState {
+impl ShardState for GroupShardState {
     fn apply(&mut self, store: &mut KvMachine, index: u64, command: &[u8]) -> Answer {
         let Ok(command) = codec::decode(command) else { return Answer::Nil };
         let is_from_client =
@@ -316,7 +316,7 @@ impl Gate for GroupShardState {
         }
     }
 
-    fn annex(&self) -> Vec<u8> {
+    fn snapshot_extension(&self) -> Vec<u8> {
         self.state.to_extension()
     }
 

@@ -32,7 +32,7 @@ fn tag_slot() -> u16 {
 
 fn new_machine(group: GroupId) -> KvMachine {
     let mut machine = KvMachine::default();
-    machine.set_gate(GroupShardState::new(group, SharedView::unwatched()));
+    machine.set_shard_state(GroupShardState::new(group, SharedView::unwatched()));
     machine
 }
 

@@ -179,7 +179,10 @@ impl Conditions {
                 b"GT" => wanted.is_later = true,
                 b"LT" => wanted.is_earlier = true,
                 _ => {
-                    return Err(CommandError::new(format!("Unsupported option {}", quoted(option))));
+                    return Err(CommandError::new(format!(
+                        "Unsupported option {}",
+                        quoted(option)
+                    )));
                 }
             }
         }

@@ -17,7 +17,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         keys: Keys::FIRST,
         key_flags: &[Ro, Access],
         reply_size: ReplySize::Value,
-        // As a typed operation a pipelined `GET` is FIGURE_GET times as fast (docs/performance.md).
+        // The typed operation is faster: see "Typed operations" in docs/performance.md.
         to_operation: Some(get_as_operation),
         handler: get,
         ..DEFAULTS

@@ -17,8 +17,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         keys: Keys::FIRST,
         key_flags: &[Rw, Access, Update, VariableFlags],
         reply_size: ReplySize::ValueWithOption("GET"),
-        // As a typed operation a pipelined `SET key value` is FIGURE_SET times as fast
-        // (docs/performance.md).
+        // The typed operation is faster: see "Typed operations" in docs/performance.md.
         to_operation: Some(set_as_operation),
         handler: set,
         ..DEFAULTS

@@ -270,7 +270,8 @@ fn kill(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 
     let filter = KillFilter::parse(args)?;
     let own_id = context.state.client.id;
-    clients.retain(|client| filter.matches(client) && !(filter.skips_caller && client.id == own_id));
+    clients
+        .retain(|client| filter.matches(client) && !(filter.skips_caller && client.id == own_id));
     for client in &clients {
         disconnect(context, client);
     }
@@ -297,7 +298,9 @@ enum KillCondition<'a> {
     Address(&'a Bytes),
     LocalAddress(&'a Bytes),
     /// Holds for all clients if the type is `normal`, and otherwise for none.
-    Type { is_normal: bool },
+    Type {
+        is_normal: bool,
+    },
     AgeAtLeast(Duration),
 }
 
@@ -311,7 +314,9 @@ impl<'a> KillFilter<'a> {
                 b"ID" => conditions.push(KillCondition::Id(positive(value, "client-id")?)),
                 b"ADDR" => conditions.push(KillCondition::Address(value)),
                 b"LADDR" => conditions.push(KillCondition::LocalAddress(value)),
-                b"TYPE" => conditions.push(KillCondition::Type { is_normal: is_normal_type(value)? }),
+                b"TYPE" => {
+                    conditions.push(KillCondition::Type { is_normal: is_normal_type(value)? });
+                }
                 b"MAXAGE" if parse_integer(value).is_none() => {
                     return Err(CommandError::new("maxage is not an integer or out of range"));
                 }

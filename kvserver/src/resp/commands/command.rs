@@ -152,7 +152,8 @@ fn info(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     }
     let table = context.commands;
     let found = find_all(table, args.rest())?;
-    let replies = found.map(|command| command.map_or(Reply::Null, |command| describe(table, command)));
+    let replies =
+        found.map(|command| command.map_or(Reply::Null, |command| describe(table, command)));
     Ok(Reply::Array(replies.collect()))
 }
 
@@ -207,7 +208,10 @@ fn getkeysandflags(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 }
 
 /// The row of the command in `arguments`, if it is a well-formed command with keys.
-fn resolve_with_keys<'a>(table: &'a Table<Handler>, arguments: &[Bytes]) -> CommandResult<&'a Command> {
+fn resolve_with_keys<'a>(
+    table: &'a Table<Handler>,
+    arguments: &[Bytes],
+) -> CommandResult<&'a Command> {
     let Ok(command) = table.resolve(arguments) else {
         return Err(CommandError::new("Invalid command specified"));
     };
@@ -244,7 +248,8 @@ fn describe(table: &Table<Handler>, command: &Command) -> Reply {
     let key_specs = positions.map(|positions| key_spec(command, positions));
     let KeyPositions { first, last, step } = positions.unwrap_or_default();
     let tips = Vec::new();
-    let subcommands = table.subcommands(command).iter().map(|subcommand| describe(table, subcommand));
+    let subcommands =
+        table.subcommands(command).iter().map(|subcommand| describe(table, subcommand));
     Reply::Array(vec![
         Reply::bulk(command.name),
         Reply::Integer(command.signed_arity()),
@@ -309,7 +314,10 @@ fn document(table: &Table<Handler>, command: &Command) -> (Reply, Reply) {
 }
 
 fn categories(command: &Command) -> impl Iterator<Item = &'static str> {
-    Category::ALL.iter().filter(|category| command.is_in(**category)).map(|category| category.name())
+    Category::ALL
+        .iter()
+        .filter(|category| command.is_in(**category))
+        .map(|category| category.name())
 }
 
 fn key_flags(command: &Command) -> Reply {

@@ -84,7 +84,6 @@ pub(super) static COMMANDS: &[Command] = &[
 /// The version of Redis that the front end behaves like. Clients enable features by it.
 pub(super) const REDIS_VERSION: &str = "7.4.0";
 
-
 const NO_PASSWORD_SET: &str = "AUTH <password> called without any password configured for the default \
      user. Are you sure your configuration is correct?";
 
@@ -127,7 +126,8 @@ fn auth(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 
 /// If the node has no password, any password of the default user is accepted, as in Redis.
 fn authenticate(context: &mut Context<'_>, user: &[u8], password: &[u8]) -> CommandResult<()> {
-    let is_accepted = context.front.options.password.is_none() || context.front.is_password(password);
+    let is_accepted =
+        context.front.options.password.is_none() || context.front.is_password(password);
     if user != DEFAULT_USER || !is_accepted {
         let message = "invalid username-password pair or user is disabled.";
         return Err(CommandError::with_code("WRONGPASS", message));

@@ -60,7 +60,11 @@ impl Context<'_> {
         let result = function(self, args);
         let took = began.map_or(Duration::ZERO, |began| began.elapsed());
 
-        self.front.stats.count_call(command.id, took, result.as_ref().err().map(CommandError::code));
+        self.front.stats.count_call(
+            command.id,
+            took,
+            result.as_ref().err().map(CommandError::code),
+        );
         (result, took)
     }
 }

@@ -10,19 +10,17 @@ use super::prelude::*;
 use crate::machine::KeyCounts;
 use crate::status::NodeStatus;
 
-pub(super) static COMMANDS: &[Command] = &[
-    Command {
-        name: "info",
-        summary: "Describes this node",
-        since: "1.0.0",
-        group: Group::Server,
-        arity: AtLeast(1),
-        flags: &[Loading, Stale],
-        categories: &[Category::Dangerous],
-        handler: Local(info),
-        ..DEFAULTS
-    },
-];
+pub(super) static COMMANDS: &[Command] = &[Command {
+    name: "info",
+    summary: "Describes this node",
+    since: "1.0.0",
+    group: Group::Server,
+    arity: AtLeast(1),
+    flags: &[Loading, Stale],
+    categories: &[Category::Dangerous],
+    handler: Local(info),
+    ..DEFAULTS
+}];
 
 /// The lines of a section: names and values.
 type Fields = Vec<(String, String)>;
@@ -49,7 +47,11 @@ static SECTIONS: &[Section] = &[
     Section { title: "Stats", is_default: true, fields: stats_section },
     Section { title: "Replication", is_default: true, fields: replication_section },
     Section { title: "CPU", is_default: true, fields: |_, _| cpu() },
-    Section { title: "Commandstats", is_default: false, fields: |context, _| command_stats(context) },
+    Section {
+        title: "Commandstats",
+        is_default: false,
+        fields: |context, _| command_stats(context),
+    },
     Section { title: "Latencystats", is_default: false, fields: |_, _| Fields::new() },
     Section { title: "Errorstats", is_default: true, fields: errorstats_section },
     Section { title: "Cluster", is_default: true, fields: cluster_section },
@@ -59,7 +61,8 @@ static SECTIONS: &[Section] = &[
 
 /// `INFO [section | DEFAULT | ALL | EVERYTHING …]`
 fn info(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
-    let is_named = |name: &str| args.rest().iter().any(|arg| arg.eq_ignore_ascii_case(name.as_bytes()));
+    let is_named =
+        |name: &str| args.rest().iter().any(|arg| arg.eq_ignore_ascii_case(name.as_bytes()));
     let wants_all = is_named("all") || is_named("everything");
     let wants_default = args.rest().is_empty() || is_named("default");
     let is_wanted = |section: &&Section| {
@@ -82,128 +85,128 @@ fn info(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 }
 
 fn server_section(context: &Context<'_>, status: &NodeStatus) -> Fields {
-        let uptime = context.front.started.elapsed().as_secs();
-        let local_addr = &context.state.client.local_addr;
-        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        fields! {
-            "redis_version": REDIS_VERSION,
-            "redis_mode": "standalone",
-            "oarlock_version": env!("CARGO_PKG_VERSION"),
-            "os": format_args!("{} {}", std::env::consts::OS, std::env::consts::ARCH),
-            "arch_bits": usize::BITS,
-            "redis_git_sha1": "00000000",
-            "redis_git_dirty": 0,
-            "multiplexing_api": "epoll",
-            "process_id": std::process::id(),
-            "run_id": cluster::member_name(status.id),
-            "tcp_port": local_addr.rsplit_once(':').map_or("0", |(_, port)| port),
-            "server_time_usec": now.as_micros(),
-            "uptime_in_seconds": uptime,
-            "uptime_in_days": uptime / 86_400,
-            // Some clients use a connection only after they have read this field.
-            "loading": 0,
-        }
+    let uptime = context.front.started.elapsed().as_secs();
+    let local_addr = &context.state.client.local_addr;
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    fields! {
+        "redis_version": REDIS_VERSION,
+        "redis_mode": "standalone",
+        "oarlock_version": env!("CARGO_PKG_VERSION"),
+        "os": format_args!("{} {}", std::env::consts::OS, std::env::consts::ARCH),
+        "arch_bits": usize::BITS,
+        "redis_git_sha1": "00000000",
+        "redis_git_dirty": 0,
+        "multiplexing_api": "epoll",
+        "process_id": std::process::id(),
+        "run_id": cluster::member_name(status.id),
+        "tcp_port": local_addr.rsplit_once(':').map_or("0", |(_, port)| port),
+        "server_time_usec": now.as_micros(),
+        "uptime_in_seconds": uptime,
+        "uptime_in_days": uptime / 86_400,
+        // Some clients use a connection only after they have read this field.
+        "loading": 0,
     }
+}
 
 fn clients_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
-        fields! {
-            "connected_clients": context.front.clients.len(),
-            "maxclients": context.front.options.clients_max,
-            "blocked_clients": 0,
-        }
+    fields! {
+        "connected_clients": context.front.clients.len(),
+        "maxclients": context.front.options.clients_max,
+        "blocked_clients": 0,
     }
+}
 
 fn memory_section(context: &Context<'_>, status: &NodeStatus) -> Fields {
-        fields! {
-            "used_memory": status.data_bytes,
-            "used_memory_human": human(status.data_bytes),
-            "used_memory_rss": resident_bytes(),
-            "number_of_cached_scripts": context.front.store.key_counts().scripts,
-            "maxmemory": 0,
-            "maxmemory_policy": "noeviction",
-        }
+    fields! {
+        "used_memory": status.data_bytes,
+        "used_memory_human": human(status.data_bytes),
+        "used_memory_rss": resident_bytes(),
+        "number_of_cached_scripts": context.front.store.key_counts().scripts,
+        "maxmemory": 0,
+        "maxmemory_policy": "noeviction",
     }
+}
 
 /// The log takes the place of Redis's append-only file.
 fn persistence_section(_: &Context<'_>, status: &NodeStatus) -> Fields {
-        fields! {
-            "loading": 0,
-            "async_loading": 0,
-            "rdb_changes_since_last_save": 0,
-            "rdb_bgsave_in_progress": 0,
-            "rdb_last_bgsave_status": "ok",
-            "aof_enabled": 1,
-            "aof_rewrite_in_progress": 0,
-            "aof_last_bgrewrite_status": "ok",
-            "aof_last_write_status": if status.has_room { "ok" } else { "err" },
-        }
+    fields! {
+        "loading": 0,
+        "async_loading": 0,
+        "rdb_changes_since_last_save": 0,
+        "rdb_bgsave_in_progress": 0,
+        "rdb_last_bgsave_status": "ok",
+        "aof_enabled": 1,
+        "aof_rewrite_in_progress": 0,
+        "aof_last_bgrewrite_status": "ok",
+        "aof_last_write_status": if status.has_room { "ok" } else { "err" },
     }
+}
 
 fn stats_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
-        let stats = &context.front.stats;
-        let calls = stats.commands.iter().map(|command| count(&command.calls));
-        fields! {
-            "total_connections_received": count(&stats.connections),
-            "total_commands_processed": calls.sum::<u64>(),
-            "total_net_input_bytes": count(&stats.bytes_in),
-            "total_net_output_bytes": count(&stats.bytes_out),
-            "rejected_connections": count(&stats.rejected_connections),
-            "expired_keys": context.front.store.key_counts().expired,
-            "evicted_keys": 0,
-            "evicted_clients": count(&stats.evicted_clients),
-            "total_error_replies": stats.errors().values().sum::<u64>(),
-        }
+    let stats = &context.front.stats;
+    let calls = stats.commands.iter().map(|command| count(&command.calls));
+    fields! {
+        "total_connections_received": count(&stats.connections),
+        "total_commands_processed": calls.sum::<u64>(),
+        "total_net_input_bytes": count(&stats.bytes_in),
+        "total_net_output_bytes": count(&stats.bytes_out),
+        "rejected_connections": count(&stats.rejected_connections),
+        "expired_keys": context.front.store.key_counts().expired,
+        "evicted_keys": 0,
+        "evicted_clients": count(&stats.evicted_clients),
+        "total_error_replies": stats.errors().values().sum::<u64>(),
     }
+}
 
 fn replication_section(_: &Context<'_>, status: &NodeStatus) -> Fields {
-        fields! {
-            "role": "master",
-            "connected_slaves": 0,
-            "master_repl_offset": status.commit_index,
-        }
+    fields! {
+        "role": "master",
+        "connected_slaves": 0,
+        "master_repl_offset": status.commit_index,
     }
+}
 
 fn errorstats_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
-        let errors = context.front.stats.errors().into_iter();
-        errors.map(|(code, n)| (format!("errorstat_{code}"), format!("count={n}"))).collect()
-    }
+    let errors = context.front.stats.errors().into_iter();
+    errors.map(|(code, n)| (format!("errorstat_{code}"), format!("count={n}"))).collect()
+}
 
 /// Exporters for Redis pass on only numbers, and only under names of this form.
 fn cluster_section(_: &Context<'_>, status: &NodeStatus) -> Fields {
-        fields! {
-            "cluster_enabled": u8::from(cluster::is_enabled(status)),
-            "cluster_has_leader": u8::from(status.leader.is_some()),
-            "cluster_is_leader": u8::from(status.leader == Some(status.id)),
-            "cluster_term": status.term,
-            "cluster_commit_index": status.commit_index,
-            "cluster_last_applied": status.last_applied,
-            "cluster_disk_has_room": u8::from(status.has_room),
-            "cluster_disk_write_usec": status.write_takes.as_micros(),
-        }
+    fields! {
+        "cluster_enabled": u8::from(cluster::is_enabled(status)),
+        "cluster_has_leader": u8::from(status.leader.is_some()),
+        "cluster_is_leader": u8::from(status.leader == Some(status.id)),
+        "cluster_term": status.term,
+        "cluster_commit_index": status.commit_index,
+        "cluster_last_applied": status.last_applied,
+        "cluster_disk_has_room": u8::from(status.has_room),
+        "cluster_disk_write_usec": status.write_takes.as_micros(),
     }
+}
 
 fn raft_section(_: &Context<'_>, status: &NodeStatus) -> Fields {
-        fields! {
-            "raft_id": format_args!("n{}", status.id),
-            "raft_role": status.role,
-            "raft_term": status.term,
-            "raft_leader": status.leader.map_or_else(|| "none".to_owned(), |id| format!("n{id}")),
-            "raft_members": status.members.len(),
-            "raft_commit_index": status.commit_index,
-            "raft_last_applied": status.last_applied,
-            "raft_last_index": status.last_index,
-            "raft_first_index": status.first_index,
-            "raft_state_bytes": status.raft_state_bytes,
-            "raft_disk": status.disk(),
-            "raft_sessions": status.sessions,
-        }
+    fields! {
+        "raft_id": format_args!("n{}", status.id),
+        "raft_role": status.role,
+        "raft_term": status.term,
+        "raft_leader": status.leader.map_or_else(|| "none".to_owned(), |id| format!("n{id}")),
+        "raft_members": status.members.len(),
+        "raft_commit_index": status.commit_index,
+        "raft_last_applied": status.last_applied,
+        "raft_last_index": status.last_index,
+        "raft_first_index": status.first_index,
+        "raft_state_bytes": status.raft_state_bytes,
+        "raft_disk": status.disk(),
+        "raft_sessions": status.sessions,
     }
+}
 
 fn keyspace_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
-        let KeyCounts { keys, expiring, .. } = context.front.store.key_counts();
-        let text = |db: usize| format!("keys={},expires={},avg_ttl=0", keys[db], expiring[db]);
-        (0..keys.len()).filter(|db| keys[*db] > 0).map(|db| (format!("db{db}"), text(db))).collect()
-    }
+    let KeyCounts { keys, expiring, .. } = context.front.store.key_counts();
+    let text = |db: usize| format!("keys={},expires={},avg_ttl=0", keys[db], expiring[db]);
+    (0..keys.len()).filter(|db| keys[*db] > 0).map(|db| (format!("db{db}"), text(db))).collect()
+}
 
 fn count(counter: &AtomicU64) -> u64 {
     counter.load(Ordering::Relaxed)
@@ -244,7 +247,7 @@ fn cpu() -> Fields {
         Duration::from_micros(micros).as_secs_f64()
     };
     let user = seconds();
-let system = seconds();
+    let system = seconds();
     fields! {
         "used_cpu_sys": format_args!("{system:.6}"),
         "used_cpu_user": format_args!("{user:.6}"),
@@ -267,12 +270,7 @@ fn human(bytes: u64) -> String {
         return format!("{bytes}B");
     }
     let tenths = (u128::from(bytes) * 10) >> (10 * unit);
-    format!(
-        "{}.{}{}",
-        tenths / 10,
-        tenths % 10,
-        ["", "K", "M", "G", "T", "P", "E"][unit as usize]
-    )
+    format!("{}.{}{}", tenths / 10, tenths % 10, ["", "K", "M", "G", "T", "P", "E"][unit as usize])
 }
 
 #[cfg(test)]

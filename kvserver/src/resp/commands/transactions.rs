@@ -103,7 +103,7 @@ pub(crate) enum SentTransaction {
 
 /// `MULTI`
 fn multi(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
-    let state = &mut context.state;
+    let state = &mut *context.state;
     if state.transaction.is_some() {
         return Err(CommandError::new("MULTI calls can not be nested"));
     }
@@ -124,7 +124,10 @@ fn unwatch(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
 }
 
 /// `WATCH key [key …]`
-pub(in crate::resp) fn watch(state: &mut ClientState, arguments: &Arguments) -> CommandResult<TransactionStep> {
+pub(in crate::resp) fn watch(
+    state: &mut ClientState,
+    arguments: &Arguments,
+) -> CommandResult<TransactionStep> {
     if state.transaction.is_some() {
         return Err(CommandError::new("WATCH inside MULTI is not allowed"));
     }
@@ -197,7 +200,8 @@ pub(crate) fn queue(
     }
 
     let queued = match command.handler {
-        Handler::Data(data_command) => match data_command.plan(arguments, transaction.db, protocol) {
+        Handler::Data(data_command) => match data_command.plan(arguments, transaction.db, protocol)
+        {
             Ok(planned) => {
                 transaction.answer_bytes_max =
                     transaction.answer_bytes_max.saturating_add(planned.answer_bytes_max);

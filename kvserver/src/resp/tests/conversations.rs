@@ -137,7 +137,7 @@ fn a_transaction_is_one_request() {
             "$1\r\n2\r\n"
         )
     );
-    assert_eq!(talk.requests(), [3, 1]);
+    assert_eq!(talk.requests(), [4, 1], "every command but `PING` is in the first request");
     assert_eq!(talk.say("MULTI\nEXEC"), "+OK\r\n*0\r\n");
     assert_eq!(talk.requests(), [0; 0]);
 }

@@ -1,6 +1,6 @@
 //! Expiry, databases, `WATCH` and the commands on strings and keys, as dialogues in stated time.
 
-use oarlock_keyspace::{Answer, OpError};
+use oarlock_keyspace::Answer;
 
 use super::*;
 
@@ -193,4 +193,3 @@ fn restore_takes_dumps_of_this_store_and_of_redis() {
     talk.hold(&format!("GET j; PTTL j => $60 {} :70", "oar".repeat(20)));
     talk.hold("RESTORE x 0 0123456789ab => checksum are wrong");
 }
-
