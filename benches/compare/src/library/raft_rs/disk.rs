@@ -24,7 +24,7 @@ impl MessageExt for Indexed {
     }
 }
 
-/// A log on disk, and a thread that purges shared_engine compacted files.
+/// A log on disk, and a thread that purges its compacted files.
 pub struct Disk {
     engine: Arc<Engine>,
     batch: LogBatch,
@@ -33,7 +33,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Creates a log in a directory of shared_engine own.
+    /// Creates a log in a directory of its own.
     pub fn open(dir: &Path) -> Self {
         let engine = Arc::new(engine::open(dir));
         let (sender, receiver) = channel();
