@@ -1,15 +1,16 @@
-//! Looks at 64 bytes at a time, with the vector instructions that the processor has, and gives tables memory that it finds fast.
+//! SIMD scanning of text, prefetching, and huge pages for hash tables. All of the crate's `unsafe`
+//! code is here.
 //!
-//! A [`Scan`] is written once, over [`Vectors`]. [`scan`] compiles it twice, with AVX2 and plainly, and chooses as the program
-//! runs. The plain way is for all other processors, and tests compare the two.
+//! A [`Scan`] is written once, in terms of [`Vectors`]. [`scan`] compiles it twice, with AVX2 and
+//! portably, and chooses between the two at run time. A test compares their results.
 #![expect(
     unsafe_code,
-    reason = "instructions that only some processors have; the argument is at each block"
+    reason = "processor intrinsics and madvise; each block says why it is sound"
 )]
 
-/// 64 bytes as sets of bits: the lowest bit stands for the first byte.
+/// Classifies 64 bytes at once. Each result is a mask whose lowest bit stands for the first byte.
 pub(super) trait Vectors {
-    /// The bytes that are `byte`.
+    /// The bytes that equal `byte`.
     fn equal(bytes: &[u8; 64], byte: u8) -> u64;
     /// The ASCII letters.
     fn letters(bytes: &[u8; 64]) -> u64;
@@ -17,13 +18,15 @@ pub(super) trait Vectors {
     fn beyond_ascii(bytes: &[u8; 64]) -> u64;
 }
 
-/// Looks for something in a text.
+/// A search that goes through a text 64 bytes at a time.
 pub(super) trait Scan {
-    /// Looks at the 64 bytes from `at` on. It must be `#[inline(always)]`, or the instructions are called one by one.
+    /// Examines the 64 bytes at offset `at`. An implementation must be `#[inline(always)]`:
+    /// otherwise it is compiled without AVX2, and each vector instruction becomes a call.
     fn look<V: Vectors>(&mut self, at: usize, bytes: &[u8; 64]);
 }
 
-/// Lets `scan` look at all of `text`, with the best instructions there are. Zeros follow the last byte.
+/// Runs `scan` over `text`, with the best instructions that the processor has. The last bytes are
+/// padded with zeros to 64.
 pub(super) fn scan(text: &[u8], scan: &mut impl Scan) {
     #[cfg(target_arch = "x86_64")]
     if is_x86_feature_detected!("avx2")
@@ -35,7 +38,7 @@ pub(super) fn scan(text: &[u8], scan: &mut impl Scan) {
         unsafe { scan_with_avx2(text, scan) };
         return;
     }
-    scan_with::<Plain>(text, scan);
+    scan_with::<Portable>(text, scan);
 }
 
 #[cfg(target_arch = "x86_64")]
@@ -57,38 +60,41 @@ fn scan_with<V: Vectors>(text: &[u8], scan: &mut impl Scan) {
     }
 }
 
-/// Asks for `slots[at]`, which is needed soon.
+/// Asks the processor to load `slots[at]` into its cache.
 #[inline(always)]
 pub(super) fn prefetch<T>(slots: &[T], at: usize) {
     #[cfg(target_arch = "x86_64")]
     {
         use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
         let slot = slots.as_ptr().wrapping_add(at);
-        // SAFETY: SSE is part of x86-64, and a prefetch reads nothing that the program sees: it may be of any address.
+        // SAFETY: SSE is part of x86-64. A prefetch has no effect that the program can see, and
+        // may be given any address.
         unsafe { _mm_prefetch::<_MM_HINT_T0>(slot.cast()) };
     }
     #[cfg(not(target_arch = "x86_64"))]
     let _ = (slots, at);
 }
 
-/// A vector of `count` values, in pages of 2 MB where Linux has them. In pages of 4 kB a large table takes a tenth more time, since
-/// the processor looks up where each of them lies.
-pub(super) fn in_large_pages<T: Copy + Default>(count: usize) -> Vec<T> {
+/// A vector of `count` default values, in huge pages where Linux offers them. In pages of 4 KiB,
+/// counting with a large table takes a tenth longer, because of misses in the processor's TLB.
+pub(super) fn in_huge_pages<T: Copy + Default>(count: usize) -> Vec<T> {
     let mut values: Vec<T> = Vec::with_capacity(count);
     #[cfg(target_os = "linux")]
     {
         use rustix::mm::{Advice, madvise};
-        const SMALL_PAGE: usize = 4096;
+        const PAGE_BYTES: usize = 4 << 10;
+        const HUGE_PAGE_BYTES: usize = 2 << 20;
+
         let start: *mut u8 = values.as_mut_ptr().cast();
-        let skipped = start.align_offset(SMALL_PAGE);
+        let skipped = start.align_offset(PAGE_BYTES);
         let bytes = (count * size_of::<T>()).saturating_sub(skipped);
-        if bytes >= 2 << 20 {
-            // SAFETY: the range lies inside the vector's memory, and the advice changes no byte of it. If the system does not
-            // follow it, nothing is lost but time.
+        if bytes >= HUGE_PAGE_BYTES {
+            // SAFETY: the range lies inside the vector's allocation, and the advice changes no
+            // byte. If the kernel refuses the advice, the table is only slower.
             let _ = unsafe {
                 madvise(
                     start.add(skipped).cast(),
-                    bytes / SMALL_PAGE * SMALL_PAGE,
+                    bytes / PAGE_BYTES * PAGE_BYTES,
                     Advice::LinuxHugepage,
                 )
             };
@@ -98,10 +104,10 @@ pub(super) fn in_large_pages<T: Copy + Default>(count: usize) -> Vec<T> {
     values
 }
 
-/// Byte by byte, as far as the compiler does not know better.
-pub(super) struct Plain;
+/// Portable code that looks at one byte at a time, unless the compiler vectorizes it.
+pub(super) struct Portable;
 
-impl Plain {
+impl Portable {
     #[inline(always)]
     fn bits(bytes: &[u8; 64], is_in: impl Fn(u8) -> bool) -> u64 {
         let mut bits = 0;
@@ -112,7 +118,7 @@ impl Plain {
     }
 }
 
-impl Vectors for Plain {
+impl Vectors for Portable {
     #[inline(always)]
     fn equal(bytes: &[u8; 64], byte: u8) -> u64 {
         Self::bits(bytes, |other| other == byte)
@@ -138,15 +144,16 @@ mod avx2 {
 
     use super::Vectors;
 
-    /// Only [`super::scan_with_avx2`] names it: all its methods become part of that function.
+    /// Only [`super::scan_with_avx2`] may use this type, since that function runs only on
+    /// processors with AVX2. All methods are inlined into it.
     pub(super) struct Avx2;
 
-    /// `bits` of both halves of `bytes`.
+    /// Applies `bits` to both halves of `bytes`, and joins the two masks.
     #[inline(always)]
     fn both(bytes: &[u8; 64], bits: impl Fn(__m256i) -> i32) -> u64 {
         let half = |from: usize| {
-            // SAFETY: `from` is 0 or 32, so 32 bytes follow in `bytes`; the load needs no alignment. The processor has
-            // AVX2, see `Avx2`.
+            // SAFETY: `from` is 0 or 32, so 32 bytes follow in `bytes`. The load needs no
+            // alignment. The processor has AVX2, see `Avx2`.
             bits(unsafe { _mm256_loadu_si256(bytes.as_ptr().add(from).cast()) }).cast_unsigned()
         };
         u64::from(half(0)) | u64::from(half(32)) << 32
@@ -166,8 +173,8 @@ mod avx2 {
         fn letters(bytes: &[u8; 64]) -> u64 {
             // SAFETY: the processor has AVX2, see `Avx2`.
             both(bytes, |half| unsafe {
-                let small = _mm256_or_si256(half, _mm256_set1_epi8(0x20));
-                let number = _mm256_sub_epi8(small, _mm256_set1_epi8(b'a'.cast_signed()));
+                let lowercase = _mm256_or_si256(half, _mm256_set1_epi8(0x20));
+                let number = _mm256_sub_epi8(lowercase, _mm256_set1_epi8(b'a'.cast_signed()));
                 let up_to_z = _mm256_min_epu8(number, _mm256_set1_epi8(25));
                 _mm256_movemask_epi8(_mm256_cmpeq_epi8(number, up_to_z))
             })
@@ -198,14 +205,15 @@ mod tests {
     }
 
     #[test]
-    fn both_ways_find_the_same_in_all_bytes_at_all_places() {
+    fn avx2_and_portable_code_agree_on_every_byte_at_every_offset() {
         for first in 0..=255_u8 {
             let text: Vec<u8> =
                 (0..150_u8).map(|at| first.wrapping_add(at.wrapping_mul(5))).collect();
-            let (mut found, mut plainly) = (All::default(), All::default());
+            let mut found = All::default();
+            let mut portable = All::default();
             scan(&text, &mut found);
-            scan_with::<Plain>(&text, &mut plainly);
-            assert_eq!(found, plainly, "{text:?}");
+            scan_with::<Portable>(&text, &mut portable);
+            assert_eq!(found, portable, "{text:?}");
             let bit = |at: usize, kind: usize| found.0[at / 64][kind] >> (at % 64) & 1 == 1;
             for (at, byte) in text.iter().enumerate() {
                 assert_eq!(bit(at, 0), byte.is_ascii_alphabetic());

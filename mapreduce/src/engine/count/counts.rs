@@ -1,6 +1,7 @@
-//! The result: the counts of all threads, merged as they are asked for.
+//! The result of a count: the sorted runs of all threads, which are merged when they are read.
 //!
-//! The keys are cut into ranges. Each thread merges its ranges alone, without locks, and the caller gets their results in order.
+//! The keys are divided into ranges. Each thread merges its ranges without locks, and the caller
+//! receives the results of the ranges in order.
 
 use std::cmp::Reverse;
 use std::io::{self, ErrorKind, Write};
@@ -10,23 +11,31 @@ use std::thread;
 use super::spill::Spill;
 use super::table::{Key, Sorted};
 use crate::engine::input::Warning;
-use crate::engine::runs::{From, Merge, Records, RunReader, read_number, write_number};
+use crate::engine::runs::{FileCursor, Merge, Records, RunReader, read_number, write_number};
 
-/// There is a sample of the keys for about as many entries.
-const SAMPLE_ENTRIES: usize = 512;
-/// A range has at most so many samples for each run, which is little memory and few blocks that two threads read.
-const SAMPLES_MAX: usize = 8;
+/// Of a run in memory, every so many keys one is sampled to choose the bounds of the ranges.
+const KEYS_PER_SAMPLE: usize = 512;
+
+/// A range spans at most this many samples for each run. That keeps a range's result small, and
+/// still few blocks of a file are read for two ranges.
+const SAMPLES_PER_RUN_MAX: usize = 8;
+
+/// Each thread gets at least this many ranges, so that the threads finish at about the same time.
+const RANGES_PER_THREAD_MIN: usize = 4;
+
+/// The candidates for the most frequent keys are pruned when there are at least this many.
+const PRUNED_CANDIDATES_MIN: usize = 1024;
 
 /// How often each key occurs.
 pub struct Counts {
     pub(super) runs: Vec<Run>,
     pub(super) threads: usize,
-    /// How many keys were counted, the same ones as often as they occur.
+    /// The number of keys that were counted, with repetitions.
     pub total: u64,
     pub(super) warnings: Vec<Warning>,
 }
 
-/// The counts of one thread, or a part of them.
+/// Counts that are sorted by key: all of one thread, or those of one of its spills.
 pub(super) enum Run {
     Memory(Sorted),
     File(Spill),
@@ -38,108 +47,118 @@ impl Counts {
         &self.warnings
     }
 
-    /// Writes a line for each key, in the order of their bytes: the key, a tab, and its count. Line ends inside a key are written
-    /// as `\n`.
+    /// Writes a line for each key, in bytewise order: the key, a tab, and its count. A line feed
+    /// inside a key is written as `\n`.
     pub fn write(&self, out: &mut dyn Write) -> io::Result<()> {
-        let lines = |merge: &mut Range| {
+        let lines_of = |range: &mut KeyRange| {
             let mut lines = Vec::new();
-            while let Some((key, count)) = merge.next()? {
+            while let Some((key, count)) = range.next()? {
                 write_line(&mut lines, key, count);
             }
             Ok(lines)
         };
-        self.each_range(lines, |lines| out.write_all(&lines))
+        self.each_range(lines_of, |lines| out.write_all(&lines))
     }
 
-    /// The `count` keys that occur most often, the first of them first; of equally frequent ones those that come first in the
-    /// order of their bytes.
+    /// The `count` most frequent keys, the most frequent one first. Keys that are equally frequent
+    /// are in bytewise order.
     pub fn top(&self, count: usize) -> io::Result<Vec<(Vec<u8>, u64)>> {
-        let keep = |top: &mut Vec<(Vec<u8>, u64)>| {
+        let prune = |top: &mut Vec<(Vec<u8>, u64)>| {
             top.sort_by(|a, b| (Reverse(a.1), &a.0).cmp(&(Reverse(b.1), &b.0)));
             top.truncate(count);
         };
-        let top_of_range = |merge: &mut Range| {
+
+        let top_of = |range: &mut KeyRange| {
             let mut top = Vec::new();
-            let mut least = 0;
-            while let Some((key, number)) = merge.next()? {
-                if number > least {
-                    top.push((key.to_vec(), number));
+            // A later key must be more frequent than this to displace a candidate.
+            let mut threshold = 0;
+            while let Some((key, occurrences)) = range.next()? {
+                if occurrences > threshold {
+                    top.push((key.to_vec(), occurrences));
                 }
-                if top.len() >= count.saturating_mul(2).max(1024) {
-                    keep(&mut top);
-                    least = top.last().filter(|_| top.len() == count).map_or(0, |last| last.1);
+                if top.len() >= count.saturating_mul(2).max(PRUNED_CANDIDATES_MIN) {
+                    prune(&mut top);
+                    threshold = top.last().filter(|_| top.len() == count).map_or(0, |last| last.1);
                 }
             }
-            keep(&mut top);
+            prune(&mut top);
             Ok(top)
         };
-        let mut all = Vec::new();
-        self.each_range(top_of_range, |top| {
-            all.extend(top);
-            keep(&mut all);
+
+        let mut overall = Vec::new();
+        self.each_range(top_of, |top| {
+            overall.extend(top);
+            prune(&mut overall);
             Ok(())
         })?;
-        Ok(all)
+        Ok(overall)
     }
 
-    /// Lets the threads `merge` each range, and gives `take` the results in the order of the keys.
+    /// Calls `merge` for each range on the merging threads, and `take` for each result on this
+    /// thread, in the order of the keys. The ranges are dealt to the threads in turn.
     fn each_range<T: Send>(
         &self,
-        merge: impl Fn(&mut Range) -> io::Result<T> + Sync,
+        merge: impl Fn(&mut KeyRange) -> io::Result<T> + Sync,
         mut take: impl FnMut(T) -> io::Result<()>,
     ) -> io::Result<()> {
         let bounds = self.bounds();
-        let threads = self.threads.min(bounds.len() + 1);
+        let ranges = bounds.len() + 1;
+        let threads = self.threads.min(ranges);
+        let merge_range = |range: usize| {
+            let from = if range == 0 { &[][..] } else { &bounds[range - 1] };
+            let to = bounds.get(range).map(Vec::as_slice);
+            merge(&mut KeyRange::new(&self.runs, from, to)?)
+        };
+
         thread::scope(|scope| {
-            let results: Vec<_> = (0..threads)
-                .map(|thread| {
-                    let (sender, results) = sync_channel(1);
-                    let (bounds, merge) = (&bounds, &merge);
-                    scope.spawn(move || {
-                        for range in (thread..=bounds.len()).step_by(threads) {
-                            let from = if range == 0 { &[][..] } else { &bounds[range - 1] };
-                            let to = bounds.get(range).map(Vec::as_slice);
-                            let result =
-                                Range::new(&self.runs, from, to).and_then(|mut r| merge(&mut r));
-                            // The caller has failed.
-                            if sender.send(result).is_err() {
-                                return;
-                            }
+            let mut receivers = Vec::new();
+            for thread in 0..threads {
+                let (sender, receiver) = sync_channel(1);
+                receivers.push(receiver);
+                let merge_range = &merge_range;
+                thread::Builder::new().spawn_scoped(scope, move || {
+                    for range in (thread..ranges).step_by(threads) {
+                        // Sending fails once the caller has returned with an error.
+                        if sender.send(merge_range(range)).is_err() {
+                            return;
                         }
-                    });
-                    results
-                })
-                .collect();
-            for range in 0..=bounds.len() {
-                let gone = |_| io::Error::other("a thread that merged has panicked");
-                take(results[range % threads].recv().map_err(gone)??)?;
+                    }
+                })?;
+            }
+
+            for range in 0..ranges {
+                let panicked = |_| io::Error::other("a merging thread has panicked");
+                take(receivers[range % threads].recv().map_err(panicked)??)?;
             }
             Ok(())
         })
     }
 
-    /// Keys that cut all into ranges of about equal length.
+    /// The bounds that divide the keys into ranges of about equal size.
     fn bounds(&self) -> Vec<Vec<u8>> {
         let mut samples: Vec<Vec<u8>> = Vec::new();
         for run in &self.runs {
             match run {
                 Run::Memory(sorted) => {
-                    let places = (0..sorted.len()).step_by(SAMPLE_ENTRIES);
-                    samples.extend(places.filter_map(|place| Some(sorted.get(place)?.0.to_vec())));
+                    let indexes = (0..sorted.len()).step_by(KEYS_PER_SAMPLE);
+                    for (key, _) in indexes.filter_map(|index| sorted.get(index)) {
+                        samples.push(key.to_vec());
+                    }
                 }
                 Run::File(spill) => samples.extend(spill.samples().map(<[u8]>::to_vec)),
             }
         }
         samples.sort_unstable();
-        let each =
-            (samples.len() / (4 * self.threads)).clamp(1, SAMPLES_MAX * self.runs.len().max(1));
-        let mut bounds: Vec<_> = samples.into_iter().skip(each).step_by(each).collect();
+
+        let step_max = SAMPLES_PER_RUN_MAX * self.runs.len().max(1);
+        let step = (samples.len() / (RANGES_PER_THREAD_MIN * self.threads)).clamp(1, step_max);
+        let mut bounds: Vec<_> = samples.into_iter().skip(step).step_by(step).collect();
         bounds.dedup();
         bounds
     }
 }
 
-/// Adds a line of the result to `lines`.
+/// Appends the line for `key` to `lines`, in the format of [`Counts::write`].
 pub fn write_line(lines: &mut Vec<u8>, key: &[u8], count: u64) {
     let mut parts = key.split(|&byte| byte == b'\n');
     lines.extend_from_slice(parts.next().unwrap_or_default());
@@ -152,26 +171,28 @@ pub fn write_line(lines: &mut Vec<u8>, key: &[u8], count: u64) {
     lines.push(b'\n');
 }
 
-/// The keys from one to another, each once.
-struct Range<'a> {
+/// The keys of one range, each with the sum of its counts in all runs.
+struct KeyRange<'a> {
     merge: Merge<Cursor<'a>>,
+    /// The first key of the next range.
     to: Option<&'a [u8]>,
-    /// The key that was given out last, and the one behind it, of which some was read already.
+    /// The key that was returned last.
     key: Vec<u8>,
+    /// The key after it. Its first record has been read, which had `next_count`.
     next: Vec<u8>,
     next_count: u64,
 }
 
-impl<'a> Range<'a> {
+impl<'a> KeyRange<'a> {
     fn new(runs: &'a [Run], from: &'a [u8], to: Option<&'a [u8]>) -> io::Result<Self> {
         let merge = Merge::new(runs.iter().map(|run| Cursor::new(run, from)).collect())?;
-        let (key, next) = (Vec::new(), Vec::new());
-        Ok(Self { merge, to, key, next, next_count: 0 })
+        Ok(Self { merge, to, key: Vec::new(), next: Vec::new(), next_count: 0 })
     }
 
     fn next(&mut self) -> io::Result<Option<(&[u8], u64)>> {
         let mut total = std::mem::take(&mut self.next_count);
         std::mem::swap(&mut self.key, &mut self.next);
+
         while let Some((key, value)) = self.merge.next()? {
             if self.to.is_some_and(|to| key >= to) {
                 break;
@@ -193,18 +214,18 @@ impl<'a> Range<'a> {
     }
 }
 
-/// Goes through a run from a key on.
+/// Reads a run, beginning at a given key.
 enum Cursor<'a> {
     Memory { sorted: &'a Sorted, next: usize, key: Key<'a>, count: Vec<u8> },
-    File { run: RunReader<From>, from: &'a [u8] },
+    File { run: RunReader<FileCursor>, from: &'a [u8] },
 }
 
 impl<'a> Cursor<'a> {
     fn new(run: &'a Run, from: &'a [u8]) -> Self {
         match run {
             Run::Memory(sorted) => {
-                let (next, key) = (sorted.place_of(from), Key::Long(&[]));
-                Self::Memory { sorted, next, key, count: Vec::new() }
+                let next = sorted.index_of(from);
+                Self::Memory { sorted, next, key: Key::Long(&[]), count: Vec::new() }
             }
             Run::File(spill) => Self::File { run: spill.read_from(from), from },
         }
@@ -223,6 +244,7 @@ impl Records for Cursor<'_> {
                 Ok(true)
             }
             Self::File { run, from } => {
+                // The run is read from the start of a block, which may have keys before `from`.
                 while run.advance()? {
                     if run.key() >= *from {
                         *from = &[];

@@ -1,4 +1,5 @@
-//! Counts that did not fit into memory: a run in a file without a name, which can be read from any key on.
+//! Counts that did not fit into memory: a sorted run in an unnamed temporary file, with an index
+//! that lets a reader begin at any key.
 
 use std::fs::File;
 use std::io::{self, BufWriter};
@@ -6,32 +7,35 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::table::Sorted;
-use crate::engine::runs::{From, RunReader, RunWriter, write_number};
+use crate::engine::runs::{FileCursor, RunReader, RunWriter, write_number};
 
-/// Small, since each thread that merges begins in the middle of each run.
+/// Blocks are small, because each range of the merge reads one partly useless block of each run.
 const BLOCK_BYTES: usize = 16 << 10;
 
-/// So much of a key is kept in memory to find its block.
+/// The index keeps this many bytes of the first key of each block.
 const KEY_BYTES: usize = 64;
 
-/// Long keys lie anywhere in memory, and are asked for so many keys before they are written.
+/// Long keys are scattered in memory, so each is prefetched this many keys before it is written.
 const KEYS_AHEAD: usize = 16;
+
+const WRITE_BUFFER_BYTES: usize = 1 << 20;
 
 pub(super) struct Spill {
     file: Arc<File>,
-    /// The beginning of the first key of each block, and where the block begins.
+    /// For each block, the prefix of its first key and its offset in the file.
     blocks: Vec<(Box<[u8]>, u64)>,
 }
 
 impl Spill {
     pub(super) fn write(sorted: &Sorted, folder: &Path) -> io::Result<Self> {
-        let out = BufWriter::with_capacity(1 << 20, tempfile::tempfile_in(folder)?);
+        let out = BufWriter::with_capacity(WRITE_BUFFER_BYTES, tempfile::tempfile_in(folder)?);
         let mut writer = RunWriter::with_blocks(out, BLOCK_BYTES)?;
         let mut blocks = Vec::new();
         let mut value = Vec::new();
-        for place in 0.. {
-            let Some((key, count)) = sorted.get(place) else { break };
-            sorted.prefetch(place + KEYS_AHEAD);
+
+        for index in 0.. {
+            let Some((key, count)) = sorted.get(index) else { break };
+            sorted.prefetch(index + KEYS_AHEAD);
             if let Some(start) = writer.block_start() {
                 blocks.push((key[..key.len().min(KEY_BYTES)].into(), start));
             }
@@ -39,22 +43,24 @@ impl Spill {
             write_number(&mut value, count);
             writer.add(&key, &value)?;
         }
+
         let file = writer.finish()?.into_inner().map_err(io::IntoInnerError::into_error)?;
         Ok(Self { file: Arc::new(file), blocks })
     }
 
-    /// The beginnings of some of its keys, one for each [`BLOCK_BYTES`].
+    /// The prefixes of evenly spaced keys: one for each block.
     pub(super) fn samples(&self) -> impl Iterator<Item = &[u8]> {
         self.blocks.iter().map(|(key, _)| &**key)
     }
 
-    /// Reads the run from a key that is not behind `key`.
-    pub(super) fn read_from(&self, key: &[u8]) -> RunReader<From> {
-        // A key that was shortened is before the whole one, but `key` may be between the two.
+    /// A reader that begins at `key` or somewhat before it.
+    pub(super) fn read_from(&self, key: &[u8]) -> RunReader<FileCursor> {
+        // The index has only prefixes. A whole `key` might sort after the prefix of a block's first
+        // key and still before that key, so it is shortened, too.
         let key = &key[..key.len().min(KEY_BYTES)];
         let block = self.blocks.partition_point(|(first, _)| **first < *key).saturating_sub(1);
-        let at = self.blocks.get(block).map_or(0, |block| block.1);
-        let from = From { file: self.file.clone(), at };
-        if at == 0 { RunReader::new(from) } else { RunReader::resume(from) }
+        let offset = self.blocks.get(block).map_or(0, |block| block.1);
+        let from = FileCursor { file: self.file.clone(), offset };
+        if offset == 0 { RunReader::new(from) } else { RunReader::resume(from) }
     }
 }

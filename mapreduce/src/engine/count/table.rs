@@ -1,48 +1,56 @@
-//! Counts keys in a hash table that owns no strings.
+//! The hash table in which one thread counts keys. It allocates nothing for a single key.
 //!
-//! Keys of up to 16 bytes lie in the table itself, longer ones in one text beside it. Keys come by the block: 32 slots are
-//! asked for before the first is looked at, so that the processor fetches them together.
+//! A *short* key, of up to 16 bytes, is stored in its slot. *Long* keys are stored one after the
+//! other in a text beside the slots. Keys are added in batches: the slots of a whole batch are
+//! prefetched before the first is read, so that their cache misses overlap.
 
 use std::ops::Deref;
 
-use super::super::simd;
+use crate::engine::simd;
 
-/// Where keys lie in a text: beginnings and ends by turns. 16 more bytes must follow behind each beginning.
+/// The offsets of keys in a text: the beginning and the end of each, in turn.
 pub(super) type Spans = [u32];
 
-/// How many bytes must follow the last key of a text.
-pub(super) const PADDING: usize = 16;
+/// The length of the longest key that is stored in its slot.
+const SHORT_KEY_BYTES: usize = 16;
 
-/// So many slots are looked up together.
+/// This many bytes must follow the last key of a text, because each key is loaded as 16 bytes.
+pub(super) const PADDING: usize = SHORT_KEY_BYTES;
+
+/// The number of keys whose slots are prefetched together.
 const BATCH: usize = 32;
 
 const SLOTS_MIN: usize = 1 << 12;
 
-/// A key and its count; an empty slot has none.
+/// The table grows when more than this many eighths of its slots are used.
+const LOAD_EIGHTHS_MAX: usize = 5;
+
+/// A slot: a key with its count, or all zeros if the slot is empty.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Entry {
-    /// The first eight bytes of the key, the first of them lowest; zeros behind a shorter one.
+    /// The first eight bytes of the key, little-endian, padded with zeros.
     first: u64,
-    /// The next eight bytes, or where a key of more than 16 lies in the text.
+    /// The next eight bytes of a short key, or the offset of a long key in the table's text.
     rest: u64,
     count: u64,
-    /// One more than the length of the key. An empty slot has 0.
+    /// The length of the key plus one, so that the empty key differs from an empty slot.
     size: u32,
     hash: u32,
 }
 
 /// The counts of one thread.
 pub(super) struct Table {
-    /// A power of two of them. A key is in the first slot that its hash leads to, or behind that.
+    /// Open addressing with linear probing. The number of slots is a power of two.
     slots: Vec<Entry>,
     used: usize,
-    /// The keys of more than 16 bytes.
+    /// The long keys.
     text: Vec<u8>,
     seed: Seed,
     bytes_max: usize,
 }
 
-/// Unknown to the writers of inputs, who could otherwise make keys that all lead to one slot.
+/// The seed of the hash function. It is random, so that no input can be made whose keys all
+/// collide.
 #[derive(Clone, Copy)]
 pub(super) struct Seed([u64; 2]);
 
@@ -52,6 +60,7 @@ impl Seed {
         Self([RandomState::new().hash_one(1), RandomState::new().hash_one(2)])
     }
 
+    /// Hashes 16 bytes by a folded multiplication.
     #[inline(always)]
     fn mix(self, first: u64, rest: u64) -> u64 {
         let product = u128::from(first ^ self.0[0]) * u128::from(rest ^ self.0[1]);
@@ -64,7 +73,7 @@ impl Seed {
     }
 }
 
-/// What a short key is, without the bytes behind it: by its length.
+/// For each length of a short key, the masks that clear the bytes after the key.
 const MASKS: [[u64; 2]; 17] = {
     let mut masks = [[0; 2]; 17];
     let mut length = 1;
@@ -79,7 +88,7 @@ const MASKS: [[u64; 2]; 17] = {
     masks
 };
 
-/// Up to 16 bytes as two numbers.
+/// Up to 16 bytes as two little-endian numbers.
 fn halves(bytes: &[u8]) -> [u64; 2] {
     let mut all = [0; 16];
     all[..bytes.len()].copy_from_slice(bytes);
@@ -88,7 +97,7 @@ fn halves(bytes: &[u8]) -> [u64; 2] {
 }
 
 impl Table {
-    /// Takes about `bytes_max` of memory.
+    /// A table that grows to about `bytes_max` of memory.
     pub(super) fn new(seed: Seed, bytes_max: usize) -> Self {
         let slots = vec![Entry::default(); SLOTS_MIN];
         Self { slots, used: 0, text: Vec::new(), seed, bytes_max }
@@ -98,8 +107,8 @@ impl Table {
         self.used == 0
     }
 
-    /// Counts the keys of `text` at `spans`. Gives back how many of the spans' numbers it took: fewer than all when its
-    /// memory is full.
+    /// Counts the keys of `text` at `spans`. Returns how many numbers of `spans` it has used, which
+    /// is fewer than all if the table is full.
     pub(super) fn add(&mut self, text: &[u8], spans: &Spans) -> usize {
         let mut taken = 0;
         let mut batch = [Entry::default(); BATCH];
@@ -107,11 +116,13 @@ impl Table {
             if !self.has_room(BATCH) {
                 break;
             }
+
             let count = spans.len() / 2;
             for (entry, span) in batch.iter_mut().zip(spans.chunks_exact(2)) {
                 *entry = self.entry(text, span[0] as usize, span[1] as usize);
                 simd::prefetch(&self.slots, entry.hash as usize & (self.slots.len() - 1));
             }
+
             for (entry, span) in batch[..count].iter().zip(spans.chunks_exact(2)) {
                 if entry.is_long() {
                     self.count_long(entry, &text[span[0] as usize..span[1] as usize]);
@@ -124,12 +135,15 @@ impl Table {
         taken
     }
 
+    /// The entry for one occurrence of the key `text[start..end]`.
     #[inline(always)]
     fn entry(&self, text: &[u8], start: usize, end: usize) -> Entry {
         let length = end - start;
         let bytes: [u8; 16] = text[start..start + 16].try_into().expect("16 bytes");
         let bytes = u128::from_le_bytes(bytes);
-        let (mut first, mut rest) = (bytes as u64, (bytes >> 64) as u64);
+        let mut first = bytes as u64;
+        let mut rest = (bytes >> 64) as u64;
+
         let hash = if let Some(mask) = MASKS.get(length) {
             first &= mask[0];
             rest &= mask[1];
@@ -182,44 +196,56 @@ impl Table {
         }
     }
 
-    /// Makes room for `more` keys, if there is memory for that.
+    /// Makes room for `more` keys, and returns `false` if the memory does not allow that.
     fn has_room(&mut self, more: usize) -> bool {
         let bytes = |slots| slots * size_of::<Entry>();
         let count = self.slots.len();
         if self.text.len() + bytes(count) > self.bytes_max && self.used > 0 {
             return false;
         }
-        if (self.used + more) * 8 <= count * 5 {
+        if (self.used + more) * 8 <= count * LOAD_EIGHTHS_MAX {
             return true;
         }
+
+        // While the table grows, it holds both the old slots and twice as many new ones.
         if self.text.len() + bytes(3 * count) > self.bytes_max && count > SLOTS_MIN {
             return false;
         }
-        let old = std::mem::replace(&mut self.slots, simd::in_large_pages(2 * count));
-        for entry in old.iter().filter(|entry| entry.size > 0) {
-            let mut at = entry.hash as usize;
-            while self.slots[at & (2 * count - 1)].size > 0 {
-                at += 1;
-            }
-            self.slots[at & (2 * count - 1)] = *entry;
-        }
+        self.double();
         true
     }
 
-    /// Takes the counts out, in the order of their keys. Nothing is counted any more.
+    fn double(&mut self) {
+        let count = self.slots.len();
+        let mask = 2 * count - 1;
+        let old = std::mem::replace(&mut self.slots, simd::in_huge_pages(2 * count));
+        for entry in old.iter().filter(|entry| entry.size > 0) {
+            let mut at = entry.hash as usize;
+            while self.slots[at & mask].size > 0 {
+                at += 1;
+            }
+            self.slots[at & mask] = *entry;
+        }
+    }
+
+    /// Takes the counts out, sorted by key. The table cannot count afterwards.
     pub(super) fn take_sorted(&mut self) -> Sorted {
         Sorted::new(std::mem::take(&mut self.slots), std::mem::take(&mut self.text))
     }
 
-    /// Gives its counts, in the order of their keys, to `write`, and is empty then.
+    /// Passes the counts to `write`, sorted by key, and leaves the table empty for further keys.
     pub(super) fn drain<T>(&mut self, write: impl FnOnce(&Sorted) -> T) -> T {
         let count = self.slots.len();
         let sorted = self.take_sorted();
         let written = write(&sorted);
-        (self.slots, self.text) = (sorted.entries, sorted.text);
+
+        self.slots = sorted.entries;
+        self.text = sorted.text;
         self.slots.clear();
         self.text.clear();
-        // It was full because two tables would have been too much while it grew.
+
+        // An empty table can grow without a second copy, so it may reach a size now that it could
+        // not reach while it had keys.
         let is_small = 3 * count * size_of::<Entry>() < self.bytes_max;
         self.slots.resize(if is_small { 2 * count } else { count }, Entry::default());
         self.used = 0;
@@ -227,9 +253,9 @@ impl Table {
     }
 }
 
-/// Keys in order, with their counts.
+/// The keys of a table in sorted order, with their counts.
 pub(super) struct Sorted {
-    /// The parts of the keys are big-endian numbers here, which have the order of their bytes.
+    /// Here the bytes of keys are stored big-endian, so that the numbers compare as the bytes do.
     entries: Vec<Entry>,
     text: Vec<u8>,
 }
@@ -243,6 +269,7 @@ impl Sorted {
                 entry.rest = entry.rest.swap_bytes();
             }
         }
+
         entries.sort_unstable_by(|a, b| {
             a.first.cmp(&b.first).then_with(|| {
                 if a.is_long() || b.is_long() {
@@ -259,20 +286,20 @@ impl Sorted {
         self.entries.len()
     }
 
-    /// The key at `place` and its count.
-    pub(super) fn get(&self, place: usize) -> Option<(Key<'_>, u64)> {
-        self.entries.get(place).map(|entry| (entry.key(&self.text), entry.count))
+    /// The key at `index` and its count.
+    pub(super) fn get(&self, index: usize) -> Option<(Key<'_>, u64)> {
+        self.entries.get(index).map(|entry| (entry.key(&self.text), entry.count))
     }
 
-    /// Asks for the key at `place`, if it does not lie in the table itself.
-    pub(super) fn prefetch(&self, place: usize) {
-        if let Some(entry) = self.entries.get(place).filter(|entry| entry.is_long()) {
+    /// Prefetches the key at `index` if it is a long one.
+    pub(super) fn prefetch(&self, index: usize) {
+        if let Some(entry) = self.entries.get(index).filter(|entry| entry.is_long()) {
             simd::prefetch(&self.text, entry.rest as usize);
         }
     }
 
-    /// The first place whose key is not before `key`.
-    pub(super) fn place_of(&self, key: &[u8]) -> usize {
+    /// The index of the first key that is not less than `key`.
+    pub(super) fn index_of(&self, key: &[u8]) -> usize {
         self.entries.partition_point(|entry| *entry.key(&self.text) < *key)
     }
 }
@@ -297,10 +324,10 @@ impl Deref for Key<'_> {
 
 impl Entry {
     fn is_long(&self) -> bool {
-        self.size > 17
+        self.size > SHORT_KEY_BYTES as u32 + 1
     }
 
-    /// In a sorted table.
+    /// The key of an entry of a [`Sorted`] table, whose long keys are in `text`.
     fn key<'a>(&self, text: &'a [u8]) -> Key<'a> {
         let length = self.size as usize - 1;
         if self.is_long() {

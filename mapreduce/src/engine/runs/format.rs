@@ -1,41 +1,44 @@
-//! Writes and reads one run; [`super`] has the format.
+//! Writes and reads one run. The documentation of [`super`] describes the format.
 
 use std::io::{self, ErrorKind, Read, Write};
 
 const MAGIC: &[u8] = b"OARRUN1\n";
+
 /// A block is full when it has this many bytes. A longer record makes a longer block.
 const BLOCK_BYTES: usize = 64 << 10;
-/// Length and checksum.
-const HEAD_BYTES: usize = 12;
 
-/// Writes a run. The caller adds the records in order.
+/// The header of a block: the length of its records (8 bytes) and their checksum (4 bytes).
+const HEADER_BYTES: usize = 12;
+
+/// Writes a run. The caller must add the records in sorted order.
 pub struct RunWriter<W> {
     out: W,
-    /// The next block: room for its head, then its records.
+    /// The next block: room for its header, then its records.
     block: Vec<u8>,
     block_bytes: usize,
     written: u64,
 }
 
 impl<W: Write> RunWriter<W> {
-    /// Begins a run at the place where `out` is.
+    /// Begins a run at the current position of `out`.
     pub fn new(out: W) -> io::Result<Self> {
         Self::with_blocks(out, BLOCK_BYTES)
     }
 
-    /// With blocks of another size.
+    /// Begins a run whose blocks are full at `block_bytes`.
     pub(crate) fn with_blocks(mut out: W, block_bytes: usize) -> io::Result<Self> {
         out.write_all(MAGIC)?;
         let written = MAGIC.len() as u64;
-        Ok(Self { out, block: vec![0; HEAD_BYTES], block_bytes, written })
+        Ok(Self { out, block: vec![0; HEADER_BYTES], block_bytes, written })
     }
 
-    /// Where the next record begins a block, if it does; see [`RunReader::resume`].
+    /// The offset of the next block, if the next record will be that block's first. A reader can
+    /// [`resume`](RunReader::resume) there.
     pub(crate) fn block_start(&self) -> Option<u64> {
-        (self.block.len() == HEAD_BYTES).then_some(self.written)
+        (self.block.len() == HEADER_BYTES).then_some(self.written)
     }
 
-    /// Adds a record that is not before the last one.
+    /// Adds a record, which must not sort before the previous one.
     pub fn add(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
         write_number(&mut self.block, key.len() as u64);
         write_number(&mut self.block, value.len() as u64);
@@ -44,9 +47,9 @@ impl<W: Write> RunWriter<W> {
         if self.block.len() >= self.block_bytes { self.write_block() } else { Ok(()) }
     }
 
-    /// Ends the run, without which a reader takes it for cut off.
+    /// Writes the empty block that ends the run. Without it, a reader reports the run as cut off.
     pub fn finish(mut self) -> io::Result<W> {
-        if self.block.len() > HEAD_BYTES {
+        if self.block.len() > HEADER_BYTES {
             self.write_block()?;
         }
         self.write_block()?;
@@ -55,12 +58,12 @@ impl<W: Write> RunWriter<W> {
     }
 
     fn write_block(&mut self) -> io::Result<()> {
-        let (head, records) = self.block.split_at_mut(HEAD_BYTES);
+        let (head, records) = self.block.split_at_mut(HEADER_BYTES);
         head[..8].copy_from_slice(&(records.len() as u64).to_le_bytes());
         head[8..].copy_from_slice(&crc32fast::hash(records).to_le_bytes());
         self.out.write_all(&self.block)?;
         self.written += self.block.len() as u64;
-        self.block.truncate(HEAD_BYTES);
+        self.block.truncate(HEADER_BYTES);
         Ok(())
     }
 }
@@ -69,48 +72,62 @@ impl<W: Write> RunWriter<W> {
 pub struct RunReader<R> {
     from: R,
     block: Vec<u8>,
-    /// Where the next record begins in the block.
+    /// The offset of the next record in the block.
     next: usize,
-    /// Where the current key begins in the block, its end, which is the beginning of the value, and the end of that.
-    record: [usize; 3],
-    state: State,
+    record: RecordSpan,
+    state: ReaderState,
+}
+
+/// The offsets of the current record in its block.
+#[derive(Default)]
+struct RecordSpan {
+    key: usize,
+    value: usize,
+    end: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum State {
+enum ReaderState {
     New,
     Reading,
     End,
 }
 
 impl<R: Read> RunReader<R> {
-    /// Reads the run that begins where `from` is. It reads by whole blocks: `from` needs no buffer.
+    /// Reads the run that begins at the current position of `from`. Blocks are read whole, so
+    /// `from` needs no buffer.
     pub fn new(from: R) -> Self {
-        Self { from, block: Vec::new(), next: 0, record: [0; 3], state: State::New }
+        Self {
+            from,
+            block: Vec::new(),
+            next: 0,
+            record: RecordSpan::default(),
+            state: ReaderState::New,
+        }
     }
 
-    /// Reads from the beginning of a block on.
+    /// Reads the rest of a run. `from` must be at the beginning of a block.
     pub(crate) fn resume(from: R) -> Self {
-        Self { state: State::Reading, ..Self::new(from) }
+        Self { state: ReaderState::Reading, ..Self::new(from) }
     }
 
-    /// Goes to the next record, if there is one.
+    /// Moves to the next record, and returns `false` if there is none.
     pub fn advance(&mut self) -> io::Result<bool> {
         if self.next == self.block.len() && !self.read_block()? {
-            self.record = [0; 3];
+            self.record = RecordSpan::default();
             return Ok(false);
         }
+
         let mut at = self.next;
-        let (Some(key), Some(value)) =
-            (read_number(&self.block, &mut at), read_number(&self.block, &mut at))
-        else {
-            return Err(damaged("a length is cut off"));
-        };
-        let key_end = at.checked_add(key as usize);
-        let end = key_end.and_then(|end| end.checked_add(value as usize));
+        let cut_off = || damaged("a length is cut off");
+        let key_bytes = read_number(&self.block, &mut at).ok_or_else(cut_off)?;
+        let value_bytes = read_number(&self.block, &mut at).ok_or_else(cut_off)?;
+
+        let key_end = at.checked_add(key_bytes as usize);
+        let end = key_end.and_then(|end| end.checked_add(value_bytes as usize));
         match (key_end, end) {
             (Some(key_end), Some(end)) if end <= self.block.len() => {
-                self.record = [at, key_end, end];
+                self.record = RecordSpan { key: at, value: key_end, end };
                 self.next = end;
                 Ok(true)
             }
@@ -120,33 +137,36 @@ impl<R: Read> RunReader<R> {
 
     /// The current key.
     pub fn key(&self) -> &[u8] {
-        &self.block[self.record[0]..self.record[1]]
+        &self.block[self.record.key..self.record.value]
     }
 
     /// The current value.
     pub fn value(&self) -> &[u8] {
-        &self.block[self.record[1]..self.record[2]]
+        &self.block[self.record.value..self.record.end]
     }
 
+    /// Reads and checks the next block, and returns `false` at the end of the run.
     fn read_block(&mut self) -> io::Result<bool> {
-        if self.state == State::New {
+        if self.state == ReaderState::New {
             let mut magic = [0; MAGIC.len()];
             self.from.read_exact(&mut magic)?;
             if magic != *MAGIC {
                 return Err(damaged("it is no file of runs"));
             }
-            self.state = State::Reading;
+            self.state = ReaderState::Reading;
         }
-        if self.state == State::End {
+        if self.state == ReaderState::End {
             return Ok(false);
         }
-        let mut head = [0; HEAD_BYTES];
+
+        let mut head = [0; HEADER_BYTES];
         self.from.read_exact(&mut head)?;
-        let length = head[..8].iter().rev().fold(0, |sum, &byte| sum << 8 | u64::from(byte));
-        let checksum = head[8..].iter().rev().fold(0, |sum, &byte| sum << 8 | u32::from(byte));
+        let length = u64::from_le_bytes(head[..8].try_into().expect("8 bytes"));
+        let checksum = u32::from_le_bytes(head[8..].try_into().expect("4 bytes"));
+
         self.block.clear();
         self.next = 0;
-        // What a damaged length asks for is not allocated before it is there.
+        // The block grows as bytes arrive, so that a damaged length cannot cause a huge allocation.
         if (&mut self.from).take(length).read_to_end(&mut self.block)? as u64 != length {
             return Err(ErrorKind::UnexpectedEof.into());
         }
@@ -154,7 +174,7 @@ impl<R: Read> RunReader<R> {
             return Err(damaged("a checksum is wrong"));
         }
         if length == 0 {
-            self.state = State::End;
+            self.state = ReaderState::End;
         }
         Ok(length > 0)
     }
@@ -164,7 +184,8 @@ fn damaged(why: &'static str) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, why)
 }
 
-pub(in super::super) fn write_number(to: &mut Vec<u8>, mut number: u64) {
+/// Appends `number` in LEB128: seven bits a byte, the lowest first.
+pub(in crate::engine) fn write_number(to: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         to.push(number as u8 | 0x80);
         number >>= 7;
@@ -172,7 +193,8 @@ pub(in super::super) fn write_number(to: &mut Vec<u8>, mut number: u64) {
     to.push(number as u8);
 }
 
-pub(in super::super) fn read_number(from: &[u8], at: &mut usize) -> Option<u64> {
+/// Reads a LEB128 number at `at`, and moves `at` past it.
+pub(in crate::engine) fn read_number(from: &[u8], at: &mut usize) -> Option<u64> {
     let mut number = 0;
     for shift in (0..64).step_by(7) {
         let byte = *from.get(*at)?;

@@ -4,9 +4,9 @@ use std::io;
 
 use super::{RunReader, first_bytes};
 
-/// Records in the order of their keys, then of their values.
+/// A source of records that are sorted by key and then by value.
 pub trait Records {
-    /// Goes to the next record, if there is one.
+    /// Moves to the next record, and returns `false` if there is none.
     fn advance(&mut self) -> io::Result<bool>;
     /// The current key.
     fn key(&self) -> &[u8];
@@ -28,32 +28,36 @@ impl<R: io::Read> Records for RunReader<R> {
     }
 }
 
-/// The records of many runs in the order of their keys, then of their values.
+/// The records of many runs, sorted by key and then by value.
 ///
-/// The runs play a tournament. The one with the first record wins; when it goes on, it plays again on its way up only.
+/// The merge is a tournament tree of losers. The run with the least record wins. After that run has
+/// advanced, only the matches on the path from its leaf to the root are replayed.
 pub struct Merge<R> {
     runs: Vec<R>,
-    /// For each run whether it is at its end, and the first bytes of its key, which mostly decide.
+    /// For each run, whether it has ended, and the first bytes of its key. Comparing these pairs
+    /// decides most matches.
     heads: Vec<(bool, u64)>,
-    /// The run that lost at each place of the tree, the root being at 1. The winner of all is at 0.
+    /// The run that lost at each node of the tree. The root is at index 1, and index 0 holds the
+    /// overall winner.
     losers: Vec<usize>,
-    /// Whether the winner's record was given out.
-    is_given: bool,
+    /// Whether the winner's current record has been returned.
+    is_returned: bool,
 }
 
-/// A place of the tree where none has played yet.
+/// Marks a node that no run has reached yet.
 const NONE: usize = usize::MAX;
 
 impl<R: Records> Merge<R> {
-    /// Of runs that nothing has been read of.
+    /// Merges `runs`, none of which may have been advanced yet.
     pub fn new(runs: Vec<R>) -> io::Result<Self> {
         let count = runs.len();
         let mut merge = Self {
             runs,
             heads: vec![(true, 0); count],
             losers: vec![NONE; count],
-            is_given: false,
+            is_returned: false,
         };
+
         for run in 0..count {
             merge.advance(run)?;
         }
@@ -66,15 +70,16 @@ impl<R: Records> Merge<R> {
     /// The next key and its value.
     #[expect(clippy::should_implement_trait, reason = "an iterator cannot lend what it has read")]
     pub fn next(&mut self) -> io::Result<Option<(&[u8], &[u8])>> {
-        let Some(&first) = self.losers.first() else { return Ok(None) };
-        if self.is_given {
-            self.advance(first)?;
-            self.play(first);
+        let Some(&previous) = self.losers.first() else { return Ok(None) };
+        if self.is_returned {
+            self.advance(previous)?;
+            self.play(previous);
         }
-        let first = self.losers[0];
-        let (is_at_end, _) = self.heads[first];
-        self.is_given = !is_at_end;
-        let run = &self.runs[first];
+
+        let winner = self.losers[0];
+        let (is_at_end, _) = self.heads[winner];
+        self.is_returned = !is_at_end;
+        let run = &self.runs[winner];
         Ok((!is_at_end).then(|| (run.key(), run.value())))
     }
 
@@ -84,31 +89,33 @@ impl<R: Records> Merge<R> {
         Ok(())
     }
 
-    /// Lets `run` play on its way from its leaf to the root, until it finds a place without a rival.
+    /// Plays the matches from the leaf of `run` to the root. While the tree is being built, the
+    /// winner stops at the first node that has no opponent yet.
     fn play(&mut self, run: usize) {
         let mut winner = run;
-        let mut place = usize::midpoint(run, self.runs.len());
-        while place > 0 {
-            let other = self.losers[place];
+        let mut node = usize::midpoint(run, self.runs.len());
+        while node > 0 {
+            let other = self.losers[node];
             if other == NONE {
-                self.losers[place] = winner;
+                self.losers[node] = winner;
                 return;
             }
             if self.is_before(other, winner) {
-                self.losers[place] = winner;
+                self.losers[node] = winner;
                 winner = other;
             }
-            place /= 2;
+            node /= 2;
         }
         self.losers[0] = winner;
     }
 
     fn is_before(&self, run: usize, other: usize) -> bool {
-        let heads = (self.heads[run], self.heads[other]);
-        if heads.0 != heads.1 {
-            return heads.0 < heads.1;
+        if self.heads[run] != self.heads[other] {
+            return self.heads[run] < self.heads[other];
         }
-        let (run, other) = (&self.runs[run], &self.runs[other]);
+
+        let run = &self.runs[run];
+        let other = &self.runs[other];
         (run.key(), run.value()) < (other.key(), other.value())
     }
 }

@@ -1,6 +1,8 @@
-//! Intermediate files: *runs* of records, a key and a value each, sorted by key and then by value, bytewise.
+//! Intermediate files. A *run* is a sequence of records, each a key and a value, sorted bytewise by
+//! key and then by value.
 //!
-//! A [`Sorter`] makes them of records in any order, within a bound of memory. A [`Merge`] reads many runs as one.
+//! A [`Sorter`] turns unsorted records into runs, within a bound on memory. A [`Merge`] reads many
+//! runs as one.
 //!
 //! ```
 //! use std::io::Cursor;
@@ -25,6 +27,8 @@
 //! # }
 //! ```
 //!
+//! The format of a run:
+//!
 //! ```text
 //! file:   "OARRUN1\n", blocks, an empty block
 //! block:  length of the records u64, their CRC-32 u32 (both little-endian), records
@@ -38,10 +42,11 @@ mod sorter;
 pub use format::{RunReader, RunWriter};
 pub(super) use format::{read_number, write_number};
 pub use merge::{Merge, Records};
-pub(super) use sorter::From;
+pub(super) use sorter::FileCursor;
 pub use sorter::Sorter;
 
-/// The first eight bytes as a number that has the order of the bytes.
+/// The first eight bytes of `key` as a big-endian number. Comparing these numbers decides most
+/// comparisons of keys without reading the keys.
 pub(super) fn first_bytes(key: &[u8]) -> u64 {
     let mut first = [0; 8];
     let count = key.len().min(8);

@@ -1,4 +1,4 @@
-//! Sorts records by partition, key and value, within a bound of memory.
+//! Sorts records by partition, key and value, within a bound on memory.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Write};
@@ -8,49 +8,57 @@ use std::sync::Arc;
 
 use super::{Merge, RunReader, RunWriter, first_bytes};
 
-/// Records on their way into one run for each partition. When its memory is full, it writes them to a file without a name,
-/// which is gone when the process is.
+/// Collects records and writes one run for each partition. When its memory is full, the sorter
+/// spills the records to an unnamed temporary file, which vanishes with the process.
 pub struct Sorter {
     folder: PathBuf,
     bytes_max: usize,
+    /// The keys and values of the records in memory.
     text: Vec<u8>,
     records: Vec<Record>,
     spills: Vec<Spill>,
 }
 
-/// Where a record lies in the text.
+/// The offsets of a record's key, value and end in the sorter's text.
 #[derive(Clone, Copy)]
 struct Record {
     partition: u32,
-    /// The first bytes of the key, which mostly decide.
+    /// The first bytes of the key, which decide most comparisons.
     first: u64,
     key: usize,
     value: usize,
     end: usize,
 }
 
-/// A file with a run for each partition that had records, in their order.
+/// A file with one run for each partition that had records.
 struct Spill {
     file: Arc<File>,
-    /// The partitions, and where their runs begin.
+    /// Those partitions in ascending order, each with the offset of its run.
     runs: Vec<(u32, u64)>,
 }
 
 impl Sorter {
-    /// Takes about `bytes_max` of memory, or a record if that is larger. `folder` is for what does not fit.
+    /// A sorter that takes about `bytes_max` of memory, or more if a single record is larger. It
+    /// spills into `folder`.
     pub fn new(folder: &Path, bytes_max: usize) -> Self {
-        let (text, records, spills) = (Vec::new(), Vec::new(), Vec::new());
-        Self { folder: folder.to_owned(), bytes_max, text, records, spills }
+        Self {
+            folder: folder.to_owned(),
+            bytes_max,
+            text: Vec::new(),
+            records: Vec::new(),
+            spills: Vec::new(),
+        }
     }
 
     /// Adds a record.
     pub fn add(&mut self, partition: u32, key: &[u8], value: &[u8]) -> io::Result<()> {
         let more = key.len() + value.len() + size_of::<Record>();
-        // Both vectors double when they grow.
+        // A vector doubles when it grows, so the sorter spills at half of its bound.
         let used = self.text.len() + self.records.len() * size_of::<Record>();
         if (used + more) * 2 > self.bytes_max && !self.records.is_empty() {
             self.spill()?;
         }
+
         let start = self.text.len();
         self.text.extend_from_slice(key);
         self.text.extend_from_slice(value);
@@ -64,16 +72,19 @@ impl Sorter {
         Ok(())
     }
 
-    /// Writes the run of each of `partitions` partitions to what `create` makes for it, and gives these back.
+    /// Calls `create` for each partition below `partitions`, writes that partition's run to the
+    /// new writer, and returns the writers.
     pub fn finish<W: Write>(
         mut self,
         partitions: u32,
         mut create: impl FnMut(u32) -> io::Result<W>,
     ) -> io::Result<Vec<W>> {
+        // After this step the records are either all in memory or all in spills.
         if !self.spills.is_empty() {
             self.spill()?;
         }
         self.sort();
+
         let mut written = Vec::new();
         let mut records = self.records.as_slice();
         for partition in 0..partitions {
@@ -87,13 +98,15 @@ impl Sorter {
                     &self.text[record.value..record.end],
                 )?;
             }
-            let mut merge =
-                Merge::new(self.spills.iter().filter_map(|s| s.run(partition)).collect())?;
+
+            let spilled = self.spills.iter().filter_map(|spill| spill.run(partition));
+            let mut merge = Merge::new(spilled.collect())?;
             while let Some((key, value)) = merge.next()? {
                 writer.add(key, value)?;
             }
             written.push(writer.finish()?);
         }
+
         assert!(
             records.is_empty(),
             "a record of partition {} of {partitions}",
@@ -115,7 +128,7 @@ impl Sorter {
     fn spill(&mut self) -> io::Result<()> {
         self.sort();
         let mut file =
-            BufWriter::new(Counted { file: tempfile::tempfile_in(&self.folder)?, bytes: 0 });
+            BufWriter::new(CountingFile { file: tempfile::tempfile_in(&self.folder)?, bytes: 0 });
         let mut runs = Vec::new();
         for records in self.records.chunk_by(|a, b| a.partition == b.partition) {
             runs.push((records[0].partition, file.get_ref().bytes));
@@ -126,9 +139,10 @@ impl Sorter {
                     &self.text[record.value..record.end],
                 )?;
             }
-            // It has flushed the file.
+            // Finishing flushes the buffer, so the count of bytes is exact for the next run.
             file = writer.finish()?;
         }
+
         let file = file.into_inner().map_err(io::IntoInnerError::into_error)?.file;
         self.spills.push(Spill { file: Arc::new(file), runs });
         self.records.clear();
@@ -138,19 +152,19 @@ impl Sorter {
 }
 
 impl Spill {
-    fn run(&self, partition: u32) -> Option<RunReader<From>> {
-        let at = self.runs.binary_search_by_key(&partition, |run| run.0).ok()?;
-        Some(RunReader::new(From { file: self.file.clone(), at: self.runs[at].1 }))
+    fn run(&self, partition: u32) -> Option<RunReader<FileCursor>> {
+        let index = self.runs.binary_search_by_key(&partition, |run| run.0).ok()?;
+        Some(RunReader::new(FileCursor { file: self.file.clone(), offset: self.runs[index].1 }))
     }
 }
 
-/// Counts what is written.
-struct Counted {
+/// A file that counts the bytes written to it.
+struct CountingFile {
     file: File,
     bytes: u64,
 }
 
-impl Write for Counted {
+impl Write for CountingFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.file.write(bytes)?;
         self.bytes += written as u64;
@@ -162,16 +176,16 @@ impl Write for Counted {
     }
 }
 
-/// Reads a file from a place that is its own, though others read it as well.
-pub(crate) struct From {
+/// Reads a shared file at an offset of its own, so that several readers do not disturb each other.
+pub(crate) struct FileCursor {
     pub(crate) file: Arc<File>,
-    pub(crate) at: u64,
+    pub(crate) offset: u64,
 }
 
-impl Read for From {
+impl Read for FileCursor {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let read = self.file.read_at(buffer, self.at)?;
-        self.at += read as u64;
+        let read = self.file.read_at(buffer, self.offset)?;
+        self.offset += read as u64;
         Ok(read)
     }
 }
@@ -180,7 +194,8 @@ impl Read for From {
 mod tests {
     use super::*;
 
-    /// Sorts records that `random` makes, with `bytes_max` of memory, and compares with the standard library.
+    /// Sorts `count` random records in `bytes_max` of memory, and compares the result with the
+    /// standard library's.
     fn check(bytes_max: usize, count: usize, does_spill: bool) {
         let mut random = fastrand::Rng::with_seed(bytes_max as u64);
         let mut word =
@@ -189,7 +204,8 @@ mod tests {
         let mut sorter = Sorter::new(folder.path(), bytes_max);
         let mut expected = vec![Vec::new(); 5];
         for _ in 0..count {
-            let (key, value) = (word(12), word(4));
+            let key = word(12);
+            let value = word(4);
             let partition = key.len() % 4;
             sorter.add(partition as u32, &key, &value).unwrap();
             expected[partition].push((key, value));

@@ -1,10 +1,11 @@
-//! Amounts of memory on the command line.
+//! Parses the value of `--memory`.
 
-/// `256M`, `4G`, `512 MiB`: the letters count in steps of 1024, as those of `sort -S` do.
+/// Parses a size such as `256M`, `4G` or `512 MiB`. Units are powers of 1024, as in `sort -S`.
 pub(super) fn parse(text: &str) -> Result<usize, String> {
     let wrong = || "a number with its unit, such as `256M` or `4G`".to_owned();
     let digits = text.find(|c: char| !c.is_ascii_digit()).ok_or_else(wrong)?;
     let (number, unit) = text.split_at(digits);
+
     let unit = unit.trim().to_ascii_lowercase();
     let unit = unit.strip_suffix("ib").or(unit.strip_suffix('b')).unwrap_or(&unit);
     let shift = match unit {
@@ -14,6 +15,7 @@ pub(super) fn parse(text: &str) -> Result<usize, String> {
         "t" => 40,
         _ => return Err(wrong()),
     };
+
     let number: usize = number.parse().map_err(|_| wrong())?;
     number.checked_mul(1 << shift).ok_or_else(wrong)
 }

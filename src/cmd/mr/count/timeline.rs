@@ -1,4 +1,4 @@
-//! The picture of which thread did what when.
+//! Collects the steps of the counting threads as the bars of the `--timeline` page.
 
 use std::time::Instant;
 
@@ -22,16 +22,19 @@ impl Timeline {
             None => ("sort the counts".to_owned(), Colour::Reduce),
         };
         let row = format!("thread {}", step.thread + 1);
-        let (begin, end) = (self.millis(step.began), self.millis(step.ended));
+        let begin = self.millis(step.began);
+        let end = self.millis(step.ended);
         self.bars.lock().push(Bar { row, label, begin, end, colour });
     }
 
-    /// The page. The result has been merged and written just now.
+    /// The page. Call this right after the result is written: the time since the last step is
+    /// shown as the merge.
     pub(super) fn page(&self) -> String {
         let mut bars = self.bars.lock();
         let begin = bars.iter().map(|bar| bar.end).max().unwrap_or_default();
         let end = self.millis(Instant::now());
-        let (row, label) = ("result".to_owned(), "merge and write".to_owned());
+        let row = "result".to_owned();
+        let label = "merge and write".to_owned();
         bars.push(Bar { row, label, begin, end, colour: Colour::Reduce });
         page("oarlock mr count", &bars)
     }
