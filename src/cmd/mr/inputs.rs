@@ -160,6 +160,6 @@ fn names(paths: Vec<&Path>) -> String {
 /// `a, b, c and 7 more`.
 fn abridged(names: impl ExactSizeIterator<Item = String>) -> String {
     let unnamed = names.len().saturating_sub(NAMED_FILES_MAX);
-    let named = names.take(NAMED_FILES_MAX).collect::<Vec<_>>().join(", ");
-    if unnamed == 0 { named } else { format!("{named} and {unnamed} more") }
+    let first = names.take(NAMED_FILES_MAX).collect::<Vec<_>>().join(", ");
+    if unnamed == 0 { first } else { format!("{first} and {unnamed} more") }
 }

@@ -104,7 +104,8 @@ impl BlockReader {
             if filled > record_bytes_max {
                 let why = format!(
                     "a record of more than {} MB begins here; \
-                     a larger --memory or fewer --threads let it through, up to 1 GB",
+                     fewer --threads or more memory (--memory, `ulimit -v`) let it through, \
+                     up to 1 GB",
                     record_bytes_max >> 20
                 );
                 return Err(self.source.error(self.offset, why));

@@ -144,11 +144,11 @@ pub(super) fn unmarked_utf16(head: &[u8]) -> Option<&'static Encoding> {
         |unit: fn([u8; 2]) -> u16| pairs.iter().filter(|&&pair| is_ascii(unit(pair))).count();
     let little = count_ascii(u16::from_le_bytes);
     let big = count_ascii(u16::from_be_bytes);
-    let encoding = if little > big { UTF_16LE } else { UTF_16BE };
+    let (encoding, high_byte) = if little > big { (UTF_16LE, 1) } else { (UTF_16BE, 0) };
     let ascii = little.max(big);
 
     // Some characters, such as U+4E00, have their zero on the other side, but they are rare.
-    if ascii < 2 || little.min(big) * 2 > ascii {
+    if ascii == 0 || little.min(big) * 2 > ascii {
         return None;
     }
 
@@ -160,11 +160,18 @@ pub(super) fn unmarked_utf16(head: &[u8]) -> Option<&'static Encoding> {
         return None;
     }
 
-    // Ordinary text with a few zero bytes would decode to Chinese characters without an error.
+    // Ordinary text with a few zero bytes would decode without an error, too, but to Chinese
+    // characters. Alphabets lie below U+2000.
+    let in_alphabets = pairs.iter().filter(|pair| pair[high_byte] < 0x20).count();
+    let is_alphabetic = in_alphabets * 2 > pairs.len();
     let could_be_utf8 = is_utf8(head) && !head.iter().any(|&byte| is_unusual_control(byte));
-    let is_mostly_ascii = ascii * 2 > pairs.len();
-    let has_white_space = text.contains([' ', '\t', '\n', '\r']);
-    (is_mostly_ascii || (has_white_space && !could_be_utf8)).then_some(encoding)
+
+    let is_utf16 = if text.contains([' ', '\t', '\n', '\r']) {
+        is_alphabetic || !could_be_utf8
+    } else {
+        is_alphabetic && pairs.len() > 1
+    };
+    is_utf16.then_some(encoding)
 }
 
 /// `path` as it is typed in a shell.

@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
-use encoding_rs::WINDOWS_1252;
+use encoding_rs::{MACINTOSH, WINDOWS_1252};
 
 /// The detector is slow, so it gets at most this many bytes.
 const SAMPLE_BYTES_MAX: usize = 4 << 10;
@@ -78,8 +78,11 @@ pub(super) fn guess<'a>(lines: impl Iterator<Item = &'a [u8]>) -> &'static encod
     }
 
     let evidence = sample.iter().filter(|byte| !byte.is_ascii()).count();
-    if evidence < EVIDENCE_BYTES_MIN && looks_western(&sample) {
+    if evidence < EVIDENCE_BYTES_MIN && looks_western(&sample, WINDOWS_1252) {
         return WINDOWS_1252;
+    }
+    if has_mac_letter(&sample) && looks_western(&sample, MACINTOSH) {
+        return MACINTOSH;
     }
 
     let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
@@ -94,13 +97,22 @@ pub(super) fn is_boundary(byte: u8) -> bool {
     byte < b'0' || byte == b';'
 }
 
-/// Whether `sample` makes ordinary words in windows-1252, the most common legacy encoding. Text in
-/// other encodings gives itself away by long runs of accents, or by symbols inside words.
-fn looks_western(sample: &[u8]) -> bool {
-    const PUNCTUATION: &str = "‘’‚“”„«»–—…·´°\u{a0}\u{ad}";
-    const RARE_LETTERS: &str = "ŠšŽžŸƒˆ";
+/// Whether `sample` has á, à, é or ü of Mac Roman after a letter. Windows has ‡, ˆ, Ž and Ÿ at these
+/// bytes, which do not stand there. The detector does not know Mac Roman, which Excel on a Mac
+/// writes.
+fn has_mac_letter(sample: &[u8]) -> bool {
+    sample.windows(2).any(|pair| {
+        matches!(pair, [b'a'..=b'z', 0x87 | 0x88 | 0x8e] | [b'a'..=b'z' | b'A'..=b'Z', 0x9f])
+    })
+}
 
-    let (text, _) = WINDOWS_1252.decode_without_bom_handling(sample);
+/// Whether `sample` makes ordinary words of western Europe in `encoding`. Text in another encoding
+/// gives itself away by long runs of accents, or by symbols inside words.
+fn looks_western(sample: &[u8], encoding: &'static encoding_rs::Encoding) -> bool {
+    const PUNCTUATION: &str = "‘’‚“”„«»–—…·´°\u{a0}\u{ad}";
+    const RARE_LETTERS: &str = "ŠšŽžŸƒˆÐðÝýÞþ";
+
+    let (text, _) = encoding.decode_without_bom_handling(sample);
     let characters: Vec<char> = text.chars().collect();
     let is_foreign = |c: char| !c.is_ascii() && !PUNCTUATION.contains(c);
 

@@ -50,8 +50,8 @@ pub(super) fn warn_of_table(head: &[u8], number: usize) -> Option<String> {
 
     let differs = |line: &&[u8]| {
         let text_of = |(from, to)| &line[from..to];
-        let in_table = delimited(line, number, delimiter).map(text_of);
-        in_table.is_some_and(|cell| cell != between_blanks(line, number).map_or(&[][..], text_of))
+        let cell = delimited(line, number, delimiter).map(text_of);
+        cell.is_some_and(|cell| cell != between_blanks(line, number).map_or(&[][..], text_of))
     };
     lines.iter().any(differs).then(|| {
         let option = delimiter_option(delimiter);

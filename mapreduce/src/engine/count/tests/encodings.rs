@@ -24,6 +24,10 @@ fn encodings_are_guessed_and_the_guess_is_said() {
         ("Shift_JIS", "舟は川を下っていきます"),
         ("GBK", "小船沿着河流慢慢地向前行驶"),
         ("EUC-KR", "배가 강을 따라 내려갑니다"),
+        ("macintosh", "Müller, Köln, café"),
+        ("windows-1254", "İstanbul ağaç şeker"),
+        ("UTF-16BE", "हिन्दी भाषा"),
+        ("UTF-16LE", "Привет"),
         ("UTF-16LE", "row your boat"),
         ("UTF-16BE", "Лодка плывёт по реке"),
     ] {

@@ -14,8 +14,8 @@ fn csv(column: &str) -> Keys {
 fn csv_has_quotes_line_ends_in_them_and_any_delimiter() {
     let table =
         "id,name,note\r\n1,\"Eve, \"\"E\"\"\",\"two\nlines\"\r\n2,,x\r\n\r\n3\r\n4,\"plain\",";
-    check(csv("name"), table, "\t2 Eve, \"E\"\t1 plain\t1");
-    check(csv("note"), table, "\t2 two\\nlines\t1 x\t1");
+    check_warned(csv("name"), table, "\t2 Eve, \"E\"\t1 plain\t1", "line 6: this row ends before");
+    check_warned(csv("note"), table, "\t2 two\\nlines\t1 x\t1", "line 6: this row ends before");
     check(csv("1"), table, "1\t1 2\t1 3\t1 4\t1 id\t1");
     check(csv("name"), "id;\"Name\"\n1;a,b\n", "a,b\t1");
     check(
@@ -97,6 +97,10 @@ fn the_delimiter_is_found_without_a_header() {
     check(csv("1"), "sep=;\na,b;c\n", "a,b\t1");
     check(csv("1"), "a;b\nc\nd\n", "a;b\t1 c\t1 d\t1");
     check_warned(csv("2"), "Report\n\na,x\nb,x\n", "x\t2", "the first is `Report`");
+    check_warned(csv("2"), "Report,\n,\na,x\nb,x\n", "x\t2", "the first is `Report,`");
+    check(csv("2"), "a,\nb,x\n", "\t1 x\t1");
+    check(csv("1"), ",\n,\n", "");
+    check(csv("1"), "# a\nb\n", "# a\t1 b\t1");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::dialect::{self, NO_DELIMITER, Row, Sample};
 use crate::engine::count::block::{CsvLayout, Flaw};
-use crate::engine::count::keys::lines::{delimiter_option, excerpt};
+use crate::engine::count::keys::lines::{DELIMITERS, delimiter_option, excerpt};
 
 /// This many rows of titles and comments may stand above the header.
 const TITLE_ROWS_MAX: usize = 20;
@@ -63,11 +63,14 @@ pub(in super::super) fn find_table(
     let skipped = skipped.unwrap_or(0);
     let samples = Samples::new(&text[skipped..], delimiter.or(announced));
 
-    if samples.split.iter().chain([&samples.whole]).all(|sample| sample.rows.is_empty()) {
-        let is_blank = text[skipped..].trim_ascii().is_empty() && text.ends_with(b"\n");
+    let is_filler = |byte: &u8| byte.is_ascii_whitespace() || DELIMITERS.contains(byte);
+    if text[skipped..].iter().all(is_filler) {
         let layout = samples.whole.layout(0, usize::MAX);
         let empty = Table { layout, rows_start: text.len(), warnings: Vec::new() };
-        return Ok(is_blank.then_some(empty));
+        return Ok(text.ends_with(b"\n").then_some(empty));
+    }
+    if samples.split.iter().chain([&samples.whole]).all(|sample| sample.rows.is_empty()) {
+        return Ok(None);
     }
 
     let table = match column {
@@ -176,15 +179,16 @@ impl<'a> Samples<'a> {
             ));
         }
 
-        let is_title = |row: &&Row| {
-            // Spreadsheets pad a title to the width of the table.
-            let is_padded_title = has_header && row.filled_cells() == 1 && sample.width > 2;
-            row.fields.len() == 1 || row.is_comment() || is_padded_title
+        // Spreadsheets pad a title to the width of the table. It differs from a row with empty
+        // cells only by the header or the blank row below it.
+        let is_title = |row: &Row, next: &Row| {
+            let is_set_apart = row.end < next.start || (has_header && sample.width > 2);
+            let is_padded_title = row.filled_cells() == 1 && is_set_apart;
+            sample.width > 1 && (row.fields.len() == 1 || row.is_comment() || is_padded_title)
         };
-        let titles = sample.rows.iter().take_while(is_title).count();
+        let titles = sample.rows.windows(2).take_while(|pair| is_title(&pair[0], &pair[1])).count();
         let is_table = |rows: &[Row]| rows.iter().all(|row| row.fields.len() == sample.width);
-        let has_titles =
-            titles > 0 && titles < sample.rows.len() && is_table(&sample.rows[titles..]);
+        let has_titles = titles > 0 && is_table(&sample.rows[titles..]);
 
         let rows = &sample.rows[if has_titles { titles } else { 0 }..];
         let width = if is_table(rows) { sample.width } else { usize::MAX };

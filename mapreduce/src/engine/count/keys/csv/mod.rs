@@ -18,6 +18,7 @@ use crate::engine::simd;
 
 const WIDE_ROW: &str = "this row has more fields than the first row of the table, so its columns \
                         may be shifted; a value that contains the delimiter needs quotes";
+const SHORT_ROW: &str = "this row ends before the column; such rows were counted as the empty key";
 
 /// Where the last whole row of `text` ends.
 pub(super) fn last_end(text: &[u8], layout: CsvLayout) -> Option<usize> {
@@ -42,7 +43,7 @@ pub(super) fn last_end(text: &[u8], layout: CsvLayout) -> Option<usize> {
 }
 
 /// Appends the span of the counted column in each row of `block`. Returns the first row that is
-/// wider than the header.
+/// wider than the header, or too short to have the column.
 ///
 /// Blank lines are no rows. Nor are lines of delimiters alone, which is how spreadsheets save an
 /// empty row.
@@ -63,13 +64,13 @@ pub(super) fn find(block: &mut Block, spans: &mut Vec<u32>) -> Option<Flaw> {
             true
         });
     }
-    let wide_row = picker.wide_row;
+    let odd_row = picker.odd_row;
 
     if layout.is_padded {
         trim(text, spans);
     }
     unquote(block, spans);
-    wide_row.map(|at| Flaw { at, why: WIDE_ROW.to_owned() })
+    odd_row.map(|(at, why)| Flaw { at, why: why.to_owned() })
 }
 
 /// Is told of each field, and keeps those of one column.
@@ -80,13 +81,13 @@ struct ColumnPicker<'a> {
     /// The column of the next field.
     column: usize,
     spans: &'a mut Vec<u32>,
-    /// The beginning of the first row that has a value to the right of the header.
-    wide_row: Option<usize>,
+    /// The offset of the first row that is too wide or too short, and the warning about it.
+    odd_row: Option<(usize, &'static str)>,
 }
 
 impl<'a> ColumnPicker<'a> {
     fn new(text: &'a [u8], layout: CsvLayout, spans: &'a mut Vec<u32>) -> Self {
-        Self { text, layout, row_start: 0, column: 0, spans, wide_row: None }
+        Self { text, layout, row_start: 0, column: 0, spans, odd_row: None }
     }
 
     #[inline(always)]
@@ -114,10 +115,11 @@ impl<'a> ColumnPicker<'a> {
             if column > wanted {
                 self.spans.truncate(self.spans.len() - 2);
             }
-        } else if column <= wanted {
-            // A row that is too short has an empty key.
-            let start = if column < wanted { end } else { start };
+        } else if column == wanted {
             self.spans.extend_from_slice(&[start as u32, end as u32]);
+        } else if column < wanted {
+            self.odd_row.get_or_insert((row_start, SHORT_ROW));
+            self.spans.extend_from_slice(&[end as u32, end as u32]);
         }
     }
 
@@ -128,7 +130,7 @@ impl<'a> ColumnPicker<'a> {
         let other_extra_fields = column - self.layout.width;
         let extra = &self.text[start - 1 - other_extra_fields..end];
         if extra.iter().any(|&byte| byte != self.layout.delimiter && byte != b' ') {
-            self.wide_row.get_or_insert(row_start);
+            self.odd_row.get_or_insert((row_start, WIDE_ROW));
         }
     }
 }

@@ -137,11 +137,11 @@ impl<F: FnMut(usize, usize, bool)> Scan for FieldEnds<F> {
         let allow_quote = ends | quotes;
 
         if quotes | self.quoted != 0 {
-            let quoted = prefix_parity(quotes) ^ self.quoted;
-            let opening_quotes = quotes & quoted;
+            let inside = prefix_parity(quotes) ^ self.quoted;
+            let opening_quotes = quotes & inside;
             self.has_stray_quote |= opening_quotes & !(allow_quote << 1 | self.allows_quote) != 0;
-            ends &= !quoted;
-            self.quoted = 0_u64.wrapping_sub(quoted >> 63);
+            ends &= !inside;
+            self.quoted = 0_u64.wrapping_sub(inside >> 63);
         }
         self.allows_quote = allow_quote >> 63;
 

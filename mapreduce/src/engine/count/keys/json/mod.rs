@@ -8,7 +8,6 @@ mod records;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
 pub use self::path::EACH_ELEMENT;
@@ -72,7 +71,7 @@ pub(super) fn mismatch(block: &Block, path: &[String]) -> Option<String> {
     let record = &block.text()[Records::new(block.text(), block.layout.json).next()?];
     let path = path.join(".");
 
-    let names: BTreeMap<String, IgnoredAny> = serde_json::from_slice(record).unwrap_or_default();
+    let names: BTreeMap<String, &RawValue> = serde_json::from_slice(record).unwrap_or_default();
     let hint = if names.contains_key(&path) {
         format!("a name with a dot or a bracket is written as `/{path}`")
     } else if names.is_empty() {
