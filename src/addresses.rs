@@ -1,14 +1,15 @@
-//! The addresses of a cluster's members: one spelling for each, and what keeps the members from finding each other.
+//! Normalises the addresses of a cluster's members, and checks that the members can reach each
+//! other at those addresses.
 
 use std::collections::BTreeMap;
 
 use oarlock_raft::PeerId;
 use oarlock_rpc::tcp::{Address, NotAnAddress};
 
-/// `members` with all addresses in their usual spelling, or why they cannot find each other by them. A member that is
-/// alone may let the system choose its port.
+/// Returns `members` with every address normalised, or an error that names an unusable address.
+/// Only the member of a cluster of one may have port 0, which lets the system choose.
 ///
-/// Several members may have one address for clients: that of a load balancer.
+/// Several members may share one client address, such as that of a load balancer.
 pub(crate) fn checked(
     members: &BTreeMap<PeerId, String>,
 ) -> Result<BTreeMap<PeerId, String>, String> {
@@ -19,30 +20,37 @@ pub(crate) fn checked(
         }
         Ok(address)
     };
+
     let mut peers: Vec<(PeerId, Address)> = Vec::new();
     let mut clients: Vec<(PeerId, Address)> = Vec::new();
     for (&id, text) in members {
-        let (peer, client) = text.split_once('/').map_or((&**text, None), |(p, c)| (p, Some(c)));
-        let wrong = |error: NotAnAddress| format!("node {id}: {error}");
-        peers.push((id, parse(peer).map_err(wrong)?));
+        let (peer, client) = match text.split_once('/') {
+            Some((peer, client)) => (peer, Some(client)),
+            None => (text.as_str(), None),
+        };
+        let name_node = |error: NotAnAddress| format!("node {id}: {error}");
+        peers.push((id, parse(peer).map_err(name_node)?));
         if let Some(client) = client {
-            clients.push((id, parse(client).map_err(wrong)?));
+            clients.push((id, parse(client).map_err(name_node)?));
         }
     }
+
+    // No peer address may be used twice, for peers or for clients.
     for (nth, (id, address)) in peers.iter().enumerate() {
         if address.port() == 0 {
             continue;
         }
-        let has_it = |(_, other): &&(PeerId, Address)| other.is_same(address);
-        if let Some((other, _)) = peers[nth + 1..].iter().find(has_it) {
+        let is_same = |(_, other): &&(PeerId, Address)| other.is_same(address);
+        if let Some((other, _)) = peers[nth + 1..].iter().find(is_same) {
             return Err(format!("nodes {id} and {other} have one address, {address}"));
         }
-        if let Some((other, _)) = clients.iter().find(has_it) {
+        if let Some((other, _)) = clients.iter().find(is_same) {
             return Err(format!(
                 "{address} is given for the peers of node {id} and for the clients of node {other}: each needs its own"
             ));
         }
     }
+
     let client_of = |id: PeerId| clients.iter().find(|(other, _)| *other == id);
     let text = |(id, peer): &(PeerId, Address)| match client_of(*id) {
         Some((_, client)) => (*id, format!("{peer}/{client}")),
@@ -61,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_get_one_spelling() {
+    fn addresses_are_normalised() {
         let usual = ["a:7101/a:7001", "[::1]:7101"].map(str::to_owned).to_vec();
         assert_eq!(of(&["A:07101/a:7001", "[0::1]:7101"]), Ok(usual));
         assert_eq!(of(&["127.0.0.1:0"]), Ok(vec!["127.0.0.1:0".to_owned()]));

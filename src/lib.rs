@@ -1,7 +1,8 @@
 //! Oarlock: a replicated state machine with threads and locks, and no async runtime.
 //!
-//! Give it a type that implements [`StateMachine`], start a [`Node`] of it on each machine, and
-//! every command that [`submit`](Node::submit) answers, at any of them, is on the disks of a majority.
+//! Implement [`StateMachine`] for your type, and start a [`Node`] with it on each machine. Any node
+//! takes commands. When [`submit`](Node::submit) returns an output, the command is on the disks of
+//! a majority.
 //!
 //! ```
 //! use std::collections::BTreeMap;
@@ -10,7 +11,7 @@
 //!     EntryId, Node, PeerId, ReplicatedOptions, RestoreError, SiteOptions, StateMachine, Wire,
 //! };
 //!
-//! /// What changes the state.
+//! /// The command that changes the state.
 //! #[derive(serde::Serialize, serde::Deserialize)]
 //! struct Add(u64);
 //! impl Wire for Add {}
@@ -73,9 +74,9 @@ pub use oarlock_kvserver::{Number, Numbered, Numbers, Once, Refused};
 
 /// The key-value service, its clerk and its Redis-protocol front end.
 pub use oarlock_kvserver as kvserver;
-/// The labs' interface underneath.
+/// The consensus layer, with the labs' interface.
 pub use oarlock_raft as raft;
-/// The calling contract, the codec and the TCP network.
+/// Remote calls, the codec and the TCP network.
 pub use oarlock_rpc as rpc;
-/// Durable state.
+/// The write-ahead log and snapshots.
 pub use oarlock_storage as storage;

@@ -38,8 +38,8 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let words = cmd::kv::values_as_they_are(&Cli::command(), std::env::args_os().collect());
-    let done = match Cli::parse_from(words).command {
+    let arguments = cmd::kv::escape_values(&Cli::command(), std::env::args_os().collect());
+    let result = match Cli::parse_from(arguments).command {
         Command::Cluster(args) => cmd::cluster::run(&args),
         Command::Serve(args) => cmd::serve::run(args),
         Command::Status(args) => cmd::status::run(&args),
@@ -59,10 +59,10 @@ fn main() -> ExitCode {
         Command::Mr(args) => cmd::mr::run(args),
         Command::Snapshot(args) => cmd::snapshot::run(&args),
     };
-    match done {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            logging::last_words(format!("oarlock: {error:#}"));
+            logging::print_with_timeout(format!("oarlock: {error:#}"));
             ExitCode::from(exit::code_of(&error))
         }
     }

@@ -1,5 +1,4 @@
-//! A replicated state machine of your own, durable and on the network: what an embedding program
-//! starts.
+//! [`Node`]: runs an embedding program's state machine, with a log on disk and peers over TCP.
 
 mod anywhere;
 mod leading;
@@ -18,37 +17,43 @@ use oarlock_rpc::codec::Wire;
 use oarlock_rpc::tcp::TcpServer;
 
 use crate::site::{Site, SiteOptions, StartError};
-use leading::Leading;
+use leading::LeaderService;
 
-/// One running node, which takes commands and reads, the leader or not: [`submit`](Self::submit), [`read`](Self::read).
+/// One running node. Whether or not it is the leader, it takes commands ([`submit`](Self::submit))
+/// and reads ([`read`](Self::read)).
 ///
-/// It offers all that [`Replicated`] does, too; what calls back there (`submit_with`, `read_with`, …) asks this node alone, and
-/// fails where another leads.
+/// A node also has all methods of [`Replicated`]. Those that take a callback (`submit_with`,
+/// `read_with`, …) do not forward to the leader, so they fail on a follower.
 ///
-/// It stops when it is dropped. That waits for its threads, so a
-/// callback must not do it: keep the node in an [`Arc`], and give callbacks a [`Weak`](std::sync::Weak).
-/// It stops by itself if its disk fails, if `apply` panics, or if it was removed from its cluster. The process goes on: wait for
-/// `node.raft().stop_signal()`, and see `node.raft().stopped()` for the reason.
+/// Dropping a node stops it and joins its threads, so a callback must not drop it: keep the node in
+/// an [`Arc`], and give callbacks a [`Weak`](std::sync::Weak).
+///
+/// A node stops by itself if its disk fails, if `apply` panics, or if it is removed from its
+/// cluster. The process goes on: wait for `node.raft().stop_signal()`, and ask
+/// `node.raft().stopped()` for the reason.
 pub struct Node<M: StateMachine> {
     id: PeerId,
     replicated: Replicated<M>,
     server: TcpServer,
     timeout: Duration,
-    /// Of the commands that are to be executed exactly once.
+    /// Hands out the sequence numbers by which `submit_once` deduplicates commands.
     numbers: Numbers,
 }
 
 impl<M: StateMachine<Output: Wire>> Node<M> {
-    /// Starts node `site.id` of a cluster: takes its address and its directory, reads and checks what is there, and looks for
-    /// its peers, without waiting for them. Commands are accepted when a majority of the members runs.
+    /// Starts node `site.id`: binds its address, opens and verifies its directory, and begins to
+    /// connect to its peers without waiting for them. Commands are accepted once a majority of the
+    /// members runs.
     ///
-    /// What `apply` answers travels to the node that was asked, so it is [`Wire`]. It may have 64 MiB, whatever
-    /// [`Wire::MAX_BYTES`] says; of a longer answer, callers at other nodes than the leader hear only that the command's fate
-    /// is unknown. A machine whose answers do not travel is started as [`Replicated`], on a [`Site`].
+    /// The output of `apply` is sent from the leader to the node that took the command, so it must
+    /// be [`Wire`]. An output may have up to 64 MiB, regardless of [`Wire::MAX_BYTES`]; for a
+    /// longer one, callers at followers get [`SubmitError::Unknown`](crate::SubmitError::Unknown).
+    /// To run a state machine whose output is not [`Wire`], open a [`Replicated`] on a [`Site`].
     ///
     /// # Panics
     ///
-    /// If the options contradict each other, such as a heartbeat that is longer than the election time-out.
+    /// If the options contradict each other, such as a heartbeat that is longer than the election
+    /// time-out.
     pub fn start(
         site: &SiteOptions,
         machine: M,
@@ -58,17 +63,21 @@ impl<M: StateMachine<Output: Wire>> Node<M> {
         let (cluster, persister, listener) = Site::prepare(site)?.split();
         let replicated =
             Replicated::open_in(site.id, cluster, Box::new(persister), machine, options)?;
+
         let service = Router::new()
             .with("Raft", replicated.service())
-            .with("Machine", Arc::new(Leading(replicated.clone())));
+            .with("Machine", Arc::new(LeaderService(replicated.clone())));
         let server = listener.serve(Arc::new(service))?;
         Ok(Self { id: site.id, replicated, server, timeout, numbers: Numbers::default() })
     }
 }
 
 impl<M: StateMachine> Node<M> {
-    /// Stops the node and waits for all its threads (so not from a callback); callers that wait get an error. If it may lead,
-    /// [`transfer_leadership`](Replicated::transfer_leadership) before spares clients an election time-out.
+    /// Stops the node and joins its threads, so a callback must not call this. Waiting callers get
+    /// an error.
+    ///
+    /// On a leader, call [`transfer_leadership`](Replicated::transfer_leadership) first: that
+    /// spares clients an election time-out.
     pub fn stop(&self) {
         self.server.shutdown();
         self.replicated.kill();

@@ -1,4 +1,4 @@
-//! What one node of a cluster stands on: its address, its directory, and the ends to its peers.
+//! A node's resources: its listening address, its data directory, and its connections to its peers.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,44 +16,48 @@ use oarlock_sync::Mutex;
 
 use crate::addresses;
 
-/// A call to a peer that is not answered within this time is given up. Above what a slow disk
-/// takes, and below the patience of the caller.
+/// A call to a peer fails after this time. It is longer than a slow disk's sync, and shorter than
+/// the default time-out of a command.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Which node of which cluster, and where it lives.
+/// A node's id, its cluster, its addresses and its directory.
 #[derive(Clone, Debug)]
 pub struct SiteOptions {
-    /// This node's number; not 0.
+    /// This node's id, from 1.
     pub id: PeerId,
-    /// Where each member of the cluster listens for the others, this node included: `host:port`, and
-    /// where it listens for clients behind a slash, if that shall be known.
+    /// The address of every member, including this node: `host:port` for its peers, optionally
+    /// followed by a slash and the `host:port` for its clients.
     ///
-    /// They found the cluster. Later its log says who the members are, and where; an address given
-    /// here is tried where no node answers at that one.
+    /// These members bootstrap the cluster. From then on the log says who the members are and where
+    /// they are; an address given here is the fallback if no node answers at the address in the
+    /// log.
     pub members: BTreeMap<PeerId, String>,
-    /// This node's directory; made if it does not exist. But a member that comes back with an empty or an older one may
-    /// take acknowledged commands with it: a new node, with a new number, is to take its place.
+    /// This node's data directory, which is created if it does not exist.
+    ///
+    /// A member must not restart with an empty directory or an older copy, because acknowledged
+    /// commands could be lost. Replace such a member by a new node with a new id.
     pub dir: PathBuf,
-    /// The cluster's number. `None` takes what the directory says, or makes one of the members of a new cluster. Who joins
-    /// must be told it: [`DiskPersister::read_identity`] reads it from the directory of any member.
+    /// The cluster's id. `None` takes the id from the directory, or derives it from `members` for a
+    /// new cluster. A joining node must be given the id: [`DiskPersister::read_identity`] reads it
+    /// from any member's directory.
     pub cluster_id: Option<u64>,
-    /// Whether this node is to join a cluster that is there already. It waits until the leader's `change_membership` is called
-    /// with `Change::default().adding(id, address)`. Of `members` it needs its own address only; a new directory needs the
-    /// `cluster_id`.
+    /// Whether this node joins an existing cluster. It then waits until `change_membership` is
+    /// called with `Change::default().adding(id, address)`. Only its own address is needed in
+    /// `members`, and with a new directory it needs `cluster_id`.
     pub joins: bool,
-    /// Listen on this address of the machine, with the port that `members` gives this node, if the others reach it by
-    /// another: `0.0.0.0` in a container. `None`: on the address given there.
+    /// The host to listen on, if it differs from this node's host in `members`: `0.0.0.0` in a
+    /// container, for example. The port stays that of `members`.
     pub listen_host: Option<String>,
-    /// A secret of the members: with it they encrypt what they say to each other, and believe no node
-    /// that does not have it. `None`: every process that reaches a member's address is believed.
+    /// The members' shared secret. With it they encrypt their connections, and reject every node
+    /// that lacks it. With `None`, any process that reaches a member's address is trusted.
     pub secret: Option<Secret>,
-    /// The length of a segment of the log, in bytes; `None` takes the usual 16 MiB. A disk needs room
-    /// for five of them, three or four snapshots, and the log: see `docs/full-and-failing-disks.md`.
+    /// The length of a log segment in bytes; `None` means 16 MiB. The disk needs room for five
+    /// segments, three or four snapshots, and the log: see `docs/full-and-failing-disks.md`.
     pub segment_bytes: Option<u64>,
 }
 
 impl SiteOptions {
-    /// Node `id` of a cluster that `members` found, with its directory, and the usual options.
+    /// Default options for node `id` of a cluster that `members` bootstrap.
     pub fn new(id: PeerId, members: BTreeMap<PeerId, String>, dir: impl Into<PathBuf>) -> Self {
         Self {
             id,
@@ -68,10 +72,10 @@ impl SiteOptions {
     }
 }
 
-/// A node that could not be started. Nothing that its directory held is lost.
+/// Why a node could not be started. No data in its directory is lost.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The members do not make a cluster with this node in it.
+    /// The members' ids or addresses are invalid, or this node is not among them.
     #[error("{0}")]
     Members(String),
     /// The node's address cannot be listened on.
@@ -79,13 +83,13 @@ pub enum StartError {
     Listen {
         /// The address.
         address: String,
-        /// What the system said.
+        /// The operating system's error.
         reason: io::Error,
     },
     /// The node's directory cannot be used.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// What the directory holds cannot be taken over.
+    /// The log or the snapshot in the directory cannot be loaded.
     #[error(transparent)]
     Open(#[from] OpenError),
     /// A thread could not be started.
@@ -93,7 +97,7 @@ pub enum StartError {
     Thread(io::Error),
 }
 
-/// What to do about an address that cannot be listened on.
+/// Advice for the operator when an address cannot be bound.
 fn remedy(reason: &io::Error) -> &'static str {
     match reason.kind() {
         io::ErrorKind::AddrInUse => "stop what uses it, or choose another",
@@ -105,13 +109,14 @@ fn remedy(reason: &io::Error) -> &'static str {
     }
 }
 
-/// A node's address is taken, its directory open, and its ends dial; but it does not answer yet.
+/// A node whose address is bound, whose directory is open and which can dial its peers, but which
+/// does not answer calls yet.
 pub struct Site {
-    /// Which node of which cluster.
+    /// The ids of the cluster and of this node.
     pub identity: Identity,
-    /// Who its members are, to begin with, and the way to reach new ones.
+    /// The initial members, and the means to connect to any member.
     pub cluster: Cluster,
-    /// The directory.
+    /// The open data directory.
     pub persister: DiskPersister,
     listener: Listener,
     secret: Option<Secret>,
@@ -128,7 +133,8 @@ impl fmt::Debug for Site {
 }
 
 impl Site {
-    /// Takes the address, then the directory, then dials.
+    /// Binds the node's address, and then opens its directory. If the address is in use, nothing on
+    /// disk is touched.
     pub fn prepare(options: &SiteOptions) -> Result<Self, StartError> {
         let members = addresses::checked(&options.members).map_err(StartError::Members)?;
         let options = &SiteOptions { members, ..options.clone() };
@@ -140,54 +146,66 @@ impl Site {
                 "node {me} is not among the members {known}; ids begin at 1"
             )));
         };
+
         let listener = listen_on_all(peer_address(address), options.listen_host.as_deref())?;
         let persister = DiskPersister::open(&options.dir, disk_options(options)?)?;
         let identity = Identity { cluster_id: persister.cluster_id(), node_id: me.0 };
+
         let initial = if options.joins {
             Configuration::default()
         } else {
             Configuration::of_voters_at(options.members.clone())
         };
-        let (told, secret) = (options.members.clone(), options.secret.clone());
-        let dial = Dial { identity, secret: secret.clone(), told, said: Mutex::default() };
-        let cluster = Cluster { initial, connect: Arc::new(dial) };
+        let secret = options.secret.clone();
+        let dialer = Dialer {
+            identity,
+            secret: secret.clone(),
+            from_options: options.members.clone(),
+            history: Mutex::default(),
+        };
+        let cluster = Cluster { initial, connect: Arc::new(dialer) };
         Ok(Self { identity, cluster, persister, listener, secret })
     }
 
-    /// Takes the site apart: what the service is opened with, and what serves it afterwards.
+    /// Splits the site. A service is opened with the cluster and the persister, and is then given
+    /// to the listener.
     pub fn split(self) -> (Cluster, DiskPersister, SiteListener) {
         let Self { identity, cluster, persister, listener, secret } = self;
         (cluster, persister, SiteListener { identity, listener, secret })
     }
 }
 
-/// So many addresses of a member are remembered.
+/// The number of past addresses that are remembered for each member.
 const ADDRESSES_MAX: usize = 4;
 
-/// Dials members where the configuration says that they are; or else where this node was told, or where they were
-/// before: they may not have moved yet.
-struct Dial {
+/// Connects to a member at its address in the configuration. Falls back to the member's earlier
+/// addresses, because it may not have moved yet, and then to its address in this node's options.
+struct Dialer {
     identity: Identity,
     secret: Option<Secret>,
-    told: BTreeMap<PeerId, String>,
-    /// Where each was said to be, the latest first.
-    said: Mutex<BTreeMap<PeerId, Vec<String>>>,
+    from_options: BTreeMap<PeerId, String>,
+    /// The addresses that configurations have given each member, the latest first.
+    history: Mutex<BTreeMap<PeerId, Vec<String>>>,
 }
 
-impl Connect for Dial {
+impl Connect for Dialer {
     fn connect(&self, peer: PeerId, address: &str) -> Option<Arc<dyn End>> {
-        let mut said = self.said.lock();
-        let said = said.entry(peer).or_default();
-        said.retain(|other| peer_address(other) != peer_address(address));
-        said.insert(0, address.to_owned());
-        said.truncate(ADDRESSES_MAX);
+        let mut all_histories = self.history.lock();
+        let history = all_histories.entry(peer).or_default();
+        history.retain(|other| peer_address(other) != peer_address(address));
+        history.insert(0, address.to_owned());
+        history.truncate(ADDRESSES_MAX);
+
         let mut addresses: Vec<&str> = Vec::new();
-        for address in said.iter().chain(self.told.get(&peer)).map(|other| peer_address(other)) {
+        for address in
+            history.iter().chain(self.from_options.get(&peer)).map(|other| peer_address(other))
+        {
             if !address.is_empty() && !addresses.contains(&address) {
                 addresses.push(address);
             }
         }
         let (address, others) = addresses.split_first()?;
+
         let mut options = EndOptions::peer(*address, self.identity, peer.0);
         options.other_addresses = others.iter().map(ToString::to_string).collect();
         options.call_timeout = CALL_TIMEOUT;
@@ -198,12 +216,12 @@ impl Connect for Dial {
     }
 }
 
-/// A member's own address, without that of its clients.
+/// The peer address in `peer` or `peer/client`.
 fn peer_address(address: &str) -> &str {
     address.split_once('/').map_or(address, |(peer, _)| peer)
 }
 
-/// The address of a node that does not answer yet.
+/// A node's bound address, on which it does not answer yet.
 pub struct SiteListener {
     identity: Identity,
     listener: Listener,
@@ -211,23 +229,23 @@ pub struct SiteListener {
 }
 
 impl SiteListener {
-    /// Which node of which cluster.
+    /// The ids of the cluster and of this node.
     pub fn identity(&self) -> Identity {
         self.identity
     }
 
-    /// Where it listens: a name may stand for several addresses of the machine.
+    /// The bound addresses. A host name may resolve to several.
     pub fn local_addrs(&self) -> io::Result<Vec<SocketAddr>> {
         self.listener.local_addrs()
     }
 
-    /// Begins to answer: peers with `service`.
+    /// Starts to serve peers with `service`.
     pub fn serve(self, service: Arc<dyn Service>) -> Result<TcpServer, StartError> {
         let options = ServerOptions::new(self.identity).serve_peers(service);
         self.listen(options)
     }
 
-    /// Begins to answer: peers with one service, and clients that come to the same address with another.
+    /// Starts to serve peers and clients at the same address, each with a service of their own.
     pub fn serve_with_clients(
         self,
         to_peers: Arc<dyn Service>,
@@ -243,20 +261,21 @@ impl SiteListener {
     }
 }
 
-/// Listens on `address`, or, with the same port, on another `host` of this machine. Of the addresses that a name stands
-/// for it takes one; [`listen_on_all`] takes all.
+/// Listens on `address`, or on `host` with the port of `address`. If the name resolves to several
+/// addresses, this binds one of them; [`listen_on_all`] binds all.
 pub fn listen(address: &str, host: Option<&str>) -> Result<TcpListener, StartError> {
     let address = local_address(address, host);
     TcpListener::bind(&address).map_err(|reason| StartError::Listen { address, reason })
 }
 
-/// Listens on every address of this machine that `address` stands for, or, with the same port, `host`.
+/// Like [`listen`], but binds every address of this machine that the name resolves to.
 pub fn listen_on_all(address: &str, host: Option<&str>) -> Result<Listener, StartError> {
     let address = local_address(address, host);
     Listener::bind(&address).map_err(|reason| StartError::Listen { address, reason })
 }
 
-/// `address`, with another `host` if there is one, which may be an IPv6 address with or without brackets.
+/// Replaces the host in `address` by `host`, if that is given. An IPv6 host may come with or
+/// without brackets.
 fn local_address(address: &str, host: Option<&str>) -> String {
     match (host, address.rsplit_once(':')) {
         (Some(host), Some((_, port))) if host.contains(':') && !host.starts_with('[') => {
@@ -276,20 +295,22 @@ fn disk_options(options: &SiteOptions) -> Result<DiskOptions, StartError> {
         ));
     }
     let cluster_id = known.unwrap_or_else(|| derived_cluster_id(options));
-    let usual = DiskOptions::new(options.id.0);
-    let segment_bytes = options.segment_bytes.unwrap_or(usual.segment_bytes);
-    Ok(DiskOptions { cluster_id: Some(cluster_id), segment_bytes, ..usual })
+
+    let defaults = DiskOptions::new(options.id.0);
+    let segment_bytes = options.segment_bytes.unwrap_or(defaults.segment_bytes);
+    Ok(DiskOptions { cluster_id: Some(cluster_id), segment_bytes, ..defaults })
 }
 
-/// A number for a new cluster that all its members find by themselves: of who is in it, and where.
+/// Derives a new cluster's id from its members' ids and addresses, so that every member computes
+/// the same id without asking the others.
 fn derived_cluster_id(options: &SiteOptions) -> u64 {
     let members =
         options.members.iter().map(|(id, address)| format!("{id}={}", peer_address(address)));
     cluster_id_of(members.collect::<Vec<_>>().join(",").as_bytes())
 }
 
-/// A cluster's number that is made of something: another thing gives, as good as always, another number.
+/// Hashes `what` to a cluster id. Different bytes almost always give different ids.
 pub fn cluster_id_of(what: &[u8]) -> u64 {
-    // The upper half tells it from numbers people choose, and keeps it from being 0.
+    // Bit 32 keeps the id from being 0, and apart from the small ids that people choose.
     1 << 32 | u64::from(crc32fast::hash(what))
 }

@@ -12,8 +12,8 @@ use crate::topology::EndId;
 
 /// A client end, made by [`Network::make_end`](crate::Network::make_end).
 ///
-/// It does not keep the network alive: once the last [`Network`](crate::Network) handle is gone, its
-/// calls fail at once.
+/// It does not keep the network alive: once the last [`Network`](crate::Network) handle is gone,
+/// its calls fail at once.
 pub struct ClientEnd {
     id: EndId,
     name: String,

@@ -17,8 +17,9 @@
 //! | [long delays](Network::set_long_delays) | a call that reaches no server takes up to 7 s to fail |
 //! | [long reordering](Network::set_long_reordering) | two replies in three arrive up to 2.2 s late |
 //!
-//! All are off at first. A call's **fate** (its delays and losses) is drawn when the call starts, from
-//! the network's seed and the calls before it. Changing a setting does not affect calls in flight.
+//! All are off at first. A call's **fate** (its delays and losses) is drawn when the call starts,
+//! from the network's seed and the calls before it. Changing a setting does not affect calls in
+//! flight.
 //!
 //! # The way of a call
 //!

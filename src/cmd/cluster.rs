@@ -1,4 +1,4 @@
-//! `oarlock cluster`: a whole cluster on this machine, one process a node.
+//! `oarlock cluster`: runs a whole cluster on this machine, with one process for each node.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -22,45 +22,48 @@ use super::shared::node_process::NodeProcess;
 use super::shared::process::output::remark;
 use super::shared::process::{self, output, signals, table};
 
-/// Run a cluster on this machine, a process for each node. Run it again on the same directory, and
-/// it goes on with what it held.
+/// Run a cluster on this machine, with one process for each node. Run it again with the same
+/// directory to go on with the same data.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// How many nodes; a majority of them must run.
+    /// The number of nodes; a majority of them must run.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=9))]
     nodes: u64,
-    /// Add groups until there are so many; each has a share of the keys and its own leader. See `oarlock group`.
+    /// Add groups until there are this many. Each has a share of the keys and its own leader; see
+    /// `oarlock group`.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=64))]
     groups: u16,
-    /// The directory of all of them; made if it does not exist.
+    /// The directory for the data of all nodes; created if it does not exist.
     #[arg(long, default_value = "oarlock-data")]
     dir: PathBuf,
-    /// Where clients reach node 1; node i is on this port + i - 1.
+    /// The client port of node 1. The further nodes take the following ports.
     #[arg(long, default_value_t = 7001)]
     client_port: u16,
-    /// Where node 1 listens for the others; node i is on this port + i - 1.
+    /// The peer port of node 1. The further nodes take the following ports.
     #[arg(long, default_value_t = 7101)]
     peer_port: u16,
 }
 
-/// How long the nodes may take until one of them leads.
-const LEADS_WITHIN: Duration = Duration::from_secs(30);
-/// How often the nodes are asked for the leader, and looked whether they run; more often until one leads.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-const LOOK_EVERY_AT_FIRST: Duration = Duration::from_millis(100);
+/// How long the nodes may take to elect their first leader.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often this command checks which nodes run and which node leads.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The same interval until the first leader is known.
+const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
-    let requests = signals::stop_requests().context("cannot listen for signals")?;
+    let stop_requests = signals::stop_requests().context("cannot listen for signals")?;
     let mut file = ClusterFile::open_or_create(&args.dir, args.nodes)?;
-    let first = |port: u16| format!("127.0.0.1:{port}");
-    let address = format!("{}/{}", first(args.peer_port), first(args.client_port));
-    lost_directories::replace(&args.dir, &mut file, &address)?;
+    let first_address = format!("127.0.0.1:{}/127.0.0.1:{}", args.peer_port, args.client_port);
+    lost_directories::replace(&args.dir, &mut file, &first_address)?;
+
     let members = members(args, &file.ids())?;
     let mut cluster = Cluster::default();
     for member in members.iter().filter(|member| !file.joins(member.id)) {
         cluster.start_node(&args.dir, member, &members, &file)?;
     }
-    let stopped = cluster.wait_for_leader(&requests)?;
+
+    let stopped = cluster.wait_for_leader(&stop_requests)?;
     if !stopped {
         if !file.founded {
             file.founded = true;
@@ -68,23 +71,25 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
         }
         cluster.carry_out_replacements(&args.dir, &members, &mut file)?;
         cluster.tell_addresses(&members);
-        if cluster.grow(args.groups, &requests)? {
+        if cluster.grow(args.groups, &stop_requests)? {
             say(cluster.introduction(args.client_port));
-            cluster.follow(&requests)?;
+            cluster.monitor(&stop_requests)?;
         }
     }
     cluster.stop()
 }
 
-/// Prints a line. If standard output takes none, the nodes go on all the same.
-fn say(words: impl Display) {
-    let _ = output::say(words);
+/// Prints a line, and ignores errors: the nodes keep running even if standard output is closed.
+fn say(message: impl Display) {
+    let _ = output::say(message);
 }
 
-/// The nodes of these numbers, at the ports that the command line says.
+/// Assigns consecutive ports to the nodes `ids`, from the ports on the command line.
 fn members(args: &Args, ids: &[u64]) -> anyhow::Result<Vec<Member>> {
-    let (client_port, peer_port, nodes) =
-        (u64::from(args.client_port), u64::from(args.peer_port), args.nodes);
+    let client_port = u64::from(args.client_port);
+    let peer_port = u64::from(args.peer_port);
+    let nodes = args.nodes;
+
     let last = client_port.max(peer_port) + nodes - 1;
     ensure!(
         u16::try_from(last).is_ok(),
@@ -94,20 +99,21 @@ fn members(args: &Args, ids: &[u64]) -> anyhow::Result<Vec<Member>> {
         client_port.abs_diff(peer_port) >= nodes,
         "{nodes} nodes from --client-port {client_port} and from --peer-port {peer_port} overlap"
     );
-    let member = |(&id, place): (&u64, u64)| Member {
+
+    let member = |(&id, offset): (&u64, u64)| Member {
         id,
-        peer_addr: format!("127.0.0.1:{}", peer_port + place),
-        client_addr: Some(format!("127.0.0.1:{}", client_port + place)),
+        peer_addr: format!("127.0.0.1:{}", peer_port + offset),
+        client_addr: Some(format!("127.0.0.1:{}", client_port + offset)),
     };
     Ok(ids.iter().zip(0..).map(member).collect())
 }
 
-/// The processes, and a connection to each.
+/// The nodes' processes, and a connection to each.
 #[derive(Default)]
 struct Cluster {
     nodes: Vec<NodeProcess>,
     ends: BTreeMap<u64, TcpEnd>,
-    /// The leader last seen, and its term.
+    /// The id and the term of the leader that was seen last.
     leader: Option<(u64, u64)>,
 }
 
@@ -121,16 +127,17 @@ impl Cluster {
         file: &ClusterFile,
     ) -> anyhow::Result<()> {
         let node = NodeProcess::start(dir, member, members, file)?;
-        // Another cluster may have the port; then the node has ended.
+        // Insist on the identity: a node of another cluster may hold the port, and ours has then
+        // ended.
         let identity = Identity { cluster_id: file.cluster_id, node_id: member.id };
         let mut options = EndOptions::client(&node.client_addr).insist_on(identity);
-        options.call_timeout = LOOK_EVERY;
+        options.call_timeout = POLL_INTERVAL;
         self.ends.insert(member.id, TcpEnd::connect(options)?);
         self.nodes.push(node);
         Ok(())
     }
 
-    /// New nodes start, and take the places of those that have lost their directories.
+    /// Starts the new nodes, and has each replace a member that has lost its directory.
     fn carry_out_replacements(
         &mut self,
         dir: &Path,
@@ -153,12 +160,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// Adds groups until there are `count`. Returns `false` if it was told to stop meanwhile.
-    fn grow(&self, count: u16, requests: &Receiver<()>) -> anyhow::Result<bool> {
+    /// Adds groups until there are `count`. Returns `false` if a stop request interrupted that.
+    fn grow(&self, count: u16, stop_requests: &Receiver<()>) -> anyhow::Result<bool> {
         let Some(leader) = self.leader_addr().filter(|_| count > 1) else { return Ok(true) };
         let goes_on = Cell::new(true);
         let table = group::grow_to(leader, count, &|time| {
-            goes_on.set(requests.recv_timeout(time).is_err());
+            goes_on.set(stop_requests.recv_timeout(time).is_err());
             goes_on.get()
         });
         if goes_on.get() {
@@ -167,14 +174,15 @@ impl Cluster {
         Ok(goes_on.get())
     }
 
-    /// Where clients reach the leader.
+    /// The leader's client address.
     fn leader_addr(&self) -> Option<&str> {
         let (leader, _) = self.leader?;
         let node = self.nodes.iter().find(|node| node.member.id == leader)?;
         Some(&node.client_addr)
     }
 
-    /// Tells the cluster where its nodes are, which may be on other ports than the last time: clients ask it for them.
+    /// Records the nodes' current addresses in the cluster's configuration, from which
+    /// cluster-aware clients get them. The ports may have changed since the last run.
     fn tell_addresses(&self, members: &[Member]) {
         let Some(leader) = self.leader_addr() else { return };
         if let Err(error) = tell_addresses(leader, members) {
@@ -182,38 +190,41 @@ impl Cluster {
         }
     }
 
-    /// Waits until a node leads. Returns whether it was told to stop meanwhile. A node that does not
-    /// start is spoken of, and the others go on, as long as they are a majority.
-    fn wait_for_leader(&mut self, requests: &Receiver<()>) -> anyhow::Result<bool> {
-        let deadline = Instant::now() + LEADS_WITHIN;
+    /// Waits until a node leads, and returns whether a stop request interrupted the wait. A node
+    /// that fails to start is reported; the others go on as long as they are a majority.
+    fn wait_for_leader(&mut self, stop_requests: &Receiver<()>) -> anyhow::Result<bool> {
+        let deadline = Instant::now() + STARTUP_TIMEOUT;
         let mut ended = Vec::new();
         while self.leader.is_none() {
-            for words in self.just_ended()? {
-                say(&words);
-                ended.push(words);
+            for message in self.just_ended()? {
+                say(&message);
+                ended.push(message);
             }
+
             let running = self.nodes.iter().filter(|node| node.is_running()).count();
             ensure!(
                 running > self.nodes.len() / 2,
                 "too few nodes started for any to lead\n{}",
                 ended.join("\n")
             );
-            if requests.recv_timeout(LOOK_EVERY_AT_FIRST).is_ok() {
+
+            if stop_requests.recv_timeout(STARTUP_POLL_INTERVAL).is_ok() {
                 return Ok(true);
             }
             self.leader = self.ask_for_leader();
             ensure!(
                 Instant::now() < deadline,
-                "no node leads after {LEADS_WITHIN:?}; see {}",
+                "no node leads after {STARTUP_TIMEOUT:?}; see {}",
                 self.nodes[0].log.display()
             );
         }
         Ok(false)
     }
 
-    /// Of every node that has ended since this was last asked: how and why, and what starts it again.
+    /// A message for each node that has ended since the last call: why it ended, and how to restart
+    /// it.
     fn just_ended(&mut self) -> anyhow::Result<Vec<String>> {
-        let mut words = Vec::new();
+        let mut messages = Vec::new();
         for node in &mut self.nodes {
             if let Some(status) = node.just_ended()? {
                 let next = if node.has_no_directory() {
@@ -221,19 +232,19 @@ impl Cluster {
                 } else {
                     format!("start it again with\n  {}", node.command_line())
                 };
-                words.push(format!(
+                messages.push(format!(
                     "node {} (pid {}) ended: {status}\n  {}\n  (its log: {}); {next}",
                     node.member.id,
                     node.pid(),
-                    node.last_words(),
+                    node.last_log_line(),
                     node.log.display(),
                 ));
             }
         }
-        Ok(words)
+        Ok(messages)
     }
 
-    /// What a person needs to see first.
+    /// The text printed when the cluster is ready: its nodes, and commands to try.
     fn introduction(&self, client_port: u16) -> String {
         let rows: Vec<_> = self
             .nodes
@@ -244,6 +255,7 @@ impl Cluster {
             })
             .collect();
         let table = table::aligned(["node", "pid", "clients", "directory"], &rows);
+
         let lead = self.leader.map_or_else(String::new, |(leader, term)| {
             format!("node {leader} leads term {term}. Every node takes every command:\n")
         });
@@ -256,11 +268,11 @@ impl Cluster {
         )
     }
 
-    /// Says what changes, until it is told to stop or no node is left.
-    fn follow(&mut self, requests: &Receiver<()>) -> anyhow::Result<()> {
-        while requests.recv_timeout(LOOK_EVERY).is_err() {
-            for words in self.just_ended()? {
-                say(words);
+    /// Reports new leaders and ended nodes, until a stop request comes or no node is left.
+    fn monitor(&mut self, stop_requests: &Receiver<()>) -> anyhow::Result<()> {
+        while stop_requests.recv_timeout(POLL_INTERVAL).is_err() {
+            for message in self.just_ended()? {
+                say(message);
             }
             if !self.nodes.iter().any(NodeProcess::is_running) {
                 bail!(
@@ -268,6 +280,7 @@ impl Cluster {
                     self.nodes[0].dir.display()
                 );
             }
+
             let leader = self.ask_for_leader();
             if leader.is_some() && leader != self.leader {
                 self.leader = leader;
@@ -290,9 +303,9 @@ impl Cluster {
         Ok(())
     }
 
-    /// Who leads, by the account of the first node that knows.
+    /// The leader's id and term, according to the first node that knows a leader.
     fn ask_for_leader(&self) -> Option<(u64, u64)> {
-        let deadline = Instant::now() + LOOK_EVERY;
+        let deadline = Instant::now() + POLL_INTERVAL;
         let running = self.nodes.iter().filter(|node| node.is_running());
         let mut answers = running
             .filter_map(|node| node_messages::ask_status(&self.ends[&node.member.id], deadline))
@@ -303,7 +316,7 @@ impl Cluster {
 
 fn leader_of(cluster: &ClusterStatus) -> Option<(u64, u64)> {
     let statuses = cluster.members.iter().filter_map(|member| member.status.as_ref());
-    // While a cluster is being founded, its leader does not say yet that it leads.
+    // During the bootstrap a leader has its role, but does not name itself as the leader yet.
     let leaders =
         statuses.filter(|status| status.role == NodeRole::Leader && status.leader.is_some());
     leaders.map(|status| (status.id.0, status.term)).max_by_key(|(_, term)| *term)

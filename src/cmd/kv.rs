@@ -1,4 +1,5 @@
-//! `oarlock get`, `put`, `append`: through the clerk, exactly once.
+//! `oarlock get`, `put` and `append`. They go through a clerk, so a write takes effect exactly
+//! once.
 
 use std::ffi::{OsStr, OsString};
 use std::io::Read as _;
@@ -13,7 +14,7 @@ use super::shared::servers::Servers;
 #[derive(clap::Args)]
 pub(crate) struct GetArgs {
     key: OsString,
-    /// Print the value as it is, without a newline behind it.
+    /// Print the value without a trailing newline.
     #[arg(long)]
     no_newline: bool,
     #[command(flatten)]
@@ -29,7 +30,7 @@ pub(crate) struct PutArgs {
     servers: Servers,
 }
 
-/// Append to the value of a key; one that does not exist counts as empty.
+/// Append to the value of a key; a missing key counts as empty.
 #[derive(clap::Args)]
 pub(crate) struct AppendArgs {
     #[command(flatten)]
@@ -41,9 +42,9 @@ pub(crate) struct AppendArgs {
 #[derive(clap::Args)]
 struct Pair {
     key: OsString,
-    /// The value, also if it begins with a dash. Leave it out with --stdin.
+    /// The value, which may begin with a dash. Leave it out with --stdin.
     value: OsString,
-    /// Read the value from standard input, to its end.
+    /// Read the value from standard input, up to its end.
     #[arg(long)]
     stdin: bool,
 }
@@ -54,14 +55,14 @@ impl Pair {
             return Ok(self.value.as_bytes().to_vec());
         }
         let mut value = Vec::new();
-        // More than any node takes is not read to its end: it may have none.
+        // The input may be endless, so reading stops beyond the longest possible value.
         let read = std::io::stdin().lock().take(STDIN_BYTES_MAX).read_to_end(&mut value);
         read.context("cannot read the value from standard input")?;
         Ok(value)
     }
 }
 
-/// Longer than any value that a node takes.
+/// More than the longest value that a node accepts.
 const STDIN_BYTES_MAX: u64 = 64 << 20;
 
 pub(crate) fn get(args: &GetArgs) -> anyhow::Result<()> {
@@ -75,43 +76,51 @@ pub(crate) fn get(args: &GetArgs) -> anyhow::Result<()> {
 }
 
 pub(crate) fn put(args: &PutArgs) -> anyhow::Result<()> {
-    let (key, value) = (args.pair.key.as_bytes(), args.pair.value()?);
+    let key = args.pair.key.as_bytes();
+    let value = args.pair.value()?;
     args.servers.with_clerk(|clerk, deadline| clerk.put_until(key, &value, deadline))
 }
 
 pub(crate) fn append(args: &AppendArgs) -> anyhow::Result<()> {
-    let (key, value) = (args.pair.key.as_bytes(), args.pair.value()?);
+    let key = args.pair.key.as_bytes();
+    let value = args.pair.value()?;
     args.servers.with_clerk(|clerk, deadline| clerk.append_until(key, &value, deadline))?;
     Ok(())
 }
 
-/// The command line `words` with the keys and values of `get`, `put` and `append` behind a `--`, so that clap takes none
-/// of them for a flag: `put k -h` and `put k -5` set a value. Flags of the subcommand stay flags wherever they stand, but
-/// for `-h` and `--help` behind a key.
-pub(crate) fn values_as_they_are(cli: &clap::Command, words: Vec<OsString>) -> Vec<OsString> {
-    let subcommand = words.get(1).and_then(|name| name.to_str()).unwrap_or_default();
-    let (Some(command), "get" | "put" | "append") = (cli.find_subcommand(subcommand), subcommand)
-    else {
-        return words;
+/// Reorders the command line of `get`, `put` and `append` so that key and value follow a `--`.
+/// Otherwise clap would take the values in `put k -h` and `put k -5` for flags.
+///
+/// The subcommand's own flags remain flags wherever they stand. `-h` and `--help` ask for help,
+/// except in the place of the value.
+pub(crate) fn escape_values(cli: &clap::Command, arguments: Vec<OsString>) -> Vec<OsString> {
+    let subcommand = arguments.get(1).and_then(|name| name.to_str()).unwrap_or_default();
+    let takes_keys = matches!(subcommand, "get" | "put" | "append");
+    let Some(command) = cli.find_subcommand(subcommand).filter(|_| takes_keys) else {
+        return arguments;
     };
-    let wanted = command.get_positionals().count();
-    let (mut flags, mut values) = (words[..2].to_vec(), Vec::new());
-    let mut rest = words[2..].iter();
-    while let Some(word) = rest.next() {
-        if word == "--" {
+
+    let positional_count = command.get_positionals().count();
+    let mut flags = arguments[..2].to_vec();
+    let mut values = Vec::new();
+    let mut rest = arguments[2..].iter();
+    while let Some(argument) = rest.next() {
+        if argument == "--" {
             values.extend(rest.by_ref().cloned());
-        } else if let Some(takes_value) = flag_of(command, word) {
-            flags.push(word.clone());
+        } else if let Some(takes_value) = flag_takes_next(command, argument) {
+            flags.push(argument.clone());
             flags.extend(takes_value.then(|| rest.next().cloned()).flatten());
-        } else if (word == "-h" || word == "--help")
-            && (values.is_empty() || values.len() >= wanted)
+        } else if (argument == "-h" || argument == "--help")
+            && (values.is_empty() || values.len() >= positional_count)
         {
-            return vec![words[0].clone(), words[1].clone(), "--help".into()];
+            return vec![arguments[0].clone(), arguments[1].clone(), "--help".into()];
         } else {
-            values.push(word.clone());
+            values.push(argument.clone());
         }
     }
-    if flags.iter().any(|flag| flag == "--stdin") && values.len() + 1 == wanted {
+
+    // With --stdin, an empty argument stands in for the value that clap requires.
+    if flags.iter().any(|flag| flag == "--stdin") && values.len() + 1 == positional_count {
         values.push(OsString::new());
     }
     flags.push("--".into());
@@ -119,11 +128,11 @@ pub(crate) fn values_as_they_are(cli: &clap::Command, words: Vec<OsString>) -> V
     flags
 }
 
-/// Whether `word` is a flag of `command`, and if so, whether its value is the next word.
-fn flag_of(command: &clap::Command, word: &OsStr) -> Option<bool> {
-    let name = word.to_str()?.strip_prefix("--")?;
+/// If `argument` is a flag of `command`, returns whether the next argument is the flag's value.
+fn flag_takes_next(command: &clap::Command, argument: &OsStr) -> Option<bool> {
+    let name = argument.to_str()?.strip_prefix("--")?;
     let (name, has_value) = name.split_once('=').map_or((name, false), |(name, _)| (name, true));
-    let flag = command.get_arguments().find(|argument| argument.get_long() == Some(name))?;
+    let flag = command.get_arguments().find(|flag| flag.get_long() == Some(name))?;
     Some(!has_value && flag.get_action().takes_values())
 }
 
@@ -133,15 +142,15 @@ mod tests {
 
     use super::*;
 
-    /// What clap gets for `oarlock LINE`.
+    /// The arguments that clap gets for `oarlock LINE`.
     fn line(line: &str) -> String {
         let cli = Command::new("oarlock")
             .subcommand(PutArgs::augment_args(Command::new("put")))
             .subcommand(GetArgs::augment_args(Command::new("get")))
             .subcommand(Command::new("status"));
-        let words = format!("oarlock {line}").split(' ').map(OsString::from).collect();
-        let words = values_as_they_are(&cli, words);
-        words[1..].join(OsStr::new(" ")).into_string().unwrap()
+        let arguments = format!("oarlock {line}").split(' ').map(OsString::from).collect();
+        let arguments = escape_values(&cli, arguments);
+        arguments[1..].join(OsStr::new(" ")).into_string().unwrap()
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! `oarlock log`: looks at the directory of a node that is down, saves the readable part of a damaged one, and begins a
-//! new cluster with the directory of one node.
+//! `oarlock log`: works on the data directory of a stopped node. It verifies, dumps or repairs the
+//! directory, or bootstraps a new cluster from it.
 
 use std::io::{BufWriter, ErrorKind, Write, stdout};
 use std::path::{Path, PathBuf};
@@ -13,10 +13,10 @@ use oarlock_shards::node::{FIRST, Replayed, group_dirs};
 
 use super::backup;
 use super::shared::member::Member;
-use super::shared::process::output::{json as readable, remark, say};
+use super::shared::process::output::{self, remark, say};
 use super::shared::process::program;
 
-/// Look at the directory of a node that is down, save a damaged one, or begin a new cluster with it.
+/// Inspect or repair the directory of a stopped node, or start a new cluster from it.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(subcommand)]
@@ -25,34 +25,35 @@ pub(crate) struct Args {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Read everything and name every defect with its file and offset. Changes nothing.
+    /// Read the whole directory, and list every defect with its file and offset. Changes nothing.
     Verify {
         /// The node's directory.
         dir: PathBuf,
     },
-    /// Show everything, record by record. Changes nothing.
+    /// Print the whole directory, record by record. Changes nothing.
     Dump {
         /// The node's directory.
         dir: PathBuf,
-        /// One JSON object a line.
+        /// Print one JSON object for each record.
         #[arg(long)]
         json: bool,
     },
-    /// Save what can be saved of a damaged directory, for a node with another id. The damaged
+    /// Salvage the readable part of a damaged directory, for a node with a new id. The damaged
     /// directory is kept beside the new one.
     Repair {
         /// The node's directory.
         dir: PathBuf,
-        /// The id of the node that the repaired directory is for; one that no node ever had.
+        /// The id for the repaired directory; no node of the cluster may ever have had it.
         #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
         as_node: u64,
     },
-    /// Begin a new cluster, of one node, with what a node of an old one had. For when a majority of the old one is gone
-    /// for good: what only they had is lost. The old directory is kept beside the new one.
+    /// Start a new cluster of one node from the data of one old node, or from a backup. Use this
+    /// when a majority of the old cluster is lost for good; writes that only the lost nodes had are
+    /// gone. The old directory is kept beside the new one.
     NewCluster {
-        /// The old node's directory, or a copy.
+        /// The old node's directory, a copy of it, or a backup.
         dir: PathBuf,
-        /// The first node of the new cluster: a number that no node of the old one had, its --peer-addr, and its
+        /// The new cluster's first node: an id that no old node had, its --peer-addr, and its
         /// --client-addr.
         #[arg(value_name = "ID=HOST:PORT/HOST:PORT")]
         first: Member,
@@ -78,6 +79,7 @@ fn verify(dir: &Path) -> anyhow::Result<()> {
     for defect in &report.defects {
         say(defect)?;
     }
+
     if let Some(found) = &report.summary {
         let voted_for = found.hard_state.voted_for.map_or("nobody".to_owned(), |id| id.to_string());
         say(format_args!("term {}, voted for {voted_for}", found.hard_state.current_term))?;
@@ -92,12 +94,13 @@ fn verify(dir: &Path) -> anyhow::Result<()> {
             found.entry_count, found.last, found.segment_count
         ))?;
     }
+
     match report.refusal {
         Some(refusal) => {
             if let Ok(salvage) = Salvage::read(dir) {
                 say(format_args!("what can be saved ends with entry {}", salvage.last()))?;
             }
-            // In the words of a node that is started here.
+            // The same error that a node would report when started on this directory.
             bail!(refusal)
         }
         None if report.is_clean() => Ok(say(format_args!("{}: no damage", dir.display()))?),
@@ -114,7 +117,7 @@ fn dump(dir: &Path, json: bool) -> anyhow::Result<()> {
     inspect::dump(dir, &mut |record: &Record| {
         if written.is_ok() {
             written = if json {
-                readable(record)
+                output::json(record)
                     .map_err(std::io::Error::from)
                     .and_then(|json| writeln!(out, "{json}"))
             } else {
@@ -122,47 +125,53 @@ fn dump(dir: &Path, json: bool) -> anyhow::Result<()> {
             };
         }
     })?;
+
     match written.and_then(|()| out.flush()) {
-        // The reader has seen enough.
+        // The pipe's reader has ended, as `head` does.
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
         result => Ok(result?),
     }
 }
 
 fn repair(dir: &Path, as_node: u64) -> anyhow::Result<()> {
-    let done = inspect::repair(dir, as_node)?;
-    tell(&done)?;
+    let repaired = inspect::repair(dir, as_node)?;
+    print_repair(&repaired)?;
     Ok(say(format_args!(
         "{} is node {}'s now: it must join the cluster as a new node, in place of the old one, which \
          must never be started again",
         dir.display(),
-        done.identity.node_id
+        repaired.identity.node_id
     ))?)
 }
 
 fn new_cluster(dir: &Path, first: &Member) -> anyhow::Result<()> {
     let Some(client_addr) = &first.client_addr else {
-        bail!("say where it listens for clients as well: {first}/HOST:PORT");
+        bail!("give the node's client address as well: {first}/HOST:PORT");
     };
     let mut salvage = Salvage::read(dir)?;
     let groups = merge_groups(&mut salvage)?;
-    let former = (PeerId(salvage.identity.node_id), salvage.current_term);
+
+    // The last entry of the new log is a configuration with the new node as its only member.
+    let former_id = PeerId(salvage.identity.node_id);
+    let former = (former_id, salvage.current_term);
     let snapshot = salvage.snapshot.as_ref().map(|snapshot| &snapshot.meta);
     let new = (PeerId(first.id), first.address());
     let entry = first_of_new_cluster(former, snapshot, &salvage.entries, new)?;
     salvage.current_term = entry.id.term;
     salvage.entries.push(entry);
-    let identity = Identity { cluster_id: unlike(salvage.identity.cluster_id), node_id: first.id };
-    let done = salvage.put_in_place(identity)?;
-    tell(&done)?;
+
+    let identity =
+        Identity { cluster_id: new_cluster_id(salvage.identity.cluster_id), node_id: first.id };
+    let repaired = salvage.put_in_place(identity)?;
+    print_repair(&repaired)?;
+
     if groups > 1 {
         say(format_args!("{groups} groups are one now; `oarlock group add` makes more again"))?;
     }
-    let is_backup = former.0.0 == backup::NO_NODE;
+    let is_backup = former_id.0 == backup::NO_NODE;
     if !is_backup {
         say(format_args!(
-            "lost: acknowledged writes that node {} did not have yet, if any",
-            former.0
+            "lost: acknowledged writes that node {former_id} did not have yet, if any"
         ))?;
     }
     Ok(say(format_args!(
@@ -183,7 +192,7 @@ fn new_cluster(dir: &Path, first: &Member) -> anyhow::Result<()> {
     ))?)
 }
 
-/// Takes the keys of the directory's further groups into `first`. Returns how many groups there were.
+/// Merges the keys of all other groups in the directory into `first`. Returns the number of groups.
 fn merge_groups(first: &mut Salvage) -> anyhow::Result<usize> {
     let dirs = group_dirs(first.dir());
     if dirs.is_empty() {
@@ -194,6 +203,7 @@ fn merge_groups(first: &mut Salvage) -> anyhow::Result<usize> {
         Replayed::new(group, salvage.snapshot.as_ref(), &salvage.entries)
             .map_err(|why| anyhow!("{}: {why}; nothing was changed", salvage.dir().display()))
     };
+
     let mut others = Vec::new();
     for (&group, dir) in &dirs {
         match Salvage::read(dir) {
@@ -201,35 +211,41 @@ fn merge_groups(first: &mut Salvage) -> anyhow::Result<usize> {
                 others.push(replay(group, &salvage)?);
                 first.given_up.extend(salvage.given_up.iter().map(|of| format!("{group}: {of}")));
             }
-            // This member had received nothing yet, or nothing of it can be read.
+            // The node had received nothing for this group yet, or none of the group's data is
+            // readable.
             Err(why @ StorageError::Foreign { .. }) => first.given_up.push(why.to_string()),
             Err(error) => return Err(error.into()),
         }
     }
+
     let merged = replay(FIRST, first)?.merge(others);
     first.given_up.extend(merged.incomplete.iter().map(|slots| {
-        let (start, last) = (slots.start, slots.end - 1);
+        let start = slots.start;
+        let last = slots.end - 1;
         format!("keys of the slots {start}-{last}, which no group here has whole; another node may")
     }));
-    (first.snapshot, first.entries) = (Some(merged.snapshot), Vec::new());
+    first.snapshot = Some(merged.snapshot);
+    first.entries = Vec::new();
     Ok(dirs.len() + 1)
 }
 
-/// The number of another cluster, each time another: a directory from which two clusters are begun gives two numbers.
-fn unlike(cluster_id: u64) -> u64 {
+/// An id for the new cluster. It depends on the time, so that two clusters started from copies of
+/// one directory get different ids.
+fn new_cluster_id(cluster_id: u64) -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     oarlock::cluster_id_of(format!("{cluster_id}, {now:?}").as_bytes())
 }
 
-/// Prints which part was saved, which was given up, and where the old directory is.
-fn tell(done: &Repaired) -> std::io::Result<()> {
-    let snapshot = done.snapshot.map_or("no snapshot".to_owned(), |id| format!("snapshot {id}"));
-    let entries = done.entries.map_or("no entries behind it".to_owned(), |(first, last)| {
+/// Prints what was salvaged, what was lost, and where the old directory is kept.
+fn print_repair(repaired: &Repaired) -> std::io::Result<()> {
+    let snapshot =
+        repaired.snapshot.map_or("no snapshot".to_owned(), |id| format!("snapshot {id}"));
+    let entries = repaired.entries.map_or("no entries behind it".to_owned(), |(first, last)| {
         format!("entries {first} to {last}")
     });
     say(format_args!("saved: {snapshot}, {entries}"))?;
-    for lost in &done.given_up {
+    for lost in &repaired.given_up {
         say(format_args!("given up: {lost}"))?;
     }
-    say(format_args!("the old directory is kept as {}", done.evidence.display()))
+    say(format_args!("the old directory is kept as {}", repaired.evidence.display()))
 }

@@ -1,4 +1,4 @@
-//! `oarlock serve`: one node.
+//! `oarlock serve`: runs one node, with its groups, its peer server and its Redis front end.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -21,7 +21,7 @@ use oarlock_storage::{DiskOptions, DiskPersister};
 use super::backup;
 use super::member::hints::hints;
 use super::member::list::MemberList;
-use super::member::reach::Reacher;
+use super::member::reach::Prober;
 use super::shared::join;
 use super::shared::member::{Member, check_address, check_host};
 use super::shared::node_service::NodeService;
@@ -29,84 +29,93 @@ use super::shared::process::{logging, open_files, signals};
 use super::shared::secret::{first_line_of, read_secret};
 use super::shared::unauthenticated::{StatusOnly, is_from_here};
 
-/// How long a leader that is told to stop tries to pass its leadership on: far longer than it takes
-/// where it can be done.
+/// How long a stopping leader tries to transfer its leadership. A transfer that can succeed takes
+/// far less.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Run one node of a cluster. The same command line starts it again.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// This node's number, from 1. No other node ever gets it.
+    /// This node's id, from 1. No other node of the cluster may ever have it.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     id: u64,
-    /// This node's directory; made if it does not exist.
+    /// This node's data directory; created if it does not exist.
     #[arg(long)]
     dir: PathBuf,
-    /// Where clients connect. With 0.0.0.0 or [::] this is every address of the machine, and clients that ask for the
-    /// cluster's nodes are told no host for this one.
+    /// The address for clients. With 0.0.0.0 or [::] the node listens on all addresses of the
+    /// machine, and cluster-aware clients are told only its port.
     #[arg(long, value_name = "HOST:PORT", value_parser = check_address)]
     client_addr: String,
-    /// Where the other nodes connect: written as in their lists of --peer. So it is not 0.0.0.0: see --listen-host.
+    /// The address for the other nodes, as they have it in --peer. It cannot be 0.0.0.0: see
+    /// --listen-host.
     #[arg(long, value_name = "HOST:PORT", value_parser = check_address)]
     peer_addr: String,
-    /// Listen on this address of the machine, with the ports above, if the machine does not have those addresses itself:
-    /// 0.0.0.0 in a container.
+    /// Listen on this host, with the ports above, if the machine does not have the hosts above
+    /// itself: 0.0.0.0 in a container, for example.
     #[arg(long, value_name = "HOST", value_parser = check_host)]
     listen_host: Option<String>,
-    /// Another node: its number and its --peer-addr, and its --client-addr behind a slash, which cluster-aware clients are
-    /// told. Give it once for each node; this node may be among them, so that one list does for all.
+    /// Another node: its id, its --peer-addr and, after a slash, its --client-addr for
+    /// cluster-aware clients. Give the flag once for each node. This node may be among them, so
+    /// that all nodes can share one list.
     #[arg(long = "peer", value_name = "ID=HOST:PORT[/HOST:PORT]")]
     peers: Vec<Member>,
-    /// Join the running cluster of which a node listens for clients at this address. Then make this node a member with
-    /// `oarlock member add` or `replace`. A node that has its directory starts again with the same command line, whether
-    /// or not a node answers there.
+    /// Join a running cluster, given the client address of one of its nodes. Then make this node a
+    /// member with `oarlock member add` or `replace`. A node that has joined restarts with the same
+    /// command line, even if no node answers at this address.
     #[arg(long, value_name = "HOST:PORT", value_parser = check_address, conflicts_with = "peers")]
     join: Option<String>,
     /// Never bootstrap a new cluster: the cluster exists already. If this node's directory is
     /// empty, the node waits for a leader.
     #[arg(long, alias = "founded")]
     no_bootstrap: bool,
-    /// Tells this cluster from others; by default taken from the directory, or made of the members.
+    /// The cluster's id; by default read from the directory, or derived from the members.
     #[arg(long)]
     cluster_id: Option<u64>,
-    /// The length of a segment of the log. A small disk is used better with small ones.
+    /// The length of a log segment. Small segments make better use of a small disk.
     #[arg(long, value_name = "BYTES", default_value_t = 16 << 20,
           value_parser = clap::value_parser!(u64).range(64 << 10..=1 << 30))]
     segment_bytes: u64,
-    /// Write the state down once the log behind the last snapshot is longer than this, and than half
-    /// of that snapshot. The less, the less memory and the shorter a restart, and the more is written.
+    /// Take a snapshot when the log since the last snapshot is longer than this, and longer than
+    /// half of that snapshot. A lower value saves memory and shortens restarts, but writes more to
+    /// the disk.
     #[arg(long, value_name = "BYTES", default_value_t = 8 << 20,
           value_parser = clap::value_parser!(u64).range(64 << 10..))]
     snapshot_log_bytes: u64,
-    /// Without effect: a leader always asks the other nodes before it answers a read. Accepted for command lines that have it.
+    /// Has no effect: a leader always confirms its leadership with a majority before it answers a
+    /// read. Accepted so that existing command lines keep working.
     #[arg(long, value_name = "MAX_DRIFT_PERCENT",
           value_parser = clap::value_parser!(u32).range(0..=50))]
     lease_reads: Option<u32>,
-    /// A file whose first line is the password that clients must give (`AUTH`). With one, `oarlock put`, `member` and the
-    /// like work on this machine only; others may still ask for the status.
+    /// A file whose first line is the password that clients must give (`AUTH`). With a password,
+    /// `oarlock put`, `oarlock member` and the like work only on this machine; other machines can
+    /// still ask for the status.
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// A file whose first line is the secret of the nodes: 64 hexadecimal digits, as `openssl rand -hex 32` writes them. With
-    /// it nodes encrypt what they say to each other, and refuse all that do not have it. Give the same to every node or none
-    /// to any, and stop all of them before you change it.
+    /// A file whose first line is the nodes' shared secret: 64 hexadecimal digits, as from `openssl
+    /// rand -hex 32`. Nodes then encrypt their connections, and reject nodes without the secret.
+    /// Give all nodes the same secret or none, and stop all of them before you change it.
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
-    /// Stop when standard input ends, which it does with the program that started this node.
+    /// Stop when standard input closes, which happens when the parent process ends.
     #[arg(long, hide = true)]
     stop_with_stdin: bool,
 }
 
-/// How often a node without writes sees whether its directory is still there; with them, each write does.
-const LOOK_AT_DIRECTORY_EVERY: Duration = Duration::from_secs(2);
+/// How often an idle node checks that its directory still exists. Every write checks it too.
+const DIRECTORY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How long a node that was removed still answers the clients that are connected to it.
-const FAREWELL: Duration = Duration::from_secs(1);
+/// How long a removed node keeps answering the programs that are connected to it.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// How long a removed node waits for another group that needs it and has no leader.
+const LINGER_LEADERLESS_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) fn run(args: Args) -> anyhow::Result<()> {
     let _logging = logging::start().context("cannot start the thread that logs")?;
-    backup::refuse(&args.dir)?;
+    backup::refuse_to_serve(&args.dir)?;
     let password = args.password_file.as_deref().map(read_password).transpose()?;
     let secret = args.secret_file.as_deref().map(read_secret).transpose()?;
+
     let own = Member {
         id: args.id,
         peer_addr: args.peer_addr.clone(),
@@ -114,11 +123,14 @@ pub(crate) fn run(args: Args) -> anyhow::Result<()> {
     };
     let list = MemberList::new(own, args.listen_host.clone(), &args.peers)?;
     let site = site_options(&args, &list, secret.clone())?;
-    // Both addresses first: if one is taken, nothing on disk is touched.
+
+    // Bind both addresses first: if one is in use, nothing on disk is touched.
     let client_listener = oarlock::listen_on_all(&args.client_addr, args.listen_host.as_deref())?;
     let (cluster, persister, peer_listener) = Site::prepare(&site)?.split();
-    // Until here a signal ends the process at once: a name server that is down holds up no stop.
-    let requests = signals::stop_requests().context("cannot listen for signals")?;
+    // Up to here a signal ends the process at once, so that a hanging name lookup cannot delay a
+    // stop.
+    let stop_requests = signals::stop_requests().context("cannot listen for signals")?;
+
     let identity = peer_listener.identity();
     let client_addrs = list.client_addrs(args.id, &args.client_addr);
     let options = kv_options(&args, client_addrs);
@@ -130,41 +142,46 @@ pub(crate) fn run(args: Args) -> anyhow::Result<()> {
     let groups =
         Arc::new(ShardedNode::open(cluster, Box::new(persister), options, &args.dir, disk)?);
     let kv = groups.first();
+
     let node =
-        Arc::new(NodeService::new(site.id, Arc::clone(&groups), Reacher { identity, secret }));
+        Arc::new(NodeService::new(site.id, Arc::clone(&groups), Prober { identity, secret }));
     let [to_clients, to_peers] =
         [groups.to_clients(), groups.to_peers()].map(|to| to.with("Node", Arc::clone(&node) as _));
-    let listens = (client_listener.local_addrs()?, peer_listener.local_addrs()?);
+    let bound_for_clients = client_listener.local_addrs()?;
+    let bound_for_peers = peer_listener.local_addrs()?;
     let peer_server = peer_listener.serve(Arc::new(to_peers))?;
+
     let room = open_files::make_room_for_node(RespOptions::default().clients_max);
     let (other, rpc_servers) =
-        other_protocol(identity, to_clients, node, room.others, password.is_some());
+        rpc_on_client_address(identity, to_clients, node, room.rpc_connections, password.is_some());
     let front = FrontEnd::new(groups.store(), resp_options(room.clients, password));
     let resp = RespListener::start(client_listener, front, Some(other))?;
     log::info!(
         "node {} of cluster {} serves clients on {}, peers on {}, from {}",
         args.id,
         identity.cluster_id,
-        texts(&listens.0),
-        texts(&listens.1),
+        joined(&bound_for_clients),
+        joined(&bound_for_peers),
         args.dir.display()
     );
     for hint in hints(args.id, &list, &kv.replicated().raft().configuration()) {
         log::warn!("{hint}");
     }
 
-    let ended = wait_for_end(&groups, &args, &requests);
+    let ended = wait_for_end(&groups, &args, &stop_requests);
     #[cfg(feature = "stages")]
     write_stages();
     let reason = kv.replicated().raft().stopped();
     let began = Instant::now();
     resp.shutdown();
-    say_farewell(reason.as_ref(), &groups, &requests);
+    linger_if_removed(reason.as_ref(), &groups, &stop_requests);
+
     for server in &rpc_servers {
         server.shutdown();
     }
     peer_server.shutdown();
     groups.kill();
+
     if let Some(reason) = reason {
         return Err(reason.into());
     }
@@ -173,15 +190,21 @@ pub(crate) fn run(args: Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until the node is to stop, or has. An error says why it cannot go on.
-fn wait_for_end(groups: &ShardedNode, args: &Args, requests: &Receiver<()>) -> anyhow::Result<()> {
-    let (kv, dir) = (groups.first(), args.dir.display());
+/// Waits until the node is told to stop, or has stopped by itself. An error says why it cannot go
+/// on.
+fn wait_for_end(
+    groups: &ShardedNode,
+    args: &Args,
+    stop_requests: &Receiver<()>,
+) -> anyhow::Result<()> {
+    let kv = groups.first();
+    let dir = args.dir.display();
     let stdin_ended = if args.stop_with_stdin { stdin_end()? } else { never() };
     let failed = kv.replicated().raft().stop_signal();
-    let look = tick(LOOK_AT_DIRECTORY_EVERY);
+    let directory_check = tick(DIRECTORY_CHECK_INTERVAL);
     loop {
         select! {
-            recv(requests) -> _ => {
+            recv(stop_requests) -> _ => {
                 log::info!("told to stop");
                 transfer_leadership(kv);
                 groups.hand_over();
@@ -193,7 +216,7 @@ fn wait_for_end(groups: &ShardedNode, args: &Args, requests: &Receiver<()>) -> a
             }
             recv(failed) -> _ => return Ok(()),
             recv(groups.failed()) -> why => bail!(why?),
-            recv(look) -> _ => {
+            recv(directory_check) -> _ => {
                 if matches!(DiskPersister::read_identity(&args.dir), Ok(None)) {
                     bail!("{dir} was removed, moved away or unmounted while the node ran: it has stopped");
                 }
@@ -223,9 +246,10 @@ fn site_options(
     })
 }
 
-/// Serves connections to the client address that speak the protocol of nodes. Behind it are two servers: one for
-/// everything, and one for the status alone, which programs on other machines get if clients need a password.
-fn other_protocol(
+/// Serves Oarlock's own RPC protocol on the client address, with two servers. One offers all
+/// methods. The other offers only the status, and gets the connections from other machines if
+/// clients need a password.
+fn rpc_on_client_address(
     identity: Identity,
     to_clients: Router,
     node: Arc<NodeService>,
@@ -238,6 +262,7 @@ fn other_protocol(
         options.connections_max = connections_max;
         Arc::new(TcpServer::unbound(options))
     });
+
     let [clients, unauthenticated] = servers.clone();
     let serve = move |stream: TcpStream| {
         let server =
@@ -247,12 +272,15 @@ fn other_protocol(
     (OtherProtocol { first_byte: FIRST_BYTE, serve: Arc::new(serve) }, servers)
 }
 
-/// The command that had this node removed may know no other node to hear from that it is done. And the other groups may
-/// need its vote until they have removed it too.
-fn say_farewell(reason: Option<&Stopped>, groups: &ShardedNode, requests: &Receiver<()>) {
+/// Keeps a removed node running a little longer. The `oarlock member` command that removed it may
+/// know no other node to ask for the result, and the other groups may need its vote until they have
+/// removed it too.
+fn linger_if_removed(reason: Option<&Stopped>, groups: &ShardedNode, stop_requests: &Receiver<()>) {
     if reason == Some(&Stopped::removed()) {
         let mut led_at = Instant::now();
-        while requests.recv_timeout(FAREWELL).is_err() && led_at.elapsed() < 10 * FAREWELL {
+        while stop_requests.recv_timeout(LINGER).is_err()
+            && led_at.elapsed() < LINGER_LEADERLESS_MAX
+        {
             match groups.is_needed() {
                 Some(true) => led_at = Instant::now(),
                 Some(false) => {}
@@ -263,12 +291,12 @@ fn say_farewell(reason: Option<&Stopped>, groups: &ShardedNode, requests: &Recei
 }
 
 fn resp_options(clients_max: usize, password: Option<String>) -> RespOptions {
-    let usual = RespOptions::default();
-    // A machine with little memory needs it for other things.
+    let defaults = RespOptions::default();
+    // Clients' buffers may take at most a quarter of the machine's memory.
     let memory = rustix::system::sysinfo();
     let memory = (memory.totalram as usize).saturating_mul(memory.mem_unit as usize);
-    let clients_bytes_max = usual.clients_bytes_max.min(memory / 4);
-    RespOptions { clients_max, clients_bytes_max, password, ..usual }
+    let clients_bytes_max = defaults.clients_bytes_max.min(memory / 4);
+    RespOptions { clients_max, clients_bytes_max, password, ..defaults }
 }
 
 fn read_password(file: &Path) -> anyhow::Result<String> {
@@ -291,7 +319,7 @@ fn kv_options(args: &Args, client_addrs: BTreeMap<PeerId, String>) -> KvOptions 
     }
 }
 
-/// Writes down when each write passed each stage, where the environment says.
+/// Writes the times at which each write passed each stage to the file named by `OARLOCK_STAGES`.
 #[cfg(feature = "stages")]
 fn write_stages() {
     let Some(path) = std::env::var_os("OARLOCK_STAGES") else { return };
@@ -300,7 +328,7 @@ fn write_stages() {
     }
 }
 
-/// Lets another node lead before this one stops, so that clients hardly notice.
+/// Transfers the leadership before this node stops, so that clients do not wait for an election.
 fn transfer_leadership(kv: &KvServer) {
     match kv.replicated().transfer_leadership(HAND_OVER_TIMEOUT) {
         Ok(leader) => log::info!("node {leader} leads now"),
@@ -309,8 +337,8 @@ fn transfer_leadership(kv: &KvServer) {
     }
 }
 
-/// Addresses as the log has them.
-fn texts(addresses: &[SocketAddr]) -> String {
+/// Formats addresses for a log line.
+fn joined(addresses: &[SocketAddr]) -> String {
     addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ")
 }
 
@@ -318,9 +346,9 @@ fn texts(addresses: &[SocketAddr]) -> String {
 fn stdin_end() -> std::io::Result<Receiver<()>> {
     let (sender, receiver) = bounded(1);
     std::thread::Builder::new().name("stdin".to_owned()).spawn(move || {
-        let mut byte = [0; 64];
-        while std::io::stdin().read(&mut byte).is_ok_and(|count| count > 0) {}
-        // Fails if the node is stopping already.
+        let mut discarded = [0; 64];
+        while std::io::stdin().read(&mut discarded).is_ok_and(|count| count > 0) {}
+        // Sending fails only if the node is already stopping.
         let _ = sender.send(());
     })?;
     Ok(receiver)

@@ -1,4 +1,4 @@
-//! `oarlock snapshot`: a look at one snapshot file.
+//! `oarlock snapshot`: describes and verifies one snapshot file.
 
 use std::path::{Path, PathBuf};
 
@@ -7,7 +7,7 @@ use oarlock::storage::inspect::inspect_snapshot;
 
 use super::shared::process::output::say;
 
-/// Look at a snapshot file.
+/// Inspect a snapshot file.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(subcommand)]
@@ -16,7 +16,7 @@ pub(crate) struct Args {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Say what a snapshot covers, and check every byte of it. Changes nothing.
+    /// Show which entries a snapshot covers, and verify its checksums. Changes nothing.
     Inspect {
         /// The file, in a node's directory or anywhere else.
         file: PathBuf,
@@ -33,6 +33,7 @@ fn inspect(file: &Path) -> anyhow::Result<()> {
     let line = |name: &str, value: Option<String>| {
         say(format_args!("{name:>14}: {}", value.unwrap_or_else(|| "unreadable".to_owned())))
     };
+
     line("last entry", report.last_included.map(|id| id.to_string()))?;
     line("cluster", report.cluster_id.map(|id| id.to_string()))?;
     line("content", report.content_bytes.map(|bytes| format!("{bytes} bytes")))?;
@@ -41,6 +42,7 @@ fn inspect(file: &Path) -> anyhow::Result<()> {
     }
     line("configuration", report.configuration_bytes.map(|bytes| format!("{bytes} bytes")))?;
     line("checksum", report.checksum.map(|checksum| format!("{checksum:08x}")))?;
+
     for defect in &report.defects {
         say(defect)?;
     }

@@ -1,4 +1,4 @@
-//! `oarlock status`: one line for each node.
+//! `oarlock status`: prints a table with one row for each node.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use super::shared::node_messages::{ClusterStatus, MemberReport, ask_status, no_a
 use super::shared::process::output::{json, say, write};
 use super::shared::process::table::aligned;
 
-/// Show every node of a cluster: its role, its term, and how far its log has come.
+/// Show every node of a cluster: its role, its term, and its position in the log.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// The client address of any node.
@@ -21,22 +21,23 @@ pub(crate) struct Args {
     json: bool,
 }
 
-/// A node gives its peers two seconds to answer; it gets a little more itself.
-const PATIENCE: Duration = Duration::from_secs(4);
+/// The node that is asked waits two seconds for its peers, so this command waits longer.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let mut options = EndOptions::client(&args.addr);
-    options.call_timeout = PATIENCE;
+    options.call_timeout = STATUS_TIMEOUT;
     let end = TcpEnd::connect(options)?;
     let cluster =
-        ask_status(&end, Instant::now() + PATIENCE).with_context(|| no_answer(&args.addr))?;
+        ask_status(&end, Instant::now() + STATUS_TIMEOUT).with_context(|| no_answer(&args.addr))?;
+
     if args.json {
         Ok(say(format_args!("{:#}", json(&cluster)?))?)
     } else {
         write(table(&cluster).as_bytes())?;
         for status in cluster.members.iter().filter_map(|member| member.status.as_ref()) {
-            if let Some(trouble) = &status.trouble {
-                say(format_args!("\n{trouble}"))?;
+            if let Some(health_issue) = &status.trouble {
+                say(format_args!("\n{health_issue}"))?;
             }
         }
         Ok(())

@@ -1,5 +1,5 @@
-//! Commands and reads at any node: what this one does not lead goes to the one that does, over the connections that
-//! the nodes have.
+//! Commands and reads at any node. A follower forwards a command to the leader, and asks the leader
+//! for the read index of a read.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,45 +10,47 @@ use oarlock_rpc::{Call, End, Method};
 use oarlock_sync::Mutex;
 
 use super::Node;
-use super::leading::{AskReadIndex, READ_INDEX, ReadIndex, Refusal, SUBMIT, Submitted};
+use super::leading::{AskReadIndex, LeaderError, READ_INDEX, ReadIndex, SUBMIT, Submitted};
 
-/// A node that was asked in vain is asked again after this long, unless another leader is known before.
-const PAUSE: Duration = Duration::from_millis(20);
+/// The pause before the leader is asked again. It ends early if a new leader becomes known.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// A call that waits for a leader's answer, and may be repeated, looks this often whether that node still leads.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// While a repeatable call waits for the leader, it checks this often that the leader has not
+/// changed.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Longer commands go where no heartbeat waits behind them.
-const SHORT_BYTES: usize = 64 << 10;
+/// Longer commands are sent as bulk calls, so that they do not delay heartbeats.
+const URGENT_BYTES_MAX: usize = 64 << 10;
 
-/// Who is to be asked.
+/// The current leader, as seen from this node.
 pub(super) enum Leader {
     /// This node.
-    Us,
-    /// One that can be reached now.
-    Other(Arc<dyn End>),
+    Local,
+    /// Another node, to which this node is connected.
+    Remote(Arc<dyn End>),
 }
 
-/// No leader took it.
-pub(super) enum Untaken {
-    /// In time. This is who leads, as far as this node knows.
+/// Why no leader accepted a request.
+pub(super) enum NotAccepted {
+    /// The deadline passed. Holds the leader, if this node knows one and reaches it.
     NoLeader(Option<PeerId>),
     Stopped(Stopped),
 }
 
 impl<M: StateMachine<Output: Wire>> Node<M> {
-    /// Replicates `command` through the leader, and returns what the state machine answered when it applied it there. A [`read`](Self::read)
-    /// afterwards sees it, at any node.
+    /// Replicates `command` through the leader, and returns the output of the leader's state
+    /// machine. A later [`read`](Self::read) at any node sees the command.
     ///
-    /// While there is no leader, it waits. It does so no longer than the options' time-out (5 s by default), and then says
-    /// [`SubmitError::NotLeader`]: the command has no effect. After other errors it may take effect all the same: see
-    /// [`SubmitError::may_have_taken_effect`] before you submit it again.
+    /// Waits for a leader for up to the options' time-out (5 s by default), and then returns
+    /// [`SubmitError::NotLeader`]: the command has no effect. After some other errors the command
+    /// may still take effect, so check [`SubmitError::may_have_taken_effect`] before you submit it
+    /// again.
     pub fn submit(&self, command: &M::Command) -> Result<M::Output, SubmitError> {
         self.submit_until(command, oarlock_sync::deadline_in(self.timeout))
     }
 
-    /// [`submit`](Self::submit), until `deadline`. A leader elsewhere that does not answer within two seconds is not waited for:
-    /// then the command's fate is unknown, too.
+    /// Like [`submit`](Self::submit), with a deadline. If the leader is another node and does not
+    /// answer within two seconds, this returns [`SubmitError::Unknown`].
     pub fn submit_until(
         &self,
         command: &M::Command,
@@ -56,35 +58,37 @@ impl<M: StateMachine<Output: Wire>> Node<M> {
     ) -> Result<M::Output, SubmitError> {
         let answer = self.ask_leader(deadline, |leader, _| {
             let answer = match leader {
-                Leader::Us => self.replicated.submit_until(command, deadline),
-                Leader::Other(end) => submit_to::<M>(end, command, deadline),
+                Leader::Local => self.replicated.submit_until(command, deadline),
+                Leader::Remote(end) => submit_to::<M>(end, command, deadline),
             };
             (!has_no_effect(&answer)).then_some(answer)
         });
-        answer.unwrap_or_else(|untaken| Err(untaken.into()))
+        answer.unwrap_or_else(|not_accepted| Err(not_accepted.into()))
     }
 }
 
-impl From<Untaken> for SubmitError {
-    fn from(untaken: Untaken) -> Self {
-        match untaken {
-            Untaken::NoLeader(leader) => Self::NotLeader { leader },
-            Untaken::Stopped(stopped) => Self::Stopped { stopped, id: None },
+impl From<NotAccepted> for SubmitError {
+    fn from(not_accepted: NotAccepted) -> Self {
+        match not_accepted {
+            NotAccepted::NoLeader(leader) => Self::NotLeader { leader },
+            NotAccepted::Stopped(stopped) => Self::Stopped { stopped, id: None },
         }
     }
 }
 
-/// Whether the node that leads now is to be asked instead.
+/// Whether the command certainly had no effect, and should be sent to the current leader.
 pub(super) fn has_no_effect<T>(answer: &Result<T, SubmitError>) -> bool {
     matches!(answer, Err(SubmitError::NotLeader { .. } | SubmitError::Superseded))
 }
 
 impl<M: StateMachine> Node<M> {
-    /// Looks at the state of this node, linearizably: `f` sees every command that was answered at any node before the call. If
-    /// another node leads, that says up to where, and this one waits until it has as much.
+    /// Runs `f` on this node's state as a linearizable read: `f` sees every command that any node
+    /// answered before this call. A follower asks the leader for the read index, and waits until it
+    /// has applied that index.
     ///
-    /// While `f` runs nothing is applied, so it should be short, and must not wait for other threads. If it panics, so does
-    /// this call. Waits no longer than the options' time-out, for a leader too.
+    /// No command is applied while `f` runs, so `f` should be short and must not wait for other
+    /// threads. If `f` panics, this call panics. The whole read, including any wait for a leader,
+    /// takes at most the options' time-out.
     pub fn read<R: Send + 'static>(
         &self,
         f: impl FnOnce(&M) -> R + Send + 'static,
@@ -92,135 +96,142 @@ impl<M: StateMachine> Node<M> {
         self.read_until(f, oarlock_sync::deadline_in(self.timeout))
     }
 
-    /// [`read`](Self::read), until `deadline`.
+    /// Like [`read`](Self::read), with a deadline.
     pub fn read_until<R: Send + 'static>(
         &self,
         f: impl FnOnce(&M) -> R + Send + 'static,
         deadline: Instant,
     ) -> Result<R, ReadError> {
-        // A node that refuses has not taken it, and it can be tried again.
+        // An attempt that fails has not called `f`, so all attempts can share it.
         let f = Arc::new(Mutex::new(Some(f)));
         let answer = self.ask_leader(deadline, |leader, term| {
             let f = Arc::clone(&f);
-            let look = move |machine: &M| {
-                let f = f.lock().take().expect("of several attempts, one looks");
+            let read = move |machine: &M| {
+                let f = f.lock().take().expect("only one attempt runs the read");
                 f(machine)
             };
             let found = match leader {
-                Leader::Us => self.replicated.read_until(look, deadline),
-                Leader::Other(end) => {
+                Leader::Local => self.replicated.read_until(read, deadline),
+                Leader::Remote(end) => {
                     let read_index = self.read_index_of(end, term, deadline)?;
-                    self.replicated.read_from_until(read_index, look, deadline)
+                    self.replicated.read_from_until(read_index, read, deadline)
                 }
             };
             (!matches!(found, Err(ReadError::NotLeader { .. }))).then_some(found)
         });
-        answer.unwrap_or_else(|untaken| {
-            Err(match untaken {
-                Untaken::NoLeader(_) => ReadError::TimedOut,
-                Untaken::Stopped(stopped) => stopped.into(),
+        answer.unwrap_or_else(|not_accepted| {
+            Err(match not_accepted {
+                NotAccepted::NoLeader(_) => ReadError::TimedOut,
+                NotAccepted::Stopped(stopped) => stopped.into(),
             })
         })
     }
 
-    /// Up to where a read must see that this node serves, as the one behind `end` says. `None` if it does not lead, or another node
-    /// else may: to ask again does no harm.
+    /// Asks the leader at `end` for the read index. `None` if that node does not lead, or if the
+    /// leader may have changed. Asking again is harmless.
     fn read_index_of(&self, end: Arc<dyn End>, term: Term, deadline: Instant) -> Option<EntryId> {
         let args = codec::encode(&AskReadIndex::default()).expect("it is short");
         let asked = call(end, READ_INDEX, args);
         let answer = self.wait_while_led(term, deadline, asked, Call::wait_until).flatten()?;
-        let read_index = codec::decode(&answer).inspect_err(note_unreadable).ok();
+        let read_index = codec::decode(&answer).inspect_err(log_malformed_reply).ok();
         read_index.and_then(|ReadIndex(read_index)| read_index)
     }
 
-    /// Waits for the answer of the leader of `term`, as long as no other node may lead.
+    /// Waits for `pending`, an answer of the leader of `term`. Returns `None` at the deadline, or
+    /// as soon as another node may lead.
     pub(super) fn wait_while_led<W, T>(
         &self,
         term: Term,
         deadline: Instant,
-        mut waits: W,
+        mut pending: W,
         wait_until: impl Fn(W, Instant) -> Result<T, W>,
     ) -> Option<T> {
         loop {
-            let soon = deadline.min(oarlock_sync::now() + LOOK_EVERY);
-            match wait_until(waits, soon) {
+            let next_check = deadline.min(oarlock_sync::now() + LEADER_CHECK_INTERVAL);
+            match wait_until(pending, next_check) {
                 Ok(outcome) => return Some(outcome),
-                Err(still) => waits = still,
+                Err(still_pending) => pending = still_pending,
             }
+
             let (current_term, leader) = self.replicated.leader();
-            if soon == deadline || leader.is_none() || current_term != term {
+            if next_check == deadline || leader.is_none() || current_term != term {
                 return None;
             }
         }
     }
 
-    /// Has `ask` ask the leader, until it gets an answer, or the `deadline` is there. It is also told
-    /// the term at that moment.
+    /// Calls `ask` with the current leader and term, again and again, until `ask` returns an answer
+    /// or the deadline passes.
     pub(super) fn ask_leader<T>(
         &self,
         deadline: Instant,
         mut ask: impl FnMut(Leader, Term) -> Option<T>,
-    ) -> Result<T, Untaken> {
+    ) -> Result<T, NotAccepted> {
         loop {
             let (term, leader) = self.replicated.leader();
             let reached = leader.and_then(|leader| {
                 if leader == self.id {
-                    return Some(Leader::Us);
+                    return Some(Leader::Local);
                 }
-                // What is sent nowhere has no effect for certain.
+                // Without a connection, send nothing: the request then certainly has no effect.
                 let end = self.replicated.raft().end_to(leader)?;
-                end.is_connected().then_some(Leader::Other(end))
+                end.is_connected().then_some(Leader::Remote(end))
             });
             let is_reached = reached.is_some();
             if let Some(answer) = reached.and_then(|leader| ask(leader, term)) {
                 return Ok(answer);
             }
+
             if let Some(stopped) = self.replicated.raft().stopped() {
-                return Err(Untaken::Stopped(stopped));
+                return Err(NotAccepted::Stopped(stopped));
             }
+
             let now = oarlock_sync::now();
             if now >= deadline {
-                // Neither this node, which gives way, nor one that has gone and is not replaced yet.
+                // Name only a leader that the caller could turn to: not this node, which has just
+                // refused, and not a leader that cannot be reached.
                 let leader = leader.filter(|leader| is_reached && *leader != self.id);
-                return Err(Untaken::NoLeader(leader));
+                return Err(NotAccepted::NoLeader(leader));
             }
-            self.replicated.wait_for_leader((term, leader), deadline.min(now + PAUSE));
+            self.replicated.wait_for_leader((term, leader), deadline.min(now + RETRY_PAUSE));
         }
     }
 }
 
-/// What the node behind `end` answers to `command`.
+/// Forwards `command` to the leader at `end`, and waits for the result.
 fn submit_to<M: StateMachine<Output: Wire>>(
     end: Arc<dyn End>,
     command: &M::Command,
     deadline: Instant,
 ) -> Result<M::Output, SubmitError> {
-    let answer = pass_on(end, command)?.wait_until(deadline).ok().flatten();
-    let submitted = answer.and_then(|answer| heard::<M>(&answer));
+    let answer = forward(end, command)?.wait_until(deadline).ok().flatten();
+    let submitted = answer.and_then(|answer| decode_submitted::<M>(&answer));
     submitted.unwrap_or(Err(SubmitError::Unknown { id: None }))
 }
 
-/// Sends `command` to the node behind `end`.
-pub(super) fn pass_on(end: Arc<dyn End>, command: &impl Wire) -> Result<Call, SubmitError> {
+/// Sends `command` to the leader at `end`, without waiting.
+pub(super) fn forward(end: Arc<dyn End>, command: &impl Wire) -> Result<Call, SubmitError> {
     let args = codec::encode(command).map_err(SubmitError::Encode)?;
-    let method = if args.len() > SHORT_BYTES { Method::bulk(SUBMIT.name) } else { SUBMIT };
+    let method = if args.len() > URGENT_BYTES_MAX { Method::bulk(SUBMIT.name) } else { SUBMIT };
     Ok(call(end, method, args))
 }
 
-/// What such a node answered; `None` if that cannot be read, as it could not be the next time.
-pub(super) fn heard<M: StateMachine<Output: Wire>>(
+/// Decodes the leader's reply to a forwarded command. `None` if the reply is malformed, which a
+/// retry would not cure.
+pub(super) fn decode_submitted<M: StateMachine<Output: Wire>>(
     answer: &[u8],
 ) -> Option<Result<M::Output, SubmitError>> {
     let submitted = codec::of_state(|| codec::decode::<Submitted<M>>(answer));
-    let submitted = submitted.inspect_err(note_unreadable).ok()?;
-    Some(submitted.map_err(Refusal::error::<M::Command>))
+    let submitted = submitted.inspect_err(log_malformed_reply).ok()?;
+    Some(submitted.map_err(LeaderError::error::<M::Command>))
 }
 
-pub(super) fn note_unreadable(error: &CodecError) {
+pub(super) fn log_malformed_reply(error: &CodecError) {
     log::warn!(target: "CLNT", "the leader's answer cannot be read: {error}");
 }
 
-/// The thread that waits for the answer does not keep the connection: if this node stops, or the other leaves, the call ends.
+/// Starts a call and drops `end`. The waiting thread must not keep the connection open, so that the
+/// call ends when this node stops or the other node leaves the cluster.
 pub(super) fn call(end: Arc<dyn End>, method: Method, args: Vec<u8>) -> Call {
     end.call(method, args)
 }

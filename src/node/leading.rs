@@ -1,5 +1,5 @@
-//! What nodes ask of the one that leads: to replicate a command that came to them, and how far a read must
-//! see that they are to serve.
+//! The service that a leader offers to the other nodes: it replicates forwarded commands, tells the
+//! read index, and changes the membership.
 
 use std::thread;
 use std::time::Duration;
@@ -12,21 +12,21 @@ use oarlock_rpc::codec::{self, CodecError, Wire};
 use oarlock_rpc::{Method, ReplySlot, Service, UnknownMethod};
 use serde::{Deserialize, Serialize};
 
-/// An encoded command; the answer is a [`Submitted`].
+/// Takes an encoded command, and replies with a [`Submitted`].
 pub(super) const SUBMIT: Method = Method::urgent("Machine.Submit");
 
-/// An [`AskReadIndex`]; the answer is a [`ReadIndex`].
+/// Takes an [`AskReadIndex`], and replies with a [`ReadIndex`].
 pub(super) const READ_INDEX: Method = Method::urgent("Machine.ReadIndex");
 
-/// A [`ChangeMembers`]; the answer is a [`Changed`].
+/// Takes a [`ChangeMembers`], and replies with a [`Changed`].
 pub(super) const CHANGE_MEMBERS: Method = Method::urgent("Machine.ChangeMembers");
 
-/// What the state machine answered at the leader, or why it did not.
-pub(super) type Submitted<M> = Result<<M as StateMachine>::Output, Refusal>;
+/// The output of the leader's state machine, or the reason why there is none.
+pub(super) type Submitted<M> = Result<<M as StateMachine>::Output, LeaderError>;
 
-/// The errors of [`SubmitError`] that a leader can have.
+/// A [`SubmitError`] of the leader, in the form that is sent to the forwarding node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Refusal {
+pub(super) enum LeaderError {
     NotLeader,
     Busy,
     NoSpace,
@@ -36,8 +36,8 @@ pub(super) enum Refusal {
     Unknown { id: Option<EntryId> },
 }
 
-/// Asks for the read index. A leader makes nothing of the fields; those of earlier versions take a node whose `term` is their own for
-/// one that confirms them.
+/// Asks for the read index. Leaders ignore the fields, which are sent as zeros: a leader of an
+/// earlier version would count a request with its own `term` as a confirmation of its leadership.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct AskReadIndex {
     peer: PeerId,
@@ -45,27 +45,29 @@ pub(super) struct AskReadIndex {
     applied: Index,
 }
 
-/// `None`: the node that was asked does not lead.
+/// The read index, or `None` if the node that was asked does not lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ReadIndex(pub(super) Option<EntryId>);
 
-/// A change of who the members are, and how long the leader waits for it before it answers how far that has come.
+/// Asks for a membership change. The leader replies with the change's state when the change is
+/// done, or after `wait_millis`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ChangeMembers {
     pub(super) change: Change,
     pub(super) wait_millis: u64,
-    /// The caller will not ask again: members that are still catching up then are dropped.
+    /// The caller will not ask again, so the leader removes new members that have not caught up in
+    /// time.
     pub(super) is_last: bool,
 }
 
 pub(super) type Changed = Result<ChangeState, ChangeError>;
 
 impl Wire for ChangeMembers {}
-impl Wire for Refusal {}
+impl Wire for LeaderError {}
 impl Wire for AskReadIndex {}
 impl Wire for ReadIndex {}
 
-impl From<SubmitError> for Refusal {
+impl From<SubmitError> for LeaderError {
     fn from(error: SubmitError) -> Self {
         match error {
             SubmitError::NotLeader { .. } | SubmitError::Stopped { id: None, .. } => {
@@ -83,8 +85,9 @@ impl From<SubmitError> for Refusal {
     }
 }
 
-impl Refusal {
-    /// The same for a command of type `C` that was submitted at another node.
+impl LeaderError {
+    /// Converts the leader's error for the caller at the forwarding node. `C` is the command's
+    /// type.
     pub(super) fn error<C>(self) -> SubmitError {
         match self {
             Self::NotLeader => SubmitError::NotLeader { leader: None },
@@ -104,29 +107,13 @@ impl Refusal {
     }
 }
 
-/// Answers the methods above, as long as this node leads. What it does not lead it does not pass on.
-pub(super) struct Leading<M: StateMachine>(pub(super) Replicated<M>);
+/// Serves the methods above. A node that does not lead refuses, and never forwards again.
+pub(super) struct LeaderService<M: StateMachine>(pub(super) Replicated<M>);
 
-impl<M: StateMachine<Output: Wire>> Service for Leading<M> {
+impl<M: StateMachine<Output: Wire>> Service for LeaderService<M> {
     fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
         if method == SUBMIT.name {
-            match codec::decode::<M::Command>(args) {
-                Ok(command) => self.0.submit_with(&command, move |output| {
-                    let submitted = output.map_err(Refusal::from);
-                    match encode_answer::<Submitted<M>>(&submitted) {
-                        Ok(bytes) => reply.reply(bytes),
-                        // The command was executed, but its answer cannot travel.
-                        Err(error) => {
-                            log::error!(target: "CLNT", "an answer cannot be sent: {error}");
-                            answer::<Submitted<M>>(reply, Err(Refusal::Unknown { id: None }));
-                        }
-                    }
-                }),
-                Err(error) => {
-                    let reason = error.to_string();
-                    answer::<Submitted<M>>(reply, Err(Refusal::Unreadable { reason }));
-                }
-            }
+            self.submit(args, reply);
         } else if method == READ_INDEX.name {
             match codec::decode(args) {
                 Ok(AskReadIndex { .. }) => self.0.ask_read_index(move |index| {
@@ -146,8 +133,31 @@ impl<M: StateMachine<Output: Wire>> Service for Leading<M> {
     }
 }
 
-impl<M: StateMachine> Leading<M> {
-    /// A change takes long, so a thread of its own waits for it.
+impl<M: StateMachine<Output: Wire>> LeaderService<M> {
+    /// Replicates a forwarded command, and replies when it has been applied.
+    fn submit(&self, args: &[u8], reply: ReplySlot) {
+        let command = match codec::decode::<M::Command>(args) {
+            Ok(command) => command,
+            Err(error) => {
+                let reason = error.to_string();
+                return answer::<Submitted<M>>(reply, Err(LeaderError::Unreadable { reason }));
+            }
+        };
+
+        self.0.submit_with(&command, move |output| {
+            let submitted = output.map_err(LeaderError::from);
+            match encode_answer::<Submitted<M>>(&submitted) {
+                Ok(bytes) => reply.reply(bytes),
+                // The command was executed, but its output cannot be sent.
+                Err(error) => {
+                    log::error!(target: "CLNT", "an answer cannot be sent: {error}");
+                    answer::<Submitted<M>>(reply, Err(LeaderError::Unknown { id: None }));
+                }
+            }
+        });
+    }
+
+    /// A membership change takes long, so a new thread waits for it and replies.
     fn change_members(&self, request: ChangeMembers, reply: ReplySlot) {
         let raft = self.0.raft().clone();
         let change = move || {
@@ -166,14 +176,16 @@ impl<M: StateMachine> Leading<M> {
     }
 }
 
-/// Encodes what the state machine answered: of any size that a message may have, whatever the limit of its type.
+/// Encodes a state machine's output. Only the size limit of a message applies, not that of the
+/// type.
 fn encode_answer<T: Wire>(answer: &T) -> Result<Vec<u8>, CodecError> {
     let encoded = match codec::encode(answer) {
         Err(CodecError::TooLarge { .. }) => codec::of_state(|| codec::encode(answer)),
         encoded => encoded,
     }?;
     if encoded.len() > codec::MAX_BYTES {
-        let (type_name, len) = (std::any::type_name::<T>(), encoded.len());
+        let type_name = std::any::type_name::<T>();
+        let len = encoded.len();
         return Err(CodecError::TooLarge { type_name, len, limit: codec::MAX_BYTES });
     }
     Ok(encoded)
@@ -192,7 +204,7 @@ mod tests {
 
     use super::*;
 
-    /// Nodes of other builds read them.
+    /// Nodes of other releases must be able to read these messages.
     #[test]
     fn messages_are_encoded_as_they_always_were() {
         let ask = AskReadIndex { peer: PeerId(1), term: 2, applied: 3 };
@@ -203,16 +215,16 @@ mod tests {
         assert_encoded(&change, "0101(7)01(7)01(7)6101(7)02(15)09(7)01");
         let id = Some(EntryId::new(4, 5));
         assert_encoded(&ReadIndex(id), "010104(7)05(7)");
-        for (refusal, always) in [
-            (Refusal::NotLeader, "01(4)"),
-            (Refusal::Busy, "0101(3)"),
-            (Refusal::NoSpace, "0102(3)"),
-            (Refusal::TooLarge { len: 7, limit: 6 }, "0103(3)07(7)06(7)"),
-            (Refusal::Unreadable { reason: "no".to_owned() }, "0104(3)02(7)6e6f"),
-            (Refusal::Superseded, "0105(3)"),
-            (Refusal::Unknown { id }, "0106(3)0104(7)05(7)"),
+        for (error, always) in [
+            (LeaderError::NotLeader, "01(4)"),
+            (LeaderError::Busy, "0101(3)"),
+            (LeaderError::NoSpace, "0102(3)"),
+            (LeaderError::TooLarge { len: 7, limit: 6 }, "0103(3)07(7)06(7)"),
+            (LeaderError::Unreadable { reason: "no".to_owned() }, "0104(3)02(7)6e6f"),
+            (LeaderError::Superseded, "0105(3)"),
+            (LeaderError::Unknown { id }, "0106(3)0104(7)05(7)"),
         ] {
-            assert_encoded(&refusal, always);
+            assert_encoded(&error, always);
         }
     }
 }

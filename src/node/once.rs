@@ -1,4 +1,4 @@
-//! Commands that are executed exactly once, though leaders go and connections break.
+//! Commands that are executed exactly once, even if leaders fail and connections break.
 
 use std::time::Instant;
 
@@ -8,26 +8,28 @@ use oarlock_rpc::codec::Wire;
 use oarlock_rpc::{Awaited, Call, promise};
 
 use super::Node;
-use super::anywhere::{Leader, has_no_effect, heard, pass_on};
+use super::anywhere::{Leader, decode_submitted, forward, has_no_effect};
 
-/// What the state machine said to a numbered command, or why it said nothing.
+/// The output of a numbered command, or the reason why there is none.
 type Executed<M> = Result<<Once<M> as StateMachine>::Output, SubmitError>;
 
 impl<M: StateMachine<Output: Wire>> Node<Once<M>> {
-    /// Has `command` executed exactly once through the leader, and returns what the state machine answered. If no node knows
-    /// whether a leader that went had it executed, it is submitted again, and not executed again.
+    /// Executes `command` exactly once through the leader, and returns the state machine's output.
+    /// If a leader fails before it answers, the command is submitted again under the same
+    /// sequence number, and the state machine executes only the first copy.
     ///
-    /// Waits no longer than the options' time-out (5 s by default). Then its fate is unknown, if it was submitted at all: see
-    /// [`SubmitError::may_have_taken_effect`]. A program that submits it anew after that, or after this process has started
-    /// again, submits another command.
+    /// Waits at most for the options' time-out (5 s by default). After that the command may or may
+    /// not take effect: see [`SubmitError::may_have_taken_effect`]. Calling this method
+    /// again, or again after a restart of the process, submits a new command that is
+    /// not deduplicated against the first.
     ///
-    /// Up to 1,024 commands of a node's can be on their way: further ones wait for the oldest, and then say
-    /// [`SubmitError::Busy`].
+    /// A node may have 1,024 such commands in flight. A further one waits for the oldest, and
+    /// returns [`SubmitError::Busy`] if its time runs out.
     pub fn submit_once(&self, command: M::Command) -> Result<M::Output, SubmitError> {
         self.submit_once_until(command, oarlock_sync::deadline_in(self.timeout))
     }
 
-    /// [`submit_once`](Self::submit_once), until `deadline`.
+    /// Like [`submit_once`](Self::submit_once), with a deadline.
     pub fn submit_once_until(
         &self,
         mut command: M::Command,
@@ -38,35 +40,39 @@ impl<M: StateMachine<Output: Wire>> Node<Once<M>> {
             let applied = || self.replicated.status().last_applied;
             let numbered = self.numbers.number(command, applied, deadline);
             let Some((number, numbered)) = numbered else { return Err(SubmitError::Busy) };
-            // Whether an attempt may have taken effect, or may yet, though no answer said so.
-            let mut is_out = false;
+
+            // Whether an earlier attempt got no answer, and so may have taken effect, or may still.
+            let mut is_in_doubt = false;
             let executed = self.ask_leader(deadline, |leader, term| {
                 let Some(executed) = self.attempt(leader, term, &numbered, deadline) else {
-                    is_out = true;
+                    is_in_doubt = true;
                     return None;
                 };
                 let is_busy = matches!(executed, Err(SubmitError::Busy | SubmitError::NoSpace));
-                // What is refused now may have been taken before.
-                let again = has_no_effect(&executed) || (is_busy && is_out);
-                (!again).then_some(executed)
+                // A refusal now says nothing about an earlier attempt, so ask until there is a
+                // result.
+                let should_retry = has_no_effect(&executed) || (is_busy && is_in_doubt);
+                (!should_retry).then_some(executed)
             });
+
             match executed {
                 Ok(Ok(Ok(output))) => return Ok(output),
-                // It was the only attempt, so it has no effect.
-                Ok(Ok(Err(Refused::NoSession { renew_at }))) if !is_out => {
+                // The session has expired, and no attempt took effect: try again in a new session.
+                Ok(Ok(Err(Refused::NoSession { renew_at }))) if !is_in_doubt => {
                     number.expire(renew_at);
                     command = numbered.into_command();
                 }
                 Ok(Ok(Err(_))) => return Err(unknown),
-                // Whatever is said of the last attempt, one before it may take effect.
-                Ok(Err(_)) | Err(_) if is_out => return Err(unknown),
+                // The last attempt failed, but an earlier one may take effect.
+                Ok(Err(_)) | Err(_) if is_in_doubt => return Err(unknown),
                 Ok(Err(error)) => return Err(error),
-                Err(untaken) => return Err(untaken.into()),
+                Err(not_accepted) => return Err(not_accepted.into()),
             }
         }
     }
 
-    /// Submits it to `leader`. `None` if no answer says what came of that, or another node may lead by now: then it is submitted again.
+    /// Submits the command to `leader` once. Returns `None` if the result is unknown, because no
+    /// answer came or the leader may have changed; the caller then tries again.
     fn attempt(
         &self,
         leader: Leader,
@@ -75,21 +81,22 @@ impl<M: StateMachine<Output: Wire>> Node<Once<M>> {
         deadline: Instant,
     ) -> Option<Executed<M>> {
         let executed = match leader {
-            Leader::Us => {
+            Leader::Local => {
                 let (promise, answer) = promise();
                 self.replicated.submit_with(numbered, move |answer| promise.keep(answer));
                 self.wait_while_led(term, deadline, answer, Awaited::wait_until).flatten()?
             }
-            Leader::Other(end) => match pass_on(end, numbered) {
+            Leader::Remote(end) => match forward(end, numbered) {
                 Ok(call) => {
                     let answer = self.wait_while_led(term, deadline, call, Call::wait_until);
-                    // One that cannot be read is the last word.
-                    let heard = heard::<Once<M>>(&answer.flatten()?);
-                    heard.unwrap_or(Ok(Err(Refused::Forgotten)))
+                    // A malformed reply would be malformed again, so it ends the attempts.
+                    let decoded = decode_submitted::<Once<M>>(&answer.flatten()?);
+                    decoded.unwrap_or(Ok(Err(Refused::Forgotten)))
                 }
                 Err(error) => Err(error),
             },
         };
+
         let is_known = executed.as_ref().err().is_none_or(|error| !error.may_have_taken_effect());
         is_known.then_some(executed)
     }

@@ -20,7 +20,8 @@ impl Service for Silent {
 
 /// One enabled end that is connected to one server. Both are named `"a"`.
 ///
-/// Times are milliseconds since the start. A change of the topology first runs time up to its moment.
+/// Times are milliseconds since the start. A change of the topology first runs time up to its
+/// moment.
 struct Sim {
     state: State,
     calls: Calls,

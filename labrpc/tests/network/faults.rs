@@ -1,5 +1,5 @@
-//! What follows from the network's rules, in real time. The same rules are tested case by case, with
-//! stated time, beside the code.
+//! What follows from the network's rules, in real time. The same rules are tested case by case,
+//! with stated time, beside the code.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -122,8 +122,8 @@ fn executed_after_the_cut() -> u64 {
     junk.handled.load(Ordering::SeqCst) - at_the_cut
 }
 
-/// A long-reordered reply is delivered though its server was deleted while it was held; held replies
-/// are overtaken by later ones.
+/// A long-reordered reply is delivered though its server was deleted while it was held; held
+/// replies are overtaken by later ones.
 #[test]
 fn a_held_reply_is_delivered_after_its_server_is_deleted() {
     let (fixture, junk) = Fixture::with_junk();
@@ -178,8 +178,8 @@ fn a_blocked_handler_delays_nobody() {
     }
 }
 
-/// A slot may be filled after the handler has returned, by any thread, in any order, and under a lock
-/// that the completion takes: it runs on a thread of the network.
+/// A slot may be filled after the handler has returned, by any thread, in any order, and under a
+/// lock that the completion takes: it runs on a thread of the network.
 #[test]
 fn a_reply_slot_may_be_filled_later_by_any_thread() {
     let (fixture, slots) = with_slots();
@@ -215,8 +215,8 @@ fn a_reply_slot_may_be_filled_later_by_any_thread() {
     assert_eq!(outcome_within(unanswered, LATE), None);
 }
 
-/// A restarted server starts at a count of 0; asking for a deleted one is an error. Every call counts
-/// in the total, and so do its arguments.
+/// A restarted server starts at a count of 0; asking for a deleted one is an error. Every call
+/// counts in the total, and so do its arguments.
 #[test]
 fn counters_follow_the_server_object() {
     let (fixture, _) = Fixture::with_junk();

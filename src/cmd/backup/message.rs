@@ -1,4 +1,4 @@
-//! What `oarlock backup` asks of a node, and what it is answered.
+//! The messages between `oarlock backup` and the node that it copies.
 
 use oarlock_rpc::Method;
 use oarlock_rpc::codec::{self, Wire};
@@ -6,16 +6,16 @@ use oarlock_shards::GroupId;
 use oarlock_storage::{Entry, EntryId, Payload};
 use serde::{Deserialize, Serialize};
 
-/// Begins a backup: the node notes what it has, and keeps it until it was not asked for a while.
+/// Begins a backup. The node pins its committed state, until the backup ends or falls silent.
 pub(crate) const BEGIN: Method = Method::urgent("Node.Backup");
 
-/// The same for one of several groups.
+/// Begins the backup of one group, on a node that has several.
 pub(crate) const BEGIN_GROUP: Method = Method::urgent("Node.BackupGroup");
 
-/// Gives a piece of it. The same piece may be asked for again.
+/// Fetches one piece of a backup. The same piece may be fetched again.
 pub(crate) const PIECE: Method = Method::bulk("Node.BackupPiece");
 
-/// The node is to have committed everything up to this index.
+/// The backup must contain all entries up to the index `at_least`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Begin {
     pub(crate) at_least: u64,
@@ -27,26 +27,28 @@ pub(crate) struct BeginGroup {
     pub(crate) at_least: u64,
 }
 
+/// The reply to [`Begin`] and [`BeginGroup`].
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Begun {
-    /// This is there to be asked for.
+pub(crate) enum BeginReply {
+    /// The backup has begun, and its pieces can be fetched.
     Ready(Contents),
-    /// The node has not come as far yet.
+    /// The node has not committed the required index yet.
     Behind,
-    /// Another backup is under way there.
+    /// Another backup of this node is running.
     Busy,
-    /// The first group does not have all keys: ask for each group.
+    /// The node has several groups, and each must be backed up by itself.
     SeveralGroups,
 }
 
+/// Describes the state that a node has pinned for a backup.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Contents {
-    /// Which backup of this node it is.
+    /// Identifies the backup in requests for its pieces.
     pub(crate) number: u64,
     pub(crate) cluster_id: u64,
     pub(crate) current_term: u64,
     pub(crate) snapshot: Option<SnapshotHead>,
-    /// The last entry, of the log or the snapshot.
+    /// The index of the last entry, which is in the log or covered by the snapshot.
     pub(crate) last_index: u64,
 }
 
@@ -57,38 +59,38 @@ pub(crate) struct SnapshotHead {
     pub(crate) bytes: u64,
 }
 
-/// Which piece of which backup.
+/// A request for one piece of the backup `number`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct PieceOf {
+pub(crate) struct PieceRequest {
     pub(crate) number: u64,
-    pub(crate) place: Place,
+    pub(crate) position: Position,
 }
 
 /// Where a piece begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Place {
+pub(crate) enum Position {
     /// At this byte of the snapshot.
     Snapshot(u64),
     /// At the entry with this index.
     Log(u64),
-    /// Nowhere: that was all.
+    /// No piece: the backup is complete, and the node may release its state.
     End,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Piece {
-    /// Of the snapshot; never nothing, as long as there is more.
+    /// Bytes of the snapshot. Empty only at the snapshot's end.
     Content(Payload),
-    /// Of the log; the same.
+    /// Entries of the log. Empty only at the log's end.
     Entries(Vec<Entry>),
-    /// There is none, and why.
+    /// The reason why the node cannot send the piece.
     Refused(String),
 }
 
 impl Wire for Begin {}
 impl Wire for BeginGroup {}
-impl Wire for Begun {}
-impl Wire for PieceOf {}
+impl Wire for BeginReply {}
+impl Wire for PieceRequest {}
 impl Wire for Piece {
     const MAX_BYTES: usize = codec::MAX_BYTES;
 }

@@ -1,7 +1,8 @@
-//! `oarlock backup`: what a running cluster has, copied into a new directory.
+//! `oarlock backup`: copies a running cluster's data into a new directory.
 //!
-//! The directory is that of a node which no cluster has, number 0. So none can be started from it by mistake, as if
-//! it had forgotten what came later; `oarlock log new-cluster` makes a store of it.
+//! A backup is a data directory with node id 0, which no member can have. So it cannot be started
+//! by mistake as a member that has forgotten its later writes. `oarlock log new-cluster` restores
+//! it.
 
 mod message;
 mod serving;
@@ -29,13 +30,13 @@ use super::shared::process::exit::UselessToRestart;
 use super::shared::process::output::{remark, say};
 use super::shared::process::program;
 
-/// Copy what a running cluster has into a new directory. It has every write that was answered before. `oarlock log
-/// new-cluster` makes a store of it.
+/// Copy a running cluster's data into a new directory. The backup contains every write that was
+/// answered before it began. `oarlock log new-cluster` restores it.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// The directory; nothing may be there yet.
+    /// The directory to create; it must not exist yet.
     dir: PathBuf,
-    /// The client address of the node that is to be asked, a follower best. Clients go on.
+    /// The client address of the node to copy, preferably a follower. It keeps serving clients.
     #[arg(long, default_value = "127.0.0.1:7001", value_parser = check_address)]
     addr: String,
 }
@@ -45,67 +46,82 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     ensure!(!dir.exists(), "{} is there already; name a new directory", dir.display());
     let name = dir.file_name().with_context(|| format!("{} has no name", dir.display()))?;
     let incomplete = dir.with_file_name(format!("{}.incomplete", name.display()));
-    // Other users must not read what clients may need a password for.
+
+    // Only the owner may read the backup: the data may be protected by a password.
     let made = DirBuilder::new().mode(0o700).create(&incomplete);
     if made.as_ref().is_err_and(|error| error.kind() == ErrorKind::AlreadyExists) {
-        let place = incomplete.display();
-        bail!("{place} is there: a backup is under way, or was broken off; then remove it");
+        let path = incomplete.display();
+        bail!("{path} is there: a backup is under way, or was broken off; then remove it");
     }
     made.with_context(|| format!("cannot make {}", incomplete.display()))?;
-    let copied =
-        rehearse(&incomplete).and_then(|()| copy(&args.addr, &incomplete)).and_then(|contents| {
-            put_in_place(&incomplete, dir)?;
-            Ok(contents)
-        });
+
+    let copied = back_up(&args.addr, &incomplete, dir);
     if copied.is_err() {
-        // If it cannot be removed, the next backup says so.
+        // If the removal fails, the next backup reports the leftover directory.
         drop(fs::remove_dir_all(&incomplete));
     }
+
     let contents = copied.with_context(|| format!("no backup from {}", args.addr))?;
     say(format_args!("{}: {contents}, read again and whole", dir.display()))?;
     Ok(say(format_args!(
         "To make a store of it, or of a copy, on any machine: {}",
-        how_to_begin(dir)
+        restore_command(dir)
     ))?)
 }
 
-/// Returns what was copied, in words. Groups are copied one after the other, so a slot that moves meanwhile could be missed
-/// in both.
+/// Builds the backup in the directory `incomplete`, and renames that to `dir` when it is whole.
+fn back_up(addr: &str, incomplete: &Path, dir: &Path) -> anyhow::Result<String> {
+    rehearse(incomplete)?;
+    let description = copy(addr, incomplete)?;
+    put_in_place(incomplete, dir)?;
+    Ok(description)
+}
+
+/// Copies all groups into `dir`, and returns a description for the user.
+///
+/// Groups are copied one after the other, so a slot that moves meanwhile could be missing from both
+/// copies. The backup fails in that case.
 fn copy(addr: &str, dir: &Path) -> anyhow::Result<String> {
     let source = Source::at(addr)?;
     if let Some(contents) = source.copy(None, dir)? {
-        let (last, bytes) = (contents.last_index, contents.snapshot.map_or(0, |head| head.bytes));
+        let last = contents.last_index;
+        let bytes = contents.snapshot.map_or(0, |head| head.bytes);
         return Ok(format!("all up to entry {last}, with a snapshot of {bytes} bytes"));
     }
+
     let before = group::at_rest(addr)?;
     for group in before.groups.iter().map(|each| each.group) {
         remark(format_args!("copying {group}"));
-        let place = if group == FIRST { dir.to_owned() } else { group_dir(dir, group) };
-        source.copy(Some(group), &place)?;
+        let position = if group == FIRST { dir.to_owned() } else { group_dir(dir, group) };
+        source.copy(Some(group), &position)?;
     }
+
     let is_unmoved = group::at_rest(addr)?.settled == before.settled;
     ensure!(is_unmoved, "slots have moved meanwhile; try again");
     Ok(format!("{} groups", before.groups.len()))
 }
 
-/// The command that makes a store of a backup.
-fn how_to_begin(dir: &Path) -> String {
+/// The command that restores the backup in `dir`.
+fn restore_command(dir: &Path) -> String {
     format!("{} log new-cluster {} ID=HOST:PORT/HOST:PORT", program(), dir.display())
 }
 
-/// Refuses a directory that is a backup.
-pub(crate) fn refuse(dir: &Path) -> anyhow::Result<()> {
+/// Fails if `dir` is a backup, on which no node may be started.
+pub(crate) fn refuse_to_serve(dir: &Path) -> anyhow::Result<()> {
     let identity = DiskPersister::read_identity(dir).map_err(StartError::from)?;
     if identity.is_some_and(|found| found.node_id == NO_NODE) {
-        let words =
-            format!("{} is a backup; to make a store of it: {}", dir.display(), how_to_begin(dir));
-        return Err(UselessToRestart(words).into());
+        let message = format!(
+            "{} is a backup; to make a store of it: {}",
+            dir.display(),
+            restore_command(dir)
+        );
+        return Err(UselessToRestart(message).into());
     }
     Ok(())
 }
 
-/// Does with an empty backup in `dir` all that is done with the real one in the end: a file system that cannot lock,
-/// read or rename as that needs shows it here, and not after everything was copied.
+/// Runs the final steps on an empty backup in `dir`. A file system that cannot lock, read or rename
+/// as needed then fails now, and not after everything was copied.
 fn rehearse(dir: &Path) -> anyhow::Result<()> {
     let [trial, named] = ["trial", "trial-named"].map(|name| dir.join(name));
     drop(Copy::begin(&trial, Identity { cluster_id: 0, node_id: NO_NODE }, 1)?);
@@ -114,17 +130,18 @@ fn rehearse(dir: &Path) -> anyhow::Result<()> {
     Ok(fs::remove_dir_all(&named)?)
 }
 
-/// Reads all of it again, and gives it its name.
+/// Verifies the backup by reading it again, and then renames it to `dir`.
 fn put_in_place(incomplete: &Path, dir: &Path) -> anyhow::Result<()> {
     for part in group_dirs(incomplete).values().map(PathBuf::as_path).chain([incomplete]) {
         let report = inspect::verify(part)?;
         ensure!(report.is_clean(), "{} is damaged already: {report:?}", part.display());
     }
+
     let named = fs::rename(incomplete, dir).and_then(|()| {
         let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
         File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
     });
-    named.with_context(|| format!("cannot name it {}", dir.display()))
+    named.with_context(|| format!("cannot rename the backup to {}", dir.display()))
 }
 
 #[cfg(test)]

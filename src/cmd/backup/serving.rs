@@ -1,7 +1,9 @@
-//! A node's side of a backup: it notes its state, and sends it piece by piece, while it goes on serving.
+//! The node's side of a backup: it pins its committed state and sends it piece by piece, while it
+//! keeps serving clients.
 //!
-//! The noted state does not change, and nothing is copied before it is asked for. But its files and memory are kept until
-//! the backup is done. So there is one backup at a time, and it ends by itself after a minute without a request.
+//! The pinned state does not change, and nothing is copied before it is requested. But its files
+//! and its memory cannot be freed until the backup ends. So a node runs one backup at a time, and
+//! ends it after a minute without a request.
 
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -15,32 +17,34 @@ use oarlock_shards::node::{FIRST, ShardedNode};
 use oarlock_storage::Entry;
 use parking_lot::Mutex;
 
-use super::message::{Begun, Contents, Piece, PieceOf, Place, SnapshotHead};
+use super::message::{BeginReply, Contents, Piece, PieceRequest, Position, SnapshotHead};
 
-/// A piece has about so many bytes, at least one entry.
+/// The size of a piece. A piece of the log is larger if a single entry is.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// A backup that asks for nothing for so long has ended.
-const KEPT: Duration = Duration::from_secs(60);
+/// A backup ends when no piece has been requested for this long.
+const IDLE_MAX: Duration = Duration::from_secs(60);
 
-/// The backup that is under way, or was the last.
+/// The node's running or most recent backup.
 #[derive(Default)]
-pub(crate) struct Backups(Mutex<Option<UnderWay>>);
+pub(crate) struct Backups(Mutex<Option<RunningBackup>>);
 
-struct UnderWay {
-    /// No other has it, at any node.
+struct RunningBackup {
+    /// A random id, so that a request cannot fit another backup at any node.
     number: u64,
-    asked: Sender<(Place, ReplySlot)>,
-    giving: JoinHandle<()>,
+    /// Requests for pieces, to the backup's thread.
+    piece_requests: Sender<(Position, ReplySlot)>,
+    sender_thread: JoinHandle<()>,
 }
 
 impl Backups {
-    /// Begins one of `group`, or of the only group, unless another is under way.
+    /// Begins a backup of `group`, or of the only group, unless another backup is running.
     pub(crate) fn begin(
         &self,
         node: &ShardedNode,
         cluster_id: u64,
-        (group, at_least): (Option<GroupId>, u64),
+        group: Option<GroupId>,
+        at_least: u64,
         reply: ReplySlot,
     ) {
         // A node that has stopped does not answer.
@@ -55,28 +59,30 @@ impl Backups {
         cluster_id: u64,
         group: Option<GroupId>,
         at_least: u64,
-    ) -> Option<Begun> {
-        let mut under_way = self.0.lock();
-        if under_way.as_ref().is_some_and(|last| !last.giving.is_finished()) {
-            return Some(Begun::Busy);
+    ) -> Option<BeginReply> {
+        let mut running = self.0.lock();
+        if running.as_ref().is_some_and(|last| !last.sender_thread.is_finished()) {
+            return Some(BeginReply::Busy);
         }
+
         let Some(member) = node.member_of(group.unwrap_or(FIRST)) else {
-            return Some(Begun::Behind);
+            return Some(BeginReply::Behind);
         };
         let Some(committed) = member.replicated().raft().committed_state(at_least).ok()? else {
-            return Some(Begun::Behind);
+            return Some(BeginReply::Behind);
         };
         if group.is_none() && node.has_other_groups() {
-            return Some(Begun::SeveralGroups);
+            return Some(BeginReply::SeveralGroups);
         }
+
         let number = fastrand::u64(..);
         let contents = contents(&committed, number, cluster_id);
-        let (asked, requests) = unbounded();
-        let giving = thread::Builder::new().name("backup".to_owned());
-        match giving.spawn(move || give(&committed, &requests)) {
-            Ok(giving) => {
-                *under_way = Some(UnderWay { number, asked, giving });
-                Some(Begun::Ready(contents))
+        let (piece_requests, requests) = unbounded();
+        let sender_thread = thread::Builder::new().name("backup".to_owned());
+        match sender_thread.spawn(move || send_pieces(&committed, &requests)) {
+            Ok(sender_thread) => {
+                *running = Some(RunningBackup { number, piece_requests, sender_thread });
+                Some(BeginReply::Ready(contents))
             }
             Err(error) => {
                 log::error!("no backup: {error}");
@@ -85,28 +91,31 @@ impl Backups {
         }
     }
 
-    /// Has a piece given.
-    pub(crate) fn piece(&self, PieceOf { number, place }: PieceOf, reply: ReplySlot) {
-        let mut under_way = self.0.lock();
-        let unasked = match under_way.as_ref().filter(|last| last.number == number) {
-            Some(last) => last.asked.send((place, reply)).err().map(|unsent| unsent.0.1),
+    /// Passes a request for a piece on to the backup's thread, which replies.
+    pub(crate) fn piece(&self, PieceRequest { number, position }: PieceRequest, reply: ReplySlot) {
+        let mut running = self.0.lock();
+        let unsent_reply = match running.as_ref().filter(|last| last.number == number) {
+            Some(last) => {
+                last.piece_requests.send((position, reply)).err().map(|unsent| unsent.0.1)
+            }
             None => Some(reply),
         };
         // The next backup may begin before the thread of this one has ended.
-        under_way.take_if(|last| last.number == number && place == Place::End);
-        drop(under_way);
-        if let Some(reply) = unasked {
+        running.take_if(|last| last.number == number && position == Position::End);
+        drop(running);
+
+        if let Some(reply) = unsent_reply {
             let why = "the node was started again meanwhile, or was not asked for a minute";
             answer(reply, &Piece::Refused(why.to_owned()));
         }
     }
 }
 
-/// Sends pieces until the backup is done, or asks for none for a minute.
-fn give(committed: &CommittedState, requests: &Receiver<(Place, ReplySlot)>) {
-    while let Ok((place, reply)) = requests.recv_timeout(KEPT) {
-        answer(reply, &piece(committed, place));
-        if place == Place::End {
+/// The backup's thread: sends pieces until the backup ends or falls silent.
+fn send_pieces(committed: &CommittedState, requests: &Receiver<(Position, ReplySlot)>) {
+    while let Ok((position, reply)) = requests.recv_timeout(IDLE_MAX) {
+        answer(reply, &piece(committed, position));
+        if position == Position::End {
             return;
         }
     }
@@ -132,13 +141,13 @@ fn contents(committed: &CommittedState, number: u64, cluster_id: u64) -> Content
     Contents { number, cluster_id, current_term, snapshot, last_index }
 }
 
-fn piece(committed: &CommittedState, place: Place) -> Piece {
-    let given = match place {
-        Place::Snapshot(at) => content(committed, at),
-        Place::Log(index) => Ok(Piece::Entries(entries(&committed.entries, index))),
-        Place::End => Ok(Piece::Entries(Vec::new())),
+fn piece(committed: &CommittedState, position: Position) -> Piece {
+    let piece = match position {
+        Position::Snapshot(at) => content(committed, at),
+        Position::Log(index) => Ok(Piece::Entries(entries(&committed.entries, index))),
+        Position::End => Ok(Piece::Entries(Vec::new())),
     };
-    given.unwrap_or_else(|error| {
+    piece.unwrap_or_else(|error| {
         log::error!("no backup of this node: {error}");
         Piece::Refused(error)
     })
@@ -147,12 +156,12 @@ fn piece(committed: &CommittedState, place: Place) -> Piece {
 fn content(committed: &CommittedState, at: u64) -> Result<Piece, String> {
     let snapshot = committed.snapshot.as_ref().ok_or("there is no snapshot")?;
     let at = usize::try_from(at).unwrap_or(usize::MAX);
-    // What a disk has spoilt since is not to be copied under a new checksum.
+    // Verify first: bytes that the disk has corrupted must not be copied under a new checksum.
     snapshot.check(at, PIECE_BYTES).map_err(|error| error.to_string())?;
     Ok(Piece::Content(snapshot.copy(at, PIECE_BYTES).into()))
 }
 
-/// Those from `index` on, as many as one piece has.
+/// The entries from `index` on that fit into one piece.
 fn entries(all: &[Entry], index: u64) -> Vec<Entry> {
     let begin = all.partition_point(|entry| entry.id.index < index);
     let mut bytes = 0;
@@ -178,7 +187,8 @@ mod tests {
             data: vec![7; if index == 9 { 2 * PIECE_BYTES } else { PIECE_BYTES / 3 }].into(),
         };
         let all: Vec<Entry> = (5..12).map(entry).collect();
-        let (mut next, mut counts) = (5, Vec::new());
+        let mut next = 5;
+        let mut counts = Vec::new();
         while next < 12 {
             let piece = entries(&all, next);
             assert_eq!(piece[0], all[next as usize - 5]);

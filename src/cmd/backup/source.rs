@@ -1,4 +1,5 @@
-//! The command's side of a backup: asks a node for what it has of one group, and writes that into a directory.
+//! The command's side of a backup: fetches one group's snapshot and log from a node, and writes
+//! them into a directory.
 
 use std::path::Path;
 use std::thread;
@@ -14,39 +15,41 @@ use oarlock_rpc::{End as _, Method};
 use oarlock_shards::GroupId;
 
 use super::message::{
-    BEGIN, BEGIN_GROUP, Begin, BeginGroup, Begun, Contents, PIECE, Piece, PieceOf, Place,
-    SnapshotHead,
+    BEGIN, BEGIN_GROUP, Begin, BeginGroup, BeginReply, Contents, PIECE, Piece, PieceRequest,
+    Position, SnapshotHead,
 };
 use crate::cmd::shared::node_messages;
 use crate::cmd::shared::node_messages::{AskGroup, ClusterStatus, GROUP, MemberReport};
 use crate::cmd::shared::process::exit::NoAnswer;
 
-/// The directory's node: none that runs.
+/// The node id of a backup. No running node has it.
 pub(crate) const NO_NODE: u64 = 0;
 
-/// How long one answer may take.
-const ANSWER_WITHIN: Duration = Duration::from_secs(4);
-/// How long the node may be behind the others, or not answer at all.
-const PATIENCE: Duration = Duration::from_secs(20);
-/// A piece may come over a slow line.
-const PIECE_WITHIN: Duration = Duration::from_secs(30);
-/// How often it is asked again.
-const ASK_EVERY: Duration = Duration::from_millis(50);
+/// How long a node may take to report its status.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long the node may lag behind the others, or fail to answer.
+const LAG_MAX: Duration = Duration::from_secs(20);
+/// How long one piece may take, perhaps over a slow link.
+const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The pause before a request is repeated.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// The node that is asked.
+/// A connection to the node that is copied.
 pub(super) struct Source(TcpEnd);
 
 impl Source {
     pub(super) fn at(addr: &str) -> anyhow::Result<Self> {
         let mut options = EndOptions::client(addr);
-        options.call_timeout = PIECE_WITHIN;
-        // Behind one address there may be several nodes; from here on it is this one.
+        options.call_timeout = PIECE_TIMEOUT;
+        // A load balancer may put several nodes behind one address: stay with the one that
+        // answered.
         let cluster = Self(TcpEnd::connect(options.clone())?).status(None)?;
         let asked = tcp::Identity { cluster_id: cluster.cluster_id, node_id: cluster.asked };
         Ok(Self(TcpEnd::connect(options.insist_on(asked))?))
     }
 
-    /// Copies into `dir` everything that `group`, or the only group, has answered by now. `None` if there is no only group.
+    /// Copies into `dir` every write that `group` has answered by now. Without a `group` it copies
+    /// the node's only group, and returns `None` if the node has several.
     pub(super) fn copy(
         &self,
         group: Option<GroupId>,
@@ -54,8 +57,13 @@ impl Source {
     ) -> anyhow::Result<Option<Contents>> {
         let Some(contents) = self.begin(group)? else { return Ok(None) };
         let copied = self.copy_pieces(&contents, dir);
-        // So that the node need not keep it any longer; if it does not hear of that, it notices.
-        drop(self.ask::<_, Piece>(PIECE, &PieceOf { number: contents.number, place: Place::End }));
+        // Let the node release its pinned state. If this request is lost, the node does so after a
+        // minute.
+        drop(self.ask::<_, Piece>(
+            PIECE,
+            &PieceRequest { number: contents.number, position: Position::End },
+        ));
+
         match copied.map_err(anyhow::Error::downcast::<StorageError>) {
             Ok(()) => Ok(Some(contents)),
             Err(Ok(StorageError::NoSpace { source, .. })) => {
@@ -66,27 +74,30 @@ impl Source {
         }
     }
 
+    /// Begins the backup at the node, as soon as the node has committed every answered write.
     fn begin(&self, group: Option<GroupId>) -> anyhow::Result<Option<Contents>> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + LAG_MAX;
         loop {
             let cluster = self.status(group)?;
             let last_index = |member: &MemberReport| Some(member.status.as_ref()?.last_index);
             let members = cluster.members.iter().map(|member| (member.role, last_index(member)));
             let needed = answered_through(&members.collect::<Vec<_>>());
-            // An entry that was never committed may be gone meanwhile: then it is not waited for for ever.
-            let for_now = deadline.min(Instant::now() + PATIENCE / 10);
+
+            // The required index may belong to an uncommitted entry that is discarded later, so
+            // compute it anew from time to time.
+            let recompute_at = deadline.min(Instant::now() + LAG_MAX / 10);
             while let Ok(at_least) = needed
-                && Instant::now() < for_now
+                && Instant::now() < recompute_at
             {
                 let begun = match group {
                     None => self.ask(BEGIN, &Begin { at_least }),
                     Some(group) => self.ask(BEGIN_GROUP, &BeginGroup { group, at_least }),
                 };
                 match begun {
-                    Some(Begun::Ready(contents)) => return Ok(Some(contents)),
-                    Some(Begun::Behind) => thread::sleep(ASK_EVERY),
-                    Some(Begun::SeveralGroups) => return Ok(None),
-                    Some(Begun::Busy) => bail!(
+                    Some(BeginReply::Ready(contents)) => return Ok(Some(contents)),
+                    Some(BeginReply::Behind) => thread::sleep(RETRY_PAUSE),
+                    Some(BeginReply::SeveralGroups) => return Ok(None),
+                    Some(BeginReply::Busy) => bail!(
                         "a backup of that node is under way, or was broken off less than a minute ago; ask another"
                     ),
                     None => bail!(
@@ -94,17 +105,18 @@ impl Source {
                     ),
                 }
             }
+
             if Instant::now() >= deadline {
                 needed?;
                 bail!("the node is behind the others; ask another, with --addr");
             }
-            thread::sleep(ASK_EVERY);
+            thread::sleep(RETRY_PAUSE);
         }
     }
 
     fn status(&self, group: Option<GroupId>) -> anyhow::Result<ClusterStatus> {
         let Some(group) = group else {
-            let cluster = node_messages::ask_status(&self.0, Instant::now() + ANSWER_WITHIN);
+            let cluster = node_messages::ask_status(&self.0, Instant::now() + STATUS_TIMEOUT);
             return cluster
                 .with_context(|| NoAnswer("no answer; is a node running there?".to_owned()));
         };
@@ -114,7 +126,7 @@ impl Source {
 
     fn ask<Q: Wire, A: Wire>(&self, method: Method, question: &Q) -> Option<A> {
         let args = codec::encode(question).expect("a few numbers fit");
-        // The end gives up by itself.
+        // The call has a time-out of its own.
         let bytes = self.0.call(method, args).wait()?;
         codec::decode(&bytes).ok()
     }
@@ -129,7 +141,7 @@ impl Source {
             let meta = SnapshotMeta { last_included: *last_included, configuration };
             let mut writer = copy.snapshot(meta)?;
             while writer.len_bytes() < *bytes {
-                match self.piece(contents.number, Place::Snapshot(writer.len_bytes()))? {
+                match self.piece(contents.number, Position::Snapshot(writer.len_bytes()))? {
                     Piece::Content(content) if !content.is_empty() => writer.write(&content)?,
                     other => bail!("expected more of the snapshot, got {other:?}"),
                 }
@@ -137,8 +149,9 @@ impl Source {
             copy.keep(writer)?;
             last = last_included.index;
         }
+
         while last < contents.last_index {
-            match self.piece(contents.number, Place::Log(last + 1))? {
+            match self.piece(contents.number, Position::Log(last + 1))? {
                 Piece::Entries(entries)
                     if entries.first().is_some_and(|first| first.id.index == last + 1) =>
                 {
@@ -151,24 +164,24 @@ impl Source {
         Ok(())
     }
 
-    /// A piece, however often it must be asked for.
-    fn piece(&self, number: u64, place: Place) -> anyhow::Result<Piece> {
-        // Once more at least, if an answer was lost.
-        let deadline = Instant::now() + PIECE_WITHIN + PATIENCE;
+    /// Fetches a piece, and repeats the request if no answer comes.
+    fn piece(&self, number: u64, position: Position) -> anyhow::Result<Piece> {
+        // Long enough for one more attempt after a lost answer.
+        let deadline = Instant::now() + PIECE_TIMEOUT + LAG_MAX;
         loop {
-            match self.ask(PIECE, &PieceOf { number, place }) {
+            match self.ask(PIECE, &PieceRequest { number, position }) {
                 Some(Piece::Refused(why)) => bail!("{why}"),
                 Some(piece) => return Ok(piece),
-                None if Instant::now() >= deadline => bail!("the node answers no more"),
-                None => thread::sleep(ASK_EVERY),
+                None if Instant::now() >= deadline => bail!("the node has stopped answering"),
+                None => thread::sleep(RETRY_PAUSE),
             }
         }
     }
 }
 
-/// Refuses to begin what cannot fit.
+/// Fails early if the file system has no room for `needed` bytes.
 fn check_room(dir: &Path, needed: u64) -> anyhow::Result<()> {
-    // A file system that does not say is tried.
+    // If the file system reports no size, just try.
     let Ok(system) = rustix::fs::statvfs(dir) else { return Ok(()) };
     let free = system.f_bavail.saturating_mul(system.f_frsize);
     ensure!(
@@ -179,20 +192,24 @@ fn check_room(dir: &Path, needed: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// An index up to which everything was committed that was answered before these `members` answered; each has its last
-/// index, if it did. Whatever was answered is on a majority, of which one at least is in any other majority.
+/// An index that covers every write answered so far, given each member's role and last index
+/// (`None` if it did not answer).
+///
+/// An answered write is on a majority of the voters, and any two majorities share a node. So the
+/// highest last index among a majority covers it.
 fn answered_through(members: &[(MemberRole, Option<u64>)]) -> anyhow::Result<u64> {
     let voters = || members.iter().filter(|(role, _)| *role != MemberRole::Learner);
     ensure!(
         voters().all(|(role, _)| *role == MemberRole::Voter),
         "the members are being changed; try again when that is done"
     );
-    let heard = || voters().filter_map(|(_, last_index)| *last_index);
+
+    let last_indexes = || voters().filter_map(|(_, last_index)| *last_index);
     ensure!(
-        2 * heard().count() > voters().count(),
-        "no majority of the nodes answers; of one that is stopped, the directory can be copied"
+        2 * last_indexes().count() > voters().count(),
+        "no majority of the nodes answers; you can copy a stopped node's directory instead"
     );
-    Ok(heard().max().unwrap_or(0))
+    Ok(last_indexes().max().unwrap_or(0))
 }
 
 #[cfg(test)]

@@ -1,9 +1,8 @@
-//! Remembers every write, so that each answer can be checked during the measurement.
+//! Checks during the measurement that every read returns a value that is recent enough.
 //!
-//! Every value says which key and which write it is of. A read may find any write of its key that was
-//! under way, or the latest answered before it was asked; a write that had ended before another began,
-//! which was itself answered before the read was asked, is too old to be found. That is what
-//! linearizability says of a register, as far as it can be told at this price.
+//! Every value names its key and the number of its write. A read is *stale* if it returns write A,
+//! although a write B began after A was answered, and B was answered before the read was sent. This
+//! is the part of linearizability that can be checked cheaply and online.
 
 use std::collections::VecDeque;
 use std::io::Write as _;
@@ -11,48 +10,49 @@ use std::time::Instant;
 
 use super::workload::key_name;
 
-/// So many answered writes of a key are remembered.
-const REMEMBERED: usize = 64;
+/// The number of answered writes that are remembered for each key.
+const WRITES_KEPT: usize = 64;
 
 /// One write.
 #[derive(Clone, Copy, Debug)]
 struct Write {
     number: u64,
     sent: Instant,
-    /// `None` as long as its fate is not known.
+    /// `None` while the write is in flight, or if its answer was lost.
     answered: Option<Instant>,
 }
 
 #[derive(Clone, Debug, Default)]
-struct OfKey {
-    /// By number; the oldest may be forgotten.
+struct KeyHistory {
+    /// The key's recent writes, oldest first.
     writes: VecDeque<Write>,
-    /// The latest moment at which a write was sent that has been answered.
+    /// The latest send time among the key's answered writes. A write that was answered before this
+    /// time has been overwritten.
     settled: Option<Instant>,
 }
 
-/// All writes.
+/// The recent writes of all keys.
 pub(super) struct Checker {
-    /// Empty if nothing is read.
-    keys: Vec<OfKey>,
+    /// Empty if the workload has no reads.
+    keys: Vec<KeyHistory>,
     next: u64,
-    /// As long as a value; it begins like the last one.
+    /// A buffer for values. Only its head changes from one write to the next.
     value: Vec<u8>,
 }
 
-/// What every value begins with takes so many bytes: number, blank, key, blank.
+/// The length of a value's head: the write's number in hexadecimal, a space, the key, a space.
 const HEAD_BYTES: usize = 16 + 1 + 14 + 1;
-/// What the rest of it is made of.
+/// The byte that fills a value after its head.
 const FILLER: u8 = b'.';
 
 impl Checker {
-    /// No writes of so many keys, whose values are so long. If nothing is read, none is remembered.
+    /// A checker for `keys` keys. Unless `is_read`, it only numbers the writes and remembers none.
     pub(super) fn new(keys: usize, value_bytes: usize, is_read: bool) -> Self {
         let keys = if is_read { keys } else { 0 };
-        Self { keys: vec![OfKey::default(); keys], next: 1, value: vec![FILLER; value_bytes] }
+        Self { keys: vec![KeyHistory::default(); keys], next: 1, value: vec![FILLER; value_bytes] }
     }
 
-    /// The value of a write: its number, its key, and as much more as it takes.
+    /// Builds the value for write `number` of `key`.
     pub(super) fn value(&mut self, number: u64, key: &[u8]) -> &[u8] {
         let mut head = &mut self.value[..HEAD_BYTES];
         write!(head, "{number:016x} ").expect("there is room");
@@ -61,33 +61,34 @@ impl Checker {
         &self.value
     }
 
-    /// A write is sent: its number.
+    /// Notes that a write is sent, and returns its number.
     pub(super) fn begin(&mut self, key: usize, now: Instant) -> u64 {
         let number = self.next;
         self.next += 1;
-        let Some(OfKey { writes, .. }) = self.keys.get_mut(key) else { return number };
+
+        let Some(KeyHistory { writes, .. }) = self.keys.get_mut(key) else { return number };
         writes.push_back(Write { number, sent: now, answered: None });
-        while writes.len() > REMEMBERED && writes[0].answered.is_some() {
+        while writes.len() > WRITES_KEPT && writes[0].answered.is_some() {
             writes.pop_front();
         }
         number
     }
 
-    /// A write is answered.
+    /// Notes that write `number` was answered.
     pub(super) fn answered(&mut self, key: usize, number: u64, now: Instant) {
-        let Some(of_key) = self.keys.get_mut(key) else { return };
-        if let Some(write) = of_key.writes.iter_mut().find(|write| write.number == number) {
+        let Some(history) = self.keys.get_mut(key) else { return };
+        if let Some(write) = history.writes.iter_mut().find(|write| write.number == number) {
             write.answered = Some(now);
-            of_key.settled = of_key.settled.max(Some(write.sent));
+            history.settled = history.settled.max(Some(write.sent));
         }
     }
 
-    /// A read is sent: what is to be given to [`check`](Self::check).
+    /// To be called when a read is sent. The result goes to [`check`](Self::check) with the answer.
     pub(super) fn settled(&self, key: usize) -> Option<Instant> {
         self.keys[key].settled
     }
 
-    /// Whether a read of `key`, sent when `settled` was so, may have found `value`.
+    /// Checks the `value` that a read of `key` returned. `settled` is from the time of sending.
     pub(super) fn check(
         &self,
         key: usize,
@@ -102,9 +103,10 @@ impl Checker {
                 None => Ok(()),
             };
         };
+
         let Some(number) = self.number_in(value, &key_name) else {
             let shown = String::from_utf8_lossy(&value[..value.len().min(48)]);
-            // The value may be of an earlier run.
+            // Until a write of this run is answered, the key may hold a value of an earlier run.
             return match settled {
                 None => Ok(()),
                 Some(_) => {
@@ -112,15 +114,17 @@ impl Checker {
                 }
             };
         };
+
         let writes = &self.keys[key].writes;
-        let is_old = match writes.iter().find(|write| write.number == number) {
+        let is_stale = match writes.iter().find(|write| write.number == number) {
             Some(write) => write.answered.zip(settled).is_some_and(|(end, settled)| end < settled),
             None => settled.is_some(),
         };
-        if is_old { Err(format!("{name}: write {number}, which is too old")) } else { Ok(()) }
+        if is_stale { Err(format!("{name}: write {number}, which is too old")) } else { Ok(()) }
     }
 
-    /// The number of the write that `value` is of, if it is one of that key, and whole.
+    /// The number of the write that produced `value`. `None` if the value is damaged, or of another
+    /// key.
     fn number_in(&self, value: &[u8], key: &[u8]) -> Option<u64> {
         let (head, rest) = value.split_at_checked(HEAD_BYTES)?;
         let (number, name) = head.split_at(16);
@@ -154,7 +158,8 @@ mod tests {
 
     #[test]
     fn a_write_that_was_overwritten_before_the_read_is_too_old() {
-        let (mut checker, start) = (checker(), Instant::now());
+        let mut checker = checker();
+        let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         assert_eq!(checker.check(0, checker.settled(0), None), Ok(()));
         assert_eq!(checker.begin(0, at(1)), 1);
@@ -179,8 +184,9 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_wrote_is_wrong() {
-        let (mut checker, now) = (checker(), Instant::now());
+    fn a_value_that_was_never_written_is_wrong() {
+        let mut checker = checker();
+        let now = Instant::now();
         let number = checker.begin(0, now);
         checker.answered(0, number, now);
         let settled = checker.settled(0);

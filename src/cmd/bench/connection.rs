@@ -1,28 +1,28 @@
-//! One client: a socket that is never waited for, what is on its way in both directions, and the
-//! requests that are not answered.
+//! One client of the load generator: a non-blocking socket, its buffers, and its unanswered
+//! requests.
 
 use std::collections::VecDeque;
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use super::protocol::{Answer, Ask, Heard, Protocol};
+use super::protocol::{Answer, Decoded, Protocol, Request};
 use super::protocol_kind::ProtocolKind;
 use super::workload::Kind;
 
-/// There is room for so many bytes, and for more once an answer is longer.
-const ROOM_BYTES: usize = 4 << 10;
+/// The initial size of the input buffer, which grows for longer answers.
+const INPUT_BYTES: usize = 4 << 10;
 
-/// A request that is not answered.
+/// A request that awaits its answer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pending {
     pub(super) kind: Kind,
     pub(super) key: usize,
-    /// Of a write.
+    /// For a write: its number in the checker.
     pub(super) number: u64,
-    /// Of a read: what had been settled when it was sent.
+    /// For a read: the checker's `settled` time of the key when the read was sent.
     pub(super) settled: Option<Instant>,
-    /// From when on it counts.
+    /// The time from which the request's latency counts.
     pub(super) since: Instant,
 }
 
@@ -30,14 +30,15 @@ pub(super) struct Pending {
 pub(super) struct Connection {
     pub(super) stream: TcpStream,
     protocol: Box<dyn Protocol>,
-    /// Room for what comes: what has been understood, what has not, and what is free.
+    /// The input buffer: decoded bytes up to `decoded`, undecoded bytes up to `received`, and
+    /// free space after that.
     input: Vec<u8>,
-    understood: usize,
+    decoded: usize,
     received: usize,
     output: Vec<u8>,
-    /// How much of it has been sent.
+    /// The number of bytes of `output` that have been sent.
     sent: usize,
-    /// Whether the socket is full, and is waited for to have room.
+    /// Whether the socket is full, so that epoll watches for it to become writable.
     pub(super) waits_for_room: bool,
     pub(super) pending: VecDeque<Pending>,
 }
@@ -51,14 +52,15 @@ impl Connection {
         let stream = TcpStream::connect_timeout(&addr, timeout)?;
         stream.set_nodelay(true)?;
         stream.set_nonblocking(true)?;
+
         let mut protocol = kind.new_protocol();
         let mut output = Vec::new();
         protocol.hello(&mut output);
         Ok(Self {
             stream,
             protocol,
-            input: vec![0; ROOM_BYTES],
-            understood: 0,
+            input: vec![0; INPUT_BYTES],
+            decoded: 0,
             received: 0,
             output,
             sent: 0,
@@ -67,13 +69,13 @@ impl Connection {
         })
     }
 
-    /// Says `ask`; [`send`](Self::send) sends it.
-    pub(super) fn ask(&mut self, ask: Ask<'_>, pending: Pending) {
-        self.protocol.ask(ask, &mut self.output);
+    /// Queues a request; [`send`](Self::send) sends it.
+    pub(super) fn queue(&mut self, request: Request<'_>, pending: Pending) {
+        self.protocol.encode(request, &mut self.output);
         self.pending.push_back(pending);
     }
 
-    /// Sends what there is room for. Whether something is left.
+    /// Sends as much as the socket takes. Returns whether bytes are left.
     pub(super) fn send(&mut self) -> io::Result<bool> {
         while self.sent < self.output.len() {
             match self.stream.write(&self.output[self.sent..]) {
@@ -89,29 +91,30 @@ impl Connection {
         Ok(false)
     }
 
-    /// Reminds the node, if it has owed an answer for so long; [`send`](Self::send) sends that.
+    /// Queues a reminder if the oldest request has waited for `after` or longer.
     pub(super) fn remind(&mut self, now: Instant, after: Duration) {
-        let owed = |pending: &Pending| now.saturating_duration_since(pending.since) >= after;
-        if self.pending.front().is_some_and(owed) {
+        let is_late = |pending: &Pending| now.saturating_duration_since(pending.since) >= after;
+        if self.pending.front().is_some_and(is_late) {
             self.protocol.remind(&mut self.output);
         }
     }
 
-    /// Ends the session, if the socket takes that at once. The answer is not waited for.
+    /// Closes the session if the socket takes the message at once, and waits for no answer.
     pub(super) fn say_goodbye(&mut self) {
         self.protocol.goodbye(&mut self.output);
-        // A connection that is lost is as good.
+        // A lost connection ends the session too.
         _ = self.send();
     }
 
-    /// Takes what has come, once.
+    /// Reads from the socket once.
     pub(super) fn receive(&mut self) -> io::Result<()> {
-        self.input.copy_within(self.understood..self.received, 0);
-        self.received -= self.understood;
-        self.understood = 0;
+        self.input.copy_within(self.decoded..self.received, 0);
+        self.received -= self.decoded;
+        self.decoded = 0;
         if self.received == self.input.len() {
             self.input.resize(self.received * 2, 0);
         }
+
         match self.stream.read(&mut self.input[self.received..]) {
             Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),
             Ok(bytes) => {
@@ -125,14 +128,14 @@ impl Connection {
         }
     }
 
-    /// The next answer in what has come, and the request it is to.
+    /// Decodes the next answer in the input buffer, and returns it with its request.
     pub(super) fn next_answer(&mut self) -> Result<Option<(Pending, Answer)>, String> {
         loop {
-            let rest = &self.input[self.understood..self.received];
-            match self.protocol.hear(rest, &mut self.output)? {
-                Heard::Part => return Ok(None),
-                Heard::Whole { bytes, answer } => {
-                    self.understood += bytes;
+            let rest = &self.input[self.decoded..self.received];
+            match self.protocol.decode(rest, &mut self.output)? {
+                Decoded::Incomplete => return Ok(None),
+                Decoded::Complete { bytes, answer } => {
+                    self.decoded += bytes;
                     if let Some(answer) = answer {
                         let pending = self.pending.pop_front();
                         let pending = pending.ok_or("an unexpected answer")?;

@@ -1,4 +1,7 @@
-//! The loop that asks and hears.
+//! The load generator's event loop.
+//!
+//! A run has up to three parts: a sweep that writes every key, the measurement with its warm-up,
+//! and a sweep that removes the written keys.
 
 use std::collections::VecDeque;
 use std::num::NonZeroU64;
@@ -13,36 +16,38 @@ use rustix::io::Errno;
 use super::checker::Checker;
 use super::connection::{Connection, Pending};
 use super::options::Plan;
-use super::protocol::{Answer, Ask};
+use super::protocol::{Answer, Request};
 use super::results::Results;
 use super::workload::{Kind, Workload, key_name};
 use crate::cmd::shared::process::output::remark;
 
-/// How long a connection may take to be made: at first, when many come at once and some are told to
-/// come again, and after a loss, when all others wait for it.
+/// The time-out of the first connections. They all come at once, so some need a second attempt.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time-out of a reconnect. It is short, because all other clients wait meanwhile.
 const RECONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a client waits before it connects again.
 const RECONNECT_AFTER: Duration = Duration::from_millis(10);
-/// How long an answer takes before the node is reminded, and how often it is.
+/// A node is prompted when an answer is this late, and again at this interval.
 const REMIND_AFTER: Duration = Duration::from_millis(100);
-/// How long answers are waited for at the end.
+/// How long outstanding answers are awaited after the measurement.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
-/// How long it may take to write or to remove every key, and how many are under way on each connection.
+/// The longest time for a sweep over all keys.
 const SWEEP_MAX: Duration = Duration::from_secs(300);
+/// The requests in flight on each connection during a sweep.
 const SWEEP_PIPELINE: usize = 16;
-/// A store that answers nothing for so long keeps its keys.
+/// The removal of the keys is given up when no answer has come for this long.
 const REMOVAL_PATIENCE: Duration = Duration::from_secs(2);
-/// An open loop wakes no more often than this for requests that are due. Who wakes for each of 20,000 a second takes a
-/// fifth of a processor, which nodes on the same machine lack. Latencies count from when requests were due.
+/// The shortest sleep of an open loop between due requests. Waking for each of 20,000 requests a
+/// second would take a fifth of a processor from the nodes. Latencies still count from the due
+/// time.
 const TICK: Duration = Duration::from_micros(500);
-/// The most sockets one wait tells of; the others are next.
+/// The most events that one wait returns. The next wait returns the others.
 const EVENTS_MAX: usize = 1024;
 
-/// When each phase ends.
+/// The measured period, which follows the warm-up.
 #[derive(Clone, Copy)]
-struct Phases {
-    measures_from: Instant,
+struct MeasuredPeriod {
+    begins: Instant,
     ends: Instant,
 }
 
@@ -57,28 +62,29 @@ struct Driver<'a> {
     workload: Workload,
     checker: Checker,
     poll: OwnedFd,
-    /// What the last wait found.
+    /// The events of the last wait.
     events: Vec<Event>,
-    /// `None` from a loss until it is connected again.
+    /// A client is `None` from the loss of its connection until it has reconnected.
     clients: Vec<Option<Connection>>,
-    /// Who is to connect again, and when, soonest first.
+    /// The clients that must reconnect, with their times, earliest first.
     lost: VecDeque<(Instant, usize)>,
+    /// The number of connection attempts so far.
     connects: usize,
     /// Keys that are still to be written or removed.
     sweep: Option<Sweep>,
-    /// By key: whether it may be in the store.
+    /// For each key, whether a write of it has been sent.
     written: Vec<bool>,
-    /// When nodes are to be reminded next.
+    /// When late answers are next looked for. `None` if the protocol needs no reminders.
     reminds_at: Option<Instant>,
-    /// Requests of the open loop that found every client busy, by when they were due.
+    /// The due times of the open loop's requests that have found no idle client yet.
     backlog: VecDeque<Instant>,
-    /// When the next one is due.
+    /// When the open loop's next request is due.
     due: Instant,
-    /// It is not waited for before this.
+    /// The open loop does not wake for a due request before this time.
     next_tick: Instant,
     /// Where to look for an idle client first.
     next_idle: usize,
-    phases: Option<Phases>,
+    period: Option<MeasuredPeriod>,
     last_answer: Instant,
     results: Results,
 }
@@ -87,7 +93,8 @@ struct Driver<'a> {
 pub(super) fn run(plan: &Plan, workload: Workload) -> anyhow::Result<Results> {
     let now = Instant::now();
     if plan.interval.is_some() {
-        // Else the system may let it sleep 50 µs longer; if that is how it is, it is only less exact.
+        // By default the kernel may oversleep by 50 µs. If this call fails, timing is only less
+        // exact.
         _ = rustix::thread::set_current_timer_slack(NonZeroU64::new(1000));
     }
     let mut driver = Driver {
@@ -103,29 +110,32 @@ pub(super) fn run(plan: &Plan, workload: Workload) -> anyhow::Result<Results> {
         clients: Vec::new(),
         lost: VecDeque::new(),
         connects: 0,
-        reminds_at: plan.protocol.reminds().then(|| now + REMIND_AFTER),
+        reminds_at: plan.protocol.needs_reminders().then(|| now + REMIND_AFTER),
         backlog: VecDeque::new(),
         due: now,
         next_tick: now,
         next_idle: 0,
-        phases: None,
+        period: None,
         last_answer: now,
         results: Results::new(plan.measured),
     };
+
     for client in 0..plan.clients {
         driver.clients.push(None);
         let addr = driver.addr_of(client);
         let connected = driver.connect(client);
         connected.with_context(|| format!("cannot connect to {addr}; is a node running there?"))?;
     }
+
     if driver.sweep.is_some() {
         driver.sweep(SWEEP_MAX)?;
         let errors = &driver.results.errors;
         ensure!(errors.is_empty(), "keys were not written: {errors:?}");
         ensure!(driver.sweep.is_none(), "the keys were not written within {SWEEP_MAX:?}");
-        // A program that measures what the nodes take begins here.
+        // Benches that measure the nodes' resources wait for this line.
         remark(format_args!("{} keys are written", driver.workload.keys()));
     }
+
     driver.measure()?;
     if !plan.keeps {
         driver.remove()?;
@@ -138,7 +148,7 @@ pub(super) fn run(plan: &Plan, workload: Workload) -> anyhow::Result<Results> {
 
 impl Driver<'_> {
     fn addr_of(&self, client: usize) -> std::net::SocketAddr {
-        // Another node than the last time, after a loss.
+        // The offset grows with the attempts, so that reconnects move on to other nodes.
         self.plan.addrs[(client + self.connects / self.plan.clients) % self.plan.addrs.len()]
     }
 
@@ -151,7 +161,7 @@ impl Driver<'_> {
         let token = EventData::new_u64(client as u64);
         epoll::add(&self.poll, &connection.stream, token, EventFlags::IN)?;
         self.clients[client] = Some(connection);
-        // Once all are connected, who is again goes on at once.
+        // A client that reconnects resumes at once. The first connections wait for the start.
         if !is_first {
             self.refill(client);
         }
@@ -159,11 +169,11 @@ impl Driver<'_> {
         Ok(())
     }
 
-    /// Writes or removes every key once, until all are done, an error comes, or nothing is answered for `patience`.
+    /// Runs the current sweep until it is done, an error comes, or no answer comes for `patience`.
     fn sweep(&mut self, patience: Duration) -> anyhow::Result<()> {
         let deadline = Instant::now() + SWEEP_MAX;
         self.last_answer = Instant::now();
-        self.ask_more();
+        self.start_requests();
         while let Some(sweep) = &self.sweep {
             let nothing_open = self.clients.iter().flatten().all(|c| c.pending.is_empty());
             if sweep.keys.is_empty() && nothing_open {
@@ -179,10 +189,10 @@ impl Driver<'_> {
         Ok(())
     }
 
-    /// Removes what the measurement wrote. What comes of that is no part of the results.
+    /// Removes the written keys. Errors of the removal do not count in the results.
     fn remove(&mut self) -> anyhow::Result<()> {
         let errors = std::mem::take(&mut self.results.errors);
-        self.phases = None;
+        self.period = None;
         self.sweep = Some(Sweep { kind: Kind::Remove, keys: 0..self.workload.keys() });
         self.sweep(REMOVAL_PATIENCE)?;
         if self.sweep.is_some() {
@@ -195,15 +205,16 @@ impl Driver<'_> {
 
     fn measure(&mut self) -> anyhow::Result<()> {
         let now = Instant::now();
-        let measures_from = now + self.plan.warmup;
-        let ends = measures_from + self.plan.measured;
-        self.phases = Some(Phases { measures_from, ends });
+        let begins = now + self.plan.warmup;
+        let ends = begins + self.plan.measured;
+        self.period = Some(MeasuredPeriod { begins, ends });
         self.due = now;
-        self.ask_more();
+        self.start_requests();
         while Instant::now() < ends {
             self.turn(ends)?;
         }
         self.note_silence(ends);
+
         let deadline = ends + DRAIN_MAX;
         while self.clients.iter().flatten().any(|c| !c.pending.is_empty())
             && Instant::now() < deadline
@@ -213,7 +224,8 @@ impl Driver<'_> {
         Ok(())
     }
 
-    /// Waits for something, at most until `deadline`, and does what it asks for.
+    /// One turn of the event loop: waits for a socket or a timer, at most until `deadline`, and
+    /// serves it.
     fn turn(&mut self, deadline: Instant) -> anyhow::Result<()> {
         let mut until = deadline;
         if let Some((at, _)) = self.lost.front() {
@@ -222,22 +234,24 @@ impl Driver<'_> {
         if let Some(at) = self.reminds_at {
             until = until.min(at);
         }
-        // While some wait for a client, no other can go before they do.
-        let is_open = self.plan.interval.is_some() && self.sweep.is_none();
-        if is_open && self.backlog.is_empty() && self.asks(Instant::now()) {
+        // While there is a backlog, the next due request could not be sent, so do not wake for it.
+        if self.is_open_loop() && self.backlog.is_empty() && self.is_sending(Instant::now()) {
             until = until.min(self.due.max(self.next_tick));
         }
+
         let wait = until.saturating_duration_since(Instant::now());
         let timeout = Timespec {
             tv_sec: i64::try_from(wait.as_secs()).unwrap_or(i64::MAX),
             tv_nsec: i64::from(wait.subsec_nanos()),
         };
         self.wait(&timeout)?;
+
         for at in 0..self.events.len() {
             let data = self.events[at].data;
-            self.ready(data.u64() as usize);
+            self.serve(data.u64() as usize);
         }
         let now = Instant::now();
+
         while self.lost.front().is_some_and(|(at, _)| *at <= now) {
             let (_, client) = self.lost.pop_front().expect("looked at");
             if self.connect(client).is_err() {
@@ -245,30 +259,34 @@ impl Driver<'_> {
             }
         }
         if self.plan.interval.is_some() {
-            self.ask_more();
+            self.start_requests();
         }
         self.remind(now);
         Ok(())
     }
 
-    /// Waits until sockets are ready, which [`Driver::events`] are of then, or for this long.
+    /// Waits until sockets are ready or `timeout` has passed, and fills [`Driver::events`].
     fn wait(&mut self, timeout: &Timespec) -> anyhow::Result<()> {
-        let passes = |result| match result {
+        let ignore_interrupt = |result| match result {
             Ok(_) | Err(Errno::INTR) => Ok(()),
             Err(error) => Err(error),
         };
-        // `epoll::wait` waits for whole milliseconds, in which an open loop has many requests to begin.
-        let is_open = self.plan.interval.is_some() && self.sweep.is_none();
+        // `epoll::wait` rounds its time-out to milliseconds, too coarse for an open loop. So that
+        // sleeps in `poll` on the epoll descriptor.
+        let is_open = self.is_open_loop();
         if is_open {
-            passes(event::poll(&mut [PollFd::new(&self.poll, PollFlags::IN)], Some(timeout)))?;
+            ignore_interrupt(event::poll(
+                &mut [PollFd::new(&self.poll, PollFlags::IN)],
+                Some(timeout),
+            ))?;
         }
         let timeout = if is_open { &Timespec::default() } else { timeout };
         self.events.clear();
         let room = rustix::buffer::spare_capacity(&mut self.events);
-        Ok(passes(epoll::wait(&self.poll, room, Some(timeout)))?)
+        Ok(ignore_interrupt(epoll::wait(&self.poll, room, Some(timeout)))?)
     }
 
-    /// Reminds nodes of what they should have answered long ago.
+    /// Prompts the nodes whose answers are late.
     fn remind(&mut self, now: Instant) {
         if self.reminds_at.is_none_or(|at| now < at) {
             return;
@@ -282,23 +300,28 @@ impl Driver<'_> {
         }
     }
 
-    /// Whether requests are still begun.
-    fn asks(&self, now: Instant) -> bool {
-        self.sweep.is_some() || self.phases.is_some_and(|phases| now < phases.ends)
+    /// Sweeps always run as a closed loop.
+    fn is_open_loop(&self) -> bool {
+        self.plan.interval.is_some() && self.sweep.is_none()
     }
 
-    /// A client's socket has something, or room.
-    fn ready(&mut self, client: usize) {
+    /// Whether new requests are still being started.
+    fn is_sending(&self, now: Instant) -> bool {
+        self.sweep.is_some() || self.period.is_some_and(|period| now < period.ends)
+    }
+
+    /// Serves a client whose socket is readable or writable.
+    fn serve(&mut self, client: usize) {
         let Some(connection) = &mut self.clients[client] else { return };
         if let Err(error) = connection.receive() {
-            return self.lose(client, &error.to_string());
+            return self.drop_connection(client, &error.to_string());
         }
         loop {
             let Some(connection) = &mut self.clients[client] else { return };
             match connection.next_answer() {
                 Ok(Some((pending, answer))) => self.answered(pending, answer),
                 Ok(None) => break,
-                Err(error) => return self.lose(client, &error),
+                Err(error) => return self.drop_connection(client, &error),
             }
         }
         self.refill(client);
@@ -308,11 +331,12 @@ impl Driver<'_> {
     fn answered(&mut self, pending: Pending, answer: Answer) {
         let now = Instant::now();
         let measured =
-            self.phases.is_some_and(|phases| (phases.measures_from..phases.ends).contains(&now));
+            self.period.is_some_and(|period| (period.begins..period.ends).contains(&now));
         if measured {
             self.note_silence(now);
         }
         self.last_answer = now;
+
         let checked = match (pending.kind, answer) {
             (_, Answer::Error(text)) => return self.results.count_error(&text),
             (Kind::Set, Answer::Done) => {
@@ -334,15 +358,15 @@ impl Driver<'_> {
         }
     }
 
-    /// Nothing was answered from the last answer until `now`, as far as that is measured: a run with many
-    /// keys, or connections, takes a while before the first request.
+    /// Notes the pause from the last answer until `now`. Time before the measured period does not
+    /// count: with many keys or connections, the first request comes late.
     fn note_silence(&mut self, now: Instant) {
-        let measures_from = self.phases.map_or(now, |phases| phases.measures_from);
-        let silent = now.saturating_duration_since(self.last_answer.max(measures_from));
+        let begins = self.period.map_or(now, |period| period.begins);
+        let silent = now.saturating_duration_since(self.last_answer.max(begins));
         self.results.note_pause(silent);
     }
 
-    fn lose(&mut self, client: usize, why: &str) {
+    fn drop_connection(&mut self, client: usize, why: &str) {
         let Some(connection) = self.clients[client].take() else { return };
         for _ in &connection.pending {
             self.results.count_error("connection");
@@ -353,10 +377,11 @@ impl Driver<'_> {
         self.lost.push_back((Instant::now() + RECONNECT_AFTER, client));
     }
 
-    /// Gives every client that may ask something to ask.
-    fn ask_more(&mut self) {
+    /// Starts requests: on every idle client in a closed loop, and those that are due in an open
+    /// loop.
+    fn start_requests(&mut self) {
         let now = Instant::now();
-        if self.plan.interval.is_none() || self.sweep.is_some() {
+        if !self.is_open_loop() {
             for client in 0..self.clients.len() {
                 let busy = self.clients[client].as_ref().is_none_or(|c| !c.pending.is_empty());
                 if !busy {
@@ -366,8 +391,9 @@ impl Driver<'_> {
             }
             return;
         }
+
         let interval = self.plan.interval.expect("the open loop has one");
-        while self.due <= now && self.asks(now) {
+        while self.due <= now && self.is_sending(now) {
             self.backlog.push_back(self.due);
             self.due += interval;
             self.next_tick = now + TICK;
@@ -375,7 +401,7 @@ impl Driver<'_> {
         while let Some(&since) = self.backlog.front() {
             let Some(client) = self.idle_client() else { return };
             self.backlog.pop_front();
-            self.ask(client, since);
+            self.start_request(client, since);
             self.send(client);
         }
     }
@@ -390,14 +416,14 @@ impl Driver<'_> {
         Some(found)
     }
 
-    /// Has one client ask as much as it may.
+    /// Starts requests on one client until its pipeline is full.
     fn refill(&mut self, client: usize) {
         let now = Instant::now();
-        let takes_many = self.sweep.is_some() && self.plan.protocol.takes_pipelines();
+        let takes_many = self.sweep.is_some() && self.plan.protocol.supports_pipelining();
         let pipeline = if takes_many { SWEEP_PIPELINE } else { self.plan.pipeline };
         loop {
             let Some(connection) = &self.clients[client] else { return };
-            if connection.pending.len() >= pipeline || !self.asks(now) {
+            if connection.pending.len() >= pipeline || !self.is_sending(now) {
                 return;
             }
             let since = match self.plan.interval {
@@ -407,14 +433,14 @@ impl Driver<'_> {
                 },
                 _ => now,
             };
-            if !self.ask(client, since) {
+            if !self.start_request(client, since) {
                 return;
             }
         }
     }
 
-    /// Has a client ask something. Whether there was anything to ask.
-    fn ask(&mut self, client: usize, since: Instant) -> bool {
+    /// Queues the next request on a client. Returns `false` if the sweep has no keys left.
+    fn start_request(&mut self, client: usize, since: Instant) -> bool {
         let (kind, key) = match &mut self.sweep {
             Some(Sweep { kind, keys }) => {
                 let is_to_do = |&key: &usize| *kind != Kind::Remove || self.written[key];
@@ -424,29 +450,30 @@ impl Driver<'_> {
             None => self.workload.draw(),
         };
         let now = Instant::now();
+
         let name = key_name(key);
         let mut pending = Pending { kind, key, number: 0, settled: None, since };
         let connection = self.clients[client].as_mut().expect("it was looked at");
         match kind {
-            Kind::Remove => connection.ask(Ask::Remove { key: &name }, pending),
+            Kind::Remove => connection.queue(Request::Remove { key: &name }, pending),
             Kind::Set => {
                 if let Some(written) = self.written.get_mut(key) {
                     *written = true;
                 }
                 pending.number = self.checker.begin(key, now);
                 let value = self.checker.value(pending.number, &name);
-                connection.ask(Ask::Set { key: &name, value }, pending);
+                connection.queue(Request::Set { key: &name, value }, pending);
             }
             Kind::Get => {
                 pending.settled = self.checker.settled(key);
-                connection.ask(Ask::Get { key: &name }, pending);
+                connection.queue(Request::Get { key: &name }, pending);
             }
-            Kind::Ping => connection.ask(Ask::Ping, pending),
+            Kind::Ping => connection.queue(Request::Ping, pending),
         }
         true
     }
 
-    /// Sends what a client has to say; if its socket is full, goes on when it has room.
+    /// Sends a client's queued bytes. If the socket is full, epoll is told to watch for room.
     fn send(&mut self, client: usize) {
         let Some(connection) = &mut self.clients[client] else { return };
         let sent = connection.send().and_then(|is_left| {
@@ -460,7 +487,7 @@ impl Driver<'_> {
             Ok(())
         });
         if let Err(error) = sent {
-            self.lose(client, &error.to_string());
+            self.drop_connection(client, &error.to_string());
         }
     }
 }

@@ -1,16 +1,16 @@
-//! The little of gRPC over HTTP/2 (RFC 9113) that a measurement of etcd needs: one call after
-//! another on a connection, each a `Put` or a linearizable `Range` of one key.
+//! The part of gRPC over HTTP/2 (RFC 9113) that the load generator needs for etcd. A connection
+//! makes one call at a time: a `Put`, a `DeleteRange` or a linearizable `Range` of one key.
 //!
-//! Headers are sent without compression, and those that come are not looked at: a call that ends
-//! without a message has failed. In both directions no more bytes are under way than the receiver has
-//! allowed (RFC 9113, section 5.2).
+//! Headers are sent uncompressed. Received headers are ignored: a call that ends without a message
+//! has failed. Flow control (RFC 9113, section 5.2) is obeyed in both directions.
 
 use std::collections::VecDeque;
 
-use super::protocol::{Answer, Ask, Heard, Protocol};
+use super::protocol::{Answer, Decoded, Protocol, Request};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Kind and flags of frames.
+
+/// The types of frames.
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
@@ -18,42 +18,54 @@ const SETTINGS: u8 = 4;
 const PING: u8 = 6;
 const GO_AWAY: u8 = 7;
 const WINDOW_UPDATE: u8 = 8;
-/// A setting: how many bytes each call may begin with.
+
+/// The setting for the flow-control window with which each stream begins.
 const INITIAL_WINDOW_SIZE: u16 = 4;
-/// What that is, and the same for the connection, before anything else is said.
+/// The default window of a stream, and the initial window of the connection.
 const WINDOW: i64 = 65_535;
-/// What the server may send for each call: more than any answer has.
+/// The window that the server gets for each stream. It is larger than any answer.
 const OWN_WINDOW: u32 = i32::MAX as u32;
+
+/// The flags of frames.
 const END_STREAM: u8 = 1;
 const ACK: u8 = 1;
 const END_HEADERS: u8 = 4;
+
 const FRAME_HEAD: usize = 9;
-/// The longest frame that is taken: what HTTP/2 allows a server that was told nothing else.
+/// The longest frame: HTTP/2's default limit.
 const FRAME_BYTES_MAX: usize = 16 << 10;
-/// Once so many bytes have come, the server may send as many again.
+/// After receiving this many bytes, the client renews the server's window for the connection.
 const WINDOW_STEP: u32 = 16 << 10;
+
+/// The length of the prefix that gRPC puts before each message.
+const GRPC_PREFIX_BYTES: usize = 5;
+/// The number of the field `kvs` in etcd's `RangeResponse`.
+const RANGE_RESPONSE_KVS: u64 = 2;
+/// The number of the field `value` in etcd's `KeyValue`.
+const KEY_VALUE_VALUE: u64 = 5;
 
 /// A client's side of a connection.
 pub(super) struct Etcd {
     calls: u32,
-    /// Messages that are not sent to their end, oldest first.
+    /// Messages that have not been sent completely, oldest first.
     unsent: VecDeque<Unsent>,
-    /// How many bytes the server takes now, of all calls together.
+    /// The connection's window: how many more bytes the server accepts on all streams together.
     window: i64,
-    /// How many it takes of a new call.
+    /// The window of a new stream.
     initial_window: i64,
-    /// Whether the call that is answered next reads, oldest first.
+    /// For each unanswered call, oldest first: whether it is a read.
     reads: VecDeque<bool>,
-    /// The message of the call that is being answered, as far as it has come.
+    /// The bytes received so far of the current answer.
     message: Vec<u8>,
+    /// Bytes received since the server's window was last renewed.
     unreturned: u32,
 }
 
-/// A message that waits until the server takes more of it.
+/// The rest of a message that waits for a larger window.
 struct Unsent {
     stream: u32,
     rest: Vec<u8>,
-    /// How many bytes of it the server takes now.
+    /// The stream's window.
     window: i64,
 }
 
@@ -78,28 +90,31 @@ impl Protocol for Etcd {
         frame(out, SETTINGS, 0, 0, &setting);
     }
 
-    fn ask(&mut self, ask: Ask<'_>, out: &mut Vec<u8>) {
+    fn encode(&mut self, request: Request<'_>, out: &mut Vec<u8>) {
         let mut message = Vec::new();
-        let path = match ask {
-            Ask::Set { key, value } => {
+        let path = match request {
+            Request::Set { key, value } => {
                 field(&mut message, 1, key);
                 field(&mut message, 2, value);
                 "/etcdserverpb.KV/Put"
             }
-            Ask::Get { key } => {
+            Request::Get { key } => {
                 field(&mut message, 1, key);
                 "/etcdserverpb.KV/Range"
             }
-            Ask::Remove { key } => {
+            Request::Remove { key } => {
                 field(&mut message, 1, key);
                 "/etcdserverpb.KV/DeleteRange"
             }
-            Ask::Ping => unreachable!("the command line does not allow it"),
+            Request::Ping => unreachable!("the command line does not allow it"),
         };
+
         let stream = self.calls * 2 + 1;
         self.calls += 1;
-        self.reads.push_back(matches!(ask, Ask::Get { .. }));
+        self.reads.push_back(matches!(request, Request::Get { .. }));
         frame(out, HEADERS, END_HEADERS, stream, &headers(path));
+
+        // gRPC's prefix: a flag for compression, and the message's length.
         let mut data = vec![0];
         data.extend_from_slice(&u32::try_from(message.len()).expect("a few KiB").to_be_bytes());
         data.extend_from_slice(&message);
@@ -107,16 +122,18 @@ impl Protocol for Etcd {
         self.send(out);
     }
 
-    fn hear(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<Heard, String> {
-        let Some(head) = input.first_chunk::<FRAME_HEAD>() else { return Ok(Heard::Part) };
+    fn decode(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<Decoded, String> {
+        let Some(head) = input.first_chunk::<FRAME_HEAD>() else { return Ok(Decoded::Incomplete) };
         let length = u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize;
-        let (kind, flags) = (head[3], head[4]);
+        let kind = head[3];
+        let flags = head[4];
         let stream = u32::from_be_bytes([head[5] & 0x7f, head[6], head[7], head[8]]);
         if length > FRAME_BYTES_MAX {
             return Err(format!("a frame of {length} bytes"));
         }
         let bytes = FRAME_HEAD + length;
-        let Some(payload) = input.get(FRAME_HEAD..bytes) else { return Ok(Heard::Part) };
+        let Some(payload) = input.get(FRAME_HEAD..bytes) else { return Ok(Decoded::Incomplete) };
+
         let mut answer = None;
         match kind {
             DATA => {
@@ -138,7 +155,7 @@ impl Protocol for Etcd {
                 match self.unsent.iter_mut().find(|unsent| unsent.stream == stream) {
                     Some(unsent) => unsent.window += more,
                     None if stream == 0 => self.window += more,
-                    // Of a message that is sent.
+                    // The update is for a stream whose message has been sent completely.
                     None => {}
                 }
                 self.send(out);
@@ -151,15 +168,16 @@ impl Protocol for Etcd {
             GO_AWAY => return Err("the server ends the connection".to_owned()),
             _ => {}
         }
+
         if matches!(kind, DATA | HEADERS) && flags & END_STREAM != 0 {
             answer = Some(self.answered()?);
         }
-        Ok(Heard::Whole { bytes, answer })
+        Ok(Decoded::Complete { bytes, answer })
     }
 }
 
 impl Etcd {
-    /// Sends as much as the server takes.
+    /// Sends as much as the windows allow.
     fn send(&mut self, out: &mut Vec<u8>) {
         while let Some(first) = self.unsent.front_mut() {
             let taken = usize::try_from(first.window.min(self.window)).unwrap_or(0);
@@ -179,7 +197,7 @@ impl Etcd {
         }
     }
 
-    /// Settings are pairs of a number in two bytes and a value in four.
+    /// Applies a SETTINGS frame, in which each setting is an id of two bytes and a value of four.
     fn settings(&mut self, payload: &[u8]) {
         for setting in payload.chunks_exact(6) {
             let (name, value) = setting.split_at(2);
@@ -197,9 +215,9 @@ impl Etcd {
         Answer::Error("CALL failed".to_owned())
     }
 
-    /// The call ended.
+    /// Decodes the answer of the call whose stream has just ended.
     fn answered(&mut self) -> Result<Answer, String> {
-        if self.message.len() < 5 {
+        if self.message.len() < GRPC_PREFIX_BYTES {
             return Ok(self.failed());
         }
         let reads = self.reads.pop_front().ok_or("an unexpected answer")?;
@@ -207,23 +225,27 @@ impl Etcd {
         if !reads {
             return Ok(Answer::Done);
         }
-        let value = match find(&message[5..], 2)? {
+        let value = match find(&message[GRPC_PREFIX_BYTES..], RANGE_RESPONSE_KVS)? {
             None => None,
-            Some(pair) => find(pair, 5)?.map(<[u8]>::to_vec),
+            Some(pair) => find(pair, KEY_VALUE_VALUE)?.map(<[u8]>::to_vec),
         };
         Ok(Answer::Value(value))
     }
 }
 
-/// The headers of a call: names and values as they are, but for those with a number of their own
-/// (RFC 7541, appendix A).
+/// The headers of a call in HPACK: indexes into the static table (RFC 7541, appendix A) where it
+/// has the name, and literals otherwise.
 fn headers(path: &str) -> Vec<u8> {
+    // `:method: POST`, `:scheme: http`, and the name `:path`.
     let mut block = vec![0x83, 0x86, 0x04];
     text(&mut block, path);
+    // The name `:authority`.
     block.push(0x01);
     text(&mut block, "etcd");
+    // The name `content-type`.
     block.extend([0x0f, 0x10]);
     text(&mut block, "application/grpc");
+    // A literal name follows.
     block.push(0x00);
     text(&mut block, "te");
     text(&mut block, "trailers");
@@ -243,7 +265,7 @@ fn frame(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
     out.extend_from_slice(payload);
 }
 
-/// Adds a field of bytes to a message (protocol buffers).
+/// Appends a length-delimited field to a protocol buffers message.
 fn field(message: &mut Vec<u8>, number: u8, bytes: &[u8]) {
     message.push(number << 3 | 2);
     let mut length = bytes.len();
@@ -255,7 +277,7 @@ fn field(message: &mut Vec<u8>, number: u8, bytes: &[u8]) {
     message.extend_from_slice(bytes);
 }
 
-/// The first field of bytes of this number, if there is one.
+/// The first length-delimited field with this number in a protocol buffers message.
 fn find(mut message: &[u8], number: u64) -> Result<Option<&[u8]>, String> {
     let cut = || "a message that ends too early".to_owned();
     while !message.is_empty() {
@@ -306,8 +328,9 @@ mod tests {
     fn a_call_is_answered_when_its_stream_ends() {
         let mut etcd = Etcd::default();
         let mut out = Vec::new();
-        etcd.ask(Ask::Get { key: b"k" }, &mut out);
-        let (mut pair, mut message) = (Vec::new(), Vec::new());
+        etcd.encode(Request::Get { key: b"k" }, &mut out);
+        let mut pair = Vec::new();
+        let mut message = Vec::new();
         field(&mut pair, 1, b"k");
         field(&mut pair, 5, b"value");
         field(&mut message, 2, &pair);
@@ -317,16 +340,17 @@ mod tests {
         frame(&mut input, DATA, 0, 1, &data);
         let part = input.len();
         frame(&mut input, HEADERS, END_HEADERS | END_STREAM, 1, &[]);
-        let first = etcd.hear(&input, &mut out).unwrap();
-        assert_eq!(first, Heard::Whole { bytes: part, answer: None });
+        let first = etcd.decode(&input, &mut out).unwrap();
+        assert_eq!(first, Decoded::Complete { bytes: part, answer: None });
         let value = Answer::Value(Some(b"value".to_vec()));
-        let end = Heard::Whole { bytes: FRAME_HEAD, answer: Some(value) };
-        assert_eq!(etcd.hear(&input[part..], &mut out), Ok(end));
+        let end = Decoded::Complete { bytes: FRAME_HEAD, answer: Some(value) };
+        assert_eq!(etcd.decode(&input[part..], &mut out), Ok(end));
     }
 
     /// How many bytes of messages are in the frames of `out`, which is emptied.
     fn data_in(out: &mut Vec<u8>) -> usize {
-        let (mut bytes, mut rest) = (0, &out[..]);
+        let mut bytes = 0;
+        let mut rest = &out[..];
         while let Some(head) = rest.first_chunk::<FRAME_HEAD>() {
             let length = u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize;
             bytes += if head[3] == DATA { length } else { 0 };
@@ -338,21 +362,23 @@ mod tests {
 
     #[test]
     fn a_long_value_is_sent_as_the_server_takes_it() {
-        let (mut etcd, mut out, mut input) = (Etcd::default(), Vec::new(), Vec::new());
+        let mut etcd = Etcd::default();
+        let mut out = Vec::new();
+        let mut input = Vec::new();
         let value = vec![7; 100_000];
-        etcd.ask(Ask::Set { key: b"k", value: &value }, &mut out);
+        etcd.encode(Request::Set { key: b"k", value: &value }, &mut out);
         assert_eq!(data_in(&mut out), 65_535, "the first window");
         frame(&mut input, WINDOW_UPDATE, 0, 0, &70_000_u32.to_be_bytes());
-        assert!(etcd.hear(&input, &mut out).is_ok());
+        assert!(etcd.decode(&input, &mut out).is_ok());
         assert_eq!(data_in(&mut out), 0, "the call has a window of its own");
         input.clear();
         let setting = [&INITIAL_WINDOW_SIZE.to_be_bytes()[..], &75_535_u32.to_be_bytes()].concat();
         frame(&mut input, SETTINGS, 0, 0, &setting);
-        assert!(etcd.hear(&input, &mut out).is_ok());
+        assert!(etcd.decode(&input, &mut out).is_ok());
         assert_eq!(data_in(&mut out), 10_000);
         input.clear();
         frame(&mut input, WINDOW_UPDATE, 0, 1, &70_000_u32.to_be_bytes());
-        assert!(etcd.hear(&input, &mut out).is_ok());
+        assert!(etcd.decode(&input, &mut out).is_ok());
         // The message has five bytes before it, and three fields' heads.
         assert_eq!(data_in(&mut out), 100_000 + 5 + 3 + 4 - 75_535);
         assert!(etcd.unsent.is_empty());
@@ -360,10 +386,11 @@ mod tests {
 
     #[test]
     fn settings_and_pings_are_acknowledged() {
-        let (mut etcd, mut out) = (Etcd::default(), Vec::new());
+        let mut etcd = Etcd::default();
+        let mut out = Vec::new();
         let mut input = Vec::new();
         frame(&mut input, PING, 0, 0, &[1; 8]);
-        assert!(etcd.hear(&input, &mut out).is_ok());
+        assert!(etcd.decode(&input, &mut out).is_ok());
         assert_eq!((out[3], out[4], &out[9..]), (PING, ACK, &[1; 8][..]));
     }
 }

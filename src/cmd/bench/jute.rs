@@ -1,7 +1,7 @@
-//! Jute, the encoding of ZooKeeper's messages: numbers begin with their highest byte; texts, bytes, and
-//! whole messages follow their length.
+//! Jute, the encoding of ZooKeeper's messages. Numbers are big-endian; strings, byte arrays and
+//! whole messages are prefixed with their length.
 
-/// The longest message, either way: what a server takes that was told nothing else (`jute.maxbuffer`).
+/// The longest message in either direction: the server's default `jute.maxbuffer`.
 pub(super) const MESSAGE_BYTES_MAX: usize = 0xf_ffff;
 
 const LENGTH_BYTES: usize = size_of::<i32>();
@@ -35,7 +35,7 @@ impl<'a> Message<'a> {
         self
     }
 
-    /// Bytes, or a text.
+    /// Appends a byte array or a string.
     pub(super) fn bytes(self, bytes: &[u8]) -> Self {
         self.out.extend(length(bytes.len()));
         self.out.extend_from_slice(bytes);
@@ -54,17 +54,17 @@ fn length(bytes: usize) -> [u8; LENGTH_BYTES] {
     bytes.expect("the command line does not allow longer values").to_be_bytes()
 }
 
-/// The message that `input` begins with, and how many bytes it takes there; nothing while it is not whole.
+/// The first message in `input` and its length with the prefix, or `None` while it is incomplete.
 pub(super) fn message(input: &[u8]) -> Result<Option<(Fields<'_>, usize)>, String> {
     let Some((length, rest)) = input.split_first_chunk() else { return Ok(None) };
     let length = i32::from_be_bytes(*length);
-    // Before more room is made for it.
+    // Check the length before the input buffer grows for it.
     let bytes = usize::try_from(length).ok().filter(|&bytes| bytes <= MESSAGE_BYTES_MAX);
     let bytes = bytes.ok_or_else(|| format!("a message of {length} bytes"))?;
     Ok(rest.get(..bytes).map(|message| (Fields(message), LENGTH_BYTES + bytes)))
 }
 
-/// What of a message is still to be read.
+/// The unread rest of a message.
 #[derive(Debug)]
 pub(super) struct Fields<'a>(&'a [u8]);
 
@@ -77,26 +77,26 @@ impl<'a> Fields<'a> {
         self.chunk().map(i64::from_be_bytes)
     }
 
-    /// Bytes; a length of -1 stands for none.
+    /// Reads a byte array. The length -1 stands for null, which is read as empty.
     pub(super) fn bytes(&mut self) -> Result<&'a [u8], String> {
         let length = self.int()?;
         if length == -1 {
             return Ok(&[]);
         }
         let bytes = usize::try_from(length).map_err(|_| format!("a field of {length} bytes"))?;
-        let (bytes, rest) = self.0.split_at_checked(bytes).ok_or_else(cut)?;
+        let (bytes, rest) = self.0.split_at_checked(bytes).ok_or_else(truncated)?;
         self.0 = rest;
         Ok(bytes)
     }
 
     fn chunk<const N: usize>(&mut self) -> Result<[u8; N], String> {
-        let (chunk, rest) = self.0.split_first_chunk().ok_or_else(cut)?;
+        let (chunk, rest) = self.0.split_first_chunk().ok_or_else(truncated)?;
         self.0 = rest;
         Ok(*chunk)
     }
 }
 
-fn cut() -> String {
+fn truncated() -> String {
     "a message that ends too early".to_owned()
 }
 
@@ -114,7 +114,7 @@ mod tests {
         assert_eq!((fields.int(), fields.long()), (Ok(-2), Ok(1 << 40)));
         assert_eq!(fields.bytes(), Ok(&b"ab"[..]));
         assert_eq!(fields.0, [1]);
-        assert_eq!(fields.int(), Err(cut()));
+        assert_eq!(fields.int(), Err(truncated()));
     }
 
     #[test]
@@ -143,7 +143,7 @@ mod tests {
         };
         assert_eq!(field(3), Ok(b"abc".to_vec()));
         assert_eq!(field(-1), Ok(Vec::new()));
-        assert_eq!(field(4), Err(cut()));
+        assert_eq!(field(4), Err(truncated()));
         assert_eq!(field(-2), Err("a field of -2 bytes".to_owned()));
     }
 }

@@ -1,9 +1,12 @@
-//! `oarlock bench`: how fast a cluster is from its clients' side, and whether it answers right.
+//! `oarlock bench`: a load generator that measures a cluster from the clients' side, and checks
+//! every answer (`checker.rs`).
 //!
-//! One thread serves many connections without waiting for any of them, so that the load costs little
-//! of the machine it shares with what it measures. Every answer is checked (`checker.rs`). In the closed
-//! loop each client asks again as soon as it is answered; in the open one requests come at a rate,
-//! whether or not earlier ones are answered, and time counts from when each was to be sent.
+//! One thread drives all connections with epoll, so that the load generator takes little processor
+//! time from nodes on the same machine.
+//!
+//! In a *closed loop*, each client sends its next request when the last is answered. In an *open
+//! loop*, requests are due at a fixed rate whether or not earlier ones are answered, and latency
+//! counts from the time at which a request was due.
 
 mod checker;
 mod connection;
@@ -32,6 +35,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let workload = Workload::new(args)?;
     open_files::make_room_for(plan.clients);
     let results = driver::run(&plan, workload)?;
+
     let files: [(_, fn(&_) -> String); 3] =
         [(&args.csv, report::csv), (&args.svg, plot::svg), (&args.pauses, report::pauses)];
     for (path, content) in files {
@@ -40,6 +44,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
             written.with_context(|| format!("cannot write {}", path.display()))?;
         }
     }
+
     let text = if args.json { report::json(&results) } else { report::text(&results) };
     output::write(text.as_bytes())?;
     ensure!(results.wrong.is_empty(), "{} answers are wrong", results.wrong.len());

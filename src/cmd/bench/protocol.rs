@@ -1,8 +1,8 @@
-//! What a client says and hears, whatever the wire.
+//! The interface between the load generator and the wire protocols of Redis, etcd and ZooKeeper.
 
 /// One request.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Ask<'a> {
+pub(super) enum Request<'a> {
     Set { key: &'a [u8], value: &'a [u8] },
     Get { key: &'a [u8] },
     Remove { key: &'a [u8] },
@@ -17,26 +17,26 @@ pub(super) enum Answer {
     Error(String),
 }
 
-/// What the beginning of the bytes that came is.
+/// The result of decoding the start of the received bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Heard {
-    /// Not all of it is here.
-    Part,
-    /// So many bytes, which answer a request or nothing.
-    Whole { bytes: usize, answer: Option<Answer> },
+pub(super) enum Decoded {
+    /// The next message has not arrived completely.
+    Incomplete,
+    /// A message of `bytes` bytes. It has no `answer` if it only serves the protocol itself.
+    Complete { bytes: usize, answer: Option<Answer> },
 }
 
-/// One connection's side of a protocol.
+/// The client's side of one connection. Methods append the bytes to be sent to `out`.
 pub(super) trait Protocol {
-    /// What is said first.
+    /// Encodes the bytes that open a connection.
     fn hello(&mut self, out: &mut Vec<u8>);
-    /// Says `ask`.
-    fn ask(&mut self, ask: Ask<'_>, out: &mut Vec<u8>);
-    /// Understands the beginning of `input`; what is to be said to it at once goes to `out`. What
-    /// cannot be understood is an error, and ends the connection.
-    fn hear(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<Heard, String>;
-    /// Says that an answer is late, if there is a way to.
+    /// Encodes a request.
+    fn encode(&mut self, request: Request<'_>, out: &mut Vec<u8>);
+    /// Decodes the first message in `input`, and appends any reply that the protocol requires to
+    /// `out`. An error ends the connection.
+    fn decode(&mut self, input: &[u8], out: &mut Vec<u8>) -> Result<Decoded, String>;
+    /// Encodes a message that prompts a server whose answer is late, if the protocol needs one.
     fn remind(&mut self, _out: &mut Vec<u8>) {}
-    /// What is said last, if anything.
+    /// Encodes the bytes that close the session, if any.
     fn goodbye(&mut self, _out: &mut Vec<u8>) {}
 }

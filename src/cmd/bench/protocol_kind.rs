@@ -1,46 +1,48 @@
-//! The protocols that nodes may speak, and what each allows.
+//! The values of `--protocol`, and the features that each protocol supports.
 
 use super::etcd::Etcd;
 use super::protocol::Protocol;
 use super::redis::Redis;
 use super::zookeeper::{self, ZooKeeper};
 
-/// What the nodes speak.
+/// The protocol of the nodes under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum ProtocolKind {
-    /// The Redis protocol, as Oarlock does.
+    /// The Redis protocol, for Oarlock and Redis.
     Redis,
-    /// gRPC, as etcd 3 does.
+    /// gRPC, for etcd 3.
     Etcd,
-    /// ZooKeeper's own protocol. A get is a `sync` and a `getData`; keys are created before they are measured.
+    /// ZooKeeper's own protocol. A get is a `sync` and a `getData`; keys are created before they
+    /// are measured.
     #[value(name = "zookeeper")]
     ZooKeeper,
 }
 
 impl ProtocolKind {
-    /// Whether a connection may have several requests under way, which are answered in the order they
-    /// are sent. ZooKeeper answers so, but a put may take it two requests.
-    pub(super) fn takes_pipelines(self) -> bool {
+    /// Whether a connection may have several requests in flight, to be answered in order. ZooKeeper
+    /// answers in order too, but a put may need a second request.
+    pub(super) fn supports_pipelining(self) -> bool {
         self == Self::Redis
     }
 
-    /// Whether the protocol has a ping, which asks nothing of the store.
-    pub(super) fn takes_pings(self) -> bool {
+    /// Whether the protocol has a ping, which does not touch the store.
+    pub(super) fn supports_ping(self) -> bool {
         self != Self::Etcd
     }
 
-    /// Whether keys must be there before puts are measured. To create a znode is another request than to
-    /// change it; and sessions, which are writes too, are then open as well.
+    /// Whether all keys must be created before puts are measured. In ZooKeeper, creating a znode is
+    /// a different request from changing it. Opening a session is a write too, and is then over as
+    /// well.
     pub(super) fn creates_first(self) -> bool {
         self == Self::ZooKeeper
     }
 
-    /// Whether nodes are to be reminded of what they have not answered for long.
-    pub(super) fn reminds(self) -> bool {
+    /// Whether a node must be prompted when its answer is late.
+    pub(super) fn needs_reminders(self) -> bool {
         self == Self::ZooKeeper
     }
 
-    /// The longest value that the nodes take, if it is their protocol that says so.
+    /// The longest value, if the protocol sets a limit.
     pub(super) fn value_bytes_max(self) -> Option<usize> {
         (self == Self::ZooKeeper).then_some(zookeeper::VALUE_BYTES_MAX)
     }

@@ -1,4 +1,4 @@
-//! What a run came to: for people, for programs, and every latency for a table.
+//! Formats a run's results as text, JSON or CSV.
 
 use std::fmt::Write as _;
 use std::time::UNIX_EPOCH;
@@ -12,7 +12,7 @@ use crate::cmd::shared::process::table::aligned;
 const PERCENTILES: [(&str, f64); 4] =
     [("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p99.9", 99.9)];
 
-/// The kinds that were asked, by name.
+/// The name and the histogram of each kind of request that was answered.
 pub(super) fn kinds(results: &Results) -> Vec<(&'static str, &Histogram<u64>)> {
     [("SET", &results.sets), ("GET", &results.gets), ("PING", &results.pings)]
         .into_iter()
@@ -26,13 +26,13 @@ pub(super) fn ms(ns: u64) -> f64 {
     ns as f64 / 1e6
 }
 
-/// How many a second.
+/// Answers per second.
 #[expect(clippy::cast_precision_loss, reason = "three digits are worth reading")]
 fn rate(histogram: &Histogram<u64>, results: &Results) -> f64 {
     histogram.len() as f64 / results.measured.as_secs_f64()
 }
 
-/// For people.
+/// The results as a table for people.
 pub(super) fn text(results: &Results) -> String {
     let head = ["", "answered", "per second", "p50 ms", "p90 ms", "p99 ms", "p99.9 ms", "max ms"];
     let rows: Vec<_> = kinds(results)
@@ -45,6 +45,7 @@ pub(super) fn text(results: &Results) -> String {
             [name.to_owned(), histogram.len().to_string(), per_second, p50, p90, p99, p999, max]
         })
         .collect();
+
     let mut text = aligned(head, &rows);
     let errors: u64 = results.errors.values().sum();
     let line = format!(
@@ -63,7 +64,7 @@ pub(super) fn text(results: &Results) -> String {
     text
 }
 
-/// For programs: one line.
+/// The results as one line of JSON.
 pub(super) fn json(results: &Results) -> String {
     let mut object = serde_json::Map::new();
     for (name, histogram) in kinds(results) {
@@ -77,13 +78,14 @@ pub(super) fn json(results: &Results) -> String {
         figures.insert("max_ms".to_owned(), ms(histogram.max()).into());
         object.insert(name.to_lowercase(), figures.into());
     }
+
     object.insert("errors".to_owned(), results.errors.values().sum::<u64>().into());
     object.insert("wrong".to_owned(), results.wrong.len().into());
     object.insert("pause_ms".to_owned(), (results.pause.as_secs_f64() * 1e3).into());
     format!("{}\n", serde_json::Value::from(object))
 }
 
-/// Each time without any answer: when it began, in seconds since 1970, and how long it was.
+/// The pauses as CSV: the start of each in seconds since 1970, and its length.
 pub(super) fn pauses(results: &Results) -> String {
     let mut csv = "began_s,pause_ms\n".to_owned();
     for (ended, pause) in &results.pauses {
@@ -93,7 +95,7 @@ pub(super) fn pauses(results: &Results) -> String {
     csv
 }
 
-/// Every latency that came, and how often: at most so many microseconds.
+/// The histograms as CSV: the upper bound of each bucket in microseconds, and its count.
 pub(super) fn csv(results: &Results) -> String {
     let mut csv = "request,latency_us_at_most,count\n".to_owned();
     for (name, histogram) in kinds(results) {

@@ -1,4 +1,4 @@
-//! What a run measured: latencies, errors, wrong answers and pauses.
+//! The measurements of a run: latencies, errors, wrong answers and pauses.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -7,12 +7,12 @@ use hdrhistogram::Histogram;
 
 use super::workload::Kind;
 
-/// Latencies are told apart up to a minute, by three digits.
+/// The histograms resolve latencies of up to a minute, to three significant digits.
 const LATENCY_MAX_NS: u64 = 60_000_000_000;
 const DIGITS: u8 = 3;
 /// The most wrong answers that are kept.
 const WRONG_MAX: usize = 20;
-/// A time without any answer that is worth noting.
+/// The shortest pause that is listed. A pause is a time in which no client gets an answer.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
 /// All results of a run.
@@ -21,17 +21,17 @@ pub(super) struct Results {
     pub(super) sets: Histogram<u64>,
     pub(super) gets: Histogram<u64>,
     pub(super) pings: Histogram<u64>,
-    /// How often each kind of error came.
+    /// The number of errors, by their first word.
     pub(super) errors: BTreeMap<String, u64>,
     pub(super) wrong: Vec<String>,
-    /// The longest time without any answer.
+    /// The longest pause.
     pub(super) pause: Duration,
-    /// All that were not very short: when each ended, and how long it was.
+    /// The end and the length of each pause of at least [`PAUSE_MIN`].
     pub(super) pauses: Vec<(SystemTime, Duration)>,
 }
 
 impl Results {
-    /// Of a measurement that is to take so long.
+    /// Empty results for a measurement of the given length.
     pub(super) fn new(measured: Duration) -> Self {
         let histogram =
             || Histogram::new_with_bounds(1, LATENCY_MAX_NS, DIGITS).expect("sane bounds");
@@ -47,7 +47,7 @@ impl Results {
         }
     }
 
-    /// Counts a request that was answered right.
+    /// Counts a request that was answered correctly.
     pub(super) fn record(&mut self, kind: Kind, latency: Duration) {
         let histogram = match kind {
             Kind::Set => &mut self.sets,
@@ -64,7 +64,7 @@ impl Results {
         }
     }
 
-    /// Nothing was answered for so long until now.
+    /// Notes a pause of length `silent` that ends now.
     pub(super) fn note_pause(&mut self, silent: Duration) {
         self.pause = self.pause.max(silent);
         if silent >= PAUSE_MIN {

@@ -1,10 +1,10 @@
-//! What is asked: which kind of request, of which key, with which value.
+//! The workload: draws the kind and the key of each request.
 
 use anyhow::ensure;
 
 use super::options::Args;
 
-/// The steepest distribution of keys: beyond it, one key has them all.
+/// The largest Zipf exponent. Beyond it, practically all requests go to one key.
 const ZIPF_MAX: f64 = 10.0;
 
 /// A kind of request.
@@ -24,30 +24,31 @@ pub(super) struct Workload {
     creates_first: bool,
     keys: usize,
     value_bytes: usize,
-    /// The chance that a key is this one or an earlier one; empty if all are alike.
-    up_to: Vec<f64>,
+    /// The cumulative probability of each key. Empty if all keys are equally likely.
+    cumulative: Vec<f64>,
 }
 
 impl Workload {
     pub(super) fn new(args: &Args) -> anyhow::Result<Self> {
         let keys = usize::try_from(args.keys).expect("bounded");
-        let mut up_to = Vec::new();
-        if let Some(steepness) = args.zipf {
+        let mut cumulative = Vec::new();
+        if let Some(exponent) = args.zipf {
             ensure!(
-                (0.0..=ZIPF_MAX).contains(&steepness),
-                "--zipf {steepness}: from 0 to {ZIPF_MAX}"
+                (0.0..=ZIPF_MAX).contains(&exponent),
+                "--zipf {exponent}: from 0 to {ZIPF_MAX}"
             );
             let mut sum = 0.0;
-            up_to = (1..=u32::try_from(args.keys).expect("bounded"))
+            cumulative = (1..=u32::try_from(args.keys).expect("bounded"))
                 .map(|rank| {
-                    sum += f64::from(rank).powf(-steepness);
+                    sum += f64::from(rank).powf(-exponent);
                     sum
                 })
                 .collect();
-            for chance in &mut up_to {
+            for chance in &mut cumulative {
                 *chance /= sum;
             }
         }
+
         Ok(Self {
             random: fastrand::Rng::with_seed(args.seed),
             reads: args.reads,
@@ -55,11 +56,11 @@ impl Workload {
             creates_first: args.protocol.creates_first(),
             keys,
             value_bytes: usize::try_from(args.value_bytes).expect("bounded"),
-            up_to,
+            cumulative,
         })
     }
 
-    /// Whether values are read, and so are to be remembered.
+    /// Whether the workload has reads.
     pub(super) fn reads(&self) -> bool {
         self.reads > 0
     }
@@ -70,11 +71,11 @@ impl Workload {
             return (Kind::Ping, 0);
         }
         let reads = self.random.u64(0..100) < self.reads;
-        let key = if self.up_to.is_empty() {
+        let key = if self.cumulative.is_empty() {
             self.random.usize(0..self.keys)
         } else {
             let drawn = self.random.f64();
-            self.up_to.partition_point(|&chance| chance < drawn).min(self.keys - 1)
+            self.cumulative.partition_point(|&chance| chance < drawn).min(self.keys - 1)
         };
         (if reads { Kind::Get } else { Kind::Set }, key)
     }
@@ -83,7 +84,7 @@ impl Workload {
         self.keys
     }
 
-    /// Whether keys must be there before they are measured.
+    /// Whether all keys must be written before the measurement.
     pub(super) fn needs_filling(&self) -> bool {
         (self.reads > 0 || self.creates_first) && !self.pings
     }
@@ -93,7 +94,7 @@ impl Workload {
     }
 }
 
-/// The name of a key: made for every request, so without a formatter and without memory of its own.
+/// The name of a key. Every request needs one, so this avoids the formatter and the allocator.
 pub(super) fn key_name(key: usize) -> [u8; 14] {
     let mut name = *b"bench:00000000";
     let mut rest = key;

@@ -1,4 +1,4 @@
-//! The labs' test binary: built and found by cargo, asked for its tests.
+//! Builds the labs' test binary with cargo, and lists its tests.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -13,12 +13,12 @@ const TARGET: &str = "labs";
 /// The feature that puts known mistakes into Raft.
 const MISTAKES: &str = "mistakes";
 
-/// Builds the suites in the current directory and returns the test binary; with `mistakes`, in the
-/// form that can be told to make some.
+/// Builds the suites in the current directory, and returns the path of the test binary. With
+/// `mistakes`, the binary contains planted bugs that an environment variable switches on.
 ///
-/// What cargo has to say goes to standard error.
+/// Cargo's messages go to standard error.
 pub(crate) fn build(mistakes: bool) -> anyhow::Result<PathBuf> {
-    // Set for whatever cargo itself has started.
+    // Cargo sets `CARGO` for the programs that it starts.
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
     command.args([
@@ -31,6 +31,7 @@ pub(crate) fn build(mistakes: bool) -> anyhow::Result<PathBuf> {
     if mistakes {
         command.args(["--features", MISTAKES]);
     }
+
     let output = command
         .stderr(Stdio::inherit())
         .output()
@@ -40,11 +41,12 @@ pub(crate) fn build(mistakes: bool) -> anyhow::Result<PathBuf> {
         "cargo cannot build the suites here: run this in a checkout of Oarlock, or name a test \
          binary with --binary"
     );
+
     let messages = String::from_utf8_lossy(&output.stdout);
     executable(&messages).context("cargo built the suites and named no binary")
 }
 
-/// The executable of the test target in what cargo printed, a JSON object a line.
+/// Finds the test target's executable in cargo's output, which has one JSON object on each line.
 fn executable(messages: &str) -> Option<PathBuf> {
     messages
         .lines()

@@ -1,4 +1,4 @@
-//! Which tests are meant by `2C`, `all`, `figure_8` or `TestFigure8Unreliable2C`.
+//! Selects tests by an argument such as `2C`, `all`, `figure_8` or `TestFigure8Unreliable2C`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -37,7 +37,7 @@ impl fmt::Display for Part {
 /// A test of the labs' binary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Test {
-    /// As libtest knows it: `raft_2c::figure_8_2c`.
+    /// The full name: `raft_2c::figure_8_2c`.
     pub(crate) name: String,
 }
 
@@ -47,17 +47,17 @@ impl Test {
         Self { name: name.into() }
     }
 
-    /// Its name without the modules: `figure_8_2c`.
+    /// The name without its modules: `figure_8_2c`.
     pub(crate) fn short(&self) -> &str {
         self.name.rsplit("::").next().unwrap_or(&self.name)
     }
 
-    /// The part that its name ends with; none if it tests the harness.
+    /// The part at the end of the test's name. `None` for a test of the harness itself.
     pub(crate) fn part(&self) -> Option<Part> {
         self.short().rsplit('_').next()?.parse().ok()
     }
 
-    fn is_meant(&self, wanted: &str) -> bool {
+    fn matches(&self, wanted: &str) -> bool {
         if wanted.eq_ignore_ascii_case("all") {
             return self.part().is_some();
         }
@@ -65,28 +65,29 @@ impl Test {
             return self.part() == Some(part);
         }
         let wanted = wanted.to_ascii_lowercase();
+        // The name of the course's Go test, in lower case.
         let original = format!("test{}", self.short().replace('_', ""));
         self.name.to_ascii_lowercase().contains(&wanted) || original.contains(&wanted)
     }
 }
 
-/// The tests of `all` that any of `wanted` means, in their order.
+/// The tests in `all` that match any of the patterns in `wanted`, in the order of `all`.
 ///
 /// # Errors
 ///
-/// If one of `wanted` means none: the message says what there is.
+/// If a pattern matches no test. The message lists all tests.
 pub(crate) fn choose(all: &[Test], wanted: &[String]) -> anyhow::Result<Vec<Test>> {
-    for word in wanted {
-        if !all.iter().any(|test| test.is_meant(word)) {
-            bail!("no test is meant by {word:?}; there are\n{}", offer(all));
+    for pattern in wanted {
+        if !all.iter().any(|test| test.matches(pattern)) {
+            bail!("no test is meant by {pattern:?}; there are\n{}", list_by_part(all));
         }
     }
-    let is_meant = |test: &&Test| wanted.iter().any(|word| test.is_meant(word));
-    Ok(all.iter().filter(is_meant).cloned().collect())
+    let matches = |test: &&Test| wanted.iter().any(|pattern| test.matches(pattern));
+    Ok(all.iter().filter(matches).cloned().collect())
 }
 
-/// All tests, a paragraph for each part.
-fn offer(all: &[Test]) -> String {
+/// Lists all tests, with one line for each part.
+fn list_by_part(all: &[Test]) -> String {
     let parts: BTreeSet<Part> = all.iter().filter_map(Test::part).collect();
     let paragraph = |part: Part| {
         let of_part = all.iter().filter(|test| test.part() == Some(part)).map(Test::short);
@@ -110,7 +111,7 @@ mod tests {
 
     fn chosen(wanted: &[&str]) -> Result<Vec<String>, String> {
         let all = NAMES.map(Test::new);
-        let wanted: Vec<_> = wanted.iter().map(|&word| word.to_owned()).collect();
+        let wanted: Vec<_> = wanted.iter().map(|&pattern| pattern.to_owned()).collect();
         choose(&all, &wanted)
             .map(|tests| tests.into_iter().map(|test| test.short().to_owned()).collect())
             .map_err(|error| error.to_string())
@@ -134,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_test_that_is_meant_twice_is_chosen_once() {
+    fn a_test_that_matches_twice_is_chosen_once() {
         check(&["2b", "basic_agree"], &["basic_agree_2b"]);
     }
 
@@ -150,10 +151,10 @@ mod tests {
     }
 
     #[test]
-    fn what_means_nothing_is_named_beside_what_there_is() {
-        for word in ["4B", "nonsense"] {
-            let error = chosen(&["2c", word]).unwrap_err();
-            assert!(error.contains(word), "{error}");
+    fn a_pattern_without_a_match_is_refused_with_a_list_of_tests() {
+        for pattern in ["4B", "nonsense"] {
+            let error = chosen(&["2c", pattern]).unwrap_err();
+            assert!(error.contains(pattern), "{error}");
             assert!(error.contains("2B: basic_agree_2b\n"), "{error}");
         }
     }

@@ -1,11 +1,11 @@
-//! What the course publishes: how long its own solution took over each test in 2022, what it
-//! counted, and where the course's pages draw a line.
+//! The course's published figures: the time and the counts of its own solution for each test in
+//! 2022, and the limits that its pages suggest.
 
 use super::output::Work;
 
-/// A test of ours beside its original.
+/// One of our tests, with the figures of the course's original.
 pub(crate) struct CourseTest {
-    /// The name of ours, without modules.
+    /// Our test's name, without its modules.
     pub(crate) name: &'static str,
     pub(crate) sample: Sample,
 }
@@ -13,9 +13,9 @@ pub(crate) struct CourseTest {
 /// Figures of a solution that is not ours.
 #[derive(Clone, Copy)]
 pub(crate) enum Sample {
-    /// The course's own, from its pages.
+    /// The course's solution, as its pages show it.
     Course { seconds: f64, rpcs: u64, work: Option<Work> },
-    /// The mean of 50 runs of a student's, of a test that the course's sample leaves out.
+    /// The mean of 50 runs of a student's solution, for a test that the course's sample leaves out.
     Student { seconds: f64 },
 }
 
@@ -32,15 +32,15 @@ pub(crate) fn test(name: &str) -> Option<&'static CourseTest> {
     TESTS.iter().find(|test| test.name == name)
 }
 
-/// What the course says of a part, or of some together.
+/// The course's figures for one part, or for several together.
 #[derive(Clone, Copy)]
 pub(crate) struct CourseParts {
     pub(crate) name: &'static str,
-    /// Which they are.
+    /// The parts that the figures cover.
     pub(crate) parts: &'static [&'static str],
-    /// Of its sample output, in real time.
+    /// The real time of the course's sample run.
     pub(crate) seconds: f64,
-    /// What it calls the limit of a sound solution, and what is to be known of the sample.
+    /// The limit that the course gives for a sound solution, and remarks on the sample.
     pub(crate) guidance: &'static str,
 }
 
@@ -49,7 +49,7 @@ pub(crate) fn part(name: &str) -> Option<&'static CourseParts> {
     PARTS.iter().find(|part| part.name == name)
 }
 
-/// Parts that the course speaks of together.
+/// The figures that cover several parts together.
 pub(crate) fn labs() -> impl Iterator<Item = &'static CourseParts> {
     PARTS.iter().filter(|parts| parts.parts.len() > 1)
 }

@@ -1,8 +1,7 @@
-//! One run of one test: a process of its own, with a limit to its time and a log that is kept if the
-//! run failed.
+//! Runs one test once, in a process of its own with a time limit. The log is kept if the run fails.
 //!
-//! A thread blocks in `waitid` until the process has ended, without reaping it: until then its
-//! number belongs to no other, and can be killed.
+//! A helper thread waits for the process with `waitid`, without reaping it. Until it is reaped its
+//! pid cannot be reused, so killing that pid is safe.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{BufReader, Write as _};
@@ -20,7 +19,7 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, wa
 use super::choose::Test;
 use super::output::Output;
 
-/// Where servers keep what must survive a crash.
+/// The storage for the servers' durable state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub(crate) enum Persister {
     Disk,
@@ -28,7 +27,7 @@ pub(crate) enum Persister {
 }
 
 impl Persister {
-    /// As the harness spells it.
+    /// The value of `OARLOCK_PERSISTER`.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Disk => "disk",
@@ -37,12 +36,12 @@ impl Persister {
     }
 }
 
-/// A test, and what it runs on.
+/// A test, with the persister and the planted bug that it runs with.
 #[derive(Clone, Debug)]
 pub(crate) struct Case {
     pub(crate) test: Test,
     pub(crate) persister: Persister,
-    /// The mistake that this run's Raft makes, if it makes one of its own.
+    /// The bug planted in Raft for this case, if any.
     pub(crate) mistake: Option<&'static str>,
 }
 
@@ -52,18 +51,18 @@ impl Case {
         [("OARLOCK_PERSISTER", self.persister.name())].into_iter().chain(mistake)
     }
 
-    /// A name for its logs.
+    /// The stem of the names of this case's logs.
     fn file_name(&self) -> String {
         let mistake = self.mistake.map(|mistake| format!("{mistake}-")).unwrap_or_default();
         format!("{mistake}{}-{}", self.test.short(), self.persister.name())
     }
 }
 
-/// What all runs have in common.
-pub(crate) struct Setting {
+/// The settings that all runs share.
+pub(crate) struct RunSettings {
     /// The test binary.
     pub(crate) binary: PathBuf,
-    /// Variables of the environment besides `OARLOCK_PERSISTER`.
+    /// Environment variables besides those of the case.
     pub(crate) variables: Vec<(&'static str, String)>,
     /// The folder for the logs of runs that failed.
     pub(crate) logs: PathBuf,
@@ -73,7 +72,7 @@ pub(crate) struct Setting {
     pub(crate) fail_fast: bool,
 }
 
-/// A run that is over.
+/// A finished run.
 #[derive(Debug)]
 pub(crate) struct Run {
     pub(crate) verdict: Verdict,
@@ -93,7 +92,7 @@ pub(crate) enum Verdict {
     Passed,
     Failed {
         why: String,
-        /// What the run printed.
+        /// The file with the run's output.
         log: PathBuf,
     },
 }
@@ -105,41 +104,47 @@ enum Waited {
     Stopped,
 }
 
-impl Setting {
-    /// Runs `case` for the `round`th time. None if `stop` was disconnected before it was over.
+impl RunSettings {
+    /// Runs `case` in round `round`. Returns `None` if `stop` is disconnected before the run has
+    /// ended.
     ///
     /// # Errors
     ///
-    /// If the process cannot be started, or its log not be written: nothing is known of the test.
+    /// If the process cannot be started or its log cannot be written. That says nothing about the
+    /// test.
     pub(crate) fn run(
         &self,
         case: &Case,
         round: u32,
         stop: &Receiver<()>,
     ) -> anyhow::Result<Option<Run>> {
-        let own = std::process::id();
+        let runner_pid = std::process::id();
         let name = format!("{}-{round}", case.file_name());
-        let log = self.logs.join(format!("{name}.{own}.running"));
-        let scratch = Scratch::make(&format!("oarlock-lab-{own}-{name}"))?;
+        let log = self.logs.join(format!("{name}.{runner_pid}.running"));
+        let scratch = Scratch::make(&format!("oarlock-lab-{runner_pid}-{name}"))?;
         let mut command = self.command(case);
         let out = create_log(&log, &self.shell_line(case))
             .with_context(|| format!("{} cannot be written", log.display()))?;
+
         let began = Instant::now();
         let mut child = command
             .env("TMPDIR", &scratch.0)
             .stdin(Stdio::null())
             .stdout(out.try_clone()?)
             .stderr(out)
-            // Ctrl-C is for us: a group of its own is killed when we say so.
+            // In a process group of its own the test gets no Ctrl-C; the runner decides when to
+            // kill it.
             .process_group(0)
             .spawn()
             .with_context(|| format!("{} does not start", self.binary.display()))?;
         let (waited, status) = wait(&mut child, self.limit, stop)?;
         let took = began.elapsed();
+
         if matches!(waited, Waited::Stopped) {
             fs::remove_file(&log)?;
             return Ok(None);
         }
+
         let output = Output::read(BufReader::new(File::open(&log)?))?;
         let Some(why) = self.why_failed(&waited, status, &output) else {
             fs::remove_file(&log)?;
@@ -158,7 +163,7 @@ impl Setting {
         command
     }
 
-    /// The command as one would type it.
+    /// The command as a user would type it, for the first line of the log.
     fn shell_line(&self, case: &Case) -> String {
         let variables = case
             .variables()
@@ -183,7 +188,7 @@ impl Setting {
     }
 }
 
-/// A folder for a run's temporary files: a run that is killed cannot remove them.
+/// A folder for a run's temporary files. The runner removes it, since a killed run cannot.
 struct Scratch(PathBuf);
 
 impl Scratch {
@@ -208,7 +213,7 @@ fn create_log(log: &Path, headline: &str) -> std::io::Result<File> {
     Ok(file)
 }
 
-/// Gives the log of a failed run its final name, which overwrites no other.
+/// Gives the log of a failed run its final name, without overwriting an earlier log.
 fn keep(log: &Path, logs: &Path, name: &str, seed: Option<u64>) -> std::io::Result<PathBuf> {
     let seed = seed.map(|seed| format!("-seed-{seed}")).unwrap_or_default();
     let names = (1..).map(|copy| match copy {
@@ -216,7 +221,7 @@ fn keep(log: &Path, logs: &Path, name: &str, seed: Option<u64>) -> std::io::Resu
         _ => logs.join(format!("{name}{seed}-again-{copy}.log")),
     });
     for kept in names {
-        // A link, unlike a rename, fails where another log is.
+        // Unlike a rename, a link fails if the name exists.
         match fs::hard_link(log, &kept) {
             Ok(()) => {
                 fs::remove_file(log)?;
@@ -229,7 +234,7 @@ fn keep(log: &Path, logs: &Path, name: &str, seed: Option<u64>) -> std::io::Resu
     unreachable!("there is always another number")
 }
 
-/// Waits until the child has ended by itself, or kills it.
+/// Waits for the child to end, and kills it after `limit` or when `stop` is disconnected.
 fn wait(
     child: &mut Child,
     limit: Duration,
@@ -239,17 +244,19 @@ fn wait(
     let (ended, exited) = bounded::<()>(0);
     let thread = thread::Builder::new().name("lab-wait".to_owned()).spawn(move || {
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
-        // It fails for no child of ours; and if it did, the reaping below would wait just as well.
+        // `waitid` does not fail for our own child. If it did, `child.wait()` below would still
+        // wait.
         let _ = retry_on_intr(|| waitid(WaitId::Pid(pid), options));
         drop(ended);
     })?;
+
     let waited = select! {
         recv(exited) -> _ => Waited::Exited,
         recv(after(limit)) -> _ => Waited::TimedOut,
         recv(stop) -> _ => Waited::Stopped,
     };
     if !matches!(waited, Waited::Exited) {
-        // It may have ended in this moment; not reaped, it is still there to be killed.
+        // The child may have just ended, but it is not reaped yet, so its pid is still valid.
         kill_process_group(pid, Signal::KILL)?;
     }
     thread.join().expect("the waiter does not panic");

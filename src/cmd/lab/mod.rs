@@ -1,13 +1,13 @@
-//! `oarlock lab`: for people who take or teach the labs. It runs the suites many times, keeps the logs of failed runs, and
-//! shows their traces.
+//! `oarlock lab`: tools for people who take or teach the labs. It runs the suites many times, keeps
+//! the logs of failed runs, and shows their traces.
 //!
-//! - [`mod@run`]: the command line of `lab run`, and its course from the build to the exit code.
-//! - [`binary`]: builds and finds the test binary, and asks it for its tests; [`choose`]: which of
-//!   them are meant; [`course`]: what the course says of each.
-//! - [`schedule`]: what runs next; [`pool`]: the threads that run it; [`job`]: one run, as a process;
-//!   [`output`]: what that process printed.
-//! - [`tally`]: what the runs add up to; [`summary`] and [`page`]: how it is told.
-//! - [`mistakes`]: `lab mistakes`, which builds known mistakes into Raft; [`trace`]: `lab trace`, which shows a trace.
+//! - [`mod@run`] is `lab run`, from the command line to the exit code.
+//! - [`binary`] builds the test binary and lists its tests, and [`choose`] selects among them.
+//! - [`schedule`] orders the runs, [`pool`] has the threads for them, [`job`] runs one test as a
+//!   process, and [`output`] parses that process's output.
+//! - [`tally`] adds the runs up. [`summary`] prints the result, and [`page`] writes it as Markdown
+//!   beside the figures in [`course`].
+//! - [`mistakes`] is `lab mistakes`, which plants known bugs in Raft. [`trace`] is `lab trace`.
 
 mod binary;
 mod choose;
@@ -30,20 +30,20 @@ use clap::Subcommand;
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(subcommand)]
-    what: What,
+    action: Action,
 }
 
 #[derive(Subcommand)]
-enum What {
+enum Action {
     Run(run::Args),
     Mistakes(mistakes::Args),
     Trace(trace::Args),
 }
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
-    match &args.what {
-        What::Run(args) => run::run(args),
-        What::Mistakes(args) => mistakes::run(args),
-        What::Trace(args) => trace::run(args),
+    match &args.action {
+        Action::Run(args) => run::run(args),
+        Action::Mistakes(args) => mistakes::run(args),
+        Action::Trace(args) => trace::run(args),
     }
 }

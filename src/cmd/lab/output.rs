@@ -1,4 +1,4 @@
-//! What one run of a test printed: its seed, its figures, and why it failed.
+//! Parses the output of one test run for its seed, its figures, and the reason of a failure.
 //!
 //! ```text
 //! Test (2B): basic agreement ... (OARLOCK_SEED=7)
@@ -11,9 +11,9 @@ const SEED: &str = "OARLOCK_SEED=";
 const PASSED: &str = "... Passed --";
 const UNKNOWN: &str = "... Unknown --";
 const PANICKED: &str = "panicked at ";
-/// The harness's last word on a test that hung.
+/// The harness prints this when it ends a test that hangs.
 const ABORTED: &str = "aborted by the watchdog";
-/// libtest's last word on a test that it did run.
+/// libtest prints this if it really ran the test, and the test passed.
 const RESULT: &str = "test result: ok. 1 passed";
 
 /// The figures of a test that has passed.
@@ -22,16 +22,16 @@ pub(crate) struct Figures {
     pub(crate) seconds: f64,
     pub(crate) rpcs: u64,
     pub(crate) work: Work,
-    /// Of the whole process during the test; not known everywhere.
+    /// The processor time of the whole process during the test, if the system reports it.
     pub(crate) cpu_seconds: Option<f64>,
 }
 
-/// What a test counts besides RPCs.
+/// The counts that a test prints besides RPCs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Work {
-    /// Of a test of Raft.
+    /// A test of Raft counts the bytes sent and the entries committed.
     Raft { bytes: u64, commits: u64 },
-    /// Of a test of the key-value service: calls of clerks.
+    /// A test of the key-value service counts the clerks' operations.
     KeyValue { ops: u64 },
 }
 
@@ -41,22 +41,22 @@ impl Default for Work {
     }
 }
 
-/// What a run printed, as far as it is understood.
+/// The facts found in a run's output.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Output {
     pub(crate) seed: Option<u64>,
-    /// The sum, if the test has parts that report for themselves.
+    /// If the test prints several lines of figures, this is their sum.
     pub(crate) figures: Option<Figures>,
-    /// Checks of linearizability that ran out of time.
+    /// The number of linearizability checks that ran out of time.
     pub(crate) undecided: u32,
-    /// The first line of the first panic, or the last words of the harness's watchdog.
+    /// The first line of the first panic, or the message of the harness's watchdog.
     pub(crate) why: Option<String>,
     /// Whether libtest says that one test ran, and passed.
     pub(crate) passed: bool,
 }
 
 impl Output {
-    /// Reads everything. A line that says nothing to us may be anything, text or not.
+    /// Parses the whole output. Other lines are skipped, even if they are not UTF-8.
     pub(crate) fn read(from: impl BufRead) -> io::Result<Self> {
         let mut output = Self::default();
         let mut panic_follows = false;
@@ -67,12 +67,12 @@ impl Output {
                 output.why = Some(line.trim().to_owned());
             }
             panic_follows = line.contains(PANICKED);
-            output.take(&line);
+            output.parse_line(&line);
         }
         Ok(output)
     }
 
-    fn take(&mut self, line: &str) {
+    fn parse_line(&mut self, line: &str) {
         if self.seed.is_none() {
             self.seed = after(line, SEED).and_then(leading_number);
         }
@@ -119,8 +119,8 @@ fn leading_number(text: &str) -> Option<u64> {
     text[..end].parse().ok()
 }
 
-/// Reads `3.5  3  58  16840  0 (0.31 s CPU)`: seconds, peers, RPCs, then bytes and commits, or
-/// calls of clerks.
+/// Parses `3.5  3  58  16840  0 (0.31 s CPU)`: seconds, peers and RPCs, and then either bytes and
+/// commits, or the clerks' operations.
 fn parse_figures(text: &str) -> Option<Figures> {
     let (counted, cpu) = text.split_once('(').unwrap_or((text, ""));
     let words: Vec<&str> = counted.split_whitespace().collect();
@@ -204,7 +204,7 @@ test result: FAILED. 0 passed; 1 failed; 0 ignored
     }
 
     #[test]
-    fn what_is_not_understood_is_passed_over() {
+    fn unknown_lines_are_skipped() {
         let output = read("OARLOCK_SEED=x\n  ... Passed -- 1.0 3 oops 4\n... Passed --\n\u{fffd}");
         assert_eq!(output, Output::default());
         let bytes = [0xff, b'\n', 0xfe];
@@ -212,7 +212,7 @@ test result: FAILED. 0 passed; 1 failed; 0 ignored
     }
 
     #[test]
-    fn no_test_run_is_no_pass() {
+    fn a_binary_that_ran_no_test_has_not_passed() {
         assert!(!read("test result: ok. 0 passed; 0 failed\n").passed);
     }
 }

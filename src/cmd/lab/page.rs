@@ -1,10 +1,4 @@
-//! The results as a page of Markdown: ours beside the course's, test by test and part by part.
-
-use super::course::{self, CourseParts, CourseTest, Sample};
-use super::job::Persister;
-use super::output::Work;
-use super::tally::{CaseTally, PartTally, Tally};
-use crate::cmd::shared::progress::clock;
+//! Writes the results as a Markdown page, beside the course's figures for each test and each part.
 
 use std::fs;
 use std::path::Path;
@@ -12,26 +6,32 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 
-/// Stands where there is no figure.
+use super::course::{self, CourseParts, CourseTest, Sample};
+use super::job::Persister;
+use super::output::Work;
+use super::tally::{CaseTally, PartTally, Tally};
+use crate::cmd::shared::progress::clock;
+
+/// The content of a cell without a figure.
 const NONE: &str = "–";
 
-/// Writes `text` into the file: between its lines `<!-- part -->` and `<!-- end of part -->`, if it has them, else as
-/// the whole file.
+/// Writes `text` between the file's lines `<!-- part -->` and `<!-- end of part -->`. Without such
+/// lines, `text` replaces the whole file.
 pub(crate) fn write_part(file: &Path, part: &str, text: &str) -> anyhow::Result<()> {
     let before = fs::read_to_string(file).unwrap_or_default();
     let page = with_part(&before, part, text).unwrap_or_else(|| text.to_owned());
     fs::write(file, page).with_context(|| format!("{} cannot be written", file.display()))
 }
 
-/// The page with another text in one of its parts; none if it has no such part.
+/// Replaces one marked part of `page` by `text`. `None` if the page has no such part.
 fn with_part(page: &str, part: &str, text: &str) -> Option<String> {
     let (head, rest) = page.split_once(&format!("<!-- {part} -->\n"))?;
     let (_, tail) = rest.split_once(&format!("<!-- end of {part} -->\n"))?;
     Some(format!("{head}<!-- {part} -->\n{text}<!-- end of {part} -->\n{tail}"))
 }
 
-/// How the results came about.
-pub(crate) struct Made {
+/// The command and the machine that produced the results.
+pub(crate) struct Provenance {
     /// The command line.
     pub(crate) command: String,
     pub(crate) jobs: usize,
@@ -40,16 +40,17 @@ pub(crate) struct Made {
 }
 
 /// The whole page.
-pub(crate) fn page(tally: &Tally, made: &Made) -> String {
+pub(crate) fn page(tally: &Tally, provenance: &Provenance) -> String {
     let failed = listed(tally, "Runs that failed", |case| case.failed).unwrap_or_default();
     let ran_out = "Runs that passed with a check for linearizability that ran out of time";
     let undecided = listed(tally, ran_out, |case| case.undecided)
         .unwrap_or_else(|| "\nEvery check for linearizability came to an end.\n".to_owned());
-    [introduction(tally, made), totals(tally), failed, undecided, beside_the_course(tally)].concat()
+    [introduction(tally, provenance), totals(tally), failed, undecided, beside_the_course(tally)]
+        .concat()
 }
 
-fn introduction(tally: &Tally, made: &Made) -> String {
-    let Made { command, jobs, cores, elapsed } = made;
+fn introduction(tally: &Tally, provenance: &Provenance) -> String {
+    let Provenance { command, jobs, cores, elapsed } = provenance;
     let runs = tally.passed() + tally.failed();
     format!(
         "\
@@ -84,6 +85,7 @@ Sums of the medians of the tests, in seconds. 4A and 4B hold those of 2022 and o
     .to_owned();
     let parts = tally.parts();
     text.extend(parts.iter().map(total));
+
     for lab in course::labs() {
         let in_lab = |part: &&PartTally| lab.parts.contains(&part.part.to_string().as_str());
         for persister in [Persister::Disk, Persister::Memory] {
@@ -127,20 +129,22 @@ fn total(part: &PartTally) -> String {
     row(&cells)
 }
 
-/// The cases that have such `runs`, under a heading; none if no case has.
+/// Lists under `heading` the cases for which `runs` is above 0. `None` if there are none.
 fn listed(tally: &Tally, heading: &str, runs: fn(&CaseTally) -> u32) -> Option<String> {
     let cases = tally.cases.iter().zip(&tally.of_case);
     let lines: Vec<String> = cases
         .filter(|(_, of_case)| runs(of_case) > 0)
         .map(|(case, of_case)| {
-            let (name, persister) = (case.test.short(), case.persister.name());
+            let name = case.test.short();
+            let persister = case.persister.name();
             format!("- `{name}` on {persister}: {} of {} runs", runs(of_case), of_case.runs())
         })
         .collect();
     (!lines.is_empty()).then(|| format!("\n{heading}:\n\n{}\n", lines.join("\n")))
 }
 
-/// The tests of which the course has figures, on the first persister. The command prints the figures of all.
+/// The table of the tests for which the course has figures, on the first persister. The summary on
+/// standard output has our figures for all tests.
 fn beside_the_course(tally: &Tally) -> String {
     let Some(persister) = tally.cases.first().map(|case| case.persister) else {
         return String::new();
@@ -199,7 +203,7 @@ fn whole(value: f64) -> String {
     grouped(value.round() as u64)
 }
 
-/// With commas between thousands.
+/// Formats a number with commas between thousands.
 fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let from_the_end = |i: usize| digits.len() - i;
@@ -216,12 +220,12 @@ fn count(number: u64, one: &str, many: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::schedule::Next;
+    use super::super::schedule::ScheduledRun;
     use super::super::tally::tests::{case, failed, passed};
     use super::*;
 
-    fn made() -> Made {
-        Made {
+    fn made() -> Provenance {
+        Provenance {
             command: "oarlock lab run all --times 2".to_owned(),
             jobs: 4,
             cores: 2,
@@ -239,10 +243,10 @@ mod tests {
         ]);
         let raft = |bytes| Work::Raft { bytes, commits: 11 };
         let kv = Work::KeyValue { ops: 1001 };
-        tally.add(Next { case: 0, round: 1 }, &passed(1.7, 48, raft(114_000), 0));
-        tally.add(Next { case: 0, round: 2 }, &failed("no", 1));
-        tally.add(Next { case: 1, round: 1 }, &passed(1.5, 50, raft(1_200_000), 0));
-        tally.add(Next { case: 3, round: 1 }, &passed(2.0, 3_010, kv, 1));
+        tally.add(ScheduledRun { case: 0, round: 1 }, &passed(1.7, 48, raft(114_000), 0));
+        tally.add(ScheduledRun { case: 0, round: 2 }, &failed("no", 1));
+        tally.add(ScheduledRun { case: 1, round: 1 }, &passed(1.5, 50, raft(1_200_000), 0));
+        tally.add(ScheduledRun { case: 3, round: 1 }, &passed(2.0, 3_010, kv, 1));
         tally
     }
 
@@ -291,7 +295,10 @@ mod tests {
         let names = ["kv_3a::x_3a", "kv_3b::y_3b"];
         let mut tally = Tally::new(names.map(|name| case(name, Persister::Disk)).to_vec());
         for case in 0..2 {
-            tally.add(Next { case, round: 1 }, &passed(1.5, 1, Work::KeyValue { ops: 1 }, 0));
+            tally.add(
+                ScheduledRun { case, round: 1 },
+                &passed(1.5, 1, Work::KeyValue { ops: 1 }, 0),
+            );
         }
         let page = super::page(&tally, &made());
         assert!(

@@ -1,12 +1,12 @@
-//! The threads that work a schedule off, each with one process at a time.
+//! The worker threads that execute a schedule. Each runs one test process at a time.
 
 use std::num::NonZeroUsize;
 use std::thread;
 
 use crossbeam_channel::{Receiver, Sender, bounded, select, unbounded};
 
-use super::job::{Case, Run, Setting};
-use super::schedule::{Next, Schedule};
+use super::job::{Case, Run, RunSettings};
+use super::schedule::{Schedule, ScheduledRun};
 
 /// Why the work ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,31 +16,33 @@ pub(crate) enum Ended {
     Interrupted,
 }
 
-/// Works the schedule off, `jobs` runs at a time, and hands each run that is over to `on_run`. A
-/// message on `stop_requests` kills what is under way.
+/// Executes the schedule, `jobs` runs at a time, and calls `on_run` for each finished run. A
+/// message on `stop_requests` kills the running tests.
 ///
 /// # Errors
 ///
-/// If a run cannot be started, or its log not be written. The other runs are killed.
-pub(crate) fn work_off(
-    setting: &Setting,
+/// If a run cannot be started or its log cannot be written. The other runs are then killed.
+pub(crate) fn run_all(
+    settings: &RunSettings,
     cases: &[Case],
     schedule: &Schedule,
     jobs: NonZeroUsize,
     stop_requests: &Receiver<()>,
-    mut on_run: impl FnMut(Next, &Run),
+    mut on_run: impl FnMut(ScheduledRun, &Run),
 ) -> anyhow::Result<Ended> {
     let (events, finished) = unbounded();
-    // Never sent on: dropping `stop` is the message.
+    // Nothing is sent on this channel: dropping `stop` tells all workers to stop.
     let (stop, stopped) = bounded::<()>(0);
     thread::scope(|scope| {
         for number in 0..jobs.get() {
-            let (events, stopped) = (events.clone(), stopped.clone());
+            let events = events.clone();
+            let stopped = stopped.clone();
             thread::Builder::new()
                 .name(format!("lab-{number}"))
-                .spawn_scoped(scope, move || work(setting, cases, schedule, &stopped, &events))?;
+                .spawn_scoped(scope, move || work(settings, cases, schedule, &stopped, &events))?;
         }
         drop(events);
+
         let mut stop = Some(stop);
         let mut ended = Ok(Ended::Done);
         loop {
@@ -68,20 +70,20 @@ pub(crate) fn work_off(
     })
 }
 
-type Event = (Next, anyhow::Result<Run>);
+type Event = (ScheduledRun, anyhow::Result<Run>);
 
 fn work(
-    setting: &Setting,
+    settings: &RunSettings,
     cases: &[Case],
     schedule: &Schedule,
     stopped: &Receiver<()>,
     events: &Sender<Event>,
 ) {
     while let Some(next) = schedule.next() {
-        let run = setting.run(&cases[next.case], next.round, stopped).transpose();
+        let run = settings.run(&cases[next.case], next.round, stopped).transpose();
         let Some(run) = run else { return };
-        if setting.fail_fast && run.as_ref().is_ok_and(Run::has_failed) {
-            // Here, before this thread or another takes one more.
+        if settings.fail_fast && run.as_ref().is_ok_and(Run::has_failed) {
+            // Close the schedule here, before any worker takes another run.
             schedule.close();
         }
         if events.send((next, run)).is_err() {

@@ -1,4 +1,4 @@
-//! `oarlock lab run`: from the command line through the build and the runs to the exit code.
+//! `oarlock lab run`: builds the lab suites, runs the selected tests, and reports the results.
 
 use std::fs;
 use std::num::{NonZeroU32, NonZeroUsize};
@@ -9,9 +9,9 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 
 use super::choose::{Test, choose};
-use super::job::{Case, Persister, Setting};
-use super::page::{Made, page, write_part};
-use super::pool::{Ended, work_off};
+use super::job::{Case, Persister, RunSettings};
+use super::page::{Provenance, page, write_part};
+use super::pool::{Ended, run_all};
 use super::schedule::Schedule;
 use super::summary::{failure_message, show_progress, summary};
 use super::tally::Tally;
@@ -20,16 +20,15 @@ use crate::cmd::shared::process::output;
 use crate::cmd::shared::process::signals::stop_requests;
 use crate::cmd::shared::progress::{ProgressReporter, Stream};
 
-/// Of a test that the course says nothing of.
+/// The estimated duration of a test for which the course has no figure.
 const EXPECTED_SECONDS: f64 = 10.0;
 
-/// Run tests of the lab suites, many times if you like, several at a time.
+/// Run tests of the lab suites, repeatedly and in parallel.
 ///
-/// Each run of a test is a process of its own. The logs of runs that fail are kept, the others are
-/// not. Rounds interleave: every test has run once before one runs twice. Ctrl-C ends it, and what
-/// has run so far is told.
+/// Each run of a test is a process of its own. Only the logs of failed runs are kept. Every test
+/// runs once before any runs twice. Ctrl-C stops the runs and prints the results so far.
 ///
-/// Variables of the environment that no option sets are handed on as they are.
+/// Environment variables that no option sets are passed on to the tests.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -40,16 +39,17 @@ Examples:
   oarlock lab run all --table results.md         … and a page of it, beside the course's figures
   oarlock lab run 2B --mistake NAME --times 5    whether a mistake on purpose is found")]
 pub(crate) struct Args {
-    /// What to run: parts such as 2A or 3b, `all`, or pieces of test names (ours, or the Go tests').
+    /// The tests to run: parts such as 2A or 3b, `all`, or pieces of test names (ours, or those of
+    /// the course's Go tests).
     #[arg(required = true, value_name = "PART|TEST")]
-    what: Vec<String>,
+    patterns: Vec<String>,
     /// How often to run each test.
     #[arg(long, default_value = "1", value_name = "N")]
     times: NonZeroU32,
     /// How many tests run at the same time [default: the number of processor cores].
     #[arg(long, value_name = "J")]
     jobs: Option<NonZeroUsize>,
-    /// Where servers keep what must survive a crash.
+    /// The storage for the servers' durable state.
     #[arg(long, value_enum, default_value = "disk")]
     persister: Persisters,
     /// The seed of every run's random choices [default: a fresh one for each run].
@@ -58,20 +58,20 @@ pub(crate) struct Args {
     /// Topics to trace into the logs: `VOTE,LEAD`, or `all`.
     #[arg(long, value_name = "TOPICS")]
     trace: Option<String>,
-    /// Which Raft the tests of 2A to 2D are for: a name that the suites know, such as `oarlock`, `toy`
-    /// or one of your own.
+    /// The Raft implementation for the tests of 2A to 2D: `oarlock`, `toy`, or the name of your
+    /// own.
     #[arg(long, value_name = "NAME")]
     raft: Option<String>,
-    /// Test a Raft that makes this mistake, to see whether the suites find it.
+    /// Plant this bug in Raft, to see whether the suites find it.
     #[arg(long, value_name = "NAME")]
     mistake: Option<String>,
     /// How long a check for linearizability may take, in seconds.
     #[arg(long, value_name = "S", value_parser = check_seconds)]
     check_seconds: Option<String>,
-    /// A check for linearizability that runs out of time fails its test.
+    /// Fail a test if its check for linearizability runs out of time.
     #[arg(long)]
     strict: bool,
-    /// Kill a run that takes longer than so many seconds: it has failed.
+    /// Kill a run after this many seconds, and count it as failed.
     #[arg(long, default_value = "180", value_name = "S")]
     limit: NonZeroU32,
     /// Start no more runs after the first failure.
@@ -80,7 +80,7 @@ pub(crate) struct Args {
     /// The folder for the logs of runs that fail.
     #[arg(long, default_value = "lab-logs", value_name = "DIR")]
     logs: PathBuf,
-    /// Write the results, beside the course's figures, into this file, a page of Markdown.
+    /// Write the results and the course's figures into this Markdown file.
     #[arg(long, value_name = "FILE")]
     table: Option<PathBuf>,
     /// A test binary to run, instead of building the one of the current directory.
@@ -121,7 +121,7 @@ impl Args {
         .collect()
     }
 
-    /// The options that a failing run needs again, besides its persister and its seed.
+    /// The flags needed to repeat a failed run, besides its persister and its seed.
     fn repeated_options(&self) -> String {
         let named = [
             ("raft", self.raft.as_ref()),
@@ -153,19 +153,21 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
         None => binary::build(args.mistake.is_some())?,
     };
     if let Some(folder) = args.table.as_deref().and_then(Path::parent) {
-        // Better said now than after hours.
+        // Fail now, and not after hours of runs.
         let is_there = folder.as_os_str().is_empty() || folder.is_dir();
         ensure!(is_there, "there is no folder {} for the page", folder.display());
     }
-    let cases = args.cases(&choose(&binary::tests(&binary)?, &args.what)?);
+
+    let cases = args.cases(&choose(&binary::tests(&binary)?, &args.patterns)?);
     let jobs = match args.jobs {
         Some(jobs) => jobs,
         None => thread::available_parallelism()?,
     };
+
     let logs = &args.logs;
     fs::create_dir_all(logs).with_context(|| format!("{} cannot be made", logs.display()))?;
     let limit = Duration::from_secs(args.limit.get().into());
-    let setting = Setting {
+    let settings = RunSettings {
         binary,
         variables: args.variables(),
         logs: logs.clone(),
@@ -177,7 +179,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let total = args.times.get().saturating_mul(cases.len() as u32);
     let progress = ProgressReporter::new(Stream::Stdout);
     let mut tally = Tally::new(cases.clone());
-    let ended = work_off(&setting, &cases, &schedule, jobs, &stop_requests, |next, run| {
+    let ended = run_all(&settings, &cases, &schedule, jobs, &stop_requests, |next, run| {
         tally.add(next, run);
         if let Some(message) = failure_message(&cases[next.case], next.round, run) {
             progress.print(&message);
@@ -185,15 +187,18 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
         show_progress(&progress, &tally, total);
     })?;
     progress.erase();
+
     let summary = summary(&tally, progress.elapsed(), &args.repeated_options());
     output::write(summary.as_bytes())?;
     if let Some(table) = args.table.as_ref().filter(|_| ended == Ended::Done) {
         let cores = thread::available_parallelism()?.get();
-        let (command, elapsed) = (command_line(), progress.elapsed());
-        let page = page(&tally, &Made { command, jobs: jobs.get(), cores, elapsed });
+        let command = command_line();
+        let elapsed = progress.elapsed();
+        let page = page(&tally, &Provenance { command, jobs: jobs.get(), cores, elapsed });
         write_part(table, "lab run", &page)?;
     }
-    // Only an empty folder goes away.
+
+    // This removes the folder only if it is empty.
     drop(fs::remove_dir(logs));
     let done = tally.passed() + tally.failed();
     match (ended, tally.failed()) {
@@ -203,7 +208,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     }
 }
 
-/// A number of seconds, whole or not.
+/// Checks that `text` is a number of seconds, with or without a fraction.
 fn check_seconds(text: &str) -> Result<String, String> {
     match text.parse().map(Duration::try_from_secs_f64) {
         Ok(Ok(_)) => Ok(text.to_owned()),
@@ -211,13 +216,13 @@ fn check_seconds(text: &str) -> Result<String, String> {
     }
 }
 
-/// As it was typed, but for the way to the program.
+/// This process's command line, with `oarlock` in place of the program's path.
 pub(super) fn command_line() -> String {
     let args = std::env::args_os().skip(1).map(|arg| arg.to_string_lossy().into_owned());
     std::iter::once("oarlock".to_owned()).chain(args).collect::<Vec<_>>().join(" ")
 }
 
-/// How long a case takes, as far as the course knows.
+/// A first estimate of a case's duration, from the course's figures.
 pub(super) fn expected(case: &Case) -> Duration {
     let seconds = course::test(case.test.short()).map(|test| test.sample.seconds());
     Duration::from_secs_f64(seconds.unwrap_or(EXPECTED_SECONDS))

@@ -1,5 +1,5 @@
-//! What runs next: in rounds, so that every test has run once before one runs twice; within a round
-//! the longest first, so that none is left running alone.
+//! The order of the runs. They go in rounds, so every test runs once before any runs twice. Within
+//! a round the longest tests start first, so that no long test is left running alone at the end.
 
 use std::time::Duration;
 
@@ -11,31 +11,31 @@ pub(crate) struct Schedule(Mutex<State>);
 struct State {
     /// How long each case is expected to take.
     expected: Vec<Duration>,
-    /// The round under way, from 1.
+    /// The current round, from 1.
     round: u32,
     rounds: u32,
-    /// The cases that the round has still to start, the longest last.
+    /// The cases that this round has yet to start, the longest last.
     left: Vec<usize>,
     closed: bool,
 }
 
 /// One run to be done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Next {
-    /// The number of its case, from 0.
+pub(crate) struct ScheduledRun {
+    /// The index of the run's case.
     pub(crate) case: usize,
-    /// The number of its round, from 1.
+    /// The run's round, from 1.
     pub(crate) round: u32,
 }
 
 impl Schedule {
-    /// `rounds` runs of each case, of which `expected` says how long it takes, as far as is known.
+    /// A schedule of `rounds` runs of each case. `expected` estimates how long each case takes.
     pub(crate) fn new(expected: Vec<Duration>, rounds: u32) -> Self {
         Self(Mutex::new(State { expected, round: 0, rounds, left: Vec::new(), closed: false }))
     }
 
-    /// Takes the next run; none if all are taken, or no more are wanted.
-    pub(crate) fn next(&self) -> Option<Next> {
+    /// Takes the next run. `None` if all have been taken, or the schedule is closed.
+    pub(crate) fn next(&self) -> Option<ScheduledRun> {
         let mut state = self.0.lock();
         if state.closed {
             return None;
@@ -50,15 +50,15 @@ impl Schedule {
             state.left = cases;
         }
         let case = state.left.pop()?;
-        Some(Next { case, round: state.round })
+        Some(ScheduledRun { case, round: state.round })
     }
 
-    /// A run of `case` took so long: so will the next.
+    /// Takes the duration of a finished run as the estimate for `case` in later rounds.
     pub(crate) fn took(&self, case: usize, time: Duration) {
         self.0.lock().expected[case] = time;
     }
 
-    /// No more runs are wanted.
+    /// Closes the schedule, so that no further run starts.
     pub(crate) fn close(&self) {
         self.0.lock().closed = true;
     }

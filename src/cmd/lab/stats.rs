@@ -1,6 +1,6 @@
-//! The least, the middle and the most of some measurements.
+//! The minimum, median and maximum of a series of measurements.
 
-/// Measurements, of which there may be none.
+/// Measurements in ascending order. There may be none.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Measurements(Vec<f64>);
 
@@ -18,7 +18,7 @@ impl Measurements {
         self.0.last().copied()
     }
 
-    /// The one in the middle; of an even number, the mean of the two.
+    /// The middle value, or the mean of the two middle values.
     pub(crate) fn median(&self) -> Option<f64> {
         let middle = self.0.len() / 2;
         let upper = self.0.get(middle)?;
@@ -45,7 +45,7 @@ mod tests {
     }
 
     #[test]
-    fn least_middle_and_most() {
+    fn minimum_median_and_maximum() {
         check(&[], None);
         check(&[2.5], Some((2.5, 2.5, 2.5)));
         check(&[3.0, 1.0], Some((1.0, 2.0, 3.0)));

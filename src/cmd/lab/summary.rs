@@ -1,4 +1,5 @@
-//! What is told at the end: a line for each test, a line for each part, and where the logs are.
+//! The text that `lab run` prints: progress and failures during the runs, and the summary at the
+//! end.
 
 use std::time::Duration;
 
@@ -30,10 +31,12 @@ pub(crate) fn failure_message(case: &Case, round: u32, run: &Run) -> Option<Stri
     Some(format!("FAILED {name} ({persister}, run {round}, {seconds:.1} s): {why}\n       {log}"))
 }
 
-/// The whole summary, as lines. To repeat a run takes `options` besides its persister and its seed.
+/// The summary: a line for each test, a line for each part, and the logs of failed runs. `options`
+/// are the flags needed to repeat a run, besides its persister and its seed.
 pub(crate) fn summary(tally: &Tally, elapsed: Duration, options: &str) -> String {
     let parts: String = tally.parts().iter().map(part_line).collect();
-    let (passed, runs) = (tally.passed(), tally.passed() + tally.failed());
+    let passed = tally.passed();
+    let runs = tally.runs();
     let logs = logs(tally, options);
     format!(
         "\n{}\n{parts}{passed} of {runs} runs passed, in {}\n{logs}",
@@ -120,7 +123,8 @@ fn part_line(part: &PartTally) -> String {
 
 fn failure_lines(tally: &Tally, failure: &Failure, options: &str) -> String {
     let case = &tally.cases[failure.case];
-    let (name, persister) = (case.test.short(), case.persister.name());
+    let name = case.test.short();
+    let persister = case.persister.name();
     let seed = failure.seed.map(|seed| format!(" --seed {seed}")).unwrap_or_default();
     format!(
         "  {}\n    {name} on {persister}, run {}: {}\n    oarlock lab run {name} --persister \
@@ -135,7 +139,7 @@ fn failure_lines(tally: &Tally, failure: &Failure, options: &str) -> String {
 mod tests {
     use super::super::job::Persister;
     use super::super::output::Work;
-    use super::super::schedule::Next;
+    use super::super::schedule::ScheduledRun;
     use super::super::tally::tests::{case, failed, passed};
     use super::*;
 
@@ -155,10 +159,10 @@ mod tests {
         ]);
         let raft = Work::Raft { bytes: 16_840, commits: 3 };
         let kv = Work::KeyValue { ops: 12 };
-        tally.add(Next { case: 0, round: 1 }, &passed(3.0, 58, raft, 0));
-        tally.add(Next { case: 0, round: 2 }, &passed(4.0, 60, raft, 0));
-        tally.add(Next { case: 1, round: 1 }, &failed("no", 9));
-        tally.add(Next { case: 1, round: 2 }, &passed(7.5, 7, kv, 1));
+        tally.add(ScheduledRun { case: 0, round: 1 }, &passed(3.0, 58, raft, 0));
+        tally.add(ScheduledRun { case: 0, round: 2 }, &passed(4.0, 60, raft, 0));
+        tally.add(ScheduledRun { case: 1, round: 1 }, &failed("no", 9));
+        tally.add(ScheduledRun { case: 1, round: 2 }, &passed(7.5, 7, kv, 1));
         let expected = "
 test  on      runs  passed  failed  undecided  s min  median  max  CPU s  RPCs  bytes  commits  ops
 x_2a  disk    2     2       0       0          3.0    3.5     4.0  0.35   59    16840  3        -

@@ -1,4 +1,4 @@
-//! What the runs add up to: for each case, for each part, and what failed.
+//! Adds up the runs for each case and for each part, and lists the failures.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use super::choose::Part;
 use super::job::{Case, Persister, Run, Verdict};
 use super::output::Work;
-use super::schedule::Next;
+use super::schedule::ScheduledRun;
 use super::stats::Measurements;
 
 /// The runs of one case.
@@ -16,20 +16,20 @@ pub(crate) struct CaseTally {
     pub(crate) failed: u32,
     /// Runs that passed although a check of linearizability ran out of time.
     pub(crate) undecided: u32,
-    // Of the runs that passed:
+    // The measurements come from passed runs only.
     pub(crate) seconds: Measurements,
     pub(crate) cpu_seconds: Measurements,
     pub(crate) rpcs: Measurements,
     pub(crate) bytes: Measurements,
     pub(crate) commits: Measurements,
     pub(crate) ops: Measurements,
-    /// By round: whether it passed.
+    /// For each round, whether the run passed.
     rounds: BTreeMap<u32, bool>,
 }
 
 /// A run that failed.
 pub(crate) struct Failure {
-    /// The number of its case.
+    /// The index of the run's case.
     pub(crate) case: usize,
     pub(crate) round: u32,
     pub(crate) why: String,
@@ -40,7 +40,7 @@ pub(crate) struct Failure {
 /// All runs.
 pub(crate) struct Tally {
     pub(crate) cases: Vec<Case>,
-    /// By case.
+    /// One tally for each of `cases`, in the same order.
     pub(crate) of_case: Vec<CaseTally>,
     pub(crate) failures: Vec<Failure>,
 }
@@ -49,13 +49,13 @@ pub(crate) struct Tally {
 pub(crate) struct PartTally {
     pub(crate) part: Part,
     pub(crate) persister: Persister,
-    /// How many of its tests were chosen.
+    /// The number of selected tests in this part.
     pub(crate) tests: usize,
-    /// Rounds that every chosen test has run in,
+    /// The number of rounds in which all selected tests of the part have run.
     pub(crate) whole_runs: u32,
-    /// and passed.
+    /// The number of those rounds in which all of them passed.
     pub(crate) whole_runs_passed: u32,
-    /// The sum of the medians of its tests, if each has one.
+    /// The sum of the tests' median times, if every test has one.
     pub(crate) seconds: Option<f64>,
     pub(crate) cpu_seconds: Option<f64>,
     pub(crate) undecided: u32,
@@ -72,13 +72,15 @@ impl CaseTally {
             self.failed += 1;
             return;
         }
+
         self.passed += 1;
         self.undecided += u32::from(run.output.undecided > 0);
         let Some(figures) = run.output.figures else {
-            // A test of the harness, which prints none.
+            // A test of the harness itself prints no figures.
             self.seconds.add(run.took.as_secs_f64());
             return;
         };
+
         self.seconds.add(figures.seconds);
         figures.cpu_seconds.into_iter().for_each(|seconds| self.cpu_seconds.add(seconds));
         self.rpcs.add(count(figures.rpcs));
@@ -104,11 +106,16 @@ impl Tally {
     }
 
     /// Counts a run.
-    pub(crate) fn add(&mut self, Next { case, round }: Next, run: &Run) {
+    pub(crate) fn add(&mut self, ScheduledRun { case, round }: ScheduledRun, run: &Run) {
         self.of_case[case].add(round, run);
         if let Verdict::Failed { why, log } = &run.verdict {
-            let (why, log) = (why.clone(), log.clone());
-            self.failures.push(Failure { case, round, why, seed: run.output.seed, log });
+            self.failures.push(Failure {
+                case,
+                round,
+                why: why.clone(),
+                seed: run.output.seed,
+                log: log.clone(),
+            });
         }
     }
 
@@ -124,7 +131,7 @@ impl Tally {
         self.of_case.iter().map(|case| case.failed).sum()
     }
 
-    /// The parts that tests were chosen of, on each persister.
+    /// One tally for each part and persister that has selected tests.
     pub(crate) fn parts(&self) -> Vec<PartTally> {
         let mut members: BTreeMap<(Part, Persister), Vec<&CaseTally>> = BTreeMap::new();
         for (case, tally) in self.cases.iter().zip(&self.of_case) {
@@ -187,7 +194,7 @@ pub(crate) mod tests {
     #[test]
     fn a_case_counts_what_passed_and_what_failed() {
         let mut tally = Tally::new(vec![case("raft_2a::x_2a", Persister::Disk)]);
-        let mut next = (1..).map(|round| Next { case: 0, round });
+        let mut next = (1..).map(|round| ScheduledRun { case: 0, round });
         tally.add(next.next().unwrap(), &passed(3.0, 10, RAFT, 0));
         tally.add(next.next().unwrap(), &failed("why", 77));
         tally.add(next.next().unwrap(), &passed(5.0, 30, RAFT, 2));
@@ -207,10 +214,10 @@ pub(crate) mod tests {
         // By case: the rounds that passed; x fails the second, and y has not run the fourth.
         for (case, rounds) in [(0, &[1, 3, 4][..]), (1, &[1, 2, 3]), (2, &[1])] {
             for &round in rounds {
-                tally.add(Next { case, round }, &passed(f64::from(round), 1, RAFT, 0));
+                tally.add(ScheduledRun { case, round }, &passed(f64::from(round), 1, RAFT, 0));
             }
         }
-        tally.add(Next { case: 0, round: 2 }, &failed("why", 1));
+        tally.add(ScheduledRun { case: 0, round: 2 }, &failed("why", 1));
         let parts = tally.parts();
         let told: Vec<_> = parts
             .iter()
@@ -227,7 +234,7 @@ pub(crate) mod tests {
     fn a_part_without_a_figure_of_each_test_has_no_sum() {
         let cases = ["raft_2a::x_2a", "raft_2a::y_2a"].map(|name| case(name, Persister::Memory));
         let mut tally = Tally::new(cases.to_vec());
-        tally.add(Next { case: 0, round: 1 }, &passed(1.0, 1, RAFT, 0));
+        tally.add(ScheduledRun { case: 0, round: 1 }, &passed(1.0, 1, RAFT, 0));
         assert_eq!(tally.parts()[0].seconds, None);
         assert_eq!(tally.parts()[0].whole_runs, 0);
     }

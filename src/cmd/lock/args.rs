@@ -1,4 +1,5 @@
-//! The command line of `oarlock lock`, with which it also starts its other processes.
+//! The command line of `oarlock lock`. The program starts its own child processes with the same
+//! command line and one hidden flag.
 
 use std::ffi::OsString;
 use std::process::Command;
@@ -12,7 +13,7 @@ use crate::cmd::shared::servers::Servers;
 /// Run a command while holding a lock, so that it runs on one machine at a time.
 #[derive(Clone, clap::Args)]
 #[command(after_help = "\
-The command finds a number in OARLOCK_FENCING_NUMBER that is greater than that of each earlier holder.
+The command gets a fencing number in OARLOCK_FENCING_NUMBER, greater than that of every earlier holder.
 If the lock cannot be renewed, the command and its children get SIGTERM, and SIGKILL before the lock expires.
 The exit code is that of the command; 4 if no node answers, 6 if the lock was lost, 7 if --wait has passed.")]
 pub(crate) struct Args {
@@ -22,7 +23,8 @@ pub(crate) struct Args {
     /// How long the lock outlives a holder whose machine or network has failed.
     #[arg(long, default_value = "10s", value_parser = time_to_live, value_name = "TIME")]
     pub(super) ttl: Duration,
-    /// Give up if the lock is not free within this time, such as 0s or 5m [default: wait without limit].
+    /// Give up if the lock is not free within this time, such as 0s or 5m [default: wait without
+    /// limit].
     #[arg(long, value_parser = humantime::parse_duration, value_name = "TIME")]
     pub(super) wait: Option<Duration>,
     #[command(flatten)]
@@ -30,10 +32,10 @@ pub(crate) struct Args {
     /// The command and its arguments.
     #[arg(last = true, required = true)]
     pub(super) command: Vec<OsString>,
-    /// This process is the watchdog for that parent.
+    /// Run as the watchdog of the process with this id.
     #[arg(long, alias = "keeper-of", hide = true)]
     pub(super) watchdog_of: Option<i32>,
-    /// This process becomes the command of that parent.
+    /// Become the command of the watchdog with this id.
     #[arg(long, hide = true)]
     pub(super) command_of: Option<i32>,
 }
@@ -44,19 +46,23 @@ fn time_to_live(text: &str) -> Result<Duration, String> {
     is_valid.then_some(time).ok_or_else(|| "give a time from 1s to 24h".to_owned())
 }
 
-/// This program with the same arguments, and with this process's id behind the hidden `flag`.
+/// A command that runs this program with the same arguments, plus `flag` with this process's id.
 pub(super) fn child_with(flag: &str) -> Command {
     use std::os::unix::process::CommandExt as _;
-    let mut words = std::env::args_os();
-    // The program's file may have been replaced during the wait.
+    let mut arguments = std::env::args_os();
+    // `/proc/self/exe` works even if the program's file was replaced while it waited for the lock.
     let mut command = Command::new("/proc/self/exe");
-    command.arg0(words.next().unwrap_or_default()).args(words.next());
-    command.arg(format!("{flag}={}", std::process::id())).args(words);
+    command.arg0(arguments.next().unwrap_or_default()).args(arguments.next());
+    command.arg(format!("{flag}={}", std::process::id())).args(arguments);
     command
 }
 
-/// Asks for `signal` when the parent ends. Fails if `parent` has ended already.
-pub(super) fn follow(parent: i32, signal: rustix::process::Signal) -> anyhow::Result<Pid> {
+/// Has the kernel send `signal` to this process when its parent ends. Fails if `parent` has already
+/// ended.
+pub(super) fn signal_on_parent_death(
+    parent: i32,
+    signal: rustix::process::Signal,
+) -> anyhow::Result<Pid> {
     rustix::process::set_parent_process_death_signal(Some(signal))?;
     getppid().filter(|pid| pid.as_raw_pid() == parent).context("`oarlock lock` has ended")
 }

@@ -5,7 +5,7 @@ use std::{fs, io};
 use rustix::io::Errno;
 use rustix::process::{self, Pid, Signal, WaitOptions};
 
-/// Descendants whose parent ends become children of this process, so that none gets out of sight.
+/// Makes this process a subreaper: orphaned descendants become its children, so none can escape.
 pub(super) fn adopt_orphans() -> io::Result<()> {
     Ok(process::set_child_subreaper(Some(process::getpid()))?)
 }
@@ -18,14 +18,14 @@ pub(super) fn signal_all(signal: Signal) {
     let mut parents = vec![process::getpid()];
     while let Some(parent) = parents.pop() {
         for (child, _) in others.extract_if(.., |(_, its_parent)| *its_parent == parent) {
-            // It may have ended meanwhile.
+            // The child may have ended meanwhile.
             let _ = process::kill_process(child, signal);
             parents.push(child);
         }
     }
 }
 
-/// Returns when no descendant is left.
+/// Kills all descendants, and returns when none is left.
 pub(super) fn kill_all() {
     loop {
         signal_all(Signal::KILL);

@@ -10,13 +10,16 @@ use crate::cmd::shared::process::exit::{self, Failure};
 use crate::cmd::shared::process::logging;
 use crate::cmd::shared::servers::PATIENCE;
 
-/// The lock is renewed so often within its time to live.
+/// The number of renewals within one time to live.
 const RENEWALS: u32 = 5;
 
-/// How long one renewal or the release may take. The program ends no sooner than these calls.
+/// The time-out of a renewal and of the release. The program cannot end during such a call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What the watchdog's threads tell its main thread.
+/// A wait for the lock needs a deadline, so an unlimited wait is a series of waits of this length.
+const ONE_WAIT_MAX: Duration = Duration::from_secs(3600);
+
+/// An event for the watchdog's main thread.
 pub(super) enum Event {
     Signal(i32),
     Taken { fencing_number: u64, valid_until: Instant },
@@ -24,7 +27,7 @@ pub(super) enum Event {
     Failed(anyhow::Error),
 }
 
-/// Holds the lock until the sender of `release` is dropped.
+/// Takes the lock, and renews it until the sender of `release` is dropped.
 pub(super) fn hold(
     args: &Args,
     events: &Sender<Event>,
@@ -36,19 +39,22 @@ pub(super) fn hold(
         fencing_number: lock.fencing_number(),
         valid_until: lock.valid_until(),
     });
+
     while release.recv_timeout(until_renewal(args, &lock)) == Err(RecvTimeoutError::Timeout) {
         if clerk.renew_lock(&mut lock, Instant::now() + CALL_TIMEOUT) == Ok(false) {
             return Err(lost(args, "its key has expired, or a client has changed it"));
         }
         let _ = events.send(Event::Renewed { valid_until: lock.valid_until() });
     }
+
     if clerk.unlock(lock, Instant::now() + CALL_TIMEOUT) == Ok(false) {
         return Err(lost(args, "its key has expired, or a client has changed it"));
     }
-    // Without an answer the lock expires by itself.
+    // If the release got no answer, the lock expires by itself.
     Ok(())
 }
 
+/// The error for a lock that was lost while the command ran.
 pub(super) fn lost(args: &Args, why: &str) -> anyhow::Error {
     Failure(
         exit::LOCK_LOST,
@@ -62,15 +68,19 @@ fn until_renewal(args: &Args, lock: &Lock) -> Duration {
     left.saturating_sub(args.ttl / RENEWALS * (RENEWALS - 1))
 }
 
-/// Returns a lock that has at least half of its time left. Once a node has answered, an outage does not end the wait.
+/// Waits for the lock, and returns it with at least half of its time to live left. Only the first
+/// attempt fails if no node answers; after that, an outage does not end the wait.
 fn take(args: &Args, clerk: &mut Clerk) -> anyhow::Result<Lock> {
-    let (key, began) = (format!("lock:{}", args.name).into_bytes(), Instant::now());
+    let key = format!("lock:{}", args.name).into_bytes();
+    let began = Instant::now();
     let left = || args.wait.map_or(Duration::MAX, |wait| wait.saturating_sub(began.elapsed()));
+
     let first = clerk.try_lock(&key, args.ttl, began + PATIENCE);
     let mut taken = first.map_err(|error| args.servers.explain(&error))?;
     if taken.is_none() && !left().is_zero() {
-        logging::last_words(format!("oarlock: waiting for the lock \"{}\"", args.name));
+        logging::print_with_timeout(format!("oarlock: waiting for the lock \"{}\"", args.name));
     }
+
     loop {
         taken = match taken {
             Some(lock) if lock.valid_until() > Instant::now() + args.ttl / 2 => return Ok(lock),
@@ -79,11 +89,12 @@ fn take(args: &Args, clerk: &mut Clerk) -> anyhow::Result<Lock> {
                 (renewed == Ok(true)).then_some(lock)
             }
             None if left().is_zero() => {
-                let words = format!("the lock \"{}\" is taken; the command was not run", args.name);
-                return Err(Failure(exit::LOCK_TAKEN, words).into());
+                let message =
+                    format!("the lock \"{}\" is taken; the command was not run", args.name);
+                return Err(Failure(exit::LOCK_TAKEN, message).into());
             }
             None => {
-                let deadline = Instant::now() + left().min(Duration::from_secs(3600));
+                let deadline = Instant::now() + left().min(ONE_WAIT_MAX);
                 clerk.lock_until(&key, args.ttl, deadline).unwrap_or(None)
             }
         };

@@ -1,8 +1,12 @@
 //! `oarlock lock`: runs a command while it holds a lock.
 //!
-//! A process that is killed cannot end its command, so there are two. The first passes signals on to its child, the *watchdog*,
-//! which holds the lock and starts the command. If one of the two dies, the other ends the command with all its descendants.
-//! The command is in the process group of the first process, and so has the terminal; the watchdog has a group of its own.
+//! A killed process cannot end its command, so two processes guard each other. The *front process*,
+//! which the user starts, passes signals on to its child, the *watchdog*. The watchdog holds the
+//! lock and starts the command. If either dies, the other kills the command and all its
+//! descendants.
+//!
+//! The command joins the front process's process group, and so can use the terminal. The watchdog
+//! has a process group of its own.
 
 mod args;
 mod descendants;
@@ -22,7 +26,7 @@ use signal_hook::iterator::exfiltrator::WithRawSiginfo;
 use super::shared::process::exit::{self, Failure};
 pub(crate) use args::Args;
 
-/// The origin of a signal that the terminal has sent to the whole process group.
+/// The `si_code` of a signal that the terminal has sent to the whole process group.
 const SI_KERNEL: i32 = 0x80;
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
@@ -34,11 +38,13 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     code.map(ExitCode::from)
 }
 
+/// The front process: starts the watchdog, passes signals on to it, and returns its exit code.
 fn supervise_watchdog() -> anyhow::Result<u8> {
     let mut signals = SignalsInfo::<WithRawSiginfo>::new(watchdog::signals())?;
     descendants::adopt_orphans()?;
     let watchdog = args::child_with("--watchdog-of").process_group(0).spawn();
     let mut watchdog = watchdog.context("cannot start the process that holds the lock")?;
+
     loop {
         if let Some(status) = watchdog.try_wait()? {
             if status.signal().is_some() {
@@ -46,9 +52,10 @@ fn supervise_watchdog() -> anyhow::Result<u8> {
             }
             return Ok(exit::code_of_child(status));
         }
+
         for info in signals.wait() {
             let signal = match info.si_signo {
-                // A watchdog that stays stopped would let the command outlive the lock.
+                // A stopped watchdog would let the command outlive the lock, so continue it.
                 SIGCHLD => Some(Signal::CONT),
                 SIGINT | SIGQUIT if info.si_code == SI_KERNEL => Some(watchdog::INTERRUPTED),
                 other => Signal::from_named_raw(other),
@@ -58,9 +65,10 @@ fn supervise_watchdog() -> anyhow::Result<u8> {
     }
 }
 
-/// The system kills the command when the watchdog ends, even if the first process is killed at the same moment.
+/// Replaces this process by the command. The kernel kills the command when the watchdog ends, even
+/// if the front process is killed at the same moment.
 fn become_command(args: &Args, parent: i32) -> anyhow::Result<u8> {
-    args::follow(parent, Signal::KILL)?;
+    args::signal_on_parent_death(parent, Signal::KILL)?;
     let error = Command::new(&args.command[0]).args(&args.command[1..]).exec();
     let code =
         if error.kind() == ErrorKind::NotFound { exit::NOT_FOUND } else { exit::NOT_EXECUTABLE };

@@ -1,6 +1,8 @@
-//! The process that holds the lock, starts the command, and ends the command before the lock can expire.
+//! The process that holds the lock, starts the command, and ends the command before the lock can
+//! expire.
 //!
-//! Its main thread never waits for the network and writes nothing while the command runs, so nothing delays these signals.
+//! The main thread never waits for the network and prints nothing while the command runs, so
+//! nothing can delay the signals that end the command.
 
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::ExitStatus;
@@ -18,21 +20,32 @@ use super::descendants;
 use super::holder::{self, Event};
 use crate::cmd::shared::process::{exit, signals};
 
-/// Tells the watchdog of a Ctrl-C, which the command has got from the terminal already.
+/// Tells the watchdog of a Ctrl-C. It is not passed on: the terminal has sent it to the command
+/// too.
 pub(super) const INTERRUPTED: Signal = Signal::ALARM;
 
-/// SIGCHLD, and the signals that are passed on. A signal that is ignored, as under `nohup`, stays so for the command.
+/// The command gets SIGTERM when the lock has this many tenths of its time to live left.
+const TERM_AT_TENTHS_LEFT: u32 = 3;
+/// The command gets SIGKILL when the lock has this many tenths left.
+const KILL_AT_TENTHS_LEFT: u32 = 1;
+
+/// The signals to listen for: SIGCHLD, and those that are passed on to the command. A signal that
+/// is ignored, as SIGHUP under `nohup`, stays ignored for the command.
 pub(super) fn signals() -> impl Iterator<Item = i32> {
     let passed_on = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2].into_iter();
     passed_on.filter(|signal| !signals::ignores(*signal)).chain([SIGCHLD])
 }
 
+/// Takes the lock, runs the command, releases the lock, and returns the exit code.
 pub(super) fn run(args: &Args, parent: i32) -> anyhow::Result<u8> {
     let mut signals = Signals::new(signals().chain([INTERRUPTED.as_raw()]))?;
-    let parent = args::follow(parent, Signal::CHILD)?;
+    let parent = args::signal_on_parent_death(parent, Signal::CHILD)?;
     descendants::adopt_orphans()?;
-    let ((sender, events), (release, released)) = (unbounded(), unbounded());
-    let (holder_args, holder_sender) = (args.clone(), sender.clone());
+
+    let (sender, events) = unbounded();
+    let (release, released) = unbounded();
+    let holder_args = args.clone();
+    let holder_sender = sender.clone();
     thread::Builder::new().name("signals".to_owned()).spawn(move || {
         signals.forever().try_for_each(|signal| sender.send(Event::Signal(signal)))
     })?;
@@ -41,6 +54,7 @@ pub(super) fn run(args: &Args, parent: i32) -> anyhow::Result<u8> {
             let _ = holder_sender.send(Event::Failed(error));
         }
     })?;
+
     let code = match events.recv()? {
         Event::Taken { fencing_number, valid_until } => {
             start(parent, fencing_number).and_then(|command| {
@@ -53,14 +67,21 @@ pub(super) fn run(args: &Args, parent: i32) -> anyhow::Result<u8> {
         Event::Failed(error) => return Err(error),
         Event::Renewed { .. } => unreachable!("a lock is taken first"),
     };
+
     drop(release);
     holder.join().expect("the holder does not panic");
-    let late = events
-        .try_iter()
-        .find_map(|event| if let Event::Failed(error) = event { Some(error) } else { None });
-    code.and_then(|code| late.map_or(Ok(code), Err))
+
+    // The release may have found that the lock was lost.
+    let code = code?;
+    for event in events.try_iter() {
+        if let Event::Failed(error) = event {
+            return Err(error);
+        }
+    }
+    Ok(code)
 }
 
+/// Starts the command in the process group of `parent`, the front process.
 fn start(parent: Pid, fencing_number: u64) -> anyhow::Result<Pid> {
     let mut command = args::child_with("--command-of");
     command.env("OARLOCK_FENCING_NUMBER", fencing_number.to_string());
@@ -68,18 +89,20 @@ fn start(parent: Pid, fencing_number: u64) -> anyhow::Result<Pid> {
     Ok(Pid::from_child(&command.spawn().context("cannot start the command")?))
 }
 
+/// A command that runs while the lock is held.
 struct Running<'a> {
     args: &'a Args,
     events: &'a Receiver<Event>,
     parent: Pid,
     command: Pid,
     valid_until: Instant,
-    /// How the command has ended.
+    /// The command's exit status, once it has ended.
     status: Option<ExitStatus>,
 }
 
 impl Running<'_> {
-    /// Returns when the command has ended. Only a command that ends of its own accord may leave processes behind.
+    /// Waits for the command, and returns its exit code. Its descendants are ended too, unless the
+    /// command exited by itself.
     fn supervise(mut self) -> anyhow::Result<u8> {
         let mut was_told_to_end = false;
         let result = loop {
@@ -94,7 +117,8 @@ impl Running<'_> {
                 }
                 None => {}
             }
-            match self.events.recv_deadline(self.tenths_before_expiry(3)) {
+
+            match self.events.recv_deadline(self.tenths_before_expiry(TERM_AT_TENTHS_LEFT)) {
                 Ok(Event::Taken { valid_until, .. } | Event::Renewed { valid_until }) => {
                     self.valid_until = valid_until;
                 }
@@ -120,12 +144,12 @@ impl Running<'_> {
         result
     }
 
-    /// The time at which the lock has so many tenths of its time to live left.
+    /// The time at which the lock has `tenths` tenths of its time to live left.
     fn tenths_before_expiry(&self, tenths: u32) -> Instant {
         self.valid_until.checked_sub(self.args.ttl / 10 * tenths).unwrap_or_else(Instant::now)
     }
 
-    /// Collects the children that have ended. Returns whether any child is left.
+    /// Reaps the children that have ended. Returns whether any child is left.
     fn reap(&mut self) -> bool {
         loop {
             match wait(WaitOptions::NOHANG) {
@@ -138,13 +162,18 @@ impl Running<'_> {
         }
     }
 
+    /// Sends SIGTERM to all descendants, and SIGKILL to those that outlast a grace period.
     fn end_descendants(&mut self) {
         descendants::signal_all(Signal::TERM);
-        let deadline = self.tenths_before_expiry(1).min(Instant::now() + self.args.ttl / 5);
-        while self.reap()
-            && !matches!(self.events.recv_deadline(deadline), Err(_) | Ok(Event::Failed(_)))
-        {
+
+        let grace = self.args.ttl / 10 * (TERM_AT_TENTHS_LEFT - KILL_AT_TENTHS_LEFT);
+        let deadline = self.tenths_before_expiry(KILL_AT_TENTHS_LEFT).min(Instant::now() + grace);
+        while self.reap() {
+            if let Err(_) | Ok(Event::Failed(_)) = self.events.recv_deadline(deadline) {
+                break;
+            }
         }
+
         descendants::kill_all();
     }
 }

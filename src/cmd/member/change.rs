@@ -1,4 +1,7 @@
-//! `oarlock member`: shows the members of a cluster, and changes them.
+//! The subcommands of `oarlock member`.
+//!
+//! A membership change takes several steps at the leader. This command repeats its request until
+//! the change is done, so it survives a change of leader and the loss of the node that it asks.
 
 use std::collections::BTreeSet;
 use std::iter;
@@ -12,7 +15,7 @@ use oarlock_rpc::End as _;
 use oarlock_rpc::codec;
 use oarlock_rpc::tcp::{DialError, EndOptions, Identity, TcpEnd, try_connect};
 
-use super::reach::{NotThere, REACH, ReachReply, ReachRequest};
+use super::reach::{REACH, ReachReply, ReachRequest, Unreachable};
 use crate::cmd::shared::member::{Member, check_address};
 use crate::cmd::shared::node_messages;
 use crate::cmd::shared::node_messages::{
@@ -26,50 +29,52 @@ use crate::cmd::shared::process::table::aligned;
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(subcommand)]
-    what: What,
+    action: Action,
 }
 
 #[derive(clap::Subcommand)]
-enum What {
-    /// Show the members: whether each votes, and where it is.
-    List(At),
-    /// Make a running node a member: start it first, with `oarlock serve --join`.
+enum Action {
+    /// Show each member's role and addresses.
+    List(Target),
+    /// Add a running node as a member. Start the node first, with `oarlock serve --join`.
     Add {
-        /// The new node: its number and its --peer-addr, and its --client-addr behind a slash.
+        /// The new node: its id, its --peer-addr and, after a slash, its --client-addr.
         #[arg(value_name = "ID=HOST:PORT[/HOST:PORT]")]
         member: Member,
         #[command(flatten)]
-        at: At,
+        target: Target,
     },
-    /// Tell the cluster the new addresses of a member, which has kept its number and its directory. Start it there first.
+    /// Change the addresses of a member that keeps its id and its directory. Start the node at the
+    /// new addresses first.
     Move {
-        /// The node and its new addresses, as of `add`.
+        /// The node and its new addresses, in the form of `add`.
         #[arg(value_name = "ID=HOST:PORT[/HOST:PORT]")]
         member: Member,
         #[command(flatten)]
-        at: At,
+        target: Target,
     },
-    /// Remove a node, which then stops. Its number is never used again.
+    /// Remove a node, which then stops. Its id is never used again.
     Remove {
-        /// The node's number.
+        /// The node's id.
         id: u64,
         #[command(flatten)]
-        at: At,
+        target: Target,
     },
-    /// Put a new node in the place of one that is broken or has lost its directory, in one step.
+    /// Replace a node that is broken or has lost its directory by a new one, in one step.
     Replace {
-        /// The number of the node that is replaced.
+        /// The id of the node to be replaced.
         old: u64,
-        /// The new node, as of `add`.
+        /// The new node, in the form of `add`.
         #[arg(value_name = "ID=HOST:PORT[/HOST:PORT]")]
         new: Member,
         #[command(flatten)]
-        at: At,
+        target: Target,
     },
 }
 
+// The flags that all subcommands share.
 #[derive(clap::Args)]
-struct At {
+struct Target {
     /// The client address of any node.
     #[arg(long, default_value = "127.0.0.1:7001", value_parser = check_address)]
     addr: String,
@@ -78,67 +83,68 @@ struct At {
     timeout: u64,
 }
 
-/// How long one answer may take.
-const ANSWER_WITHIN: Duration = Duration::from_secs(4);
-/// How long the leader may take to look whether a member is at a new address.
-const REACHED_WITHIN: Duration = Duration::from_secs(8);
+/// How long a node may take to answer one request.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long the leader may take to probe a member's new address.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long `oarlock cluster` waits for a new node to catch up.
-const REPLACED_WITHIN: Duration = Duration::from_secs(60);
+const REPLACE_TIMEOUT: Duration = Duration::from_secs(60);
 const NEEDS_PASSWORD: &str = "(where clients need a password, run this on the machine of a node)";
-/// How often the change is taken further.
-const ASK_EVERY: Duration = Duration::from_millis(100);
+/// The pause between two requests for the same change.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) fn run(args: Args) -> anyhow::Result<()> {
-    match args.what {
-        What::List(at) => {
-            let (_, cluster) = connect(&at)?;
+    match args.action {
+        Action::List(target) => {
+            let (_, cluster) = connect(&target)?;
             Ok(output::write(table(&cluster).as_bytes())?)
         }
-        What::Add { member, at } => {
-            let asked = connect(&at)?;
-            check_client_addr(&asked.1, &member)?;
-            make(asked, &at, &Change::default().adding(PeerId(member.id), member.address()))
+        Action::Add { member, target } => {
+            let (end, cluster) = connect(&target)?;
+            check_client_addr(&cluster, &member)?;
+            let change = Change::default().adding(PeerId(member.id), member.address());
+            carry_out(end, &cluster, &target, &change)
         }
-        What::Move { member, at } => {
-            let asked = connect(&at)?;
-            check_member(&asked.1, member.id)?;
+        Action::Move { member, target } => {
+            let (end, cluster) = connect(&target)?;
+            check_member(&cluster, member.id)?;
             let change = Change::default().relocating(PeerId(member.id), member.address());
-            wait_until_reached(&asked.0, &at, &change)?;
-            check_client_addr(&asked.1, &member)?;
-            make(asked, &at, &change)
+            wait_until_reached(&end, &target, &change)?;
+            check_client_addr(&cluster, &member)?;
+            carry_out(end, &cluster, &target, &change)
         }
-        What::Remove { id, at } => {
-            let asked = connect(&at)?;
-            check_member(&asked.1, id)?;
-            make(asked, &at, &Change::default().removing(PeerId(id)))
+        Action::Remove { id, target } => {
+            let (end, cluster) = connect(&target)?;
+            check_member(&cluster, id)?;
+            carry_out(end, &cluster, &target, &Change::default().removing(PeerId(id)))
         }
-        What::Replace { old, new, at } => replace_at(&at, old, &new),
+        Action::Replace { old, new, target } => replace_at(&target, old, &new),
     }
 }
 
-fn replace_at(at: &At, old: u64, new: &Member) -> anyhow::Result<()> {
-    let asked = connect(at)?;
-    check_member(&asked.1, old)?;
-    check_client_addr(&asked.1, new)?;
+fn replace_at(target: &Target, old: u64, new: &Member) -> anyhow::Result<()> {
+    let (end, cluster) = connect(target)?;
+    check_member(&cluster, old)?;
+    check_client_addr(&cluster, new)?;
     let change = Change::default().adding(PeerId(new.id), new.address());
-    make(asked, at, &change.removing(PeerId(old)))
+    carry_out(end, &cluster, target, &change.removing(PeerId(old)))
 }
 
-/// Puts `new` in the place of node `old` of the cluster of which a node listens for clients at `addr`.
+/// Replaces node `old` by `new`. `addr` is the client address of any member.
 pub(crate) fn replace(addr: &str, old: u64, new: &Member) -> anyhow::Result<()> {
-    replace_at(&At { addr: addr.to_owned(), timeout: REPLACED_WITHIN.as_secs() }, old, new)
+    replace_at(&Target { addr: addr.to_owned(), timeout: REPLACE_TIMEOUT.as_secs() }, old, new)
 }
 
 fn end_to(addr: &str) -> anyhow::Result<TcpEnd> {
     let mut options = EndOptions::client(addr);
-    options.call_timeout = ANSWER_WITHIN;
+    options.call_timeout = ANSWER_TIMEOUT;
     Ok(TcpEnd::connect(options)?)
 }
 
-fn connect(at: &At) -> anyhow::Result<(TcpEnd, ClusterStatus)> {
-    let end = end_to(&at.addr)?;
-    let cluster = node_messages::ask_status(&end, Instant::now() + ANSWER_WITHIN)
-        .with_context(|| node_messages::no_answer(&at.addr))?;
+fn connect(target: &Target) -> anyhow::Result<(TcpEnd, ClusterStatus)> {
+    let end = end_to(&target.addr)?;
+    let cluster = node_messages::ask_status(&end, Instant::now() + ANSWER_TIMEOUT)
+        .with_context(|| node_messages::no_answer(&target.addr))?;
     ensure!(
         !cluster.members.is_empty(),
         "node {} is in no cluster yet; ask a member, with --addr",
@@ -148,7 +154,7 @@ fn connect(at: &At) -> anyhow::Result<(TcpEnd, ClusterStatus)> {
 }
 
 fn check_member(cluster: &ClusterStatus, id: u64) -> anyhow::Result<()> {
-    // To remove a former member again is no error.
+    // Removing a former member again is no error.
     let known = cluster.members.iter().any(|member| member.id == id);
     let ids: Vec<String> = cluster.members.iter().map(|member| member.id.to_string()).collect();
     ensure!(
@@ -159,36 +165,39 @@ fn check_member(cluster: &ClusterStatus, id: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until the leader can connect to the members that are to move, at their new addresses.
-fn wait_until_reached(end: &TcpEnd, at: &At, change: &Change) -> anyhow::Result<()> {
-    let deadline = Instant::now() + Duration::from_secs(at.timeout);
-    let mut told = String::new();
+/// Waits until the leader can connect to the moved members at their new addresses.
+fn wait_until_reached(end: &TcpEnd, target: &Target, change: &Change) -> anyhow::Result<()> {
+    let deadline = Instant::now() + Duration::from_secs(target.timeout);
+    let mut last_printed = String::new();
     loop {
         let request = ReachRequest { forwarded: false, moved: change.relocate.clone() };
         let args = codec::encode(&request).expect("a few addresses fit a message");
-        let answer = end.call(REACH, args).wait_until(Instant::now() + REACHED_WITHIN);
+        let answer = end.call(REACH, args).wait_until(Instant::now() + PROBE_TIMEOUT);
         let answer = answer.ok().flatten().and_then(|bytes| codec::decode(&bytes).ok());
+
         let is_late = Instant::now() >= deadline;
         match answer {
             Some(ReachReply(None)) => return Ok(()),
-            Some(ReachReply(Some(NotThere { why, is_taken }))) if is_taken || is_late => {
+            Some(ReachReply(Some(Unreachable { why, is_taken }))) if is_taken || is_late => {
                 bail!("{why}. Nothing was changed: start the node there first, and run this again")
             }
-            Some(ReachReply(Some(NotThere { why, .. }))) if why != told => {
+            Some(ReachReply(Some(Unreachable { why, .. }))) if why != last_printed => {
                 remark(&why);
-                told = why;
+                last_printed = why;
             }
             None if is_late => {
-                return Err(NoAnswer(format!("no answer from {} {NEEDS_PASSWORD}", at.addr)).into());
+                return Err(
+                    NoAnswer(format!("no answer from {} {NEEDS_PASSWORD}", target.addr)).into()
+                );
             }
             _ => {}
         }
-        thread::sleep(ASK_EVERY);
+        thread::sleep(RETRY_PAUSE);
     }
 }
 
-/// Refuses a client address where another node answers. One where none does may be right: perhaps this machine cannot
-/// reach it.
+/// Fails if a different node answers at the member's client address. If nothing answers there, this
+/// only prints a note: the address may be right, and merely unreachable from this machine.
 fn check_client_addr(cluster: &ClusterStatus, member: &Member) -> anyhow::Result<()> {
     let Some(addr) = &member.client_addr else { return Ok(()) };
     let node = Identity { cluster_id: cluster.cluster_id, node_id: member.id };
@@ -198,58 +207,67 @@ fn check_client_addr(cluster: &ClusterStatus, member: &Member) -> anyhow::Result
             bail!("{addr} is not where node {} listens for clients: {why}", member.id)
         }
         Err(error) => remark(format_args!(
-            "note: from here no node answers clients at {addr} ({error}), which is what they will be told"
+            "note: from here no node answers clients at {addr} ({error}), but clients will be sent there"
         )),
     }
     Ok(())
 }
 
-/// Tells the cluster of which a node listens for clients at `addr` where its members are. It costs nothing if the cluster
-/// knows.
+/// Records the addresses of `members` in the configuration of the cluster at `addr`. If they are
+/// unchanged, nothing is written.
 pub(crate) fn tell_addresses(addr: &str, members: &[Member]) -> anyhow::Result<()> {
-    let at = At { addr: addr.to_owned(), timeout: ANSWER_WITHIN.as_secs() };
-    let asked = connect(&at)?;
-    let is_member = |member: &&Member| asked.1.members.iter().any(|known| known.id == member.id);
+    let target = Target { addr: addr.to_owned(), timeout: ANSWER_TIMEOUT.as_secs() };
+    let (end, cluster) = connect(&target)?;
+    let is_member = |member: &&Member| cluster.members.iter().any(|known| known.id == member.id);
     let relocate = members.iter().filter(is_member).map(|m| (PeerId(m.id), m.address())).collect();
     let change = Change { relocate, ..Change::default() };
-    pursue(asked, &at, &change, &|_| {}).map(drop)
+    pursue(end, &cluster, &target, &change, &|_| {}).map(drop)
 }
 
-fn make(asked: (TcpEnd, ClusterStatus), at: &At, change: &Change) -> anyhow::Result<()> {
-    let done = pursue(asked, at, change, &|state| remark(state))?;
+/// Carries out the change, and prints its progress and its result.
+fn carry_out(
+    end: TcpEnd,
+    cluster: &ClusterStatus,
+    target: &Target,
+    change: &Change,
+) -> anyhow::Result<()> {
+    let done = pursue(end, cluster, target, change, &|state| remark(state))?;
     Ok(say(done)?)
 }
 
-/// Takes the change further until it is done, and returns what to say of that. The leader may change meanwhile. The node
-/// that is asked may end, even because that was the change: then another is asked.
+/// Repeats the request until the change is done, and returns the message to print. If the node that
+/// is asked ends, perhaps because this change removed it, another member is asked.
 fn pursue(
-    (mut end, cluster): (TcpEnd, ClusterStatus),
-    at: &At,
+    mut end: TcpEnd,
+    cluster: &ClusterStatus,
+    target: &Target,
     change: &Change,
     progress: &dyn Fn(&ChangeState),
 ) -> anyhow::Result<String> {
     let members = cluster.members.iter();
     let known = members.clone().filter_map(|member| member.client_addr.as_deref());
-    // The one that was given first: perhaps no other can be reached from here.
-    let mut addrs = iter::once(&*at.addr).chain(known).cycle();
-    let voted = |id: &PeerId| {
+    // Begin with the address that the user gave: it may be the only one reachable from here.
+    let mut addrs = iter::once(&*target.addr).chain(known).cycle();
+
+    let is_voter = |id: &PeerId| {
         members.clone().any(|member| member.id == id.0 && member.role != MemberRole::Learner)
     };
-    let new = change.add.keys().copied().filter(|id| !voted(id)).collect();
-    let deadline = Instant::now() + Duration::from_secs(at.timeout);
-    let mut reached: Option<ChangeState> = None;
+    let new = change.add.keys().copied().filter(|id| !is_voter(id)).collect();
+    let deadline = Instant::now() + Duration::from_secs(target.timeout);
+
+    let mut last_state: Option<ChangeState> = None;
     loop {
-        let heard = ask(&end, change);
-        let is_answered = heard.is_some();
-        match heard {
+        let reply = ask(&end, change);
+        let is_answered = reply.is_some();
+        match reply {
             Some(Ok(ChangeState::Done(configuration))) => {
                 return Ok(format!("done: the voters are {configuration}"));
             }
             Some(Ok(state)) => {
-                if reached.as_ref().map(ToString::to_string) != Some(state.to_string()) {
+                if last_state.as_ref().map(ToString::to_string) != Some(state.to_string()) {
                     progress(&state);
                 }
-                reached = Some(state);
+                last_state = Some(state);
             }
             Some(Err(ChangeError::Stopped(why)))
                 if why == Stopped::removed().0
@@ -260,33 +278,37 @@ fn pursue(
             // An election is under way.
             Some(Err(ChangeError::NotLeader { .. })) => {}
             None | Some(Err(ChangeError::Stopped(_))) => {
-                end = end_to(addrs.next().expect("it goes round"))?;
+                end = end_to(addrs.next().expect("the cycle has no end"))?;
             }
             Some(Err(error)) => bail!("{error}"),
         }
+
         if Instant::now() >= deadline {
-            return Err(give_up(&end, at, new, reached.as_ref(), is_answered));
+            return Err(give_up(&end, target, new, last_state.as_ref(), is_answered));
         }
-        thread::sleep(ASK_EVERY);
+        thread::sleep(RETRY_PAUSE);
     }
 }
 
 fn ask(end: &TcpEnd, change: &Change) -> Option<Result<ChangeState, ChangeError>> {
     let request = ChangeRequest { forwarded: false, change: change.clone() };
     let args = codec::encode(&request).expect("a few addresses fit a message");
-    let bytes = end.call(CHANGE, args).wait_until(Instant::now() + ANSWER_WITHIN).ok().flatten()?;
+    let bytes =
+        end.call(CHANGE, args).wait_until(Instant::now() + ANSWER_TIMEOUT).ok().flatten()?;
     Some(codec::decode::<ChangeReply>(&bytes).ok()?.0)
 }
 
+/// Builds the error for a change that has run out of time. If the `new` members are still catching
+/// up, they are removed again.
 fn give_up(
     end: &TcpEnd,
-    at: &At,
+    target: &Target,
     new: BTreeSet<PeerId>,
-    reached: Option<&ChangeState>,
+    last_state: Option<&ChangeState>,
     is_answered: bool,
 ) -> anyhow::Error {
-    let seconds = at.timeout;
-    let Some(state) = reached else {
+    let seconds = target.timeout;
+    let Some(state) = last_state else {
         let why = if is_answered {
             format!("no leader for {seconds} s: does a majority run? See `oarlock status`")
         } else {
@@ -294,7 +316,8 @@ fn give_up(
         };
         return NoAnswer(why).into();
     };
-    // The last request may have taken effect without an answer.
+
+    // The change may still complete: the last request went unanswered, or the commit has begun.
     if !is_answered || !matches!(state, ChangeState::CatchingUp(_)) {
         let why = format!(
             "not done within {seconds} s: {state}. It may still be: see `oarlock member list`, and \
@@ -302,6 +325,7 @@ fn give_up(
         );
         return UnknownResult(why).into();
     }
+
     let learners = Change { remove: new, ..Change::default() };
     match ask(end, &learners) {
         Some(Ok(_)) => anyhow!(

@@ -1,4 +1,5 @@
-//! What a node says in its log when its command line and the cluster's configuration differ: which command settles it.
+//! Warnings for a node whose command line disagrees with the cluster's configuration. Each names
+//! the command that resolves the difference.
 
 use oarlock_raft::{Configuration, PeerId};
 
@@ -6,20 +7,22 @@ use super::list::MemberList;
 use crate::cmd::shared::member::Member;
 use crate::cmd::shared::process::program;
 
-/// The lines for node `me`, whose directory holds `configuration`.
+/// The warnings for node `me`, given its command line's `list` and its stored `configuration`.
 pub(crate) fn hints(me: u64, list: &MemberList, configuration: &Configuration) -> Vec<String> {
     let own = &list.members[&PeerId(me)];
     let mut hints = Vec::new();
     let address = |id: u64| configuration.address(PeerId(id)).unwrap_or_default().to_owned();
-    // Any other member takes the command; its client address may be known here.
+
+    // The suggested commands need `--addr`: take the client address of any other member.
     let mut others = configuration.members().into_iter().filter(|id| id.0 != me);
-    let known = |id: PeerId| {
+    let client_addr_of = |id: PeerId| {
         let listed = list.members.get(&id).and_then(|member| member.client_addr.clone());
         listed.or_else(|| Some(address(id.0).split_once('/')?.1.to_owned()))
     };
-    let at = others.find_map(known).unwrap_or_else(|| "HOST:PORT".to_owned());
-    let place = address(me);
-    let peer_addr = place.split('/').next().unwrap_or_default();
+    let at = others.find_map(client_addr_of).unwrap_or_else(|| "HOST:PORT".to_owned());
+
+    let recorded = address(me);
+    let peer_addr = recorded.split('/').next().unwrap_or_default();
     if !peer_addr.is_empty() && peer_addr != own.peer_addr {
         hints.push(format!(
             "this node listens at {}, and the cluster knows it at {peer_addr}; if it has moved, tell the others: {} member \
@@ -28,6 +31,7 @@ pub(crate) fn hints(me: u64, list: &MemberList, configuration: &Configuration) -
             program()
         ));
     }
+
     for member in list.members.values() {
         let id = PeerId(member.id);
         if configuration.members().is_empty() || configuration.is_member(id) || id.0 == me {
@@ -36,15 +40,15 @@ pub(crate) fn hints(me: u64, list: &MemberList, configuration: &Configuration) -
         if configuration.is_retired(id) {
             hints.push(format!("node {id} is in a --peer, but was removed from the cluster"));
         } else {
-            hints.push(add(member, &at));
+            hints.push(add_hint(member, &at));
         }
     }
     hints
 }
 
-fn add(member: &Member, at: &str) -> String {
+fn add_hint(member: &Member, at: &str) -> String {
     format!(
-        "node {} is in a --peer, but is no member: --peer counts only when a cluster is founded. To let it in, start it \
+        "node {} is in a --peer, but is no member: --peer counts only when a cluster is bootstrapped. To let it in, start it \
          with --join {at}, and then: {} member add {member} --addr {at}",
         member.id,
         program()
@@ -65,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_moved_and_a_peer_that_is_no_member_are_told_their_commands() {
+    fn a_moved_node_and_an_unknown_peer_get_a_hint() {
         assert!(hints_of("1=a:1/a:2", &["2=b:1/b:2"]).is_empty());
         let moved = hints_of("1=c:1/c:2", &["2=b:1"]).concat();
         assert!(moved.contains("member move 1=c:1/c:2 --addr b:2"), "{moved}");

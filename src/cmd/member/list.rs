@@ -1,7 +1,7 @@
 //! The members as one node's command line lists them, and where that node listens.
 //!
-//! People write one list for all nodes and start each with it. So the list may have the node itself, and what it says
-//! there is what others are told.
+//! Operators often start all nodes with the same list of `--peer` flags. So the list may contain
+//! the node itself, and that entry then gives the addresses that the node advertises.
 
 use std::collections::BTreeMap;
 
@@ -11,17 +11,18 @@ use oarlock_rpc::tcp::Address;
 
 use crate::cmd::shared::member::{Member, address_for_others};
 
-/// What a command line says of the members.
+/// The members according to one node's command line.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct MemberList {
-    /// All members, this node included, with the addresses that others are told.
+    /// All members, including this node, with their advertised addresses.
     pub(crate) members: BTreeMap<PeerId, Member>,
-    /// On which address of the machine this node listens for its peers, if not on the one that they are told.
+    /// The host that this node listens on for peers, if that is not its advertised host.
     pub(crate) listen_host: Option<String>,
 }
 
 impl MemberList {
-    /// Joins what the node `me` is told of itself (`--peer-addr`, `--client-addr`, `--listen-host`) and of all (`--peer`).
+    /// Combines the flags about this node (`--peer-addr`, `--client-addr`, `--listen-host`) with
+    /// the `--peer` flags.
     pub(crate) fn new(
         me: Member,
         listen_host: Option<String>,
@@ -35,18 +36,19 @@ impl MemberList {
                 bail!("--peer gives node {} twice, as {other} and as {member}", member.id);
             }
         }
+
         let (own, listen_host) = if let Some(listed) = members.remove(&PeerId(me.id)) {
-            as_listed(me, listed, listen_host)?
+            reconcile(me, listed, listen_host)?
         } else {
-            let client_addr = me.client_addr.filter(|address| is_for_others(address));
+            let client_addr = me.client_addr.filter(|address| can_be_advertised(address));
             (Member { client_addr, ..me }, listen_host)
         };
         members.insert(PeerId(own.id), own);
         Ok(Self { members, listen_host })
     }
 
-    /// Where each member's clients connect, as far as it is known. Of this node `me` that may be a port without a host,
-    /// which cluster-aware clients take for the host that they asked.
+    /// The known client addresses of all members. This node's may be a port without a host, which
+    /// tells cluster-aware clients to use the host that they already connected to.
     pub(crate) fn client_addrs(&self, me: u64, listens_on: &str) -> BTreeMap<PeerId, String> {
         let known = |(&id, member): (&PeerId, &Member)| Some((id, member.client_addr.clone()?));
         let mut addrs: BTreeMap<_, _> = self.members.iter().filter_map(known).collect();
@@ -56,27 +58,31 @@ impl MemberList {
     }
 }
 
-/// The node `me` by the list that has it. It may listen on all addresses, with the port that is listed.
-fn as_listed(
+/// Reconciles this node's own flags with its entry in the list, and returns the member with its
+/// listen host. `--peer-addr` must be the listed address, or a wildcard address with the listed
+/// port.
+fn reconcile(
     me: Member,
     listed: Member,
     listen_host: Option<String>,
 ) -> anyhow::Result<(Member, Option<String>)> {
-    let [own, told] = [&me.peer_addr, &listed.peer_addr].map(|address| address.parse::<Address>());
-    let (own, told) = (own?, told?);
-    let listens_on_all = own.is_unspecified() && own.port() == told.port();
+    let own: Address = me.peer_addr.parse()?;
+    let advertised: Address = listed.peer_addr.parse()?;
+    let listens_on_all = own.is_unspecified() && own.port() == advertised.port();
     ensure!(
-        own.is_same(&told) || listens_on_all,
-        "--peer-addr says that node {} is at {own}, and --peer that it is at {told}: give one address",
+        own.is_same(&advertised) || listens_on_all,
+        "--peer-addr says that node {} is at {own}, and --peer that it is at {advertised}: give one address",
         me.id
     );
+
     let host = listens_on_all.then(|| own.host().to_owned());
-    let client_addr = listed.client_addr.or_else(|| me.client_addr.filter(|a| is_for_others(a)));
+    let client_addr =
+        listed.client_addr.or_else(|| me.client_addr.filter(|address| can_be_advertised(address)));
     Ok((Member { id: me.id, peer_addr: listed.peer_addr, client_addr }, listen_host.or(host)))
 }
 
-/// Whether others can be told this address.
-fn is_for_others(address: &str) -> bool {
+/// Whether other machines can connect to this address, so that it may be advertised.
+fn can_be_advertised(address: &str) -> bool {
     address_for_others(address).is_ok()
 }
 
@@ -120,7 +126,7 @@ mod tests {
             (all.map(str::to_owned).into(), Some("0.0.0.0"))
         );
         assert!(list(me("0.0.0.0:7102", "a:7001"), &all).is_err(), "the port is another");
-        // Clients that ask for addresses are told the port alone: the host is the one that they asked.
+        // Cluster-aware clients get only the port, and keep the host that they connected to.
         let found = list(me("a:7101", "0.0.0.0:7001"), &["2=b:7101/b:7001"]).unwrap();
         assert_eq!(texts(&found)[0], "1=a:7101");
         let addrs = found.client_addrs(1, "0.0.0.0:7001");

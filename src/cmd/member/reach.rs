@@ -1,5 +1,5 @@
-//! Whether a member answers at the address that it has moved to. The leader looks, since the cluster depends on
-//! whether the nodes reach each other there, not on whether the command does.
+//! Probes whether a moved member answers at its new address. The leader does the probing, because
+//! the cluster needs its nodes to reach each other; the machine of the command does not matter.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,43 +14,44 @@ use serde::{Deserialize, Serialize};
 pub(crate) const REACH: Method = Method::urgent("Node.Reach");
 
 /// How long connecting and the handshake may take, each.
-const PATIENCE: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Which members are said to be where. The node asked passes it on to the leader, once.
+/// The new addresses of moved members. A follower forwards the request to the leader, once.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ReachRequest {
     pub(crate) forwarded: bool,
     pub(crate) moved: BTreeMap<PeerId, String>,
 }
 
-/// Why one of them is not there; `None` if all are.
+/// The first member that does not answer at its new address, or `None` if all do.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct ReachReply(pub(crate) Option<NotThere>);
+pub(crate) struct ReachReply(pub(crate) Option<Unreachable>);
 
 /// A member is not at its new address.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct NotThere {
+pub(crate) struct Unreachable {
     pub(crate) why: String,
-    /// Whether something else answers there, so that it is of no use to wait for the member.
+    /// Something else answers at the address, so waiting for the member is useless.
     pub(crate) is_taken: bool,
 }
 
 impl Wire for ReachRequest {}
 impl Wire for ReachReply {}
 
-/// Connects to members as a node of the cluster does.
-pub(crate) struct Reacher {
+/// Connects to members with this node's identity and secret.
+pub(crate) struct Prober {
     pub(crate) identity: Identity,
     pub(crate) secret: Option<Secret>,
 }
 
-impl Reacher {
-    /// Why a member that is to move is not at its new address. Takes some seconds at most for each.
-    pub(crate) fn why_not(
+impl Prober {
+    /// Probes each address that differs from the configuration, and returns the first failure. A
+    /// probe takes a few seconds at most.
+    pub(crate) fn first_unreachable(
         &self,
         moved: &BTreeMap<PeerId, String>,
         configuration: &Configuration,
-    ) -> Option<NotThere> {
+    ) -> Option<Unreachable> {
         let peer_of = |address: &str| address.split('/').next().unwrap_or_default().to_owned();
         moved.iter().find_map(|(&id, address)| {
             let peer_addr = peer_of(address);
@@ -59,13 +60,14 @@ impl Reacher {
             if is_known {
                 return None;
             }
+
             let mut options = EndOptions::peer(&peer_addr, self.identity, id.0);
-            options.connect_timeout = PATIENCE;
-            options.handshake_timeout = PATIENCE;
+            options.connect_timeout = PROBE_TIMEOUT;
+            options.handshake_timeout = PROBE_TIMEOUT;
             options.secret.clone_from(&self.secret);
             let error = try_connect(&options).err()?;
             let is_taken = matches!(error, DialError::Refused(_));
-            Some(NotThere {
+            Some(Unreachable {
                 why: format!("node {id} does not answer at {peer_addr}: {error}"),
                 is_taken,
             })

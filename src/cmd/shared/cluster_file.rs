@@ -1,4 +1,4 @@
-//! What a cluster's directory says of the cluster, so that the next start finds the same one.
+//! The file `cluster.json`, in which `oarlock cluster` remembers its cluster between runs.
 
 use std::fs;
 use std::io::Write as _;
@@ -8,23 +8,24 @@ use anyhow::{Context as _, bail, ensure};
 use oarlock_storage::DiskPersister;
 use serde::{Deserialize, Serialize};
 
-/// `cluster.json` of the directory.
+/// The content of `cluster.json`.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ClusterFile {
     /// Raised when the file's meaning changes.
     version: u32,
-    /// Told apart from every other cluster by this number.
+    /// The cluster's random id.
     pub(crate) cluster_id: u64,
-    /// How many nodes it has.
+    /// The number of nodes.
     pub(crate) nodes: u64,
-    /// Whether a leader was elected once: a node without a directory has lost it then.
+    /// Whether the cluster has been bootstrapped. From then on, a node without a directory has lost
+    /// its data.
     #[serde(default)]
     pub(crate) founded: bool,
-    /// The numbers of the nodes, in the order of their ports; from 1 on, if this is empty.
+    /// The nodes' ids in the order of their ports. Empty means 1 to `nodes`.
     #[serde(default)]
     ids: Vec<u64>,
-    /// New nodes that have yet to take the place of others: the number of the other, and their own.
+    /// Pending replacements, each as the id of the old node and the id of the new one.
     #[serde(default)]
     pub(crate) replacements: Vec<(u64, u64)>,
 }
@@ -32,7 +33,8 @@ pub(crate) struct ClusterFile {
 const VERSION: u32 = 1;
 
 impl ClusterFile {
-    /// Reads the file of `dir`, or makes it, and the directory, for a new cluster of `nodes`.
+    /// Reads the file in `dir`. If there is none, creates the directory and the file for a new
+    /// cluster of `nodes` nodes.
     pub(crate) fn open_or_create(dir: &Path, nodes: u64) -> anyhow::Result<Self> {
         let path = path(dir);
         if path.exists() {
@@ -48,36 +50,45 @@ impl ClusterFile {
                 file.nodes,
                 file.nodes
             );
-            // A release that did not write down whether a cluster is founded left directories of nodes.
+            // Files of an earlier release lack `founded`; there, any node's directory proves it.
             let founded = file.founded || file.ids().iter().any(|&id| holds_node(dir, id));
             return Ok(Self { founded, ..file });
         }
+
         // A start on a full disk may have left the temporary file.
-        let aside = path.with_extension("tmp");
-        let is_used = fs::read_dir(dir)
-            .is_ok_and(|entries| entries.filter_map(Result::ok).any(|entry| entry.path() != aside));
+        let temporary = path.with_extension("tmp");
+        let is_used = fs::read_dir(dir).is_ok_and(|entries| {
+            entries.filter_map(Result::ok).any(|entry| entry.path() != temporary)
+        });
         if is_used {
             bail!("{} is not empty and holds no cluster; use another --dir", dir.display());
         }
+
         fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
-        let cluster_id = new_id();
-        let (founded, ids, replacements) = (false, Vec::new(), Vec::new());
-        let file = Self { version: VERSION, cluster_id, nodes, founded, ids, replacements };
+        let file = Self {
+            version: VERSION,
+            cluster_id: new_id(),
+            nodes,
+            founded: false,
+            ids: Vec::new(),
+            replacements: Vec::new(),
+        };
         file.write(&path).with_context(|| format!("cannot write {}", path.display()))?;
         Ok(file)
     }
 
-    /// The numbers of the nodes, in the order of their ports.
+    /// The nodes' ids in the order of their ports.
     pub(crate) fn ids(&self) -> Vec<u64> {
         if self.ids.is_empty() { (1..=self.nodes).collect() } else { self.ids.clone() }
     }
 
-    /// Whether node `id` is new, and has yet to take the place of another.
+    /// Whether node `id` is the new node of a pending replacement.
     pub(crate) fn joins(&self, id: u64) -> bool {
         self.replacements.iter().any(|&(_, new)| new == id)
     }
 
-    /// A new node is to take the place of node `old`, whose directory in `dir` is lost. Returns its number.
+    /// Plans the replacement of node `old`, which has lost its directory. Returns the new node's
+    /// id.
     pub(crate) fn replace(&mut self, dir: &Path, old: u64) -> u64 {
         let mut ids = self.ids();
         let mut new = ids.iter().max().map_or(1, |last| last + 1);
@@ -86,38 +97,40 @@ impl ClusterFile {
         }
         ids.iter_mut().filter(|id| **id == old).for_each(|id| *id = new);
         self.ids = ids;
-        // A new node that was lost before it took its place never was a member.
+
+        // If `old` was itself still joining, it never became a member: replace its predecessor.
         let before = self.replacements.iter().position(|&(_, joining)| joining == old);
         let member = before.map_or(old, |at| self.replacements.remove(at).0);
         self.replacements.push((member, new));
         new
     }
 
-    /// Writes the file of `dir` anew.
+    /// Replaces the file in `dir`.
     pub(crate) fn save(&self, dir: &Path) -> anyhow::Result<()> {
         let path = path(dir);
         self.write(&path).with_context(|| format!("cannot write {}", path.display()))
     }
 
-    /// Written aside, synced, renamed: a crash leaves a whole file or none.
+    /// Writes a temporary file, syncs it and renames it, so that a crash never leaves a partial
+    /// file.
     fn write(&self, path: &Path) -> anyhow::Result<()> {
-        let aside = path.with_extension("tmp");
-        let mut file = fs::File::create(&aside)?;
+        let temporary = path.with_extension("tmp");
+        let mut file = fs::File::create(&temporary)?;
         file.write_all(&serde_json::to_vec_pretty(self)?)?;
         file.sync_all()?;
-        fs::rename(&aside, path)?;
+        fs::rename(&temporary, path)?;
         let dir = path.parent().unwrap_or(Path::new("."));
         fs::File::open(dir)?.sync_all()?;
         Ok(())
     }
 }
 
-/// Where node `id` of the cluster in `dir` has its data.
+/// The data directory of node `id`.
 pub(crate) fn node_dir(dir: &Path, id: u64) -> PathBuf {
     dir.join(format!("node-{id}"))
 }
 
-/// Whether the directory of node `id` is there. One that cannot be read is.
+/// Whether node `id` has a data directory. An unreadable directory counts as present.
 pub(crate) fn holds_node(dir: &Path, id: u64) -> bool {
     DiskPersister::read_identity(&node_dir(dir, id)).map_or(true, |identity| identity.is_some())
 }
@@ -128,7 +141,8 @@ fn path(dir: &Path) -> PathBuf {
 
 fn new_id() -> u64 {
     use std::hash::{BuildHasher, Hasher, RandomState};
-    // Seeded by the system; 0 would mean "any cluster", and many readers of JSON round numbers above 2^53.
+    // The hasher's seed is random. Keep 53 bits, because many JSON readers round larger numbers,
+    // and avoid 0, which means "any cluster".
     (RandomState::new().build_hasher().finish() >> 11).max(1)
 }
 
@@ -147,13 +161,13 @@ mod tests {
     }
 
     #[test]
-    fn a_new_node_gets_a_number_that_none_had_and_the_ports_of_the_lost_one() {
+    fn a_new_node_gets_an_unused_id_and_the_ports_of_the_lost_one() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path().join("data");
         let mut file = ClusterFile::open_or_create(&dir, 3).unwrap();
         fs::create_dir(node_dir(&dir, 4)).unwrap();
         assert_eq!(file.replace(&dir, 2), 5);
-        // It is lost, too, before it has taken the place.
+        // The new node loses its directory too, before it has become a member.
         assert_eq!(file.replace(&dir, 5), 6);
         file.save(&dir).unwrap();
         let file = ClusterFile::open_or_create(&dir, 3).unwrap();

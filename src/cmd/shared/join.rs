@@ -1,4 +1,4 @@
-//! A node that joins: which cluster it is, and whether this may be a member of it.
+//! `oarlock serve --join`: learns the cluster's id, and checks that this node may join.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -13,33 +13,38 @@ use oarlock_storage::DiskPersister;
 use super::node_messages;
 use super::node_messages::MemberReport;
 
-/// How long connecting and the handshake with a node may take, each, where the answer is not needed.
-const LEFTOVER_PATIENCE: Duration = Duration::from_millis(500);
+/// The time-out for connecting, and for the handshake, in the optional check of an existing
+/// directory.
+const LEFTOVER_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A node answers for all, and gives each two seconds.
-const PATIENCE: Duration = Duration::from_secs(4);
+/// The node that is asked waits two seconds for its peers, so the joining node waits longer.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The number of the cluster that node `id` joins: what its directory says, or else what a node of
-/// that cluster says, which listens for clients at `addr`.
+/// Returns the id of the cluster that node `id` joins, as reported by the member with client
+/// address `addr`. If the node already has a directory, this returns `given_id` (from
+/// `--cluster-id`), and `None` then stands for the id in the directory.
 ///
-/// Refuses an id that the cluster knows, if the directory is empty: that node's directory was lost.
-/// Under its old id it would have forgotten votes and entries that others count on.
+/// Fails if the directory is empty and `id` is already a voter. That node has lost its data, and
+/// under its old id it would have forgotten votes and entries that other nodes rely on.
 pub(crate) fn cluster_to_join(
     dir: &Path,
     id: u64,
     addr: &str,
-    told: Option<u64>,
+    given_id: Option<u64>,
 ) -> anyhow::Result<Option<u64>> {
     if let Some(found) = DiskPersister::read_identity(dir).map_err(StartError::from)? {
         warn_of_leftover(dir, found.cluster_id, addr);
-        return Ok(told);
+        return Ok(given_id);
     }
+
     let mut options = EndOptions::client(addr);
-    options.call_timeout = PATIENCE;
+    options.call_timeout = STATUS_TIMEOUT;
     let end = TcpEnd::connect(options)?;
-    let cluster = node_messages::ask_status(&end, Instant::now() + PATIENCE)
+    let cluster = node_messages::ask_status(&end, Instant::now() + STATUS_TIMEOUT)
         .with_context(|| format!("no answer from {addr}; is a node of the cluster there?"))?;
-    // A node that itself waits to join knows of no members, so it would take any node for a new one.
+
+    // A node that is itself waiting to join knows no members, so it cannot tell whether `id` is
+    // new.
     let is_voter = |member: &MemberReport| member.role != MemberRole::Learner;
     let asked = cluster.members.iter().find(|member| member.id == cluster.asked);
     ensure!(
@@ -47,6 +52,7 @@ pub(crate) fn cluster_to_join(
         "node {} at {addr} is no voter of a cluster yet; join by one that is",
         cluster.asked
     );
+
     let member = cluster.members.iter().find(|member| member.id == id);
     if member.is_some_and(|member| member.role != MemberRole::Learner) {
         bail!(
@@ -63,22 +69,24 @@ pub(crate) fn cluster_to_join(
         return Err(anyhow::Error::from(Stopped::removed())
             .context(format!("node {id} cannot join: an id is never used again; use {unused}")));
     }
-    if told.is_some_and(|told| told != cluster.cluster_id) {
+    if given_id.is_some_and(|given_id| given_id != cluster.cluster_id) {
         bail!("the nodes at {addr} are of cluster {}", cluster.cluster_id);
     }
     Ok(Some(cluster.cluster_id))
 }
 
-/// Warns of a directory of another cluster than the one to join. The node starts all the same: the directory may be its
-/// own, and the address have gone to another cluster. It needs no answer either, since all nodes may be starting.
+/// Warns if the directory belongs to a different cluster than the node at `addr`. The node starts
+/// anyway: the directory may be right, and another cluster may have taken over the address. No
+/// answer is needed either, because all nodes may be starting at once.
 fn warn_of_leftover(dir: &Path, cluster_id: u64, addr: &str) {
     let mut options = EndOptions::client(addr).insist_on(Identity { cluster_id, node_id: 0 });
-    options.connect_timeout = LEFTOVER_PATIENCE;
-    options.handshake_timeout = LEFTOVER_PATIENCE;
+    options.connect_timeout = LEFTOVER_CHECK_TIMEOUT;
+    options.handshake_timeout = LEFTOVER_CHECK_TIMEOUT;
     if let Err(DialError::Refused(why)) = try_connect(&options) {
         log::warn!(
-            "{} holds a node of cluster {cluster_id}, which goes on with that one, and {addr} is of another: {why}. To \
-             join that one with a new node, name another --dir, or move this directory out of the way",
+            "{} holds a node of cluster {cluster_id}, and the node stays in that cluster; but {addr} \
+             is of another: {why}. To join that cluster with a new node, name another --dir, or \
+             move this directory out of the way",
             dir.display()
         );
     }

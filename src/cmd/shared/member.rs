@@ -8,16 +8,16 @@ use oarlock_rpc::tcp::{Address, NotAnAddress, parse_lone_host};
 /// One member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Member {
-    /// Its number, from 1.
+    /// The node's id, from 1.
     pub(crate) id: u64,
-    /// Where it listens for the other members: `host:port`.
+    /// The `host:port` for the other members.
     pub(crate) peer_addr: String,
-    /// Where it listens for clients, if that is known here.
+    /// The `host:port` for clients, if known.
     pub(crate) client_addr: Option<String>,
 }
 
 impl Member {
-    /// Its address as the cluster's configuration has it.
+    /// Both addresses in the form that the cluster's configuration stores: `peer` or `peer/client`.
     pub(crate) fn address(&self) -> String {
         match &self.client_addr {
             Some(client) => format!("{}/{client}", self.peer_addr),
@@ -45,12 +45,14 @@ impl FromStr for Member {
                     .to_owned(),
             );
         }
+
         let (id, addresses) = text.split_once('=').ok_or(form)?;
         let id: u64 = id.trim().parse().map_err(|_| format!("{id:?} is no node id; {form}"))?;
         if id == 0 {
             return Err("node ids begin at 1".to_owned());
         }
-        // A scheme has slashes too; what is wrong with it is said of the address.
+
+        // A URL has slashes too. Leave it whole, so that the address parser explains the mistake.
         let (peer_addr, client_addr) = match addresses.split_once('/') {
             Some((peer, client)) if !addresses.contains("://") => (peer, Some(client)),
             _ => (addresses, None),
@@ -63,17 +65,17 @@ impl FromStr for Member {
     }
 }
 
-/// `host:port`, in its usual spelling.
+/// Parses and normalises a `host:port`.
 pub(crate) fn check_address(text: &str) -> Result<String, String> {
     text.parse().map(|address: Address| address.to_string()).map_err(|error| error.to_string())
 }
 
-/// A host without a port.
+/// Parses a host without a port.
 pub(crate) fn check_host(text: &str) -> Result<String, NotAnAddress> {
     parse_lone_host(text)
 }
 
-/// `host:port`, where other machines can connect to it.
+/// Parses a `host:port` that other machines can connect to, so neither a wildcard host nor port 0.
 pub(crate) fn address_for_others(text: &str) -> Result<String, String> {
     let address: Address = text.parse().map_err(|error: NotAnAddress| error.to_string())?;
     address.check_for_others().map_err(|error| error.to_string())?;

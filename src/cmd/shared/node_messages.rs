@@ -1,4 +1,5 @@
-//! What a node answers of its cluster, and what it is asked to change there.
+//! The messages by which subcommands ask a node for the cluster's status, or for a membership
+//! change.
 
 use std::time::Instant;
 
@@ -12,13 +13,13 @@ use serde::{Deserialize, Serialize};
 
 use super::process::exit::NoAnswer;
 
-/// Asks a node for its own status and those of all members that answer it.
+/// Asks a node for its own status, and for that of every member that answers the node.
 pub(crate) const CLUSTER: Method = Method::urgent("Node.Cluster");
 
-/// The same for the members of one group.
+/// Like [`CLUSTER`], for the members of one group.
 pub(crate) const GROUP: Method = Method::urgent("Node.Group");
 
-/// Takes a change of the members one step further, at the leader.
+/// Advances a membership change by one step at the leader.
 pub(crate) const CHANGE: Method = Method::urgent("Node.Change");
 
 /// One member of the cluster, as the node asked sees it.
@@ -26,18 +27,18 @@ pub(crate) const CHANGE: Method = Method::urgent("Node.Change");
 pub(crate) struct MemberReport {
     pub(crate) id: u64,
     pub(crate) role: MemberRole,
-    /// Where it listens for other members, if the configuration says so.
+    /// The peer address, if the configuration has one.
     pub(crate) peer_addr: Option<String>,
-    /// Where its clients go, if the node asked knows.
+    /// The client address, if the node asked knows it.
     pub(crate) client_addr: Option<String>,
-    /// `None` if it did not answer.
+    /// `None` if the member did not answer.
     pub(crate) status: Option<NodeStatus>,
 }
 
 /// The whole cluster, as the node asked sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ClusterStatus {
-    /// The node asked.
+    /// The id of the node that was asked.
     pub(crate) asked: u64,
     pub(crate) cluster_id: u64,
     pub(crate) members: Vec<MemberReport>,
@@ -53,18 +54,18 @@ impl ClusterStatus {
     }
 }
 
-/// What is to change. The node asked passes it on to the leader, once.
+/// A membership change. A follower forwards the request to the leader, once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ChangeRequest {
     pub(crate) forwarded: bool,
     pub(crate) change: Change,
 }
 
-/// How far it is, or why not.
+/// The state of a membership change, or the reason why it was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ChangeReply(pub(crate) Result<ChangeState, ChangeError>);
 
-/// Asks for a status: nothing to say beyond that.
+/// The empty request for a status.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Ask;
 
@@ -78,12 +79,12 @@ impl Wire for ChangeRequest {}
 impl Wire for ChangeReply {}
 impl Wire for Ask {}
 
-/// The error where no node answers at `addr`.
+/// The error for the case that no node answers at `addr`.
 pub(crate) fn no_answer(addr: &str) -> NoAnswer {
     NoAnswer(format!("no answer from {addr}; is a node running there? Try another with --addr"))
 }
 
-/// Asks the node at `end` for its cluster.
+/// Asks the node at `end` for the cluster's status. `None` if no valid answer comes in time.
 pub(crate) fn ask_status(end: &TcpEnd, deadline: Instant) -> Option<ClusterStatus> {
     let question = codec::encode(&Ask).expect("an empty question fits");
     let bytes = end.call(CLUSTER, question).wait_until(deadline).ok().flatten()?;

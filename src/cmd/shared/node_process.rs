@@ -12,20 +12,21 @@ use oarlock_storage::DiskPersister;
 use super::cluster_file::{ClusterFile, node_dir};
 use super::member::Member;
 
-/// How long a node gets to stop by itself.
-const STOPS_WITHIN: Duration = Duration::from_secs(10);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// How long a node may take to stop before it is killed.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a stopping node's process is checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// One node of a local cluster: what it is started with, and its process.
+/// One node of a local cluster: its process, and the arguments that it was started with.
 pub(crate) struct NodeProcess {
     pub(crate) member: Member,
     pub(crate) client_addr: String,
     pub(crate) dir: PathBuf,
-    /// What it writes to standard error.
+    /// The file that receives the node's standard error.
     pub(crate) log: PathBuf,
     args: Vec<String>,
     child: Child,
-    /// Set once it has ended and that was reported.
+    /// The process has ended, and that has been reported.
     ended: bool,
 }
 
@@ -40,11 +41,13 @@ impl NodeProcess {
         let node_dir = node_dir(dir, member.id);
         let log = dir.join(format!("node-{}.log", member.id));
         let client_addr = member.client_addr.clone().expect("a local node has a client address");
+
         let mut args: Vec<String> = ["serve", "--id"].map(str::to_owned).to_vec();
         args.push(member.id.to_string());
         args.extend(["--dir".to_owned(), node_dir.display().to_string()]);
         args.extend(["--client-addr".to_owned(), client_addr.clone()]);
         args.extend(["--peer-addr".to_owned(), member.peer_addr.clone()]);
+
         let mut others =
             others.iter().filter(|other| other.id != member.id && !cluster.joins(other.id));
         if cluster.joins(member.id) {
@@ -57,6 +60,7 @@ impl NodeProcess {
         if cluster.founded && !cluster.joins(member.id) {
             args.push("--no-bootstrap".to_owned());
         }
+
         let stderr = OpenOptions::new().create(true).append(true).open(&log);
         let stderr = stderr.with_context(|| format!("cannot write {}", log.display()))?;
         let program = std::env::current_exe().context("cannot find this program's own file")?;
@@ -95,7 +99,7 @@ impl NodeProcess {
         )
     }
 
-    /// Whether it has no directory (any more).
+    /// Whether the node's data directory is missing.
     pub(crate) fn has_no_directory(&self) -> bool {
         DiskPersister::read_identity(&self.dir).is_ok_and(|identity| identity.is_none())
     }
@@ -104,7 +108,7 @@ impl NodeProcess {
         !self.ended
     }
 
-    /// How it ended, if it has since this was last asked.
+    /// The exit status, returned once, by the first call after the process has ended.
     pub(crate) fn just_ended(&mut self) -> io::Result<Option<ExitStatus>> {
         if self.ended {
             return Ok(None);
@@ -114,28 +118,28 @@ impl NodeProcess {
         Ok(status)
     }
 
-    /// The last line it wrote: why it ended, if it did so by itself.
-    pub(crate) fn last_words(&self) -> String {
+    /// The last line of the node's log, which gives the reason if the node ended by itself.
+    pub(crate) fn last_log_line(&self) -> String {
         let text = std::fs::read_to_string(&self.log).unwrap_or_default();
-        text.lines().next_back().unwrap_or("it said nothing").to_owned()
+        text.lines().next_back().unwrap_or("its log is empty").to_owned()
     }
 
-    /// Tells it to stop: the end of its input does.
+    /// Tells the node to stop, by closing its standard input.
     pub(crate) fn ask_to_stop(&mut self) {
         drop(self.child.stdin.take());
     }
 
-    /// Waits for its end, and ends it the hard way if it takes too long. Returns whether it
+    /// Waits for the process to end, and kills it if that takes too long. Returns whether it
     /// stopped by itself.
     pub(crate) fn wait(&mut self) -> io::Result<bool> {
-        let deadline = Instant::now() + STOPS_WITHIN;
+        let deadline = Instant::now() + STOP_TIMEOUT;
         while self.child.try_wait()?.is_none() {
             if Instant::now() >= deadline {
                 self.child.kill()?;
                 self.child.wait()?;
                 return Ok(false);
             }
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
         self.ended = true;
         Ok(true)

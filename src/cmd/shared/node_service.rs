@@ -1,4 +1,5 @@
-//! The service behind `oarlock status`, `oarlock member` and `oarlock backup`: the methods named `Node.…`.
+//! The service behind `oarlock status`, `oarlock member` and `oarlock backup`: the methods named
+//! `Node.…`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,15 +16,15 @@ use super::node_messages::{
     Ask, AskGroup, CHANGE, CLUSTER, ChangeReply, ChangeRequest, ClusterStatus, GROUP, MemberReport,
 };
 use crate::cmd::backup::{self, Backups, Begin, BeginGroup};
-use crate::cmd::member::reach::{NotThere, REACH, ReachReply, ReachRequest, Reacher};
+use crate::cmd::member::reach::{Prober, REACH, ReachReply, ReachRequest, Unreachable};
 
-/// Answers the methods named `Node.…`, those of backups too.
+/// Serves the methods named `Node.…`.
 pub(crate) struct NodeService {
     pub(crate) me: PeerId,
     pub(crate) cluster_id: u64,
     pub(crate) server: KvServer,
     groups: Arc<ShardedNode>,
-    reacher: Arc<Reacher>,
+    prober: Arc<Prober>,
     backups: Backups,
 }
 
@@ -39,7 +40,7 @@ impl Service for NodeService {
         } else if method == CHANGE.name {
             match codec::decode(args) {
                 Ok(request) => self.change(request, reply),
-                // Not answered: the sender is of another build.
+                // The sender is of another release, and gets no answer.
                 Err(error) => log::warn!(target: "CONF", "{method}: {error}"),
             }
         } else if method == REACH.name {
@@ -48,11 +49,11 @@ impl Service for NodeService {
             }
         } else if method == backup::BEGIN.name {
             if let Ok(Begin { at_least }) = codec::decode(args) {
-                self.backups.begin(&self.groups, self.cluster_id, (None, at_least), reply);
+                self.backups.begin(&self.groups, self.cluster_id, None, at_least, reply);
             }
         } else if method == backup::BEGIN_GROUP.name {
             if let Ok(BeginGroup { group, at_least }) = codec::decode(args) {
-                self.backups.begin(&self.groups, self.cluster_id, (Some(group), at_least), reply);
+                self.backups.begin(&self.groups, self.cluster_id, Some(group), at_least, reply);
             }
         } else if method == backup::PIECE.name {
             if let Ok(request) = codec::decode(args) {
@@ -67,14 +68,15 @@ impl Service for NodeService {
 
 impl NodeService {
     /// The service of node `me`.
-    pub(crate) fn new(me: PeerId, groups: Arc<ShardedNode>, reacher: Reacher) -> Self {
-        let (cluster_id, reacher) = (reacher.identity.cluster_id, Arc::new(reacher));
+    pub(crate) fn new(me: PeerId, groups: Arc<ShardedNode>, prober: Prober) -> Self {
+        let cluster_id = prober.identity.cluster_id;
+        let prober = Arc::new(prober);
         Self {
             me,
             cluster_id,
             server: groups.first().clone(),
             groups,
-            reacher,
+            prober,
             backups: Backups::default(),
         }
     }
@@ -83,10 +85,11 @@ impl NodeService {
         self.server.replicated().raft()
     }
 
-    /// Takes one step here, or at the leader; the command asks again for the next.
+    /// Advances a membership change by one step, or forwards it to the leader. The command repeats
+    /// its request for the next step.
     fn change(&self, request: ChangeRequest, reply: ReplySlot) {
         let outcome = match self.raft().pursue_change(&request.change) {
-            // The other groups follow the first. The change is done when they have.
+            // The other groups copy the first group's membership. The change is done when all have.
             Ok(ChangeState::Done(members)) if !self.groups.groups_have_same_members() => {
                 Ok(ChangeState::Committing(members))
             }
@@ -97,6 +100,7 @@ impl NodeService {
             }
             outcome => outcome,
         };
+
         if let Err(ChangeError::NotLeader { leader: Some(leader) }) = outcome
             && !request.forwarded
             && let Some(end) = self.raft().end_to(leader)
@@ -108,7 +112,7 @@ impl NodeService {
         reply.complete(codec::encode(&ChangeReply(outcome)).ok());
     }
 
-    /// Looks from the leader whether members are at new addresses.
+    /// Probes the new addresses of moved members, or forwards the request to the leader.
     fn reach(&self, request: ReachRequest, reply: ReplySlot) {
         let (_, leader) = self.server.replicated().leader();
         if let Some(leader) = leader.filter(|&leader| leader != self.me && !request.forwarded)
@@ -118,24 +122,28 @@ impl NodeService {
             let args = codec::encode(&request).expect("it came in a message, and fits one");
             return end.start(REACH, args, reply);
         }
-        let (reacher, configuration) = (Arc::clone(&self.reacher), self.raft().configuration());
-        let look = move || {
-            let why_not = match leader {
-                None => Some(NotThere { why: "no node leads".to_owned(), is_taken: false }),
-                Some(_) => reacher.why_not(&request.moved, &configuration),
+
+        let prober = Arc::clone(&self.prober);
+        let configuration = self.raft().configuration();
+        let probe = move || {
+            let first_unreachable = match leader {
+                None => Some(Unreachable { why: "no node leads".to_owned(), is_taken: false }),
+                Some(_) => prober.first_unreachable(&request.moved, &configuration),
             };
-            reply.complete(codec::encode(&ReachReply(why_not)).ok());
+            reply.complete(codec::encode(&ReachReply(first_unreachable)).ok());
         };
-        // It waits for other machines, which the thread of a connection must not. If there is no thread, the reply is
-        // dropped, and the command asks again.
-        let _ = thread::Builder::new().name("reach".to_owned()).spawn(look);
+        // The probe waits for other machines, which a connection's thread must not do. If no thread
+        // can be started, the reply slot is dropped, and the command asks again.
+        let _ = thread::Builder::new().name("reach".to_owned()).spawn(probe);
     }
 
-    /// Asks all peers of `member` at once; the last answer, or the last time-out, completes the reply.
+    /// Asks all peers of `member` for their status at once, and replies when the last has answered
+    /// or timed out.
     fn gather(&self, member: &KvServer, reply: ReplySlot) {
-        let (own, peers) = (member.status(), member.replicated().raft().ends());
+        let own = member.status();
+        let peers = member.replicated().raft().ends();
         let gathering = Arc::new(Gathering {
-            asked: ClusterStatus {
+            cluster: ClusterStatus {
                 asked: self.me.0,
                 cluster_id: self.cluster_id,
                 members: own.members.iter().map(report).collect(),
@@ -144,6 +152,7 @@ impl NodeService {
             missing: AtomicUsize::new(peers.len() + 1),
             known: parking_lot::Mutex::new((BTreeMap::from([(self.me, own)]), Some(reply))),
         });
+
         for (&peer, end) in &peers {
             let gathering = Arc::clone(&gathering);
             let args = codec::encode(&Ask).expect("an empty question fits");
@@ -167,11 +176,13 @@ fn report(member: &MemberStatus) -> MemberReport {
     }
 }
 
-/// Answers that are coming in.
+/// Collects the members' statuses for one reply.
 struct Gathering {
-    /// The answer, but for what the others say.
-    asked: ClusterStatus,
+    /// The reply, still without the members' statuses.
+    cluster: ClusterStatus,
+    /// The statuses so far, and the slot for the reply.
     known: parking_lot::Mutex<(BTreeMap<PeerId, NodeStatus>, Option<ReplySlot>)>,
+    /// The calls that have not ended, plus one until all have been started.
     missing: AtomicUsize,
 }
 
@@ -188,7 +199,7 @@ impl Gathering {
             return;
         }
         let (mut statuses, reply) = std::mem::take(&mut *self.known.lock());
-        let mut cluster = self.asked.clone();
+        let mut cluster = self.cluster.clone();
         for member in &mut cluster.members {
             member.status = statuses.remove(&PeerId(member.id));
         }

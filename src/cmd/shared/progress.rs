@@ -41,7 +41,8 @@ impl Stream {
         }
     }
 
-    /// The terminal's current width. `None` if the terminal reports no width, as a serial line does.
+    /// The terminal's current width. `None` if the terminal reports no width, as a serial line
+    /// does.
     fn columns(self) -> Option<usize> {
         let size = match self {
             Self::Stdout => tcgetwinsize(io::stdout()),
@@ -93,7 +94,8 @@ impl ProgressReporter {
     /// For work that advances continuously: shows the line if enough time has passed since the last
     /// one, so a short run shows nothing. A file does not get the same line twice in a row.
     pub(crate) fn update(&self, line: impl FnOnce() -> String) {
-        // If another thread is updating, this update is not needed, and must not wait for a terminal.
+        // If another thread is updating, this update is not needed, and must not wait for a
+        // terminal.
         let Some(mut shown) = self.shown.try_lock() else { return };
         let interval = if self.is_terminal { TERMINAL_INTERVAL } else { FILE_INTERVAL };
         if self.elapsed() < shown.last_at + interval {
@@ -106,8 +108,8 @@ impl ProgressReporter {
         }
     }
 
-    /// For work in `total` steps, of which `done` have ended: a terminal shows every step, and a file
-    /// gets a line for each tenth of the steps.
+    /// For work in `total` steps, of which `done` have ended: a terminal shows every step, and a
+    /// file gets a line for each tenth of the steps.
     pub(crate) fn update_step(&self, done: u32, total: u32, line: String) {
         let mut shown = self.shown.lock();
         if self.is_terminal || is_step_line_due(done, total, shown.count) {

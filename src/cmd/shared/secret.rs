@@ -7,9 +7,12 @@ use oarlock_rpc::tcp::Secret;
 
 pub(crate) fn read_secret(file: &Path) -> anyhow::Result<Secret> {
     let line = first_line_of(file, "secret")?;
-    line.trim().parse().with_context(|| format!("{} has none in its first line", file.display()))
+    line.trim()
+        .parse()
+        .with_context(|| format!("{} has no secret in its first line", file.display()))
 }
 
+/// The file's first line. `what` names the file's content in the error.
 pub(crate) fn first_line_of(file: &Path, what: &str) -> anyhow::Result<String> {
     let text = std::fs::read_to_string(file)
         .with_context(|| format!("cannot read the {what} in {}", file.display()))?;

@@ -10,12 +10,12 @@ use oarlock_rpc::tcp::{EndOptions, TcpEnd};
 use super::member::check_address;
 use super::process::exit::{NoAnswer, UnknownResult};
 
-/// How long a command looks for a cluster that answers.
+/// How long a command keeps trying to reach the cluster.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 
 #[derive(Clone, clap::Args)]
 pub(crate) struct Servers {
-    /// The client addresses of some nodes; the others are not needed as long as these answer.
+    /// The client addresses of some nodes. Not all nodes need to be listed.
     #[arg(
         long,
         value_delimiter = ',',
@@ -40,13 +40,13 @@ impl Servers {
         ends.collect::<std::io::Result<_>>().map(Clerk::new)
     }
 
-    /// The error with the addresses that were asked, and with its exit code.
+    /// Adds the addresses to a clerk's error, and gives the error its exit code.
     pub(crate) fn explain(&self, error: &ClerkError) -> anyhow::Error {
-        let words = format!("asked {}: {error}", self.addr.join(", "));
+        let message = format!("asked {}: {error}", self.addr.join(", "));
         match error {
-            ClerkError::NotExecuted => NoAnswer(words).into(),
-            ClerkError::UnknownResult => UnknownResult(words).into(),
-            _ => anyhow::Error::msg(words),
+            ClerkError::NotExecuted => NoAnswer(message).into(),
+            ClerkError::UnknownResult => UnknownResult(message).into(),
+            _ => anyhow::Error::msg(message),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! What a program on another machine may do at a client address without the password that clients need: ask for the
-//! status of the cluster, as a node must that joins it.
+//! The service for unauthenticated RPC connections. If clients need a password, a program on
+//! another machine may only ask for the cluster's status, which a joining node must be able to do.
 
 use std::net::TcpStream;
 use std::sync::Arc;
@@ -23,8 +23,8 @@ impl Service for StatusOnly {
 
 /// Whether the program at the other end runs on this machine.
 pub(crate) fn is_from_here(stream: &TcpStream) -> bool {
-    let ends = (stream.peer_addr(), stream.local_addr());
-    let (Ok(peer), Ok(local)) = ends else { return false };
-    // A socket that listens on [::] has IPv4 addresses written as IPv6 ones.
+    let Ok(peer) = stream.peer_addr() else { return false };
+    let Ok(local) = stream.local_addr() else { return false };
+    // A socket that listens on [::] reports IPv4 peers as IPv4-mapped IPv6 addresses.
     peer.ip().to_canonical().is_loopback() || peer.ip() == local.ip()
 }

@@ -1,13 +1,13 @@
 //! The mistakes that can be built into Raft, and the lab tests that ought to find them.
 
-/// A mistake on purpose.
+/// A bug that can be planted in Raft.
 pub(crate) struct Planted {
-    /// As the suites know it.
+    /// The value of `OARLOCK_MISTAKE` that plants it.
     pub(crate) name: &'static str,
-    /// What goes wrong, as half a sentence.
+    /// The bug's effect, as a clause for a table.
     pub(crate) what: &'static str,
-    /// The tests to try, by their short names; none for what no lab does: change who the members
-    /// are, or forward reads. Those are for the unit tests and the simulations.
+    /// The short names of the tests to try. Empty if the bug needs a feature that no lab uses, such
+    /// as membership changes or forwarded reads; unit tests and the simulation cover those.
     pub(crate) tests: &'static [&'static str],
 }
 

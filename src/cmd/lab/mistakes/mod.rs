@@ -1,4 +1,5 @@
-//! `oarlock lab mistakes`: which test of the suites finds which mistake, and how often.
+//! `oarlock lab mistakes`: mutation testing for the lab suites. It plants known bugs ("mistakes")
+//! in Raft, and counts how often each test finds them.
 
 mod catalogue;
 
@@ -14,9 +15,9 @@ use anyhow::{Context as _, bail, ensure};
 use self::catalogue::{CATALOGUE, Planted};
 use super::binary;
 use super::choose::Test;
-use super::job::{Case, Persister, Run, Setting, Verdict};
+use super::job::{Case, Persister, Run, RunSettings, Verdict};
 use super::page::write_part;
-use super::pool::{Ended, work_off};
+use super::pool::{Ended, run_all};
 use super::run::{command_line, expected};
 use super::schedule::Schedule;
 use super::summary::show_progress;
@@ -25,13 +26,14 @@ use crate::cmd::shared::process::output;
 use crate::cmd::shared::process::signals::stop_requests;
 use crate::cmd::shared::progress::{ProgressReporter, Stream, clock};
 
-/// What the suites say of a mistake they do not know: no test has found anything then.
+/// The suites fail with this text for a mistake that they do not know. Such a failure is no
+/// finding.
 const NO_SUCH_MISTAKE: &str = "no such mistake";
 
-/// Build mistakes into Raft, one at a time, and see which tests find them.
+/// Plant known bugs in Raft, one at a time, and see which tests find them.
 ///
-/// Each mistake has the tests that ought to find it. A run that fails has found it; its log is not
-/// kept.
+/// Each mistake is run with the tests that ought to find it. A failed run has found the mistake;
+/// its log is not kept.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// Mistakes, by name [default: all].
@@ -43,30 +45,32 @@ pub(crate) struct Args {
     /// How many tests run at the same time [default: the number of processor cores].
     #[arg(long, value_name = "J")]
     jobs: Option<NonZeroUsize>,
-    /// Where servers keep what must survive a crash.
+    /// The storage for the servers' durable state.
     #[arg(long, value_enum, default_value = "disk")]
     persister: Persister,
-    /// Kill a run that takes longer than so many seconds: it has found the mistake.
+    /// Kill a run after this many seconds, and count that as finding the mistake.
     #[arg(long, default_value = "180", value_name = "S")]
     limit: NonZeroU32,
-    /// Write the results into this file, a page of Markdown.
+    /// Write the results into this Markdown file.
     #[arg(long, value_name = "FILE")]
     table: Option<PathBuf>,
-    /// A test binary with mistakes in it, instead of building the one of the current directory.
+    /// A test binary built with the feature `mistakes`; by default it is built in the current
+    /// directory.
     #[arg(long, value_name = "PATH")]
     binary: Option<PathBuf>,
 }
 
-/// What the runs of one test with one mistake came to.
+/// The results of one test with one mistake.
 #[derive(Default)]
-struct Found {
+struct Findings {
     runs: u32,
+    /// The number of runs that found the mistake.
     times: u32,
-    /// How often each message came.
+    /// How often each failure message occurred.
     messages: BTreeMap<String, u32>,
 }
 
-impl Found {
+impl Findings {
     fn add(&mut self, run: &Run) {
         self.runs += 1;
         if let Verdict::Failed { why, .. } = &run.verdict {
@@ -94,25 +98,26 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
         Some(jobs) => jobs,
         None => thread::available_parallelism()?,
     };
+
     let logs = std::env::temp_dir().join(format!("oarlock-mistakes-{}", std::process::id()));
     fs::create_dir_all(&logs).with_context(|| format!("{} cannot be made", logs.display()))?;
     let limit = Duration::from_secs(args.limit.get().into());
-    let setting =
-        Setting { binary, variables: Vec::new(), logs: logs.clone(), limit, fail_fast: false };
+    let settings =
+        RunSettings { binary, variables: Vec::new(), logs: logs.clone(), limit, fail_fast: false };
     let schedule = Schedule::new(cases.iter().map(expected).collect(), args.times.get());
 
     let total = args.times.get().saturating_mul(cases.len() as u32);
     let progress = ProgressReporter::new(Stream::Stdout);
     let mut tally = Tally::new(cases.clone());
-    let mut found: Vec<Found> = cases.iter().map(|_| Found::default()).collect();
+    let mut found: Vec<Findings> = cases.iter().map(|_| Findings::default()).collect();
     let mut unknown = None;
-    let ended = work_off(&setting, &cases, &schedule, jobs, &stop_requests, |next, run| {
+    let ended = run_all(&settings, &cases, &schedule, jobs, &stop_requests, |next, run| {
         if let Verdict::Failed { why, log } = &run.verdict {
             if why.contains(NO_SUCH_MISTAKE) {
                 unknown.get_or_insert_with(|| why.clone());
                 schedule.close();
             }
-            // Left behind, it would be one of thousands.
+            // Failures are expected here, and there may be thousands of logs.
             drop(fs::remove_file(log));
         }
         found[next.case].add(run);
@@ -189,8 +194,8 @@ it. A run found it if it failed, whether a check of the test did, or an `assert!
     )
 }
 
-/// The mistakes that some test found, and the others.
-fn table(planted: &[&'static Planted], cases: &[Case], found: &[Found]) -> String {
+/// A table of the mistakes that some test found, followed by a list of the others.
+fn table(planted: &[&'static Planted], cases: &[Case], found: &[Findings]) -> String {
     let of = |name: &str| -> Tried<'_> {
         let all = cases.iter().zip(found);
         all.filter(|(case, _)| case.mistake == Some(name)).collect()
@@ -198,6 +203,7 @@ fn table(planted: &[&'static Planted], cases: &[Case], found: &[Found]) -> Strin
     let tried = planted.iter().map(|planted| (*planted, of(planted.name)));
     let (seen, unseen): (Vec<_>, Vec<_>) =
         tried.partition(|(_, tried)| tried.iter().any(|(_, found)| found.times > 0));
+
     let rows: String = seen.iter().map(|(planted, tried)| rows(planted, tried)).collect();
     let items: String = unseen.iter().map(|(planted, tried)| item(planted, tried)).collect();
     let rest = if items.is_empty() { "" } else { "\nNo lab test that was tried found these:\n\n" };
@@ -209,8 +215,8 @@ fn table(planted: &[&'static Planted], cases: &[Case], found: &[Found]) -> Strin
     )
 }
 
-/// The [`table`] for the page: without descriptions and messages.
-fn digest(cases: &[Case], found: &[Found]) -> String {
+/// A shorter form of the [`table`] for the Markdown page, without descriptions and messages.
+fn digest(cases: &[Case], found: &[Findings]) -> String {
     let all: Tried<'_> = cases.iter().zip(found).collect();
     let rows = all.chunk_by(|(a, _), (b, _)| a.mistake == b.mistake).map(|tried| {
         let tests = tried.iter().map(|(case, found)| {
@@ -229,12 +235,13 @@ fn digest(cases: &[Case], found: &[Found]) -> String {
 }
 
 /// The tests that were tried on a mistake.
-type Tried<'a> = Vec<(&'a Case, &'a Found)>;
+type Tried<'a> = Vec<(&'a Case, &'a Findings)>;
 
 fn rows(planted: &Planted, tried: &Tried<'_>) -> String {
-    let row = |(nth, (case, found)): (usize, &(&Case, &Found))| {
+    let row = |(nth, (case, found)): (usize, &(&Case, &Findings))| {
         let (name, what) = if nth == 0 { (planted.name, planted.what) } else { ("", "") };
-        let (test, times, runs) = (case.test.short(), found.times, found.runs);
+        let test = case.test.short();
+        let Findings { times, runs, .. } = found;
         let message = found.message();
         format!("| {name} | {what} | `{test}` | {times} of {runs} | {message} |\n")
     };
@@ -242,8 +249,9 @@ fn rows(planted: &Planted, tried: &Tried<'_>) -> String {
 }
 
 fn item(planted: &Planted, tried: &Tried<'_>) -> String {
-    let test =
-        |(case, found): &(&Case, &Found)| format!("`{}` ({} runs)", case.test.short(), found.runs);
+    let test = |(case, found): &(&Case, &Findings)| {
+        format!("`{}` ({} runs)", case.test.short(), found.runs)
+    };
     let tests: Vec<String> = tried.iter().map(test).collect();
     let tried = match tests[..] {
         [] => "No lab does what it takes".to_owned(),
@@ -252,8 +260,8 @@ fn item(planted: &Planted, tried: &Tried<'_>) -> String {
     format!("- **{}**: {}. {tried}.\n", planted.name, planted.what)
 }
 
-/// A message without what differs from run to run, so that the same ones can be counted; and
-/// nothing in it that would end a cell of a table.
+/// Replaces every number in a message by `N`, so that equal failures can be counted together. Also
+/// replaces `|`, which would end a table's cell.
 fn without_figures(message: &str) -> String {
     let mut text = String::new();
     for c in message.chars() {
@@ -286,7 +294,7 @@ mod tests {
         let tests: Vec<Test> =
             planted.tests.iter().map(|short| Test::new(format!("suite::{short}"))).collect();
         let cases = cases(&[planted], Persister::Disk, &tests).unwrap();
-        let mut found: Vec<Found> = cases.iter().map(|_| Found::default()).collect();
+        let mut found: Vec<Findings> = cases.iter().map(|_| Findings::default()).collect();
         let whys = [Some("index 3 | S1"), None, Some("another"), Some("index 44 | S2")];
         for why in whys {
             found[0].add(&run(why));
@@ -309,7 +317,7 @@ mod tests {
         let tests: Vec<Test> =
             planted.tests.iter().map(|short| Test::new(format!("suite::{short}"))).collect();
         let cases = cases(&[planted], Persister::Disk, &tests).unwrap();
-        let mut found: Vec<Found> = cases.iter().map(|_| Found::default()).collect();
+        let mut found: Vec<Findings> = cases.iter().map(|_| Findings::default()).collect();
         found[0].add(&run(None));
         let table = table(&[planted], &cases, &found);
         assert!(table.contains(&format!("- **{}**: {}. Tried: ", planted.name, planted.what)));

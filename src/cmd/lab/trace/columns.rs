@@ -2,14 +2,14 @@
 
 use super::line::Event;
 
-/// A column is not made narrower than this, however narrow the paper.
+/// The smallest width of a column, however narrow the terminal is.
 const COLUMN_MIN: usize = 12;
 const GAP: &str = "  ";
 const TOPIC_WIDTH: usize = 4;
-/// Sets everything back.
+/// The escape sequence that resets the colour.
 const PLAIN: &str = "\x1b[0m";
 
-/// Where columns are, and whether they are coloured.
+/// The widths of the columns, and whether lines are coloured.
 pub(crate) struct Columns {
     peers: usize,
     time_width: usize,
@@ -18,24 +18,26 @@ pub(crate) struct Columns {
 }
 
 impl Columns {
-    /// For these events, on lines of `width` characters.
+    /// A layout that fits `events` into lines of `width` characters.
     pub(crate) fn new<'a>(
         events: impl IntoIterator<Item = Event<'a>>,
         width: usize,
         coloured: bool,
     ) -> Self {
-        let (mut peers, mut time_width) = (0, 0);
+        let mut peers = 0;
+        let mut time_width = 0;
         for event in events {
             peers = peers.max(event.peer.map_or(0, |peer| peer + 1));
             time_width = time_width.max(event.time.len());
         }
+
         let left = time_width + 1 + TOPIC_WIDTH;
         let room = width.saturating_sub(left + peers * GAP.len());
         let column_width = (room / peers.max(1)).max(COLUMN_MIN);
         Self { peers, time_width, column_width, coloured }
     }
 
-    /// The line of the servers' names; empty without any.
+    /// The header line with the servers' names. Empty if no event belongs to a server.
     pub(crate) fn head(&self) -> String {
         if self.peers == 0 {
             return String::new();
@@ -46,7 +48,7 @@ impl Columns {
         format!("{}\n", (left + &cells.collect::<String>()).trim_end())
     }
 
-    /// An event, as one line or several.
+    /// Formats an event, wrapped to its column.
     pub(crate) fn lay_out(&self, event: &Event<'_>) -> String {
         let (before, width) = match event.peer {
             Some(peer) => (peer * (self.column_width + GAP.len()), self.column_width),
@@ -54,6 +56,7 @@ impl Columns {
             None => (0, self.peers.max(1) * (self.column_width + GAP.len()) - GAP.len()),
         };
         let indent = " ".repeat(before + GAP.len());
+
         let mut text = String::new();
         for (number, line) in wrapped(event.text, width).iter().enumerate() {
             let left = if number == 0 {
@@ -80,7 +83,7 @@ impl Columns {
     }
 }
 
-/// The colour of a topic, as terminals count them.
+/// The ANSI colour code of a topic.
 fn colour(topic: &str) -> Option<u8> {
     Some(match topic {
         "TIMR" => 90,
@@ -101,7 +104,8 @@ fn colour(topic: &str) -> Option<u8> {
     })
 }
 
-/// Lines of at most `width` characters, parted between words where a word fits at all; at least one.
+/// Wraps `text` into one or more lines of at most `width` characters. A word is split only if it is
+/// longer than a line.
 fn wrapped(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     let mut used = 0;

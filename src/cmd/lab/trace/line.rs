@@ -16,14 +16,14 @@ pub(crate) struct Event<'a> {
     pub(crate) time: &'a str,
     /// Four capital letters.
     pub(crate) topic: &'a str,
-    /// The server whose event it is; an event of the test has none.
+    /// The server at which the event happened. `None` for an event of the test itself.
     pub(crate) peer: Option<usize>,
-    /// What happened, without the peer.
+    /// The event's description, without the peer.
     pub(crate) text: &'a str,
 }
 
 impl<'a> Event<'a> {
-    /// Reads a line; none if it is of no trace.
+    /// Parses a line. `None` if it is not an event.
     pub(crate) fn parse(line: &'a str) -> Option<Self> {
         let (time, rest) = line.split_once(' ')?;
         let (topic, event) = rest.split_once(' ')?;
@@ -32,6 +32,7 @@ impl<'a> Event<'a> {
         if !is_time || !is_topic {
             return None;
         }
+
         let (first, text) = event.split_once(' ').unwrap_or((event, ""));
         Some(match first.strip_prefix('S').and_then(|number| number.parse().ok()) {
             Some(peer) if peer < PEERS_MAX => Self { time, topic, peer: Some(peer), text },

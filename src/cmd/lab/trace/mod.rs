@@ -1,4 +1,4 @@
-//! `oarlock lab trace`: a trace, with a column for each server.
+//! `oarlock lab trace`: prints a trace with one column for each server.
 
 mod columns;
 mod line;
@@ -12,14 +12,14 @@ use anyhow::Context as _;
 use self::columns::Columns;
 use self::line::Event;
 
-/// Where the paper is no terminal.
-const WIDTH: usize = 160;
+/// The width of a line if standard output is no terminal.
+const DEFAULT_WIDTH: usize = 160;
 
 /// Show the trace of a test, with a column for each server.
 ///
-/// A trace is what the suites print with `OARLOCK_TRACE` set (`lab run --trace`), and what they print
-/// of a test that failed. Each line is an event: the time since the test began in 0.1 ms, a topic,
-/// the server, what happened there.
+/// The suites print a trace if `OARLOCK_TRACE` is set (`lab run --trace`), and when a test fails.
+/// Each line is an event: the time since the test began in units of 0.1 ms, a topic, the server,
+/// and a description.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Topics: TIMR VOTE TERM LEAD REPL CMIT APLY PERS SNAP READ CONF NETW CLNT TEST
@@ -45,12 +45,13 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let text = read(&args.file)?;
     let coloured = io::stdout().is_terminal()
         && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-    let width = args.width.or_else(terminal_width).unwrap_or(WIDTH);
+    let width = args.width.or_else(terminal_width).unwrap_or(DEFAULT_WIDTH);
     let shown = show(&String::from_utf8_lossy(&text), &args.topics, args.only_events, |events| {
         Columns::new(events.iter().copied(), width, coloured)
     });
+
     match io::stdout().write_all(shown.as_bytes()) {
-        // The reader has seen enough.
+        // The pipe's reader has ended, as `head` does.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         written => Ok(written?),
     }
@@ -74,7 +75,7 @@ fn terminal_width() -> Option<usize> {
     Some(size.ws_col.into()).filter(|&width| width > 0)
 }
 
-/// The trace in columns, and the lines around it.
+/// Lays the events in `text` out in columns. Other lines pass through unless `only_events` is set.
 fn show(
     text: &str,
     topics: &[String],
@@ -87,6 +88,7 @@ fn show(
     };
     let events: Vec<_> = text.lines().filter_map(Event::parse).filter(is_wanted).collect();
     let columns = columns(&events);
+
     let mut shown = columns.head();
     for line in text.lines() {
         match Event::parse(line) {

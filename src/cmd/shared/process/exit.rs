@@ -1,6 +1,6 @@
-//! Exit codes: what scripts can tell apart. `docs/operations.md` has the same list.
+//! The program's exit codes, on which scripts rely. `docs/operations.md` has the same list.
 //!
-//! 0 is success and 2 a wrong command line, which clap ends the program with.
+//! 0 means success. clap exits with 2 for a wrong command line.
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
@@ -9,9 +9,9 @@ use oarlock::StartError;
 use oarlock_raft::{OpenError, Stopped};
 use oarlock_storage::StorageError;
 
-/// The command failed: there is no such key, a change was refused, a directory is damaged, a check found something.
+/// Any other failure: a missing key, a refused change, a damaged directory, a failed check.
 const FAILED: u8 = 1;
-/// A node that would only end again if it were started as it is.
+/// The node cannot run, and restarting it unchanged would fail again.
 const USELESS_TO_RESTART: u8 = 3;
 /// No node answered in time, or none led: nothing was done.
 const NO_ANSWER: u8 = 4;
@@ -21,11 +21,12 @@ const UNKNOWN_RESULT: u8 = 5;
 pub(crate) const LOCK_LOST: u8 = 6;
 /// `lock`: the lock was not free in time.
 pub(crate) const LOCK_TAKEN: u8 = 7;
-/// `lock`: the codes of a shell for a command that it cannot run.
+/// `lock`: the command cannot be executed. Shells use the same code.
 pub(crate) const NOT_EXECUTABLE: u8 = 126;
+/// `lock`: the command does not exist. Shells use the same code.
 pub(crate) const NOT_FOUND: u8 = 127;
 
-/// An error with the code for it.
+/// An error message with its exit code.
 #[derive(Debug, thiserror::Error)]
 #[error("{1}")]
 pub(crate) struct Failure(pub(crate) u8, pub(crate) String);
@@ -40,12 +41,12 @@ pub(crate) struct NoAnswer(pub(crate) String);
 #[error("{0}")]
 pub(crate) struct UselessToRestart(pub(crate) String);
 
-/// A write may have been done.
+/// A write was sent, and may or may not have taken effect.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct UnknownResult(pub(crate) String);
 
-/// The code that the program ends with after `error`.
+/// The exit code for `error`.
 pub(crate) fn code_of(error: &anyhow::Error) -> u8 {
     if let Some(Failure(code, _)) = error.downcast_ref() {
         *code
@@ -60,7 +61,7 @@ pub(crate) fn code_of(error: &anyhow::Error) -> u8 {
     }
 }
 
-/// The code that a shell shows for a process that has ended so.
+/// The exit code that a shell would show for a child with this status.
 pub(crate) fn code_of_child(status: ExitStatus) -> u8 {
     let code = status.code().and_then(|code| code.try_into().ok());
     code.or(status.signal().map(code_of_signal)).unwrap_or(FAILED)
@@ -70,20 +71,20 @@ pub(crate) fn code_of_signal(signal: i32) -> u8 {
     (128 + signal).try_into().unwrap_or(FAILED)
 }
 
-/// Whether the node was removed from its cluster, or its directory is damaged, another node's, a backup, or of a newer
-/// program.
+/// Whether the node was removed from its cluster, or its directory is unusable: damaged, another
+/// node's, a backup, or written by a newer release.
 fn is_useless_to_restart(error: &anyhow::Error) -> bool {
     let storage = error.downcast_ref::<StartError>().and_then(|error| match error {
         StartError::Storage(error) => Some(error),
         _ => None,
     });
-    let is_unknown = error
+    let cannot_be_loaded = error
         .downcast_ref::<OpenError>()
         .is_some_and(|error| !matches!(error, OpenError::Thread(_)));
-    let is_spoiled =
+    let is_damaged_or_foreign =
         matches!(storage, Some(StorageError::Damaged { .. } | StorageError::Foreign { .. }));
-    is_spoiled
-        || is_unknown
+    is_damaged_or_foreign
+        || cannot_be_loaded
         || error.is::<UselessToRestart>()
         || error.downcast_ref::<Stopped>() == Some(&Stopped::removed())
 }
@@ -95,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_code_is_found_below_the_words_that_were_put_before_the_error() {
+    fn an_error_keeps_its_exit_code_under_added_context() {
         let no_answer = anyhow::Error::from(NoAnswer("nothing there".to_owned()));
         assert_eq!(code_of(&no_answer.context("no backup")), NO_ANSWER);
         let nothing: Option<()> = None;

@@ -1,8 +1,8 @@
-//! What a node logs: lines on standard error, which a thread of their own writes.
+//! A node's logger. A dedicated thread writes the lines to standard error.
 //!
-//! Threads log while others wait for them, some under locks, and standard error may take nothing for a while: a full
-//! pipe, a terminal that was paused. So they leave their lines to this thread. While it cannot write and its queue is
-//! full, lines are lost, and the next one that is written says how many.
+//! Standard error may block, on a full pipe or a paused terminal, and some threads log while they
+//! hold locks. So threads only put their lines into a queue. While the queue is full, lines are
+//! dropped, and the next line that is written says how many.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::{self, Write};
@@ -13,43 +13,45 @@ use crossbeam_channel::{Receiver, Sender, TrySendError, bounded};
 
 use super::output;
 
-/// What is logged unless `RUST_LOG` says otherwise: also who leads, and who the members are.
-const LOGGED: &str = "info,LEAD=debug,CONF=debug";
+/// The filter unless `RUST_LOG` sets another: `info`, and changes of leader and of membership.
+const DEFAULT_FILTER: &str = "info,LEAD=debug,CONF=debug";
 
-/// So many lines may wait to be written.
+/// The capacity of the queue.
 const LINES_MAX: usize = 4096;
 
-/// How long threads wait for room in the queue, all together, until half of it is written: less than any election
-/// time-out.
-const PATIENCE: Duration = Duration::from_millis(50);
+/// How long all threads together may wait for room in a full queue. The allowance is renewed when
+/// the queue is half empty. It is shorter than any election time-out.
+const WAIT_ALLOWANCE: Duration = Duration::from_millis(50);
 
-/// How long the end of the program waits for the last lines.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+/// How long the program waits at its end for the last lines to be written.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Until this is dropped lines are written.
+/// Dropping this guard waits until the queued lines are written.
 pub(crate) struct Logging(Sender<Line>);
 
 enum Line {
     Text(Vec<u8>),
-    /// Dropped when all before it is written.
+    /// A marker. The writing thread drops it when all earlier lines are written.
     End(#[expect(dead_code, reason = "it is there to be dropped")] Sender<()>),
 }
 
-/// Begins to log: time (UTC), level, topic, text. `RUST_LOG` chooses what.
+/// Starts the logger. A line has the time (UTC), the level, the topic and the text.
 pub(crate) fn start() -> io::Result<Logging> {
     let (sender, receiver) = bounded(LINES_MAX);
     thread::Builder::new()
         .name("oarlock-log".to_owned())
         .spawn(move || write_all(&receiver, io::stderr()))?;
-    let lines = Lines { sender: sender.clone(), lost: 0, patience: PATIENCE };
-    env_logger::Builder::from_env(env_logger::Env::default().default_filter_or(LOGGED))
+
+    let lines = QueueWriter { sender: sender.clone(), lost: 0, allowance: WAIT_ALLOWANCE };
+    env_logger::Builder::from_env(env_logger::Env::default().default_filter_or(DEFAULT_FILTER))
         .target(env_logger::Target::Pipe(Box::new(lines)))
         .format(|out, record| {
             let time = humantime::format_rfc3339_millis(SystemTime::now());
             writeln!(out, "{time} {:5} {} {}", record.level(), record.target(), record.args())
         })
         .init();
-    // The usual hook writes to standard error itself, and waits for it.
+
+    // The default panic hook writes to standard error directly, and could block.
     std::panic::set_hook(Box::new(|panic| {
         let backtrace = Backtrace::capture();
         let is_captured = backtrace.status() == BacktraceStatus::Captured;
@@ -60,21 +62,21 @@ pub(crate) fn start() -> io::Result<Logging> {
     Ok(Logging(sender))
 }
 
-/// Prints why the program ends, and waits a second at most for standard error to take it.
-pub(crate) fn last_words(text: String) {
+/// Prints a line on standard error, and waits at most a second for the write.
+pub(crate) fn print_with_timeout(text: String) {
     let (written, is_written) = bounded(0);
     let say = move || {
         output::remark(text);
         drop::<Sender<()>>(written);
     };
     if thread::Builder::new().spawn(say).is_ok() {
-        let _ = is_written.recv_timeout(LAST_WORDS);
+        let _ = is_written.recv_timeout(FLUSH_TIMEOUT);
     }
 }
 
 impl Drop for Logging {
     fn drop(&mut self) {
-        let deadline = Instant::now() + LAST_WORDS;
+        let deadline = Instant::now() + FLUSH_TIMEOUT;
         let (written, is_written) = bounded(0);
         if self.0.send_deadline(Line::End(written), deadline).is_ok() {
             let _ = is_written.recv_deadline(deadline);
@@ -85,46 +87,47 @@ impl Drop for Logging {
 fn write_all(lines: &Receiver<Line>, mut out: impl Write) {
     for line in lines {
         if let Line::Text(text) = line {
-            // There is no other place to complain about it.
+            // An error of standard error cannot be reported anywhere.
             let _ = out.write_all(&text);
         }
     }
 }
 
-/// Where the logger writes, a line at a time.
-struct Lines {
+/// The logger's output: puts each line into the queue.
+struct QueueWriter {
     sender: Sender<Line>,
     /// How many lines were lost since the last one that was written.
     lost: u64,
     /// How much longer threads may wait for room.
-    patience: Duration,
+    allowance: Duration,
 }
 
-impl Lines {
-    /// Whether there was room for `line`, or is soon.
-    fn leave(&mut self, line: Line) -> bool {
+impl QueueWriter {
+    /// Queues `line`, waiting while the allowance lasts. Returns whether the line was queued.
+    fn enqueue(&mut self, line: Line) -> bool {
         let Err(TrySendError::Full(line)) = self.sender.try_send(line) else { return true };
-        if self.patience.is_zero() {
+        if self.allowance.is_zero() {
             return false;
         }
         let began = Instant::now();
-        let is_left = self.sender.send_timeout(line, self.patience).is_ok();
-        self.patience = self.patience.saturating_sub(began.elapsed());
-        is_left
+        let is_queued = self.sender.send_timeout(line, self.allowance).is_ok();
+        self.allowance = self.allowance.saturating_sub(began.elapsed());
+        is_queued
     }
 }
 
-impl Write for Lines {
+impl Write for QueueWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if self.sender.len() <= LINES_MAX / 2 {
-            self.patience = PATIENCE;
+            self.allowance = WAIT_ALLOWANCE;
         }
+
         let mut text = Vec::new();
         if self.lost > 0 {
             writeln!(text, "{} lines were lost here: standard error took none", self.lost)?;
         }
         text.extend_from_slice(line);
-        if self.leave(Line::Text(text)) {
+        if self.enqueue(Line::Text(text)) {
             self.lost = 0;
         } else {
             self.lost += 1;
@@ -144,12 +147,16 @@ mod tests {
     #[test]
     fn threads_that_log_do_not_wait_for_a_reader_and_lost_lines_are_counted() {
         let (sender, receiver) = bounded(LINES_MAX);
-        let mut lines = Lines { sender, lost: 0, patience: PATIENCE };
+        let mut lines = QueueWriter { sender, lost: 0, allowance: WAIT_ALLOWANCE };
         let began = Instant::now();
         for number in 0..LINES_MAX * 2 {
             lines.write_all(format!("{number}\n").as_bytes()).unwrap();
         }
-        assert!(began.elapsed() < PATIENCE * 20, "one waits, and no other: {:?}", began.elapsed());
+        assert!(
+            began.elapsed() < WAIT_ALLOWANCE * 20,
+            "one waits, and no other: {:?}",
+            began.elapsed()
+        );
         let read = |count| {
             let mut out = Vec::new();
             let (sender, some) = bounded(LINES_MAX);

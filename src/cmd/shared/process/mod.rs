@@ -1,4 +1,4 @@
-//! What every subcommand does with its process: output, exit codes, signals, logs and open files.
+//! The process's interface to its environment: output, exit codes, signals, logging and open files.
 
 pub(crate) mod exit;
 pub(crate) mod logging;
@@ -7,7 +7,7 @@ pub(crate) mod output;
 pub(crate) mod signals;
 pub(crate) mod table;
 
-/// This program, as the command line names it, so that a printed command can be given as it is.
+/// This program's name as the user typed it, so that a suggested command can be pasted.
 pub(crate) fn program() -> String {
     std::env::args().next().unwrap_or_else(|| "oarlock".to_owned())
 }

@@ -1,49 +1,50 @@
-//! How many files and sockets this process may have open.
+//! Raises the limit of open files, and derives from it how many connections a node accepts.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// What a node has open besides its clients: segments, snapshots, connections of its peers.
-const OWN: u64 = 256;
+/// Files reserved for the node itself: segments, snapshots and peer connections.
+const RESERVED_FILES: u64 = 256;
 
-/// The most connections of clerks, commands and other programs that speak the protocol of nodes, in each of two servers.
-const OTHERS_MAX: u64 = 1024;
+/// The most RPC connections (of clerks and subcommands) in each of a node's two RPC servers.
+const RPC_CONNECTIONS_MAX: u64 = 1024;
 
-/// How many files each of them takes, in both.
-const FILES_OF_OTHER: u64 = 4;
+/// The files that one RPC connection in each of the two servers takes, in sum.
+const FILES_PER_RPC_CONNECTION: u64 = 4;
 
-/// How many may connect to a node.
+/// How many connections a node accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Room {
-    /// Clients that speak Redis's protocol.
+pub(crate) struct ConnectionLimits {
+    /// Connections of Redis clients.
     pub(crate) clients: usize,
-    /// Programs that speak the protocol of nodes.
-    pub(crate) others: usize,
+    /// RPC connections, in each of the two servers.
+    pub(crate) rpc_connections: usize,
 }
 
-/// Allows as many open files as the system lets us, and says so if that is too few for `clients`. A node that can open no
-/// file any more ends, so it takes no more connections than there is room for.
-pub(crate) fn make_room_for_node(clients: usize) -> Room {
+/// Raises the limit of open files as far as allowed, and warns if it is too low for `clients`. A
+/// node ends if it cannot open a file, so it must not accept more connections than this returns.
+pub(crate) fn make_room_for_node(clients: usize) -> ConnectionLimits {
     let current = raise();
     let room = room_within(current, clients);
     if room.clients < clients {
         log::warn!(
             "only {current} files may be open, so {} of {clients} clients can connect; allow {} (ulimit -n)",
             room.clients,
-            clients as u64 + OWN + FILES_OF_OTHER * OTHERS_MAX
+            clients as u64 + RESERVED_FILES + FILES_PER_RPC_CONNECTION * RPC_CONNECTIONS_MAX
         );
     }
     room
 }
 
-/// Allows as many open files as the system lets us, and says so if that is too few for as many connections.
+/// Raises the limit of open files as far as allowed, and warns if it is too low for `connections`.
 pub(crate) fn make_room_for(connections: usize) {
-    let (current, wanted) = (raise(), connections as u64 + OWN);
+    let current = raise();
+    let wanted = connections as u64 + RESERVED_FILES;
     if current < wanted {
         log::warn!("only {current} files may be open; allow {wanted} (ulimit -n)");
     }
 }
 
-/// Returns how many files may be open now.
+/// Raises the soft limit to the hard limit, and returns the limit now in force.
 fn raise() -> u64 {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
@@ -57,13 +58,16 @@ fn raise() -> u64 {
     current.unwrap_or(u64::MAX)
 }
 
-/// How many connections there is room for where so many files may be open. Of few files, an eighth goes to programs that
-/// speak the protocol of nodes.
-fn room_within(files: u64, clients: usize) -> Room {
-    let others = OTHERS_MAX.min(files / 8 / FILES_OF_OTHER).max(1);
-    let left = files.saturating_sub(OWN + FILES_OF_OTHER * others).max(1);
+/// Divides a limit of `files` among the connections. RPC connections get at most an eighth.
+fn room_within(files: u64, clients: usize) -> ConnectionLimits {
+    let rpc_connections = RPC_CONNECTIONS_MAX.min(files / 8 / FILES_PER_RPC_CONNECTION).max(1);
+    let left =
+        files.saturating_sub(RESERVED_FILES + FILES_PER_RPC_CONNECTION * rpc_connections).max(1);
     let usable = |count: u64| usize::try_from(count).unwrap_or(usize::MAX);
-    Room { clients: usable(left).min(clients), others: usable(others) }
+    ConnectionLimits {
+        clients: usable(left).min(clients),
+        rpc_connections: usable(rpc_connections),
+    }
 }
 
 #[cfg(test)]
@@ -71,12 +75,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn where_few_files_may_be_open_fewer_connect_and_none_is_left_out() {
+    fn a_low_file_limit_lowers_both_connection_limits_but_not_to_zero() {
         let room = |files| room_within(files, 10_000);
-        assert_eq!(room(u64::MAX), Room { clients: 10_000, others: 1024 });
-        assert_eq!(room(65_536), Room { clients: 10_000, others: 1024 });
-        assert_eq!(room(4096), Room { clients: 4096 - 256 - 512, others: 128 });
-        assert_eq!(room(1024), Room { clients: 1024 - 256 - 128, others: 32 });
-        assert_eq!(room(256), Room { clients: 1, others: 8 });
+        assert_eq!(room(u64::MAX), ConnectionLimits { clients: 10_000, rpc_connections: 1024 });
+        assert_eq!(room(65_536), ConnectionLimits { clients: 10_000, rpc_connections: 1024 });
+        assert_eq!(
+            room(4096),
+            ConnectionLimits { clients: 4096 - 256 - 512, rpc_connections: 128 }
+        );
+        assert_eq!(room(1024), ConnectionLimits { clients: 1024 - 256 - 128, rpc_connections: 32 });
+        assert_eq!(room(256), ConnectionLimits { clients: 1, rpc_connections: 8 });
     }
 }

@@ -1,4 +1,5 @@
-//! What commands print. The standard macros panic if the reader of a pipe has gone, as `oarlock status | head -1` does.
+//! Printing that survives a closed pipe. The standard macros panic when the reader has ended, as in
+//! `oarlock status | head -1`.
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind, Write};
@@ -6,29 +7,29 @@ use std::io::{self, ErrorKind, Write};
 use serde::Serialize;
 use serde_json::Value;
 
-/// Prints a line on standard output. A reader that has gone has seen enough: that is no error.
+/// Prints a line on standard output. A closed pipe is no error.
 pub(crate) fn say(line: impl Display) -> io::Result<()> {
     write(format!("{line}\n").as_bytes())
 }
 
-/// Writes `bytes` on standard output as they are; see [`say`].
+/// Writes `bytes` to standard output. A closed pipe is no error.
 pub(crate) fn write(bytes: &[u8]) -> io::Result<()> {
     write_to(&mut io::stdout().lock(), bytes)
 }
 
-/// Prints a line on standard error, if anything reads it: what a command does meanwhile, or would like to add.
+/// Prints a note or a progress message on standard error, and ignores errors.
 pub(crate) fn remark(line: impl Display) {
-    // There is no other place to complain about it.
+    // An error of standard error cannot be reported anywhere.
     let _ = io::stderr().write_all(format!("{line}\n").as_bytes());
 }
 
-/// Like [`remark`], without the end of a line.
+/// Like [`remark`], without a newline.
 pub(crate) fn remark_on_line(text: impl Display) {
     let _ = io::stderr().write_all(text.to_string().as_bytes());
 }
 
-/// `value` as JSON. A cluster's number may be above 2^53, which many readers of JSON round: so it is there as a text as
-/// well.
+/// Converts `value` to JSON. Many JSON readers round numbers above 2^53, so a `cluster_id` is
+/// repeated as the string `cluster_id_text`.
 pub(crate) fn json(value: &impl Serialize) -> serde_json::Result<Value> {
     let mut json = serde_json::to_value(value)?;
     if let Some(number) = json.get("cluster_id").map(ToString::to_string) {
@@ -61,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_of_a_cluster_is_there_as_a_text_too() {
+    fn a_cluster_id_is_repeated_as_a_string() {
         #[derive(Serialize)]
         struct Cluster {
             cluster_id: u64,
@@ -71,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_has_gone_is_no_error_and_a_full_disk_is_one() {
+    fn a_closed_pipe_is_no_error_but_a_full_disk_is() {
         assert!(write_to(&mut Failing(ErrorKind::BrokenPipe), b"words").is_ok());
         assert!(write_to(&mut Failing(ErrorKind::StorageFull), b"words").is_err());
     }

@@ -10,13 +10,13 @@ use signal_hook::iterator::Signals;
 pub(crate) fn stop_requests() -> io::Result<Receiver<()>> {
     let (sender, receiver) = bounded(8);
     let mut signals = Signals::new([SIGINT, SIGTERM])?;
-    // `nohup` starts a program that shall outlive its terminal with SIGHUP ignored: so it stays.
+    // Under `nohup` SIGHUP is ignored so that the program outlives its terminal. Leave it ignored.
     if !ignores(SIGHUP) {
         signals.add_signal(SIGHUP)?;
     }
     std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
         for _ in signals.forever() {
-            // A full channel holds requests enough.
+            // If the channel is full, enough requests are waiting already.
             let _ = sender.try_send(());
         }
     })?;
