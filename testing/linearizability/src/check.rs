@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use crate::call::calls;
 use crate::explain::explain;
 use crate::history::History;
+use crate::invocation::calls;
 use crate::problem::Problem;
 use crate::search::Search;
 use crate::verdict::{Undecided, Verdict};

@@ -9,8 +9,8 @@
 use std::collections::HashSet;
 use std::time::Instant;
 
-use crate::call::{Call, calls};
 use crate::history::{Effect, History};
+use crate::invocation::{Call, calls};
 use crate::problem::Problem;
 use crate::search::Search;
 use crate::verdict::Violation;

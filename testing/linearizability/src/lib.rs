@@ -44,17 +44,17 @@
 //! are one state), `reading` (which write a found value must be made of) and `search` (what may be
 //! done at once, and what is hopeless).
 
-mod call;
 mod check;
 mod explain;
+mod fenwick;
 mod history;
+mod invocation;
 mod picture;
+mod prefixes;
 mod problem;
-mod reading;
 mod search;
+mod segmentation;
 mod sources;
-mod tally;
-mod texts;
 mod verdict;
 
 pub use check::check;

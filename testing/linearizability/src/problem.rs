@@ -3,11 +3,11 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use crate::call::{Call, Class, Event, Span, Step};
 use crate::history::{Effect, History};
-use crate::reading;
+use crate::invocation::{Call, Class, Event, Span, Step};
+use crate::prefixes::{State, Texts};
+use crate::segmentation;
 use crate::sources::Sources;
-use crate::texts::{State, Texts};
 
 pub(crate) struct Problem<'a> {
     pub(crate) calls: Vec<Call>,
@@ -33,7 +33,7 @@ impl<'a> Problem<'a> {
             calls.iter().copied().filter(|call| call.returned.is_some() || !is_get(call)).collect();
         let (mut texts, root_and_len) = texts(history, key, &calls);
         let (mut classes, class_of) = classes(history, &calls);
-        let hopeless = !reading::read(&mut texts, &root_and_len, &mut classes);
+        let hopeless = !segmentation::analyse(&mut texts, &root_and_len, &mut classes);
         // It is not known whether these happened.
         let is_void = |call: usize| {
             class_of[call].is_some_and(|class: usize| {

@@ -27,10 +27,10 @@ use std::time::Instant;
 
 use oarlock_sync::random::{SplitMix64, mix};
 
-use crate::call::{Event, Span, Step};
+use crate::fenwick::Tally;
+use crate::invocation::{Event, Span, Step};
+use crate::prefixes::State;
 use crate::problem::Problem;
-use crate::tally::Tally;
-use crate::texts::State;
 
 /// The place before the first event.
 const HEAD: usize = 0;
@@ -353,8 +353,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::call::calls;
     use crate::history::{Action, History, Operation};
+    use crate::invocation::calls;
 
     const APPENDS: u64 = 2000;
 

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::call::Span;
+use crate::invocation::Span;
 
 /// For each get the number of puts that may be the last before it, and for each put those gets.
 ///

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::history::History;
-use crate::texts::State;
+use crate::prefixes::State;
 
 /// A call that is to be placed. Of one that never returned, a get is none, as it changes nothing.
 #[derive(Clone, Copy)]

@@ -8,8 +8,8 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-use crate::call::Class;
-use crate::texts::Texts;
+use crate::invocation::Class;
+use crate::prefixes::Texts;
 
 /// A part of a root that a write may have written.
 #[derive(Clone, Copy)]
@@ -23,7 +23,7 @@ struct Part {
 /// of its class must have happened. False if a value cannot be read at all: it was never written.
 ///
 /// `found` are the root and the length of each found value.
-pub(crate) fn read(
+pub(crate) fn analyse(
     texts: &mut Texts<'_>,
     found: &[Option<(usize, usize)>],
     classes: &mut [Class<'_>],
