@@ -1,4 +1,4 @@
-//! The check of a whole history, in a given time.
+//! Checks a whole history key by key, within a time budget.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -10,17 +10,22 @@ use crate::problem::Problem;
 use crate::search::Search;
 use crate::verdict::{Undecided, Verdict};
 
-/// Checks `history` for at most `budget`, all keys together; each of those undecided gets the same
-/// share of what time is left. What is illegal is then looked at more closely, for ten seconds at
-/// most.
+/// Checks `history` for at most `budget`. The keys that are still undecided share the remaining
+/// time equally.
+///
+/// If a key is not linearizable, finding the operation to blame takes up to ten seconds more.
 pub fn check(history: &History, budget: Duration) -> Verdict {
     let deadline = Instant::now() + budget;
-    let (mut violations, mut undecided) = (Vec::new(), Vec::new());
-    // The small ones first: they leave their time to the others.
+    let mut violations = Vec::new();
+    let mut undecided = Vec::new();
+
+    // Keys with few operations go first, and leave their unused time to the others.
     let mut keys: Vec<usize> = history.keys().collect();
     keys.sort_by_key(|&key| history.entries_of(key).len());
     let mut open: VecDeque<(usize, Option<Search<'_>>)> =
         keys.into_iter().map(|key| (key, None)).collect();
+
+    // How many keys have not had their turn in the current pass over `open`.
     let mut shares = open.len();
     while let Some((key, search)) = open.pop_front() {
         let now = Instant::now();
@@ -38,6 +43,7 @@ pub fn check(history: &History, budget: Duration) -> Verdict {
         }
         shares = if shares == 1 { open.len().max(1) } else { shares - 1 };
     }
+
     if !violations.is_empty() {
         let deadline = Instant::now() + EXPLAIN_MAX;
         return Verdict::Illegal(
@@ -53,5 +59,5 @@ pub fn check(history: &History, budget: Duration) -> Verdict {
     if undecided.is_empty() { Verdict::Linearizable } else { Verdict::Unknown(undecided) }
 }
 
-/// How long to look for the operation to blame, at most.
+/// The longest search for the operations to blame.
 const EXPLAIN_MAX: Duration = Duration::from_secs(10);

@@ -1,40 +1,48 @@
-//! Which operation of an illegal key is to blame.
+//! Finds the operation to blame for a key that is not linearizable.
 //!
-//! What happened up to some moment is a history, too: of the operations called by then, where an
-//! operation that had not returned yet may have taken effect or not. Once it has no order, it never
-//! gets one back. So there is one return before which there is an order, and with which there is
-//! none, and halving the history again and again finds it. It is always a get's: a write that
-//! returns last can always be the last in the order.
+//! The history up to some moment is a history too: it holds the operations that were called by
+//! then, and those that had not returned may or may not have taken effect. Once such a prefix is
+//! not linearizable, no longer prefix is. So bisection finds the first return that breaks
+//! linearizability. That is always the return of a get, because a write that returns last can
+//! always be placed last.
 
 use std::collections::HashSet;
 use std::time::Instant;
 
 use crate::history::{Effect, History};
-use crate::invocation::{Call, calls};
+use crate::invocation::{Invocation, calls};
 use crate::problem::Problem;
 use crate::search::Search;
 use crate::verdict::Violation;
 
-/// Looks for the get to blame in `key`, which is illegal. At `deadline`, one that comes later than
-/// that is good enough.
+/// Finds the get to blame for `key`, which is not linearizable. If `deadline` passes first, a later
+/// get is blamed.
 pub(crate) fn explain(history: &History, key: usize, deadline: Instant) -> Violation {
     let calls = calls(history, key);
-    let is_get = |call: &&Call| matches!(history.entry(call.index).effect, Effect::Get { .. });
-    let mut gets: Vec<Call> =
+    let is_get =
+        |call: &&Invocation| matches!(history.entry(call.index).effect, Effect::Get { .. });
+    let mut gets: Vec<Invocation> =
         calls.iter().filter(is_get).filter(|call| call.returned.is_some()).copied().collect();
     gets.sort_by_key(|call| call.returned);
-    // Until the get behind the first `legal` ones returns there is an order; when the get behind
-    // the first `illegal - 1` ones has returned there is none.
-    let (mut legal, mut illegal, mut order) = (0, gets.len(), None);
+
+    // The history is linearizable until `gets[legal]` returns, and is not once `gets[illegal - 1]`
+    // has returned.
+    let mut legal = 0;
+    let mut illegal = gets.len();
+    let mut order = None;
     while illegal - legal > 1 {
         let middle = legal.midpoint(illegal);
         let mut search = search(history, key, &calls, &gets, middle);
         match search.run(deadline) {
-            Some(true) => (legal, order) = (middle, Some(search.longest())),
+            Some(true) => {
+                legal = middle;
+                order = Some(search.longest());
+            }
             Some(false) => illegal = middle,
             None => break,
         }
     }
+
     let order = order.unwrap_or_else(|| {
         let mut search = search(history, key, &calls, &gets, legal);
         search.run(deadline);
@@ -50,22 +58,22 @@ pub(crate) fn explain(history: &History, key: usize, deadline: Instant) -> Viola
     }
 }
 
-/// The search in the history up to the moment before the get behind the first `known` ones returns.
+/// A search over the history up to the moment just before `gets[known]` returns.
 fn search<'a>(
     history: &'a History,
     key: usize,
-    calls: &[Call],
-    gets: &[Call],
+    calls: &[Invocation],
+    gets: &[Invocation],
     known: usize,
 ) -> Search<'a> {
     let end = gets[known].returned;
     let known: HashSet<usize> = gets[..known].iter().map(|get| get.index).collect();
-    let mut until: Vec<Call> = Vec::new();
+    let mut until: Vec<Invocation> = Vec::new();
     for call in calls.iter().filter(|call| Some(call.called) <= end) {
-        // At the very same moment, other gets may have returned already, by their order here.
+        // Gets that return at the very same moment count as returning in the order of `gets`.
         let has_returned = call.returned.is_some_and(|returned| Some(returned) < end)
             || known.contains(&call.index);
-        until.push(Call { returned: call.returned.filter(|_| has_returned), ..*call });
+        until.push(Invocation { returned: call.returned.filter(|_| has_returned), ..*call });
     }
     Search::new(Problem::new(history, key, &until))
 }

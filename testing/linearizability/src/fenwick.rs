@@ -1,44 +1,45 @@
-//! Counts over a row of slots, with quick sums over a range (a Fenwick tree: P. M. Fenwick, "A new
-//! data structure for cumulative frequency tables", 1994).
+//! Counters with fast sums over ranges (P. M. Fenwick, "A new data structure for cumulative
+//! frequency tables", 1994).
 
 use std::ops::Range;
 
-/// How many are in each slot.
-pub(crate) struct Tally {
+/// One counter for each slot.
+pub(crate) struct FenwickTree {
     sums: Vec<usize>,
     total: usize,
 }
 
-impl Tally {
-    /// Nothing in any of `slots` slots.
+impl FenwickTree {
+    /// `slots` counters that are all zero.
     pub(crate) fn new(slots: usize) -> Self {
         Self { sums: vec![0; slots + 1], total: 0 }
     }
 
-    /// How many there are.
+    /// The sum of all counters.
     pub(crate) fn total(&self) -> usize {
         self.total
     }
 
-    /// One more in `slot`.
+    /// Increments the counter of `slot`.
     pub(crate) fn add(&mut self, slot: usize) {
         self.total += 1;
         self.each_sum_with(slot, |sum| sum + 1);
     }
 
-    /// One less in `slot`, which has one.
+    /// Decrements the counter of `slot`, which must not be zero.
     pub(crate) fn remove(&mut self, slot: usize) {
         self.total -= 1;
         self.each_sum_with(slot, |sum| sum - 1);
     }
 
-    /// How many there are in `slots`.
+    /// The sum of the counters of `slots`.
     pub(crate) fn within(&self, slots: Range<usize>) -> usize {
         self.before(slots.end) - self.before(slots.start)
     }
 
     fn before(&self, slot: usize) -> usize {
-        let (mut at, mut sum) = (slot, 0);
+        let mut at = slot;
+        let mut sum = 0;
         while at > 0 {
             sum += self.sums[at];
             at &= at - 1;
@@ -60,8 +61,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sums_are_those_of_a_plain_row() {
-        let (mut tally, mut row) = (Tally::new(11), [0usize; 11]);
+    fn range_sums_equal_those_of_a_plain_array() {
+        let mut tally = FenwickTree::new(11);
+        let mut row = [0usize; 11];
         for slot in [3, 0, 10, 3, 7, 7, 7, 9] {
             tally.add(slot);
             row[slot] += 1;

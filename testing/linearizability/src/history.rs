@@ -1,4 +1,4 @@
-//! What the clients of a store did and saw.
+//! The operations that the clients of a store issued, and their results.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -8,23 +8,23 @@ use std::time::Duration;
 /// One call of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
-    /// Who made it; only shown.
+    /// The client that issued the operation. The check ignores it; messages and pictures show it.
     pub client: usize,
-    /// The key it is about.
+    /// The key that the operation reads or writes.
     pub key: String,
-    /// What it did, or saw.
+    /// The kind of operation, with its value.
     pub action: Action,
-    /// When it was made, from a moment that is the same for the whole history.
+    /// When the operation was called, measured from an origin that the whole history shares.
     pub called: Duration,
-    /// When its answer came; `None` if none did. Never before [`called`](Self::called). Of equal
-    /// times, calls come before returns: such calls overlap.
+    /// When the answer arrived, never before [`called`](Self::called); `None` if none did. An
+    /// operation that is called at the very time at which another returns overlaps with it.
     pub returned: Option<Duration>,
 }
 
-/// What a call did, or saw.
+/// The kind of an operation, with the value that it wrote or read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Asked for the value. The text counts only if the call returned.
+    /// Read the value. The check ignores a get that never returned.
     Get {
         /// The value, empty if there was none.
         found: String,
@@ -35,11 +35,11 @@ pub enum Action {
     Append(String),
 }
 
-/// All operations of a run, in the order in which they were recorded, which need not be that of
+/// All operations of a run, in the order in which they were recorded. That need not be the order of
 /// time.
 ///
-/// Values that only grow are kept once: a value found that begins with the one found before it on
-/// that key, or the other way round, shares its memory.
+/// Growing values are stored once: if one of two consecutive results of a key is a prefix of the
+/// other, the two share their memory.
 #[derive(Clone, Debug, Default)]
 pub struct History {
     entries: Vec<Entry>,
@@ -50,12 +50,12 @@ pub struct History {
 #[derive(Clone, Debug)]
 struct Key {
     name: String,
-    /// What gets found here: each of them found the beginning of one of these.
+    /// Each get of this key returned a prefix of one of these texts.
     texts: Vec<String>,
     entries: Vec<usize>,
 }
 
-/// An operation as it is kept.
+/// The stored form of an [`Operation`].
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
     pub(crate) client: usize,
@@ -65,10 +65,10 @@ pub(crate) struct Entry {
     pub(crate) returned: Option<Duration>,
 }
 
-/// An action as it is kept.
+/// The stored form of an [`Action`].
 #[derive(Clone, Debug)]
 pub(crate) enum Effect {
-    /// Found so many bytes of one of the texts of its key.
+    /// Returned the first `len` bytes of the key's text with the number `text`.
     Get {
         text: usize,
         len: usize,
@@ -104,16 +104,16 @@ impl History {
         self.entries.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no operations.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// The operation that was pushed after `index` others.
+    /// The operation at `index`, in the order of [`push`](Self::push).
     ///
     /// # Panics
     ///
-    /// If there are no more than `index`.
+    /// If `index` is out of range.
     pub fn operation(&self, index: usize) -> Operation {
         let entry = &self.entries[index];
         let action = match &entry.effect {
@@ -187,7 +187,7 @@ impl FromIterator<Operation> for History {
     }
 }
 
-/// The characters of a value that a line of text shows.
+/// How many characters of a value are displayed at most.
 const SHOWN_MAX: usize = 60;
 
 impl fmt::Display for Operation {

@@ -1,23 +1,25 @@
-//! The operations of one key as the search sees them: calls, the classes of writes, and their times.
+//! The operations of one key as the search sees them: their times, and classes of equal writes.
 
 use std::time::Duration;
 
 use crate::history::History;
 use crate::prefixes::State;
 
-/// A call that is to be placed. Of one that never returned, a get is none, as it changes nothing.
+/// An operation that the search must place. Gets that never returned are left out, because they
+/// neither change nor constrain the state.
 #[derive(Clone, Copy)]
-pub(crate) struct Call {
-    /// Its number in the history.
+pub(crate) struct Invocation {
+    /// The operation's index in the history.
     pub(crate) index: usize,
     pub(crate) called: Duration,
     pub(crate) returned: Option<Duration>,
 }
 
-/// What a call does to the state.
+/// The effect of an operation on the state.
 #[derive(Clone, Copy)]
 pub(crate) enum Step {
-    /// Leaves it as it is, and must find it like this. `slot` is its place among all gets, by rank.
+    /// Requires the state to be `state`. `slot` is the get's position when all gets are sorted by
+    /// the rank of their values.
     Get {
         state: State,
         slot: usize,
@@ -27,16 +29,16 @@ pub(crate) enum Step {
     },
 }
 
-/// The writes that do the same.
-pub(crate) struct Class<'a> {
+/// All writes of the same kind and with the same text.
+pub(crate) struct WriteClass<'a> {
     pub(crate) is_put: bool,
     pub(crate) text: &'a [u8],
     pub(crate) count: usize,
-    /// Whether a found value can be read with this write in it. If not, no get finds anything
-    /// between this write and the next put.
+    /// Whether such a write can be part of a value that a get returned. If not, no get can take
+    /// effect between this write and the next put.
     pub(crate) visible: bool,
-    /// The one state in which the one append of this class must have happened, if a found value
-    /// cannot be read otherwise.
+    /// For a class with a single append: the state in which that append must have taken effect, if
+    /// a returned value allows no other.
     pub(crate) only_in: Option<State>,
 }
 
@@ -47,7 +49,7 @@ pub(crate) enum Event {
     Return(usize),
 }
 
-/// The moments of a call, as places in the order of all events, from 1 on.
+/// The positions of an operation's call and return in the order of all events, counted from 1.
 #[derive(Clone, Copy)]
 pub(crate) struct Span {
     pub(crate) call_at: usize,
@@ -59,18 +61,18 @@ impl Span {
     pub(crate) const NEVER: usize = usize::MAX;
 }
 
-impl Class<'_> {
+impl WriteClass<'_> {
     /// Whether such a write changes nothing, in any state.
-    pub(crate) fn is_void(&self) -> bool {
+    pub(crate) fn is_no_op(&self) -> bool {
         !self.is_put && self.text.is_empty()
     }
 }
 
-/// The operations of a key, as calls to be placed.
-pub(crate) fn calls(history: &History, key: usize) -> Vec<Call> {
+/// The operations of the key with the number `key`.
+pub(crate) fn calls(history: &History, key: usize) -> Vec<Invocation> {
     let call = |&index: &usize| {
         let entry = history.entry(index);
-        Call { index, called: entry.called, returned: entry.returned }
+        Invocation { index, called: entry.called, returned: entry.returned }
     };
     history.entries_of(key).iter().map(call).collect()
 }

@@ -1,5 +1,5 @@
-//! Whether a history of a key-value store is linearizable: whether all its calls can have happened
-//! one at a time, each at some moment between its call and its return.
+//! Checks whether a history of a key-value store is linearizable: whether its operations can have
+//! happened one at a time, each at some moment between its call and its return.
 //!
 //! The store has `Get`, `Put` and `Append`; every key starts with the empty string. Record each
 //! call in a [`History`], with the client that made it and the times of its call and its return,
@@ -35,14 +35,17 @@
 //!
 //! # How it works
 //!
-//! A history is linearizable if the calls of each key are, so each key is searched alone. The
-//! search is Wing and Gong's ("Testing and verifying concurrent objects", 1993) with Lowe's memory
-//! of configurations seen ("Testing for linearizability", 2017): try a call that may be next,
-//! remember what is done and the state it led to, and never go there twice. On that stand the rules
-//! that keep it from trying every order of concurrent appends; they follow from what the gets
-//! found, and each is argued where it is applied: `texts` (states that no get will ever tell apart
-//! are one state), `reading` (which write a found value must be made of) and `search` (what may be
-//! done at once, and what is hopeless).
+//! A history is linearizable if the operations of each key are, so each key is searched alone. The
+//! search is Wing and Gong's ("Testing and verifying concurrent objects", 1993) with Lowe's cache
+//! ("Testing for linearizability", 2017): try an operation that may be next, remember the set of
+//! completed operations with the resulting state, and never visit that pair twice.
+//!
+//! Pruning rules keep the search from trying every order of concurrent appends. They follow from
+//! the values that gets returned, and each file argues why its rules are sound:
+//! - `prefixes`: states that no get can tell apart are one state.
+//! - `segmentation`: which writes a returned value must consist of.
+//! - `sources`: which puts a returned value may begin with.
+//! - `search`: which steps need no alternative, and which states are dead ends.
 
 mod check;
 mod explain;

@@ -1,26 +1,26 @@
-//! The values that gets found on one key, and the states that they can tell apart.
+//! The states of one key that its gets can tell apart: the prefixes of the values that they
+//! returned.
 //!
-//! A state that no found value begins with can be left by a put alone: appends only make it longer,
-//! and no get finds it or anything longer. All such states are one to every call that may follow,
-//! and become one here: [`State::LOST`]. What remains are the beginnings of found values.
+//! If a state is not a prefix of any returned value, appends cannot make it one; only a put can.
+//! All such states behave alike, and are merged into [`State::UNOBSERVED`].
 //!
-//! Found values are kept as *roots*, of which none is the beginning of another, in alphabetical
-//! order: those that begin with a given state stand side by side.
+//! The returned values are stored as *roots*: the values that are not a prefix of another, in
+//! lexicographic order. The roots that share a prefix are therefore adjacent.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::ops::Range;
 
-/// A state of the key: its number among those met so far.
+/// A value of the key. Equal values have equal numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct State(u32);
 
 impl State {
-    /// No found value begins with it, nor with anything appended to it.
-    pub(crate) const LOST: Self = Self(u32::MAX);
+    /// Any value that is not a prefix of a value that a get returned.
+    pub(crate) const UNOBSERVED: Self = Self(u32::MAX);
 }
 
-/// The beginning, of length `len`, that the roots in `first..end` share and no other has.
+/// The prefix of length `len` that exactly the roots in `first..end` have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Place {
     first: usize,
@@ -28,23 +28,24 @@ struct Place {
     len: usize,
 }
 
-pub(crate) struct Texts<'a> {
+pub(crate) struct Prefixes<'a> {
     roots: Vec<&'a [u8]>,
-    /// The bytes that a root shares with the one before it.
+    /// For each root, the length of the prefix that it shares with the previous root.
     shared: Vec<usize>,
     /// The root of each text.
     root_of: Vec<usize>,
     places: Vec<Place>,
-    /// By first root and length, which make out a place.
+    /// Indexed by first root and length, which identify a prefix.
     numbers: HashMap<(usize, usize), State>,
 }
 
-impl<'a> Texts<'a> {
+impl<'a> Prefixes<'a> {
     pub(crate) fn new(texts: &[&'a [u8]]) -> Self {
         let mut order: Vec<usize> = (0..texts.len()).collect();
         order.sort_by_key(|&text| Reverse(texts[text]));
-        // From the last to the first: a text stands right before those that begin with it.
-        let (mut roots, mut root_of) = (Vec::<&[u8]>::new(), vec![0; texts.len()]);
+        // In sorted order, a text comes right before the texts that it is a prefix of.
+        let mut roots: Vec<&[u8]> = Vec::new();
+        let mut root_of = vec![0; texts.len()];
         for text in order {
             if roots.last().is_none_or(|root| !root.starts_with(texts[text])) {
                 roots.push(texts[text]);
@@ -69,17 +70,18 @@ impl<'a> Texts<'a> {
         self.root_of[text]
     }
 
-    /// The state before anything happened.
+    /// The initial state, the empty string.
     pub(crate) fn empty(&mut self) -> State {
         match self.roots.len() {
-            0 => State::LOST,
+            0 => State::UNOBSERVED,
             end => self.number(Place { first: 0, end, len: 0 }),
         }
     }
 
-    /// The state that is the beginning, of length `len`, of a root.
-    pub(crate) fn beginning(&mut self, root: usize, len: usize) -> State {
-        let (mut first, mut end) = (root, root + 1);
+    /// The state that is the first `len` bytes of `root`.
+    pub(crate) fn prefix(&mut self, root: usize, len: usize) -> State {
+        let mut first = root;
+        let mut end = root + 1;
         while first > 0 && self.shared[first] >= len {
             first -= 1;
         }
@@ -91,30 +93,31 @@ impl<'a> Texts<'a> {
 
     /// The state after `piece` was appended.
     pub(crate) fn append(&mut self, state: State, piece: &[u8]) -> State {
-        if state == State::LOST {
-            return State::LOST;
+        if state == State::UNOBSERVED {
+            return State::UNOBSERVED;
         }
         let Place { first, end, len } = self.places[state.0 as usize];
         let roots = &self.roots[first..end];
         let skipped = roots.partition_point(|root| &root[len..] < piece);
         let kept = roots[skipped..].partition_point(|root| root[len..].starts_with(piece));
         if kept == 0 {
-            return State::LOST;
+            return State::UNOBSERVED;
         }
         let first = first + skipped;
         self.number(Place { first, end: first + kept, len: len + piece.len() })
     }
 
-    /// What sorts states alphabetically, so that those that begin with another stand behind it,
-    /// side by side. Not for [`State::LOST`].
+    /// A key that sorts states lexicographically, so that the extensions of a state directly follow
+    /// it. `state` must not be [`State::UNOBSERVED`].
     pub(crate) fn rank(&self, state: State) -> (usize, usize) {
         let Place { first, len, .. } = self.places[state.0 as usize];
         (first, len)
     }
 
-    /// Where, in a row sorted by [`rank`](Self::rank), those are that begin with `state`.
-    pub(crate) fn longer(&self, state: State, row: &[(usize, usize)]) -> Range<usize> {
-        if state == State::LOST {
+    /// The positions in `row`, which is sorted by [`rank`](Self::rank), of the states that have
+    /// `state` as a prefix.
+    pub(crate) fn extensions(&self, state: State, row: &[(usize, usize)]) -> Range<usize> {
+        if state == State::UNOBSERVED {
             return 0..0;
         }
         let Place { first, end, len } = self.places[state.0 as usize];
@@ -122,7 +125,9 @@ impl<'a> Texts<'a> {
     }
 
     fn number(&mut self, place: Place) -> State {
-        let next = State(u32::try_from(self.places.len()).expect("memory ends before"));
+        let next = State(
+            u32::try_from(self.places.len()).expect("fewer than 2^32 states fit into memory"),
+        );
         let state = *self.numbers.entry((place.first, place.len)).or_insert(next);
         if state == next {
             self.places.push(place);
@@ -136,9 +141,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_states_have_equal_numbers_and_hopeless_ones_are_one() {
+    fn equal_states_have_equal_numbers_and_unobserved_ones_are_merged() {
         let found: [&[u8]; 5] = [b"ab", b"abx", b"a", b"aby", b"c"];
-        let mut texts = Texts::new(&found);
+        let mut texts = Prefixes::new(&found);
         assert_eq!(texts.roots(), [b"abx".as_slice(), b"aby", b"c"]);
         let empty = texts.empty();
         let a = texts.append(empty, b"a");
@@ -146,29 +151,29 @@ mod tests {
         assert_eq!(ab, texts.append(empty, b"ab"));
         for (text, len) in [(0, 2), (1, 2), (3, 2)] {
             let root = texts.root_of(text);
-            assert_eq!(texts.beginning(root, len), ab);
+            assert_eq!(texts.prefix(root, len), ab);
         }
         assert_ne!(texts.append(ab, b"x"), texts.append(ab, b"y"));
-        assert_eq!(texts.append(ab, b"z"), State::LOST);
-        assert_eq!(texts.append(ab, b"xx"), State::LOST);
+        assert_eq!(texts.append(ab, b"z"), State::UNOBSERVED);
+        assert_eq!(texts.append(ab, b"xx"), State::UNOBSERVED);
     }
 
     #[test]
-    fn what_begins_with_a_state_stands_side_by_side() {
+    fn the_extensions_of_a_state_are_adjacent() {
         let found: [&[u8]; 6] = [b"", b"a", b"ab", b"abx", b"aby", b"c"];
-        let mut texts = Texts::new(&found);
+        let mut texts = Prefixes::new(&found);
         let mut row: Vec<_> = (0..found.len())
             .map(|text| {
-                let state = texts.beginning(texts.root_of(text), found[text].len());
+                let state = texts.prefix(texts.root_of(text), found[text].len());
                 texts.rank(state)
             })
             .collect();
         row.sort_unstable();
         let empty = texts.empty();
-        assert_eq!(texts.longer(empty, &row), 0..6);
+        assert_eq!(texts.extensions(empty, &row), 0..6);
         for (start, longer) in [(b"a".as_slice(), 1..5), (b"ab", 2..5), (b"aby", 4..5)] {
             let state = texts.append(empty, start);
-            assert_eq!(texts.longer(state, &row), longer);
+            assert_eq!(texts.extensions(state, &row), longer);
         }
     }
 }

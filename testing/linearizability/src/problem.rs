@@ -1,52 +1,54 @@
-//! The calls of one key, made ready for the search.
+//! Prepares the operations of one key for the search.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
 use crate::history::{Effect, History};
-use crate::invocation::{Call, Class, Event, Span, Step};
-use crate::prefixes::{State, Texts};
+use crate::invocation::{Event, Invocation, Span, Step, WriteClass};
+use crate::prefixes::{Prefixes, State};
 use crate::segmentation;
 use crate::sources::Sources;
 
 pub(crate) struct Problem<'a> {
-    pub(crate) calls: Vec<Call>,
-    /// By call, as are the spans.
+    pub(crate) calls: Vec<Invocation>,
+    /// `steps` and `spans` have the same indexes as `calls`.
     pub(crate) steps: Vec<Step>,
     pub(crate) spans: Vec<Span>,
-    pub(crate) classes: Vec<Class<'a>>,
+    pub(crate) classes: Vec<WriteClass<'a>>,
     /// In the order of time.
     pub(crate) events: Vec<Event>,
-    pub(crate) texts: Texts<'a>,
-    /// The ranks of what the gets found, sorted: a get's slot is its place here.
+    pub(crate) texts: Prefixes<'a>,
+    /// The ranks of the values that the gets returned, sorted. A get's slot is its index here.
     pub(crate) ranks: Vec<(usize, usize)>,
     pub(crate) sources: Sources,
-    /// A value was found that no writes of this key add up to.
-    pub(crate) hopeless: bool,
+    /// Whether a get returned a value that no sequence of this key's writes produces.
+    pub(crate) has_unwritten_value: bool,
 }
 
 impl<'a> Problem<'a> {
-    /// The calls are all of key number `key`; each takes part until it returns, if it does.
-    pub(crate) fn new(history: &'a History, key: usize, calls: &[Call]) -> Self {
-        let is_get = |call: &Call| matches!(history.entry(call.index).effect, Effect::Get { .. });
-        let calls: Vec<Call> =
+    /// `calls` must all belong to the key with the number `key`.
+    pub(crate) fn new(history: &'a History, key: usize, calls: &[Invocation]) -> Self {
+        let is_get =
+            |call: &Invocation| matches!(history.entry(call.index).effect, Effect::Get { .. });
+        let calls: Vec<Invocation> =
             calls.iter().copied().filter(|call| call.returned.is_some() || !is_get(call)).collect();
         let (mut texts, root_and_len) = texts(history, key, &calls);
         let (mut classes, class_of) = classes(history, &calls);
-        let hopeless = !segmentation::analyse(&mut texts, &root_and_len, &mut classes);
-        // It is not known whether these happened.
-        let is_void = |call: usize| {
+        let has_unwritten_value = !segmentation::analyse(&mut texts, &root_and_len, &mut classes);
+        // A write that never returned and that no get can have seen is left out: it need not have
+        // happened.
+        let is_left_out = |call: usize| {
             class_of[call].is_some_and(|class: usize| {
                 calls[call].returned.is_none()
-                    && (!classes[class].visible || classes[class].is_void())
+                    && (!classes[class].visible || classes[class].is_no_op())
             })
         };
-        let (events, spans) = in_time(&calls, is_void);
+        let (events, spans) = sort_events(&calls, is_left_out);
 
         let mut gets: Vec<(usize, State)> = Vec::new();
         for (call, at) in root_and_len.iter().enumerate() {
             if let Some((root, len)) = *at {
-                gets.push((call, texts.beginning(root, len)));
+                gets.push((call, texts.prefix(root, len)));
             }
         }
         gets.sort_by_key(|&(_, state)| texts.rank(state));
@@ -66,21 +68,23 @@ impl<'a> Problem<'a> {
             else {
                 continue;
             };
-            let state = if class.visible { texts.append(empty, class.text) } else { State::LOST };
-            puts.push((call, texts.longer(state, &ranks)));
+            let state =
+                if class.visible { texts.append(empty, class.text) } else { State::UNOBSERVED };
+            puts.push((call, texts.extensions(state, &ranks)));
         }
         let gets: Vec<usize> = gets.into_iter().map(|(call, _)| call).collect();
         let sources = Sources::new(&spans, &gets, &puts);
-        Self { calls, steps, spans, classes, events, texts, ranks, sources, hopeless }
+        Self { calls, steps, spans, classes, events, texts, ranks, sources, has_unwritten_value }
     }
 }
 
-/// What the gets among `calls` found: as texts, and for each call its root in them and its length.
+/// The values that the gets among `calls` returned, and for each get the root and the length of its
+/// value.
 fn texts<'a>(
     history: &'a History,
     key: usize,
-    calls: &[Call],
-) -> (Texts<'a>, Vec<Option<(usize, usize)>>) {
+    calls: &[Invocation],
+) -> (Prefixes<'a>, Vec<Option<(usize, usize)>>) {
     let found: Vec<Option<(usize, usize)>> = calls
         .iter()
         .map(|call| match history.entry(call.index).effect {
@@ -88,7 +92,7 @@ fn texts<'a>(
             Effect::Put(_) | Effect::Append(_) => None,
         })
         .collect();
-    // Of each text, what these calls found of it.
+    // For each text, the longest prefix that one of these gets returned.
     let mut longest: HashMap<usize, usize> = HashMap::new();
     for &(text, len) in found.iter().flatten() {
         let longest = longest.entry(text).or_default();
@@ -98,7 +102,7 @@ fn texts<'a>(
     let all = history.texts_of(key);
     let slices: Vec<&[u8]> =
         numbers.iter().map(|text| &all[*text].as_bytes()[..longest[text]]).collect();
-    let texts = Texts::new(&slices);
+    let texts = Prefixes::new(&slices);
     let root_of: HashMap<usize, usize> =
         numbers.into_iter().enumerate().map(|(i, text)| (text, texts.root_of(i))).collect();
     let located = found.into_iter().map(|at| at.map(|(text, len)| (root_of[&text], len))).collect();
@@ -106,8 +110,11 @@ fn texts<'a>(
 }
 
 /// The classes of the writes among `calls`, and for each call the number of its class.
-fn classes<'a>(history: &'a History, calls: &[Call]) -> (Vec<Class<'a>>, Vec<Option<usize>>) {
-    let mut classes: Vec<Class<'a>> = Vec::new();
+fn classes<'a>(
+    history: &'a History,
+    calls: &[Invocation],
+) -> (Vec<WriteClass<'a>>, Vec<Option<usize>>) {
+    let mut classes: Vec<WriteClass<'a>> = Vec::new();
     let mut numbers: HashMap<(bool, &'a str), usize> = HashMap::new();
     let class_of = calls
         .iter()
@@ -120,7 +127,7 @@ fn classes<'a>(history: &'a History, calls: &[Call]) -> (Vec<Class<'a>>, Vec<Opt
             let number = *numbers.entry((is_put, text)).or_insert(classes.len());
             if number == classes.len() {
                 let text = text.as_bytes();
-                classes.push(Class { is_put, text, count: 0, visible: false, only_in: None });
+                classes.push(WriteClass { is_put, text, count: 0, visible: false, only_in: None });
             }
             classes[number].count += 1;
             Some(number)
@@ -129,10 +136,14 @@ fn classes<'a>(history: &'a History, calls: &[Call]) -> (Vec<Class<'a>>, Vec<Opt
     (classes, class_of)
 }
 
-/// The events of all calls but the void ones, in the order of time, and where those of each are.
-fn in_time(calls: &[Call], is_void: impl Fn(usize) -> bool) -> (Vec<Event>, Vec<Span>) {
+/// The calls and returns of all operations that are not left out, in the order of time, and each
+/// operation's positions in that order.
+fn sort_events(
+    calls: &[Invocation],
+    is_left_out: impl Fn(usize) -> bool,
+) -> (Vec<Event>, Vec<Span>) {
     let mut events: Vec<(Duration, bool, Event)> = Vec::new();
-    for (i, call) in calls.iter().enumerate().filter(|&(i, _)| !is_void(i)) {
+    for (i, call) in calls.iter().enumerate().filter(|&(i, _)| !is_left_out(i)) {
         // Of equal times, calls come before returns.
         events.push((call.called, false, Event::Call(i)));
         events.extend(call.returned.map(|returned| (returned, true, Event::Return(i))));

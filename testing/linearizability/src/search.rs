@@ -1,76 +1,74 @@
-//! The search for an order of the calls of one key.
+//! The search for a linearization of the operations of one key.
 //!
-//! A configuration is the set of calls that are done and the state they led to. From each, the
-//! calls that may be next are those made before any call that is left returned. The search goes
-//! deeper until nothing that returned is left, or no call can be next: then it goes back. These
-//! rules keep it short; *order* is short for a linearization of the remaining operations:
+//! A *configuration* is the set of operations that are placed, with the resulting state. An
+//! operation may be next if it was called before every unplaced operation returned. The depth-first
+//! search succeeds when all operations that returned are placed, and backtracks when none can be
+//! next.
 //!
-//! 1. A call that changes nothing and may happen now is done at once, without an alternative: a get
-//!    that finds the present state, an append of nothing, and, in a state that is lost to all gets
-//!    ([`State::LOST`]), a write no get can see (not `visible`). In any order that has it later it
-//!    can be moved to the front: it may be next, and what the others find stays the same. For the
-//!    unseen write: at its later place it led to a lost state, so no get followed before the next
-//!    put; the state without it there is never looked at.
-//! 2. A state that no get that is left begins with is lost, too.
-//! 3. Of the writes that do the same and may be next, only the one that returns first is tried: in
-//!    an order that begins with another, the two can change places, as that other one may be later
-//!    whenever the one that returns first may.
-//! 4. Of the unseen writes only one is tried: after it the state is lost and the others follow by
-//!    rule 1, so that it does not matter which was first.
-//! 5. A get is *bound* if all puts that its value may have begun with are done. No later put helps
-//!    it: the state must be a beginning of what it found, and no other put may come before it. If
-//!    the state is not, there is no order.
-//! 6. A write that must have happened in one certain state (`only_in`) is tried in no other.
+//! Six rules prune it:
+//! 1. An operation that may be next and changes nothing is placed at once, without alternatives.
+//!    These are a get that returned the current state, an empty append, and an invisible write (one
+//!    that no get can have seen) while the state is [`State::UNOBSERVED`]. Any linearization that
+//!    places such an operation later stays valid if it is moved to the front. For the invisible
+//!    write: at its later position it led to an unobserved state, so no get followed before the
+//!    next put.
+//! 2. A state that is a prefix of no unplaced get's value counts as unobserved too.
+//! 3. Of equal writes that may be next, only the one that returns first is tried. A linearization
+//!    that begins with another of them stays valid if the two are swapped.
+//! 4. Of the invisible writes, only one is tried. After it the state is unobserved, and the others
+//!    follow by rule 1.
+//! 5. A get is *bound* once all puts that its value may begin with are placed. From then on the
+//!    state must be a prefix of its value. Otherwise the configuration is a dead end.
+//! 6. A write that must have taken effect in one particular state (`only_in`) is tried in no other.
 
 use std::collections::HashSet;
 use std::time::Instant;
 
 use oarlock_sync::random::{SplitMix64, mix};
 
-use crate::fenwick::Tally;
+use crate::fenwick::FenwickTree;
 use crate::invocation::{Event, Span, Step};
 use crate::prefixes::State;
 use crate::problem::Problem;
 
-/// The place before the first event.
+/// The head of the linked list of events.
 const HEAD: usize = 0;
-/// The configurations that are remembered; a bound on memory. Beyond it, the search goes on and may
-/// visit some again.
+/// How many configurations are cached at most. Beyond that, the search may visit some twice.
 const SEEN_MAX: usize = 1 << 23;
-/// Configurations from one look at the clock to the next.
-const ROUND: usize = 64;
+/// How many configurations are visited between two checks of the deadline.
+const STEPS_PER_CLOCK_READ: usize = 64;
 
 /// The search for one key, which can be interrupted.
 pub(crate) struct Search<'a> {
     problem: Problem<'a>,
-    /// The events that are left, as a list.
+    /// The events of the unplaced operations, as a doubly linked list.
     next: Vec<usize>,
     prev: Vec<usize>,
     state: State,
-    /// The set of the calls done, as the exclusive or of their marks: two sets look alike with a
-    /// probability that no run will see.
+    /// The set of placed operations, as the XOR of their marks. With 128 bits, a collision is
+    /// negligible.
     done: u128,
-    /// The calls that returned and are left.
+    /// How many operations that returned are still unplaced.
     left: usize,
-    /// The gets that are left, and of these the bound ones, by slot.
-    gets: Tally,
-    bound: Tally,
-    /// For each get, how many puts that are left its value may have begun with.
+    /// The unplaced gets, by slot. `bound` holds those among them that are bound (rule 5).
+    gets: FenwickTree,
+    bound: FenwickTree,
+    /// For each get, how many unplaced puts its value may begin with.
     sources: Vec<usize>,
     taken: Vec<Taken>,
     choices: Vec<Choice>,
     seen: HashSet<(u128, State)>,
-    /// The longest row of calls that was found to have an order, in that order.
+    /// The longest partial linearization so far.
     longest: Vec<usize>,
 }
 
-/// A call that was done, and the state before.
+/// A placed operation, and the state before it.
 struct Taken {
     call: usize,
     state: State,
 }
 
-/// A configuration, and the calls that may be next in it.
+/// A configuration on the search's stack, and the operations that may be next in it.
 struct Choice {
     state: State,
     /// The length of `taken` when the configuration was reached.
@@ -79,11 +77,21 @@ struct Choice {
     tried: usize,
 }
 
+/// A write that may be next. Candidates are tried in the order of their fields.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate {
+    priority: u8,
+    return_at: usize,
+    /// Only one write of each group is tried (rules 3 and 4).
+    group: usize,
+    call: usize,
+}
+
 impl<'a> Search<'a> {
     pub(crate) fn new(mut problem: Problem<'a>) -> Self {
         let places = problem.events.len() + 1;
-        let (mut gets, mut bound) =
-            (Tally::new(problem.ranks.len()), Tally::new(problem.ranks.len()));
+        let mut gets = FenwickTree::new(problem.ranks.len());
+        let mut bound = FenwickTree::new(problem.ranks.len());
         for slot in 0..problem.ranks.len() {
             gets.add(slot);
             if problem.sources.counts[slot] == 0 {
@@ -107,14 +115,14 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Whether there is an order; `None` if it is not known at `deadline`. Another call goes on
-    /// from there.
+    /// Returns whether there is a linearization, or `None` if `deadline` passes first. The next
+    /// call continues the search.
     pub(crate) fn run(&mut self, deadline: Instant) -> Option<bool> {
-        if self.problem.hopeless {
+        if self.problem.has_unwritten_value {
             return Some(false);
         }
         for round in 0usize.. {
-            if round.is_multiple_of(ROUND) && Instant::now() >= deadline {
+            if round.is_multiple_of(STEPS_PER_CLOCK_READ) && Instant::now() >= deadline {
                 self.note_longest();
                 return None;
             }
@@ -123,26 +131,30 @@ impl<'a> Search<'a> {
             if has_begun && !self.choose() {
                 return Some(false);
             }
-            self.do_the_harmless();
+            self.take_forced_calls();
             if self.left == 0 {
                 self.note_longest();
                 return Some(true);
             }
             let is_new = self.seen.len() >= SEEN_MAX || self.seen.insert((self.done, self.state));
             let calls = if is_new { self.candidates() } else { Vec::new() };
-            let (state, depth) = (self.state, self.taken.len());
-            self.choices.push(Choice { state, depth, calls, tried: 0 });
+            self.choices.push(Choice {
+                state: self.state,
+                depth: self.taken.len(),
+                calls,
+                tried: 0,
+            });
         }
         unreachable!("the loop ends by itself")
     }
 
-    /// The longest row of calls that was found to have an order, in that order, as numbers in the
-    /// history.
+    /// The longest partial linearization so far, as indexes into the history.
     pub(crate) fn longest(&self) -> Vec<usize> {
         self.longest.iter().map(|&call| self.problem.calls[call].index).collect()
     }
 
-    /// Takes the next choice, going back as far as necessary; false if there is none.
+    /// Places the next untried candidate, backtracking as far as necessary. Returns false if none
+    /// is left.
     fn choose(&mut self) -> bool {
         while let Some(choice) = self.choices.last_mut() {
             let Some(&call) = choice.calls.get(choice.tried) else {
@@ -151,7 +163,7 @@ impl<'a> Search<'a> {
                 continue;
             };
             choice.tried += 1;
-            let (depth, state) = (choice.depth, choice.state);
+            let Choice { depth, state, .. } = *choice;
             self.note_longest_beyond(depth);
             self.undo_to(depth);
             self.state = state;
@@ -163,20 +175,21 @@ impl<'a> Search<'a> {
         false
     }
 
-    /// Rules 1 and 2.
-    fn do_the_harmless(&mut self) {
+    /// Places all operations that need no alternative (rules 1 and 2).
+    fn take_forced_calls(&mut self) {
         loop {
-            if self.state != State::LOST && self.count_of(&self.gets) == 0 {
-                self.state = State::LOST;
+            if self.state != State::UNOBSERVED && self.count_of(&self.gets) == 0 {
+                self.state = State::UNOBSERVED;
             }
-            let (state, before) = (self.state, self.taken.len());
+            let state = self.state;
+            let before = self.taken.len();
             let mut place = HEAD;
             while let Some((next, call)) = self.call_after(place) {
                 let harmless = match self.problem.steps[call] {
                     Step::Get { state: found, .. } => found == state,
                     Step::Write { class } => {
                         let class = &self.problem.classes[class];
-                        class.is_void() || state == State::LOST && !class.visible
+                        class.is_no_op() || state == State::UNOBSERVED && !class.visible
                     }
                 };
                 if harmless {
@@ -193,7 +206,7 @@ impl<'a> Search<'a> {
 
     /// The writes that may be next, the most promising first. Rules 3, 4 and 6.
     fn candidates(&mut self) -> Vec<usize> {
-        let mut found: Vec<(usize, usize, usize, usize)> = Vec::new();
+        let mut found: Vec<Candidate> = Vec::new();
         let mut place = HEAD;
         while let Some((next, call)) = self.call_after(place) {
             place = next;
@@ -205,39 +218,42 @@ impl<'a> Search<'a> {
             let after = if class.visible && !class.is_put {
                 self.problem.texts.append(self.state, class.text)
             } else {
-                State::LOST
+                State::UNOBSERVED
             };
             let class = &self.problem.classes[number];
-            // First what goes on with the present value, then another value, then none; a write
-            // that gets may see is better kept for them.
-            let (worth, kind) = match (class.visible, class.is_put) {
+            // Appends that lead towards a returned value go first, then puts, then invisible
+            // writes. Last come appends that a get saw elsewhere, because that get probably needs
+            // them.
+            let (priority, group) = match (class.visible, class.is_put) {
                 (false, _) => (2, usize::MAX),
                 (true, true) => (1, number),
-                (true, false) if after == State::LOST => (3, number),
+                (true, false) if after == State::UNOBSERVED => (3, number),
                 (true, false) => (0, number),
             };
             let return_at = self.problem.spans[call].return_at;
-            match found.iter_mut().find(|other| other.2 == kind) {
-                Some(other) if other.1 <= return_at => {}
-                Some(other) => *other = (worth, return_at, kind, call),
-                None => found.push((worth, return_at, kind, call)),
+            let candidate = Candidate { priority, return_at, group, call };
+            match found.iter_mut().find(|other| other.group == group) {
+                Some(other) if other.return_at <= return_at => {}
+                Some(other) => *other = candidate,
+                None => found.push(candidate),
             }
         }
         found.sort_unstable();
-        found.into_iter().map(|(_, _, _, call)| call).collect()
+        found.into_iter().map(|candidate| candidate.call).collect()
     }
 
-    /// Rule 5: all bound gets begin with the state.
+    /// Whether the state is a prefix of every bound get's value (rule 5).
     fn is_viable(&self) -> bool {
         self.count_of(&self.bound) == self.bound.total()
     }
 
-    /// How many of these gets begin with the state.
-    fn count_of(&self, gets: &Tally) -> usize {
-        gets.within(self.problem.texts.longer(self.state, &self.problem.ranks))
+    /// How many of `gets` returned a value that has the current state as a prefix.
+    fn count_of(&self, gets: &FenwickTree) -> usize {
+        gets.within(self.problem.texts.extensions(self.state, &self.problem.ranks))
     }
 
-    /// The next call in the list, and its place, if it was made before any return that is left.
+    /// The list position and the operation after `place`, if the next event is a call. Operations
+    /// behind a return cannot be next.
     fn call_after(&self, place: usize) -> Option<(usize, usize)> {
         let next = self.next[place];
         match self.problem.events.get(next - 1) {
@@ -266,12 +282,13 @@ impl<'a> Search<'a> {
 
     fn write(&mut self, call: usize, class: usize) {
         let class = &self.problem.classes[class];
-        if class.is_void() {
+        if class.is_no_op() {
             return;
         }
         let texts = &mut self.problem.texts;
         let before = if class.is_put { texts.empty() } else { self.state };
-        self.state = if class.visible { texts.append(before, class.text) } else { State::LOST };
+        self.state =
+            if class.visible { texts.append(before, class.text) } else { State::UNOBSERVED };
         for &slot in &self.problem.sources.of_put[call] {
             self.sources[slot] -= 1;
             if self.sources[slot] == 0 && self.gets.within(slot..slot + 1) == 1 {
@@ -308,7 +325,8 @@ impl<'a> Search<'a> {
     fn unlink(&mut self, call: usize) {
         let Span { call_at, return_at } = self.problem.spans[call];
         for place in [call_at, return_at].into_iter().filter(|&place| place != Span::NEVER) {
-            let (prev, next) = (self.prev[place], self.next[place]);
+            let prev = self.prev[place];
+            let next = self.next[place];
             self.next[prev] = next;
             if let Some(prev_of_next) = self.prev.get_mut(next) {
                 *prev_of_next = prev;
@@ -320,7 +338,8 @@ impl<'a> Search<'a> {
     fn link(&mut self, call: usize) {
         let Span { call_at, return_at } = self.problem.spans[call];
         for place in [return_at, call_at].into_iter().filter(|&place| place != Span::NEVER) {
-            let (prev, next) = (self.prev[place], self.next[place]);
+            let prev = self.prev[place];
+            let next = self.next[place];
             self.next[prev] = place;
             if let Some(prev_of_next) = self.prev.get_mut(next) {
                 *prev_of_next = place;
@@ -332,7 +351,7 @@ impl<'a> Search<'a> {
         self.note_longest_beyond(0);
     }
 
-    /// Notes the calls taken, if they are the most so far, and more than `depth`.
+    /// Records the placed operations if they are the most so far, and more than `depth`.
     fn note_longest_beyond(&mut self, depth: usize) {
         if self.taken.len() > depth.max(self.longest.len()) {
             self.longest.clear();
@@ -358,7 +377,7 @@ mod tests {
 
     const APPENDS: u64 = 2000;
 
-    /// Appends of one letter, one behind the other, and a get that finds `found` letters.
+    /// Sequential appends of one letter each, and then a get that returns `found` letters.
     fn history(found: usize) -> History {
         let operation = |action, called| Operation {
             client: 0,
@@ -373,17 +392,18 @@ mod tests {
     }
 
     #[test]
-    fn a_search_that_is_interrupted_goes_on_where_it_was() {
+    fn an_interrupted_search_continues_where_it_stopped() {
         for (found, expected) in [(2000, true), (1999, false)] {
             let history = history(found);
             let mut search = Search::new(Problem::new(&history, 0, &calls(&history, 0)));
-            let (mut interruptions, mut longest) = (0, 0);
+            let mut interruptions = 0;
+            let mut longest = 0;
             let verdict = loop {
                 if let Some(verdict) = search.run(Instant::now() + Duration::from_micros(1)) {
                     break verdict;
                 }
                 interruptions += 1;
-                assert!(longest <= search.longest().len(), "it lost what it had");
+                assert!(longest <= search.longest().len(), "the search lost progress");
                 longest = search.longest().len();
             };
             assert_eq!(verdict, expected);

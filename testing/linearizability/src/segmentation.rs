@@ -1,67 +1,67 @@
-//! How found values can be read as a put, or nothing, with appends behind it, and what follows from
-//! that for the writes, whatever their order.
+//! Cuts the values that gets returned into the texts of writes, and draws conclusions that hold for
+//! every order of the writes.
 //!
-//! A reading of a found value cuts it into the text of a put at its front (or none: the value that
-//! the key starts with is empty) and texts of appends. What really happened is one of the readings,
-//! so what holds in all of them holds. With values that are unlike each other, as tests write them,
-//! there is only one.
+//! A *segmentation* of a value is the text of at most one put, followed by texts of appends. The
+//! true sequence of writes is one of the segmentations, so a fact that holds in all of them is
+//! true. If the written texts all differ, as they do in tests, a value has only one segmentation.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-use crate::invocation::Class;
-use crate::prefixes::Texts;
+use crate::invocation::WriteClass;
+use crate::prefixes::Prefixes;
 
-/// A part of a root that a write may have written.
+/// A range of a root that a write of the class `class` may have written.
 #[derive(Clone, Copy)]
-struct Part {
+struct Segment {
     from: usize,
     to: usize,
     class: usize,
 }
 
-/// Marks the classes that occur in readings as visible, and finds the state in which the only write
-/// of its class must have happened. False if a value cannot be read at all: it was never written.
+/// Marks the classes that occur in segmentations as visible, and sets `only_in` where it is known.
+/// Returns false if a value has no segmentation, so that it was never written.
 ///
-/// `found` are the root and the length of each found value.
+/// `found` holds the root and the length of each returned value.
 pub(crate) fn analyse(
-    texts: &mut Texts<'_>,
+    texts: &mut Prefixes<'_>,
     found: &[Option<(usize, usize)>],
-    classes: &mut [Class<'_>],
+    classes: &mut [WriteClass<'_>],
 ) -> bool {
     let mut ends = vec![HashSet::new(); texts.roots().len()];
     for &(root, len) in found.iter().flatten() {
         ends[root].insert(len);
     }
-    let (puts, appends) = (Pieces::new(classes, true), Pieces::new(classes, false));
+    let puts = WrittenTexts::new(classes, true);
+    let appends = WrittenTexts::new(classes, false);
+
     for (root, ends) in ends.iter().enumerate() {
         let Some(parts) = parts(texts.roots()[root], ends, &puts, &appends) else { return false };
         let mut covered = 0;
         for (i, part) in parts.iter().enumerate() {
             let class = &mut classes[part.class];
             class.visible = true;
-            // If no other part covers any of this one's bytes, every reading of a value that
-            // reaches this far has this part in it. The only write of its class must have written
-            // it: it happened once, in this state.
+            // If no other segment overlaps this one, it is in every segmentation of a value that
+            // reaches this far. If its class has only one write, that write took effect here.
             let alone =
                 covered <= part.from && parts.get(i + 1).is_none_or(|next| next.from >= part.to);
             covered = part.to.max(covered);
             if alone && class.count == 1 && !class.is_put {
-                class.only_in = Some(texts.beginning(root, part.from));
+                class.only_in = Some(texts.prefix(root, part.from));
             }
         }
     }
     true
 }
 
-/// All parts of the readings of the beginnings of `root` with a length in `ends`, sorted; `None` if
-/// one of these has no reading.
+/// The segments of all segmentations of those prefixes of `root` whose length is in `ends`, sorted.
+/// `None` if one of these prefixes has no segmentation.
 fn parts(
     root: &[u8],
     ends: &HashSet<usize>,
-    puts: &Pieces<'_>,
-    appends: &Pieces<'_>,
-) -> Option<Vec<Part>> {
-    let mut parts: Vec<Part> = puts.at(root, 0).collect();
+    puts: &WrittenTexts<'_>,
+    appends: &WrittenTexts<'_>,
+) -> Option<Vec<Segment>> {
+    let mut parts: Vec<Segment> = puts.at(root, 0).collect();
     let mut cuts: BTreeSet<usize> = parts.iter().map(|part| part.to).collect();
     cuts.insert(0);
     let mut next = Some(0);
@@ -75,11 +75,11 @@ fn parts(
     if !ends.iter().all(|end| cuts.contains(end)) {
         return None;
     }
-    // From the back: a part belongs to a reading if something that does begins where it ends.
+    // Going backwards, keep a segment if it ends where a value ends or a kept append begins.
     let mut leads_to_end = ends.clone();
     parts.sort_by_key(|part| (part.from, part.to));
     let mut kept = Vec::new();
-    let is_put = |part: &Part| puts.has(part.class);
+    let is_put = |part: &Segment| puts.has(part.class);
     for part in parts.into_iter().rev() {
         if leads_to_end.contains(&part.to) {
             if !is_put(&part) {
@@ -92,15 +92,15 @@ fn parts(
     Some(kept)
 }
 
-/// Texts of writes, to be found in others.
-struct Pieces<'a> {
+/// The texts of all puts or of all appends, indexed for looking them up in a value.
+struct WrittenTexts<'a> {
     classes: HashMap<&'a [u8], usize>,
     numbers: HashSet<usize>,
     lengths: BTreeSet<usize>,
 }
 
-impl<'a> Pieces<'a> {
-    fn new(classes: &[Class<'a>], puts: bool) -> Self {
+impl<'a> WrittenTexts<'a> {
+    fn new(classes: &[WriteClass<'a>], puts: bool) -> Self {
         let of_kind = classes.iter().enumerate().filter(|(_, class)| class.is_put == puts);
         let classes: HashMap<&[u8], usize> = of_kind.map(|(i, class)| (class.text, i)).collect();
         let numbers = classes.values().copied().collect();
@@ -112,14 +112,14 @@ impl<'a> Pieces<'a> {
         self.numbers.contains(&class)
     }
 
-    /// Those that stand in `text` at `from`.
-    fn at(&self, text: &[u8], from: usize) -> impl Iterator<Item = Part> {
+    /// The written texts that occur in `text` at the offset `from`.
+    fn at(&self, text: &[u8], from: usize) -> impl Iterator<Item = Segment> {
         self.lengths
             .iter()
             .map_while(move |len| {
                 let to = from + len;
                 Some((to, self.classes.get(text.get(from..to)?)))
             })
-            .filter_map(move |(to, class)| Some(Part { from, to, class: *class? }))
+            .filter_map(move |(to, class)| Some(Segment { from, to, class: *class? }))
     }
 }

@@ -1,26 +1,27 @@
-//! Which puts a get's value may have begun with.
+//! Finds the puts that each get's value may begin with.
 
 use std::ops::Range;
 
 use crate::invocation::Span;
 
-/// For each get the number of puts that may be the last before it, and for each put those gets.
+/// For each get, how many puts may be the last put before it; and for each put, those gets.
 ///
-/// A put may be the last one before a get if its value is the beginning of what the get found, it
-/// was called before the get returned, and no other put certainly came between the two: called
-/// after the one returned, and returned before the other was called.
+/// A put may be the last one before a get if all of this holds:
+/// - Its value is a prefix of the get's value.
+/// - It was called before the get returned.
+/// - No other put was both called after it returned, and returned before the get was called.
 pub(crate) struct Sources {
-    /// By slot of the get.
+    /// Indexed by the get's slot.
     pub(crate) counts: Vec<usize>,
-    /// By call; slots of gets.
+    /// Indexed by operation; holds slots of gets.
     pub(crate) of_put: Vec<Vec<usize>>,
 }
 
-/// A put, and the slots of the gets that found something that begins with its value.
+/// A put, and the slots of the gets whose values have the put's value as a prefix.
 type Put = (usize, Range<usize>);
 
 impl Sources {
-    /// `gets` are calls, by slot.
+    /// `gets` holds the operation of each slot.
     pub(crate) fn new(spans: &[Span], gets: &[usize], puts: &[Put]) -> Self {
         let mut sources =
             Self { counts: vec![0; gets.len()], of_put: vec![Vec::new(); spans.len()] };
@@ -38,7 +39,8 @@ impl Sources {
         for (slot, &get) in gets.iter().enumerate() {
             let Span { call_at, return_at } = spans[get];
             let before = returns.partition_point(|&at| at < call_at);
-            // A put that had returned by the time when this one was made is overwritten.
+            // Of the puts that returned before the get was called, take the one that was called
+            // last. Every put that returned before that call is overwritten.
             let overwritten = before.checked_sub(1).map_or(0, |last| last_call_so_far[last]);
             let begun = calls.partition_point(|&at| at < return_at);
             let recent = (0..begun).rev().take_while(|&i| last_return_so_far[i] > overwritten);
@@ -54,7 +56,7 @@ impl Sources {
     }
 }
 
-/// The greatest value so far, at each.
+/// The running maximum of `values`.
 fn maxima(values: impl Iterator<Item = usize>) -> Vec<usize> {
     let mut max = 0;
     values

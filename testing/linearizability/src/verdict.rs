@@ -7,29 +7,30 @@ use crate::history::Operation;
 /// The result of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// There is an order for all operations of all keys.
+    /// Every key has a linearization.
     Linearizable,
-    /// There is none for these keys. Others may be undecided.
+    /// These keys have no linearization. Other keys may be undecided.
     Illegal(Vec<Violation>),
     /// Time ran out with these keys undecided, and none was found to be illegal.
     Unknown(Vec<Undecided>),
 }
 
-/// A key whose operations have no order.
+/// A key whose operations have no linearization.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// The key.
     pub key: String,
     /// How many operations it has.
     pub operations: usize,
-    /// An order of operations from the beginning, by number in the history: of all that returned
-    /// before [`offending`](Self::offending), and of some that were under way then.
+    /// A linearization of the history's beginning, as indexes into the history. It holds all
+    /// operations that returned before [`offending`](Self::offending), and some that were in
+    /// progress then.
     pub order: Vec<usize>,
-    /// The number in the history of the operation that has no place: until it returns there is an
-    /// order, and when it has there is none, whatever comes later. If time ran out while it was
-    /// looked for, one that returned later and is no better.
+    /// The index of the operation to blame. The history is linearizable until this operation
+    /// returns, and not afterwards. If the search for it ran out of time, this is a later operation
+    /// by whose return the history is not linearizable.
     pub offending: usize,
-    /// The same operation.
+    /// The operation at the index [`offending`](Self::offending).
     pub operation: Operation,
 }
 
@@ -40,17 +41,17 @@ pub struct Undecided {
     pub key: String,
     /// How many operations it has.
     pub operations: usize,
-    /// The most of these that were found to have an order.
+    /// The length of the longest partial linearization that was found.
     pub placed: usize,
 }
 
 impl Violation {
-    /// What is wrong, without the key.
+    /// Describes the violation, without naming the key.
     pub(crate) fn reason(&self) -> String {
         let Self { operations, order, operation, .. } = self;
         let placed = order.len();
         format!(
-            "{placed} of {operations} operations have an order; none is left when this returns: {operation}"
+            "{placed} of {operations} operations can be linearized, but not once this returns: {operation}"
         )
     }
 }

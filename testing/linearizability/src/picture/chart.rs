@@ -12,21 +12,21 @@ const BOX_HEIGHT: usize = 24;
 const TOP: usize = 22;
 const LABEL_WIDTH: usize = 84;
 const CHARACTER_WIDTH: usize = 8;
-/// A box is never narrower, in pixels.
+/// The smallest width of a box, in pixels.
 const BOX_WIDTH_MIN: usize = 8;
 /// Times are written this far apart, in pixels.
 const TICK_DISTANCE: usize = 110;
-/// From a point of the order to the next at least, in pixels.
+/// The smallest distance between two linearization points, in pixels.
 const POINT_DISTANCE: usize = 3;
-/// The characters of a value that are shown on hovering: from the front, and from the back.
+/// How many characters a tooltip shows of a value's beginning and of its end.
 const HOVER_FRONT: usize = 400;
 const HOVER_BACK: usize = 1600;
 
-/// What is drawn of one key.
+/// The contents of one key's section.
 pub(super) struct Section<'a> {
     pub(super) key: &'a str,
     pub(super) about: String,
-    /// Numbers in the history, by the time of their calls.
+    /// Indexes into the history, sorted by the time of the call.
     pub(super) drawn: Vec<usize>,
     pub(super) order: &'a [usize],
     pub(super) offending: Option<usize>,
@@ -76,7 +76,8 @@ fn axis(layout: &Layout, height: usize) -> String {
     for &(x, nanos) in layout.moments.iter().filter(|moment| moment.0 > 0) {
         if x >= next {
             next = x + TICK_DISTANCE;
-            let (ms, us) = (nanos / 1_000_000, nanos / 1000 % 1000);
+            let ms = nanos / 1_000_000;
+            let us = nanos / 1000 % 1000;
             add(
                 &mut svg,
                 format_args!(
@@ -106,9 +107,10 @@ fn operation(
         Effect::Append(_) => "append",
     };
     let value = if entry.returned.is_none() && kind == "get" { "" } else { history.text(entry) };
-    let (x, y) = (place.left, TOP + place.row * ROW_HEIGHT + (ROW_HEIGHT - BOX_HEIGHT) / 2);
+    let x = place.left;
+    let y = TOP + place.row * ROW_HEIGHT + (ROW_HEIGHT - BOX_HEIGHT) / 2;
     let width = (place.right.saturating_sub(x + 2)).max(BOX_WIDTH_MIN);
-    // The right border of one that never returned is out of sight.
+    // The right border of an operation that never returned is clipped away.
     let drawn_width = if entry.returned.is_some() { width - 2 } else { width + 20 };
     let number = rank.map_or_else(String::new, |rank| format!("{rank} · "));
     let front = format!("{number}{kind} ");
@@ -157,11 +159,13 @@ fn hover(entry: &Entry, kind: &str, value: &str, rank: Option<usize>) -> String 
     )
 }
 
-/// A line through the operations in their order, each at the earliest moment that is left for it.
+/// A line through the linearization points, each as early as the order allows.
 fn order(section: &Section<'_>, layout: &Layout) -> String {
     let places: HashMap<usize, &Place> =
         section.drawn.iter().copied().zip(&layout.places).collect();
-    let (mut path, mut points, mut earliest) = (String::new(), String::new(), 0);
+    let mut path = String::new();
+    let mut points = String::new();
+    let mut earliest = 0;
     for place in section.order.iter().filter_map(|index| places.get(index)) {
         let x = earliest.max(place.left + POINT_DISTANCE).min(place.right);
         earliest = earliest.max(x + POINT_DISTANCE);
@@ -174,5 +178,5 @@ fn order(section: &Section<'_>, layout: &Layout) -> String {
 }
 
 fn add(to: &mut String, what: Arguments<'_>) {
-    to.write_fmt(what).expect("a string takes everything");
+    to.write_fmt(what).expect("writing to a string cannot fail");
 }

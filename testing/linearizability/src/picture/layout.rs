@@ -1,19 +1,19 @@
-//! Where the boxes of a chart go.
+//! The positions of the boxes in a chart.
 //!
-//! The axis has a step for each moment at which something was called or returned, however far apart
-//! they are: what matters is which operations overlap.
+//! The time axis is not to scale. It has one step for each moment at which an operation was called
+//! or returned, because only overlaps matter.
 
 use std::collections::BTreeMap;
 
 use crate::history::History;
 
-/// How wide half of the boxes shall be at least, in pixels,
+/// The width in pixels that the step is chosen to give the median box.
 const BOX_WIDTH: usize = 130;
-/// if that does not make a step wider or narrower than this.
+/// The limits of a step's width, in pixels.
 const STEP_MIN: usize = 10;
 const STEP_MAX: usize = 130;
 
-/// A box.
+/// The position of one operation's box.
 pub(crate) struct Place {
     pub(crate) left: usize,
     pub(crate) right: usize,
@@ -21,18 +21,19 @@ pub(crate) struct Place {
 }
 
 pub(crate) struct Layout {
-    /// Of the operations drawn, in their order.
+    /// One for each operation that is drawn, in the same order.
     pub(crate) places: Vec<Place>,
-    /// The first row of each client, and how many it has: more than one if its operations overlap.
+    /// For each client: its number, its first row, and its number of rows. A client whose
+    /// operations overlap has several rows.
     pub(crate) lanes: Vec<(usize, usize, usize)>,
     pub(crate) rows: usize,
-    /// The moments: from the left in pixels, and in nanoseconds.
+    /// For each step of the axis: its x coordinate, and its time in nanoseconds.
     pub(crate) moments: Vec<(usize, u128)>,
     pub(crate) width: usize,
 }
 
 impl Layout {
-    /// Of these operations, which are sorted by their calls.
+    /// Lays out the operations `drawn`, which must be sorted by the time of their calls.
     pub(crate) fn new(history: &History, drawn: &[usize]) -> Self {
         let spans: Vec<(u128, Option<u128>)> = drawn
             .iter()
@@ -46,7 +47,7 @@ impl Layout {
         times.sort_unstable();
         times.dedup();
         let rank = |time: u128| times.partition_point(|&other| other < time);
-        // What never returned reaches beyond the last moment.
+        // An operation that never returned extends beyond the last moment.
         let ranks: Vec<(usize, usize)> = spans
             .iter()
             .map(|&(called, returned)| (rank(called), returned.map_or(times.len(), rank)))
@@ -60,10 +61,11 @@ impl Layout {
         for (i, &index) in drawn.iter().enumerate() {
             by_client.entry(history.entry(index).client).or_default().push(i);
         }
-        let (mut rows, mut lanes) = (0, Vec::new());
+        let mut rows = 0;
+        let mut lanes = Vec::new();
         let mut row_of = vec![0; drawn.len()];
         for (client, operations) in by_client {
-            // The first row that is free again.
+            // Each operation goes into the client's first row that is free by then.
             let mut busy_until: Vec<usize> = Vec::new();
             for i in operations {
                 let (from, to) = ranks[i];

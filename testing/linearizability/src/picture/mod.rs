@@ -1,7 +1,8 @@
-//! A picture of a history and what the check made of it: one HTML file that needs nothing else.
+//! Draws a history and its verdict as one self-contained HTML file.
 //!
-//! A section for each key, illegal ones first; in each a lane for each client, a box for each
-//! operation, the operation to blame in red, and a line through the order that was found.
+//! Each key has a section, and violations come first. A section has a lane for each client and a
+//! box for each operation. The operation to blame is red, and a line runs through the partial
+//! linearization.
 
 mod chart;
 mod escape;
@@ -15,10 +16,11 @@ use crate::verdict::{Undecided, Verdict, Violation};
 use chart::{Section, chart};
 use escape::Escaped;
 
-/// The operations that are drawn of one key: before the one to blame and behind it,
+/// How many operations are drawn before the one to blame.
 const BEFORE_MAX: usize = 600;
+/// How many operations are drawn from the one to blame on.
 const BEHIND_MAX: usize = 60;
-/// and of a key on which nothing is to blame, the first ones.
+/// How many operations are drawn of a key without a violation, from the first on.
 const OTHERS_MAX: usize = 200;
 
 /// The picture as the text of an HTML file. `title` is shown on top of it.
@@ -44,7 +46,7 @@ pub fn picture(history: &History, verdict: &Verdict, title: &str) -> String {
     let mut others: Vec<&str> = history.keys().map(|key| history.key_name(key)).collect();
     others.retain(|key| !shown.contains(key));
     others.sort_unstable();
-    // Among violations others may be undecided, which is not told apart here.
+    // A verdict with violations does not say whether the other keys were decided.
     let state = if violations.is_empty() { "linearizable" } else { "nothing illegal found" };
     for key in others {
         page += &section(history, &plain(history, key, String::new()), state, false);
@@ -111,7 +113,7 @@ fn section(history: &History, section: &Section<'_>, state: &str, open: bool) ->
         Escaped(&section.about),
         chart(history, section),
     )
-    .expect("a string takes everything");
+    .expect("writing to a string cannot fail");
     text
 }
 
