@@ -5,11 +5,13 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use oarlock_chaos::{Campaign, Kind, Network, Start, Summary, Wanted, choose, recover_from_outage};
+use oarlock_chaos::{
+    Campaign, FaultKind, Network, NetworkChoice, Start, Summary, choose, recover_from_outage,
+};
 
 #[test]
 fn clusters_survive_two_minutes_of_chaos() {
-    on_network(Wanted::Auto, "clusters_survive_two_minutes_of_chaos", |network| {
+    on_network(NetworkChoice::Auto, "clusters_survive_two_minutes_of_chaos", |network| {
         let summary = run("chaos", network, Duration::from_secs(80), false);
         assert!(summary.rounds >= 2, "{summary}");
     });
@@ -32,7 +34,7 @@ fn slots_move_during_chaos() {
 #[ignore = "needs network namespaces"]
 fn a_mended_network_is_used_at_once_and_not_when_tcp_tries_again() {
     let test = "a_mended_network_is_used_at_once_and_not_when_tcp_tries_again";
-    on_network(Wanted::Namespaces, test, |network| {
+    on_network(NetworkChoice::Namespaces, test, |network| {
         let dir = tempfile::tempdir().expect("a directory");
         let (binary, outage) = (Path::new(env!("CARGO_BIN_EXE_oarlock")), Duration::from_secs(8));
         let took = recover_from_outage(binary, dir.path(), &network, outage).expect("it goes on");
@@ -42,7 +44,7 @@ fn a_mended_network_is_used_at_once_and_not_when_tcp_tries_again() {
 }
 
 /// Runs the rest of a test where `choose` says, and that may be another process.
-fn on_network(wanted: Wanted, test: &str, run: impl FnOnce(Network)) {
+fn on_network(wanted: NetworkChoice, test: &str, run: impl FnOnce(Network)) {
     match choose(wanted).expect("this machine has that network") {
         Start::Here(network) => run(network),
         Start::Again(mut command) => {
@@ -66,7 +68,7 @@ fn run(dir: &str, network: Network, duration: Duration, groups: bool) -> Summary
         nodes: None,
         round: Duration::from_secs(if duration.is_zero() { 15 } else { 35 }),
         duration,
-        kinds: Kind::ALL.to_vec(),
+        kinds: FaultKind::ALL.to_vec(),
         groups,
         network,
     }

@@ -1,7 +1,8 @@
-//! The clients: half of them speak RESP to one node at a time, half are clerks that know them all.
+//! The clients. Half of them speak RESP to one node at a time; the others are clerks that know all
+//! nodes.
 //!
-//! Each makes one call at a time, on a few keys that all share, or writes a key of its own that
-//! is never written again.
+//! A client makes one call at a time. It uses one of a few shared keys, or writes a new key that is
+//! never written again.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use oarlock_kvserver::{Clerk, ClerkError};
 use oarlock_linearizability::Action;
 use oarlock_rpc::tcp::{EndOptions, TcpEnd};
 
-use crate::record::{End, Record};
+use crate::record::{CallResult, Record};
 
 /// How long a client waits for an answer.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -24,35 +25,35 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) const SHARED_KEYS: usize = 5;
 /// The longest pause between two calls of a client.
 const THINK_MS_MAX: u64 = 12;
-/// The pause after a call that came to nothing.
+/// The additional pause after a call that failed.
 const AFTER_FAILURE: Duration = Duration::from_millis(20);
 
-/// A client of one kind or the other.
+/// A RESP client or a clerk.
 pub(crate) trait Client: Send {
     /// The value of `key`, empty if there is none.
-    fn get(&mut self, key: &str) -> End<String>;
-    fn put(&mut self, key: &str, value: &str) -> End<()>;
-    fn append(&mut self, key: &str, value: &str) -> End<()>;
+    fn get(&mut self, key: &str) -> CallResult<String>;
+    fn put(&mut self, key: &str, value: &str) -> CallResult<()>;
+    fn append(&mut self, key: &str, value: &str) -> CallResult<()>;
 }
 
-/// Client number `number` of a cluster.
+/// Creates a RESP client if `number` is even, and a clerk otherwise.
 pub(crate) fn client(
     number: usize,
     nodes: &[SocketAddr],
     rng: Rng,
 ) -> anyhow::Result<Box<dyn Client>> {
     if number.is_multiple_of(2) {
-        return Ok(Box::new(Resp { nodes: nodes.to_vec(), connection: None, rng }));
+        return Ok(Box::new(RespClient { nodes: nodes.to_vec(), connection: None, rng }));
     }
     let ends = nodes.iter().map(|address| {
         let options = EndOptions::client(address.to_string());
         Ok(Arc::new(TcpEnd::connect(options)?) as Arc<dyn oarlock_rpc::End>)
     });
     let ends = ends.collect::<std::io::Result<_>>().context("no thread for a clerk")?;
-    Ok(Box::new(ByClerk(Clerk::new(ends))))
+    Ok(Box::new(ClerkClient(Clerk::new(ends))))
 }
 
-/// Works until told to stop.
+/// Makes random calls and records them, until `stop` is set.
 pub(crate) fn work(
     number: usize,
     client: &mut dyn Client,
@@ -66,99 +67,82 @@ pub(crate) fn work(
         let text = format!("{number}.{calls} ");
         let key = format!("shared-{}", rng.usize(..SHARED_KEYS));
         let called = record.now();
-        let end = match rng.u32(..100) {
+        let result = match rng.u32(..100) {
             0..45 => {
-                let (found, end) = split(client.get(&key));
-                record.shared(number, &key, called, Action::Get { found }, &end);
-                end
+                let mut found = String::new();
+                let result = client.get(&key).map(|value| found = value);
+                record.shared(number, &key, called, Action::Get { found }, &result);
+                result
             }
             45..60 => {
-                let end = client.put(&key, &text);
-                record.shared(number, &key, called, Action::Put(text), &end);
-                end
+                let result = client.put(&key, &text);
+                record.shared(number, &key, called, Action::Put(text), &result);
+                result
             }
             60..85 => {
-                let end = client.append(&key, &text);
-                record.shared(number, &key, called, Action::Append(text), &end);
-                end
+                let result = client.append(&key, &text);
+                record.shared(number, &key, called, Action::Append(text), &result);
+                result
             }
             _ => {
                 let key = format!("single-{number}-{calls}");
-                let end = client.put(&key, &text);
-                record.single(key, text, &end);
-                end
+                let result = client.put(&key, &text);
+                record.single(key, text, &result);
+                result
             }
         };
-        let thinks = Duration::from_millis(rng.u64(..=THINK_MS_MAX));
-        let answered = matches!(end, End::Answered(()));
-        thread::sleep(if answered { thinks } else { thinks + AFTER_FAILURE });
+
+        let think_time = Duration::from_millis(rng.u64(..=THINK_MS_MAX));
+        let answered = matches!(result, CallResult::Answered(()));
+        thread::sleep(if answered { think_time } else { think_time + AFTER_FAILURE });
     }
 }
 
-fn split(end: End<String>) -> (String, End<()>) {
-    match end {
-        End::Answered(found) => (found, End::Answered(())),
-        End::Unknown => (String::new(), End::Unknown),
-        End::Refused => (String::new(), End::Refused),
-        End::Surprise(text) => (String::new(), End::Surprise(text)),
-    }
-}
-
-/// A Redis client, connected to one node until that fails it.
-struct Resp {
+/// A Redis client. After an error it connects to a random node.
+struct RespClient {
     nodes: Vec<SocketAddr>,
     connection: Option<redis::Connection>,
     rng: Rng,
 }
 
-impl Resp {
-    fn call<T: redis::FromRedisValue>(&mut self, command: &redis::Cmd) -> End<T> {
+impl RespClient {
+    fn call<T: redis::FromRedisValue>(&mut self, command: &redis::Cmd) -> CallResult<T> {
         if self.connection.is_none() {
             let node = self.nodes[self.rng.usize(..self.nodes.len())];
             self.connection = connect(node).ok();
         }
-        let Some(connection) = &mut self.connection else { return End::Refused };
+        let Some(connection) = &mut self.connection else { return CallResult::Refused };
         match command.query(connection) {
-            Ok(answer) => End::Answered(answer),
+            Ok(answer) => CallResult::Answered(answer),
             Err(error) => {
-                let end = match error.code() {
-                    Some("CLUSTERDOWN" | "TRYAGAIN" | "MISCONF") => End::Refused,
-                    Some("UNKNOWNRESULT") | None => End::Unknown,
-                    Some(_) => End::Surprise(format!("{error}")),
+                let result = match error.code() {
+                    Some("CLUSTERDOWN" | "TRYAGAIN" | "MISCONF") => CallResult::Refused,
+                    Some("UNKNOWNRESULT") | None => CallResult::Unknown,
+                    Some(_) => CallResult::Unexpected(format!("{error}")),
                 };
-                // Another node may know more, and this connection may be in the middle of a reply.
+                // Another node may do better, and this connection may be in the middle of a reply.
                 self.connection = None;
-                end
+                result
             }
         }
     }
 }
 
-impl Client for Resp {
-    fn get(&mut self, key: &str) -> End<String> {
-        match self.call::<Option<String>>(redis::cmd("GET").arg(key)) {
-            End::Answered(found) => End::Answered(found.unwrap_or_default()),
-            End::Unknown => End::Unknown,
-            End::Refused => End::Refused,
-            End::Surprise(text) => End::Surprise(text),
-        }
+impl Client for RespClient {
+    fn get(&mut self, key: &str) -> CallResult<String> {
+        self.call::<Option<String>>(redis::cmd("GET").arg(key)).map(Option::unwrap_or_default)
     }
 
-    fn put(&mut self, key: &str, value: &str) -> End<()> {
+    fn put(&mut self, key: &str, value: &str) -> CallResult<()> {
         self.call(redis::cmd("SET").arg(key).arg(value))
     }
 
-    fn append(&mut self, key: &str, value: &str) -> End<()> {
-        match self.call::<u64>(redis::cmd("APPEND").arg(key).arg(value)) {
-            End::Answered(_) => End::Answered(()),
-            End::Unknown => End::Unknown,
-            End::Refused => End::Refused,
-            End::Surprise(text) => End::Surprise(text),
-        }
+    fn append(&mut self, key: &str, value: &str) -> CallResult<()> {
+        self.call::<u64>(redis::cmd("APPEND").arg(key).arg(value)).map(drop)
     }
 }
 
-/// A connection to one node, whose calls end in time.
+/// Connects to `node`, with time-outs for every call.
 pub(crate) fn connect(node: SocketAddr) -> redis::RedisResult<redis::Connection> {
     let client = redis::Client::open(format!("redis://{node}/"))?;
     let connection = client.get_connection_with_timeout(CONNECT_TIMEOUT)?;
@@ -167,30 +151,32 @@ pub(crate) fn connect(node: SocketAddr) -> redis::RedisResult<redis::Connection>
     Ok(connection)
 }
 
-struct ByClerk(Clerk);
+struct ClerkClient(Clerk);
 
-impl Client for ByClerk {
-    fn get(&mut self, key: &str) -> End<String> {
+impl Client for ClerkClient {
+    fn get(&mut self, key: &str) -> CallResult<String> {
         let found = self.0.get_until(key.as_bytes(), Instant::now() + CALL_TIMEOUT);
-        end_of(found.map(|found| String::from_utf8_lossy(&found.unwrap_or_default()).into_owned()))
+        call_result(
+            found.map(|found| String::from_utf8_lossy(&found.unwrap_or_default()).into_owned()),
+        )
     }
 
-    fn put(&mut self, key: &str, value: &str) -> End<()> {
+    fn put(&mut self, key: &str, value: &str) -> CallResult<()> {
         let deadline = Instant::now() + CALL_TIMEOUT;
-        end_of(self.0.put_until(key.as_bytes(), value.as_bytes(), deadline))
+        call_result(self.0.put_until(key.as_bytes(), value.as_bytes(), deadline))
     }
 
-    fn append(&mut self, key: &str, value: &str) -> End<()> {
+    fn append(&mut self, key: &str, value: &str) -> CallResult<()> {
         let deadline = Instant::now() + CALL_TIMEOUT;
-        end_of(self.0.append_until(key.as_bytes(), value.as_bytes(), deadline).map(drop))
+        call_result(self.0.append_until(key.as_bytes(), value.as_bytes(), deadline).map(drop))
     }
 }
 
-fn end_of<T>(result: Result<T, ClerkError>) -> End<T> {
+fn call_result<T>(result: Result<T, ClerkError>) -> CallResult<T> {
     match result {
-        Ok(answer) => End::Answered(answer),
-        Err(error) if error.may_have_taken_effect() => End::Unknown,
-        Err(error) if error.is_retry_useful() => End::Refused,
-        Err(error) => End::Surprise(error.to_string()),
+        Ok(answer) => CallResult::Answered(answer),
+        Err(error) if error.may_have_taken_effect() => CallResult::Unknown,
+        Err(error) if error.is_retry_useful() => CallResult::Refused,
+        Err(error) => CallResult::Unexpected(error.to_string()),
     }
 }

@@ -14,28 +14,29 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::disk::SmallDisk;
 use crate::network::{Links, Network};
 
-/// Nodes have the secret in this file, if it is in their round's directory.
+/// If a round's directory has this file, its nodes use it as their shared secret.
 pub(crate) const SECRET_FILE: &str = "secret";
 
-/// How often what has no event of its own is looked at.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// How often a process is polled for its exit.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Whether a node that was told to stop did so well. One that had just been started may not listen for signals yet.
-pub(crate) fn stopped_well(status: ExitStatus) -> bool {
+/// Whether a node stopped cleanly after SIGTERM. A node that has only just started may die of the
+/// signal, because it has no handler yet.
+pub(crate) fn stopped_cleanly(status: ExitStatus) -> bool {
     status.success() || status.signal() == Some(Signal::TERM.as_raw())
 }
 
-/// A cluster under test; its processes end with it.
+/// A cluster under test. Dropping it kills its processes.
 pub(crate) struct Cluster {
     binary: PathBuf,
     dir: PathBuf,
-    /// Those that are members, were, or may be: number 1 first.
+    /// All past, present and possible members. Node 1 is at index 0.
     nodes: Vec<Node>,
-    /// How many of them found the cluster; the others join it.
-    founders: usize,
-    /// The numbers of the members.
+    /// How many nodes bootstrap the cluster. The others join it later.
+    initial_voters: usize,
+    /// The ids of the current members.
     members: Vec<usize>,
-    /// Those of the nodes, in their order; empty if they use the machine's own.
+    /// One small disk for each node; empty if the nodes use the machine's disk.
     pub(crate) disks: Vec<SmallDisk>,
     pub(crate) links: Box<dyn Links>,
 }
@@ -47,54 +48,57 @@ struct Node {
 }
 
 impl Cluster {
-    /// Starts `founders` nodes, numbered from 1, with their data in `dir`, each on a small disk of its
-    /// own if `small_disks` says so. As many as `spares` may join later.
+    /// Starts `initial_voters` nodes, numbered from 1, with their data in `dir`. With
+    /// `small_disks`, each node gets its own small file system. Up to `spares` more nodes may join
+    /// later.
     pub(crate) fn start(
         binary: &Path,
         dir: &Path,
-        founders: usize,
+        initial_voters: usize,
         spares: usize,
         small_disks: bool,
         network: &Network,
     ) -> anyhow::Result<Self> {
-        let ids = 1..=founders + spares;
+        let ids = 1..=initial_voters + spares;
         let nodes = ids.clone().map(|_| Node::default()).collect();
-        let links = network.connect(founders + spares, dir)?;
+        let links = network.connect(initial_voters + spares, dir)?;
         let mounts = ids.clone().filter(|_| small_disks);
         let disks = mounts.map(|id| SmallDisk::mount(&dir.join(format!("node-{id}"))));
         let disks = disks.collect::<anyhow::Result<_>>()?;
-        let members: Vec<usize> = (1..=founders).collect();
-        let (binary, dir) = (binary.to_owned(), dir.to_owned());
-        let mut cluster = Self { binary, dir, nodes, founders, members, disks, links };
+
+        let members: Vec<usize> = (1..=initial_voters).collect();
+        let binary = binary.to_owned();
+        let dir = dir.to_owned();
+        let mut cluster = Self { binary, dir, nodes, initial_voters, members, disks, links };
         for id in cluster.ids() {
             cluster.start_node(id)?;
         }
         Ok(cluster)
     }
 
-    /// The numbers of the members.
+    /// The ids of the current members.
     pub(crate) fn ids(&self) -> std::vec::IntoIter<usize> {
         self.members.clone().into_iter()
     }
 
-    /// Where clients find the members, and those that may become some.
+    /// The client addresses of all nodes, members or not.
     pub(crate) fn client_addrs(&self) -> Vec<SocketAddr> {
         (1..=self.nodes.len()).map(|id| self.client_addr(id)).collect()
     }
 
-    /// A number that no node has had yet.
-    pub(crate) fn unused(&self) -> Option<usize> {
+    /// The id of a node that has never been started.
+    pub(crate) fn unused_id(&self) -> Option<usize> {
         let unused = |id: &usize| !self.nodes[id - 1].was_started;
         (1..=self.nodes.len()).find(unused)
     }
 
     /// From now on `id` is a member.
-    pub(crate) fn has_joined(&mut self, id: usize) {
+    pub(crate) fn add_member(&mut self, id: usize) {
         self.members.push(id);
     }
 
     /// From now on `id` is no member any more.
-    pub(crate) fn has_left(&mut self, id: usize) {
+    pub(crate) fn remove_member(&mut self, id: usize) {
         self.members.retain(|&member| member != id);
     }
 
@@ -111,6 +115,7 @@ impl Cluster {
         if self.nodes[id - 1].child.is_some() {
             return Ok(());
         }
+
         let mut command = self.links.launch(id, &self.binary);
         command.args(["serve", "--stop-with-stdin", "--cluster-id", "7", "--id", &id.to_string()]);
         command.arg("--dir").arg(self.dir_of(id));
@@ -120,23 +125,24 @@ impl Cluster {
         if secret.exists() {
             command.arg("--secret-file").arg(secret);
         }
-        if id <= self.founders {
-            for other in (1..=self.founders).filter(|&other| other != id) {
+        if id <= self.initial_voters {
+            for other in (1..=self.initial_voters).filter(|&other| other != id) {
                 command.args(["--peer", &format!("{other}={}", self.links.address(id, other))]);
             }
         } else {
             let joined = self.ids().next().context("a cluster has members")?;
             command.args(["--join", &self.client_addr(joined).to_string()]);
         }
+
         let log = OpenOptions::new().create(true).append(true).open(self.log_of(id))?;
-        // Standard input is a pipe that ends with us: a node never outlives its campaign.
+        // The pipe closes when this process ends, so a node never outlives its campaign.
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log);
         let child = command.spawn().with_context(|| format!("{}", self.binary.display()))?;
         self.nodes[id - 1] = Node { child: Some(child), was_started: true };
         Ok(())
     }
 
-    /// Where a node writes what it has to say.
+    /// The file that receives a node's standard error.
     pub(crate) fn log_of(&self, id: usize) -> PathBuf {
         self.dir.join(format!("node-{id}.log"))
     }
@@ -163,8 +169,8 @@ impl Cluster {
         }
     }
 
-    /// Waits until a node has ended by itself, and forgets it.
-    pub(crate) fn wait_for_end(
+    /// Waits up to `limit` for a node to exit, and marks it as down. `None` if it is still running.
+    pub(crate) fn wait_for_exit(
         &mut self,
         id: usize,
         limit: Duration,
@@ -179,12 +185,12 @@ impl Cluster {
             if Instant::now() >= deadline {
                 return Ok(None);
             }
-            thread::sleep(LOOK_EVERY);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
-    /// Whether a node has ended by itself; it is forgotten.
-    pub(crate) fn has_ended(&mut self, id: usize) -> anyhow::Result<bool> {
+    /// Whether a node has exited since the last look. It is then marked as down.
+    pub(crate) fn has_exited(&mut self, id: usize) -> anyhow::Result<bool> {
         let Some(child) = &mut self.nodes[id - 1].child else { return Ok(false) };
         let ended = child.try_wait()?.is_some();
         if ended {
@@ -193,34 +199,35 @@ impl Cluster {
         Ok(ended)
     }
 
-    /// The nodes that ended by themselves.
-    pub(crate) fn fallen(&mut self) -> anyhow::Result<Vec<usize>> {
-        let mut fallen = Vec::new();
+    /// The nodes that have exited since the last look.
+    pub(crate) fn exited_nodes(&mut self) -> anyhow::Result<Vec<usize>> {
+        let mut exited_nodes = Vec::new();
         for id in 1..=self.nodes.len() {
-            if self.has_ended(id)? {
-                fallen.push(id);
+            if self.has_exited(id)? {
+                exited_nodes.push(id);
             }
         }
-        Ok(fallen)
+        Ok(exited_nodes)
     }
 
-    /// Tells all nodes to stop, and waits for them; a complaint for each that does not stop well.
+    /// Sends SIGTERM to all members and waits. Returns a message for each that does not stop
+    /// cleanly.
     pub(crate) fn stop(&mut self, limit: Duration) -> anyhow::Result<Vec<String>> {
         for id in self.ids() {
             self.signal(id, Signal::TERM);
         }
-        let mut complaints = Vec::new();
+        let mut failures = Vec::new();
         for id in self.ids() {
-            match self.wait_for_end(id, limit)? {
-                Some(status) if stopped_well(status) => {}
-                Some(status) => complaints.push(format!("node {id} stopped with {status}")),
-                None => complaints.push(format!("node {id} did not stop within {limit:?}")),
+            match self.wait_for_exit(id, limit)? {
+                Some(status) if stopped_cleanly(status) => {}
+                Some(status) => failures.push(format!("node {id} stopped with {status}")),
+                None => failures.push(format!("node {id} did not stop within {limit:?}")),
             }
         }
-        Ok(complaints)
+        Ok(failures)
     }
 
-    /// What `oarlock status` says of a node; null if it does not answer.
+    /// The output of `oarlock status --json` at a node; null if the node does not answer.
     pub(crate) fn status(&self, id: usize) -> anyhow::Result<serde_json::Value> {
         let addr = self.client_addr(id).to_string();
         let output = self.program(&["status", "--json", "--addr", &addr])?;
@@ -232,7 +239,7 @@ impl Cluster {
         Ok(self.spawn(args)?.wait_with_output()?)
     }
 
-    /// Runs the program under test.
+    /// Starts the program under test, without waiting for it.
     pub(crate) fn spawn(&self, args: &[&str]) -> anyhow::Result<Child> {
         let mut command = Command::new(&self.binary);
         command.args(args).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());

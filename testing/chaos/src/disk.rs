@@ -10,11 +10,11 @@ use anyhow::{Context as _, ensure};
 /// Room for a few segments of the log and a snapshot.
 const MIB: u32 = 96;
 
-/// A mounted file system, empty at first; gone, with what it holds, when this is dropped.
+/// A tmpfs mount. Dropping it unmounts it and discards its contents.
 pub(crate) struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// Mounts one at `dir`, which is made.
+    /// Creates `dir` and mounts an empty file system there.
     pub(crate) fn mount(dir: &Path) -> anyhow::Result<Self> {
         fs::create_dir_all(dir)?;
         let options = format!("size={MIB}m");
@@ -29,7 +29,7 @@ impl SmallDisk {
         Ok(Self(dir.to_owned()))
     }
 
-    /// Takes all the room there is.
+    /// Fills the file system with one large file.
     pub(crate) fn fill(&self) -> anyhow::Result<()> {
         let mut filler = File::create(self.filler())?;
         let zeros = vec![0; 64 << 10];
@@ -37,9 +37,9 @@ impl SmallDisk {
         Ok(())
     }
 
-    /// Gives the room back.
+    /// Deletes the file that [`fill`](Self::fill) wrote.
     pub(crate) fn empty(&self) -> anyhow::Result<()> {
-        fs::remove_file(self.filler()).context("what filled the disk is gone")
+        fs::remove_file(self.filler()).context("cannot delete the file that filled the disk")
     }
 
     fn filler(&self) -> PathBuf {

@@ -1,4 +1,4 @@
-//! What is done to a cluster, as a seed has it.
+//! Injects a sequence of faults that follows from a seed.
 
 mod directories;
 mod members;
@@ -13,23 +13,23 @@ use anyhow::Context as _;
 use fastrand::Rng;
 use rustix::process::Signal;
 
-use crate::cluster::{Cluster, stopped_well};
+use crate::cluster::{Cluster, stopped_cleanly};
 use crate::disk::can_mount;
 use crate::network::{Network, find_program};
 
-/// How long a node may take to stop, that is told to or whose disk fails.
+/// How long a node may take to exit after SIGTERM or after a disk error.
 const STOPS_WITHIN: Duration = Duration::from_secs(10);
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
-pub enum Kind {
+pub enum FaultKind {
     /// `kill -9`: one node, a majority, or all.
     Kill,
-    /// Told to stop (SIGTERM), and started again: one node, a majority, or all.
+    /// SIGTERM, and a restart: one node, a majority, or all.
     Stop,
     /// SIGSTOP, and SIGCONT some time later: to the node, its clock jumps.
     Pause,
-    /// Two groups that do not hear each other.
+    /// The nodes are split into two sides that cannot reach each other.
     Partition,
     /// Two nodes that do not hear each other, though both hear the rest.
     Pair,
@@ -46,8 +46,8 @@ pub enum Kind {
     Full,
     /// A new node takes the place of another, or joins before another leaves. Needs namespaces.
     Members,
-    /// A node that neither nodes nor clients reach; it may be killed meanwhile, without a word to the others.
-    /// Needs namespaces.
+    /// Neither nodes nor clients reach one node. It may be killed meanwhile, so that its
+    /// connections never close. Needs namespaces.
     Unplug,
     /// The directory of a node is removed while it is down; then a new node takes its place. Needs namespaces.
     Lose,
@@ -57,7 +57,7 @@ pub enum Kind {
     Swap,
 }
 
-impl Kind {
+impl FaultKind {
     /// All kinds.
     pub const ALL: [Self; 15] = [
         Self::Kill,
@@ -77,7 +77,7 @@ impl Kind {
         Self::Swap,
     ];
 
-    /// As it is counted.
+    /// The name in reports and on the command line.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Kill => "kill",
@@ -98,8 +98,8 @@ impl Kind {
         }
     }
 
-    /// Whether it is something between two nodes.
-    pub(crate) fn takes_two(self) -> bool {
+    /// Whether the fault involves two nodes.
+    pub(crate) fn needs_two_nodes(self) -> bool {
         matches!(
             self,
             Self::Partition | Self::Pair | Self::OneWay | Self::Slow | Self::Reset | Self::Swap
@@ -111,12 +111,13 @@ impl Kind {
         matches!(self, Self::Members | Self::Lose | Self::SetBack)
     }
 
-    /// Whether this machine can make it on that network; `dir` is where clusters are kept.
+    /// Whether this machine can inject the fault on `network`. `dir` is the campaign's directory.
     pub(crate) fn is_possible(self, dir: &Path, network: &Network) -> bool {
         match self {
             Self::Sync => find_program("strace").is_some(),
             Self::Full => can_mount(dir),
-            // The members tell each other where a new one is, past the proxies; clients go past them.
+            // Proxies cannot do these. A new member's address spreads through the cluster's
+            // configuration, and clients connect directly, so both bypass the proxies.
             Self::Members | Self::Unplug | Self::Lose | Self::SetBack => {
                 *network == Network::Namespaces
             }
@@ -127,68 +128,75 @@ impl Kind {
 
 /// The faults of one round.
 pub(crate) struct Faults<'a> {
-    pub(crate) kinds: Vec<Kind>,
+    pub(crate) kinds: Vec<FaultKind>,
     pub(crate) rng: Rng,
     pub(crate) cluster: &'a mut Cluster,
-    pub(crate) counts: BTreeMap<Kind, u64>,
-    /// What nodes did that they must not do.
-    pub(crate) complaints: Vec<String>,
+    pub(crate) counts: BTreeMap<FaultKind, u64>,
+    /// A message for each misbehaviour of a node.
+    pub(crate) failures: Vec<String>,
 }
 
 impl Faults<'_> {
-    /// Makes faults, one after the other, and mends each, until `deadline`.
+    /// Injects one fault after the other, and heals each, until `deadline`.
     pub(crate) fn run(&mut self, deadline: Instant) -> anyhow::Result<()> {
         while Instant::now() < deadline && !self.kinds.is_empty() {
-            self.wait(200, 1500);
+            self.sleep_millis(200, 1500);
             let kind = self.kinds[self.rng.usize(..self.kinds.len())];
-            if kind.needs_new_node() && self.cluster.unused().is_none() {
-                // A number is never used again; this round has had them all.
+            if kind.needs_new_node() && self.cluster.unused_id().is_none() {
+                // Node ids are never reused, and this round has used them all.
                 self.kinds.retain(|kind| !kind.needs_new_node());
                 continue;
             }
+
             *self.counts.entry(kind).or_default() += 1;
             match kind {
-                Kind::Kill => self.kill()?,
-                Kind::Stop => self.stop()?,
-                Kind::Pause => self.pause(),
-                Kind::Partition => self.partition()?,
-                Kind::Pair => self.pair()?,
-                Kind::OneWay => self.one_way()?,
-                Kind::Slow => self.slow()?,
-                Kind::Reset => self.reset()?,
-                Kind::Sync => self.fail_sync()?,
-                Kind::Full => self.fill()?,
-                Kind::Members => self.change_members()?,
-                Kind::Unplug => self.unplug()?,
-                Kind::Lose => self.lose_directory()?,
-                Kind::SetBack => self.set_directory_back()?,
-                Kind::Swap => self.swap_directories()?,
+                FaultKind::Kill => self.kill()?,
+                FaultKind::Stop => self.stop()?,
+                FaultKind::Pause => self.pause(),
+                FaultKind::Partition => self.partition()?,
+                FaultKind::Pair => self.pair()?,
+                FaultKind::OneWay => self.one_way()?,
+                FaultKind::Slow => self.slow()?,
+                FaultKind::Reset => self.reset()?,
+                FaultKind::Sync => self.fail_sync()?,
+                FaultKind::Full => self.fill()?,
+                FaultKind::Members => self.change_members()?,
+                FaultKind::Unplug => self.unplug()?,
+                FaultKind::Lose => self.lose_directory()?,
+                FaultKind::SetBack => self.roll_back_directory()?,
+                FaultKind::Swap => self.swap_directories()?,
             }
+
             self.cluster.links.heal()?;
-            for id in self.cluster.fallen()? {
-                self.complaints.push(format!("node {id} ended by itself (after {})", kind.name()));
+            for id in self.cluster.exited_nodes()? {
+                self.failures.push(format!("node {id} ended by itself (after {})", kind.name()));
                 self.cluster.start_node(id)?;
             }
         }
         Ok(())
     }
 
-    fn wait(&mut self, from_ms: u64, to_ms: u64) {
+    fn sleep_millis(&mut self, from_ms: u64, to_ms: u64) {
         thread::sleep(Duration::from_millis(self.rng.u64(from_ms..=to_ms)));
     }
 
-    /// For as long as links are cut: now and then until connections over them are given up.
-    fn while_cut(&mut self) {
-        if self.rng.u32(..8) == 0 { self.wait(5000, 9000) } else { self.wait(300, 4000) }
+    /// Waits while links are cut: one time in eight, long enough for the nodes to give up their
+    /// connections.
+    fn wait_while_cut(&mut self) {
+        if self.rng.u32(..8) == 0 {
+            self.sleep_millis(5000, 9000);
+        } else {
+            self.sleep_millis(300, 4000);
+        }
     }
 
-    fn some_node(&mut self) -> usize {
+    fn random_node(&mut self) -> usize {
         let ids: Vec<usize> = self.cluster.ids().collect();
         ids[self.rng.usize(..ids.len())]
     }
 
     /// One node often, a majority sometimes, all of them now and then.
-    fn some_nodes(&mut self) -> Vec<usize> {
+    fn random_nodes(&mut self) -> Vec<usize> {
         let mut ids: Vec<usize> = self.cluster.ids().collect();
         self.rng.shuffle(&mut ids);
         let count = match self.rng.u32(..10) {
@@ -201,44 +209,44 @@ impl Faults<'_> {
     }
 
     fn kill(&mut self) -> anyhow::Result<()> {
-        let victims = self.some_nodes();
+        let victims = self.random_nodes();
         for &id in &victims {
             self.cluster.kill(id);
         }
         for id in victims {
-            self.wait(0, 1500);
+            self.sleep_millis(0, 1500);
             self.cluster.start_node(id)?;
         }
         Ok(())
     }
 
     fn stop(&mut self) -> anyhow::Result<()> {
-        let victims = self.some_nodes();
+        let victims = self.random_nodes();
         for &id in &victims {
             self.cluster.signal(id, Signal::TERM);
         }
         for id in victims {
-            match self.cluster.wait_for_end(id, STOPS_WITHIN)? {
-                Some(status) if stopped_well(status) => {}
-                Some(status) => self.complaints.push(format!("node {id} stopped with {status}")),
+            match self.cluster.wait_for_exit(id, STOPS_WITHIN)? {
+                Some(status) if stopped_cleanly(status) => {}
+                Some(status) => self.failures.push(format!("node {id} stopped with {status}")),
                 None => {
                     let late = format!("node {id} does not stop within {STOPS_WITHIN:?}");
-                    self.complaints.push(late);
+                    self.failures.push(late);
                     self.cluster.kill(id);
                 }
             }
-            self.wait(0, 1500);
+            self.sleep_millis(0, 1500);
             self.cluster.start_node(id)?;
         }
         Ok(())
     }
 
     fn pause(&mut self) {
-        let victims = self.some_nodes();
+        let victims = self.random_nodes();
         for &id in &victims {
             self.cluster.signal(id, Signal::STOP);
         }
-        self.wait(100, 3000);
+        self.sleep_millis(100, 3000);
         for &id in &victims {
             self.cluster.signal(id, Signal::CONT);
         }
@@ -250,88 +258,87 @@ impl Faults<'_> {
         let (some, others) = ids.split_at(self.rng.usize(1..ids.len().max(2)));
         let pairs = some.iter().flat_map(|&one| others.iter().map(move |&other| (one, other)));
         self.cluster.links.cut(&both_ways(pairs))?;
-        self.while_cut();
+        self.wait_while_cut();
         Ok(())
     }
 
     fn pair(&mut self) -> anyhow::Result<()> {
-        let pair = self.some_pair();
+        let pair = self.random_pair();
         self.cluster.links.cut(&both_ways([pair]))?;
-        self.while_cut();
+        self.wait_while_cut();
         Ok(())
     }
 
     fn one_way(&mut self) -> anyhow::Result<()> {
-        let node = self.some_node();
+        let node = self.random_node();
         let hears = self.rng.bool();
         let others = self.cluster.ids().filter(|&other| other != node);
         let links: Vec<_> =
             others.map(|other| if hears { (node, other) } else { (other, node) }).collect();
         self.cluster.links.cut(&links)?;
-        self.while_cut();
+        self.wait_while_cut();
         Ok(())
     }
 
     fn slow(&mut self) -> anyhow::Result<()> {
-        let node = self.some_node();
+        let node = self.random_node();
         let delay = Duration::from_millis(self.rng.u64(2..=120));
         let others = self.cluster.ids().filter(|&other| other != node);
         self.cluster.links.slow(&both_ways(others.map(|other| (node, other))), delay)?;
-        self.wait(500, 4000);
+        self.sleep_millis(500, 4000);
         Ok(())
     }
 
     fn unplug(&mut self) -> anyhow::Result<()> {
-        let node = self.some_node();
+        let node = self.random_node();
         self.cluster.links.unplug(node)?;
         let dies = self.rng.bool();
         if dies {
-            self.wait(0, 500);
+            self.sleep_millis(0, 500);
             self.cluster.kill(node);
         }
-        self.while_cut();
+        self.wait_while_cut();
         self.cluster.links.heal()?;
         self.cluster.start_node(node)
     }
 
     fn reset(&mut self) -> anyhow::Result<()> {
-        let (one, other) = self.some_pair();
+        let (one, other) = self.random_pair();
         self.cluster.links.reset(one, other)
     }
 
     fn fill(&mut self) -> anyhow::Result<()> {
-        let victims = self.some_nodes();
+        let victims = self.random_nodes();
         for &id in &victims {
             self.cluster.disks[id - 1].fill()?;
         }
-        self.wait(500, 5000);
+        self.sleep_millis(500, 5000);
         victims.iter().try_for_each(|&id| self.cluster.disks[id - 1].empty())
     }
 
-    fn some_pair(&mut self) -> (usize, usize) {
+    fn random_pair(&mut self) -> (usize, usize) {
         let mut ids: Vec<usize> = self.cluster.ids().collect();
         self.rng.shuffle(&mut ids);
         (ids[0], ids[1])
     }
 
-    /// From now on every sync of a node fails: it must stop by itself, and not with success.
+    /// Makes every sync of one node fail. The node must exit by itself, with an error.
     fn fail_sync(&mut self) -> anyhow::Result<()> {
-        let id = self.some_node();
+        let id = self.random_node();
         let Some(pid) = self.cluster.pid(id) else { return Ok(()) };
         let mut strace = fail_syncs_of(pid)?;
-        let end = self.cluster.wait_for_end(id, STOPS_WITHIN)?;
+        let end = self.cluster.wait_for_exit(id, STOPS_WITHIN)?;
         drop(strace.kill());
         strace.wait()?;
         match end {
             Some(status) if status.success() => {
-                self.complaints
-                    .push(format!("node {id}: its syncs fail, and it ends with success"));
+                self.failures.push(format!("node {id}: its syncs fail, and it ends with success"));
             }
             Some(_) => {}
-            // Without anything to write there is no sync.
+            // A node that had nothing to write has not synced.
             None => self.cluster.kill(id),
         }
-        self.wait(0, 1000);
+        self.sleep_millis(0, 1000);
         self.cluster.start_node(id)
     }
 }

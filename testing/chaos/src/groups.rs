@@ -1,4 +1,4 @@
-//! Groups that come and go beside the faults, so that these hit moves at every step.
+//! Adds and removes groups during the faults, so that faults hit migrations at every step.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -10,14 +10,14 @@ use std::time::Duration;
 use fastrand::Rng;
 
 const GROUPS_MAX: usize = 4;
-/// A command that waits for moves is ended after so many seconds; its change goes on.
-const PATIENCE: &str = "30";
+/// A command that waits for migrations is killed after this time. Its change continues.
+const TIMEOUT_SECONDS: &str = "30";
 
-/// What `oarlock group` prints, if it succeeds.
+/// Runs `oarlock group` with the arguments in `what`, and returns its output if it succeeds.
 fn group(binary: &Path, node: SocketAddr, what: &str) -> Option<String> {
     let mut command = Command::new("timeout");
     command
-        .arg(PATIENCE)
+        .arg(TIMEOUT_SECONDS)
         .arg(binary)
         .arg("group")
         .args(what.split(' '))
@@ -27,7 +27,7 @@ fn group(binary: &Path, node: SocketAddr, what: &str) -> Option<String> {
     String::from_utf8(output.stdout).ok()
 }
 
-/// Adds and removes groups and moves slots until `stop`. Returns how many changes were seen to their end.
+/// Adds and removes groups and moves slots until `stop` is set. Returns how many changes completed.
 pub(crate) fn churn(
     binary: PathBuf,
     nodes: Vec<SocketAddr>,
@@ -41,7 +41,8 @@ pub(crate) fn churn(
         let Some(list) = group(&binary, node, "list") else { continue };
         let rows = list.lines().skip(1).filter(|line| !line.ends_with("moved"));
         let groups: Vec<_> = rows.filter_map(|line| line.split(' ').next()).collect();
-        let (any, first) = (groups[rng.usize(..groups.len())], rng.u16(..12_000));
+        let any = groups[rng.usize(..groups.len())];
+        let first = rng.u16(..12_000);
         let what = match rng.u8(..3) {
             0 if groups.len() > 1 => format!("move {first}-{} {any}", first + 4000),
             _ if any == "1" && groups.len() < GROUPS_MAX => "add".to_owned(),
@@ -52,7 +53,7 @@ pub(crate) fn churn(
     changes
 }
 
-/// A complaint unless all moves finish, and a further one can be made.
+/// Returns a message unless all migrations finish and one more move succeeds.
 pub(crate) fn stuck(binary: &Path, node: SocketAddr) -> Option<String> {
     let complaint =
         || format!("healed, but moves do not finish: {:?}", group(binary, node, "list"));

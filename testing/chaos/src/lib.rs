@@ -1,15 +1,18 @@
-//! Chaos on real processes: clusters of `oarlock serve` over TCP, under faults, with clients that
-//! record what they saw, and a check of all of it.
+//! Chaos testing on real processes: clusters of `oarlock serve` run over TCP under faults, while
+//! clients record their operations.
 //!
-//! A campaign is a row of rounds. Each starts a new cluster, lets clients work on it while faults
-//! come and go, heals everything, and then demands: the cluster takes writes again, all nodes come
-//! to the same state, no acknowledged write is missing, what the clients saw is linearizable, every
-//! node stops when told and its log is sound. Which faults come when follows from the round's seed;
-//! threads and processes still run as they like.
+//! A campaign is a sequence of rounds. Each round starts a new cluster, injects faults while
+//! clients work, heals everything, and then checks:
+//! - Every node accepts writes again, and all nodes apply the same log.
+//! - No acknowledged write is missing, and the clients' history is linearizable.
+//! - Every node stops when told to, and its log passes `oarlock log verify`.
 //!
-//! Each node has a network namespace of its own where they can be made, with root's rights or without
-//! (`network/namespaces.rs`); elsewhere every byte between two nodes goes through a proxy, one for each
-//! ordered pair (`network/proxies.rs`). Either way links are cut in both directions or one, or slowed.
+//! The round's seed decides the faults and their times, but not the scheduling of threads and
+//! processes.
+//!
+//! Where possible, each node has its own network namespace (`network/namespaces.rs`). Elsewhere all
+//! traffic between nodes passes through proxies (`network/proxies.rs`). Both can cut a link in one
+//! direction or in both, and slow it down.
 
 mod clients;
 mod cluster;
@@ -25,17 +28,17 @@ mod summary;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-pub use faults::Kind;
-pub use network::{Network, Start, Wanted, choose};
+pub use faults::FaultKind;
+pub use network::{Network, NetworkChoice, Start, choose};
 pub use outage::recover_from_outage;
 pub use summary::Summary;
 
-/// What a campaign does.
+/// The parameters of a campaign.
 #[derive(Clone, Debug)]
 pub struct Campaign {
     /// The program under test.
     pub binary: PathBuf,
-    /// Where the rounds keep their clusters. What failed stays there.
+    /// The directory for the rounds' clusters. The files of a failed round stay there.
     pub dir: PathBuf,
     /// The seed of the first round; each round after it has the next one.
     pub seed: u64,
@@ -46,24 +49,24 @@ pub struct Campaign {
     /// No round begins after this.
     pub duration: Duration,
     /// The faults to choose from; those that this machine cannot make are left out.
-    pub kinds: Vec<Kind>,
-    /// Whether groups come and go meanwhile.
+    pub kinds: Vec<FaultKind>,
+    /// Whether groups are added and removed during the faults.
     pub groups: bool,
-    /// What is between the nodes.
+    /// The kind of network between the nodes.
     pub network: Network,
 }
 
 impl Campaign {
-    /// Runs the campaign; prints a line a round, and says how many failed.
+    /// Runs the campaign, and prints one line for each round.
     pub fn run(&self) -> anyhow::Result<Summary> {
         let began = Instant::now();
         println!("network: {}", self.network);
         let mut summary = Summary::on(&self.network);
         let mut seed = self.seed;
         while summary.rounds == 0 || began.elapsed() < self.duration {
-            let outcome = round::run(self, seed)?;
-            println!("{outcome}");
-            summary.add(&outcome);
+            let report = round::run(self, seed)?;
+            println!("{report}");
+            summary.add(&report);
             seed = seed.wrapping_add(1);
         }
         summary.took = began.elapsed();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use clap::Parser as _;
-use oarlock_chaos::{Campaign, Kind, Start, Wanted, choose};
+use oarlock_chaos::{Campaign, FaultKind, NetworkChoice, Start, choose};
 
 /// Run clusters of real processes under faults, and check what their clients saw.
 ///
@@ -35,13 +35,13 @@ struct Args {
     round_seconds: u64,
     /// The faults to choose from [default: all].
     #[arg(long, value_enum, value_delimiter = ',')]
-    faults: Vec<Kind>,
+    faults: Vec<FaultKind>,
     /// Add and remove groups, and move slots, all the time.
     #[arg(long)]
     groups: bool,
-    /// What is between the nodes.
+    /// The kind of network between the nodes.
     #[arg(long, value_enum, default_value = "auto")]
-    network: Wanted,
+    network: NetworkChoice,
     /// The `oarlock` program [default: the one beside this program].
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
@@ -75,7 +75,7 @@ fn main() -> anyhow::Result<ExitCode> {
         }
     };
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1 << 32));
-    let kinds = if args.faults.is_empty() { Kind::ALL.to_vec() } else { args.faults };
+    let kinds = if args.faults.is_empty() { FaultKind::ALL.to_vec() } else { args.faults };
     let summary = Campaign {
         binary,
         dir: args.dir,

@@ -1,7 +1,7 @@
-//! What is between the nodes of a cluster: namespaces with real links, or proxies.
+//! The network between the nodes: network namespaces with real links, or proxies.
 //!
-//! Both fail link by link, in one direction each. Namespaces are the truer of the two: packets
-//! vanish, acknowledgements of TCP among them. Proxies work everywhere.
+//! In both, each direction of a link fails on its own. Namespaces are more realistic, because
+//! packets vanish, TCP's acknowledgements among them. Proxies work on every machine.
 
 mod choose;
 mod links;
@@ -23,9 +23,9 @@ pub(crate) use tools::find_program;
 use namespaces::Namespaces;
 use proxies::Proxies;
 
-/// Which network is asked for.
+/// The kind of network that the user asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Wanted {
+pub enum NetworkChoice {
     /// Namespaces if this machine lets us make them, and proxies if not.
     Auto,
     /// A network namespace for each node; an error if they cannot be made.
@@ -34,14 +34,14 @@ pub enum Wanted {
     Proxies,
 }
 
-/// Which network there is.
+/// The kind of network that a campaign uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Network {
     /// Each node has a network namespace, an address and a link of its own.
     Namespaces,
     /// Nodes reach each other through proxies on the loopback device.
     Proxies {
-        /// What speaks for them here.
+        /// Why proxies are used instead of namespaces.
         why: String,
     },
 }
@@ -56,7 +56,7 @@ impl fmt::Display for Network {
 }
 
 impl Network {
-    /// As it is asked for on the command line.
+    /// The value of `--network` that selects this kind.
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Namespaces => "namespaces",
@@ -64,7 +64,7 @@ impl Network {
         }
     }
 
-    /// Connects nodes 1 to `count`; `dir` is theirs.
+    /// Creates the links between nodes 1 to `count`. `dir` is the round's directory.
     pub(crate) fn connect(&self, count: usize, dir: &Path) -> anyhow::Result<Box<dyn Links>> {
         Ok(match self {
             Self::Namespaces => Box::new(Namespaces::start(count, dir)?),

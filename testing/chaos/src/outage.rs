@@ -1,4 +1,4 @@
-//! How long a cluster takes to go on once its network is mended, after an outage of all of it.
+//! Measures how long a cluster takes to recover from an outage of its whole network.
 
 use std::path::Path;
 use std::thread;
@@ -11,8 +11,9 @@ use crate::cluster::Cluster;
 use crate::network::Network;
 use crate::round::wait_until_it_serves;
 
-/// Starts three nodes in `dir`, which is new, cuts every link between them for `length`, and says how
-/// long after mending them it took until each node had taken a write. An error if one takes none.
+/// Starts three nodes in the new directory `dir`, and cuts all links between them for `length`.
+/// Returns the time from healing until every node has accepted a write, or an error if a node
+/// accepts none.
 pub fn recover_from_outage(
     binary: &Path,
     dir: &Path,
@@ -29,7 +30,7 @@ pub fn recover_from_outage(
     cluster.links.cut(&links)?;
     thread::sleep(length);
     cluster.links.heal()?;
-    let mended = Instant::now();
-    wait_until_it_serves(&cluster, Rng::new()).context("mended, but")?;
-    Ok(mended.elapsed())
+    let healed = Instant::now();
+    wait_until_it_serves(&cluster, Rng::new()).context("healed, but")?;
+    Ok(healed.elapsed())
 }

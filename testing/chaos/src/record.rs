@@ -1,54 +1,67 @@
-//! What the clients of a round did and saw.
+//! The record of a round's calls and their results.
 
 use std::time::{Duration, Instant};
 
 use oarlock_linearizability::{Action, History, Operation};
 use parking_lot::Mutex;
 
-/// The record of all clients; they share it.
+/// The record that all clients of a round share.
 pub(crate) struct Record {
     began: Instant,
-    state: Mutex<State>,
+    state: Mutex<Observations>,
 }
 
-/// What a record holds.
+/// The contents of a [`Record`].
 #[derive(Default)]
-pub(crate) struct State {
+pub(crate) struct Observations {
     /// Calls on the keys that the clients share.
     pub(crate) history: History,
     /// Keys that were written once, and acknowledged, with their values.
     pub(crate) acknowledged: Vec<(String, String)>,
     /// How calls ended.
-    pub(crate) counts: Counts,
-    /// When the last call was answered, and the longest time in which none was.
+    pub(crate) counts: CallCounts,
+    /// When the last call was answered.
     last_answer: Duration,
+    /// The longest time in which no call was answered.
     pub(crate) longest_pause: Duration,
-    /// Answers that no call may ever get.
-    pub(crate) surprises: Vec<String>,
+    /// Errors that a correct cluster never returns.
+    pub(crate) unexpected: Vec<String>,
 }
 
 /// How calls ended.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Counts {
+pub(crate) struct CallCounts {
     /// With an answer.
     pub(crate) answered: u64,
-    /// It may or may not have taken effect.
+    /// Calls that may or may not have taken effect.
     pub(crate) unknown: u64,
-    /// It had no effect, as the client was told.
+    /// Calls that were refused, and so had no effect.
     pub(crate) refused: u64,
 }
 
 /// How a call ended.
 #[derive(Clone, Debug)]
-pub(crate) enum End<T> {
+pub(crate) enum CallResult<T> {
     /// With an answer.
     Answered(T),
-    /// It may have taken effect, or may still do so.
+    /// The call may have taken effect, or may still do so.
     Unknown,
-    /// It has not, and will not.
+    /// The call has not taken effect, and never will.
     Refused,
-    /// With something that is no answer to it.
-    Surprise(String),
+    /// The call failed with an error that a correct cluster never returns.
+    Unexpected(String),
+}
+
+impl<T> CallResult<T> {
+    /// Converts the answer, if there is one.
+    pub(crate) fn map<U>(self, convert: impl FnOnce(T) -> U) -> CallResult<U> {
+        match self {
+            Self::Answered(answer) => CallResult::Answered(convert(answer)),
+            Self::Unknown => CallResult::Unknown,
+            Self::Refused => CallResult::Refused,
+            Self::Unexpected(text) => CallResult::Unexpected(text),
+        }
+    }
 }
 
 impl Record {
@@ -61,55 +74,55 @@ impl Record {
         self.began.elapsed()
     }
 
-    /// A call on a shared key.
+    /// Records a call on a shared key.
     pub(crate) fn shared(
         &self,
         client: usize,
         key: &str,
         called: Duration,
         action: Action,
-        end: &End<()>,
+        result: &CallResult<()>,
     ) {
         let returned = self.now();
         let mut state = self.state.lock();
-        state.count(end, returned);
-        let returned = match end {
-            End::Answered(()) => Some(returned),
+        state.count(result, returned);
+        let returned = match result {
+            CallResult::Answered(()) => Some(returned),
             // A read without an answer says nothing.
-            End::Unknown if !matches!(action, Action::Get { .. }) => None,
+            CallResult::Unknown if !matches!(action, Action::Get { .. }) => None,
             _ => return,
         };
         state.history.push(Operation { client, key: key.to_owned(), action, called, returned });
     }
 
-    /// A write of a key that is not written again.
-    pub(crate) fn single(&self, key: String, value: String, end: &End<()>) {
+    /// Records the write of a key that is never written again.
+    pub(crate) fn single(&self, key: String, value: String, result: &CallResult<()>) {
         let now = self.now();
         let mut state = self.state.lock();
-        state.count(end, now);
-        if matches!(end, End::Answered(())) {
+        state.count(result, now);
+        if matches!(result, CallResult::Answered(())) {
             state.acknowledged.push((key, value));
         }
     }
 
-    /// All operations, once the last client has ended.
-    pub(crate) fn take(&self) -> State {
+    /// Takes the contents, after the last client has ended.
+    pub(crate) fn take(&self) -> Observations {
         std::mem::take(&mut self.state.lock())
     }
 }
 
-impl State {
-    fn count(&mut self, end: &End<()>, now: Duration) {
-        match end {
-            End::Answered(()) => {
+impl Observations {
+    fn count(&mut self, result: &CallResult<()>, now: Duration) {
+        match result {
+            CallResult::Answered(()) => {
                 self.counts.answered += 1;
                 let pause = now.saturating_sub(self.last_answer);
                 self.longest_pause = self.longest_pause.max(pause);
                 self.last_answer = now.max(self.last_answer);
             }
-            End::Unknown => self.counts.unknown += 1,
-            End::Refused => self.counts.refused += 1,
-            End::Surprise(text) => self.surprises.push(text.clone()),
+            CallResult::Unknown => self.counts.unknown += 1,
+            CallResult::Refused => self.counts.refused += 1,
+            CallResult::Unexpected(text) => self.unexpected.push(text.clone()),
         }
     }
 }

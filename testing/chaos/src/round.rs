@@ -1,9 +1,10 @@
-//! One round: a cluster, its clients, its faults, and what must hold at the end.
+//! One round: starts a cluster and its clients, injects faults, and checks the result.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::fs;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -16,33 +17,34 @@ use oarlock_linearizability::{Action, Verdict, check, picture};
 use crate::Campaign;
 use crate::clients;
 use crate::cluster::{Cluster, SECRET_FILE};
-use crate::faults::{Faults, Kind};
+use crate::faults::{FaultKind, Faults};
 use crate::groups;
-use crate::record::{End, Record, State};
+use crate::record::{CallResult, Observations, Record};
 
-/// How long everything may take that is demanded of a healed cluster.
+/// The time limit for each thing that is demanded of a healed cluster.
 pub(crate) const RECOVERS_WITHIN: Duration = Duration::from_secs(30);
 const CHECK_BUDGET: Duration = Duration::from_secs(60);
 const CLIENTS: usize = 6;
-/// How many nodes may join in a round, and how many numbers there are.
+/// How many nodes may join during a round.
 const SPARES: usize = 4;
+/// The highest node id.
 const NODES_MAX: usize = 9;
 
-/// What a round came to.
-pub(crate) struct Outcome {
+/// The result of one round.
+pub(crate) struct RoundReport {
     pub(crate) seed: u64,
     pub(crate) nodes: usize,
-    pub(crate) faults: std::collections::BTreeMap<Kind, u64>,
-    pub(crate) record: State,
-    /// What is wrong; empty if nothing is.
-    pub(crate) complaints: Vec<String>,
+    pub(crate) faults: BTreeMap<FaultKind, u64>,
+    pub(crate) record: Observations,
+    /// A message for each check that failed.
+    pub(crate) failures: Vec<String>,
     pub(crate) undecided: bool,
     network: &'static str,
     dir: PathBuf,
 }
 
 /// Runs the round of `seed`.
-pub(crate) fn run(campaign: &Campaign, seed: u64) -> anyhow::Result<Outcome> {
+pub(crate) fn run(campaign: &Campaign, seed: u64) -> anyhow::Result<RoundReport> {
     let mut rng = Rng::with_seed(seed);
     let chosen = if rng.bool() { 3 } else { 5 };
     let nodes = campaign.nodes.unwrap_or(chosen);
@@ -53,69 +55,101 @@ pub(crate) fn run(campaign: &Campaign, seed: u64) -> anyhow::Result<Outcome> {
     } else {
         0
     };
-    if rng.bool() {
-        let secret = format!("{:032x}{:032x}", rng.u128(..), rng.u128(..));
-        fs::write(dir.join(SECRET_FILE), secret).context("cannot write the nodes' secret")?;
-    }
-    let (binary, network) = (&campaign.binary, &campaign.network);
+    write_secret_sometimes(&dir, &mut rng)?;
+
+    let Campaign { binary, network, .. } = campaign;
     let mut cluster = Cluster::start(binary, &dir, nodes, spares, small_disks, network)?;
     let record = Arc::new(Record::new());
-    let mut complaints = Vec::new();
+    let mut failures = Vec::new();
 
     wait_until_it_serves(&cluster, rng.fork()).context("a new cluster does not serve")?;
     let stop = Arc::new(AtomicBool::new(false));
     let workers = start_clients(&cluster, &record, &stop, &mut rng)?;
     let churn = campaign.groups.then(|| {
-        let (binary, nodes, rng, stop) =
-            (binary.clone(), cluster.client_addrs(), rng.fork(), Arc::clone(&stop));
+        let binary = binary.clone();
+        let nodes = cluster.client_addrs();
+        let rng = rng.fork();
+        let stop = Arc::clone(&stop);
         thread::spawn(move || groups::churn(binary, nodes, rng, &stop))
     });
+
     let mut faults = Faults {
         kinds,
         rng: rng.fork(),
         cluster: &mut cluster,
-        counts: std::collections::BTreeMap::new(),
-        complaints: Vec::new(),
+        counts: BTreeMap::new(),
+        failures: Vec::new(),
     };
     faults.run(Instant::now() + campaign.round)?;
     let counts = std::mem::take(&mut faults.counts);
-    complaints.append(&mut faults.complaints);
+    failures.append(&mut faults.failures);
 
-    // All is healed: now it must go on.
+    // All faults are healed, so the cluster must work again.
     for id in cluster.ids() {
         cluster.start_node(id)?;
     }
     if let Err(error) = wait_until_it_serves(&cluster, rng.fork()) {
-        complaints.push(format!("healed, but: {error:#}"));
+        failures.push(format!("healed, but: {error:#}"));
     }
+
     stop.store(true, Ordering::Relaxed);
     for worker in workers {
         if worker.join().is_err() {
-            complaints.push("a client panicked".to_owned());
+            failures.push("a client panicked".to_owned());
         }
     }
     if let Some(churn) = churn {
         println!("seed {seed}: {} changes of groups", churn.join().expect("it runs commands"));
-        complaints.extend(
+        failures.extend(
             cluster.ids().next().and_then(|id| groups::stuck(binary, cluster.client_addr(id))),
         );
     }
-    last_reads(&record, &cluster, &mut complaints);
-    complaints.extend(wait_until_all_agree(&cluster)?);
-    let record = record.take();
-    complaints
-        .extend(cluster.ids().next().and_then(|id| missing(&record, cluster.client_addr(id))));
-    complaints.extend(cluster.stop(RECOVERS_WITHIN)?);
-    complaints.extend(verify(&cluster)?);
-    drop(cluster);
+
+    let record = check_and_stop(cluster, &record, &mut failures)?;
     let network = campaign.network.name();
-    let mut outcome =
-        Outcome { seed, nodes, faults: counts, record, complaints, undecided: false, network, dir };
-    outcome.judge()?;
-    if outcome.complaints.is_empty() && !outcome.undecided {
-        fs::remove_dir_all(&outcome.dir)?;
+    let mut report = RoundReport {
+        seed,
+        nodes,
+        faults: counts,
+        record,
+        failures,
+        undecided: false,
+        network,
+        dir,
+    };
+    report.judge()?;
+    if report.failures.is_empty() && !report.undecided {
+        fs::remove_dir_all(&report.dir)?;
     }
-    Ok(outcome)
+    Ok(report)
+}
+
+/// Checks the nodes' data against `record`, stops the nodes, and checks their directories.
+fn check_and_stop(
+    mut cluster: Cluster,
+    record: &Record,
+    failures: &mut Vec<String>,
+) -> anyhow::Result<Observations> {
+    last_reads(record, &cluster, failures);
+    failures.extend(wait_until_all_agree(&cluster)?);
+
+    let observations = record.take();
+    if let Some(id) = cluster.ids().next() {
+        failures.extend(missing_writes(&observations, cluster.client_addr(id)));
+    }
+
+    failures.extend(cluster.stop(RECOVERS_WITHIN)?);
+    failures.extend(verify(&cluster)?);
+    Ok(observations)
+}
+
+/// In every second round, the nodes authenticate each other with a shared secret.
+fn write_secret_sometimes(dir: &Path, rng: &mut Rng) -> anyhow::Result<()> {
+    if rng.bool() {
+        let secret = format!("{:032x}{:032x}", rng.u128(..), rng.u128(..));
+        fs::write(dir.join(SECRET_FILE), secret).context("cannot write the nodes' secret")?;
+    }
+    Ok(())
 }
 
 fn empty_dir(campaign: &Campaign, seed: u64) -> anyhow::Result<PathBuf> {
@@ -135,7 +169,8 @@ fn start_clients(
 ) -> anyhow::Result<Vec<thread::JoinHandle<()>>> {
     (0..CLIENTS)
         .map(|number| {
-            let (record, stop) = (Arc::clone(record), Arc::clone(stop));
+            let record = Arc::clone(record);
+            let stop = Arc::clone(stop);
             let mut client = clients::client(number, &cluster.client_addrs(), rng.fork())?;
             let rng = rng.fork();
             Ok(thread::spawn(move || clients::work(number, &mut *client, rng, &record, &stop)))
@@ -143,28 +178,31 @@ fn start_clients(
         .collect()
 }
 
-/// The kinds of fault that a round of so many nodes can make here, and whether it has small disks.
-fn possible_kinds(campaign: &Campaign, nodes: usize, rng: &mut Rng) -> (Vec<Kind>, bool) {
+/// The faults that this machine can inject into a cluster of `nodes`, and whether the round uses
+/// small disks.
+fn possible_kinds(campaign: &Campaign, nodes: usize, rng: &mut Rng) -> (Vec<FaultKind>, bool) {
     let mut kinds = campaign.kinds.clone();
     kinds.retain(|kind| kind.is_possible(&campaign.dir, &campaign.network));
-    kinds.retain(|kind| nodes > 1 || !kind.takes_two());
+    kinds.retain(|kind| nodes > 1 || !kind.needs_two_nodes());
     // The small disks have room for the segments of one group.
-    let small_disks = !campaign.groups && rng.u32(..3) == 0 && kinds.contains(&Kind::Full);
-    // A small disk is a mount, and takes no other's place.
-    kinds.retain(|&kind| kind != if small_disks { Kind::Swap } else { Kind::Full });
+    let small_disks = !campaign.groups && rng.u32(..3) == 0 && kinds.contains(&FaultKind::Full);
+    // A small disk is a mount point, which cannot be renamed for a swap.
+    kinds.retain(|&kind| kind != if small_disks { FaultKind::Swap } else { FaultKind::Full });
     (kinds, small_disks)
 }
 
-/// A write that goes through, at every node.
+/// Waits until every node has accepted a write.
 pub(crate) fn wait_until_it_serves(cluster: &Cluster, mut rng: Rng) -> anyhow::Result<()> {
     let deadline = Instant::now() + RECOVERS_WITHIN;
     for node in cluster.ids() {
         loop {
             let mut resp = clients::client(0, &[cluster.client_addr(node)], rng.fork())?;
             match resp.put("is-it-up", "yes") {
-                End::Answered(()) => break,
-                end if Instant::now() >= deadline => {
-                    anyhow::bail!("node {node} takes no write within {RECOVERS_WITHIN:?}: {end:?}")
+                CallResult::Answered(()) => break,
+                result if Instant::now() >= deadline => {
+                    anyhow::bail!(
+                        "node {node} takes no write within {RECOVERS_WITHIN:?}: {result:?}"
+                    )
                 }
                 _ => thread::sleep(Duration::from_millis(50)),
             }
@@ -173,20 +211,20 @@ pub(crate) fn wait_until_it_serves(cluster: &Cluster, mut rng: Rng) -> anyhow::R
     Ok(())
 }
 
-/// Everybody looks at every shared key once more.
-fn last_reads(record: &Record, cluster: &Cluster, complaints: &mut Vec<String>) {
+/// Reads every shared key once more at every node, and adds the reads to the history.
+fn last_reads(record: &Record, cluster: &Cluster, failures: &mut Vec<String>) {
     for node in cluster.ids() {
         let address = cluster.client_addr(node);
         let Ok(mut client) = clients::client(0, &[address], Rng::with_seed(1)) else { continue };
         for key in (0..clients::SHARED_KEYS).map(|key| format!("shared-{key}")) {
             let called = record.now();
-            let end = client.get(&key);
-            let End::Answered(found) = end else {
-                complaints.push(format!("node {node} does not tell {key}: {end:?}"));
+            let result = client.get(&key);
+            let CallResult::Answered(found) = result else {
+                failures.push(format!("node {node} cannot read {key}: {result:?}"));
                 continue;
             };
             let number = CLIENTS + node;
-            record.shared(number, &key, called, Action::Get { found }, &End::Answered(()));
+            record.shared(number, &key, called, Action::Get { found }, &CallResult::Answered(()));
         }
     }
 }
@@ -209,15 +247,16 @@ fn wait_until_all_agree(cluster: &Cluster) -> anyhow::Result<Option<String>> {
     }
 }
 
-/// What the node `id` said of itself; null if it was not reached.
+/// The entry of node `id` in the output of `oarlock status`; null if the node was not reached.
 pub(crate) fn member(status: &serde_json::Value, id: usize) -> &serde_json::Value {
     let members = status["members"].as_array().map_or(&[][..], Vec::as_slice);
     let member = members.iter().find(|member| member["id"].as_u64() == Some(id as u64));
     member.map_or(&serde_json::Value::Null, |member| &member["status"])
 }
 
-/// Acknowledged writes of keys that were not written again, and that are not there.
-fn missing(record: &State, address: SocketAddr) -> Option<String> {
+/// Reads back the keys that were written only once. Returns a message if an acknowledged one is
+/// missing.
+fn missing_writes(record: &Observations, address: SocketAddr) -> Option<String> {
     let mut missing = Vec::new();
     let mut connection = match clients::connect(address) {
         Ok(connection) => connection,
@@ -242,34 +281,34 @@ fn missing(record: &State, address: SocketAddr) -> Option<String> {
     (count > 0).then(|| format!("LOST: {count} acknowledged writes, such as {}", missing[0]))
 }
 
-/// What `oarlock log verify` has to say of the nodes' directories.
+/// Runs `oarlock log verify` on every node's directory, and returns a message for each that fails.
 fn verify(cluster: &Cluster) -> anyhow::Result<Vec<String>> {
-    let mut complaints = Vec::new();
+    let mut failures = Vec::new();
     for id in cluster.ids() {
         let dir = cluster.dir_of(id).display().to_string();
         let output = cluster.program(&["log", "verify", &dir])?;
         if !output.status.success() {
             let text = String::from_utf8_lossy(&output.stdout).into_owned();
             let error = String::from_utf8_lossy(&output.stderr).into_owned();
-            complaints.push(format!("node {id}'s log: {}{}", text.trim(), error.trim()));
+            failures.push(format!("node {id}'s log: {}{}", text.trim(), error.trim()));
         }
     }
-    Ok(complaints)
+    Ok(failures)
 }
 
-impl Outcome {
-    /// Judges what the clients saw.
+impl RoundReport {
+    /// Checks the history for linearizability, and draws it unless it passes.
     fn judge(&mut self) -> anyhow::Result<()> {
-        self.complaints.append(&mut self.record.surprises);
+        self.failures.append(&mut self.record.unexpected);
         let history = &self.record.history;
         let verdict = check(history, CHECK_BUDGET);
         match &verdict {
             Verdict::Linearizable => return Ok(()),
             Verdict::Unknown(keys) => {
                 self.undecided = true;
-                self.complaints.push(format!("undecided: {} keys", keys.len()));
+                self.failures.push(format!("undecided: {} keys", keys.len()));
             }
-            Verdict::Illegal(violations) => self.complaints.push(format!(
+            Verdict::Illegal(violations) => self.failures.push(format!(
                 "NOT LINEARIZABLE: {} keys; {:?}",
                 violations.len(),
                 violations[0].operation
@@ -278,14 +317,14 @@ impl Outcome {
         let file = self.dir.join("history.html");
         let title = format!("round of seed {}", self.seed);
         fs::write(&file, picture(history, &verdict, &title))?;
-        self.complaints.push(format!("picture: {}", file.display()));
+        self.failures.push(format!("picture: {}", file.display()));
         Ok(())
     }
 }
 
-impl fmt::Display for Outcome {
+impl fmt::Display for RoundReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let verdict = if self.complaints.is_empty() { "ok" } else { "FAILED" };
+        let verdict = if self.failures.is_empty() { "ok" } else { "FAILED" };
         write!(f, "seed {} {verdict}: {} nodes, faults:", self.seed, self.nodes)?;
         for (kind, count) in &self.faults {
             write!(f, " {count} {}", kind.name())?;
@@ -301,10 +340,10 @@ impl fmt::Display for Outcome {
             self.record.acknowledged.len(),
             self.record.longest_pause.as_secs_f64()
         )?;
-        for complaint in &self.complaints {
+        for complaint in &self.failures {
             write!(f, "\n  {complaint}")?;
         }
-        if !self.complaints.is_empty() {
+        if !self.failures.is_empty() {
             let Self { seed, network, dir, .. } = self;
             let dir = dir.display();
             write!(f, "\n  kept: {dir}; again: --seed {seed} --minutes 0 --network {network}")?;

@@ -1,13 +1,13 @@
-//! What a campaign came to.
+//! The totals of a campaign.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use crate::faults::Kind;
+use crate::faults::FaultKind;
 use crate::network::Network;
-use crate::record::Counts;
-use crate::round::Outcome;
+use crate::record::CallCounts;
+use crate::round::RoundReport;
 
 /// The counts of a campaign.
 #[derive(Clone, Debug, Default)]
@@ -22,36 +22,36 @@ pub struct Summary {
     pub undecided: u64,
     /// How long it all took.
     pub took: Duration,
-    /// Acknowledged writes of keys that were not written again; all were looked for.
+    /// How many keys were written only once and acknowledged. All of them were read back.
     pub single_writes: u64,
-    faults: BTreeMap<Kind, u64>,
-    counts: Counts,
+    faults: BTreeMap<FaultKind, u64>,
+    counts: CallCounts,
     operations: u64,
     longest_pause: Duration,
 }
 
 impl Summary {
-    /// That of a campaign which has not begun.
+    /// An empty summary for a campaign on `network`.
     pub(crate) fn on(network: &Network) -> Self {
         Self { network: network.to_string(), ..Self::default() }
     }
 
-    pub(crate) fn add(&mut self, outcome: &Outcome) {
+    pub(crate) fn add(&mut self, report: &RoundReport) {
         self.rounds += 1;
-        if !outcome.complaints.is_empty() {
-            self.failed.push(outcome.seed);
+        if !report.failures.is_empty() {
+            self.failed.push(report.seed);
         }
-        self.undecided += u64::from(outcome.undecided);
-        self.single_writes += outcome.record.acknowledged.len() as u64;
-        for (&kind, count) in &outcome.faults {
+        self.undecided += u64::from(report.undecided);
+        self.single_writes += report.record.acknowledged.len() as u64;
+        for (&kind, count) in &report.faults {
             *self.faults.entry(kind).or_default() += count;
         }
-        let counts = outcome.record.counts;
+        let counts = report.record.counts;
         self.counts.answered += counts.answered;
         self.counts.unknown += counts.unknown;
         self.counts.refused += counts.refused;
-        self.operations += outcome.record.history.len() as u64;
-        self.longest_pause = self.longest_pause.max(outcome.record.longest_pause);
+        self.operations += report.record.history.len() as u64;
+        self.longest_pause = self.longest_pause.max(report.record.longest_pause);
     }
 }
 
@@ -64,7 +64,7 @@ impl fmt::Display for Summary {
         for (kind, count) in &self.faults {
             writeln!(f, "  {:<10} {count}", kind.name())?;
         }
-        let Counts { answered, unknown, refused } = self.counts;
+        let CallCounts { answered, unknown, refused } = self.counts;
         writeln!(f, "calls: {answered} answered, {unknown} unknown, {refused} refused")?;
         writeln!(f, "checked for linearizability: {} operations", self.operations)?;
         writeln!(f, "acknowledged single writes read back: {}", self.single_writes)?;

@@ -1,7 +1,8 @@
-//! What people do to directories: one is lost, set back to an older copy, or two are mixed up.
+//! Operators' mistakes with data directories: one is lost, one is rolled back to an older copy, or
+//! two are swapped.
 //!
-//! A node that lost what it had must say so, and a new node takes its place. A node with another node's directory must
-//! not start at all.
+//! A node that has lost data must report that, and is then replaced by a new node. A node with
+//! another node's directory must refuse to start.
 
 use std::fs;
 use std::path::Path;
@@ -14,34 +15,35 @@ use anyhow::{Context as _, ensure};
 use crate::faults::{Faults, STOPS_WITHIN};
 use crate::round::{RECOVERS_WITHIN, member};
 
-/// What a node says that has lost its directory, or has an older one.
-const LOST: &str = "has lost what it had";
-/// What a node says then that was started to join.
-const DOES_NOT_START: &str = "A node that has lost its directory must not come back";
-/// What the program says of a directory of another node.
-const NOT_ITS_OWN: &str = "use the directory that was made for this node";
-/// A copy may have so many entries that no node had applied yet.
+/// Part of the health issue of a node whose directory was lost or rolled back.
+const DATA_LOST_MESSAGE: &str = "has lost what it had";
+/// Part of the error of such a node if it was started with `--join`.
+const REJOIN_REFUSED_MESSAGE: &str = "A node that has lost its directory must not come back";
+/// Part of the error about another node's directory.
+const FOREIGN_DIRECTORY_MESSAGE: &str = "use the directory that was made for this node";
+/// A copy may hold this many entries that no node had applied yet.
 const IN_FLIGHT: u64 = 50;
-const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Faults<'_> {
     /// The directory of a node is removed while it is down.
     pub(super) fn lose_directory(&mut self) -> anyhow::Result<()> {
-        let victim = self.some_node();
+        let victim = self.random_node();
         self.cluster.kill(victim);
         fs::remove_dir_all(self.cluster.dir_of(victim))?;
-        self.wait(0, 1500);
+        self.sleep_millis(0, 1500);
         self.replace_lost(victim, "lost its directory")
     }
 
     /// A node starts from a copy of its directory that was made some time ago.
-    pub(super) fn set_directory_back(&mut self) -> anyhow::Result<()> {
-        let victim = self.some_node();
-        let (dir, copy) =
-            (self.cluster.dir_of(victim), self.cluster.log_of(victim).with_extension("copy"));
+    pub(super) fn roll_back_directory(&mut self) -> anyhow::Result<()> {
+        let victim = self.random_node();
+        let dir = self.cluster.dir_of(victim);
+        let copy = self.cluster.log_of(victim).with_extension("copy");
         self.cluster.kill(victim);
         copy_directory(&dir, &copy)?;
         self.cluster.start_node(victim)?;
+
         let is_older = self.applies_more(victim)?;
         if is_older {
             self.cluster.kill(victim);
@@ -54,16 +56,18 @@ impl Faults<'_> {
 
     /// Two nodes are started with each other's directories.
     pub(super) fn swap_directories(&mut self) -> anyhow::Result<()> {
-        let (one, other) = self.some_pair();
+        let (one, other) = self.random_pair();
         for id in [one, other] {
             self.cluster.kill(id);
         }
         self.exchange(one, other)?;
         for id in [one, other] {
             self.cluster.start_node(id)?;
-            let end = self.cluster.wait_for_end(id, STOPS_WITHIN)?;
-            if end.is_none_or(|status| status.success()) || !self.has_said(id, NOT_ITS_OWN)? {
-                self.complaints.push(format!("node {id} has another node's directory: {end:?}"));
+            let end = self.cluster.wait_for_exit(id, STOPS_WITHIN)?;
+            if end.is_none_or(|status| status.success())
+                || !self.log_contains(id, FOREIGN_DIRECTORY_MESSAGE)?
+            {
+                self.failures.push(format!("node {id} has another node's directory: {end:?}"));
                 self.cluster.kill(id);
             }
         }
@@ -75,7 +79,8 @@ impl Faults<'_> {
     }
 
     fn exchange(&self, one: usize, other: usize) -> anyhow::Result<()> {
-        let (one, other) = (self.cluster.dir_of(one), self.cluster.dir_of(other));
+        let one = self.cluster.dir_of(one);
+        let other = self.cluster.dir_of(other);
         let aside = one.with_extension("aside");
         fs::rename(&one, &aside)?;
         fs::rename(&other, &one)?;
@@ -97,44 +102,46 @@ impl Faults<'_> {
                     return Ok(true);
                 }
             }
-            thread::sleep(LOOK_AGAIN_AFTER);
+            thread::sleep(POLL_INTERVAL);
         }
-        self.complaints.push(format!("node {id} applies nothing more"));
+        self.failures.push(format!("node {id} applies nothing more"));
         Ok(false)
     }
 
-    /// Starts a node that has lost what it had: it must say so, and gives way to a new node.
+    /// Starts a node that has lost data, waits until it reports that, and replaces it by a new
+    /// node.
     fn replace_lost(&mut self, victim: usize, how: &str) -> anyhow::Result<()> {
         self.cluster.start_node(victim)?;
         let deadline = Instant::now() + RECOVERS_WITHIN;
-        while !self.says_it_is_lost(victim)? {
+        while !self.reports_data_loss(victim)? {
             // A node that once joined asks a member first, and does not even start.
-            if self.cluster.has_ended(victim)? {
-                if self.has_said(victim, DOES_NOT_START)? {
+            if self.cluster.has_exited(victim)? {
+                if self.log_contains(victim, REJOIN_REFUSED_MESSAGE)? {
                     break;
                 }
                 self.cluster.start_node(victim)?;
             }
             if Instant::now() >= deadline {
-                self.complaints.push(format!("node {victim} {how} and does not say so"));
+                self.failures.push(format!("node {victim} {how} and does not say so"));
                 self.kinds.retain(|kind| !kind.needs_new_node());
                 return Ok(());
             }
-            thread::sleep(LOOK_AGAIN_AFTER);
+            thread::sleep(POLL_INTERVAL);
         }
-        let new = self.cluster.unused().context("a fault that needs a new node has one")?;
+
+        let new = self.cluster.unused_id().context("a fault that needs a new node has one")?;
         self.cluster.start_node(new)?;
         if self.change(&["replace", &victim.to_string(), &self.member(new)], new)? {
-            self.cluster.has_joined(new);
-            self.leaves(victim)?;
+            self.cluster.add_member(new);
+            self.await_removed_node(victim)?;
         }
         Ok(())
     }
 
-    fn says_it_is_lost(&self, id: usize) -> anyhow::Result<bool> {
+    fn reports_data_loss(&self, id: usize) -> anyhow::Result<bool> {
         let status = self.cluster.status(id)?;
         let trouble = member(&status, id)["trouble"].as_str();
-        Ok(trouble.is_some_and(|trouble| trouble.contains(LOST)))
+        Ok(trouble.is_some_and(|trouble| trouble.contains(DATA_LOST_MESSAGE)))
     }
 }
 

@@ -1,10 +1,9 @@
-//! Which network it is to be, and how a process comes to stand in the middle of it.
+//! Chooses the kind of network, and restarts this program in new namespaces if necessary.
 //!
-//! Namespaces are made by a process that has itself been started in new ones: a network namespace,
-//! which is the switch between the nodes, and a mount namespace, which holds those of the nodes by
-//! name. Nothing on the machine's own network is touched, and all of it is gone once the last
-//! process in it has ended, however that came about. Without the rights of root it takes a user
-//! namespace around them.
+//! To give nodes their own namespaces, the campaign itself runs in two new ones. Its network
+//! namespace holds the switch between the nodes, and its mount namespace holds the files that name
+//! the nodes' namespaces. Without root, a user namespace encloses both. The machine's own network
+//! is not touched, and everything disappears when the last process exits.
 
 use std::env;
 use std::fs;
@@ -13,9 +12,9 @@ use std::process::Command;
 use anyhow::{Context as _, ensure};
 
 use super::tools::{Refused, find_program, run, search_path};
-use super::{Network, Wanted, trial};
+use super::{Network, NetworkChoice, trial};
 
-/// Says what the network namespace was outside, to a process that has been started in a new one.
+/// Tells the restarted program which network namespace its parent had.
 const OUTSIDE: &str = "OARLOCK_CHAOS_OUTSIDE";
 
 /// The programs needed, and the packages that have them.
@@ -34,15 +33,15 @@ const PROGRAMS: [(&str, &str); 7] = [
 pub enum Start {
     /// In this process, on this network.
     Here(Network),
-    /// In new namespaces: the command is this program again, to be completed with its arguments,
-    /// and chooses anew there.
+    /// In new namespaces. The command runs this program again; the caller adds the arguments. The
+    /// new process calls [`choose`] again.
     Again(Command),
 }
 
-/// Chooses the network. An error if [`Wanted::Namespaces`] cannot be had, or if they can and do not
-/// do what they are told.
-pub fn choose(wanted: Wanted) -> anyhow::Result<Start> {
-    if wanted == Wanted::Proxies {
+/// Chooses the network. Fails if [`NetworkChoice::Namespaces`] is asked for and not available, or
+/// if namespaces are available but fail their self-test.
+pub fn choose(wanted: NetworkChoice) -> anyhow::Result<Start> {
+    if wanted == NetworkChoice::Proxies {
         return Ok(Start::Here(Network::Proxies { why: "as asked for".to_owned() }));
     }
     let start = if is_inside()? {
@@ -54,15 +53,15 @@ pub fn choose(wanted: Wanted) -> anyhow::Result<Start> {
         enter().map(Start::Again)
     };
     match start {
-        Err(error) if wanted == Wanted::Auto => {
-            let why = format!("for there are no namespaces: {error:#}");
+        Err(error) if wanted == NetworkChoice::Auto => {
+            let why = format!("because there are no namespaces: {error:#}");
             Ok(Start::Here(Network::Proxies { why }))
         }
         start => start.context("there are no namespaces"),
     }
 }
 
-/// Whether this process stands in namespaces made for it: in another one than was outside.
+/// Whether this process was restarted in its own namespaces.
 fn is_inside() -> anyhow::Result<bool> {
     let Some(outside) = env::var_os(OUTSIDE) else { return Ok(false) };
     ensure!(
@@ -77,7 +76,7 @@ fn own_namespace() -> anyhow::Result<std::ffi::OsString> {
     Ok(link.context("this system knows no network namespaces")?.into_os_string())
 }
 
-/// This program in new namespaces.
+/// The command that runs this program in new namespaces.
 fn enter() -> anyhow::Result<Command> {
     for (name, package) in PROGRAMS {
         ensure!(find_program(name).is_some(), "there is no `{name}` (install {package})");
@@ -85,13 +84,13 @@ fn enter() -> anyhow::Result<Command> {
     let outside = own_namespace()?;
     let this = env::current_exe()?;
     let mut refused = None;
-    for &way in ways() {
+    for &options in unshare_options() {
         let mut probe = Command::new("unshare");
-        probe.args(way).arg("true");
+        probe.args(options).arg("true");
         match run(probe) {
             Ok(()) => {
                 let mut command = Command::new("unshare");
-                command.args(way).arg("--").arg(this);
+                command.args(options).arg("--").arg(this);
                 command.env("PATH", search_path()).env(OUTSIDE, outside);
                 return Ok(command);
             }
@@ -101,8 +100,8 @@ fn enter() -> anyhow::Result<Command> {
     Err(refused.context("there is a way to try")?).context("this machine refuses them")
 }
 
-fn ways() -> &'static [&'static [&'static str]] {
+fn unshare_options() -> &'static [&'static [&'static str]] {
     const BY_ROOT: &[&str] = &["--net", "--mount"];
-    const BY_ANYBODY: &[&str] = &["--user", "--map-root-user", "--net", "--mount"];
-    if rustix::process::geteuid().is_root() { &[BY_ROOT, BY_ANYBODY] } else { &[BY_ANYBODY] }
+    const UNPRIVILEGED: &[&str] = &["--user", "--map-root-user", "--net", "--mount"];
+    if rustix::process::geteuid().is_root() { &[BY_ROOT, UNPRIVILEGED] } else { &[UNPRIVILEGED] }
 }

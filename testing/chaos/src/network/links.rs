@@ -1,13 +1,13 @@
-//! What every kind of network can do: cut, slow down and mend the links between nodes.
+//! The operations of both kinds of network: cut, slow down and heal the links between nodes.
 
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-/// Where a node serves clients, whatever its address.
+/// The port on which every node serves clients.
 pub(super) const CLIENT_PORT: u16 = 7001;
-/// Where a node hears other nodes, whatever its address.
+/// The port on which every node listens for other nodes.
 pub(super) const PEER_PORT: u16 = 7101;
 
 /// The links of a cluster. A link is a direction: (from, to).
@@ -21,21 +21,22 @@ pub(crate) trait Links {
     /// Where `from` dials to reach `to`.
     fn address(&self, from: usize, to: usize) -> SocketAddr;
 
-    /// The command that becomes `program`, where the node is: its process is that of the program.
+    /// A command that runs `program` in the network of node `id`. Wrappers use `exec`, so the
+    /// child's process id is that of `program`.
     fn launch(&self, id: usize, program: &Path) -> Command;
 
-    /// Nothing goes over these links any more.
+    /// Cuts these links.
     fn cut(&mut self, links: &[(usize, usize)]) -> anyhow::Result<()>;
 
-    /// What goes over these links takes longer: a few bytes up to `delay`, many bytes more.
+    /// Slows these links down: a small message takes up to `delay`, a large one longer.
     fn slow(&mut self, links: &[(usize, usize)], delay: Duration) -> anyhow::Result<()>;
 
     /// Breaks all connections between the two.
     fn reset(&mut self, one: usize, other: usize) -> anyhow::Result<()>;
 
-    /// Nothing goes to a node or comes from it, clients included. Proxies cannot do it.
+    /// Disconnects a node from all nodes and clients. Proxies cannot do this.
     fn unplug(&mut self, id: usize) -> anyhow::Result<()>;
 
-    /// Mends all links.
+    /// Heals all links.
     fn heal(&mut self) -> anyhow::Result<()>;
 }

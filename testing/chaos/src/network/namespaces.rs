@@ -1,14 +1,14 @@
-//! A network namespace for each node, with an address and a link of its own to a switch.
+//! A network namespace for each node, with its own address and a veth link to a switch.
 //!
-//! The switch is a bridge in the namespace of this process, where the clients are; `choose.rs` says
-//! how it got there. All nodes have fixed hardware addresses and know each other's by heart, so
-//! none is ever asked for.
+//! The switch is a bridge in this process's namespace, where the clients run too (see `choose.rs`).
+//! All MAC addresses are fixed and entered in the neighbour tables, so there is no ARP.
 //!
-//! A cut sends the frames of one node for another to a hardware address that does not exist: they leave
-//! and vanish, and neither end is told. (A route into a black hole would tell the sender at once.)
-//! The other direction goes on; of a connection between the two it carries data that no node
-//! acknowledges. A slow link is narrow: a full frame takes the time that was asked for, others wait
-//! behind it, and where too many wait some are lost.
+//! A cut changes one node's neighbour entry for another to a MAC address that does not exist.
+//! Frames then leave and vanish, and neither end is told; a black-hole route would tell the sender
+//! at once. The opposite direction still carries data, but its acknowledgements are lost.
+//!
+//! A slow link has a low bandwidth: a full frame takes the requested delay, other frames queue
+//! behind it, and a full queue drops frames.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -29,30 +29,30 @@ use super::tools::{run, run_all};
 
 /// The length of a full frame, in bits, with its header.
 const FRAME_BITS: u32 = 1514 * 8;
-/// How many frames wait for a narrow link; more are lost.
+/// The length of a slow link's queue.
 const QUEUE_FRAMES: u32 = 16;
-/// The switch, where the clients are, as if it were a node.
+/// The node number that gives the switch, and so the clients, an address.
 const SWITCH: usize = 254;
 
-/// The namespaces of a cluster; they go when this is dropped.
+/// The namespaces of a cluster. Dropping this removes them.
 #[derive(Default)]
 pub(crate) struct Namespaces {
-    /// The files by which they are held, those of the nodes in their order.
+    /// For each node, the bind mount that keeps its namespace alive.
     files: Vec<PathBuf>,
     cut: BTreeSet<(usize, usize)>,
-    /// The nodes that have a narrow link.
+    /// The nodes that have a slow link.
     narrow: BTreeSet<usize>,
     unplugged: BTreeSet<usize>,
 }
 
-/// Where `ip` and its like read commands from.
+/// The arguments that make `ip` and `tc` read commands from standard input.
 const BATCH: [&str; 2] = ["-batch", "-"];
 
 impl Namespaces {
     /// Makes `count` namespaces and connects them; they are held by files in `dir`.
     pub(super) fn start(count: usize, dir: &Path) -> anyhow::Result<Self> {
         let dir = dir.canonicalize().with_context(|| format!("{}", dir.display()))?;
-        // From here on all that exists is taken down again, also if the rest fails.
+        // If a later step fails, dropping `made` removes everything that exists by then.
         let mut made = Self::default();
         for id in 1..=count {
             let file = dir.join(format!("node-{id}.net"));
@@ -64,15 +64,18 @@ impl Namespaces {
             unshare.arg(held).arg("true");
             run(unshare)?;
         }
+
         let mut switch = String::from("link set lo up\n");
-        let (own, hardware) = (node_address(SWITCH), hardware_address(SWITCH));
+        let own = node_address(SWITCH);
+        let hardware = hardware_address(SWITCH);
         writeln!(
             switch,
             "link add switch address {hardware} type bridge\nlink set switch up\n\
              addr add {own}/24 dev switch"
         )?;
         for (file, id) in made.files.iter().zip(1..) {
-            let (file, hardware) = (quoted(file), hardware_address(id));
+            let file = quoted(file);
+            let hardware = hardware_address(id);
             writeln!(
                 switch,
                 "link add node-{id} type veth peer name eth0 address {hardware} netns {file}\n\
@@ -81,7 +84,7 @@ impl Namespaces {
             switch += &neighbour(id, &hardware, "switch");
         }
         at_switch(switch)?;
-        let ends = (1..=count).map(|id| (made.command(id, "ip", &BATCH), made.end_of(id)));
+        let ends = (1..=count).map(|id| (made.command(id, "ip", &BATCH), made.link_setup(id)));
         run_all(ends.collect())?;
         Ok(made)
     }
@@ -90,9 +93,9 @@ impl Namespaces {
         1..=self.files.len()
     }
 
-    /// What is to be set at a node's end of its link.
-    fn end_of(&self, id: usize) -> String {
-        // A frame is a packet: one that stands for many would pass a narrow link in a moment.
+    /// The `ip` commands that configure a node's end of its link.
+    fn link_setup(&self, id: usize) -> String {
+        // Segmentation offload is off, since one oversized packet would pass a slow link at once.
         let own = format!(
             "link set lo up\nlink set dev eth0 gso_max_segs 1\n\
              addr add {}/24 dev eth0\nlink set eth0 up\n",
@@ -119,7 +122,7 @@ impl Namespaces {
     ) -> io::Result<T> {
         let namespace = File::open(&self.files[id - 1])?;
         thread::scope(|scope| {
-            // A thread may be in another namespace than its process; what it opens is there.
+            // A thread can enter another network namespace alone, and its sockets stay there.
             let thread = scope.spawn(|| {
                 move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
                 open()
@@ -143,8 +146,8 @@ impl Links for Namespaces {
     }
 
     fn launch(&self, id: usize, program: &Path) -> Command {
-        // Each of the two becomes the next program. A node that is paused when this process is
-        // killed would never see that its standard input has ended.
+        // `nsenter` and `setpriv` both `exec` the next program. The death signal ends a node that
+        // is paused when this process is killed, and so cannot see its standard input close.
         let mut command = self.command(id, "setpriv", &["--pdeathsig", "KILL"]);
         command.arg(program);
         command
@@ -183,7 +186,7 @@ impl Links for Namespaces {
 
     fn unplug(&mut self, id: usize) -> anyhow::Result<()> {
         self.unplugged.insert(id);
-        // Its end stays up: it has a link that leads nowhere.
+        // The node's end stays up, so the node is not told.
         at_switch(format!("link set node-{id} nomaster\n"))
     }
 
@@ -194,7 +197,9 @@ impl Links for Namespaces {
         if !plug.is_empty() {
             at_switch(plug)?;
         }
-        let (cut, narrow) = (std::mem::take(&mut self.cut), std::mem::take(&mut self.narrow));
+
+        let cut = std::mem::take(&mut self.cut);
+        let narrow = std::mem::take(&mut self.narrow);
         let mend = by_sender(cut.into_iter(), usual_neighbour);
         let mend = mend.map(|(from, input)| (self.command(from, "ip", &BATCH), input));
         let widen = narrow
@@ -210,7 +215,7 @@ impl Drop for Namespaces {
         let down: String = links.chain(["link del switch\n".to_owned()]).collect();
         let mut ip = Command::new("ip");
         ip.args(["-force", "-batch", "-"]);
-        // If not all of it was made, not all of it can be taken down.
+        // This fails in part if the setup failed in part.
         drop(run_all(vec![(ip, down)]));
         for file in &self.files {
             // Lazily: a process may still have it open.
@@ -227,14 +232,14 @@ impl Drop for Namespaces {
     }
 }
 
-/// Lets `ip` do this at the switch.
+/// Runs `ip` commands in the namespace of the switch.
 fn at_switch(input: String) -> anyhow::Result<()> {
     let mut ip = Command::new("ip");
     ip.args(BATCH);
     run_all(vec![(ip, input)])
 }
 
-/// Links by the node they start from, each with the lines that `line` gives for their ends.
+/// Groups `links` by sender, and joins the commands that `line` gives for each receiver.
 fn by_sender(
     links: impl Iterator<Item = (usize, usize)>,
     line: impl Fn(usize) -> String,
@@ -246,27 +251,27 @@ fn by_sender(
     ends.into_iter()
 }
 
-/// That `id` is to be found at this hardware address.
+/// The `ip` command that maps the address of node `id` to the MAC address `hardware`.
 fn neighbour(id: usize, hardware: &str, link: &str) -> String {
     format!("neigh replace {} lladdr {hardware} dev {link} nud permanent\n", node_address(id))
 }
 
-/// Where `id` is if nothing is cut, for another node.
+/// The `ip` command that gives a node the true MAC address of node `id`.
 fn usual_neighbour(id: usize) -> String {
     neighbour(id, &hardware_address(id), "eth0")
 }
 
-/// Addresses that lead nowhere, should they ever get out.
+/// An address from the range for documentation (RFC 5737), which is never routed.
 fn node_address(id: usize) -> Ipv4Addr {
     Ipv4Addr::new(192, 0, 2, u8::try_from(id).expect("there are few nodes"))
 }
 
-/// That of a node; of number 0, one that does not exist.
+/// The MAC address of node `id`. No interface has that of number 0.
 fn hardware_address(id: usize) -> String {
     format!("02:00:c0:00:02:{id:02x}")
 }
 
-/// As the batches read it.
+/// Quotes a path for `ip -batch`.
 fn quoted(file: &Path) -> String {
     format!("\"{}\"", file.display())
 }

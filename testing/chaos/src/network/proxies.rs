@@ -1,8 +1,8 @@
-//! A proxy for each ordered pair of nodes, through which the one dials the other.
+//! A TCP proxy for each ordered pair of nodes, through which the first connects to the second.
 //!
-//! A link is a direction. A connection that node 1 dialled to node 2 carries requests over the link
-//! 1 → 2 and replies over 2 → 1, so cutting one direction holds up one of the two, whichever node dialled.
-//! What is held up is delivered when the link is mended, as TCP would; a reset breaks connections.
+//! A link is one direction. A connection from node 1 to node 2 carries requests over the link 1 → 2
+//! and replies over 2 → 1, so a cut holds back one of the two. Held-back bytes are delivered when
+//! the link is healed, as TCP's retransmissions would be. A reset closes connections.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _, Write as _};
@@ -27,30 +27,30 @@ const PROXY_PORT: u16 = 7201;
 /// One direction between two nodes.
 #[derive(Default)]
 struct Link {
-    state: Mutex<State>,
+    state: Mutex<LinkState>,
     /// Notified when `state` changes.
     changed: Condvar,
 }
 
 #[derive(Clone, Copy, Default)]
-struct State {
+struct LinkState {
     cut: bool,
     delay: Duration,
-    /// The cluster is going away.
-    over: bool,
+    /// Whether the proxies are shutting down.
+    is_closed: bool,
 }
 
 impl Link {
-    fn set(&self, change: impl FnOnce(&mut State)) {
+    fn set(&self, change: impl FnOnce(&mut LinkState)) {
         change(&mut self.state.lock());
         self.changed.notify_all();
     }
 
-    /// Waits until bytes that came at `came` may go on; false if they never may.
+    /// Waits until bytes that arrived at `came` may be forwarded. Returns false on shutdown.
     fn pass(&self, came: Instant) -> bool {
         let mut state = self.state.lock();
         loop {
-            if state.over {
+            if state.is_closed {
                 return false;
             }
             if state.cut {
@@ -74,7 +74,7 @@ pub(crate) struct Proxies {
     loopback: Loopback,
 }
 
-/// Where node `from` reaches node `to`.
+/// The proxy through which node `from` connects to node `to`.
 struct Proxy {
     from: usize,
     to: usize,
@@ -82,7 +82,7 @@ struct Proxy {
     target: SocketAddr,
     there: Arc<Link>,
     back: Arc<Link>,
-    /// Both sockets of the connections that were made, until a reset.
+    /// Both sockets of every connection since the last reset.
     streams: Mutex<Vec<TcpStream>>,
 }
 
@@ -97,7 +97,8 @@ impl Proxies {
         let directions: BTreeMap<_, _> =
             pairs().map(|pair| (pair, Arc::new(Link::default()))).collect();
         let loopback = Loopback::next();
-        let (mut between, mut acceptors) = (Vec::new(), Vec::new());
+        let mut between = Vec::new();
+        let mut acceptors = Vec::new();
         for (from, to) in pairs() {
             let listener = TcpListener::bind(loopback.at(100 + 10 * from + to, PROXY_PORT))
                 .context("cannot listen on the loopback addresses of the proxies")?;
@@ -163,17 +164,17 @@ impl Links for Proxies {
     }
 
     fn heal(&mut self) -> anyhow::Result<()> {
-        self.directions.values().for_each(|link| link.set(|state| *state = State::default()));
+        self.directions.values().for_each(|link| link.set(|state| *state = LinkState::default()));
         Ok(())
     }
 }
 
 impl Drop for Proxies {
     fn drop(&mut self) {
-        self.directions.values().for_each(|link| link.set(|state| state.over = true));
+        self.directions.values().for_each(|link| link.set(|state| state.is_closed = true));
         for (proxy, acceptor) in self.pairs.iter().zip(self.acceptors.drain(..)) {
             proxy.reset();
-            // Wakes the acceptor, which then sees that it is over.
+            // Wakes the accepting thread, which then sees the shutdown.
             drop(TcpStream::connect_timeout(&proxy.address, CONNECT_TIMEOUT));
             drop(acceptor.join());
         }
@@ -183,18 +184,19 @@ impl Drop for Proxies {
 impl Proxy {
     fn accept(self: &Arc<Self>, listener: &TcpListener) {
         for dialled in listener.incoming() {
-            if self.there.state.lock().over {
+            if self.there.state.lock().is_closed {
                 return;
             }
             let Ok(dialled) = dialled else { continue };
             let proxy = Arc::clone(self);
-            // Not joined: it ends with its connection, which a reset or the end of the links breaks.
+            // The thread is not joined. It ends with its connection, which a reset or the shutdown
+            // closes.
             thread::spawn(move || drop(proxy.carry(dialled)));
         }
     }
 
     fn carry(&self, dialled: TcpStream) -> io::Result<()> {
-        // Nor does a connection come about over a link that is cut.
+        // A cut link also holds back new connections.
         if !self.there.pass(Instant::now()) {
             return Ok(());
         }
@@ -202,7 +204,9 @@ impl Proxy {
         dialled.set_nodelay(true)?;
         target.set_nodelay(true)?;
         self.streams.lock().extend([dialled.try_clone()?, target.try_clone()?]);
-        let (requests, replies) = (dialled.try_clone()?, target.try_clone()?);
+
+        let requests = dialled.try_clone()?;
+        let replies = target.try_clone()?;
         let back = Arc::clone(&self.back);
         thread::spawn(move || pump(replies, dialled, &back));
         pump(requests, target, &self.there);
@@ -216,7 +220,7 @@ impl Proxy {
     }
 }
 
-/// Carries bytes one way, as the link lets it, and the end of the stream after them.
+/// Forwards bytes in one direction when `link` lets them pass, and then the end of the stream.
 fn pump(mut from: TcpStream, mut to: TcpStream, link: &Link) {
     let mut buffer = vec![0; 64 << 10];
     loop {
@@ -229,8 +233,8 @@ fn pump(mut from: TcpStream, mut to: TcpStream, link: &Link) {
     drop(from.shutdown(Shutdown::Read));
 }
 
-/// Loopback addresses of this process's own, where fixed ports are free. Each cluster of the process adds another number
-/// to the ports, so that several can run at once.
+/// Loopback addresses that are derived from the process id, so that fixed ports are free. Each
+/// cluster of the process has its own offset to the ports, so several can run at once.
 #[derive(Clone, Copy)]
 struct Loopback(u16);
 

@@ -11,11 +11,11 @@ use std::time::Duration;
 use super::namespaces::Namespaces;
 use super::proxies::Proxies;
 use super::trial::{Sockets, cut_one_way};
-use super::{Links, Network, Start, Wanted, choose};
+use super::{Links, Network, NetworkChoice, Start, choose};
 
 /// Runs the rest of a test on three nodes in namespaces, in a process of its own.
 fn in_namespaces(test: &str, run: impl FnOnce(Namespaces, &Path)) {
-    match choose(Wanted::Namespaces).unwrap() {
+    match choose(NetworkChoice::Namespaces).unwrap() {
         Start::Here(Network::Namespaces) => {
             let dir = tempfile::tempdir().unwrap();
             run(Namespaces::start(3, dir.path()).unwrap(), dir.path());

@@ -1,4 +1,4 @@
-//! Other programs, run to their end, with what they say if they fail.
+//! Runs system tools such as `ip` and `tc`, and reports their errors.
 
 use std::fmt;
 use std::io::Write as _;
@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::Context as _;
 
-/// This machine does not do what it was asked to.
+/// A tool has failed, usually because the kernel or a sandbox forbids the operation.
 #[derive(Debug)]
 pub(super) struct Refused(String);
 
@@ -19,7 +19,7 @@ impl fmt::Display for Refused {
 
 impl std::error::Error for Refused {}
 
-/// Runs a program that reads nothing.
+/// Runs a program without input.
 pub(super) fn run(command: Command) -> anyhow::Result<()> {
     run_all(vec![(command, String::new())])
 }
@@ -34,14 +34,14 @@ pub(super) fn run_all(commands: Vec<(Command, String)>) -> anyhow::Result<()> {
     }
     for (_, input, child) in &mut children {
         let mut stdin = child.stdin.take().context("its standard input is a pipe")?;
-        // Fails if the program has given up already; its exit code tells.
+        // The write fails if the program has already exited. Its exit code then reports the error.
         drop(stdin.write_all(input.as_bytes()));
     }
     let mut failed = Vec::new();
     for (command, _, child) in children {
         let output = child.wait_with_output()?;
         let text = String::from_utf8_lossy(&output.stderr).trim().replace('\n', "; ");
-        // Not every program that was refused by the kernel ends with an error.
+        // Some tools exit with 0 although the kernel has refused their request.
         if !output.status.success() || text.contains("RTNETLINK answers") {
             let code = output.status;
             failed.push(format!("`{}`: {code}: {text}", shown(&command)));
@@ -55,7 +55,7 @@ fn shown(command: &Command) -> String {
     words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ")
 }
 
-/// Where programs are looked for: users often lack the directories of the administrator's.
+/// `PATH` with the `sbin` directories, which ordinary users often lack.
 pub(super) fn search_path() -> std::ffi::OsString {
     let mut path = std::env::var_os("PATH").unwrap_or_default();
     path.push(":/usr/sbin:/sbin");

@@ -1,5 +1,5 @@
-//! What a network of namespaces must do before a campaign relies on it: a cut that stopped nothing
-//! would make every round green.
+//! A self-test of the namespaces before a campaign relies on them. A cut that stopped nothing would
+//! let every round pass.
 
 use std::fs;
 use std::io::{self, Read as _};
@@ -11,13 +11,14 @@ use anyhow::{Context as _, ensure};
 use super::Links as _;
 use super::namespaces::Namespaces;
 
-/// How long what must arrive may take.
+/// How long a datagram or a connection may take over a working link.
 const ARRIVES_WITHIN: Duration = Duration::from_secs(5);
 const DELAY: Duration = Duration::from_millis(20);
 const FRAMES: u32 = 4;
 
-/// Makes a network of three nodes, tries all that can be done to its links, and removes it.
-/// [`Refused`](super::tools::Refused) if it cannot be made; any other error is a mistake of ours.
+/// Creates a network of three nodes, tries every fault on it, and removes it. Fails with
+/// [`Refused`](super::tools::Refused) if the machine does not allow that. Any other error is a bug
+/// in this crate.
 pub(super) fn run() -> anyhow::Result<()> {
     let dir = std::env::temp_dir().join(format!("oarlock-chaos-{}", std::process::id()));
     fs::create_dir_all(&dir).with_context(|| format!("{}", dir.display()))?;
@@ -37,7 +38,7 @@ fn try_all(network: &mut Namespaces) -> anyhow::Result<()> {
     reset(network).context("a reset")
 }
 
-/// A cut stops what goes from one to the other, and nothing else.
+/// Checks that a cut stops the datagrams from `from` to `to`, and no others.
 pub(super) fn cut_one_way(
     network: &mut Namespaces,
     sockets: &Sockets,
@@ -50,22 +51,22 @@ pub(super) fn cut_one_way(
     for (open_from, open_to) in [(to, from), (from, third), (third, to), (to, third)] {
         sockets.send(open_from, open_to, b"not cut")?;
     }
-    // Links keep the order of what they carry: after all that is open, had it come it would be here.
+    // Links keep order, so a datagram that had passed the cut would arrive before the later ones.
     let expected = [(to, 1), (from, 1), (third, 2)];
     for (node, count) in expected {
         for _ in 0..count {
             let came = sockets.receive(node).with_context(|| format!("at node {node}"))?;
-            ensure!(came == b"not cut", "node {node} received words that were cut off");
+            ensure!(came == b"not cut", "node {node} received a datagram over a cut link");
         }
     }
     network.heal()?;
     sockets.send(from, to, b"healed")?;
     let came = sockets.receive(to).context("nothing comes after it was healed")?;
-    ensure!(came == b"healed", "node {to} received words that were cut off");
+    ensure!(came == b"healed", "node {to} received a datagram over a cut link");
     Ok(())
 }
 
-/// A node that is unplugged exchanges nothing with any other, clients included.
+/// Checks that an unplugged node exchanges no datagrams with nodes or clients.
 fn unplug(network: &mut Namespaces, sockets: &Sockets) -> anyhow::Result<()> {
     let client = UdpSocket::bind("0.0.0.0:0")?;
     network.unplug(1)?;
@@ -141,7 +142,7 @@ impl Sockets {
         let mut buffer = vec![0; 2048];
         let read = loop {
             match self.0[at - 1].0.recv(&mut buffer) {
-                // A process that was stopped meanwhile, and goes on, gets this error.
+                // The call is interrupted if the process was stopped and continued meanwhile.
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 read => break read?,
             }
