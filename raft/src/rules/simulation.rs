@@ -1,4 +1,4 @@
-//! What the simulation of whole clusters looks at.
+//! The parts of the rules' state that only the simulation of whole clusters reads.
 
 use std::time::{Duration, Instant};
 

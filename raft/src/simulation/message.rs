@@ -1,4 +1,5 @@
-//! Messages as a simulated network carries them: opaque, but for what checks and traces must know.
+//! Raft's messages for a simulated network. They are opaque, except for the summaries that checks
+//! and traces need.
 
 use std::time::Instant;
 
@@ -25,7 +26,7 @@ pub struct Request {
 enum Kind {
     Vote(RequestVoteArgs),
     Append(AppendEntriesArgs),
-    Piece(InstallSnapshotArgs),
+    Chunk(InstallSnapshotArgs),
     TimeoutNow(TimeoutNowArgs),
 }
 
@@ -40,16 +41,16 @@ pub struct Reply {
 enum ReplyKind {
     Vote(RequestVoteReply),
     Append(AppendEntriesReply),
-    Piece(InstallSnapshotReply),
+    Chunk(InstallSnapshotReply),
     TimeoutNow(TimeoutNowReply),
 }
 
-/// What a request asks.
+/// The fields of a request that checks and traces need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestSummary {
     /// `RequestVote`.
     Vote {
-        /// Only a question.
+        /// Whether this is a pre-vote.
         pre_vote: bool,
         /// The candidate.
         candidate: PeerId,
@@ -67,34 +68,34 @@ pub enum RequestSummary {
     },
     /// `InstallSnapshot`.
     SnapshotChunk {
-        /// What the snapshot covers.
+        /// The last entry that the snapshot covers.
         last_included: EntryId,
-        /// Where the piece belongs.
+        /// The chunk's offset in the snapshot.
         offset: u64,
     },
     /// `TimeoutNow`.
     TimeoutNow,
 }
 
-/// What a reply says.
+/// The fields of a reply that checks and traces need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplySummary {
     /// The replier's term.
     pub term: Term,
-    /// And what became of the request.
+    /// The result of the request.
     pub result: ReplyResult,
 }
 
-/// What became of a request.
+/// The result of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplyResult {
-    /// The vote was given, or would be.
+    /// The vote or pre-vote was granted.
     VoteGranted,
-    /// It was not.
+    /// The vote or pre-vote was refused.
     VoteRefused,
     /// The logs match up to this index, durably.
     Matched(Index),
-    /// They do not match where the leader thought.
+    /// The logs do not match at the entry before the new ones.
     Conflict,
     /// The sender's term is over.
     StaleTerm,
@@ -102,7 +103,7 @@ pub enum ReplyResult {
     WantsOffset(u64),
     /// The snapshot is installed, or was not needed.
     Installed,
-    /// The wish to be succeeded was heard.
+    /// The `TimeoutNow` was received.
     TimeoutNowReceived,
 }
 
@@ -111,7 +112,7 @@ impl Request {
         Self { kind: Kind::Vote(args), header }
     }
 
-    /// What a replication thread sends, and what it must remember.
+    /// The request for an outgoing message, and the part of it that the sender keeps.
     pub(super) fn of(message: Outgoing) -> (Self, Sent) {
         match message {
             Outgoing::Append(args, sent, header) => {
@@ -120,10 +121,11 @@ impl Request {
                 (Self { kind: Kind::Append(args), header }, Sent::Append(term, sent))
             }
             Outgoing::Chunk(snapshot, sent, header) => {
-                (Self { kind: Kind::Piece(sent.of(&snapshot)), header }, Sent::Piece(sent))
+                (Self { kind: Kind::Chunk(sent.of(&snapshot)), header }, Sent::Chunk(sent))
             }
             Outgoing::TimeoutNow(args) => {
-                let (term, header) = (args.term, PeerHeader::default());
+                let term = args.term;
+                let header = PeerHeader::default();
                 (Self { kind: Kind::TimeoutNow(args), header }, Sent::TimeoutNow(term))
             }
         }
@@ -138,8 +140,8 @@ impl Request {
             Kind::Append(args) => {
                 map(rules.answer_append_entries((args.clone(), header), now), ReplyKind::Append)
             }
-            Kind::Piece(args) => {
-                map(rules.answer_install_snapshot((args.clone(), header), now), ReplyKind::Piece)
+            Kind::Chunk(args) => {
+                map(rules.answer_install_snapshot((args.clone(), header), now), ReplyKind::Chunk)
             }
             Kind::TimeoutNow(args) => {
                 map(rules.answer_timeout_now((args.clone(), header), now), ReplyKind::TimeoutNow)
@@ -152,12 +154,12 @@ impl Request {
         match &self.kind {
             Kind::Vote(args) => args.term,
             Kind::Append(args) => args.term,
-            Kind::Piece(args) => args.term,
+            Kind::Chunk(args) => args.term,
             Kind::TimeoutNow(args) => args.term,
         }
     }
 
-    /// What it asks.
+    /// The fields that checks and traces need.
     pub fn summary(&self) -> RequestSummary {
         match &self.kind {
             Kind::Vote(args) => RequestSummary::Vote {
@@ -170,7 +172,7 @@ impl Request {
                 count: args.entries.len() as u64,
                 commit: args.leader_commit,
             },
-            Kind::Piece(args) => RequestSummary::SnapshotChunk {
+            Kind::Chunk(args) => RequestSummary::SnapshotChunk {
                 last_included: args.last_included,
                 offset: args.offset,
             },
@@ -185,22 +187,22 @@ impl Request {
             Kind::Append(args) => {
                 args.entries.iter().map(|e: &Entry| e.id).find(|id| id.index == index)
             }
-            Kind::Piece(args) => Some(args.last_included).filter(|id| id.index == index),
+            Kind::Chunk(args) => Some(args.last_included).filter(|id| id.index == index),
             Kind::Vote(_) | Kind::TimeoutNow(_) => None,
         }
     }
 
-    /// The request after its way through the codec.
+    /// The request after it was encoded and decoded.
     ///
     /// # Panics
     ///
-    /// If that is not the same.
+    /// If that has changed it.
     #[must_use]
     pub fn through_codec(&self) -> Self {
         let kind = match &self.kind {
             Kind::Vote(args) => Kind::Vote(round_trip(args)),
             Kind::Append(args) => Kind::Append(round_trip(args)),
-            Kind::Piece(args) => Kind::Piece(round_trip(args)),
+            Kind::Chunk(args) => Kind::Chunk(round_trip(args)),
             Kind::TimeoutNow(args) => Kind::TimeoutNow(round_trip(args)),
         };
         Self { kind, header: round_trip(&self.header) }
@@ -208,7 +210,7 @@ impl Request {
 }
 
 impl Reply {
-    /// What it says.
+    /// The fields that checks and traces need.
     pub fn summary(&self) -> ReplySummary {
         match &self.kind {
             ReplyKind::Vote(reply) => ReplySummary {
@@ -227,7 +229,7 @@ impl Reply {
                     AppendOutcome::StaleTerm => ReplyResult::StaleTerm,
                 },
             },
-            ReplyKind::Piece(reply) => ReplySummary {
+            ReplyKind::Chunk(reply) => ReplySummary {
                 term: reply.term,
                 result: reply.wants.map_or(ReplyResult::Installed, ReplyResult::WantsOffset),
             },
@@ -253,7 +255,7 @@ fn round_trip<T: Wire + PartialEq + std::fmt::Debug>(message: &T) -> T {
     decoded
 }
 
-/// Hands a reply, or nothing, to the rules of the sender.
+/// Gives a reply, or the lack of one, to the sender's rules.
 pub(super) fn on_reply(
     rules: &mut Rules,
     peer: PeerId,
@@ -271,10 +273,10 @@ pub(super) fn on_reply(
             rules.on_append_reply(peer, *term, sent, Some(reply), now);
         }
         (Sent::Append(term, sent), None) => rules.on_append_reply(peer, *term, sent, None, now),
-        (Sent::Piece(sent), Some(ReplyKind::Piece(reply))) => {
+        (Sent::Chunk(sent), Some(ReplyKind::Chunk(reply))) => {
             rules.on_chunk_reply(peer, sent, Some(reply), now);
         }
-        (Sent::Piece(sent), None) => rules.on_chunk_reply(peer, sent, None, now),
+        (Sent::Chunk(sent), None) => rules.on_chunk_reply(peer, sent, None, now),
         (Sent::TimeoutNow(term), Some(ReplyKind::TimeoutNow(reply))) => {
             rules.on_timeout_now_reply(*term, Some(reply), now);
         }

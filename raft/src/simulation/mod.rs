@@ -35,42 +35,42 @@ use crate::rules::{Persisted, Rules, SentAppend, SentChunk};
 use crate::types::{Entry, EntryId, EntryKind, Index, PeerId, Term};
 use work::{Sleeping, Thread};
 
-/// What a peer wants done after a step.
+/// An action that the peer's owner must carry out after a step.
 #[derive(Debug)]
 pub enum Output {
-    /// Ask another peer; what comes back goes to [`Peer::on_call_ended`], once.
+    /// Send a request. Its reply, or the lack of one, goes to [`Peer::on_call_ended`].
     Request {
-        /// The peer to ask.
+        /// The receiver.
         to: PeerId,
         /// The number of the call, at this peer.
         call: u64,
-        /// What.
+        /// The request.
         request: Request,
     },
-    /// Answer the request that [`Peer::handle`] was given under this number.
+    /// Send the reply to a request.
     Reply {
-        /// The caller's number.
+        /// The number that [`Peer::handle`] was given with the request.
         reply_to: u64,
-        /// What.
+        /// The reply.
         reply: Reply,
     },
-    /// The request that [`Peer::handle`] was given under this number will never be answered.
+    /// A request will never get a reply.
     NoReply {
-        /// The caller's number.
+        /// The number that [`Peer::handle`] was given with the request.
         reply_to: u64,
     },
-    /// The log writer has something to write: [`Peer::finish_write`] does it.
+    /// The log writer has begun a write. [`Peer::finish_write`] completes it.
     WriteLog,
-    /// The snapshot thread has something to write: [`Peer::finish_snapshot`] does it.
+    /// The snapshot thread has begun a snapshot. [`Peer::finish_snapshot`] completes it.
     WriteSnapshot,
-    /// What came of [`Peer::change_members`].
+    /// A change that [`Peer::change_members`] began has completed or failed.
     ChangeEnded {
         /// The number given there.
         number: u64,
         /// As [`crate::Raft::change_membership`] returns it.
         result: Result<Configuration, ChangeError>,
     },
-    /// The peer was removed from its cluster and stops: nothing is left but to drop it.
+    /// The peer was removed from its cluster and has stopped. The owner must drop it.
     Removed,
 }
 
@@ -80,26 +80,26 @@ pub fn configuration_of(entry: &Entry) -> Option<Configuration> {
     is_one.then(|| decode_configuration(&entry.data))
 }
 
-/// Whether the cluster is founded, and every voter's directory is known.
+/// Whether the bootstrap is complete, and every voter's storage id is recorded.
 pub fn is_bootstrapped(configuration: &Configuration) -> bool {
     configuration.bootstrap().is_done() && configuration.has_all_storage_ids()
 }
 
-/// The configuration that comes with a snapshot.
+/// Decodes the configuration of a snapshot.
 ///
 /// # Panics
 ///
-/// If these are no bytes of one.
+/// If `bytes` are not an encoded configuration.
 pub fn decode_configuration(bytes: &[u8]) -> Configuration {
     Configuration::decode(bytes).expect("a peer encoded it")
 }
 
-/// What the sender of a request must remember of it.
+/// The part of a request that its sender needs to handle the reply.
 #[derive(Debug)]
 enum Sent {
     Vote(RequestVoteArgs),
     Append(Term, SentAppend),
-    Piece(SentChunk),
+    Chunk(SentChunk),
     TimeoutNow(Term),
 }
 
@@ -114,11 +114,11 @@ struct WaitingChange {
 /// How a simulated peer runs.
 #[derive(Clone, Debug)]
 pub struct PeerOptions {
-    /// The consensus.
+    /// The options of Raft.
     pub raft: Options,
     /// Once the log behind the last snapshot has more bytes than this, a new one is taken.
     pub snapshot_log_bytes: Option<u64>,
-    /// In which order threads run that could run at once.
+    /// The seed for the order in which ready threads run.
     pub order_seed: u64,
 }
 
@@ -130,10 +130,10 @@ pub struct Peer<M: StateMachine> {
     served: AppliedState<M>,
     snapshot_log_bytes: Option<u64>,
     applied: Index,
-    /// What the snapshot thread is to write.
+    /// The state that the snapshot thread is writing.
     frozen: Option<FrozenState>,
     writing: Option<WriteWork>,
-    /// The round that the election thread may not send yet.
+    /// The vote requests that wait until the peer's own vote is on disk.
     round: Option<AfterDurable<crate::rules::VoteRound>>,
     outbox: Vec<AfterDurable<(u64, Reply)>>,
     calls: BTreeMap<u64, (PeerId, Sent)>,
@@ -186,35 +186,35 @@ impl<M: StateMachine> Peer<M> {
         Ok(peer)
     }
 
-    /// A request came; its answer will be an [`Output::Reply`] to `reply_to`.
+    /// Handles a request. The reply will be an [`Output::Reply`] with `reply_to`.
     pub fn handle(&mut self, reply_to: u64, request: &Request, now: Instant) {
         let AfterDurable { value, until } = request.handle(&mut self.rules, now);
         self.outbox.push(AfterDurable { value: (reply_to, value), until });
         self.settle(now);
     }
 
-    /// What came of a call: a reply, or nothing. Only the first outcome counts.
+    /// Ends a call, with its reply or without one. Only the first end of a call counts.
     pub fn on_call_ended(&mut self, call: u64, reply: Option<&Reply>, now: Instant) {
         let Some((peer, sent)) = self.calls.remove(&call) else { return };
         message::on_reply(&mut self.rules, peer, &sent, reply, now);
         self.settle(now);
     }
 
-    /// Time has passed.
+    /// Runs the threads whose deadline has come.
     pub fn wake(&mut self, now: Instant) {
         self.settle(now);
     }
 
-    /// What the log writer began is done: writes it, really, and speaks for it. After an error the
-    /// peer has stopped: it is good for nothing but [`stop`](Self::stop).
+    /// Carries out the write that the log writer began, and releases the replies that waited for
+    /// it. After an error, only [`stop`](Self::stop) may be called.
     pub fn finish_write(&mut self, now: Instant) -> Result<(), StorageError> {
         let work = self.writing.take().expect("a write was begun");
         let written = self.writer.write(work.steps)?;
         let is_stalled = written.persisted != Persisted::All;
         drop(self.rules.on_written(work.through, written, now));
-        self.speak();
+        self.release_replies();
         if is_stalled {
-            // Their callers may wait for entries that never get room. They ask again.
+            // These replies wait for entries that may never get room. Their callers will ask again.
             let given_up = self.outbox.drain(..).map(|answer| answer.value.0);
             self.outputs.extend(given_up.map(|reply_to| Output::NoReply { reply_to }));
         }
@@ -223,15 +223,15 @@ impl<M: StateMachine> Peer<M> {
         Ok(())
     }
 
-    /// The machine dies while the log writer is at work: it does what it can, and is not heard.
+    /// Carries out the log writer's write as far as the disk allows, during a crash. The rules are
+    /// not told.
     pub fn abandon_write(&mut self) {
         if let Some(work) = self.writing.take() {
             drop(self.writer.write(work.steps));
         }
     }
 
-    /// What the snapshot thread began is done: writes it, really. What cannot be written is not taken;
-    /// the log stays.
+    /// Writes the snapshot that the snapshot thread began. If that fails, the log is not compacted.
     pub fn finish_snapshot(&mut self, now: Instant) {
         let frozen = self.frozen.take().expect("a snapshot was begun");
         let rules = &self.rules;
@@ -243,7 +243,7 @@ impl<M: StateMachine> Peer<M> {
         self.settle(now);
     }
 
-    /// The machine dies while the snapshot thread is at work: it does what it can, and is not heard.
+    /// Writes the snapshot as far as the disk allows, during a crash. The rules are not told.
     pub fn abandon_snapshot(&mut self) {
         if let Some(frozen) = self.frozen.take() {
             drop(frozen.write_staged(&*self.stage, &mut |_| true));
@@ -282,7 +282,7 @@ impl<M: StateMachine> Peer<M> {
         self.settle(now);
     }
 
-    /// The connection by which `peer` spoke has ended.
+    /// The connection from `peer` has closed.
     pub fn on_hang_up(&mut self, peer: PeerId, now: Instant) {
         self.rules.on_hang_up(peer, now);
         self.settle(now);
@@ -339,15 +339,16 @@ impl<M: StateMachine> Peer<M> {
         state
     }
 
-    /// As [`crate::Raft::change_membership`], but that a later caller takes the place of the one that waits,
-    /// and that nothing comes of it after `until`.
+    /// Like [`crate::Raft::change_membership`], but a later call replaces the one that is waiting,
+    /// and there is no result after `until`.
     pub fn change_members(&mut self, number: u64, change: Change, until: Instant, now: Instant) {
         self.change = Some(WaitingChange { number, change, until });
         self.set(Thread::Changer, Sleeping::Ready);
         self.settle(now);
     }
 
-    /// As [`crate::Raft::transfer_leadership`], but for the waiting. Whether there is a successor.
+    /// Like [`crate::Raft::transfer_leadership`], without waiting. Returns whether there is a
+    /// successor.
     pub fn transfer_leadership(&mut self, until: Instant, now: Instant) -> bool {
         let successor = self.rules.begin_leadership_transfer(None, until, now);
         self.settle(now);
@@ -359,12 +360,12 @@ impl<M: StateMachine> Peer<M> {
         self.served.end(&Stopped(error.to_string()));
     }
 
-    /// What the steps since the last call want done.
+    /// Takes the outputs of all steps since the last call.
     pub fn take_outputs(&mut self) -> Vec<Output> {
         std::mem::take(&mut self.outputs)
     }
 
-    /// The next moment a thread wakes by itself.
+    /// The earliest deadline of a sleeping thread.
     pub fn wakes_at(&self) -> Option<Instant> {
         self.threads.values().filter_map(Sleeping::deadline).min()
     }

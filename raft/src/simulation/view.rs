@@ -1,4 +1,4 @@
-//! What checks look at.
+//! The parts of a peer's state that the simulation's checks read.
 
 use std::time::{Duration, Instant};
 
@@ -45,7 +45,7 @@ impl<M: StateMachine> Peer<M> {
         self.rules.is_removed()
     }
 
-    /// What keeps it from taking part, if anything does.
+    /// The problem that keeps the peer from taking part, if there is one.
     pub fn health_issue(&self) -> Option<HealthIssue> {
         self.rules.health_issue()
     }
@@ -80,7 +80,7 @@ impl<M: StateMachine> Peer<M> {
         self.rules.commit_index()
     }
 
-    /// What the state machine has been given.
+    /// The index of the last entry that was applied.
     pub fn applied(&self) -> Index {
         self.applied
     }
@@ -90,7 +90,7 @@ impl<M: StateMachine> Peer<M> {
         &self.served.machine
     }
 
-    /// The same, to take what it has noted.
+    /// The state machine, so that the checks can take its records.
     pub fn machine_mut(&mut self) -> &mut M {
         &mut self.served.machine
     }
@@ -110,21 +110,21 @@ impl<M: StateMachine> Peer<M> {
         self.rules.refusal().is_none()
     }
 
-    /// How far a leader knows the log of `peer` to match its own, and when it last heard from there.
+    /// At a leader: the match index of `peer`, and the time of its last reply.
     pub fn progress(&self, peer: PeerId) -> Option<(Index, Instant)> {
         let Role::Leader { progress } = self.rules.role() else { return None };
         progress.get(&peer).map(|p: &Progress| (p.match_index, p.last_contact))
     }
 
-    /// Whether the outcome of a call is not known yet.
+    /// Whether the call has not ended yet.
     pub fn awaits(&self, call: u64) -> bool {
         self.calls.contains_key(&call)
     }
 
-    /// The term in which a call was made whose outcome is not known yet; not of votes and questions.
+    /// The term in which a call was made that has not ended yet; `None` for votes and pre-votes.
     pub fn sent_in_term(&self, call: u64) -> Option<Term> {
         match self.calls.get(&call)? {
-            (_, super::Sent::Piece(sent)) => Some(sent.term),
+            (_, super::Sent::Chunk(sent)) => Some(sent.term),
             (_, super::Sent::Append(term, _) | super::Sent::TimeoutNow(term)) => Some(*term),
             (_, super::Sent::Vote(_)) => None,
         }

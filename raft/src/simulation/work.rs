@@ -1,4 +1,4 @@
-//! What the threads of a peer do, one body at a time, and when each sleeps.
+//! The loop bodies of a peer's threads, run one at a time, and when each thread sleeps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -41,7 +41,7 @@ impl Thread {
 /// What a thread waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sleeping {
-    /// Nothing: it is about to look for work.
+    /// Nothing. The thread is about to look for work.
     Ready,
     /// A notification, or this moment.
     Until(Option<Instant>),
@@ -66,7 +66,7 @@ impl Sleeping {
     }
 }
 
-/// The threads of a peer that feeds `others`, about to run.
+/// The threads of a peer that replicates to `others`, all ready to run.
 pub(super) fn threads(others: impl Iterator<Item = PeerId>) -> BTreeMap<Thread, Sleeping> {
     [Thread::Election, Thread::Writer, Thread::Applier, Thread::Members, Thread::Changer]
         .into_iter()
@@ -84,8 +84,8 @@ impl<M: StateMachine> Peer<M> {
     pub(super) fn settle(&mut self, now: Instant) {
         loop {
             self.notify(None);
-            self.speak();
-            self.go_on_after_disk(now);
+            self.release_replies();
+            self.send_votes_if_durable(now);
             let ready: Vec<Thread> = self
                 .threads
                 .iter()
@@ -106,14 +106,14 @@ impl<M: StateMachine> Peer<M> {
         match thread {
             Thread::Election => {
                 let due = self.rules.election_due(now);
-                if let Some(round) = self.found(thread, due, now) {
+                if let Some(round) = self.work_or_sleep(thread, due, now) {
                     self.round = Some(round);
                     self.set(thread, Sleeping::OnDisk);
                 }
             }
             Thread::Writer => {
                 let due = self.rules.writes_due(now);
-                if let Some(work) = self.found(thread, due, now) {
+                if let Some(work) = self.work_or_sleep(thread, due, now) {
                     self.writing = Some(work);
                     self.set(thread, Sleeping::OnDisk);
                     self.outputs.push(Output::WriteLog);
@@ -121,14 +121,14 @@ impl<M: StateMachine> Peer<M> {
             }
             Thread::Applier => {
                 let due = self.rules.apply_due(self.applied, now);
-                if let Some(work) = self.found(thread, due, now) {
+                if let Some(work) = self.work_or_sleep(thread, due, now) {
                     self.apply(work, now);
                 }
             }
             Thread::Members => {
                 let due = self.members_due();
-                match self.found(thread, due, now) {
-                    Some(Some(wanted)) => self.feed(&wanted),
+                match self.work_or_sleep(thread, due, now) {
+                    Some(Some(wanted)) => self.set_followers(&wanted),
                     Some(None) => {
                         self.is_removed = true;
                         self.outputs.push(Output::Removed);
@@ -138,7 +138,7 @@ impl<M: StateMachine> Peer<M> {
             }
             Thread::Changer => {
                 let due = self.change_due(now);
-                if let Some(result) = self.found(thread, due, now)
+                if let Some(result) = self.work_or_sleep(thread, due, now)
                     && let Some(WaitingChange { number, .. }) = self.change.take()
                 {
                     self.outputs.push(Output::ChangeEnded { number, result });
@@ -146,7 +146,7 @@ impl<M: StateMachine> Peer<M> {
             }
             Thread::To(peer) => {
                 let due = self.rules.replication_due(peer, now);
-                if let Some(send) = self.found(thread, due, now) {
+                if let Some(send) = self.work_or_sleep(thread, due, now) {
                     let (request, sent) = Request::of(send);
                     self.call(peer, request, sent);
                 }
@@ -154,7 +154,7 @@ impl<M: StateMachine> Peer<M> {
         }
     }
 
-    /// Whether the change that is waited for is made, or never will be.
+    /// The result of the awaited membership change, once it has completed or failed.
     fn change_due(&mut self, now: Instant) -> Due<Result<Configuration, ChangeError>> {
         self.change.take_if(|waiting| waiting.until <= now);
         let Some(WaitingChange { change, until, .. }) = &self.change else { return Due::WhenWoken };
@@ -179,7 +179,7 @@ impl<M: StateMachine> Peer<M> {
     }
 
     /// Starts replication threads for `wanted`, and ends all others.
-    fn feed(&mut self, wanted: &BTreeSet<PeerId>) {
+    fn set_followers(&mut self, wanted: &BTreeSet<PeerId>) {
         self.threads.retain(|thread, _| match thread {
             Thread::To(peer) => wanted.contains(peer),
             _ => true,
@@ -189,8 +189,9 @@ impl<M: StateMachine> Peer<M> {
         }
     }
 
-    /// What a thread found: work, or until when it sleeps. It does not hear its own notification.
-    fn found<T>(&mut self, thread: Thread, due: Due<T>, now: Instant) -> Option<T> {
+    /// Returns the work that is `due` for a thread, or puts the thread to sleep. A thread is not
+    /// woken by its own notification.
+    fn work_or_sleep<T>(&mut self, thread: Thread, due: Due<T>, now: Instant) -> Option<T> {
         self.notify(Some(thread));
         let sleeping = match due {
             Due::Now(work) => {
@@ -219,8 +220,8 @@ impl<M: StateMachine> Peer<M> {
         }
     }
 
-    /// Answers whatever no longer has to wait for the disk.
-    pub(super) fn speak(&mut self) {
+    /// Releases the replies that no longer wait for the disk.
+    pub(super) fn release_replies(&mut self) {
         let rules = &self.rules;
         let answers = self.outbox.extract_if(.., |answer| rules.mutations().has(answer.until));
         let answers = answers.map(|answer| answer.value);
@@ -228,7 +229,7 @@ impl<M: StateMachine> Peer<M> {
     }
 
     /// Lets the election thread go on if its own vote is on disk.
-    fn go_on_after_disk(&mut self, now: Instant) {
+    fn send_votes_if_durable(&mut self, now: Instant) {
         let mutations = self.rules.mutations();
         if let Some(AfterDurable { value, .. }) =
             self.round.take_if(|round| mutations.has(round.until))
@@ -292,7 +293,7 @@ impl<M: StateMachine> Peer<M> {
         let Some((meta, current)) = begun else { return };
         let taken = capture_state(&mut self.served.machine, current.as_ref(), why);
         match taken.expect("the state can be written") {
-            // One that cannot be written is not taken; the log stays.
+            // If the snapshot cannot be written, the log is not compacted.
             CapturedState::Small(content) => match self.stage.write_all(meta, &content) {
                 Ok(staged) => drop(self.rules.snapshot_written(staged, why, false)),
                 Err(_) => self.rules.snapshot_failed(now),

@@ -1,6 +1,6 @@
-//! The rules by themselves: commands through three peers that take turns in one thread, in virtual time, with
-//! logs in memory and messages that are passed by hand. The rest is what the protocol costs.
-//! And the codec, with the longest of these messages.
+//! The cost of Raft's rules alone: three peers in one thread and virtual time commit commands, with
+//! logs in memory and messages passed by function calls. A second group measures the codec on the
+//! longest of these messages.
 //!
 //! `cargo bench -p oarlock-simulation --bench rules`
 
@@ -16,7 +16,7 @@ use oarlock_raft::{Configuration, EntryId, Options, PeerId, RestoreError, StateM
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_storage::MemoryPersister;
 
-/// What a small value of a key-value store looks like.
+/// The size of a small write to a key-value store.
 const COMMAND_BYTES: usize = 256;
 /// How many commands come together.
 const TOGETHER: [u64; 3] = [1, 16, 64];
@@ -56,7 +56,7 @@ impl StateMachine for Count {
 struct Trio {
     peers: Vec<Peer<Count>>,
     now: Instant,
-    /// Who asked, and under which number, by the number the asked one was given.
+    /// The caller and its call number, by the number that the callee was given.
     calls: BTreeMap<u64, (usize, u64)>,
     last_call: u64,
     answered: Arc<AtomicU64>,
@@ -78,7 +78,8 @@ impl Trio {
             Peer::open(id, Configuration::of_voters(ids), persister, Count(0), options, now)
         };
         let peers = ids.into_iter().map(|id| open(id).expect("an empty peer starts")).collect();
-        let (calls, answered) = (BTreeMap::new(), Arc::default());
+        let calls = BTreeMap::new();
+        let answered = Arc::default();
         let mut trio = Self { peers, now, calls, last_call: 0, answered, longest: None };
         // Only the first looks at the clock, so no other peer campaigns.
         let command = encoded();
@@ -116,7 +117,7 @@ impl Trio {
         }
     }
 
-    /// Does what the peers want done, until they want nothing.
+    /// Carries out the peers' outputs until there are none.
     fn run(&mut self) {
         loop {
             let mut is_quiet = true;

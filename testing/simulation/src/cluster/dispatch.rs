@@ -133,7 +133,7 @@ impl Cluster {
                 Output::WriteLog => self.begin_log_write(node),
                 Output::WriteSnapshot => self.begin_snapshot(node),
                 Output::ChangeEnded { number, result } => {
-                    self.on_change_ended(node, number, result)
+                    self.on_change_ended(node, number, result);
                 }
                 Output::Removed => return self.on_peer_removed(node),
             }
