@@ -35,8 +35,8 @@ struct State {
     waiting: VecDeque<(Vec<Op>, Done)>,
     /// Whether a request is in flight.
     is_busy: bool,
-    /// Whether a thread is in [`Queue::send_next`]. A request may be answered before `send` returns, and
-    /// its callback must then not recurse into that method.
+    /// Whether a thread is in [`Queue::send_next`]. A request may be answered before `send`
+    /// returns, and its callback must then not recurse into that method.
     is_sending: bool,
 }
 
@@ -46,8 +46,8 @@ impl RequestLine {
         Self(Arc::new(Queue { send: Box::new(send), state: Mutex::default() }))
     }
 
-    /// Executes `ops` after all requests that were queued earlier. `done` gets the result, and must not
-    /// block.
+    /// Executes `ops` after all requests that were queued earlier. `done` gets the result, and must
+    /// not block.
     pub fn execute_with(
         &mut self,
         ops: Vec<Op>,

@@ -65,8 +65,8 @@ pub enum ClerkError {
     /// No server executed the request by the deadline, and none will.
     #[error("no server accepted the request in time; it has no effect")]
     NotExecuted,
-    /// No answer came by the deadline, or the store no longer keeps the answer. The request may have
-    /// been executed.
+    /// No answer came by the deadline, or the store no longer keeps the answer. The request may
+    /// have been executed.
     #[error("no answer to the request; it may or may not take effect")]
     UnknownResult,
     /// The request exceeds [`REQUEST_BYTES_MAX`], and was not executed.

@@ -26,16 +26,16 @@ use crate::status::NodeStatus;
 pub struct KvOptions {
     /// The options of the node's Raft peer.
     pub raft: Options,
-    /// The node takes a snapshot when the log after the last snapshot is larger than this, and larger
-    /// than half of that snapshot. With `None` it never takes one. The labs call this `maxraftstate`.
-    /// Default: 8 MiB.
+    /// The node takes a snapshot when the log after the last snapshot is larger than this, and
+    /// larger than half of that snapshot. With `None` it never takes one. The labs call this
+    /// `maxraftstate`. Default: 8 MiB.
     pub snapshot_log_bytes: Option<u64>,
     /// See [`ReplicatedOptions::snapshot_log_bytes_max`]. Default: 512 MiB.
     pub snapshot_log_bytes_max: u64,
     /// Whether a follower forwards a `Kv.Request` to the leader. Default: true.
     pub forward: bool,
-    /// How long this node's own client waits for a leader and an answer. Default: 2 s, which is well
-    /// below the time after which Redis clients retry on their own.
+    /// How long this node's own client waits for a leader and an answer. Default: 2 s, which is
+    /// well below the time after which Redis clients retry on their own.
     pub request_timeout: Duration,
     /// The limits of the session table. All nodes must use the same limits.
     pub limits: Limits,
@@ -58,8 +58,9 @@ impl Default for KvOptions {
 }
 
 impl KvOptions {
-    /// The options that the labs' tests expect: their timing, their limit on the Raft state in bytes
-    /// (`None` forbids snapshots), and followers that reply `NotLeader` instead of forwarding.
+    /// The options that the labs' tests expect: their timing, their limit on the Raft state in
+    /// bytes (`None` forbids snapshots), and followers that reply `NotLeader` instead of
+    /// forwarding.
     pub fn lab(maxraftstate: Option<u64>) -> Self {
         Self {
             // A leader serves reads only after it has committed an entry of its own term. The labs'
@@ -89,7 +90,8 @@ struct Inner {
 
 impl KvServer {
     /// Starts the node `me` from the state in `persister`. The cluster consists of this node and
-    /// `peers`, all of them voters. See [`open_in`](Self::open_in) for clusters whose members change.
+    /// `peers`, all of them voters. See [`open_in`](Self::open_in) for clusters whose members
+    /// change.
     pub fn open(
         me: PeerId,
         peers: Peers,
@@ -102,8 +104,8 @@ impl KvServer {
     /// Starts the node `me` of `cluster` from the state in `persister`.
     ///
     /// The ends to the other members must carry the methods `Raft.…` and, for forwarding, `Kv.…`. A
-    /// member's address in the configuration is its address for peers, optionally followed by a slash
-    /// and its address for clients: `host:port/host:port`.
+    /// member's address in the configuration is its address for peers, optionally followed by a
+    /// slash and its address for clients: `host:port/host:port`.
     pub fn open_in(
         me: PeerId,
         cluster: Cluster,

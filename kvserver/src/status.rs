@@ -34,7 +34,8 @@ pub struct NodeStatus {
     pub raft_state_bytes: u64,
     /// Whether the disk has room for new entries.
     pub has_room: bool,
-    /// The node's health issue, if it has one: why it cannot take part in its cluster, and the cure.
+    /// The node's health issue, if it has one: why it cannot take part in its cluster, and the
+    /// cure.
     pub trouble: Option<String>,
     /// The mean duration of the last few writes to the log, including their sync.
     pub write_takes: Duration,

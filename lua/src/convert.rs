@@ -151,8 +151,8 @@ impl ReplyBuilder<'_, '_> {
         self.lua.push_field(table, Item::String(name.as_bytes()))
     }
 
-    /// Converts a table that stands for a single value, such as `{ok = 'OK'}`. Returns `None` for any
-    /// other table.
+    /// Converts a table that stands for a single value, such as `{ok = 'OK'}`. Returns `None` for
+    /// any other table.
     fn scalar(&mut self, table: i32) -> Result<Option<Reply>> {
         if let Item::String(text) = self.field(table, "err")? {
             return Ok(Some(Reply::Error(single_line(text))));

@@ -133,16 +133,16 @@ impl<'a, B> ScriptInput<'a, B> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ScriptResult {
-    /// The script's reply, or the limit that ended the script. A script that fails by itself replies
-    /// with a [`Reply::Error`].
+    /// The script's reply, or the limit that ended the script. A script that fails by itself
+    /// replies with a [`Reply::Error`].
     pub reply: Result<Reply, Exceeded>,
     /// The steps that the run took, including the price of compiling.
     pub steps: u64,
 }
 
 impl Script {
-    /// Compiles `source`, or takes the script from this thread's cache. An error is the message for the
-    /// client.
+    /// Compiles `source`, or takes the script from this thread's cache. An error is the message for
+    /// the client.
     pub fn new(source: &[u8]) -> Result<Self, String> {
         if source.len() > SOURCE_BYTES_MAX {
             return Err(format!(
@@ -171,8 +171,8 @@ impl Script {
         &self.0.hash
     }
 
-    /// Whether the flags in the shebang line (`#!lua flags=no-writes`) allow writes, or `None` if the
-    /// script has no shebang. The host has to enforce the flags.
+    /// Whether the flags in the shebang line (`#!lua flags=no-writes`) allow writes, or `None` if
+    /// the script has no shebang. The host has to enforce the flags.
     pub fn declares_writes(&self) -> Option<bool> {
         self.0.declares_writes
     }

@@ -1,11 +1,11 @@
-//! Byte strings that are short, have memory of their own, or lie in an entry of the log.
+//! Byte strings that are stored inline, on the heap, or in an entry of the log.
 
 use super::*;
 
 const LONG: &[u8] = b"a text of more than twenty-two bytes";
 
 #[test]
-fn equal_bytes_are_equal_wherever_they_lie() {
+fn equality_does_not_depend_on_where_bytes_are_stored() {
     let entry = Arc::new(Payload::from(LONG));
     for len in 0..LONG.len() {
         let some = &LONG[..len];
@@ -22,7 +22,7 @@ fn equal_bytes_are_equal_wherever_they_lie() {
 }
 
 #[test]
-fn short_bytes_take_no_more_room_than_a_pointer_to_others() {
+fn short_strings_are_stored_inline() {
     assert_eq!(size_of::<Option<Bytes>>(), size_of::<Vec<u8>>());
 }
 

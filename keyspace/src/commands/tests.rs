@@ -57,7 +57,8 @@ fn no_arguments_make_a_command_panic_or_write_in_a_read() {
     }
 }
 
-/// The front end relies on `reply_size` when it puts the writes of several clients into one request.
+/// The front end relies on `reply_size` when it puts the writes of several clients into one
+/// request.
 #[test]
 fn no_reply_is_larger_than_its_row_says() {
     const LARGE_BYTES: usize = 100_000;

@@ -15,7 +15,7 @@ fn check(pattern: &str, yes: &[&str], no: &[&str]) {
 }
 
 #[test]
-fn the_glob_language() {
+fn patterns_match_as_in_redis() {
     check("", &[""], &["a"]);
     check("*", &["", "a", "abc"], &[]);
     check("a*c", &["ac", "abc", "abcbc"], &["a", "abcd", "bac"]);
@@ -35,7 +35,7 @@ fn the_glob_language() {
 }
 
 #[test]
-fn many_stars_do_not_explode() {
+fn many_stars_do_not_take_exponential_time() {
     let pattern = "a*".repeat(40) + "b";
     assert!(!Pattern::new(pattern.as_bytes()).matches("a".repeat(4000).as_bytes()));
 }

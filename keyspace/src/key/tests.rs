@@ -1,9 +1,9 @@
-//! The hash is that of the format.
+//! The hash and the slot of a key, which stored data and cluster clients depend on.
 
 use super::*;
 
 #[test]
-fn the_hash_is_part_of_a_format() {
+fn hash_of_keys_is_stable() {
     assert_eq!(hash(b"21f41136bec1a923"), 0xc06d_d933_2b72_4b49);
     assert_eq!(hash(b"29ef471458aa5a4a"), 0xc06d_d933_2b72_4b49);
 }
@@ -17,5 +17,5 @@ fn key_slots_are_those_of_redis_clusters() {
     assert_ne!(key_slot(b"{}foo"), key_slot(b"foo"));
 }
 
-/// Two keys of one position, in order.
+/// Two keys whose positions collide, in ascending order.
 pub(crate) const TWINS: [&str; 2] = ["{t}299380", "{t}3368401"];

@@ -16,7 +16,7 @@ fn check(reply: &Reply, resp2: &str, resp3: &str) {
 }
 
 #[test]
-fn each_kind_of_reply_in_both_versions() {
+fn each_kind_of_reply_is_encoded_in_resp2_and_resp3() {
     check(&Reply::ok(), "+OK\r\n", "+OK\r\n");
     check(&CommandError::new("a\r\nb").into(), "-ERR a  b\r\n", "-ERR a  b\r\n");
     check(&Reply::Integer(-3), ":-3\r\n", ":-3\r\n");
@@ -34,7 +34,7 @@ fn each_kind_of_reply_in_both_versions() {
 }
 
 #[test]
-fn each_kind_of_answer() {
+fn each_kind_of_answer_is_encoded_as_a_reply() {
     let check = |answer: Answer, expected: &str| {
         assert_eq!(write(Protocol::Resp2, |w| w.answer(&answer)), expected);
     };

@@ -67,7 +67,7 @@ fn a_small_state_keeps_no_entry_beyond_its_snapshot() {
 }
 
 #[test]
-fn short_of_room_a_snapshot_holds_only_new_writes() {
+fn snapshot_holds_only_new_writes_when_the_disk_is_nearly_full() {
     let mut machine = KvMachine::default();
     machine.apply_at(1, append(1, 1, &"old".repeat(1000))).unwrap();
     let mut current: Option<Snapshot> = None;

@@ -23,14 +23,14 @@ pub enum Flow {
 pub struct Connection {
     front: Arc<FrontEnd>,
     conversation: Conversation,
-    /// The reads whose answers did not fit into the last request. They go to the store again after the
-    /// caller has sent the replies so far.
+    /// The reads whose answers did not fit into the last request. They go to the store again after
+    /// the caller has sent the replies so far.
     again: Option<StoreRequest>,
 }
 
 impl FrontEnd {
-    /// Begins a conversation whose bytes the caller transports. Returns `None` if the front end has as
-    /// many clients as it allows.
+    /// Begins a conversation whose bytes the caller transports. Returns `None` if the front end has
+    /// as many clients as it allows.
     pub fn connect(self: &Arc<Self>) -> Option<Connection> {
         let conversation = Conversation::new(Arc::clone(self), self.add_client(None, None)?);
         Some(Connection { front: Arc::clone(self), conversation, again: None })
@@ -49,8 +49,8 @@ impl Connection {
         self.conversation.feed(bytes);
     }
 
-    /// Executes the commands received so far, and appends their replies to `out`. May block until the
-    /// store answers.
+    /// Executes the commands received so far, and appends their replies to `out`. May block until
+    /// the store answers.
     pub fn advance(&mut self, out: &mut Vec<u8>) -> Flow {
         loop {
             let next = match self.again.take() {

@@ -13,7 +13,7 @@ use super::batch::closed_loop::ClosedLoopDetector;
 use super::conversation::{Conversation, Next};
 use super::event_queue::poller::Interest;
 use super::pipeline::StoreRequest;
-use super::server_state::{FrontEnd, is_repeated};
+use super::server_state::{FrontEnd, is_retried_by_clients};
 use crate::error::ExecuteError;
 
 /// Once all replies are sent, the reply buffer shrinks to this capacity.
@@ -178,14 +178,14 @@ impl ClientSocket {
         // After an error that clients retry, the rest of the pipeline is rejected too. If the
         // client has been silent for a while, its pipeline is complete, and its next command is a
         // reaction to the error. Otherwise more of the pipeline may be about to arrive.
-        if result.is_err_and(is_repeated) {
+        if result.is_err_and(is_retried_by_clients) {
             let unread = unread_bytes(&self.stream);
             let was_reading = unread == 0 && self.registered.interest.read;
             let last_arrival = match self.input.silent_since {
                 Some(since) if was_reading && now.duration_since(since) >= PIPELINE_GAP => since,
                 _ => now,
             };
-            conversation.refuse_more(unread, last_arrival, now);
+            conversation.extend_rejection(unread, last_arrival, now);
         }
         retry
     }
@@ -194,11 +194,11 @@ impl ClientSocket {
     pub(super) fn feed(&mut self, bytes: &[u8], front: &FrontEnd, now: Instant) {
         let is_blocked = self.has_replies();
         let Phase::Active(conversation) = &mut self.phase else { return };
-        let is_refusing = conversation.is_refusing(now);
+        let is_rejecting = conversation.is_rejecting(now);
         conversation.feed(bytes);
         self.input.silent_since = Some(now);
-        if is_refusing {
-            conversation.refuse_more(unread_bytes(&self.stream), now, now);
+        if is_rejecting {
+            conversation.extend_rejection(unread_bytes(&self.stream), now, now);
         }
 
         // A client that keeps sending gets more time to read its replies: it may read them only

@@ -18,10 +18,10 @@ use oarlock_keyspace::{Answer, OpError};
 use super::commands::context::{ClientState, Command, Context, Handler, Mute};
 use super::commands::table::COMMANDS;
 use super::commands::transactions::{self, SentTransaction, TransactionStep};
-use super::parse::{ParseLimits, Parsed, Parser, TooLarge, bytes_of};
+use super::parse::{ParseLimits, Parsed, Parser, TooLarge, memory_bytes};
 use super::pipeline::{Pipeline, SentPipeline, StoreRequest};
 use super::rejection::RejectedPipeline;
-use super::server_state::{Client, FrontEnd, error_reply, is_repeated};
+use super::server_state::{Client, FrontEnd, error_reply, is_retried_by_clients};
 use crate::error::ExecuteError;
 use crate::service::messages::REQUEST_BYTES_MAX;
 
@@ -116,7 +116,7 @@ impl Conversation {
     /// About how much memory the conversation holds for the client, in bytes.
     pub(super) fn kept_bytes(&self) -> usize {
         let held_bytes = match &self.held {
-            Some(Input::Local(_, arguments)) => bytes_of(arguments),
+            Some(Input::Local(_, arguments)) => memory_bytes(arguments),
             _ => 0,
         };
         self.parser.kept_bytes() + self.pipeline.bytes() + held_bytes + self.state.kept_bytes()
@@ -133,7 +133,7 @@ impl Conversation {
     }
 
     /// Whether bytes that arrive at `now` belong to a rejected pipeline.
-    pub(super) fn is_refusing(&self, now: Instant) -> bool {
+    pub(super) fn is_rejecting(&self, now: Instant) -> bool {
         let offset = self.parser.next_begins();
         self.rejected
             .as_ref()
@@ -141,7 +141,7 @@ impl Conversation {
     }
 
     /// If a pipeline is rejected, extends it over all bytes fed so far and over `in_socket` more.
-    pub(super) fn refuse_more(&mut self, in_socket: u64, last_arrival: Instant, now: Instant) {
+    pub(super) fn extend_rejection(&mut self, in_socket: u64, last_arrival: Instant, now: Instant) {
         if let Some(rejected) = &mut self.rejected {
             rejected.extend(self.parser.fed() + in_socket, last_arrival, now);
         }
@@ -166,7 +166,7 @@ impl Conversation {
     ) -> Option<StoreRequest> {
         let in_flight = self.in_flight.take().expect("the store answers only requests in flight");
         if let Err(error) = result
-            && is_repeated(error)
+            && is_retried_by_clients(error)
         {
             self.rejected = Some(RejectedPipeline::new(error_reply(error), self.parser.fed()));
         }
@@ -273,7 +273,7 @@ impl Conversation {
             return Input::Local(command, arguments);
         };
         self.unreported_command = Some(command);
-        let bytes = bytes_of(&arguments);
+        let bytes = memory_bytes(&arguments);
         match data_command.plan(arguments, self.state.db, self.state.protocol) {
             Ok(planned) => Input::Data { command, planned, bytes },
             Err(error) => Input::Failed(command, error),
@@ -441,14 +441,15 @@ impl Conversation {
     fn report_to_client_list(&mut self, now: Instant, query_bytes: usize) {
         let Some(command) = self.unreported_command.take() else { return };
         let state = &self.state;
-        state.client.update(|about| {
-            about.last_command = command.name;
-            about.last_active = now;
-            about.is_authenticated = state.is_authenticated;
-            about.query_bytes = query_bytes;
-            about.queued = state.transaction.as_ref().map(|transaction| transaction.commands.len());
-            about.db = state.db;
-            about.watched = state.watching.keys.len();
+        state.client.update(|details| {
+            details.last_command = command.name;
+            details.last_active = now;
+            details.is_authenticated = state.is_authenticated;
+            details.query_bytes = query_bytes;
+            details.queued =
+                state.transaction.as_ref().map(|transaction| transaction.commands.len());
+            details.db = state.db;
+            details.watched = state.watching.keys.len();
         });
     }
 }

@@ -52,7 +52,8 @@ pub use crate::deprecated::Line;
 pub use blocking::{Connection, Flow};
 pub use listener::RespListener;
 pub use oarlock_keyspace::Protocol;
-pub use parse::{ParseLimits, Parser, ProtocolError, Words};
+pub use oarlock_keyspace::commands::Arguments as Words;
+pub use parse::{ParseLimits, Parser, ProtocolError};
 pub use released_reply::{Reply, Writer};
 pub use server_state::{FrontEnd, RespOptions};
 pub use serving::OtherProtocol;
@@ -75,23 +76,25 @@ use oarlock_keyspace::{Answers, Op};
 /// The store, as the front end uses it.
 ///
 /// An implementation that runs a [`KvMachine`](crate::KvMachine) itself also needs a
-/// [`NodeClock`](crate::NodeClock). Without one, the machine's time stands still and no key expires.
+/// [`NodeClock`](crate::NodeClock). Without one, the machine's time stands still and no key
+/// expires.
 pub trait Store: Send + Sync + 'static {
     /// Executes `ops` atomically, in order, and at most once.
     ///
-    /// Must not block. Calls `done` with the result exactly once and within a bounded time, possibly on
-    /// the caller's thread. `done` does not block either.
+    /// Must not block. Calls `done` with the result exactly once and within a bounded time,
+    /// possibly on the caller's thread. `done` does not block either.
     fn execute_with(&self, ops: Vec<Op>, done: Done);
 
-    /// Like [`execute_with`](Self::execute_with), for the commands of many clients. Only the operations
-    /// within each range of `transactions` must be atomic. By default all operations are.
+    /// Like [`execute_with`](Self::execute_with), for the commands of many clients. Only the
+    /// operations within each range of `transactions` must be atomic. By default all operations
+    /// are.
     fn execute_batch(&self, ops: Vec<Op>, transactions: Vec<Range<usize>>, done: Done) {
         drop(transactions);
         self.execute_with(ops, done);
     }
 
-    /// The ranges of slots in ascending order, each with the node that leads it, or `None` if the store
-    /// has only one group. Must not block.
+    /// The ranges of slots in ascending order, each with the node that leads it, or `None` if the
+    /// store has only one group. Must not block.
     fn slot_leaders(&self) -> Option<Vec<(Range<u16>, PeerId)>> {
         None
     }
@@ -113,8 +116,8 @@ pub trait Store: Send + Sync + 'static {
     /// The status of this node. Must not block.
     fn status(&self) -> NodeStatus;
 
-    /// The number of keys on this node. Must not block. By default all keys of the status are counted
-    /// in database 0.
+    /// The number of keys on this node. Must not block. By default all keys of the status are
+    /// counted in database 0.
     fn key_counts(&self) -> KeyCounts {
         let mut counts = KeyCounts::default();
         counts.keys[0] = self.status().keys;

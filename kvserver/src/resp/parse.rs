@@ -13,14 +13,14 @@ use std::ops::Range;
 use oarlock_keyspace::VALUE_BYTES_MAX;
 
 use crate::service::messages::REQUEST_BYTES_MAX;
-pub use oarlock_keyspace::commands::Arguments as Words;
+use oarlock_keyspace::commands::Arguments;
 use oarlock_keyspace::parse_integer;
 
 /// The approximate memory that an argument takes besides its content.
 const ARGUMENT_OVERHEAD_BYTES: usize = 32;
 
 /// The approximate memory that a command takes, in bytes.
-pub(super) fn bytes_of(arguments: &Words) -> usize {
+pub(super) fn memory_bytes(arguments: &Arguments) -> usize {
     arguments.iter().map(|argument| argument.len() + ARGUMENT_OVERHEAD_BYTES).sum()
 }
 
@@ -95,7 +95,7 @@ impl TooLarge {
 /// The next item in the input.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Parsed {
-    Command(Words),
+    Command(Arguments),
     /// A command that exceeds a limit. The parser skips the rest of it as it arrives.
     TooLarge(TooLarge),
 }
@@ -130,7 +130,7 @@ struct Skipping {
 /// An array whose arguments have not all arrived.
 #[derive(Debug)]
 struct PartialCommand {
-    arguments: Words,
+    arguments: Arguments,
     /// The number of arguments that are still to be parsed.
     missing: usize,
     /// The length of the next argument, once its header has been parsed.
@@ -223,7 +223,7 @@ impl Parser {
 
     /// The next complete command, or `None` if more input is needed. A command is never empty.
     /// After an error the connection must be closed.
-    pub fn next_command(&mut self) -> Result<Option<Words>, ProtocolError> {
+    pub fn next_command(&mut self) -> Result<Option<Arguments>, ProtocolError> {
         match self.next()? {
             Some(Parsed::Command(arguments)) => Ok(Some(arguments)),
             Some(Parsed::TooLarge(limit)) => Err(limit.protocol_error()),
@@ -282,7 +282,7 @@ impl Parser {
             return Err("invalid multibulk length".into());
         }
 
-        let arguments = Words::new();
+        let arguments = Arguments::new();
         self.partial = Some(PartialCommand { arguments, missing, next_len: None, bytes: 0 });
         Ok(())
     }

@@ -24,15 +24,16 @@ pub struct RespOptions {
     /// The most clients at a time. Default: 10,000.
     pub clients_max: usize,
     /// The most memory that all clients together may hold, in bytes: unsent replies, incomplete
-    /// commands, and queued transactions. Beyond it, the client that holds the most is disconnected.
-    /// Default: 1 GiB.
+    /// commands, and queued transactions. Beyond it, the client that holds the most is
+    /// disconnected. Default: 1 GiB.
     pub clients_bytes_max: usize,
     /// A client that reads nothing of its replies for this long is disconnected. Default: 10 s.
     pub write_timeout: Duration,
     /// How long a shutdown waits for commands in flight to be answered. Default: 3 s.
     pub shutdown_grace: Duration,
-    /// The number of event loops; 0 counts as 1. Only commands of the same event loop share a request
-    /// to the store, so more loops make smaller batches. Default: half the processors, at most four.
+    /// The number of event loops; 0 counts as 1. Only commands of the same event loop share a
+    /// request to the store, so more loops make smaller batches. Default: half the processors, at
+    /// most four.
     pub threads: usize,
 }
 
@@ -115,8 +116,8 @@ pub(super) struct Stats {
 #[derive(Debug, Default)]
 pub(super) struct CommandStats {
     pub(super) calls: AtomicU64,
-    /// The total duration of all calls, in microseconds. For a command on data, this includes its round
-    /// trip through the cluster.
+    /// The total duration of all calls, in microseconds. For a command on data, this includes its
+    /// round trip through the cluster.
     pub(super) micros: AtomicU64,
     /// The calls that were rejected before they were executed.
     pub(super) rejected: AtomicU64,
@@ -194,12 +195,12 @@ impl Stats {
 }
 
 /// Whether Redis clients retry a command on their own after this error.
-pub(super) fn is_repeated(error: &ExecuteError) -> bool {
+pub(super) fn is_retried_by_clients(error: &ExecuteError) -> bool {
     matches!(error, ExecuteError::NoLeader { .. } | ExecuteError::Stopped | ExecuteError::Busy)
 }
 
-/// The error for the commands of a request that the store did not answer. Its code makes clients retry
-/// exactly if [`is_repeated`] says so.
+/// The error for the commands of a request that the store did not answer. Its code makes clients
+/// retry exactly if [`is_retried_by_clients`] says so.
 pub(super) fn error_reply(error: &ExecuteError) -> CommandError {
     let code = match error {
         ExecuteError::NoLeader { .. } | ExecuteError::Stopped => "CLUSTERDOWN",
@@ -220,12 +221,12 @@ pub(super) struct Client {
     pub(super) connected: Instant,
     /// Reaches the client's connection; `None` if the embedding program owns the socket.
     handle: Option<ClientHandle>,
-    about: Mutex<About>,
+    details: Mutex<ClientDetails>,
 }
 
 /// The changing part of a client's entry: its own description, and the state of its conversation.
 #[derive(Clone, Debug)]
-pub(super) struct About {
+pub(super) struct ClientDetails {
     pub(super) name: String,
     pub(super) lib_name: String,
     pub(super) lib_ver: String,
@@ -245,13 +246,13 @@ pub(super) struct About {
 
 impl Client {
     /// A copy of the client's current details.
-    pub(super) fn about(&self) -> About {
-        self.about.lock().clone()
+    pub(super) fn details(&self) -> ClientDetails {
+        self.details.lock().clone()
     }
 
     /// Changes the client's details.
-    pub(super) fn update(&self, change: impl FnOnce(&mut About)) {
-        change(&mut self.about.lock());
+    pub(super) fn update(&self, change: impl FnOnce(&mut ClientDetails)) {
+        change(&mut self.details.lock());
     }
 
     /// Closes the connection once the commands received by now are answered.
@@ -265,13 +266,15 @@ impl Client {
     /// client libraries expect them.
     pub(super) fn line(&self) -> String {
         let Self { id, addr, local_addr, .. } = self;
-        let about = self.about();
-        let About { name, lib_name, lib_ver, last_command, query_bytes, db, watched, .. } = &about;
+        let details = self.details();
+        let ClientDetails {
+            name, lib_name, lib_ver, last_command, query_bytes, db, watched, ..
+        } = &details;
         let age = self.connected.elapsed().as_secs();
-        let idle = about.last_active.elapsed().as_secs();
-        let flags = if about.queued.is_some() { "x" } else { "N" };
-        let multi = about.queued.map_or_else(|| "-1".to_owned(), |queued| queued.to_string());
-        let resp = about.protocol.number();
+        let idle = details.last_active.elapsed().as_secs();
+        let flags = if details.queued.is_some() { "x" } else { "N" };
+        let multi = details.queued.map_or_else(|| "-1".to_owned(), |queued| queued.to_string());
+        let resp = details.protocol.number();
 
         format!(
             "id={id} addr={addr} laddr={local_addr} fd=-1 name={name} age={age} idle={idle} \
@@ -300,8 +303,8 @@ impl ClientList {
     /// Removes the unauthenticated client that has been idle for longest.
     fn remove_unauthenticated(&mut self) -> Option<Arc<Client>> {
         let clients = self.connected.values().filter_map(|client| {
-            let about = client.about.lock();
-            (!about.is_authenticated).then_some((about.last_active, client.id))
+            let details = client.details.lock();
+            (!details.is_authenticated).then_some((details.last_active, client.id))
         });
         let (_, id) = clients.min()?;
         self.connected.remove(&id)
@@ -312,7 +315,8 @@ impl Clients {
     /// Adds a client with its remote and local address.
     ///
     /// If the list is full, an unauthenticated client is disconnected to make room, so that such
-    /// clients cannot lock out those that know the password. Returns `None` if there is no such client.
+    /// clients cannot lock out those that know the password. Returns `None` if there is no such
+    /// client.
     pub(super) fn add(
         &self,
         options: &RespOptions,
@@ -329,7 +333,7 @@ impl Clients {
             Some((remote, local)) => (remote.to_string(), local.to_string()),
             None => Default::default(),
         };
-        let about = About {
+        let details = ClientDetails {
             name: String::new(),
             lib_name: String::new(),
             lib_ver: String::new(),
@@ -348,7 +352,7 @@ impl Clients {
             local_addr,
             connected: now,
             handle,
-            about: Mutex::new(about),
+            details: Mutex::new(details),
         });
         state.connected.insert(client.id, Arc::clone(&client));
         drop(state);

@@ -99,8 +99,8 @@ impl Cluster {
         (self.leader() + 1) % self.servers.len()
     }
 
-    /// Cuts a node off from the other nodes, or connects it again. Clerks can always reach it. Works
-    /// only until a node is restarted.
+    /// Cuts a node off from the other nodes, or connects it again. Clerks can always reach it.
+    /// Works only until a node is restarted.
     pub(crate) fn connect(&self, node: usize, connected: bool) {
         for other in (0..self.servers.len()).filter(|other| *other != node) {
             for (from, to) in [(node, other), (other, node)] {
@@ -145,7 +145,8 @@ pub(crate) fn text(answer: &Answer) -> String {
     }
 }
 
-/// Checks that `value` has the tokens `<client>.<n>;` for all n below `count`, once each and in order.
+/// Checks that `value` has the tokens `<client>.<n>;` for all n below `count`, once each and in
+/// order.
 #[track_caller]
 fn check_appends(value: &str, client: usize, count: usize) {
     let mine: Vec<&str> = value
@@ -202,7 +203,8 @@ fn a_request_made_before_there_is_a_leader_waits_for_one() {
     assert_eq!(cluster.clerk("reader").get("k"), "xxx");
 }
 
-/// An end that passes the client's first `Kv.Request` to `disturb`, and lets all other calls through.
+/// An end that passes the client's first `Kv.Request` to `disturb`, and lets all other calls
+/// through.
 struct Disturbed {
     inner: Arc<dyn End>,
     member: PeerId,

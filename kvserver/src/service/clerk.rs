@@ -105,8 +105,8 @@ impl Clerk {
         self.execute_one(Op::Put { key: key.into(), value: value.into() }, Some(deadline)).map(drop)
     }
 
-    /// Appends `value` to the value of `key`, or creates the key, and returns the new length. Retries
-    /// until `deadline`.
+    /// Appends `value` to the value of `key`, or creates the key, and returns the new length.
+    /// Retries until `deadline`.
     pub fn append_until(
         &mut self,
         key: &[u8],
@@ -121,7 +121,8 @@ impl Clerk {
         }
     }
 
-    /// Sets `key` to `value`, and lets the key expire after `time_to_live`. Retries until `deadline`.
+    /// Sets `key` to `value`, and lets the key expire after `time_to_live`. Retries until
+    /// `deadline`.
     pub fn put_expiring_until(
         &mut self,
         key: &[u8],
@@ -152,8 +153,8 @@ impl Clerk {
         Ok(self.execute_one(op, Some(deadline))? == Answer::Integer(1))
     }
 
-    /// The time until `key` expires, or `None` if the key does not exist or has no deadline. Retries
-    /// until `deadline`.
+    /// The time until `key` expires, or `None` if the key does not exist or has no deadline.
+    /// Retries until `deadline`.
     pub fn time_to_live_until(
         &mut self,
         key: &[u8],
@@ -244,7 +245,8 @@ impl Clerk {
         self.next_seq = 1;
     }
 
-    /// Sends `call` to one server after another, until one gives a final reply or `deadline` passes.
+    /// Sends `call` to one server after another, until one gives a final reply or `deadline`
+    /// passes.
     fn try_servers(
         &mut self,
         call: &KvCall,

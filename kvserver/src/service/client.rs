@@ -66,8 +66,8 @@ impl LocalClient {
         move || shared.watch_leader()
     }
 
-    /// Executes `ops` atomically, in order, and at most once. Waits for a leader and for the answers no
-    /// longer than the request time-out.
+    /// Executes `ops` atomically, in order, and at most once. Waits for a leader and for the
+    /// answers no longer than the request time-out.
     ///
     /// If all operations only read, they bypass the log.
     pub fn execute(&self, ops: Vec<Op>) -> Result<Answers, ExecuteError> {
@@ -76,11 +76,11 @@ impl LocalClient {
         awaited.wait().expect("every request gets a result, at the latest when the client closes")
     }
 
-    /// Like [`execute`](Self::execute), but does not block. `done` gets the result exactly once, at the
-    /// latest after the request time-out.
+    /// Like [`execute`](Self::execute), but does not block. `done` gets the result exactly once, at
+    /// the latest after the request time-out.
     ///
-    /// `done` must not block: it runs on the caller's thread, on the applier, or on another thread that
-    /// the whole node depends on.
+    /// `done` must not block: it runs on the caller's thread, on the applier, or on another thread
+    /// that the whole node depends on.
     pub fn execute_with(
         &self,
         ops: Vec<Op>,

@@ -66,7 +66,8 @@ pub struct NodeClock {
     /// The latest reading of the replicated clock. Its age is stored as of monotonic time 0, so the
     /// current age is that value plus the current monotonic time.
     last: Reading,
-    /// Each other member's wall time as of monotonic time 0, or `None` until that member has reported.
+    /// Each other member's wall time as of monotonic time 0, or `None` until that member has
+    /// reported.
     walls: BTreeMap<PeerId, Option<i64>>,
 }
 
@@ -78,8 +79,8 @@ impl NodeClock {
         self.keep_if_later(reading, now);
     }
 
-    /// Whether the entry with `ops` needs a stamp. It does if an operation uses the time, or if any key
-    /// has a deadline. So a store without expiry pays nothing for the clock.
+    /// Whether the entry with `ops` needs a stamp. It does if an operation uses the time, or if any
+    /// key has a deadline. So a store without expiry pays nothing for the clock.
     pub fn must_stamp(&self, ops: &[Op]) -> bool {
         self.timing.next_deadline.is_some() || ops.iter().any(Op::needs_time)
     }

@@ -35,8 +35,8 @@ impl Service for KvService {
         Ok(())
     }
 
-    /// Handling a call takes one step of Raft's rules, or starts one call to the leader. The applier
-    /// sends the reply later, and holds no lock meanwhile that other threads wait for.
+    /// Handling a call takes one step of Raft's rules, or starts one call to the leader. The
+    /// applier sends the reply later, and holds no lock meanwhile that other threads wait for.
     fn is_prompt(&self) -> bool {
         true
     }

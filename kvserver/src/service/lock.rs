@@ -80,8 +80,8 @@ impl Lock {
 }
 
 impl Clerk {
-    /// Takes the lock `key` for `time_to_live`, or returns `None` if the key exists. Tries to reach the
-    /// store until `deadline`.
+    /// Takes the lock `key` for `time_to_live`, or returns `None` if the key exists. Tries to reach
+    /// the store until `deadline`.
     ///
     /// After [`ClerkError::UnknownResult`] the lock may have been taken. It then has no holder, and
     /// stays taken until it expires.

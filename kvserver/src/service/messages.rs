@@ -30,11 +30,11 @@ pub(crate) const KV_CLOCK: Method = Method::urgent("Kv.Clock");
 pub struct Request<B = Bytes> {
     /// The client that sent the request.
     pub client: ClientId,
-    /// The client's sequence number for the request, counted from 1. A retry has the same number. In
-    /// logs of earlier releases, the upper bits may name a [predecessor](Self::behind).
+    /// The client's sequence number for the request, counted from 1. A retry has the same number.
+    /// In logs of earlier releases, the upper bits may name a [predecessor](Self::behind).
     pub seq: u64,
-    /// The client promises never to send a request with a lower sequence number again: each of those
-    /// has been answered or abandoned.
+    /// The client promises never to send a request with a lower sequence number again: each of
+    /// those has been answered or abandoned.
     pub acked_below: u64,
     /// The operations to execute.
     pub ops: Vec<Op<B>>,
@@ -56,8 +56,8 @@ impl<B> Request<B> {
         Self { client: NO_CLIENT, seq: 0, acked_below: 0, ops: vec![Op::Stamp(Box::new(stamp))] }
     }
 
-    /// Appends the leader's time as a last operation. The state machine advances its clock before it
-    /// executes the other operations, and gives no answer for the stamp.
+    /// Appends the leader's time as a last operation. The state machine advances its clock before
+    /// it executes the other operations, and gives no answer for the stamp.
     pub fn stamp(&mut self, stamp: Stamp) {
         self.ops.push(Op::Stamp(Box::new(stamp)));
     }
@@ -67,15 +67,15 @@ impl<B> Request<B> {
         self.seq % (1 << NUMBER_BITS)
     }
 
-    /// The sequence number of the predecessor: the client's request that must be executed before this
-    /// one, if there is one.
+    /// The sequence number of the predecessor: the client's request that must be executed before
+    /// this one, if there is one.
     pub fn behind(&self) -> Option<u64> {
         let distance = self.seq >> NUMBER_BITS;
         (distance > 0).then(|| self.number().saturating_sub(distance))
     }
 
-    /// Makes the client's request `other` the predecessor of this one. A request that has been answered
-    /// or abandoned need not be named.
+    /// Makes the client's request `other` the predecessor of this one. A request that has been
+    /// answered or abandoned need not be named.
     ///
     /// # Panics
     ///
@@ -115,8 +115,8 @@ impl KvCall {
 
     /// Marks the call as forwarded.
     ///
-    /// A leader of an earlier release trusts a [`Vouch`] of its own term. No leader has term 0, so such
-    /// a leader confirms its leadership with a majority before it serves a read.
+    /// A leader of an earlier release trusts a [`Vouch`] of its own term. No leader has term 0, so
+    /// such a leader confirms its leadership with a majority before it serves a read.
     pub(crate) fn set_forwarded(&mut self) {
         self.forwarded = Some(Vouch { peer: PeerId(0), term: 0, applied: 0 });
     }
@@ -163,7 +163,8 @@ pub enum KvReply {
     },
     /// Not executed: the request was appended to the log, but another entry replaced it.
     Superseded,
-    /// The request was appended to the log, and this peer does not know whether it will be executed.
+    /// The request was appended to the log, and this peer does not know whether it will be
+    /// executed.
     Unknown {
         /// The request's entry in the log.
         id: EntryId,
@@ -179,8 +180,8 @@ pub enum KvReply {
     },
     /// Not executed: the disks of a majority are full.
     NoSpace,
-    /// The server that forwarded this read is to serve it. Only servers of earlier releases send this
-    /// reply, and only to each other.
+    /// The server that forwarded this read is to serve it. Only servers of earlier releases send
+    /// this reply, and only to each other.
     ReadThere,
 }
 

@@ -11,7 +11,7 @@ use oarlock_rpc::codec;
 use oarlock_rpc::{Completion, End};
 use parking_lot::Mutex;
 
-use crate::machine::{Gauges, KeyCounts, KvMachine, Outcome};
+use crate::machine::{ApplyResult, Gauges, KeyCounts, KvMachine};
 use crate::service::messages::{KvCall, KvReply};
 use crate::service::timekeeper::Timekeeper;
 use crate::sessions::table::Refused;
@@ -53,8 +53,8 @@ impl Node {
         }
     }
 
-    /// Executes `call` at this peer, if it leads. `done` runs once, possibly on the applier, and must
-    /// not block.
+    /// Executes `call` at this peer, if it leads. `done` runs once, possibly on the applier, and
+    /// must not block.
     ///
     /// For a read, the caller must keep a reference to `call`. Dropping it cancels the read.
     pub(crate) fn execute_here(
@@ -89,8 +89,8 @@ impl Node {
         });
     }
 
-    /// Sends `call` to the peer behind `end`. `done` runs once, with the reply or with `None` if the
-    /// call or its reply was lost, and must not block.
+    /// Sends `call` to the peer behind `end`. `done` runs once, with the reply or with `None` if
+    /// the call or its reply was lost, and must not block.
     pub(crate) fn execute_there(
         end: &dyn End,
         call: &KvCall,
@@ -136,8 +136,8 @@ fn decode(bytes: &[u8]) -> Option<KvReply> {
 }
 
 /// The reply for the result of submitting a request to the log.
-impl From<Result<Outcome, SubmitError>> for KvReply {
-    fn from(result: Result<Outcome, SubmitError>) -> Self {
+impl From<Result<ApplyResult, SubmitError>> for KvReply {
+    fn from(result: Result<ApplyResult, SubmitError>) -> Self {
         match result {
             Ok(Ok(answers)) => Self::Answers(answers),
             Ok(Err(refused)) => Self::Refused(refused),

@@ -1,8 +1,8 @@
 //! Runs a node's [`NodeClock`] on the system's clocks.
 //!
 //! The clock thread has two jobs. While the node leads, it appends *ticks*: entries that only
-//! advance the replicated clock, so that keys expire even if no client writes. And it regularly asks
-//! the other voters for their time.
+//! advance the replicated clock, so that keys expire even if no client writes. And it regularly
+//! asks the other voters for their time.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -16,7 +16,8 @@ use parking_lot::{Condvar, Mutex};
 use crate::service::clock::{ClockReport, NodeClock, Now};
 use crate::service::messages::KV_CLOCK;
 
-/// How often the other voters are asked for their time. They are also asked when the leader changes.
+/// How often the other voters are asked for their time. They are also asked when the leader
+/// changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A report whose round trip took longer says too little about the member's wall clock, and is

@@ -139,7 +139,8 @@ impl<M: StateMachine<Output: Wire>> StateMachine for Once<M> {
                 self.sessions.remember(client, seq, encoded);
                 Ok(output)
             }
-            // If this build cannot decode an earlier build's answer, the answer counts as forgotten.
+            // If this build cannot decode an earlier build's answer, the answer counts as
+            // forgotten.
             Admission::Remembered(EncodedAnswer(bytes)) => {
                 codec::decode(&bytes).map_err(|_| Refused::Forgotten)
             }
@@ -250,9 +251,9 @@ impl Default for Numbers {
 impl Numbers {
     /// Gives `command` the next number.
     ///
-    /// Blocks while the command that is 1,024 numbers older is still open, and returns `None` if that
-    /// lasts until `deadline`. `applied` returns the last index that the node has applied; it is called
-    /// only for the client's first command.
+    /// Blocks while the command that is 1,024 numbers older is still open, and returns `None` if
+    /// that lasts until `deadline`. `applied` returns the last index that the node has applied; it
+    /// is called only for the client's first command.
     pub fn number<C>(
         &self,
         command: C,
@@ -268,8 +269,9 @@ impl Numbers {
 }
 
 impl Number {
-    /// Call this after [`Refused::NoSession`], which means that the client was idle for so long that its
-    /// session was evicted. Later numbers belong to a new session that is born at `renew_at`.
+    /// Call this after [`Refused::NoSession`], which means that the client was idle for so long
+    /// that its session was evicted. Later numbers belong to a new session that is born at
+    /// `renew_at`.
     pub fn expire(self, renew_at: Index) {
         self.0.expire(renew_at);
     }

@@ -1,9 +1,10 @@
 //! Gives ids to this process's requests: the client's half of the
 //! [sessions](crate::sessions::table).
 //!
-//! A request id is the process's client id and a sequence number. The id is *open* until its request
-//! is answered or abandoned, and `acked_below` is the lowest open sequence number. Open numbers never
-//! span more than [`WINDOW`], so the session never needs more answers than the table keeps.
+//! A request id is the process's client id and a sequence number. The id is *open* until its
+//! request is answered or abandoned, and `acked_below` is the lowest open sequence number. Open
+//! numbers never span more than [`WINDOW`], so the session never needs more answers than the table
+//! keeps.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -58,8 +59,8 @@ impl RequestIds {
 
     /// Begins the session, unless it has begun. Must be called before the first id is opened.
     ///
-    /// The client id is born at the index that `applied` returns. With an earlier birth, the session
-    /// table could mistake the client for an evicted one.
+    /// The client id is born at the index that `applied` returns. With an earlier birth, the
+    /// session table could mistake the client for an evicted one.
     pub(crate) fn begin(&self, applied: impl FnOnce() -> Index) {
         if self.state.lock().has_begun {
             return;
@@ -73,7 +74,8 @@ impl RequestIds {
         }
     }
 
-    /// The next request id, which is open until it is dropped. Returns `None` if the window is full.
+    /// The next request id, which is open until it is dropped. Returns `None` if the window is
+    /// full.
     pub(crate) fn open(self: &Arc<Self>) -> Option<RequestId> {
         self.open_in(&mut self.state.lock())
     }
@@ -113,16 +115,16 @@ pub(crate) struct RequestId {
 }
 
 impl RequestId {
-    /// The lowest sequence number that this id's session may still send. If that session has expired,
-    /// returns 0, which acknowledges nothing.
+    /// The lowest sequence number that this id's session may still send. If that session has
+    /// expired, returns 0, which acknowledges nothing.
     pub(crate) fn acked_below(&self) -> u64 {
         let state = self.ids.state.lock();
         if state.client == self.client { state.acked_below() } else { 0 }
     }
 
-    /// Closes an id whose session the store has evicted, and begins a new session that is `born` at this
-    /// index, unless another request has already begun one. Ids that are still open stay with the old
-    /// session.
+    /// Closes an id whose session the store has evicted, and begins a new session that is `born` at
+    /// this index, unless another request has already begun one. Ids that are still open stay with
+    /// the old session.
     pub(crate) fn expire(self, born: Index) {
         let mut state = self.ids.state.lock();
         if state.client == self.client {

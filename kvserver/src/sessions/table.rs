@@ -76,8 +76,8 @@ use serde::{Deserialize, Serialize};
 /// Two ids are the same only if both fields are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClientId {
-    /// A log index that some peer had applied before the session's first request; 0 always qualifies.
-    /// It lets the store tell a new client from one whose session it has evicted.
+    /// A log index that some peer had applied before the session's first request; 0 always
+    /// qualifies. It lets the store tell a new client from one whose session it has evicted.
     pub born: Index,
     /// A random number.
     pub nonce: u64,
@@ -137,8 +137,8 @@ pub enum Refused {
     /// The request may have been executed earlier, and its answer is no longer kept.
     #[error("the request is older than what its session remembers")]
     Forgotten,
-    /// The request's predecessor has not been executed, or the request's stamp is of an earlier term.
-    /// The request may be retried with the same request id.
+    /// The request's predecessor has not been executed, or the request's stamp is of an earlier
+    /// term. The request may be retried with the same request id.
     #[error("the request before it has not been executed yet")]
     TooEarly,
 }
@@ -247,8 +247,8 @@ fn cost_bytes<A: CachedAnswer>(answers: Option<&A>) -> usize {
     answers.map_or(0, A::cost_bytes)
 }
 
-/// The sessions by client. A session is copy-on-write, so that the snapshot thread can read it while
-/// the table changes.
+/// The sessions by client. A session is copy-on-write, so that the snapshot thread can read it
+/// while the table changes.
 pub(crate) type Sessions<A> = BTreeMap<ClientId, Arc<Session<A>>>;
 
 /// All sessions.
@@ -344,8 +344,8 @@ impl<A: CachedAnswer> SessionTable<A> {
         self.horizon
     }
 
-    /// All sessions. Cloning the map takes about 20 ns a session, and shares the sessions. The table
-    /// copies a shared session when it next changes it.
+    /// All sessions. Cloning the map takes about 20 ns a session, and shares the sessions. The
+    /// table copies a shared session when it next changes it.
     pub(crate) fn sessions(&self) -> &Sessions<A> {
         &self.sessions
     }
@@ -403,8 +403,8 @@ impl<A: CachedAnswer> SessionTable<A> {
         Arc::make_mut(self.sessions.get_mut(&client).expect("the client has a session"))
     }
 
-    /// Evicts the least recently used sessions until the table is within its limits. The session in use
-    /// is the most recent, so it is never evicted.
+    /// Evicts the least recently used sessions until the table is within its limits. The session in
+    /// use is the most recent, so it is never evicted.
     fn evict(&mut self) {
         while self.sessions.len() > self.limits.sessions
             || (self.bytes > self.limits.bytes && self.sessions.len() > 1)

@@ -55,8 +55,8 @@ impl<'a> Matcher<'a> {
         Ok(None)
     }
 
-    /// Matches `pattern` at the offset `at`, and returns the offset at which the match ends. A failed
-    /// attempt leaves the captures unchanged.
+    /// Matches `pattern` at the offset `at`, and returns the offset at which the match ends. A
+    /// failed attempt leaves the captures unchanged.
     fn attempt(
         &mut self,
         mut pattern: &[u8],

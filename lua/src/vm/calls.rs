@@ -134,16 +134,16 @@ impl Stack<'_> {
     }
 
     /// Calls the function that lies below the top `arguments` values, and replaces function and
-    /// arguments with `results` results (`None` keeps all). If the function raises an error, that error
-    /// replaces them, and this method fails with [`Fault::Thrown`].
+    /// arguments with `results` results (`None` keeps all). If the function raises an error, that
+    /// error replaces them, and this method fails with [`Fault::Thrown`].
     pub(crate) fn call(&mut self, arguments: i32, results: Option<u8>) -> Result {
         self.call_with_handler(arguments, results, 0)
     }
 
     /// Like [`call`](Self::call), but passes an error through the function at the index `handler`.
     ///
-    /// The handler must be a [`Native`]. After an error in the hook, Lua runs the handler with the hook
-    /// switched off, so Lua code would run unmetered.
+    /// The handler must be a [`Native`]. After an error in the hook, Lua runs the handler with the
+    /// hook switched off, so Lua code would run unmetered.
     pub(crate) fn call_with_handler(
         &mut self,
         arguments: i32,
@@ -189,8 +189,8 @@ impl Stack<'_> {
         }
     }
 
-    /// Compiles `source` as a chunk called `name`, and pushes the resulting function. A syntax error is
-    /// a [`Fault::Message`].
+    /// Compiles `source` as a chunk called `name`, and pushes the resulting function. A syntax
+    /// error is a [`Fault::Message`].
     pub(crate) fn compile(&mut self, source: &[u8], name: &[u8]) -> Result {
         if source.len() > SOURCE_BYTES_MAX {
             return fail(format!("the script exceeds {SOURCE_BYTES_MAX} bytes"));

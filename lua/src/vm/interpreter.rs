@@ -21,8 +21,8 @@ pub(crate) struct Vm {
 }
 
 impl Vm {
-    /// Opens Lua's standard libraries, lets `install` change them, and makes them read-only. Returns
-    /// the state and the image of its heap.
+    /// Opens Lua's standard libraries, lets `install` change them, and makes them read-only.
+    /// Returns the state and the image of its heap.
     pub(crate) fn new(install: fn(&mut Stack<'_>) -> Result) -> (Self, Image) {
         let shared = Rc::new(Shared::new());
         shared.meter.reset(STEPS_MAX);
@@ -67,8 +67,8 @@ impl Vm {
         self.enter(image, STEPS_MAX, 0, None, |lua| action(lua).map(|()| lua.shared.heap.image()))
     }
 
-    /// Restores `image` and runs `action` with a budget of `steps`. `source_bytes` is the length of the
-    /// source of the script in `image`.
+    /// Restores `image` and runs `action` with a budget of `steps`. `source_bytes` is the length of
+    /// the source of the script in `image`.
     pub(crate) fn enter<T>(
         &mut self,
         image: &Image,

@@ -73,7 +73,8 @@ impl Meter {
         self.require(bytes <= MEMORY_BYTES_MAX, Exceeded::Memory)
     }
 
-    /// Records `limit` as exceeded unless the run `is_within` it. Fails with the first limit recorded.
+    /// Records `limit` as exceeded unless the run `is_within` it. Fails with the first limit
+    /// recorded.
     #[inline]
     fn require(&self, is_within: bool, limit: Exceeded) -> Result<(), Exceeded> {
         if !is_within && self.exceeded.get().is_none() {

@@ -61,7 +61,7 @@ fn a_script_is_kept_by_its_hash_apart_from_the_keys() {
 }
 
 #[test]
-fn a_limit_takes_the_writes_back_and_an_error_does_not() {
+fn exceeded_limit_rolls_writes_back_and_an_error_does_not() {
     let mut peers = Peers::default();
     peers.expect(
         &["eval", "redis.call('set', 'a', 1, 'px', 500) error('x')", "0"],
@@ -120,7 +120,7 @@ fn read_only_scripts_cannot_write() {
 }
 
 #[test]
-fn a_script_calls_neither_scripts_nor_the_node() {
+fn script_cannot_call_scripts_or_commands_about_the_node() {
     let (mut peers, call) = (Peers::default(), "return redis.call(unpack(ARGV))");
     for words in [&["eval", "return", "0"][..], &["script", "load", "return"], &["info"]] {
         peers.expect(

@@ -65,7 +65,7 @@ fn check(op: Op, answer: Answer, key: &str, after: Option<&str>) {
 }
 
 #[test]
-fn reads() {
+fn reads_return_the_stored_values() {
     check(Op::Get { key: b("a") }, value("1"), "a", Some("1"));
     check(Op::Get { key: b("x") }, Answer::Nil, "x", None);
     check(
@@ -82,7 +82,7 @@ fn reads() {
 }
 
 #[test]
-fn unconditional_writes() {
+fn unconditional_writes_change_the_value() {
     check(Op::Put { key: b("a"), value: b("2") }, Answer::Ok, "a", Some("2"));
     check(Op::Put { key: b("x"), value: b("") }, Answer::Ok, "x", Some(""));
     check(Op::Append { key: b("t"), value: b("+") }, Answer::Integer(5), "t", Some("text+"));
@@ -97,7 +97,7 @@ fn unconditional_writes() {
 }
 
 #[test]
-fn conditional_writes() {
+fn conditional_writes_apply_only_if_their_condition_holds() {
     let set = |key, condition, get| Op::Set { key: b(key), value: b("new"), condition, get };
     let is = |text| Condition::Equals(b(text));
     let not = |text| Condition::Differs(b(text));
@@ -123,7 +123,7 @@ fn conditional_writes() {
 }
 
 #[test]
-fn increments() {
+fn increments_need_an_integer_that_does_not_overflow() {
     let add = |key, by| Op::IncrBy { key: b(key), by };
     check(add("n", 5), Answer::Integer(15), "n", Some("15"));
     check(add("n", -15), Answer::Integer(-5), "n", Some("-5"));
@@ -165,7 +165,7 @@ fn an_answer_too_large_has_no_effect() {
 }
 
 #[test]
-fn a_request_goes_through_all_keys_only_so_often() {
+fn request_may_scan_only_a_limited_number_of_keys() {
     let mut data = store(&[("a", "1"), ("b", "2")]);
     let keys = Op::Keys { pattern: b("x*") };
     let scan = Op::Scan { cursor: 0, count: 10, pattern: None };
@@ -267,7 +267,7 @@ fn keys_of_one_position_share_a_page() {
 }
 
 #[test]
-fn no_answer_takes_more_than_its_operation_tells() {
+fn no_answer_exceeds_the_bound_of_its_operation() {
     let mut data = store(&[("a", "1")]);
     db(&mut data).put(b"v", &vec![b'v'; VALUE_BYTES_MAX], None).unwrap();
     let always = Condition::Always;

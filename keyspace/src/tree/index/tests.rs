@@ -1,7 +1,9 @@
-//! Every record is found, whatever the hashes are; a wrong index is refused.
+//! The sparse index finds every record, and an invalid index is refused.
 
 use super::*;
 
+/// Indexes records of `len` bytes with these `hashes`. Checks that the range for each hash covers
+/// its records, and is not much larger.
 fn check(hashes: &[u64], len: usize) {
     let mut builder = IndexBuilder::default();
     for &hash in hashes {
@@ -21,8 +23,8 @@ fn check(hashes: &[u64], len: usize) {
 }
 
 #[test]
-fn every_record_is_found_however_the_hashes_lie() {
-    // As if all hashes were one of three: each has more records than a step.
+fn every_record_is_found_however_the_hashes_are_distributed() {
+    // Only three different hashes: the records of each span several steps of the index.
     check(&(0..3000).map(|n| n / 1000 * 10).collect::<Vec<_>>(), 100);
     check(&[], 1);
     check(&[7], 5000);
@@ -31,7 +33,7 @@ fn every_record_is_found_however_the_hashes_lie() {
         let count = random.usize(1..300);
         let shift = random.u32(0..64);
         let mut hashes: Vec<u64> = (0..count).map(|_| random.u64(..) >> shift).collect();
-        // Some pile up at the top.
+        // A third of the hashes are among the three highest values.
         for hash in &mut hashes[..count / 3] {
             *hash = u64::MAX - random.u64(..3);
         }

@@ -1,9 +1,10 @@
-//! The tree against a plain map, over many random histories of operations, expiries, flushes, undone writes, freezes,
-//! snapshots that are published or fail, and restores; some of it while writes are not counted.
+//! The tree against a plain map, over many random histories of operations, expiries, flushes,
+//! undone writes, freezes, snapshots that are published or fail, and restores; some of it while
+//! writes are not counted.
 //!
-//! Goal: no answer depends on the table that a key is in. Method: the same operations on [`LsmTree`] and on a
-//! `BTreeMap`; after each step some answers are compared, and every frozen state is written at some
-//! later time and must be what the map was when it was frozen.
+//! Goal: no answer depends on the table that a key is in. Method: the same operations on
+//! [`LsmTree`] and on a `BTreeMap`; after each step some answers are compared, and every frozen
+//! state is written at some later time and must be what the map was when it was frozen.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -22,7 +23,8 @@ use crate::keyspace::Keyspace;
 use crate::operation::{Answer, Condition, Expiry, Op};
 use crate::snapshot::tests::{decode, encode, head_of, section_of, snapshot_of};
 
-/// The keys of an [`LsmTree`] as a plain map: by position, then by key; with their values and deadlines.
+/// The keys of an [`LsmTree`] as a plain map: by position, then by key; with their values and
+/// deadlines.
 type Model = BTreeMap<(u64, Vec<u8>), (Vec<u8>, Option<u64>)>;
 
 /// An entry of the log with one operation.
@@ -55,16 +57,16 @@ struct World {
 
 /// Compares the keys, the index of deadlines, and the totals.
 fn compare(tree: &LsmTree, model: &Model) {
-    let (mut meant, mut totals) = (BTreeMap::new(), Totals::default());
+    let (mut expected, mut totals) = (BTreeMap::new(), Totals::default());
     for ((position, key), (bytes, deadline)) in model {
         let key = KeyRef { position: *position, bytes: key }.to_key();
-        meant.extend(deadline.map(|at| (key.deadline_record(at), Value::default())));
-        meant.insert(key, Value { bytes: &bytes[..], deadline: *deadline, changed: 0 });
+        expected.extend(deadline.map(|at| (key.deadline_record(at), Value::default())));
+        expected.insert(key, Value { bytes: &bytes[..], deadline: *deadline, changed: 0 });
     }
-    let meant =
-        meant.iter().map(|(key, value)| Record { key: key.borrowed(), value: Some(*value) });
-    assert!(tree.all().eq(meant.clone()), "the same in the same order");
-    meant.for_each(|record| totals.count(record.key, None, record.value));
+    let expected =
+        expected.iter().map(|(key, value)| Record { key: key.borrowed(), value: Some(*value) });
+    assert!(tree.all().eq(expected.clone()), "the same in the same order");
+    expected.for_each(|record| totals.count(record.key, None, record.value));
     assert_eq!(tree.totals(), totals);
     assert_eq!(tree.counted()[DEADLINES], totals[DEADLINES], "deadlines are always counted");
 }
@@ -92,12 +94,12 @@ impl World {
     }
 
     fn value(&mut self) -> Vec<u8> {
-        // Some of more than a step of the index.
+        // The longest values span more than one step of the sparse index.
         let len = self.random.choice([0, 1, 8, 100, 700, 5000]).unwrap();
         (0..len).map(|_| self.random.u8(b'a'..=b'z')).collect()
     }
 
-    /// Executes it, from memory of its own or from an entry of the log.
+    /// Executes `op`. At random, its bytes are owned or are borrowed from an entry of the log.
     fn run(&mut self, op: Op) -> Answer {
         if self.random.bool() {
             let mut data = Database::writing(&mut self.data, 1, None);
@@ -111,22 +113,27 @@ impl World {
         execute(data, &[op])[0].clone()
     }
 
+    /// Applies a random operation to the tree and to the model, and compares their answers.
     fn operate(&mut self) {
-        let (key, value) = (self.key(), self.value());
-        let (k, v) = (Bytes::from(key.clone()), Bytes::from(value.clone()));
+        let key = self.key();
+        let value = self.value();
+        let k = Bytes::from(key.clone());
+        let v = Bytes::from(value.clone());
         self.db = self.random.choice([0, 0, 15]).unwrap();
         if self.random.u32(..30) == 0 {
             self.data.clear(self.db);
             self.model.retain(|(position, _), _| space_of(*position) != self.db);
         }
+
         let at = (KeyRef::of(self.db, &key).position, key);
         let int = |n: usize| Answer::Integer(i64::try_from(n).unwrap());
         let before = self.model.get(&at).map(|(value, _)| value.clone());
-        let (op, meant) = match self.random.u32(..12) {
+        let (op, expected) = match self.random.u32(..12) {
             0 => {
                 let millis = self.random.u64(1..9);
                 self.model.insert(at, (value, Some(self.data.clock.millis() + millis)));
-                let (condition, expiry) = (Condition::Always, Expiry::AfterMillis(millis));
+                let condition = Condition::Always;
+                let expiry = Expiry::AfterMillis(millis);
                 (Op::SetExpiring { key: k, value: v, condition, get: false, expiry }, Answer::Ok)
             }
             1..=3 => {
@@ -150,10 +157,10 @@ impl World {
             _ => (Op::Get { key: k }, Answer::from_value(before)),
         };
         let shown = format!("{op:?}");
-        assert_eq!(self.run(op), meant, "{shown}");
+        assert_eq!(self.run(op), expected, "{shown}");
     }
 
-    /// A page of a scan, from anywhere.
+    /// Compares one page of a scan from a random cursor.
     fn scan(&mut self) {
         let cursor = match self.random.u32(..3) {
             0 => 0,
@@ -163,7 +170,10 @@ impl World {
         let range = (space_begin(self.db) + (cursor << 5), Vec::new())
             ..(space_begin(self.db + 1), Vec::new());
         let count = self.random.u64(..8);
-        let (mut keys, mut next, mut last) = (Vec::new(), 0, None);
+
+        let mut keys = Vec::new();
+        let mut next = 0;
+        let mut last = None;
         for (position, key) in self.model.range(range).map(|(place, _)| place) {
             if keys.len() as u64 >= count.max(1) && last != Some(position >> 5) {
                 next = (position >> 5) % (1 << 53);
@@ -176,7 +186,7 @@ impl World {
         assert_eq!(page, Answer::Page { cursor: next, keys });
     }
 
-    /// A millisecond passes.
+    /// Lets a millisecond pass, and removes the keys that have expired.
     fn expire(&mut self) {
         self.data.clock.micros += 1000;
         while self.data.sweep(1) > 0 {}
@@ -187,7 +197,7 @@ impl World {
         assert!(next <= first && next >= first.map(|_| now), "{next:?} for {first:?} at {now}");
     }
 
-    /// Some operations, which may be taken back.
+    /// Applies several operations in a transaction, which is committed or rolled back at random.
     fn attempt(&mut self) {
         let before = self.model.clone();
         self.data.tree.begin();
@@ -201,9 +211,9 @@ impl World {
     }
 
     fn freeze(&mut self) {
-        // Now and then the last snapshot is not known.
+        // Sometimes the tree is not given its last snapshot.
         let current = self.current.clone().filter(|_| self.random.u32(..8) > 0);
-        // Any number of parts.
+        // Keep an arbitrary number of the old parts.
         let keep = |parts: &[u64], new: u64, whole: u64| (new ^ whole) as usize % (parts.len() + 1);
         let frozen = self.data.tree.freeze(current.as_ref(), 0, keep);
         let head = head_of(&self.data);
@@ -211,7 +221,7 @@ impl World {
         self.freezing = Some(Freezing { frozen, head, whole, model: self.model.clone() });
     }
 
-    /// The frozen state is written, and published in most cases.
+    /// Writes the frozen state, compares it with the model, and usually publishes the snapshot.
     fn end_freezing(&mut self) {
         let Some(Freezing { frozen, head, whole, model }) = self.freezing.take() else { return };
         let damage = OnceCell::new();
@@ -222,7 +232,7 @@ impl World {
             assert!(bytes == whole, "a frozen state has changed");
         }
         let snapshot = Snapshot::on(&kept, SnapshotMeta::default(), Arc::new(bytes));
-        // A follower gets it in one part.
+        // A follower receives the snapshot as one part.
         let flat = snapshot_of(snapshot.bytes().into_owned());
         compare(&decode(&flat).tree, &model);
         compare(&decode(&snapshot).tree, &model);
@@ -233,7 +243,7 @@ impl World {
         }
     }
 
-    /// A snapshot comes from elsewhere, of this very state.
+    /// Restores the current state from a snapshot, as a follower does.
     fn restore(&mut self) {
         self.freezing = None;
         let content = snapshot_of(encode(&self.data));
@@ -269,7 +279,7 @@ fn no_answer_depends_on_the_table_that_a_key_is_in() {
 }
 
 #[test]
-fn states_that_cannot_be_written_take_one_table() {
+fn repeated_failed_snapshots_keep_keys_and_totals_correct() {
     let mut tree = LsmTree::default();
     for n in 0..100u32 {
         tree.put(&Key::new(0, &n.to_le_bytes(), None), Some(Value::default()));

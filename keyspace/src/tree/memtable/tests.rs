@@ -1,4 +1,4 @@
-//! What is counted, and what stays in entries of the log.
+//! The size of a memtable, and its keys that borrow from entries of the log.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ fn value(bytes: &[u8]) -> Value {
 }
 
 #[test]
-fn bytes_are_those_of_the_last_writes() {
+fn size_counts_only_the_last_write_of_each_key() {
     let key = |text: &str| Key::new(0, text.as_bytes(), None);
     let mut table = MemTable::default();
     table[0].put(key("a"), Some(value(b"123")));
@@ -29,7 +29,7 @@ fn bytes_are_those_of_the_last_writes() {
 }
 
 #[test]
-fn a_long_key_stays_in_its_entry_until_it_is_told_to_leave() {
+fn long_key_borrows_from_its_log_entry_until_it_is_detached() {
     let entry = Arc::new(Payload::from(&b"a key of more than twenty-two bytes"[..]));
     let mut table = MemTable::default();
     table[0].put(Key::new(0, &entry, Some(&entry)), Some(value(b"1")));

@@ -1,4 +1,5 @@
-//! Peers that open snapshots of 0.1.0 at different indexes end with equal states. `tests/released` has real ones.
+//! Peers that open snapshots of 0.1.0 at different indexes end with equal states. `tests/released`
+//! has real ones.
 
 use std::time::Duration;
 

@@ -154,7 +154,7 @@ fn id(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
 
 /// `CLIENT GETNAME`
 fn getname(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
-    let name = context.state.client.about().name;
+    let name = context.state.client.details().name;
     Ok(if name.is_empty() { Reply::Null } else { Reply::bulk(name) })
 }
 
@@ -167,7 +167,7 @@ fn setname(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 /// Names the connection in the client list.
 pub(super) fn set_name(context: &mut Context<'_>, name: &[u8]) -> CommandResult<()> {
     let name = parse_name(name, "Client names")?;
-    context.state.client.update(|about| about.name = name);
+    context.state.client.update(|details| details.name = name);
     Ok(())
 }
 
@@ -179,11 +179,11 @@ fn setinfo(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     match attribute.to_ascii_uppercase().as_slice() {
         b"LIB-NAME" => {
             let name = parse_name(value, "lib-name")?;
-            client.update(|about| about.lib_name = name);
+            client.update(|details| details.lib_name = name);
         }
         b"LIB-VER" => {
             let version = parse_name(value, "lib-ver")?;
-            client.update(|about| about.lib_ver = version);
+            client.update(|details| details.lib_ver = version);
         }
         _ => {
             let attribute = String::from_utf8_lossy(attribute);

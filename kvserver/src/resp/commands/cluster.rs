@@ -229,7 +229,7 @@ fn shards(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
 fn nodes(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     // If this command succeeds, StackExchange.Redis switches to its cluster mode, in which it refuses
     // commands on keys of several slots.
-    if context.state.client.about().lib_name.starts_with("SE.Redis") {
+    if context.state.client.details().lib_name.starts_with("SE.Redis") {
         return Err(CommandError::new("This instance has cluster support disabled"));
     }
 

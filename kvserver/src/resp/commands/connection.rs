@@ -162,7 +162,7 @@ fn hello(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         set_name(context, name)?;
     }
     context.state.protocol = protocol;
-    context.state.client.update(|about| about.protocol = protocol);
+    context.state.client.update(|details| details.protocol = protocol);
     Ok(Reply::map([
         ("server", Reply::bulk("redis")),
         ("version", Reply::bulk(REDIS_VERSION)),
@@ -186,9 +186,9 @@ fn parse_protocol(version: &[u8]) -> CommandResult<Protocol> {
 /// `RESET`
 fn reset(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     *context.state = ClientState::new(Arc::clone(&context.state.client), context.front);
-    context.state.client.update(|about| {
-        about.name.clear();
-        about.protocol = Protocol::Resp2;
+    context.state.client.update(|details| {
+        details.name.clear();
+        details.protocol = Protocol::Resp2;
     });
     Ok(Reply::status("RESET"))
 }

@@ -17,7 +17,7 @@ use oarlock_keyspace::{
 use super::context::{ClientState, Handler, Queued, Transaction, Watching};
 use super::prelude::*;
 use super::server::scripting_unsupported;
-use crate::resp::parse::bytes_of;
+use crate::resp::parse::memory_bytes;
 use crate::resp::pipeline::{BYTES_MAX, Sharing, StoreRequest, error_code_of};
 use crate::service::messages::REQUEST_BYTES_MAX;
 
@@ -131,7 +131,7 @@ pub(in crate::resp) fn watch(
     if state.transaction.is_some() {
         return Err(CommandError::new("WATCH inside MULTI is not allowed"));
     }
-    let bytes = bytes_of(arguments);
+    let bytes = memory_bytes(arguments);
     if state.watching.bytes + bytes > WATCHED_BYTES_MAX {
         state.watching.has_failed = true;
         return Err(CommandError::new("the watched keys exceed 1 MiB; UNWATCH, and watch fewer"));
@@ -190,7 +190,7 @@ pub(crate) fn queue(
 ) -> CommandResult {
     let encoded_lens = arguments.iter().map(|argument| argument.len() + ARGUMENT_HEADER_BYTES);
     transaction.request_bytes += encoded_lens.sum::<usize>();
-    transaction.argument_bytes += bytes_of(&arguments);
+    transaction.argument_bytes += memory_bytes(&arguments);
     if transaction.request_bytes > REQUEST_BYTES_MAX {
         transaction.is_aborted = true;
         drop(mem::take(&mut transaction.ops));
@@ -290,7 +290,7 @@ fn keep_tokens(state: &mut ClientState, keys: Vec<Bytes>, answers: &[Answer]) {
             _ => watching.has_failed = true,
         }
     }
-    state.client.update(|about| about.watched = watching.keys.len());
+    state.client.update(|details| details.watched = watching.keys.len());
 }
 
 /// Writes the array of replies to an `EXEC`, and executes the local commands on the way.

@@ -17,7 +17,8 @@ use thread_priority::{
 const PRIORITY_OF_NICENESS_0: u8 = 47;
 
 thread_local! {
-    /// Whether this module switched the thread to `SCHED_BATCH`. False if the user chose the policy.
+    /// Whether this module switched the thread to `SCHED_BATCH`. False if the user chose the
+    /// policy.
     static IS_SWITCHED: Cell<bool> = const { Cell::new(false) };
 }
 

@@ -3,15 +3,15 @@
 //! Whitespace separates arguments, and quotes protect it. Double quotes allow escapes such as `\n`
 //! and `\x41`; single quotes allow only `\'`.
 
-use oarlock_keyspace::commands::Arguments as Words;
+use oarlock_keyspace::commands::Arguments;
 
 const BELL: u8 = 7;
 const BACKSPACE: u8 = 8;
 
 /// The arguments in `line`. Returns `None` if a quote is not closed, or if a closing quote does not
 /// end its argument.
-pub(super) fn split(line: &[u8]) -> Option<Words> {
-    let mut arguments = Words::new();
+pub(super) fn split(line: &[u8]) -> Option<Arguments> {
+    let mut arguments = Arguments::new();
     let mut rest = line.trim_ascii_start();
     while !rest.is_empty() {
         let (argument, after) = split_first(rest)?;

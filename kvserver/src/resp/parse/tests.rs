@@ -6,12 +6,12 @@ use proptest::prelude::*;
 use super::*;
 
 /// The command whose arguments `text` lists, separated by spaces.
-fn command(text: &str) -> Words {
+fn command(text: &str) -> Arguments {
     text.split(' ').map(Bytes::from).collect()
 }
 
 /// Feeds `pieces` to a new parser. Returns all commands, and the error that ended parsing, if any.
-fn parse_all(limits: ParseLimits, pieces: &[&[u8]]) -> (Vec<Words>, Option<ProtocolError>) {
+fn parse_all(limits: ParseLimits, pieces: &[&[u8]]) -> (Vec<Arguments>, Option<ProtocolError>) {
     let mut parser = Parser::new(limits);
     let mut commands = Vec::new();
     for piece in pieces {
@@ -30,7 +30,7 @@ fn parse_all(limits: ParseLimits, pieces: &[&[u8]]) -> (Vec<Words>, Option<Proto
 #[track_caller]
 fn check(bytes: &str, commands: &[&str], error: Option<&str>) {
     let (found, found_error) = parse_all(ParseLimits::NORMAL, &[bytes.as_bytes()]);
-    let expected: Vec<Words> = commands.iter().map(|text| command(text)).collect();
+    let expected: Vec<Arguments> = commands.iter().map(|text| command(text)).collect();
     assert_eq!(found, expected, "{bytes:?}");
     let error = error.map(|e| format!("Protocol error: {e}"));
     assert_eq!(found_error.map(|e| e.to_string()), error, "{bytes:?}");
@@ -174,7 +174,8 @@ proptest! {
 
 #[track_caller]
 fn check_line(line: &str, arguments: Option<&[&str]>) {
-    let expected = arguments.map(|texts| texts.iter().map(|&text| text.into()).collect::<Words>());
+    let expected =
+        arguments.map(|texts| texts.iter().map(|&text| text.into()).collect::<Arguments>());
     assert_eq!(inline::split(line.as_bytes()), expected, "{line}");
 }
 

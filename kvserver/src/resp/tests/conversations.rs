@@ -7,7 +7,7 @@ use super::*;
 
 #[track_caller]
 fn check(lines: &str, replies: &str) {
-    assert_eq!(Talk::new().say(lines), replies, "{lines}");
+    assert_eq!(TestClient::new().send_lines(lines), replies, "{lines}");
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn invalid_commands_get_the_errors_of_redis() {
     #[cfg(not(feature = "scripts"))]
     check("EVAL x 0", "-ERR scripting is not supported; use DELEX key IFEQ value\r\n");
     let long = format!("FLY {}", "x".repeat(500));
-    assert!(Talk::new().say(&long).len() < 250, "only the beginning is repeated");
+    assert!(TestClient::new().send_lines(&long).len() < 250, "only the beginning is repeated");
 }
 
 #[test]
@@ -78,47 +78,48 @@ fn errors_keep_the_order_of_commands() {
 
 #[test]
 fn pipelined_commands_share_a_request() {
-    let mut talk = Talk::new();
-    talk.say(&"INCR n\n".repeat(100));
-    assert_eq!(talk.requests(), [100]);
-    talk.say("SET k v\nGET k\nSET k w\nGET k");
-    assert_eq!(talk.requests(), [4]);
-    talk.say(&("GET k\n".repeat(20) + "SET k v\nGET k"));
-    assert_eq!(talk.requests(), [20, 2], "many reads before a write stay out of the log");
-    talk.say(&"INCR n\n".repeat(1500));
-    assert_eq!(talk.requests(), [1024, 476]);
-    assert_eq!(talk.say("GET n"), "$4\r\n1600\r\n");
+    let mut client = TestClient::new();
+    client.send_lines(&"INCR n\n".repeat(100));
+    assert_eq!(client.requests(), [100]);
+    client.send_lines("SET k v\nGET k\nSET k w\nGET k");
+    assert_eq!(client.requests(), [4]);
+    client.send_lines(&("GET k\n".repeat(20) + "SET k v\nGET k"));
+    assert_eq!(client.requests(), [20, 2], "many reads before a write stay out of the log");
+    client.send_lines(&"INCR n\n".repeat(1500));
+    assert_eq!(client.requests(), [1024, 476]);
+    assert_eq!(client.send_lines("GET n"), "$4\r\n1600\r\n");
 }
 
 #[test]
 fn pipeline_of_large_commands_is_split_into_several_requests() {
-    let mut talk = Talk::new();
-    let replies = talk.say(&format!("SET a {}\n", "x".repeat(60_000)).repeat(40));
+    let mut client = TestClient::new();
+    let replies = client.send_lines(&format!("SET a {}\n", "x".repeat(60_000)).repeat(40));
     assert_eq!(replies, "+OK\r\n".repeat(40));
-    let requests = talk.requests();
+    let requests = client.requests();
     assert!(requests.len() >= 3 && requests.iter().sum::<usize>() == 40, "{requests:?}");
 }
 
 #[test]
 fn pipelined_reads_whose_answers_do_not_fit_one_request_are_sent_again() {
-    let mut talk = Talk::new();
+    let mut client = TestClient::new();
     let value = "x".repeat(VALUE_BYTES_MAX);
     let set = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${VALUE_BYTES_MAX}\r\n{value}\r\n");
-    assert_eq!(talk.send(set.as_bytes()).0, "+OK\r\n");
-    let replies = talk.say(&"GET k\n".repeat(30));
+    assert_eq!(client.send(set.as_bytes()).0, "+OK\r\n");
+    let replies = client.send_lines(&"GET k\n".repeat(30));
     assert_eq!(replies.matches("$4194304\r\n").count(), 30);
-    let replies = talk.say(&("INCR n\n".to_owned() + &"GET k\n".repeat(20)));
+    let replies = client.send_lines(&("INCR n\n".to_owned() + &"GET k\n".repeat(20)));
     assert_eq!(replies.matches("$4194304\r\n").count(), 20);
     let mixed = "GET k\nSET k v\n".to_owned() + &"GET k\n".repeat(20);
-    let replies = talk.say(&mixed);
+    let replies = client.send_lines(&mixed);
     assert_eq!(replies.matches("$1\r\nv\r\n").count(), 20);
     assert!(!replies.contains("-ERR"));
 }
 
 #[test]
 fn a_transaction_is_one_request() {
-    let mut talk = Talk::new();
-    let replies = talk.say("MULTI\nSET k 1\nPING\nINCR k\nGET k\nSET k v BAD\nEXEC\nGET k");
+    let mut client = TestClient::new();
+    let replies =
+        client.send_lines("MULTI\nSET k 1\nPING\nINCR k\nGET k\nSET k v BAD\nEXEC\nGET k");
     assert_eq!(
         replies,
         concat!(
@@ -137,9 +138,9 @@ fn a_transaction_is_one_request() {
             "$1\r\n2\r\n"
         )
     );
-    assert_eq!(talk.requests(), [4, 1], "every command but `PING` is in the first request");
-    assert_eq!(talk.say("MULTI\nEXEC"), "+OK\r\n*0\r\n");
-    assert_eq!(talk.requests(), [0; 0]);
+    assert_eq!(client.requests(), [4, 1], "every command but `PING` is in the first request");
+    assert_eq!(client.send_lines("MULTI\nEXEC"), "+OK\r\n*0\r\n");
+    assert_eq!(client.requests(), [0; 0]);
 }
 
 #[test]
@@ -193,75 +194,78 @@ fn exec_with_an_argument_ends_the_transaction() {
 
 #[test]
 fn transaction_after_a_refused_watch_is_aborted() {
-    let mut talk = Talk::new();
+    let mut client = TestClient::new();
     let write = "MULTI\nSET k v\nEXEC";
     let done = "*1\r\n+OK\r\n";
     let aborted = "because of previous errors.\r\n";
 
-    talk.fail_next(ExecuteError::Busy);
-    talk.say("WATCH k");
-    assert!(talk.say(write).ends_with(aborted));
-    assert!(talk.say(write).ends_with(done), "only the first transaction is aborted");
+    client.fail_next(ExecuteError::Busy);
+    client.send_lines("WATCH k");
+    assert!(client.send_lines(write).ends_with(aborted));
+    assert!(client.send_lines(write).ends_with(done), "only the first transaction is aborted");
 
     for forgets in ["UNWATCH", "RESET"] {
-        talk.fail_next(ExecuteError::Busy);
-        talk.say(&format!("WATCH k\n{forgets}"));
-        assert!(talk.say(write).ends_with(done), "{forgets}");
+        client.fail_next(ExecuteError::Busy);
+        client.send_lines(&format!("WATCH k\n{forgets}"));
+        assert!(client.send_lines(write).ends_with(done), "{forgets}");
     }
 }
 
 #[test]
 fn unsupported_command_aborts_its_transaction() {
     for never in ["FCALL f 0", "FCALL_RO f 0"] {
-        let mut talk = Talk::new();
-        let said = talk.say(&format!("MULTI\nSETNX k v\n{never}\nEXEC\nGET k"));
-        assert!(said.starts_with("+OK\r\n+QUEUED\r\n-ERR "), "{said}");
-        assert!(said.ends_with("because of previous errors.\r\n$-1\r\n"), "{said}");
+        let mut client = TestClient::new();
+        let replies = client.send_lines(&format!("MULTI\nSETNX k v\n{never}\nEXEC\nGET k"));
+        assert!(replies.starts_with("+OK\r\n+QUEUED\r\n-ERR "), "{replies}");
+        assert!(replies.ends_with("because of previous errors.\r\n$-1\r\n"), "{replies}");
     }
 }
 
 #[test]
 fn transaction_of_many_small_commands_fits_into_a_request() {
     const COMMANDS: usize = 100_000;
-    let mut talk = Talk::new();
-    assert_eq!(talk.say("MULTI"), "+OK\r\n");
+    let mut client = TestClient::new();
+    assert_eq!(client.send_lines("MULTI"), "+OK\r\n");
     let set = "*3\r\n$3\r\nSET\r\n$10\r\nrow:000000\r\n$8\r\n00000000\r\n";
-    let replies = talk.send(set.repeat(COMMANDS).as_bytes()).0;
+    let replies = client.send(set.repeat(COMMANDS).as_bytes()).0;
     assert_eq!(replies.matches("+QUEUED\r\n").count(), COMMANDS);
 }
 
 #[test]
 fn a_transaction_too_large_is_not_executed() {
-    let mut talk = Talk::new();
-    assert_eq!(talk.say("MULTI"), "+OK\r\n");
+    let mut client = TestClient::new();
+    assert_eq!(client.send_lines("MULTI"), "+OK\r\n");
     let value = "x".repeat(3 << 20);
     let set = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n{value}\r\n", value.len());
-    let replies = talk.send(set.repeat(3).as_bytes()).0;
+    let replies = client.send(set.repeat(3).as_bytes()).0;
     assert!(replies.starts_with("+QUEUED\r\n+QUEUED\r\n-ERR the transaction exceeds"), "{replies}");
-    assert!(talk.say("EXEC").starts_with("-EXECABORT"));
-    assert_eq!(talk.requests(), [0; 0]);
+    assert!(client.send_lines("EXEC").starts_with("-EXECABORT"));
+    assert_eq!(client.requests(), [0; 0]);
 }
 
 #[test]
 fn replies_of_local_commands_are_bounded() {
-    let mut talk = Talk::new();
-    let replies = talk.say(&format!("MULTI\n{}EXEC\nPING", "COMMAND\n".repeat(20_000)));
+    let mut client = TestClient::new();
+    let replies = client.send_lines(&format!("MULTI\n{}EXEC\nPING", "COMMAND\n".repeat(20_000)));
     assert!(replies.ends_with("ask for less at a time\r\n+PONG\r\n"), "{}", replies.len());
     assert!(replies.len() < 3 * ANSWER_BYTES_MAX, "{}", replies.len());
 
     let many = "get ".repeat(1000);
     let too_many = "-ERR there are not so many commands\r\n";
-    assert_eq!(talk.say(&format!("COMMAND INFO {many}\nCOMMAND DOCS {many}")), too_many.repeat(2));
-    let keys = talk.say(&format!("COMMAND GETKEYS MGET {many}"));
+    assert_eq!(
+        client.send_lines(&format!("COMMAND INFO {many}\nCOMMAND DOCS {many}")),
+        too_many.repeat(2)
+    );
+    let keys = client.send_lines(&format!("COMMAND GETKEYS MGET {many}"));
     assert!(keys.starts_with("*1000\r\n"), "the limit is on command names, not on keys");
 }
 
 #[test]
 fn kept_memory_of_a_client_is_counted_once() {
     let kept = |commands: &str| {
-        let mut talk = Talk::new();
-        drop(talk.send(commands.as_bytes()));
-        talk.connection.kept_bytes()
+        let mut client = TestClient::new();
+        drop(client.send(commands.as_bytes()));
+        client.connection.kept_bytes()
     };
     let within =
         |found: usize, least: usize| assert!((least..least + 200).contains(&found), "{found}");
@@ -293,7 +297,7 @@ fn long_patterns_are_refused() {
 
 #[test]
 fn errors_of_the_store_begin_with_their_code() {
-    let mut talk = Talk::new();
+    let mut client = TestClient::new();
     let id = Some(oarlock_raft::EntryId::new(812, 7));
     let errors = [
         (
@@ -314,11 +318,15 @@ fn errors_of_the_store_begin_with_their_code() {
         (ExecuteError::Stopped, "-CLUSTERDOWN this node is shutting down\r\n"),
     ];
     for (error, reply) in errors {
-        talk.fail_next(error.clone());
-        assert_eq!(talk.say("SET k v\nINCR n"), reply.repeat(2), "each command gets the error");
-        talk.fail_next(error);
+        client.fail_next(error.clone());
         assert_eq!(
-            talk.say("MULTI\nSET k v\nEXEC\nPING"),
+            client.send_lines("SET k v\nINCR n"),
+            reply.repeat(2),
+            "each command gets the error"
+        );
+        client.fail_next(error);
+        assert_eq!(
+            client.send_lines("MULTI\nSET k v\nEXEC\nPING"),
             format!("+OK\r\n+QUEUED\r\n{reply}+PONG\r\n")
         );
     }
@@ -327,21 +335,21 @@ fn errors_of_the_store_begin_with_their_code() {
 /// Some clients retry all commands that they sent together, so none of those may be executed.
 #[test]
 fn commands_sent_together_with_a_refused_one_are_refused() {
-    let mut talk = Talk::new();
+    let mut client = TestClient::new();
     let refused = "-TRYAGAIN too many requests are waiting to be replicated\r\n";
     let together = "INCR n\nMULTI\nINCR n\nEXEC\nGET n\nPING";
 
-    talk.fail_next(ExecuteError::Busy);
+    client.fail_next(ExecuteError::Busy);
     let replies = format!("{refused}+OK\r\n+QUEUED\r\n{refused}{refused}+PONG\r\n");
-    assert_eq!(talk.say(together), replies);
+    assert_eq!(client.send_lines(together), replies);
     let replies = ":1\r\n+OK\r\n+QUEUED\r\n*1\r\n:2\r\n$1\r\n2\r\n+PONG\r\n";
-    assert_eq!(talk.say(together), replies, "later commands are executed");
+    assert_eq!(client.send_lines(together), replies, "later commands are executed");
 
     // A command that had begun to arrive is rejected too, even if its end arrives later.
-    talk.fail_next(ExecuteError::Busy);
-    let (replies, _) = talk.send(b"INCR n\r\nPING\r\n*2\r\n$4\r\nINCR\r\n$1");
+    client.fail_next(ExecuteError::Busy);
+    let (replies, _) = client.send(b"INCR n\r\nPING\r\n*2\r\n$4\r\nINCR\r\n$1");
     assert_eq!(replies, format!("{refused}+PONG\r\n"));
-    let (replies, _) = talk.send(b"\r\nn\r\nGET n\r\n");
+    let (replies, _) = client.send(b"\r\nn\r\nGET n\r\n");
     assert_eq!(
         replies,
         format!("{refused}$1\r\n2\r\n"),
@@ -349,27 +357,27 @@ fn commands_sent_together_with_a_refused_one_are_refused() {
     );
 
     // Many reads before a write are a request of their own. Its error also rejects the write.
-    talk.fail_next(ExecuteError::Busy);
-    assert_eq!(talk.say(&("GET n\n".repeat(8) + "INCR n\nGET n")), refused.repeat(10));
-    assert_eq!(talk.say("GET n"), "$1\r\n2\r\n");
+    client.fail_next(ExecuteError::Busy);
+    assert_eq!(client.send_lines(&("GET n\n".repeat(8) + "INCR n\nGET n")), refused.repeat(10));
+    assert_eq!(client.send_lines("GET n"), "$1\r\n2\r\n");
 }
 
 #[test]
 fn protocol_error_ends_the_conversation() {
-    let (reply, flow) = Talk::new().send(b"PING\r\n*1\r\n+x\r\nPING\r\n");
+    let (reply, flow) = TestClient::new().send(b"PING\r\n*1\r\n+x\r\nPING\r\n");
     assert_eq!(reply, "+PONG\r\n-ERR Protocol error: expected '$', got '+'\r\n");
     assert_eq!(flow, Flow::Close);
-    let (_, flow) = Talk::new().send(b"POST / HTTP/1.1\r\nHost: here\r\nSET k v\r\n");
+    let (_, flow) = TestClient::new().send(b"POST / HTTP/1.1\r\nHost: here\r\nSET k v\r\n");
     assert_eq!(flow, Flow::Close);
 }
 
 #[test]
 fn many_replies_are_sent_in_parts() {
-    let mut talk = Talk::new();
+    let mut client = TestClient::new();
     let echo = format!("ECHO {}\r\n", "x".repeat(60_000));
-    talk.connection.feed(echo.repeat(40).as_bytes());
+    client.connection.feed(echo.repeat(40).as_bytes());
     let mut out = Vec::new();
-    assert_eq!(talk.connection.advance(&mut out), Flow::More);
+    assert_eq!(client.connection.advance(&mut out), Flow::More);
     assert!(out.len() < 1_200_000, "{} bytes", out.len());
 }
 
@@ -385,11 +393,11 @@ proptest::proptest! {
             proptest::collection::vec(proptest::num::u8::ANY, 0..12),
         ], 0..30),
     ) {
-        let mut talk = Talk::new();
+        let mut client = TestClient::new();
         let mut out = Vec::new();
         for piece in pieces {
-            talk.connection.feed(&piece);
-            while talk.connection.advance(&mut out) == Flow::More {
+            client.connection.feed(&piece);
+            while client.connection.advance(&mut out) == Flow::More {
                 out.clear();
             }
         }

@@ -4,32 +4,34 @@ use oarlock_keyspace::Answer;
 
 use super::*;
 
-impl Talk {
-    /// Each line has commands with `;` between them, and perhaps `=>` and how their replies end, with blanks for line
-    /// breaks. A number instead of a command lets so many milliseconds pass, and appends a tick.
+impl TestClient {
+    /// Runs a dialogue. Each line has commands, separated by `;`. After an optional `=>` follows
+    /// the expected end of their replies, with spaces for line breaks. A number in place of a
+    /// command lets that many milliseconds pass, and appends a tick.
     #[track_caller]
-    fn hold(&mut self, dialogue: &str) {
+    fn check_dialogue(&mut self, dialogue: &str) {
         for line in dialogue.lines() {
-            let (commands, meant) = line.split_once("=>").unwrap_or((line, ""));
-            let mut said = String::new();
+            let (commands, expected) = line.split_once("=>").unwrap_or((line, ""));
+            let mut replies = String::new();
             for command in commands.split(';') {
                 if let Ok(millis) = command.trim().parse() {
                     self.store.state.lock().passed += Duration::from_millis(millis);
                     self.store.execute(vec![Op::Index]).unwrap();
                 } else {
-                    said += &self.say(command).replace("\r\n", " ");
+                    replies += &self.send_lines(command).replace("\r\n", " ");
                 }
             }
-            assert!(said.trim().ends_with(meant.trim()), "{}, but: {said}", line.trim());
+            assert!(replies.trim().ends_with(expected.trim()), "{}, but: {replies}", line.trim());
         }
     }
 }
 
-/// Holds a dialogue in database 0, and in one whose commands travel as words.
+/// Runs a dialogue in database 0, where some commands become typed operations, and in another
+/// database, where none does.
 #[track_caller]
 fn check(dialogue: &str) {
     for db in [0, 9] {
-        Talk::new().hold(&format!("SELECT {db}\n{dialogue}"));
+        TestClient::new().check_dialogue(&format!("SELECT {db}\n{dialogue}"));
     }
 }
 
@@ -74,7 +76,7 @@ fn edits_keep_the_expiry_and_new_values_drop_it() {
 }
 
 #[test]
-fn expire_has_conditions() {
+fn expire_obeys_its_conditions() {
     check(
         "SET k v; EXPIRE k 9 XX; EXPIRE k 9 GT; EXPIRE k 9 LT; EXPIRE k 5 NX => :0 :0 :1 :0
          EXPIRE k 9 GT; EXPIRE k 10 GT; EXPIRE k 11 LT; EXPIRE none 1; TTL k => :0 :1 :0 :0 :10
@@ -85,19 +87,19 @@ fn expire_has_conditions() {
 
 #[test]
 fn read_counts_down_but_only_an_entry_expires_a_key() {
-    let mut talk = Talk::new();
-    talk.hold("SET k v PX 100");
-    talk.store.state.lock().passed = Duration::from_millis(60);
-    talk.hold("PTTL k => :40");
-    talk.store.state.lock().passed = Duration::from_millis(200);
-    talk.hold("PTTL k; 0; PTTL k => :0 :-2");
+    let mut client = TestClient::new();
+    client.check_dialogue("SET k v PX 100");
+    client.store.state.lock().passed = Duration::from_millis(60);
+    client.check_dialogue("PTTL k => :40");
+    client.store.state.lock().passed = Duration::from_millis(200);
+    client.check_dialogue("PTTL k; 0; PTTL k => :0 :-2");
 }
 
 #[test]
 fn many_keys_are_gone_at_once_and_removed_in_slices() {
-    let mut talk = Talk::new();
-    (0..2000).for_each(|n| talk.hold(&format!("SET {n} 7 PX 5")));
-    talk.hold(
+    let mut client = TestClient::new();
+    (0..2000).for_each(|n| client.check_dialogue(&format!("SET {n} 7 PX 5")));
+    client.check_dialogue(
         "6; KEYS *; RANDOMKEY; EXISTS 1 2 3 4 5; DBSIZE => *0 $-1 :0 :1487
          MULTI; INCR 1; APPEND 2 x; SETBIT 3 2 1; DEL 4 5 6; EXEC => *4 :1 :1 :0 :0
          0; 0; DBSIZE; TTL 1; TTL 2; TTL 3 => :3 :-1 :-1 :-1",
@@ -105,7 +107,7 @@ fn many_keys_are_gone_at_once_and_removed_in_slices() {
 }
 
 #[test]
-fn databases_are_apart() {
+fn databases_are_independent() {
     check(
         "SETEX k 9 v; COPY k k DB 1; MOVE k 1; MOVE k 2; DBSIZE => :1 :0 :1 :0
          MULTI; SELECT 2; APPEND k w; EXEC; TTL k => *2 +OK :2 :9
@@ -142,15 +144,15 @@ fn transaction_fails_exactly_if_a_watched_key_has_changed() {
 #[test]
 fn watch_is_forgotten_only_after_many_others() {
     for (rounds, end) in [(1, "*0"), (2, "*-1")] {
-        let mut talk = Talk::new();
-        talk.hold("WATCH k");
-        talk.store.execute(vec![Op::Watch { db: 0, key: "j".into() }; rounds << 16]).unwrap();
-        talk.hold(&format!("MULTI; EXEC => {end}"));
+        let mut client = TestClient::new();
+        client.check_dialogue("WATCH k");
+        client.store.execute(vec![Op::Watch { db: 0, key: "j".into() }; rounds << 16]).unwrap();
+        client.check_dialogue(&format!("MULTI; EXEC => {end}"));
     }
 }
 
 #[test]
-fn parts_of_strings_bits_and_fractions() {
+fn range_bit_and_float_commands_reply_as_in_redis() {
     check(
         "SET k rowlock; SETRANGE k 0 oar; GETRANGE k 1 -3; GETRANGE k -1 -2 => :7 $4 arlo $0
          SETRANGE k 4194304 x => (proto-max-bulk-len)
@@ -168,28 +170,30 @@ fn parts_of_strings_bits_and_fractions() {
 
 #[test]
 fn work_of_one_request_is_bounded() {
-    let mut talk = Talk::new();
-    talk.hold("SETRANGE k 4194303 x; MULTI");
-    talk.say(&"EXPIRE k 9\n".repeat(64));
+    let mut client = TestClient::new();
+    client.check_dialogue("SETRANGE k 4194303 x; MULTI");
+    client.send_lines(&"EXPIRE k 9\n".repeat(64));
     let long =
         "COPY k j\nSETRANGE j 99999 x\nBITCOUNT k\nBITPOS k 1\nPERSIST k\nINCRBYFLOAT j 1e4000";
-    let said = talk.say(&format!("{long}\nSETBIT short 1 1\nEXEC"));
-    assert_eq!(said.matches("ask for less").count(), long.lines().count(), "{said}");
-    talk.hold("EXISTS j; EXISTS short; TTL k => :0 :1 :9");
+    let replies = client.send_lines(&format!("{long}\nSETBIT short 1 1\nEXEC"));
+    assert_eq!(replies.matches("ask for less").count(), long.lines().count(), "{replies}");
+    client.check_dialogue("EXISTS j; EXISTS short; TTL k => :0 :1 :9");
 }
 
-fn command(talk: &Talk, db: u8, writes: bool, words: &[&[u8]]) -> Answer {
+fn command(client: &TestClient, db: u8, writes: bool, words: &[&[u8]]) -> Answer {
     let words = words.iter().map(|word| (*word).into()).collect();
     let op = Op::Command { db, protocol: Protocol::Resp2, writes, words };
-    talk.store.execute(vec![op]).unwrap()[0].clone()
+    client.store.execute(vec![op]).unwrap()[0].clone()
 }
 
 #[test]
 fn restore_takes_dumps_of_this_store_and_of_redis() {
-    let mut talk = Talk::new();
-    talk.hold(r#"RESTORE k 0 "\x00\xc3\x0b<\x03oaro\xe0-\x02\x01ar\n\x00\xaf?\x0c\xa2\x83+\xc9H""#);
-    let Answer::Reply(dump) = command(&talk, 0, false, &[b"DUMP", b"k"]) else { panic!("none") };
-    command(&talk, 0, true, &[b"RESTORE", b"j", b"70", &dump[5..dump.len() - 2]]);
-    talk.hold(&format!("GET j; PTTL j => $60 {} :70", "oar".repeat(20)));
-    talk.hold("RESTORE x 0 0123456789ab => checksum are wrong");
+    let mut client = TestClient::new();
+    client.check_dialogue(
+        r#"RESTORE k 0 "\x00\xc3\x0b<\x03oaro\xe0-\x02\x01ar\n\x00\xaf?\x0c\xa2\x83+\xc9H""#,
+    );
+    let Answer::Reply(dump) = command(&client, 0, false, &[b"DUMP", b"k"]) else { panic!("none") };
+    command(&client, 0, true, &[b"RESTORE", b"j", b"70", &dump[5..dump.len() - 2]]);
+    client.check_dialogue(&format!("GET j; PTTL j => $60 {} :70", "oar".repeat(20)));
+    client.check_dialogue("RESTORE x 0 0123456789ab => checksum are wrong");
 }

@@ -9,7 +9,8 @@ use std::time::Instant;
 use super::port::{Port, exchange, read_all};
 use super::*;
 
-/// Sends `INCR` without a pause until the node closes the connection. Returns the number of replies.
+/// Sends `INCR` without a pause until the node closes the connection. Returns the number of
+/// replies.
 fn send_until_disconnected(stream: &TcpStream) -> usize {
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {

@@ -4,7 +4,7 @@ use super::*;
 
 #[track_caller]
 fn check(lines: &str, replies: &str) {
-    assert_eq!(Talk::new().say(lines), replies, "{lines}");
+    assert_eq!(TestClient::new().send_lines(lines), replies, "{lines}");
 }
 
 const HELLO_3: &str = concat!(
@@ -27,42 +27,42 @@ fn hello_chooses_the_version() {
     check("HELLO x", "-ERR Protocol version is not an integer or out of range\r\n");
     check("HELLO 3 WHAT", "-ERR Syntax error in HELLO option 'WHAT'\r\n");
     check("HELLO 3 SETNAME me\nCLIENT GETNAME", &format!("{HELLO_3}$2\r\nme\r\n"));
-    let mut talk = Talk::new();
+    let mut client = TestClient::new();
     assert_eq!(
-        talk.say("AUTH default any"),
+        client.send_lines("AUTH default any"),
         "+OK\r\n",
         "where no password is set, any is accepted"
     );
-    assert!(talk.say("HELLO 3 AUTH default any").starts_with('%'));
-    assert!(talk.say("AUTH other any").starts_with("-WRONGPASS"));
-    let no_password = Talk::new().say("AUTH secret");
+    assert!(client.send_lines("HELLO 3 AUTH default any").starts_with('%'));
+    assert!(client.send_lines("AUTH other any").starts_with("-WRONGPASS"));
+    let no_password = TestClient::new().send_lines("AUTH secret");
     assert!(no_password.starts_with("-ERR AUTH <password> called without"), "{no_password}");
 }
 
 #[test]
 fn password_is_needed_for_all_commands_but_auth() {
     let options = RespOptions { password: Some("secret".to_owned()), ..RespOptions::default() };
-    let mut talk = Talk::with(options);
-    assert_eq!(talk.say("GET k"), "-NOAUTH Authentication required.\r\n");
-    assert!(talk.say("HELLO 3").starts_with("-NOAUTH HELLO"));
+    let mut client = TestClient::with(options);
+    assert_eq!(client.send_lines("GET k"), "-NOAUTH Authentication required.\r\n");
+    assert!(client.send_lines("HELLO 3").starts_with("-NOAUTH HELLO"));
     for wrong in
         ["AUTH Secret", "AUTH secre", "AUTH secretx", "AUTH other secret", "HELLO 3 AUTH default x"]
     {
-        assert!(talk.say(wrong).starts_with("-WRONGPASS"), "{wrong}");
+        assert!(client.send_lines(wrong).starts_with("-WRONGPASS"), "{wrong}");
     }
-    assert_eq!(talk.say("AUTH default secret\nGET k"), "+OK\r\n$-1\r\n");
+    assert_eq!(client.send_lines("AUTH default secret\nGET k"), "+OK\r\n$-1\r\n");
     let long = format!("*2\r\n$4\r\nECHO\r\n$20000\r\n{}\r\n", "x".repeat(20_000));
-    assert!(talk.send(long.as_bytes()).0.starts_with("$20000\r\nxxx"));
-    assert_eq!(talk.say("RESET\nGET k"), "+RESET\r\n-NOAUTH Authentication required.\r\n");
-    assert_eq!(talk.say("HELLO 3 AUTH default secret\nGET k").matches('_').count(), 1);
-    assert_eq!(talk.say("RESET"), "+RESET\r\n");
+    assert!(client.send(long.as_bytes()).0.starts_with("$20000\r\nxxx"));
+    assert_eq!(client.send_lines("RESET\nGET k"), "+RESET\r\n-NOAUTH Authentication required.\r\n");
+    assert_eq!(client.send_lines("HELLO 3 AUTH default secret\nGET k").matches('_').count(), 1);
+    assert_eq!(client.send_lines("RESET"), "+RESET\r\n");
     let long = format!("AUTH {}", "x".repeat(20_000));
     let bytes = format!("*2\r\n$4\r\nAUTH\r\n$20000\r\n{long}\r\n");
-    assert_eq!(talk.send(bytes.as_bytes()).1, Flow::Close, "small limits before authentication");
+    assert_eq!(client.send(bytes.as_bytes()).1, Flow::Close, "small limits before authentication");
 }
 
 #[test]
-fn commands_about_the_connection() {
+fn connection_commands_reply_as_in_redis() {
     check("PING\nPING hello\nECHO you", "+PONG\r\n$5\r\nhello\r\n$3\r\nyou\r\n");
     check("SELECT 15\nSELECT 16", "+OK\r\n-ERR DB index is out of range\r\n");
     check("READONLY\nREADWRITE\nASKING", "+OK\r\n+OK\r\n+OK\r\n");
@@ -74,14 +74,14 @@ fn commands_about_the_connection() {
     );
     check("CONFIG GET nothing", "*0\r\n");
     check("RAFT ADD x", "-ERR unknown subcommand 'ADD'. Try RAFT HELP.\r\n");
-    assert!(Talk::new().say("TIME").starts_with("*2\r\n$10\r\n"));
-    assert!(Talk::new().say("RAFT STATUS").contains("leader:n3\n"));
-    let (reply, flow) = Talk::new().send(b"QUIT\r\nPING\r\n");
+    assert!(TestClient::new().send_lines("TIME").starts_with("*2\r\n$10\r\n"));
+    assert!(TestClient::new().send_lines("RAFT STATUS").contains("leader:n3\n"));
+    let (reply, flow) = TestClient::new().send(b"QUIT\r\nPING\r\n");
     assert_eq!((reply.as_str(), flow), ("+OK\r\n", Flow::Close));
 }
 
 #[test]
-fn the_client_command() {
+fn client_subcommands_reply_as_in_redis() {
     check(
         "CLIENT ID\nCLIENT GETNAME\nCLIENT SETNAME me\nCLIENT GETNAME",
         ":1\r\n$-1\r\n+OK\r\n$2\r\nme\r\n",
@@ -98,11 +98,11 @@ fn the_client_command() {
     check("CLIENT NONSENSE", "-ERR unknown subcommand 'NONSENSE'. Try CLIENT HELP.\r\n");
     check("CLIENT KILL", "-ERR wrong number of arguments for 'client|kill' command\r\n");
     check("CLIENT KILL ID 7", ":0\r\n");
-    let mut talk = Talk::new();
-    talk.say("CLIENT SETINFO LIB-NAME lib\nMULTI");
-    let list = talk.say("DISCARD\nCLIENT LIST");
+    let mut client = TestClient::new();
+    client.send_lines("CLIENT SETINFO LIB-NAME lib\nMULTI");
+    let list = client.send_lines("DISCARD\nCLIENT LIST");
     assert!(list.contains("id=1 ") && list.contains("lib-name=lib "), "{list}");
-    let (reply, flow) = talk.send(b"CLIENT KILL ID 1 SKIPME no\r\n");
+    let (reply, flow) = client.send(b"CLIENT KILL ID 1 SKIPME no\r\n");
     assert_eq!((reply.as_str(), flow), (":1\r\n", Flow::Close));
 }
 
@@ -117,18 +117,18 @@ fn replies_can_be_turned_off() {
 
 #[test]
 fn errors_are_counted_and_handshakes_have_none() {
-    let mut talk = Talk::new();
-    talk.say("HELLO 3\nCLIENT SETINFO LIB-NAME x\nCLIENT MAINT_NOTIFICATIONS ON\nSET k v");
-    assert!(talk.say("INFO stats").contains("total_error_replies:0\r\n"));
-    talk.say("NONSENSE\nINCR k\nMULTI\nINCR k\nEXEC");
-    assert!(talk.say("INFO stats").contains("total_error_replies:3\r\n"));
+    let mut client = TestClient::new();
+    client.send_lines("HELLO 3\nCLIENT SETINFO LIB-NAME x\nCLIENT MAINT_NOTIFICATIONS ON\nSET k v");
+    assert!(client.send_lines("INFO stats").contains("total_error_replies:0\r\n"));
+    client.send_lines("NONSENSE\nINCR k\nMULTI\nINCR k\nEXEC");
+    assert!(client.send_lines("INFO stats").contains("total_error_replies:3\r\n"));
 }
 
 #[test]
-fn info_in_sections() {
-    let mut talk = Talk::new();
-    talk.say("MSET a 1 b 2");
-    let info = talk.say("INFO");
+fn info_returns_the_requested_sections() {
+    let mut client = TestClient::new();
+    client.send_lines("MSET a 1 b 2");
+    let info = client.send_lines("INFO");
     for line in [
         "# Server\r\nredis_version:7.4.0\r\n",
         "loading:0\r\n",
@@ -142,55 +142,61 @@ fn info_in_sections() {
     ] {
         assert!(info.contains(line), "{line} in {info}");
     }
-    let replication = talk.say("INFO replication");
+    let replication = client.send_lines("INFO replication");
     assert!(replication.contains("role:master") && !replication.contains("# Server"));
-    assert_eq!(talk.say("INFO nothing"), "$0\r\n\r\n");
-    assert!(talk.say("HELLO 3\nINFO server").contains("\r\ntxt:# Server"), "a verbatim string");
+    assert_eq!(client.send_lines("INFO nothing"), "$0\r\n\r\n");
+    assert!(
+        client.send_lines("HELLO 3\nINFO server").contains("\r\ntxt:# Server"),
+        "a verbatim string"
+    );
 }
 
 #[test]
-fn the_table_of_commands() {
-    let mut talk = Talk::new();
-    assert!(talk.say("COMMAND COUNT")[1..].trim().parse::<u32>().unwrap() > 80);
-    let row = talk.say("COMMAND INFO get nothing");
+fn command_describes_the_command_table() {
+    let mut client = TestClient::new();
+    assert!(client.send_lines("COMMAND COUNT")[1..].trim().parse::<u32>().unwrap() > 80);
+    let row = client.send_lines("COMMAND INFO get nothing");
     let expected = "*2\r\n*10\r\n$3\r\nget\r\n:2\r\n*2\r\n+readonly\r\n+fast\r\n:1\r\n:1\r\n:1\r\n";
     assert!(row.starts_with(expected), "{row}");
     assert!(row.contains("*3\r\n+@read\r\n+@string\r\n+@fast\r\n*0\r\n*1\r\n"), "{row}");
     assert!(row.contains("*2\r\n+RO\r\n+access\r\n") && row.ends_with("*0\r\n$-1\r\n"), "{row}");
-    let docs = talk.say("COMMAND DOCS ping");
+    let docs = client.send_lines("COMMAND DOCS ping");
     assert!(docs.starts_with("*2\r\n$4\r\nping\r\n*6\r\n$7\r\nsummary\r\n"), "{docs}");
-    assert_eq!(talk.say("COMMAND GETKEYS MSET a 1 b 2"), "*2\r\n$1\r\na\r\n$1\r\nb\r\n");
-    assert_eq!(talk.say("COMMAND GETKEYS PING"), "-ERR The command has no key arguments\r\n");
-    let all = talk.say("COMMAND");
+    assert_eq!(client.send_lines("COMMAND GETKEYS MSET a 1 b 2"), "*2\r\n$1\r\na\r\n$1\r\nb\r\n");
+    assert_eq!(
+        client.send_lines("COMMAND GETKEYS PING"),
+        "-ERR The command has no key arguments\r\n"
+    );
+    let all = client.send_lines("COMMAND");
     assert!(all.matches("*10\r\n").count() > 60);
 }
 
 #[test]
 fn members_are_shown_as_a_redis_cluster() {
-    let mut talk = Talk::new();
-    let slots = talk.say("CLUSTER SLOTS");
+    let mut client = TestClient::new();
+    let slots = client.send_lines("CLUSTER SLOTS");
     let leader = "*4\r\n$8\r\n10.0.0.3\r\n:6379\r\n$40\r\n0000000000000000000000000000000000000003\r\n*0\r\n";
     assert!(slots.starts_with(&format!("*1\r\n*5\r\n:0\r\n:16383\r\n{leader}")), "{slots}");
-    let nodes = talk.say("CLUSTER NODES");
+    let nodes = client.send_lines("CLUSTER NODES");
     assert!(nodes.contains("10.0.0.3:6379@6379 master - 0 0 7 connected 0-16383\n"), "{nodes}");
     assert!(nodes.contains("10.0.0.2:6379@6379 myself,slave 0000"), "{nodes}");
-    assert!(talk.say("CLUSTER INFO").contains("cluster_state:ok"));
-    assert_eq!(talk.say("CLUSTER KEYSLOT foo"), ":12182\r\n");
-    assert_eq!(talk.say("CLUSTER MYID"), format!("$40\r\n{:040x}\r\n", 2));
-    assert!(talk.say("CLUSTER SHARDS").contains("$6\r\nhealth\r\n$6\r\nonline\r\n"));
+    assert!(client.send_lines("CLUSTER INFO").contains("cluster_state:ok"));
+    assert_eq!(client.send_lines("CLUSTER KEYSLOT foo"), ":12182\r\n");
+    assert_eq!(client.send_lines("CLUSTER MYID"), format!("$40\r\n{:040x}\r\n", 2));
+    assert!(client.send_lines("CLUSTER SHARDS").contains("$6\r\nhealth\r\n$6\r\nonline\r\n"));
 }
 
 #[test]
 fn number_of_clients_is_limited() {
-    let talk = Talk::with(RespOptions { clients_max: 2, ..RespOptions::default() });
-    let second = talk.front.connect().unwrap();
-    assert!(talk.front.connect().is_none());
+    let client = TestClient::with(RespOptions { clients_max: 2, ..RespOptions::default() });
+    let second = client.front.connect().unwrap();
+    assert!(client.front.connect().is_none());
     drop(second);
-    assert!(talk.front.connect().is_some());
+    assert!(client.front.connect().is_some());
 }
 
 #[test]
-fn mistakes_in_client_commands_disconnect_no_client() {
+fn invalid_client_commands_disconnect_no_client() {
     for (command, error) in [
         ("CLIENT KILL SKIPME maybe", "syntax error"),
         ("CLIENT KILL SKIPME no TYPE foo", "Unknown client type 'foo'"),
@@ -211,7 +217,7 @@ fn mistakes_in_client_commands_disconnect_no_client() {
 
 #[test]
 fn client_list_shows_the_command_that_asks() {
-    let list = Talk::new().say("CLIENT LIST");
+    let list = TestClient::new().send_lines("CLIENT LIST");
     assert!(list.contains(" qbuf=13 ") && list.contains(" cmd=client|list "), "{list}");
 }
 
@@ -229,7 +235,7 @@ fn commands_are_listed_by_pattern_and_category() {
     check("COMMAND LIST FILTERBY PATTERN GET?E*", "*2\r\n$6\r\ngetdel\r\n$6\r\ngetset\r\n");
     check("COMMAND LIST FILTERBY PATTERN config|re*t", "*1\r\n$16\r\nconfig|resetstat\r\n");
     check("COMMAND LIST FILTERBY MODULE any\nCOMMAND LIST FILTERBY ACLCAT none", "*0\r\n*0\r\n");
-    let strings = Talk::new().say("COMMAND LIST FILTERBY ACLCAT STRING");
+    let strings = TestClient::new().send_lines("COMMAND LIST FILTERBY ACLCAT STRING");
     assert!(strings.contains("\r\nappend\r\n") && !strings.contains("\r\ndel\r\n"), "{strings}");
     for wrong in ["FILTERBY", "FILTERBY PATTERN", "FILTERBY what x", "x"] {
         check(&format!("COMMAND LIST {wrong}"), "-ERR syntax error\r\n");
@@ -238,15 +244,15 @@ fn commands_are_listed_by_pattern_and_category() {
         "COMMAND GETKEYSANDFLAGS SET k v",
         "*1\r\n*2\r\n$1\r\nk\r\n*4\r\n+RW\r\n+access\r\n+update\r\n+variable_flags\r\n",
     );
-    let help = Talk::new().say("CONFIG HELP");
+    let help = TestClient::new().send_lines("CONFIG HELP");
     assert!(help.contains("+CONFIG <subcommand> ") && help.contains("+RESETSTAT\r\n"), "{help}");
 }
 
 #[test]
 fn commands_and_errors_are_counted_until_the_counters_are_reset() {
-    let mut talk = Talk::new();
-    talk.say("SET k v\nSET k v\nINCR k\nGET\nMULTI\nGET k\nEXEC\nCLIENT ID");
-    let stats = talk.say("INFO commandstats errorstats stats");
+    let mut client = TestClient::new();
+    client.send_lines("SET k v\nSET k v\nINCR k\nGET\nMULTI\nGET k\nEXEC\nCLIENT ID");
+    let stats = client.send_lines("INFO commandstats errorstats stats");
     for line in ["cmdstat_set:calls=2,", "cmdstat_get:calls=1,", "cmdstat_client|id:calls=1,"] {
         assert!(stats.contains(line), "{line} in {stats}");
     }
@@ -254,20 +260,22 @@ fn commands_and_errors_are_counted_until_the_counters_are_reset() {
     assert!(stats.contains(",rejected_calls=0,failed_calls=1\r\n"), "INCR of a text: {stats}");
     assert!(stats.contains("errorstat_ERR:count=2\r\n"), "{stats}");
     assert!(stats.contains("total_commands_processed:7\r\n"), "{stats}");
-    assert_eq!(talk.say("CONFIG RESETSTAT"), "+OK\r\n");
-    let stats = talk.say("INFO commandstats errorstats stats");
+    assert_eq!(client.send_lines("CONFIG RESETSTAT"), "+OK\r\n");
+    let stats = client.send_lines("INFO commandstats errorstats stats");
     assert!(!stats.contains("cmdstat_set") && !stats.contains("errorstat_ERR"), "{stats}");
     assert!(stats.contains("total_error_replies:0\r\n"), "{stats}");
 }
 
 #[test]
 fn info_has_the_sections_that_monitoring_tools_ask_for() {
-    let mut talk = Talk::new();
-    let cpu = talk.say("INFO cpu");
+    let mut client = TestClient::new();
+    let cpu = client.send_lines("INFO cpu");
     assert!(cpu.contains("# CPU\r\nused_cpu_sys:") && cpu.contains("used_cpu_user:"), "{cpu}");
-    let persistence = talk.say("INFO persistence");
+    let persistence = client.send_lines("INFO persistence");
     assert!(persistence.contains("rdb_last_bgsave_status:ok\r\n"), "{persistence}");
     assert!(persistence.contains("aof_last_write_status:ok\r\n"), "{persistence}");
-    assert!(!talk.say("INFO").contains("# Commandstats"));
-    assert!(talk.say("INFO everything").contains("# Commandstats\r\ncmdstat_info:calls=3,"));
+    assert!(!client.send_lines("INFO").contains("# Commandstats"));
+    assert!(
+        client.send_lines("INFO everything").contains("# Commandstats\r\ncmdstat_info:calls=3,")
+    );
 }

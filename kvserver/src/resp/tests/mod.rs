@@ -146,13 +146,13 @@ impl TestStore {
 }
 
 /// A front end, its store, and one conversation.
-struct Talk {
+struct TestClient {
     store: Arc<TestStore>,
     connection: Connection,
     front: Arc<FrontEnd>,
 }
 
-impl Talk {
+impl TestClient {
     fn new() -> Self {
         Self::with(RespOptions::default())
     }
@@ -165,7 +165,7 @@ impl Talk {
     }
 
     /// Sends each line as an inline command, and returns all replies.
-    fn say(&mut self, lines: &str) -> String {
+    fn send_lines(&mut self, lines: &str) -> String {
         let bytes: String = lines.lines().map(|line| line.trim().to_owned() + "\r\n").collect();
         self.send(bytes.as_bytes()).0
     }

@@ -93,9 +93,9 @@ proptest! {
         }
         while pipeline.answer() {}
 
-        let mut one_by_one = Talk::new();
+        let mut one_by_one = TestClient::new();
         let replies: String =
-            commands.iter().map(|(command, _)| one_by_one.say(command)).collect();
+            commands.iter().map(|(command, _)| one_by_one.send_lines(command)).collect();
         prop_assert_eq!(String::from_utf8(pipeline.out).unwrap(), replies);
     }
 }

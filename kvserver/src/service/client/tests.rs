@@ -1,4 +1,5 @@
-//! The client inside a node, on whole nodes: requests that are answered, lost, rejected or abandoned.
+//! The client inside a node, on whole nodes: requests that are answered, lost, rejected or
+//! abandoned.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -188,8 +188,8 @@ struct Sent {
     acked_below: u64,
 }
 
-/// The requests of four clients in any order, each sent up to three times. `acked_below` lags behind
-/// `seq` by a random amount.
+/// The requests of four clients in any order, each sent up to three times. `acked_below` lags
+/// behind `seq` by a random amount.
 fn traffic() -> impl Strategy<Value = Vec<Sent>> {
     let one = (0..4usize, 1..12u64, 0..4u64, 1..4usize);
     proptest::collection::vec(one, 1..60)
