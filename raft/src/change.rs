@@ -1,4 +1,4 @@
-//! A change of the members: its goal, its state, and the reasons to refuse it.
+//! A membership change: its goal, its state, and the reasons to refuse it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,15 +9,15 @@ use crate::configuration::{ADDRESS_BYTES_MAX, Configuration, MEMBERS_MAX};
 use crate::error::{Stopped, leader_is};
 use crate::types::{Index, PeerId};
 
-/// Members to be added, removed or found elsewhere.
+/// Members to add, to remove, or to give a new address.
 ///
-/// It names the goal, not the steps: asked for again, perhaps of another leader, it goes on where it
-/// was, and a change that is there already is done.
+/// A change names the goal, not the steps, so it is idempotent. If it is submitted again, even to
+/// another leader, it resumes where it stopped; if the goal is already reached, it is done.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// Voters to be, and where each is found.
+    /// The new voters, with their addresses.
     pub add: BTreeMap<PeerId, String>,
-    /// Members who leave. Voters among them retire: their ids are never used again.
+    /// The members to remove. Removed voters are retired: their ids are never used again.
     pub remove: BTreeSet<PeerId>,
     /// Members that have moved, and their new addresses.
     pub relocate: BTreeMap<PeerId, String>,
@@ -26,37 +26,38 @@ pub struct Change {
 impl Wire for Change {}
 
 impl Change {
-    /// Makes `peer`, found at `address`, a voter.
+    /// Adds `peer` at `address` as a voter.
     #[must_use]
     pub fn adding(mut self, peer: PeerId, address: impl Into<String>) -> Self {
         self.add.insert(peer, address.into());
         self
     }
 
-    /// Lets `peer` leave.
+    /// Removes `peer`.
     #[must_use]
     pub fn removing(mut self, peer: PeerId) -> Self {
         self.remove.insert(peer);
         self
     }
 
-    /// Says that the member `peer` is found at `address` now.
+    /// Gives the member `peer` a new address.
     #[must_use]
     pub fn relocating(mut self, peer: PeerId, address: impl Into<String>) -> Self {
         self.relocate.insert(peer, address.into());
         self
     }
 
-    /// Whether `configuration` is the goal of this change, or on its way there.
+    /// Whether `configuration` is the goal of this change, or the joint configuration that leads to
+    /// the goal.
     pub(crate) fn is_reached_by(&self, configuration: &Configuration) -> bool {
         let stays = |peer: &PeerId| {
             configuration.voters().contains(peer) || configuration.is_learner(*peer)
         };
-        let is_there = |(peer, address): (&PeerId, &String)| {
+        let is_added = |(peer, address): (&PeerId, &String)| {
             let is_elsewhere = configuration.address(*peer).is_some_and(|known| known != address);
             configuration.voters().contains(peer) && !is_elsewhere
         };
-        self.add.iter().all(is_there)
+        self.add.iter().all(is_added)
             && !self.remove.iter().any(stays)
             && self
                 .relocate
@@ -64,24 +65,27 @@ impl Change {
                 .all(|(&peer, address)| configuration.address(peer) == Some(&**address))
     }
 
-    /// The voters there shall be, from those there are.
+    /// The voters after this change is applied to `configuration`.
     pub(crate) fn voters_after(&self, configuration: &Configuration) -> BTreeSet<PeerId> {
         let all = configuration.voters().iter().chain(self.add.keys()).copied();
         all.filter(|peer| !self.remove.contains(peer)).collect()
     }
 
-    /// Whether it makes sense in `configuration`.
+    /// Checks that this change is valid in `configuration`.
     pub(crate) fn check(&self, configuration: &Configuration) -> Result<(), ChangeError> {
         if let Some(&id) = self.add.keys().find(|peer| self.remove.contains(peer)) {
             return Err(ChangeError::AddedAndRemoved { id });
         }
+
         if let Some(&id) = self.relocate.keys().find(|&&peer| !configuration.is_member(peer)) {
             return Err(ChangeError::NoMember { id });
         }
+
         let mut addresses = self.add.iter().chain(&self.relocate);
         if let Some((&id, _)) = addresses.find(|(_, address)| address.len() > ADDRESS_BYTES_MAX) {
             return Err(ChangeError::LongAddress { id, len_max: ADDRESS_BYTES_MAX });
         }
+
         for (&id, address) in &self.add {
             if configuration.is_retired(id) {
                 return Err(ChangeError::Retired { id });
@@ -91,10 +95,12 @@ impl Change {
                 return Err(ChangeError::OtherAddress { id, known: known.to_owned() });
             }
         }
+
         let voters = self.voters_after(configuration);
         if voters.is_empty() {
             return Err(ChangeError::NoVoters);
         }
+
         if voters.len() + configuration.members().len() > MEMBERS_MAX {
             return Err(ChangeError::TooMany { members_max: MEMBERS_MAX });
         }
@@ -105,20 +111,20 @@ impl Change {
 /// How far a change has come.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChangeState {
-    /// It is committed.
+    /// The new configuration is committed.
     Done(Configuration),
-    /// These members receive the log, and may vote once they are level with it.
+    /// These new members are learners, and become voters once they have caught up with the log.
     CatchingUp(Vec<CatchingUp>),
-    /// An entry of the log must be committed before it goes on.
+    /// The change waits for a log entry to be committed.
     Committing(Configuration),
 }
 
-/// A member that is not level with the log yet.
+/// A new member that has not caught up with the leader's log yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CatchingUp {
     /// Which member.
     pub id: PeerId,
-    /// How far its log matches the leader's; 0 as long as it has answered nothing.
+    /// The last index at which the member's log matches the leader's; 0 until it first replies.
     pub match_index: Index,
     /// The last index of the leader's log.
     pub last_index: Index,
@@ -163,27 +169,27 @@ pub enum ChangeError {
         /// The configuration in force: both sets of voters.
         configuration: String,
     },
-    /// The id is that of a removed voter.
+    /// The id belongs to a removed voter.
     #[error("peer {id} was removed, and an id is never used again; choose a new one")]
     Retired {
         /// The id.
         id: PeerId,
     },
-    /// The id is that of a member at another address.
+    /// The id belongs to a member with another address.
     #[error("peer {id} is a member already, at {known}; choose a new id, or say that it has moved")]
     OtherAddress {
         /// The id.
         id: PeerId,
-        /// Where that member is.
+        /// That member's address.
         known: String,
     },
-    /// A peer that is to have moved is no member.
+    /// The peer that should get a new address is not a member.
     #[error("peer {id} is no member")]
     NoMember {
         /// The id.
         id: PeerId,
     },
-    /// The same peer is to come and to go.
+    /// The change both adds and removes the same peer.
     #[error("peer {id} is to be added and removed at once")]
     AddedAndRemoved {
         /// The id.
@@ -200,30 +206,30 @@ pub enum ChangeError {
     /// The cluster would have no voters.
     #[error("no voter would be left; to end a cluster, stop its peers")]
     NoVoters,
-    /// More members than there may be.
+    /// The cluster would have too many members.
     #[error("there may be no more than {members_max} members, leaving ones included")]
     TooMany {
         /// The limit.
         members_max: usize,
     },
-    /// A majority of the voters there would be does not answer now: nothing could be committed any
-    /// more.
+    /// A majority of the future voters does not reply, so the cluster could commit nothing after
+    /// the change.
     #[error(
         "of the {voters} voters there would be, only {reachable} answer now; bring the others \
          back first, or remove those that are gone for good"
     )]
     Unreachable {
-        /// How many there would be.
+        /// The number of future voters.
         voters: usize,
-        /// How many of those answered lately.
+        /// How many of them have replied recently.
         reachable: usize,
     },
-    /// It took too long.
+    /// The change did not finish in time.
     #[error("the change is not done in time: {state}")]
     TimedOut {
-        /// How far it had come.
+        /// The state that the change had reached.
         state: Box<ChangeState>,
-        /// Whether the members it had begun to add were dropped again, so that all is as before.
+        /// Whether the learners that the change had added were removed again.
         undone: bool,
     },
     /// The peer stopped.

@@ -1,5 +1,4 @@
-//! What a peer is told of its cluster when it starts: the members, if its disk does not name them, and
-//! how to reach the members.
+//! A peer's view of its cluster at start-up: the initial members, and how to connect to members.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,47 +8,51 @@ use oarlock_rpc::End;
 use crate::configuration::Configuration;
 use crate::types::PeerId;
 
-/// Ends to other peers, by id.
+/// Connections to other peers, by id. An [`End`] is the client side of one connection.
 pub type Peers = BTreeMap<PeerId, Arc<dyn End>>;
 
-/// Makes ends to members as they come.
+/// Connects to members as they join the cluster.
 pub trait Connect: Send + Sync + 'static {
-    /// The end to `peer`, which the configuration says to be at `address` (empty if it does not
-    /// say). Returns at once: the end may still be dialling. `None` if there is no way to that peer now; then
-    /// this one goes on without, and asks again every second.
+    /// Returns a connection to `peer` at `address`, which is empty if the configuration has none.
     ///
-    /// The end is dropped when the peer is a member no more, or this peer is killed.
+    /// Must not block: the connection may still be dialling when it is returned. Return `None` if
+    /// the peer cannot be reached at all; the caller then carries on without it and tries again
+    /// every second.
+    ///
+    /// The connection is dropped when `peer` leaves the cluster, or when the local peer is killed.
     fn connect(&self, peer: PeerId, address: &str) -> Option<Arc<dyn End>>;
 }
 
-/// Ends that are all there from the start.
+/// A fixed set of connections, made in advance.
 impl Connect for Peers {
     fn connect(&self, peer: PeerId, _address: &str) -> Option<Arc<dyn End>> {
         self.get(&peer).cloned()
     }
 }
 
-/// A cluster as one of its peers is told of it at the start.
+/// The description of a cluster that a peer is started with.
 #[derive(Clone)]
 pub struct Cluster {
-    /// The members, as long as neither the log nor a snapshot names them: all founders must
-    /// start with the same. The default, without members, is for a peer that joins: it waits until a leader
-    /// contacts it, and never campaigns before it is made a voter.
+    /// The members, until the log or a snapshot names them. All initial voters must start with the
+    /// same value.
+    ///
+    /// A peer that joins an existing cluster takes the default, which has no members. It waits
+    /// until a leader contacts it, and does not campaign before it is made a voter.
     pub initial: Configuration,
-    /// How members are reached.
+    /// Makes the connections to other members.
     pub connect: Arc<dyn Connect>,
 }
 
 impl Cluster {
-    /// A cluster of `me` and `peers`, all of them voters, which these ends reach. An end to `me` may
-    /// be there; it is not used.
+    /// A cluster in which `me` and all `peers` are voters. If `peers` has a connection to `me`,
+    /// that connection is ignored.
     pub fn of(me: PeerId, mut peers: Peers) -> Self {
         peers.remove(&me);
         let voters = peers.keys().copied().chain([me]);
         Self { initial: Configuration::of_voters(voters), connect: Arc::new(peers) }
     }
 
-    /// A cluster that a peer is to join, and knows nothing of.
+    /// A cluster that the peer will join, and whose members it does not know yet.
     pub fn unknown(connect: Arc<dyn Connect>) -> Self {
         Self { initial: Configuration::default(), connect }
     }

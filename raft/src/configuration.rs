@@ -1,4 +1,4 @@
-//! The members of a cluster: the one value that every majority is computed from.
+//! The members of a cluster. Every majority is computed from this one type.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,27 +10,28 @@ use serde::{Deserialize, Serialize};
 use crate::mistake;
 use crate::types::{EntryKind, PeerId, Term};
 
-/// The members of a cluster, and where they are (section 6).
+/// The members of a cluster, and their addresses (section 6).
 ///
-/// One set of voters, or two while a change is under way (*joint consensus*), when a decision needs
-/// a majority of each; and learners, which receive the log and count in nothing. A value is never
-/// changed: a change of membership is the next value, and the log holds both.
+/// There is one set of voters, or two during a change (*joint consensus*); then a decision needs a
+/// majority of each set. Learners receive the log but count in no majority. A value is immutable: a
+/// membership change appends a new configuration to the log.
 ///
-/// Invariants, checked where one is decoded:
-/// 1. A learner is no voter, neither of the old set nor of the new one.
-/// 2. There are two sets of voters, one, or no members at all; never only the old set.
-/// 3. Only members have addresses, only voters have seats, and no member is retired.
+/// Invariants, checked on decoding:
+/// 1. A learner is in neither set of voters.
+/// 2. The new set of voters is empty only if there are no members at all.
+/// 3. Only members have addresses, only voters have storage ids, and no member is retired.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Configuration {
     voters: BTreeSet<PeerId>,
     /// The voters before the change that is under way; empty when none is.
     outgoing: BTreeSet<PeerId>,
     learners: BTreeSet<PeerId>,
-    /// Where members are found. [`Connect`](crate::Connect) knows what the text means.
+    /// The members' addresses. Only [`Connect`](crate::Connect) interprets them.
     addresses: BTreeMap<PeerId, String>,
     /// Former voters. Their ids are never given to other peers.
     retired: BTreeSet<PeerId>,
-    /// The directory of each voter that has been heard: what another says counts for nothing (`rules/storage_identity.rs`).
+    /// The storage id of each voter that a leader has heard from. A voter counts in a majority only
+    /// with this storage id (`rules/storage_identity.rs`).
     #[serde(rename = "seats")]
     storage_ids: BTreeMap<PeerId, StorageId>,
     #[serde(rename = "founding")]
@@ -38,24 +39,25 @@ pub struct Configuration {
 }
 
 impl Wire for Configuration {
-    /// 1 knew neither addresses nor retired members, 2 no seats.
+    /// Schema 1 had no addresses and no retired members; schema 2 had no storage ids.
     const SCHEMA: u8 = 3;
 }
 
-/// How a cluster came to be: by the election of its first leader, whose directory gives it its number.
+/// Identifies a cluster's bootstrap, and says whether the bootstrap is complete.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Bootstrap {
-    /// 0 if there was none yet, or before clusters had one.
+    /// The storage id of the cluster's first leader. It is 0 before the bootstrap, and in clusters
+    /// of Oarlock 0.1.
     number: u64,
     /// Whether the first leader's first entry is committed.
     is_done: bool,
 }
 
 impl Bootstrap {
-    /// Of all clusters founded before that was written down.
+    /// The value for all clusters of Oarlock 0.1, which did not record their bootstrap.
     const LEGACY: Self = Self { number: 0, is_done: true };
 
-    /// The leader with this directory founds a cluster.
+    /// The bootstrap that a first leader with this storage id begins.
     pub(crate) fn begun(storage_id: StorageId) -> Self {
         Self { number: storage_id.0, is_done: false }
     }
@@ -68,13 +70,14 @@ impl Bootstrap {
         self.is_done
     }
 
-    /// Whether these are of two clusters.
+    /// Whether the two bootstraps have both begun, and are different ones.
     pub(crate) fn differs_from(self, other: Self) -> bool {
         let none = Self::default();
         self.number != other.number && self != none && other != none
     }
 
-    /// Whether these are of two clusters that may both hold what clients were answered for.
+    /// Whether the two bootstraps are different and both complete, so that both clusters may hold
+    /// acknowledged writes.
     pub(crate) fn is_apart_from(self, other: Self) -> bool {
         self.differs_from(other) && self.is_done && other.is_done
     }
@@ -97,7 +100,8 @@ impl Wire for ConfigurationV2 {
 impl From<ConfigurationV2> for Configuration {
     fn from(former: ConfigurationV2) -> Self {
         let ConfigurationV2 { voters, outgoing, learners, addresses, retired } = former;
-        let (storage_ids, bootstrap) = (BTreeMap::new(), Bootstrap::LEGACY);
+        let storage_ids = BTreeMap::new();
+        let bootstrap = Bootstrap::LEGACY;
         Self { voters, outgoing, learners, addresses, retired, storage_ids, bootstrap }
     }
 }
@@ -123,7 +127,7 @@ impl Configuration {
         self.voters.contains(&peer) || self.outgoing.contains(&peer)
     }
 
-    /// Whether `peer` receives the log and counts in nothing.
+    /// Whether `peer` receives the log without counting in a majority.
     pub fn is_learner(&self, peer: PeerId) -> bool {
         self.learners.contains(&peer)
     }
@@ -133,7 +137,7 @@ impl Configuration {
         self.is_voter(peer) || self.is_learner(peer)
     }
 
-    /// Whether `peer` was a voter once, and is a member no more.
+    /// Whether `peer` is a former voter that has been removed.
     pub fn is_retired(&self, peer: PeerId) -> bool {
         self.retired.contains(&peer)
     }
@@ -169,7 +173,7 @@ impl Configuration {
         PeerId(greatest + 1)
     }
 
-    /// Where `peer` is found, if the configuration says so.
+    /// The address of `peer`, if the configuration has one.
     pub fn address(&self, peer: PeerId) -> Option<&str> {
         self.addresses.get(&peer).map(String::as_str)
     }
@@ -190,7 +194,7 @@ impl Configuration {
         let reached = |set: &BTreeSet<PeerId>| {
             let mut values: Vec<V> = set.iter().map(|&p| value(p)).collect();
             values.sort_unstable();
-            // Of n values in rising order, the one at (n - 1) / 2 has a majority at or above it.
+            // Of n values in ascending order, a majority is at or above position (n - 1) / 2.
             values.get(values.len().saturating_sub(1) / 2).copied().unwrap_or_default()
         };
         self.voter_sets().map(reached).min().unwrap_or_default()
@@ -213,8 +217,10 @@ impl Configuration {
         next
     }
 
-    /// The first step of a change of voters: decisions need a majority of the present voters and
-    /// of `voters`, which are members already. Learners that are to `leave` are gone at once.
+    /// The first step of a change of voters: the joint configuration, in which decisions need a
+    /// majority of the present voters and a majority of `voters`.
+    ///
+    /// All `voters` must be members already. Learners in `leave` are dropped at once.
     pub(crate) fn joint(&self, voters: BTreeSet<PeerId>, leave: &BTreeSet<PeerId>) -> Self {
         assert!(!self.is_joint(), "a change is under way: {self:?}");
         assert!(voters.iter().all(|&peer| self.is_member(peer)), "{voters:?} in {self:?}");
@@ -228,7 +234,7 @@ impl Configuration {
         next
     }
 
-    /// The second step: the new voters alone. The voters that left retire.
+    /// The second step of a change: the new voters alone. The voters that left are retired.
     pub(crate) fn settled(&self) -> Self {
         let mut next = self.clone();
         next.retired.extend(self.outgoing.difference(&self.voters));
@@ -237,10 +243,12 @@ impl Configuration {
         next
     }
 
+    /// Drops the addresses of non-members and the storage ids of non-voters.
     fn forget_non_members(&mut self) {
         let members = self.members();
         self.addresses.retain(|peer, _| members.contains(peer));
-        let (voters, outgoing) = (&self.voters, &self.outgoing);
+        let voters = &self.voters;
+        let outgoing = &self.outgoing;
         self.storage_ids.retain(|peer, _| voters.contains(peer) || outgoing.contains(peer));
     }
 
@@ -252,7 +260,7 @@ impl Configuration {
         Self { bootstrap, ..self.clone() }
     }
 
-    /// This configuration with these directories in the seats of voters that have none.
+    /// This configuration with `storage_ids` recorded for the voters that have none yet.
     pub(crate) fn with_storage_ids(&self, storage_ids: &BTreeMap<PeerId, StorageId>) -> Self {
         let mut next = self.clone();
         for (&peer, &storage_id) in storage_ids.iter().filter(|(peer, _)| self.is_voter(**peer)) {
@@ -261,61 +269,73 @@ impl Configuration {
         next
     }
 
-    /// Whether any voter's directory is named.
+    /// Whether any voter's storage id is recorded.
     pub(crate) fn has_storage_ids(&self) -> bool {
         !self.storage_ids.is_empty()
     }
 
-    /// Whether every voter's directory is named.
+    /// Whether every voter's storage id is recorded.
     #[cfg(feature = "simulation")]
     pub(crate) fn has_all_storage_ids(&self) -> bool {
         self.voters.iter().chain(&self.outgoing).all(|peer| self.storage_ids.contains_key(peer))
     }
 
-    /// Whether `peer` votes with this directory.
+    /// Whether `peer` is a voter and `storage_id` is the one recorded for it.
     pub(crate) fn has_storage_id(&self, peer: PeerId, storage_id: StorageId) -> bool {
         self.is_voter(peer) && self.storage_ids.get(&peer) == Some(&storage_id)
     }
 
-    /// Whether `peer` is a voter that was never heard, and may have had this directory all the time. In a cluster from
-    /// before there were seats, a directory made since is in the place of a lost one.
+    /// Whether `storage_id` may be recorded for `peer`: the peer is a voter without a recorded id,
+    /// and may have had this data directory all along.
+    ///
+    /// In a cluster of Oarlock 0.1, a directory made by a later version must have replaced a lost
+    /// one, so its id is not accepted.
     pub(crate) fn may_record_storage_id(&self, peer: PeerId, storage_id: StorageId) -> bool {
-        let is_of_this_time = storage_id.is_former() == (self.bootstrap == Bootstrap::LEGACY);
-        self.is_voter(peer) && !self.storage_ids.contains_key(&peer) && is_of_this_time
+        let is_of_same_version = storage_id.is_former() == (self.bootstrap == Bootstrap::LEGACY);
+        self.is_voter(peer) && !self.storage_ids.contains_key(&peer) && is_of_same_version
     }
 
-    /// The sets a majority is needed of; a cluster without voters decides nothing.
+    /// The sets of voters of which a decision needs a majority each. An empty set has no majority.
     fn voter_sets(&self) -> impl Iterator<Item = &BTreeSet<PeerId>> {
         let outgoing = self.is_joint() && !mistake!(CountsNewVotersOnly);
         std::iter::once(&self.voters).chain(outgoing.then_some(&self.outgoing))
     }
 
-    /// The bytes kept in the log and in snapshots.
+    /// The encoded form, as stored in the log and in snapshots.
     pub(crate) fn encode(&self) -> Arc<[u8]> {
         codec::encode(self).expect("the members and their addresses are bounded").into()
     }
 
-    /// Reads what [`Self::encode`] wrote, and checks the numbered invariants.
+    /// Decodes a configuration, and checks the type's numbered invariants.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        let found: Self = if bytes.first() == Some(&ConfigurationV2::SCHEMA) {
+        let decoded: Self = if bytes.first() == Some(&ConfigurationV2::SCHEMA) {
             codec::decode::<ConfigurationV2>(bytes)?.into()
         } else {
             codec::decode(bytes)?
         };
-        let members = found.members();
-        let apart = found.learners.iter().all(|&peer| !found.is_voter(peer));
-        let has_voters = !found.voters.is_empty() || members.is_empty();
-        let known = found.addresses.keys().all(|peer| members.contains(peer))
-            && found.storage_ids.keys().all(|&peer| found.is_voter(peer));
-        if apart && has_voters && known && found.retired.is_disjoint(&members) {
-            return Ok(found);
+        if decoded.is_consistent() {
+            return Ok(decoded);
         }
         let type_name = std::any::type_name::<Self>();
         Err(CodecError::Malformed { type_name, reason: "its members contradict each other".into() })
     }
+
+    fn is_consistent(&self) -> bool {
+        let members = self.members();
+        let no_learner_votes = self.learners.iter().all(|&peer| !self.is_voter(peer));
+        let has_voters = !self.voters.is_empty() || members.is_empty();
+        let addresses_are_of_members = self.addresses.keys().all(|peer| members.contains(peer));
+        let storage_ids_are_of_voters = self.storage_ids.keys().all(|&peer| self.is_voter(peer));
+
+        no_learner_votes
+            && has_voters
+            && addresses_are_of_members
+            && storage_ids_are_of_voters
+            && self.retired.is_disjoint(&members)
+    }
 }
 
-/// As in a trace: `{1,2,3}`, `{1,2,4}&{1,2,3} learners {5}`.
+/// Formats as `{1,2,3}`, or during a change as `{1,2,4}&{1,2,3} learners {5}`.
 impl std::fmt::Display for Configuration {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let list = |set: &BTreeSet<PeerId>| {
@@ -332,26 +352,28 @@ impl std::fmt::Display for Configuration {
     }
 }
 
-/// Why there is no such entry.
+/// Why [`first_of_new_cluster`] failed.
 #[derive(Debug, thiserror::Error)]
 pub enum NewClusterError {
-    /// What the node had says nothing of its cluster that this build can read.
+    /// This build cannot decode the old cluster's configuration.
     #[error("the members of the old cluster cannot be read: {0}; use a build that knows them")]
     Configuration(#[from] CodecError),
-    /// The new node's id was that of a member.
+    /// The new node's id was used in the old cluster.
     #[error(
         "node {peer} was a member of the old cluster, and an id is never used again; {unused} is free"
     )]
     Known {
         /// The id.
         peer: PeerId,
-        /// One that no member ever had.
+        /// An id that no member ever had.
         unused: PeerId,
     },
 }
 
-/// The entry to be put behind those of node `former`, in the term `current_term` + 1: from there on `first`, at `address`, is the only
-/// member. All former members retire.
+/// Makes the entry that turns the log of node `former` into the log of a new cluster.
+///
+/// The entry follows `snapshot` and `entries`, in term `current_term + 1`. Its configuration has
+/// `first` at `address` as the only member, and retires all former members.
 pub fn first_of_new_cluster(
     (former, current_term): (PeerId, Term),
     snapshot: Option<&SnapshotMeta>,
@@ -361,14 +383,16 @@ pub fn first_of_new_cluster(
     let is_configuration =
         |entry: &&Entry| EntryKind::from_tag(entry.tag) == Some(EntryKind::Configuration);
     let last = entries.iter().rfind(is_configuration).map(|entry| &*entry.data);
-    let known = last.or(snapshot.map(|meta| &*meta.configuration));
-    let old = known.map_or(Ok(Configuration::of_voters([former])), Configuration::decode)?;
+    let encoded = last.or(snapshot.map(|meta| &*meta.configuration));
+    let old = encoded.map_or(Ok(Configuration::of_voters([former])), Configuration::decode)?;
     if old.is_member(first) || old.is_retired(first) {
         return Err(NewClusterError::Known { peer: first, unused: old.unused_id() });
     }
+
     let new = Configuration {
         retired: &old.members() | &old.retired,
-        // The new directory, which is made next, takes the seat when it starts.
+        // The caller creates the new data directory next. Its storage id is recorded when the node
+        // starts.
         bootstrap: Bootstrap::begun(StorageId::of_new()).done(),
         ..Configuration::of_voters_at(BTreeMap::from([(first, address)]))
     };

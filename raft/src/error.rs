@@ -1,4 +1,5 @@
-//! What can go wrong, and the two questions every caller asks of it.
+//! The crate's errors. [`SubmitError`] also tells a caller whether a command may have taken effect,
+//! and whether a retry is useful.
 
 use std::any::Any;
 
@@ -18,7 +19,7 @@ pub enum OpenError {
     UnknownEntry {
         /// Which entry.
         id: EntryId,
-        /// The kind it claims.
+        /// The entry's tag.
         tag: u8,
     },
     /// The log holds a configuration this build cannot read.
@@ -26,15 +27,15 @@ pub enum OpenError {
     Configuration {
         /// Which entry.
         id: EntryId,
-        /// What is wrong with it.
+        /// The decoding error.
         source: CodecError,
     },
-    /// The state machine refused the snapshot, or cannot read the first command behind it.
+    /// The state machine refused the snapshot, or cannot decode the first command after it.
     #[error("the state machine cannot take over what the disk holds at {last_included}: {source}")]
     Restore {
         /// The snapshot's last entry, or that command.
         last_included: EntryId,
-        /// What the state machine said.
+        /// The state machine's error.
         source: RestoreError,
     },
     /// A thread could not be started.
@@ -42,7 +43,7 @@ pub enum OpenError {
     Thread(#[from] std::io::Error),
 }
 
-/// A state machine could not take over a snapshot's content; says why.
+/// A state machine could not restore a snapshot. The text says why.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct RestoreError(pub String);
@@ -53,7 +54,7 @@ impl From<CodecError> for RestoreError {
     }
 }
 
-/// The peer does not run any more.
+/// The peer has stopped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this peer has stopped: {0}")]
 pub struct Stopped(pub String);
@@ -63,8 +64,8 @@ impl Stopped {
         Self("it was told to".to_owned())
     }
 
-    /// Of a peer that another one contradicts: both believe that they lead a term, or have different entries where one was
-    /// committed.
+    /// The reason for stopping when another peer contradicts this one: both lead the same term, or
+    /// they hold different entries at a committed index.
     pub(crate) fn contradicted(what: &str) -> Self {
         Self(format!(
             "{what}. Nodes have lost what they had, or two clusters were started under one number: stop all, look at each \
@@ -72,22 +73,22 @@ impl Stopped {
         ))
     }
 
-    /// Of a peer that was removed from its cluster, and knows that this is committed.
+    /// The reason for stopping when this peer's removal from the cluster is committed.
     pub fn removed() -> Self {
         Self("it was removed from its cluster; its directory is of no use any more".to_owned())
     }
 }
 
-/// A command was not answered.
+/// Why a command has no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SubmitError {
-    /// This peer does not lead, or is giving way to another; nothing was appended.
+    /// This peer does not lead, or is about to stop leading; nothing was appended.
     #[error("the command was not taken: {}", leader_is(*.leader))]
     NotLeader {
         /// The leader, as far as this peer knows.
         leader: Option<PeerId>,
     },
-    /// The leader holds as much as it may that is not applied yet; nothing was appended.
+    /// The leader has reached its limit of unapplied entries; nothing was appended.
     #[error("too much is waiting to be applied; try again later")]
     Busy,
     /// The disks of a majority are full; nothing was appended.
@@ -104,21 +105,21 @@ pub enum SubmitError {
     /// The command cannot be encoded; nothing was appended.
     #[error("the command cannot be encoded: {0}")]
     Encode(CodecError),
-    /// The command was appended, and another leader's entry took its place: it never takes effect.
+    /// The command was appended, but another leader's entry replaced it. It never takes effect.
     #[error("leadership was lost before the command was committed; it has no effect")]
     Superseded,
-    /// The command was appended, or passed on to the leader, and its fate is not known: it may or may not take effect.
-    #[error("the command{} may or may not take effect", place(*.id))]
+    /// The command was appended, or forwarded to the leader, and may or may not take effect.
+    #[error("the command{} may or may not take effect", at_entry(*.id))]
     Unknown {
-        /// Where it was appended; `None` if the leader that it was passed on to did not say.
+        /// The command's entry; `None` if the command was forwarded and the leader did not reply.
         id: Option<EntryId>,
     },
     /// The peer stopped.
     #[error("{stopped}")]
     Stopped {
-        /// Why.
+        /// Why the peer stopped.
         stopped: Stopped,
-        /// Where the command had been appended, if it had: then it may take effect.
+        /// The command's entry, if it was appended. In that case it may still take effect.
         id: Option<EntryId>,
     },
 }
@@ -129,9 +130,11 @@ impl SubmitError {
         matches!(self, Self::Unknown { .. } | Self::Stopped { id: Some(_), .. })
     }
 
-    /// Whether the same command may succeed later, or at another peer, without being changed. If it also
-    /// [may have taken effect](Self::may_have_taken_effect), it may then do so twice: give commands numbers of your own, and have the state
-    /// machine remember them, as `Once` of the crate `oarlock` does.
+    /// Whether the same command may succeed later, or at another peer.
+    ///
+    /// If the command also [may have taken effect](Self::may_have_taken_effect), a retry can apply
+    /// it twice. To prevent that, number your commands and let the state machine skip repeated
+    /// numbers, as `Once` in the crate `oarlock` does.
     pub fn is_retry_useful(&self) -> bool {
         !matches!(self, Self::TooLarge { .. } | Self::Encode(_))
     }
@@ -146,7 +149,7 @@ pub enum ReadError {
         /// The leader, as far as this peer knows.
         leader: Option<PeerId>,
     },
-    /// No leader was found and confirmed in time, or a peer that lags behind did not catch up.
+    /// No leader was confirmed in time, or this peer did not catch up in time.
     #[error(
         "not served in time: no leader is known that a majority of the members follows, or this peer has yet to catch up"
     )]
@@ -156,28 +159,28 @@ pub enum ReadError {
     Stopped(#[from] Stopped),
 }
 
-/// A snapshot of the service's could not be made current.
+/// Why a snapshot of the state machine could not be saved.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// The peer does not run any more.
+    /// The peer has stopped.
     #[error(transparent)]
     Stopped(#[from] Stopped),
-    /// It could not be written; the log is as it was.
+    /// The storage could not write the snapshot; the log is unchanged.
     #[error("the snapshot could not be written: {0}")]
     Storage(#[from] oarlock_storage::StorageError),
-    /// The state is not what it was, so the peer stops: the next start tells what can be done.
+    /// The state is damaged, so the peer stops. The next start reports how to recover.
     #[error("the state is damaged: {0}")]
     Damaged(String),
-    /// The state machine could not write its state down; the log is as it was.
+    /// The state machine could not serialise its state; the log is unchanged.
     #[error("the state machine could not write its state: {0}")]
     StateMachine(String),
 }
 
-fn place(id: Option<EntryId>) -> String {
+fn at_entry(id: Option<EntryId>) -> String {
     id.map_or_else(String::new, |id| format!(" at {id}"))
 }
 
-/// Which member leads, or what it takes that one does.
+/// The part of an error message that names the leader, or says why there may be none.
 pub(crate) fn leader_is(leader: Option<PeerId>) -> String {
     leader.map_or_else(
         || {
@@ -188,9 +191,11 @@ pub(crate) fn leader_is(leader: Option<PeerId>) -> String {
     )
 }
 
-/// What a thread ends with after a panic in the embedder's code: its state machine, or a callback. Such a panic stops the
-/// peer, and [`Stopped`] says what it said. It is not raised again where the peer is dropped, since that would end a program
-/// that may go on without it. A panic in the peer's own threads is a mistake in this crate, and is raised again there.
+/// Wraps a panic in the embedding program's code: its state machine, or a callback.
+///
+/// Such a panic stops the peer, and [`Stopped`] carries its message. Dropping the peer does not
+/// raise the panic again, because the program may be able to go on without this peer. Any other
+/// panic in a peer's thread is a bug in this crate, and is raised again on drop.
 pub(crate) struct StateMachinePanic(pub(crate) Box<dyn Any + Send>);
 
 /// The message that `panic` was raised with.

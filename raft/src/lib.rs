@@ -1,17 +1,21 @@
 //! Raft with threads and locks: pure rules, and the threads that drive them.
 //!
-//! The map; imports run downwards:
-//! - `replicated`: a state machine of your own, replicated: `submit` and `read`.
+//! The modules, each of which imports only those below it:
+//! - `replicated`: replicates a state machine of your own, with `submit` and `read`.
 //! - `raft`: the labs' interface: `make`, `start`, `get_state`, `snapshot`.
-//! - `peer`: the mutex around the rules with its condition variables, and a file for each thread.
-//! - `rules`: the paper's Figure 2 and its neighbours as plain methods on plain state.
-//! - `log`, `mutation`, `message`, `configuration`, `change`: what the rules are written in.
+//! - `peer`: the mutex around the rules, its condition variables, and a file for each thread.
+//! - `rules`: the protocol itself (Figure 2 of the paper and its extensions), as plain methods on
+//!   plain state.
+//! - `log`, `mutation`, `message`, `configuration`, `change`: the types that the rules work with.
 //!
-//! The tests of a module are in `MODULE/tests.rs`, and tests with whole peers in `tests/`. Clusters
-//! in virtual time are tested by the crate `oarlock-simulation`.
+//! "Section" and "Figure" refer to the extended Raft paper (Ongaro and Ousterhout, 2014),
+//! "dissertation" to Ongaro's.
 //!
-//! **Boundary:** nothing here knows what a command means, which network carries the messages, or
-//! what a disk looks like.
+//! A module's unit tests are in `MODULE/tests.rs`, and tests with whole peers in `tests/`. The
+//! crate `oarlock-simulation` runs whole clusters in virtual time.
+//!
+//! **Boundary:** this crate does not know what a command means, which network carries the messages,
+//! or how the log is laid out on disk.
 
 mod change;
 mod cluster;

@@ -1,4 +1,4 @@
-//! The log behind the last snapshot, in memory: log matching and conflict hints.
+//! The in-memory log: all entries after the last snapshot.
 
 use std::collections::VecDeque;
 
@@ -30,7 +30,7 @@ impl Log {
             entries_bytes += entry.logical_bytes();
             last = entry.id;
         }
-        // Not one by one: a long log would be in memory twice.
+        // The vector's buffer is reused. Copying would hold a long log in memory twice.
         Self { base, entries: entries.into(), entries_bytes }
     }
 
@@ -47,7 +47,7 @@ impl Log {
         self.entries_bytes
     }
 
-    /// The identity of the entry at `index`, or of the base; `None` outside.
+    /// The id of the entry at `index`, which may be the base; `None` outside the log.
     pub(crate) fn id_at(&self, index: Index) -> Option<EntryId> {
         if index == self.base.index {
             return Some(self.base);
@@ -55,12 +55,12 @@ impl Log {
         self.position(index).map(|at| self.entries[at].id)
     }
 
-    /// Whether the log holds exactly this entry, or has it as its base.
+    /// Whether an entry with this index and term is in the log, or is its base.
     pub(crate) fn holds(&self, id: EntryId) -> bool {
         self.id_at(id.index) == Some(id)
     }
 
-    /// Appends one entry behind the last.
+    /// Appends an entry at the end.
     pub(crate) fn append(&mut self, entry: Entry) {
         assert_follows(entry.id, self.last());
         self.entries_bytes += entry.logical_bytes();
@@ -76,18 +76,21 @@ impl Log {
         }
     }
 
-    /// Makes `base` the log's base: keeps what is behind it if the log holds it, else drops
-    /// everything. Returns whether it was held (Figure 13, steps 6 and 7), and what is gone: dropping
-    /// that may take long, and is not for the lock.
+    /// Moves the log's base up to `base`. If the log holds that entry, the entries after it are
+    /// kept; otherwise all entries are discarded (Figure 13, steps 6 and 7).
+    ///
+    /// Returns whether the log held `base`, and the discarded entries. Freeing those can take long,
+    /// so the caller drops them outside the lock.
     pub(crate) fn compact(&mut self, base: EntryId) -> (bool, VecDeque<Entry>) {
         assert!(base.index > self.base.index, "base {} → {base} moves back", self.base);
         let held = self.holds(base)
             || (mistake!(InstallKeepsConflict) && self.id_at(base.index).is_some());
         let covered = if held {
-            usize::try_from(base.index - self.base.index).expect("it holds them")
+            usize::try_from(base.index - self.base.index).expect("the entries are in memory")
         } else {
             self.entries.len()
         };
+
         let kept = self.entries.split_off(covered);
         self.entries_bytes = kept.iter().map(Entry::logical_bytes).sum();
         let discarded = std::mem::replace(&mut self.entries, kept);
@@ -95,13 +98,13 @@ impl Log {
         (held, discarded)
     }
 
-    /// The logical bytes of the entries behind `after`, up to and including `through`.
+    /// The logical bytes of the entries in `after + 1..=through`.
     pub(crate) fn bytes_between(&self, after: Index, through: Index) -> u64 {
         let at = |index: Index| usize::try_from(index - self.base.index).unwrap_or(usize::MAX);
         self.entries.range(at(after)..at(through)).map(Entry::logical_bytes).sum()
     }
 
-    /// The first index from which on the log has no more than `bytes_max` logical bytes.
+    /// The first index of the longest suffix of the log that has at most `bytes_max` logical bytes.
     pub(crate) fn first_index_of_last_bytes(&self, bytes_max: u64) -> Index {
         let mut bytes = 0;
         let newest_first = self.entries.iter().rev().take_while(|entry| {
@@ -112,8 +115,11 @@ impl Log {
         self.last().index + 1 - count
     }
 
-    /// The entries from `from` on (which must be above the base), sharing their data: at most
-    /// `count_max`, and at most `bytes_max` of payload unless the first alone has more.
+    /// Clones the entries from index `from` on, which must be above the base. Payloads are shared,
+    /// not copied.
+    ///
+    /// Returns at most `count_max` entries with at most `bytes_max` of payload, but always includes
+    /// the first entry, however large.
     pub(crate) fn slice(&self, from: Index, count_max: usize, bytes_max: usize) -> Vec<Entry> {
         let Some(start) = self.position(from) else { return Vec::new() };
         let mut bytes = 0;
@@ -121,7 +127,7 @@ impl Log {
             bytes += entry.data.len();
             *nth == 0 || bytes <= bytes_max
         };
-        // Counted first: the lock is held, and room for all is found at once.
+        // Count first, so that the vector is allocated once: the peer's lock is held.
         let count =
             self.entries.range(start..).take(count_max).enumerate().take_while(fits).count();
         self.entries.range(start..start + count).cloned().collect()
@@ -145,10 +151,10 @@ impl Log {
     }
 }
 
-/// Invariants 1 and 2, where entries enter.
+/// Asserts invariants 1 and 2 for an entry that follows `last`.
 fn assert_follows(id: EntryId, last: EntryId) {
-    assert_eq!(id.index, last.index + 1, "append {id} behind {last}");
-    assert!(id.term >= last.term, "append {id} behind {last}");
+    assert_eq!(id.index, last.index + 1, "append {id} after {last}");
+    assert!(id.term >= last.term, "append {id} after {last}");
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The RPCs of Figures 2 and 13, field by field, as they travel.
+//! The RPCs of Figures 2 and 13 in their wire format. The order of fields must not change.
 
 use std::sync::Arc;
 
@@ -9,13 +9,13 @@ use serde::{Deserialize, Serialize};
 use crate::configuration::Configuration;
 use crate::types::{Entry, EntryId, EntryKind, Index, PeerId, SnapshotMeta, Term};
 
-/// `RequestVote`, for real and as a question (PreVote).
+/// `RequestVote`, for votes and pre-votes.
 pub(crate) const REQUEST_VOTE: Method = Method::urgent("Raft.RequestVote");
 /// `AppendEntries`.
 pub(crate) const APPEND_ENTRIES: Method = Method::urgent("Raft.AppendEntries");
 /// `TimeoutNow` (dissertation 3.10).
 pub(crate) const TIMEOUT_NOW: Method = Method::urgent("Raft.TimeoutNow");
-/// `InstallSnapshot`: large, and in its own lane, so that no heartbeat waits behind it.
+/// `InstallSnapshot`. It uses the bulk connection, so that no heartbeat waits behind a chunk.
 pub(crate) const INSTALL_SNAPSHOT: Method = Method::bulk("Raft.InstallSnapshot");
 
 /// The largest command that fits a message with room for the fields around it.
@@ -24,12 +24,13 @@ pub(crate) const COMMAND_BYTES_MAX: usize = 48 << 20;
 /// The arguments of `RequestVote` (Figure 2; PreVote is section 9.6 of the dissertation).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RequestVoteArgs {
-    /// Only a question: *would you vote for me in this term?* Changes nothing at the receiver.
+    /// Whether this is a pre-vote, which only asks whether the receiver would vote in `term`, and
+    /// changes nothing at the receiver.
     pub pre_vote: bool,
-    /// The leader asked for this candidacy: to be listened to though that leader is alive
-    /// (dissertation 4.2.3).
+    /// Whether the leader asked for this candidacy, in a leadership transfer. Voters then consider
+    /// it although they hear from that leader (dissertation 4.2.3).
     pub is_transfer: bool,
-    /// The candidate's term; of a pre-vote, the term it would campaign in.
+    /// The candidate's term; in a pre-vote, the term in which it would campaign.
     pub term: Term,
     /// The candidate.
     pub candidate_id: PeerId,
@@ -44,7 +45,7 @@ pub(crate) struct RequestVoteReply {
     pub term: Term,
     /// Whether the candidate has (or would have) the vote.
     pub vote_granted: bool,
-    /// The candidate was removed from the cluster, for good: that is committed.
+    /// Whether the candidate's removal from the cluster is committed.
     pub candidate_retired: bool,
 }
 
@@ -62,9 +63,10 @@ pub(crate) struct AppendEntriesArgs {
 }
 
 impl AppendEntriesArgs {
-    /// Whether the entries are a run right behind `prev_log` whose terms never fall or pass the
-    /// sender's, of kinds this build knows. Checked once, where messages come in; the rules take
-    /// it on trust.
+    /// Whether the entries follow `prev_log` without a gap, have terms that neither decrease nor
+    /// exceed the sender's, and are of kinds that this build knows.
+    ///
+    /// Checked once, when a message arrives. The rules rely on it.
     pub(crate) fn is_well_formed(&self) -> bool {
         let before = std::iter::once(self.prev_log).chain(self.entries.iter().map(|e| e.id));
         let is_run = before.zip(&self.entries).all(|(before, entry)| {
@@ -75,7 +77,7 @@ impl AppendEntriesArgs {
     }
 }
 
-/// Whether this build knows what the entry is, and, if it is a configuration, what it says.
+/// Whether this build knows the entry's kind and, for a configuration, can decode it.
 fn is_known(entry: &Entry) -> bool {
     match EntryKind::from_tag(entry.tag) {
         Some(EntryKind::Command | EntryKind::NoOp) => true,
@@ -94,23 +96,24 @@ pub(crate) struct AppendEntriesReply {
     pub has_room: bool,
 }
 
-/// What became of the entries.
+/// Whether the receiver accepted the entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum AppendOutcome {
-    /// The sender's term is over.
+    /// The receiver is in a later term than the sender.
     StaleTerm,
     /// The receiver's log matches the leader's up to this index, durably.
     Matched { index: Index },
     /// `prev_log` is not in the receiver's log (section 5.3, the optimisation at its end).
     Conflict {
-        /// The term of the entry in its place, if there is one.
+        /// The term of the receiver's entry at that index, if it has one.
         term: Option<Term>,
-        /// The first index of that term, or the first index behind the receiver's log.
+        /// The receiver's first index of that term; without a term, the index after its last entry.
         first_index: Index,
     },
 }
 
-/// The arguments of `TimeoutNow`: the leader wants the receiver to succeed it (dissertation 3.10).
+/// The arguments of `TimeoutNow`, by which a leader tells the receiver to campaign at once
+/// (dissertation 3.10).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TimeoutNowArgs {
     pub term: Term,
@@ -124,7 +127,7 @@ pub(crate) struct TimeoutNowReply {
     pub term: Term,
 }
 
-/// The arguments of `InstallSnapshot` (Figure 13): one piece.
+/// The arguments of `InstallSnapshot` (Figure 13): one chunk of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct InstallSnapshotArgs {
     pub term: Term,
@@ -134,22 +137,22 @@ pub(crate) struct InstallSnapshotArgs {
     /// The configuration at that entry.
     #[serde(with = "serde_bytes")]
     pub configuration: Vec<u8>,
-    /// Where in the snapshot the piece belongs, in bytes.
+    /// The chunk's offset in the snapshot, in bytes.
     pub offset: u64,
     #[serde(with = "serde_bytes")]
     pub data: Vec<u8>,
-    /// Whether this is the last piece.
+    /// Whether this is the last chunk.
     pub done: bool,
 }
 
 impl InstallSnapshotArgs {
-    /// The configuration in force at `last_included`. Checked once, where messages come in; the
-    /// rules take it on trust.
+    /// Decodes the configuration in force at `last_included`. This is checked once, when a message
+    /// arrives, and the rules rely on it.
     pub(crate) fn configuration(&self) -> Result<Configuration, CodecError> {
         Configuration::decode(&self.configuration)
     }
 
-    /// What the snapshot stands for.
+    /// The snapshot's metadata.
     pub(crate) fn meta(&self) -> SnapshotMeta {
         let configuration: Arc<[u8]> = self.configuration.as_slice().into();
         SnapshotMeta { last_included: self.last_included, configuration }
@@ -161,8 +164,8 @@ impl InstallSnapshotArgs {
 pub(crate) struct InstallSnapshotReply {
     /// The receiver's `current_term`.
     pub term: Term,
-    /// The offset of the piece the receiver wants next; `None` once it has everything up to
-    /// `last_included`, durably.
+    /// The offset of the chunk that the receiver wants next; `None` once it has everything up to
+    /// `last_included` on disk.
     pub wants: Option<u64>,
 }
 
@@ -172,9 +175,10 @@ impl Wire for AppendEntriesArgs {
     const MAX_BYTES: usize = oarlock_rpc::codec::MAX_BYTES;
 
     fn len_hint(&self) -> usize {
-        /// The fields around an entry's data, and around the entries.
-        const FRAME: usize = 64;
-        self.entries.iter().map(|entry| FRAME + entry.data.len()).sum::<usize>() + FRAME
+        /// An upper estimate for the fixed fields of one entry, and for those of the message.
+        const OVERHEAD_BYTES: usize = 64;
+        self.entries.iter().map(|entry| OVERHEAD_BYTES + entry.data.len()).sum::<usize>()
+            + OVERHEAD_BYTES
     }
 }
 

@@ -1,10 +1,12 @@
-//! Mistakes made on purpose, to see which tests find them. Nothing of this is in a product: the
-//! feature `mistakes` builds them in, and the environment variable `OARLOCK_MISTAKE` makes one.
+//! Deliberate bugs for mutation testing: each mutant shows whether the tests would find that bug.
 //!
-//! A place that can go wrong says so in one expression: `of_own_term || mistake!(CommitsOlderTerms)`,
-//! which is plain `false` without the feature.
+//! The feature `mistakes` compiles the mutants in, and the environment variable `OARLOCK_MISTAKE`
+//! activates one of them. No release has the feature.
+//!
+//! A mutant is one expression at the place that it breaks, such as `of_own_term ||
+//! mistake!(CommitsOlderTerms)`. Without the feature the macro is plain `false`.
 
-/// Whether this mistake is to be made.
+/// Whether this mutant is active.
 #[cfg(feature = "mistakes")]
 macro_rules! mistake {
     ($name:ident) => {
@@ -12,7 +14,7 @@ macro_rules! mistake {
     };
 }
 
-/// Whether this mistake is to be made: never, in a build without them.
+/// Whether this mutant is active: never, without the feature `mistakes`.
 #[cfg(not(feature = "mistakes"))]
 macro_rules! mistake {
     ($name:ident) => {
@@ -31,7 +33,7 @@ pub use planted::{Mistake, VARIABLE};
 mod planted {
     use std::sync::OnceLock;
 
-    /// Names the mistake to make.
+    /// The environment variable that names the active mutant.
     pub const VARIABLE: &str = "OARLOCK_MISTAKE";
 
     macro_rules! mistakes {
@@ -43,7 +45,7 @@ mod planted {
             }
 
             impl Mistake {
-                /// All of them.
+                /// All mutants.
                 pub const ALL: &[Self] = &[$(Self::$name,)+];
             }
         };
@@ -60,9 +62,10 @@ mod planted {
         RepliesBeforeSync,
         /// A leader counts its own copy of an entry before that is on its disk.
         CountsItselfBeforeSync,
-        /// A peer that lost what it had on disk votes and counts as before.
+        /// A peer that lost its data votes and counts as before.
         LostMemoryCounts,
-        /// A leader that is set back to an older copy of its directory votes and counts as before.
+        /// A leader whose data directory was rolled back to an older copy votes and counts as
+        /// before.
         ForgetsWhatLeadersHad,
         /// A vote goes to every candidate, whatever its log.
         VotesForAnyLog,
@@ -74,7 +77,7 @@ mod planted {
         ForgetsVoteOnStepDown,
         /// The consistency check looks at the index before the entries, not at its term.
         ChecksIndexOnly,
-        /// A follower commits up to `leader_commit`, even behind what the leader vouched for.
+        /// A follower commits up to `leader_commit`, even beyond the entries known to match.
         CommitsBeyondMatch,
         /// An old `AppendEntries` truncates entries that came after it.
         TruncatesOnOldAppend,
@@ -84,7 +87,7 @@ mod planted {
         AppliesOutOfOrder,
         /// A truncated entry goes on counting as on disk.
         CountsTruncatedAsDurable,
-        /// An installed snapshot drops the entries behind it too, and what they promised.
+        /// Installing a snapshot also drops the acknowledged entries after it.
         InstallDropsTail,
         /// An installed snapshot keeps a log that conflicts with it.
         InstallKeepsConflict,
@@ -92,9 +95,10 @@ mod planted {
         ReadsWithoutRound,
         /// A new leader serves reads before it has committed anything in its term.
         ReadsBeforeOwnCommit,
-        /// A peer that was told a read's index looks before it has applied that.
+        /// A peer that was given a read index reads before it has applied that index.
         LooksBeforeReadIndex,
-        /// Of a peer that was told a read's index, whatever stands there in its log is committed.
+        /// A peer that was given a read index commits its own entry there, whatever the entry's
+        /// term.
         CommitsAnyEntryThere,
         /// An `AppendEntries` of an older term puts off the election.
         StaleAppendResetsTimer,
@@ -127,7 +131,7 @@ mod planted {
         PreVoteHidesTerm,
     }
 
-    /// Whether the environment asks for this mistake.
+    /// Whether the environment variable names this mutant.
     pub(crate) fn is_made(mistake: Mistake) -> bool {
         static CHOSEN: OnceLock<Option<Mistake>> = OnceLock::new();
         let chosen = CHOSEN.get_or_init(|| {

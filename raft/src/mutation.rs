@@ -1,4 +1,7 @@
-//! What must become durable, in order, and how far it has come.
+//! The queue of changes to durable state (*mutations*), between the rules and the log writer.
+//!
+//! The rules change their state in memory at once and queue a mutation. A message that depends on
+//! the change is wrapped in [`AfterDurable`], and is sent only when the mutation is on disk.
 
 use std::collections::VecDeque;
 
@@ -7,11 +10,13 @@ use oarlock_storage::{Batch, Entry, HardState, SnapshotMeta, StagedSnapshot, Sto
 use crate::mistake;
 use crate::types::Index;
 
-/// The number of a mutation; grows by one each.
+/// The sequence number of a mutation. Each is one more than the last.
 pub(crate) type Seq = u64;
 
-/// Not to be spoken before `until` is on disk. Made by the rules, which take out only what is to be
-/// dropped; what is to be said takes [`crate::peer::Shared`].
+/// A value, usually a message, that must not leave this peer before `until` is on disk.
+///
+/// The rules create it, and [`crate::peer::Shared`] releases the value. The rules themselves unwrap
+/// only values that are to be dropped.
 #[must_use]
 #[derive(Debug)]
 pub(crate) struct AfterDurable<T> {
@@ -19,13 +24,13 @@ pub(crate) struct AfterDurable<T> {
     pub(crate) until: Until,
 }
 
-/// What must be on disk.
+/// The mutations that must be on disk before a value is released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Until {
     /// Everything up to this mutation.
     All(Seq),
-    /// The term and the vote as of this mutation: they need not wait for the log, and on a disk
-    /// without room for entries they do not.
+    /// Only the term and the vote as of this mutation. They can be written ahead of entries, which
+    /// matters when the disk has no room for entries.
     HardState(Seq),
 }
 
@@ -34,20 +39,20 @@ pub(crate) enum Until {
 pub(crate) enum WriteStep {
     /// Make a batch durable.
     Persist(Batch),
-    /// Write a piece of a snapshot that a leader sends; the first one begins it.
+    /// Write a chunk of a leader's snapshot. The first chunk starts a new staged snapshot.
     Receive { meta: SnapshotMeta, first: bool, data: Vec<u8> },
-    /// Forget the snapshot of which pieces came last: the others never will.
+    /// Discard the partly received snapshot: its remaining chunks will never come.
     Abandon,
-    /// Make the received snapshot current. The log that it replaces in memory comes along, to be dropped without
-    /// the lock.
+    /// Make the received snapshot current. The step carries the entries that the snapshot replaced
+    /// in memory, so that the log writer frees them outside the lock.
     Install(VecDeque<Entry>),
     /// Make a snapshot of this peer's own state current.
     Compact(StagedSnapshot),
-    /// Give the directory another number: it is not the one that others know.
+    /// Store a new storage id, because the data directory was found to be rolled back.
     SetStorageId(StorageId),
 }
 
-/// Everything queued at one moment, and the last mutation in it.
+/// The steps that the log writer takes at once, and the sequence number of the last mutation.
 #[derive(Debug)]
 pub(crate) struct WriteWork {
     pub(crate) steps: Vec<WriteStep>,
@@ -57,34 +62,39 @@ pub(crate) struct WriteWork {
 /// The queue between the rules and the log writer.
 ///
 /// Invariants:
-/// 1. `durable <= last`, and neither ever falls.
-/// 2. `durable_index` is at most the last index of the rules' log, and everything up to it is on
-///    disk, in this very log: a truncation takes it back at once.
+/// 1. `durable <= last`, and neither ever decreases.
+/// 2. The entries up to `durable_index` are on disk and are the same as in the in-memory log. A
+///    truncation therefore lowers `durable_index` at once.
 #[derive(Debug, Default)]
 pub(crate) struct Mutations {
+    /// The last mutation that was queued.
     last: Seq,
     /// The last mutation that changed the term or the vote.
     last_hard_state: Seq,
     /// The last mutation that changed the log.
     pub(crate) last_log: Seq,
+    /// The last mutation that is on disk.
     durable: Seq,
-    /// Terms and votes are on disk up to here; at least as far as everything is.
+    /// The term and the vote are on disk up to this mutation. Never less than `durable`.
     durable_hard_state: Seq,
     steps: Vec<WriteStep>,
-    /// How far the log goes once all that is queued is durable, and once all that the log writer has taken is.
+    /// The last index on disk once all queued mutations are written.
     queued_index: Index,
+    /// The last index on disk once the log writer finishes its current work.
     taken_index: Index,
+    /// The last index on disk now.
     durable_index: Index,
 }
 
 impl Mutations {
     /// The queue of a peer whose log is durable up to `durable_index`.
     pub(crate) fn recovered(durable_index: Index) -> Self {
-        let (queued_index, taken_index) = (durable_index, durable_index);
+        let queued_index = durable_index;
+        let taken_index = durable_index;
         Self { queued_index, taken_index, durable_index, ..Self::default() }
     }
 
-    /// Whether all of this is on disk.
+    /// Whether the mutations that `until` names are on disk.
     pub(crate) fn has(&self, until: Until) -> bool {
         match until {
             Until::All(seq) => seq <= self.durable,
@@ -97,12 +107,12 @@ impl Mutations {
         self.durable_index
     }
 
-    /// Wraps what must not be spoken before everything queued so far is on disk.
+    /// Wraps a value that must wait until all mutations queued so far are on disk.
     pub(crate) fn after_durable<T>(&self, value: T) -> AfterDurable<T> {
         AfterDurable { value, until: Until::All(self.last) }
     }
 
-    /// Wraps what rests on the term and the vote alone: it need not wait for the log.
+    /// Wraps a value that must wait only for the term and the vote, not for the log.
     pub(crate) fn after_hard_state<T>(&self, value: T) -> AfterDurable<T> {
         AfterDurable { value, until: Until::HardState(self.last_hard_state) }
     }
@@ -115,7 +125,8 @@ impl Mutations {
 
     pub(crate) fn truncate_from(&mut self, index: Index) {
         let batch = self.batch();
-        // Entries of the batch come after its truncation: those above `index` never need writing.
+        // A batch truncates first and appends second. If entries of the batch remain, the
+        // truncation lies among them and need not reach the disk.
         let kept = batch.entries.partition_point(|entry| entry.id.index < index);
         batch.entries.truncate(kept);
         if batch.entries.is_empty() {
@@ -135,8 +146,11 @@ impl Mutations {
         self.last_log = self.last;
     }
 
-    /// The received snapshot replaces the log up to `last_included`. If it replaces all of the log,
-    /// what is on disk is of this log only up to `same_through`, until the snapshot is there too.
+    /// Queues the installation of a received snapshot, which replaces the log up to
+    /// `last_included`.
+    ///
+    /// If the snapshot replaces the whole log, `same_through` is the last index at which the disk
+    /// is known to agree with the new log until the snapshot is written.
     pub(crate) fn install(
         &mut self,
         last_included: Index,
@@ -158,7 +172,7 @@ impl Mutations {
         )
     }
 
-    /// Nothing new, but the writer may have something left that had no room.
+    /// Returns empty work, so that the log writer retries the steps for which the disk had no room.
     pub(crate) fn take_again(&mut self) -> WriteWork {
         self.taken_index = self.queued_index;
         WriteWork { steps: Vec::new(), through: self.last }
@@ -173,7 +187,7 @@ impl Mutations {
         Some(WriteWork { steps: std::mem::take(&mut self.steps), through: self.last })
     }
 
-    /// Everything up to `through` is on disk: all that the log writer has taken.
+    /// Records that the log writer has written all its work, up to the mutation `through`.
     pub(crate) fn on_durable(&mut self, through: Seq) {
         assert!(
             self.durable <= through && through <= self.last,
@@ -186,13 +200,13 @@ impl Mutations {
         self.durable_index = self.durable_index.max(self.taken_index);
     }
 
-    /// Terms and votes up to `through` are on disk; entries wait.
+    /// Records that the term and the vote are on disk up to `through`, while entries still wait.
     pub(crate) fn on_hard_state_durable(&mut self, through: Seq) {
         assert!(self.durable_hard_state <= through && through <= self.last, "written in order");
         self.durable_hard_state = through;
     }
 
-    /// Entries above `index` are gone: neither what is on disk nor what is on its way there counts.
+    /// Stops counting entries above `index` as queued, taken or durable: they were truncated.
     fn clamp(&mut self, index: Index) {
         if mistake!(CountsTruncatedAsDurable) {
             return;
@@ -202,13 +216,13 @@ impl Mutations {
         }
     }
 
-    /// Queues anything but a change of the term, the vote or the log, which have methods of their own.
+    /// Queues a step. Changes of the term, the vote or the log have their own methods.
     pub(crate) fn push(&mut self, step: WriteStep) {
         self.steps.push(step);
         self.last += 1;
     }
 
-    /// The batch that more may be added to: the last step, if it is one.
+    /// The batch at the end of the queue. Starts a new batch if the last step is of another kind.
     fn batch(&mut self) -> &mut Batch {
         if !matches!(self.steps.last(), Some(WriteStep::Persist(_))) {
             self.steps.push(WriteStep::Persist(Batch::default()));

@@ -1,46 +1,59 @@
-//! Time-outs and limits, with their units and why they have their defaults.
+//! Time-outs and limits, with their units and defaults.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// What a peer is tuned by. All peers of one cluster should use the same.
+/// The settings of a peer. All peers of a cluster should use the same.
 #[expect(clippy::struct_excessive_bools, reason = "independent switches, not a state")]
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// How often a leader speaks to a follower it has nothing to tell.
+    /// How often a leader sends a heartbeat to a follower when it has no entries to send.
     /// Default: 50 ms.
     pub heartbeat_interval: Duration,
-    /// A follower that hears nothing campaigns after a random time from this range (section 5.2).
-    /// Its lower end is also how long a peer that heard from a leader refuses to vote, and its upper
-    /// end how long a leader goes on without hearing from a majority.
+    /// A follower that hears from no leader campaigns after a random time from this range (section
+    /// 5.2).
+    ///
+    /// The lower end is also how long a peer refuses to vote after it heard from a leader. The
+    /// upper end is also how long a leader stays in office without hearing from a majority.
     /// Default: 250 to 500 ms.
     pub election_timeout: RangeInclusive<Duration>,
-    /// Whether a peer that has just started waits for no more than a fifth to three tenths of that, and a heartbeat
-    /// at least, as long as it hears of no leader and no candidate: all others may have just started, too.
+    /// Whether a freshly started peer uses a shorter election time-out until it hears from a leader
+    /// or a candidate. This speeds up the start of a whole cluster.
+    ///
+    /// The short time-out lies between 20 % of the lower end and 30 % of the upper end of
+    /// `election_timeout`, and is at least one heartbeat interval.
     /// Default: true.
     pub quick_first_election: bool,
-    /// Where the random election time-outs come from; 0 takes a seed from the system.
+    /// The seed of the random election time-outs; 0 takes a seed from the operating system.
     pub seed: u64,
-    /// Whether a new leader appends an entry of its own at once (section 8). Linearizable reads
-    /// need one; the labs' interface, whose indexes the tests count, must not have it.
+    /// Whether a new leader appends a no-op entry at once (section 8). Linearizable reads need it.
+    /// The labs' interface must do without, because the labs' tests count indexes.
     /// Default: true.
     pub no_op_on_election: bool,
-    /// Whether a peer with an empty log may found a cluster with others. Where the cluster is known to be founded already,
-    /// one that has lost its directory should wait for a leader.
+    /// Whether a peer with an empty log may bootstrap a new cluster with the other voters.
+    ///
+    /// Set it to false once the cluster exists: a peer that has lost its data directory then waits
+    /// for a leader.
     /// Default: true.
     pub may_found: bool,
-    /// Without effect: a leader asks a majority whether it still leads before it serves a read, whatever the clocks. Kept for
-    /// programs that set it.
+    /// Has no effect, and is kept for programs that set it. A leader always confirms its leadership
+    /// with a majority before it serves a read, and never relies on clocks.
     pub lease_reads: Option<LeaseReads>,
-    /// How long a leader lets every command, and every read, wait for others to go with. It makes
-    /// each take that much longer, and many cheaper: fewer messages, syncs and wake-ups. Without
-    /// it, a command waits only for callers that shared the last write with it.
-    /// Default: none.
+    /// How long a leader delays every command and every read, to batch it with later ones. This
+    /// adds latency, and saves messages, syncs and wake-ups under load.
+    ///
+    /// With zero, a command waits only for the callers that shared the previous log write.
+    /// Default: zero.
     pub linger: Duration,
-    /// How long the news of a commit waits for entries to travel with. Commands that follow each other within this time cost
-    /// one message to each follower, not two; followers apply the last of them that much later. Default: 5 ms.
+    /// How long a leader waits for new entries to carry a new commit index to the followers, before
+    /// it sends the commit index alone.
+    ///
+    /// Commands that follow each other within this time cost one message per follower instead of
+    /// two. Followers apply the last such command this much later.
+    /// Default: 5 ms.
     pub commit_news_delay: Duration,
-    /// Without effect: a leader sends entries to all followers at once. Kept for programs that set it.
+    /// Has no effect, and is kept for programs that set it. A leader sends entries to all followers
+    /// at once.
     pub quickest_first: bool,
     /// The most payload bytes in one `AppendEntries`, unless its first entry alone is larger.
     /// Default: 1 MiB.
@@ -48,34 +61,36 @@ pub struct Options {
     /// The most entries in one `AppendEntries`.
     /// Default: 1024.
     pub append_entries_max: usize,
-    /// The most payload bytes in an `AppendEntries` to a follower that may not be there, or whose
-    /// log may not match.
+    /// The most payload bytes in a probe: an `AppendEntries` to a follower that may be down, or
+    /// whose log may not match the leader's.
     /// Default: 16 KiB.
     pub probe_bytes_max: usize,
-    /// The most `AppendEntries` with entries on their way to one follower: enough for one after each
-    /// write to a quick disk over a long way, or commands would wait for the answers to others.
+    /// The most unanswered `AppendEntries` with entries to one follower. The window must hold one
+    /// message per log write for a whole round trip, even with a fast disk and a distant follower;
+    /// otherwise commands wait for the replies to earlier ones.
     /// Default: 1024.
     pub in_flight_max: usize,
-    /// With more payload bytes than these on their way to one follower, the next wait for an answer.
+    /// The most unanswered payload bytes to one follower. Further entries wait for a reply.
     /// Default: 8 MiB.
     pub in_flight_bytes_max: usize,
-    /// The size of the pieces a snapshot is sent in, in bytes.
+    /// The size of the chunks in which a snapshot is sent, in bytes.
     /// Default: 512 KiB.
     pub snapshot_chunk_bytes: usize,
-    /// The largest command, in bytes. The limit of its type counts as well: [`Wire::MAX_BYTES`](oarlock_rpc::codec::Wire::MAX_BYTES),
-    /// 1 MiB unless that says more.
+    /// The largest command, in bytes. The command type's own limit applies as well:
+    /// [`Wire::MAX_BYTES`](oarlock_rpc::codec::Wire::MAX_BYTES), which is 1 MiB unless the type
+    /// raises it.
     /// Default: 8 MiB.
     pub command_bytes_max: usize,
-    /// The most payload bytes a leader holds that are not applied, because the others are slow, or its state machine is;
-    /// beyond it, proposals are refused.
+    /// The most payload bytes that a leader may have appended but not yet applied. They pile up
+    /// when the followers or the state machine are slow. Beyond the limit, commands are refused.
     /// Default: 256 MiB.
     pub unapplied_bytes_max: u64,
 }
 
-/// Without effect, like [`Options::lease_reads`].
+/// Has no effect: see [`Options::lease_reads`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseReads {
-    /// Without effect.
+    /// Has no effect.
     pub drift_ppm_max: u32,
 }
 
@@ -112,10 +127,11 @@ impl Default for Options {
 }
 
 impl Options {
-    /// The labs' pace: at most ten heartbeats a second, a new leader well within five seconds, every
-    /// election after the same time-outs, and no entries but the tests' own. Commands linger for a
-    /// millisecond: the labs' clients call one upon the other over a network that takes no time, and would
-    /// otherwise keep every core of the machine busy, where suites are to run side by side.
+    /// The settings for the labs' tests: at most ten heartbeats a second, a new leader well within
+    /// five seconds, no quick first election, and no entries but the tests' own.
+    ///
+    /// Commands linger for a millisecond. The labs' clients call in a tight loop over a network
+    /// without delay, and would otherwise occupy every core while suites run side by side.
     pub fn lab() -> Self {
         Self {
             heartbeat_interval: Duration::from_millis(100),
@@ -123,13 +139,14 @@ impl Options {
             quick_first_election: false,
             no_op_on_election: false,
             linger: Duration::from_millis(1),
-            // The labs count messages, and on a busy machine a test waits for a processor between two commands.
+            // The labs count messages, and on a busy machine the pause between two commands of a
+            // test can be long.
             commit_news_delay: Duration::from_millis(15),
             ..Self::default()
         }
     }
 
-    /// These options, whose messages are no longer than the network takes.
+    /// Returns these options with all message sizes cut down to what the network accepts.
     pub(crate) fn fitting_messages(mut self) -> Self {
         /// A quarter of the longest message.
         const BYTES_MAX: usize = 16 << 20;
@@ -150,8 +167,11 @@ impl Options {
             self.heartbeat_interval,
             self.election_timeout
         );
-        assert!(self.append_entries_max > 0, "a message of nothing");
-        assert!(self.in_flight_max > 0 && self.in_flight_bytes_max > 0, "a window of nothing");
+        assert!(self.append_entries_max > 0, "append_entries_max must not be 0");
+        assert!(
+            self.in_flight_max > 0 && self.in_flight_bytes_max > 0,
+            "in_flight_max and in_flight_bytes_max must not be 0"
+        );
         assert!(
             self.command_bytes_max <= crate::message::COMMAND_BYTES_MAX,
             "command_bytes_max {} is more than a message holds",

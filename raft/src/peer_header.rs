@@ -1,7 +1,10 @@
-//! What every message between peers says beside its contents: which directory its sender has, which cluster that is
-//! of, and what the sender remembers of the receiver. [`crate::rules`] (`storage_identity.rs`) makes use of it.
+//! The peer header, which accompanies every request and reply between peers.
 //!
-//! It is the last [`PeerHeader::BYTES`] bytes of each request and each answer, always as many.
+//! The header names the sender's storage id and cluster, and repeats what the receiver last
+//! acknowledged to the sender. `rules/storage_identity.rs` uses it to detect lost and rolled-back
+//! data directories.
+//!
+//! On the wire the header comes after the message, as its last [`PeerHeader::BYTES`] bytes.
 
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_storage::StorageId;
@@ -10,37 +13,39 @@ use serde::{Deserialize, Serialize};
 use crate::configuration::{Bootstrap, Configuration};
 use crate::types::{Index, PeerId, Term};
 
-/// What a message says of its sender, and of its receiver.
+/// The facts about sender and receiver that accompany a message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PeerHeader {
-    /// The sender's directory.
+    /// The sender's storage id.
     pub(crate) storage_id: StorageId,
-    /// How the sender's cluster was founded, as its log says.
+    /// The bootstrap state of the sender's cluster, according to the sender's log.
     pub(crate) bootstrap: Bootstrap,
-    /// The voters of that cluster, for people to see which one it is.
+    /// The voters of the sender's cluster. Only shown to operators, to tell two clusters apart.
     pub(crate) voters: VoterSet,
-    /// What the receiver has told the sender that it has.
+    /// The state that the receiver last acknowledged to the sender.
     pub(crate) receiver: LastAcknowledged,
-    /// Whether the sender met the receiver's directory before its own first term.
+    /// Whether the sender saw the receiver's storage id while the sender was still in term 0.
     pub(crate) met_early: bool,
-    /// The last entry on the sender's disk. A leader acknowledges nothing, so its followers remember this.
+    /// The last entry on the sender's disk. A leader sends no acknowledgements, so its followers
+    /// record this index as the leader's.
     pub(crate) durable_index: Index,
 }
 
-/// What a peer is known to have had on disk, since it said so.
+/// The latest state that a peer has acknowledged, and therefore must have on its disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LastAcknowledged {
-    /// In which directory.
+    /// The peer's storage id at that time.
     pub(crate) storage_id: StorageId,
-    /// The latest term that it spoke of.
+    /// The peer's latest term.
     pub(crate) term: Term,
-    /// The last entry that it acknowledged in that term, or had on disk as its leader.
+    /// The last entry that the peer acknowledged in that term; for a leader, the last on its disk.
     pub(crate) index: Index,
-    /// Whether it voted in that term: for the peer that remembers this, or as its leader for itself.
+    /// Whether the peer voted in that term, either for the holder of this record or, as the leader,
+    /// for itself.
     pub(crate) has_voted: bool,
 }
 
-/// Some voters: a bit for each id below 64. Others are left out.
+/// A set of voters, with one bit for each id below 64. Higher ids are left out.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct VoterSet(u64);
 
@@ -57,13 +62,13 @@ impl VoterSet {
 }
 
 impl LastAcknowledged {
-    /// Adds what the peer said now. Messages may come in any order.
-    pub(crate) fn add(&mut self, said: Self) {
-        if (said.storage_id, said.term) == (self.storage_id, self.term) {
-            self.index = self.index.max(said.index);
-            self.has_voted |= said.has_voted;
-        } else if said.storage_id != self.storage_id || said.term > self.term {
-            *self = said;
+    /// Merges a further acknowledgement into this record. Messages may arrive in any order.
+    pub(crate) fn add(&mut self, acknowledged: Self) {
+        if (acknowledged.storage_id, acknowledged.term) == (self.storage_id, self.term) {
+            self.index = self.index.max(acknowledged.index);
+            self.has_voted |= acknowledged.has_voted;
+        } else if acknowledged.storage_id != self.storage_id || acknowledged.term > self.term {
+            *self = acknowledged;
         }
     }
 }
@@ -71,20 +76,21 @@ impl LastAcknowledged {
 impl Wire for PeerHeader {}
 
 impl PeerHeader {
-    /// How long it is, encoded.
+    /// The length of an encoded header.
     pub(crate) const BYTES: usize = 60;
 
-    /// Puts the card behind a message.
+    /// Appends the header to an encoded message.
     pub(crate) fn append_to(&self, message: &mut Vec<u8>) {
         let begin = message.len();
         codec::encode_behind(self, message).expect("a few numbers are far below the limit");
-        debug_assert_eq!(message.len() - begin, Self::BYTES, "a card has a fixed length");
+        debug_assert_eq!(message.len() - begin, Self::BYTES, "a peer header has a fixed length");
     }
 
-    /// The message, and the card behind it; `None` if there is none, as in messages of other builds.
+    /// Splits received bytes into message and header. Returns `None` if there is no valid header,
+    /// as in the messages of other builds.
     pub(crate) fn split(message: &[u8]) -> Option<(&[u8], Self)> {
-        let (message, header) =
-            message.split_at_checked(message.len().checked_sub(Self::BYTES)?)?;
+        let header_offset = message.len().checked_sub(Self::BYTES)?;
+        let (message, header) = message.split_at_checked(header_offset)?;
         Some((message, codec::decode(header).ok()?))
     }
 }

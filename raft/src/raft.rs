@@ -1,5 +1,5 @@
-//! One peer as the labs see it: `make`, `start`, `get_state`, `snapshot`, `cond_install_snapshot`,
-//! `kill`.
+//! A Raft peer with the labs' interface: `make`, `start`, `get_state`, `snapshot`,
+//! `cond_install_snapshot` and `kill`.
 
 mod apply_channel;
 mod committed_state;
@@ -42,10 +42,10 @@ use crate::peer_header::PeerHeader;
 use crate::rules::{HealthIssue, Role, Rules};
 use crate::types::{Index, PeerId, Term};
 
-/// What [`Raft::start`] found.
+/// The result of [`Raft::start`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Start {
-    /// Where the command will stand if it is ever committed.
+    /// The command's index, if it is ever committed.
     pub index: Index,
     /// The current term.
     pub term: Term,
@@ -53,12 +53,12 @@ pub struct Start {
     pub is_leader: bool,
 }
 
-/// The role of a peer, as a value to show.
+/// The role of a peer, for display.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RoleName {
     /// Follows a leader, or waits for one.
     Follower,
-    /// Asks whether an election could be won.
+    /// Collects pre-votes, to find out whether it could win an election.
     PreCandidate,
     /// Campaigns.
     Candidate,
@@ -66,7 +66,7 @@ pub enum RoleName {
     Leader,
 }
 
-/// What a peer knows of the cluster, at one moment.
+/// A peer's view of the cluster at one moment.
 #[derive(Clone, Debug)]
 pub struct Status {
     /// This peer.
@@ -79,38 +79,38 @@ pub struct Status {
     pub leader: Option<PeerId>,
     /// Its `commit_index`.
     pub commit_index: Index,
-    /// What its state machine has been given.
+    /// The last index that its state machine has applied.
     pub last_applied: Index,
     /// The last index of its log.
     pub last_index: Index,
-    /// The first index of its log: what is before it is in the snapshot.
+    /// The first index of its log. Earlier entries are in the snapshot.
     pub first_index: Index,
-    /// The size of its logical state without the snapshot, in bytes.
+    /// The logical size of its log in bytes, without the snapshot.
     pub raft_state_bytes: u64,
     /// Whether its disk has room for new entries.
     pub has_room: bool,
-    /// What a write to the log takes, with its sync: a mean of the last few.
+    /// The recent average duration of a log write, including the sync.
     pub write_takes: Duration,
     /// The configuration in force: the latest in the log, committed or not.
     pub configuration: Configuration,
-    /// What keeps this peer from taking part in its cluster, if anything does.
+    /// The condition that keeps this peer from taking part in its cluster, if there is one.
     pub trouble: Option<HealthIssue>,
-    /// The other members, as a leader knows them; empty at any other peer.
+    /// The leader's view of the other members; empty if this peer does not lead.
     pub peers: Vec<PeerStatus>,
 }
 
-/// What a leader knows of another member.
+/// A leader's view of another member.
 #[derive(Clone, Debug)]
 pub struct PeerStatus {
     /// Which member.
     pub id: PeerId,
-    /// How far its log matches the leader's, durably.
+    /// The last index at which the log on its disk matches the leader's.
     pub match_index: Index,
-    /// How long ago it last answered (or this leader was elected).
+    /// The time since its last reply, or since the election if it has not replied.
     pub last_contact: Duration,
 }
 
-/// A handle on one peer. The peer is killed with its last handle.
+/// A handle on one peer. Dropping the last handle kills the peer.
 #[derive(Clone)]
 pub struct Raft {
     inner: Arc<Inner>,
@@ -119,13 +119,14 @@ pub struct Raft {
 struct Inner {
     shared: Arc<Shared>,
     stage: Arc<dyn SnapshotStage>,
-    /// Whether the log belongs to a state machine, which alone says what gets into it.
+    /// Whether the log belongs to a state machine. Then only that machine may add entries and
+    /// snapshots.
     is_replicated: bool,
 }
 
 impl Raft {
-    /// Starts a peer with the labs' pace: `peers[i]` is the end to peer `i`, and `me` is this one's
-    /// place among them. What is committed comes on `apply_ch`, which may be unbuffered.
+    /// Starts a peer with the labs' options. `peers[i]` is the connection to peer `i`, and `me` is
+    /// this peer's index. Committed commands arrive on `apply_ch`, which may be unbuffered.
     pub fn make(
         peers: Vec<Arc<dyn End>>,
         me: usize,
@@ -138,8 +139,8 @@ impl Raft {
 
     /// Starts a peer of a cluster of `me` and `peers`, all of them voters.
     ///
-    /// A snapshot found on disk is not delivered: the service has loaded it already, or reads it
-    /// from the persister before.
+    /// A snapshot found on disk is not delivered on `apply_ch`. The service reads it from the
+    /// persister before it calls this function.
     pub fn make_with(
         me: PeerId,
         peers: Peers,
@@ -155,7 +156,8 @@ impl Raft {
         })
     }
 
-    /// Starts a peer whose committed work goes to a sink: that of a state machine, if it `is_replicated`.
+    /// Starts a peer and its threads. Committed work goes to `sink`; `is_replicated` says whether
+    /// that sink is a state machine's.
     pub(crate) fn launch<S: Sink>(
         me: PeerId,
         cluster: Cluster,
@@ -184,17 +186,18 @@ impl Raft {
         Ok(raft)
     }
 
-    /// Appends `command` to the log if this peer leads, and returns at once: there is no promise
-    /// that it will ever be committed.
+    /// Appends `command` to the log if this peer leads, and returns at once. The command may never
+    /// be committed.
     ///
-    /// The log of a state machine ([`Replicated::raft`](crate::Replicated::raft)) takes no bytes: there, nothing is
-    /// appended, as at a peer that does not lead, and the program's log says why.
+    /// If the log belongs to a state machine ([`Replicated::raft`](crate::Replicated::raft)),
+    /// nothing is appended: the call logs an error and returns as if this peer did not lead.
     pub fn start(&self, command: impl Into<Arc<[u8]>>) -> Start {
         let refused = || Start { index: 0, term: self.get_state().0, is_leader: false };
         if self.inner.is_replicated {
             log::error!(target: "CLNT", "`Raft::start` appends nothing here: {NOT_OURS}; use `submit`");
             return refused();
         }
+
         let mut command = std::iter::once(Payload::from(command.into()));
         let started = self.inner.shared.step(|rules, now| {
             let id = rules.start(&mut command, now);
@@ -206,16 +209,18 @@ impl Raft {
 
     /// The current term, and whether this peer believes it leads.
     pub fn get_state(&self) -> (Term, bool) {
-        let state = |rules: &Rules, runs| (rules.current_term(), runs && rules.is_known_leader());
+        let state = |rules: &Rules, is_running| {
+            (rules.current_term(), is_running && rules.is_known_leader())
+        };
         self.inner.shared.look_while_running(state)
     }
 
-    /// Tells the peer that the service has put everything up to and including `index` into
-    /// `bytes`: the log up to there is discarded. Returns once the snapshot is durable. An index
-    /// that is in a snapshot already changes nothing.
+    /// Saves `bytes`, the service's state up to and including `index`, and discards the log up to
+    /// there. Returns once the snapshot is durable. Does nothing if a snapshot already covers
+    /// `index`.
     ///
-    /// May be called from the thread that reads the apply channel. The state machine of a
-    /// [`Replicated`](crate::Replicated) writes its own snapshots: there, this is refused.
+    /// The thread that reads the apply channel may call this. The call is refused for the peer of a
+    /// [`Replicated`](crate::Replicated), whose state machine writes its own snapshots.
     pub fn snapshot(&self, index: Index, bytes: &[u8]) -> Result<(), SnapshotError> {
         if self.inner.is_replicated {
             return Err(SnapshotError::StateMachine(NOT_OURS.to_owned()));
@@ -228,8 +233,8 @@ impl Raft {
         Ok(())
     }
 
-    /// Always true: a snapshot is delivered only when nothing newer has been. It stays for services
-    /// written against the labs of 2021 and 2022.
+    /// Always returns true, because a snapshot is delivered only if nothing newer has been. The
+    /// method exists for services written for the labs of 2021 and 2022.
     pub fn cond_install_snapshot(&self, _term: Term, _index: Index, _bytes: &[u8]) -> bool {
         true
     }
@@ -237,22 +242,23 @@ impl Raft {
     /// Stops the peer and waits for all its threads. Its durable state can be opened again at once.
     /// A panic in one of its threads is raised again here.
     ///
-    /// Must not be called from a thread of the peer itself, such as a completion.
+    /// Must not be called on one of the peer's own threads, for example in a callback.
     pub fn kill(&self) {
         self.inner.end(true);
     }
 
-    /// [`kill`](Self::kill), but a panic of the state machine's is not raised: [`stopped`](Self::stopped) tells it.
+    /// Like [`kill`](Self::kill), but does not raise a panic of the state machine.
+    /// [`stopped`](Self::stopped) reports that.
     pub(crate) fn kill_quietly(&self) {
         self.inner.end(false);
     }
 
-    /// What answers the other peers: the methods named `Raft.…`.
+    /// The RPC service for the other peers, with the methods named `Raft.…`.
     pub fn service(&self) -> Arc<dyn Service> {
         Arc::new(RaftService { shared: Arc::clone(&self.inner.shared) })
     }
 
-    /// What this peer knows of the cluster now.
+    /// This peer's current view of the cluster.
     pub fn status(&self) -> Status {
         self.inner.shared.look(status_of)
     }
@@ -262,8 +268,8 @@ impl Raft {
         self.inner.shared.stopped()
     }
 
-    /// A channel that is disconnected once the peer has stopped, for whatever reason: see
-    /// [`stopped`](Self::stopped).
+    /// A channel that is disconnected once the peer has stopped. [`stopped`](Self::stopped) has the
+    /// reason.
     pub fn stop_signal(&self) -> Receiver<()> {
         self.inner.shared.stop_signal()
     }
@@ -273,7 +279,7 @@ impl Raft {
     }
 }
 
-/// Why bytes do not get into the log of a state machine.
+/// Why `start` and `snapshot` are refused for the log of a state machine.
 const NOT_OURS: &str = "this log belongs to a state machine, which could not read these bytes";
 
 impl fmt::Debug for Raft {
@@ -289,8 +295,8 @@ impl fmt::Debug for Raft {
 }
 
 impl Inner {
-    /// Stops the peer, and waits for its threads. A panic in one of them is raised again; one of the state machine's only
-    /// with `raises_all`.
+    /// Stops the peer and joins its threads. A thread's panic is raised again, but a panic of the
+    /// state machine only with `raises_all`.
     fn end(&self, raises_all: bool) {
         self.shared.stop(Stopped::killed());
         let Err(panic) = self.shared.join_threads() else { return };
@@ -341,7 +347,7 @@ fn status_of(rules: &Rules, now: std::time::Instant) -> Status {
     }
 }
 
-/// Decodes requests, takes one step, and answers when that is durable.
+/// Serves other peers' requests: decodes one, takes a step, and replies once the result is durable.
 struct RaftService {
     shared: Arc<Shared>,
 }
@@ -352,7 +358,9 @@ impl Service for RaftService {
             log::warn!(target: "NETW", "{method}: a message of another build");
             return Ok(());
         };
-        let (shared, header) = (&self.shared, &header);
+
+        let shared = &self.shared;
+        let header = &header;
         if method == APPEND_ENTRIES.name {
             let args = decode::<AppendEntriesArgs>(method, args);
             if let Some(args) = args.filter(AppendEntriesArgs::is_well_formed) {
@@ -379,17 +387,19 @@ impl Service for RaftService {
     }
 
     fn hung_up(&self, peer: u64) {
-        // A peer that has stopped follows no leader.
+        // A stopped peer has no leader to lose.
         drop(self.shared.step(|rules, now| rules.on_hang_up(PeerId(peer), now)));
     }
 
-    /// One step under the lock; what waits for the disk, the log writer sends, without it.
+    /// A handler takes one step under the lock and never waits for the disk. The log writer sends
+    /// the replies that must wait.
     fn is_prompt(&self) -> bool {
         true
     }
 }
 
-/// What cannot be read is not answered; the sender is of another build, and the log says so.
+/// Decodes a request. One that cannot be decoded comes from another build; it is logged and gets no
+/// reply.
 fn decode<T: Wire>(method: &str, args: &[u8]) -> Option<T> {
     codec::decode(args).map_err(|error| log::warn!(target: "NETW", "{method}: {error}")).ok()
 }

@@ -1,4 +1,4 @@
-//! Names that programs written for earlier versions use, each in terms of its successor.
+//! Released names that have been replaced. Each forwards to its replacement.
 
 use std::time::Duration;
 
@@ -17,24 +17,24 @@ pub use crate::raft::{CommittedState as Holdings, LeadershipTransferError as Han
 #[doc(no_inline)]
 pub use crate::rules::HealthIssue as Trouble;
 
-/// What a peer said of itself when it passed a read on to the leader. Without effect: a leader asks a majority whether it still
-/// leads before it serves any read.
+/// A peer's state at the time it forwarded a read to the leader. It has no effect: before a leader
+/// serves any read, it confirms its leadership with a majority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vouch {
     /// The peer.
     pub peer: PeerId,
     /// Its current term.
     pub term: Term,
-    /// Everything up to this index was in its state.
+    /// The last index that the peer had applied.
     pub applied: Index,
 }
 
-/// Which peer serves a read that another peer passed on: always the one that was asked.
+/// Which peer serves a forwarded read. It is always the peer that was asked.
 #[derive(Debug)]
 pub enum ReadBy<'a, M> {
     /// This peer, from its state.
     Us(&'a M),
-    /// Never the case.
+    /// Never returned.
     Voucher,
 }
 
@@ -74,15 +74,16 @@ impl<M: StateMachine> Replicated<M> {
         self.transfer_leadership_to(successor, timeout)
     }
 
-    /// This peer, its term and what it has applied; and the leader, as far as this peer knows.
+    /// Returns this peer's id, term and applied index, and the leader if one is known.
     #[deprecated(note = "use `leader`")]
     pub fn vouch(&self) -> (Vouch, Option<PeerId>) {
         let (term, leader) = self.leader();
         let applied = self.status().last_applied;
-        (Vouch { peer: self.raft().shared().look(|rules, _| rules.me()), term, applied }, leader)
+        let peer = self.raft().shared().look(|rules, _| rules.me());
+        (Vouch { peer, term, applied }, leader)
     }
 
-    /// [`read_with`](Self::read_with).
+    /// The same as [`read_with`](Self::read_with).
     #[deprecated(note = "use `read_with`")]
     pub fn read_vouched_with(
         &self,
@@ -92,7 +93,7 @@ impl<M: StateMachine> Replicated<M> {
         self.read_with(move |state| done(state.map(ReadBy::Us)));
     }
 
-    /// [`ask_read_index`](Self::ask_read_index).
+    /// The same as [`ask_read_index`](Self::ask_read_index).
     #[deprecated(note = "use `ask_read_index`")]
     pub fn read_index_with(
         &self,
@@ -102,8 +103,8 @@ impl<M: StateMachine> Replicated<M> {
         self.ask_read_index(done);
     }
 
-    /// Looks at what this peer has applied, on the thread that applies, whatever other peers have done since: not linearizable.
-    /// `here` is not called.
+    /// Runs `f` on this peer's state, on the applier thread. The read is not linearizable: other
+    /// peers may have applied more. `here` is never called.
     #[deprecated(note = "use `read_with`, or `ask_read_index` and `read_from_until`")]
     pub fn look_with<R>(
         &self,

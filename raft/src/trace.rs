@@ -1,8 +1,9 @@
-//! One line per event, one fixed form: topic (the log target), peer, term, then the event in the
-//! paper's words. The logger puts the time in front.
+//! Debug logging of the rules: one line per event, with the topic (the log target), the peer, the
+//! term and the event. The logger adds the time.
 //!
-//! Topics of the rules: `VOTE TERM LEAD REPL CMIT PERS SNAP CONF`; the network has `NETW`, the service `CLNT`. Each
-//! change of role or term, each answer to a candidate and each commit of a leader has a line; other messages have none.
+//! The rules use the topics `VOTE TERM LEAD REPL CMIT PERS SNAP CONF`, the network uses `NETW`, and
+//! the service `CLNT`. Every change of role or term, every reply to a candidate and every commit by
+//! a leader is logged. Other messages are not.
 
 /// Traces one event of a peer's rules: `trace!(rules, "VOTE", "grants …")`.
 macro_rules! trace {

@@ -1,4 +1,4 @@
-//! The small types everything here is written in.
+//! The basic types: terms, indexes, peer ids and kinds of entries.
 
 use std::fmt;
 
@@ -6,13 +6,13 @@ use serde::{Deserialize, Serialize};
 
 pub use oarlock_storage::{Entry, EntryId, Part, Snapshot, SnapshotMeta};
 
-/// A term: the logical clock of section 5.1. Never falls at any peer.
+/// A term: the logical clock of section 5.1. A peer's term never decreases.
 pub type Term = u64;
 
 /// A position in the log; the first entry has index 1.
 pub type Index = u64;
 
-/// The identity of one peer, never given to another.
+/// The id of a peer. An id is never reused for another peer.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -31,8 +31,8 @@ pub enum EntryKind {
     Command,
     /// Written by a new leader, so that it has an entry of its own term to commit (section 8).
     NoOp,
-    /// The members from here on: an encoded [`Configuration`](crate::Configuration). It is
-    /// in force as soon as it is in the log, committed or not (section 6).
+    /// An encoded [`Configuration`](crate::Configuration). It is in force as soon as it is in the
+    /// log, committed or not (section 6).
     Configuration,
 }
 

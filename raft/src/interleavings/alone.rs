@@ -23,7 +23,8 @@ fn leader(disk: DiskOf) -> (Replicated<List>, List, Platter) {
 }
 
 fn peer(disk: DiskOf) -> (Replicated<List>, List, Platter) {
-    let (list, platter) = (List::default(), Platter::default());
+    let list = List::default();
+    let platter = Platter::default();
     let peer = Replicated::open(
         PeerId(1),
         Peers::new(),
@@ -51,7 +52,8 @@ pub(super) fn callers(disk: DiskOf) {
     let prompt = Prompt::begin();
     let callers: Vec<_> = (0..2u64)
         .map(|caller| {
-            let (peer, platter) = (peer.clone(), platter.clone());
+            let peer = peer.clone();
+            let platter = platter.clone();
             thread::spawn(move || {
                 for nth in 0..2 {
                     let before = peer.submit(&Append(caller * 10 + nth)).expect("it leads");
@@ -64,6 +66,7 @@ pub(super) fn callers(disk: DiskOf) {
     for caller in callers {
         caller.join().expect("a caller");
     }
+
     prompt.end();
     assert!(list.items().starts_with(&seen), "{seen:?} is no beginning");
     let mut items: Vec<_> = list.items().iter().map(|(_, item)| *item).collect();
@@ -78,13 +81,13 @@ pub(super) fn callers(disk: DiskOf) {
 pub(super) fn together(disk: DiskOf) {
     let (peer, list, platter) = leader(disk);
     let prompt = Prompt::begin();
-    let told = Told::default();
+    let notified = Told::default();
     let caller = thread::spawn({
         let peer = peer.clone();
         move || [7, 8].map(|item| peer.submit(&Append(item)).expect("it leads"))
     });
     let (promise, all_told) = promise();
-    let tells: Vec<_> = (0..3).map(|_| told.expect()).collect();
+    let tells: Vec<_> = (0..3).map(|_| notified.expect()).collect();
     let rest = Mutex::new((tells, Some(promise)));
     peer.submit_all_with(&[Append(1), Append(2), Append(3)], move |nth, answer| {
         answer.expect("it leads");
@@ -100,7 +103,7 @@ pub(super) fn together(disk: DiskOf) {
     all_told.wait().expect("all are answered");
     let places = caller.join().expect("a caller");
     prompt.end();
-    told.check();
+    notified.check();
     assert!(places[0] < places[1]);
     let mut items: Vec<_> = list.items().iter().map(|(_, item)| *item).collect();
     let first = items.iter().position(|item| *item == 1).expect("it was applied");
@@ -115,14 +118,18 @@ pub(super) fn together(disk: DiskOf) {
 /// told, once.
 pub(super) fn killed(disk: DiskOf) {
     let (peer, list, platter) = peer(disk);
-    let told = Told::default();
+    let notified = Told::default();
     let caller = thread::spawn({
-        let (peer, told, list, platter) =
-            (peer.clone(), told.clone(), list.clone(), platter.clone());
+        let peer = peer.clone();
+        let notified = notified.clone();
+        let list = list.clone();
+        let platter = platter.clone();
         move || {
             peer.wait_for_leader((0, None), far_off());
             for item in 0..2 {
-                let (tell, list, platter) = (told.expect(), list.clone(), platter.clone());
+                let tell = notified.expect();
+                let list = list.clone();
+                let platter = platter.clone();
                 peer.submit_with(&Append(item), move |answer| {
                     tell();
                     if let Ok(place) = answer {
@@ -131,9 +138,9 @@ pub(super) fn killed(disk: DiskOf) {
                     }
                 });
             }
-            let tell = told.expect();
+            let tell = notified.expect();
             peer.read_with(move |_| tell());
-            let tell = told.expect();
+            let tell = notified.expect();
             peer.look_with(|list| Some(list.items()), List::items, move |_| tell());
         }
     });
@@ -149,19 +156,20 @@ pub(super) fn killed(disk: DiskOf) {
     assert!(platter.held().closed, "killed, and its disk is in use");
     caller.join().expect("a caller");
     waiter.join().expect("a caller");
-    told.check();
+    notified.check();
 }
 
 /// A caller reads the applied state while a command is applied and the peer is
 /// killed: the state is gone before the kill returns.
 pub(super) fn looked_at_and_killed() {
     let (peer, list, _) = leader(Disk::slow);
-    let told = Told::default();
+    let notified = Told::default();
     let looker = thread::spawn({
-        let (peer, told) = (peer.clone(), told.clone());
+        let peer = peer.clone();
+        let notified = notified.clone();
         move || {
             for _ in 0..2 {
-                let tell = told.expect();
+                let tell = notified.expect();
                 peer.look_with(
                     |list| Some(list.items()).filter(|items| !items.is_empty()),
                     List::items,
@@ -174,17 +182,18 @@ pub(super) fn looked_at_and_killed() {
     peer.kill();
     assert_eq!(Arc::strong_count(&list.0), 1, "killed, and its state is there");
     looker.join().expect("a looker");
-    told.check();
+    notified.check();
 }
 
-/// A snapshot that was asked for, which waits for the disk, behind another write; perhaps the peer is
-/// killed meanwhile.
+/// A snapshot that was asked for, which waits for the disk, behind another write; perhaps the peer
+/// is killed meanwhile.
 pub(super) fn snapshot(disk: DiskOf, with_kill: bool) {
     let (peer, _, platter) = leader(disk);
     peer.submit(&Append(1)).expect("it leads");
     let prompt = Prompt::begin();
     let waiter = thread::spawn({
-        let (peer, platter) = (peer.clone(), platter.clone());
+        let peer = peer.clone();
+        let platter = platter.clone();
         move || match peer.take_snapshot(NEVER) {
             Ok(index) => assert_eq!(platter.held().snapshot.index, index, "not on disk"),
             Err(TakeSnapshotError::Stopped(_)) if with_kill => {}
@@ -198,6 +207,7 @@ pub(super) fn snapshot(disk: DiskOf, with_kill: bool) {
     if with_kill {
         peer.kill();
     }
+
     waiter.join().expect("a waiter");
     writer.join().expect("a writer");
     prompt.end();
@@ -208,7 +218,8 @@ pub(super) fn snapshot(disk: DiskOf, with_kill: bool) {
 pub(super) fn killed_twice() {
     let (peer, _, platter) = peer(Disk::slow);
     let other = thread::spawn({
-        let (peer, platter) = (peer.clone(), platter.clone());
+        let peer = peer.clone();
+        let platter = platter.clone();
         move || {
             peer.kill();
             assert!(platter.held().closed, "killed, and its disk is in use");

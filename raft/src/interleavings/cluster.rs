@@ -48,7 +48,8 @@ impl Pair {
         let mut pair =
             Self { services, peers: Vec::new(), lists: Vec::new(), platters: Vec::new() };
         for id in [PeerId(1), PeerId(2)] {
-            let (list, platter) = (List::default(), Platter::default());
+            let list = List::default();
+            let platter = Platter::default();
             let cluster = Cluster {
                 initial: Configuration::of_voters([PeerId(1), PeerId(2)]),
                 connect: Arc::new(Everybody(Arc::clone(&pair.services))),
@@ -87,10 +88,11 @@ impl Pair {
 pub(super) fn callers() {
     let pair = Pair::start(Disk::slow);
     let leader = pair.leader();
-    let told = Told::default();
+    let notified = Told::default();
     let prompt = Prompt::begin();
     let other = thread::spawn({
-        let (leader, tell) = (leader.clone(), told.expect());
+        let leader = leader.clone();
+        let tell = notified.expect();
         move || leader.submit_with(&Append(2), |_| tell())
     });
     let answer = leader.submit(&Append(1));
@@ -104,10 +106,12 @@ pub(super) fn callers() {
         assert_eq!(durable, 2, "a majority of two");
         prompt.end();
     }
+
     let lists = pair.lists.clone();
     pair.end();
-    told.check();
-    let (a, b) = (lists[0].items(), lists[1].items());
+    notified.check();
+    let a = lists[0].items();
+    let b = lists[1].items();
     assert!(a.starts_with(&b) || b.starts_with(&a), "{a:?}, {b:?}");
 }
 
@@ -115,9 +119,10 @@ pub(super) fn callers() {
 pub(super) fn member_leaves() {
     let pair = Pair::start(Disk::slow);
     let leader = pair.leader();
-    let told = Told::default();
+    let notified = Told::default();
     let caller = thread::spawn({
-        let (leader, tell) = (leader.clone(), told.expect());
+        let leader = leader.clone();
+        let tell = notified.expect();
         move || leader.submit_with(&Append(1), |_| tell())
     });
     let other = pair.peers.iter().map(|peer| peer.status().id).find(|id| *id != leader.status().id);
@@ -132,19 +137,21 @@ pub(super) fn member_leaves() {
         }
         prompt.end();
     }
+
     caller.join().expect("a caller");
     pair.end();
-    told.check();
+    notified.check();
 }
 
 /// The leader passes its leadership on while a command comes, and perhaps is killed meanwhile.
 pub(super) fn transfers_leadership(with_kill: bool) {
     let pair = Pair::start(Disk::slow);
     let leader = pair.leader();
-    let told = Told::default();
+    let notified = Told::default();
     let prompt = Prompt::begin();
     let caller = thread::spawn({
-        let (leader, tell) = (leader.clone(), told.expect());
+        let leader = leader.clone();
+        let tell = notified.expect();
         move || leader.submit_with(&Append(1), |_| tell())
     });
     let old = leader.status().id;
@@ -155,27 +162,30 @@ pub(super) fn transfers_leadership(with_kill: bool) {
     if with_kill {
         leader.kill();
     }
+
     let outcome = transfer_leadership.join().expect("the caller");
     if !with_kill && !model::deadlines_come_early() {
         assert_ne!(outcome, Ok(old));
         outcome.expect("the other is there");
         prompt.end();
     }
+
     caller.join().expect("a caller");
     drop(leader);
     pair.end();
-    told.check();
+    notified.check();
 }
 
 /// One is killed while the other works on.
 pub(super) fn one_is_killed() {
     let pair = Pair::start(Disk::slow);
-    let told = Told::default();
+    let notified = Told::default();
     let callers: Vec<_> = pair
         .peers
         .iter()
         .map(|peer| {
-            let (peer, tell) = (peer.clone(), told.expect());
+            let peer = peer.clone();
+            let tell = notified.expect();
             thread::spawn(move || {
                 peer.wait_for_leader((0, None), far_off());
                 peer.submit_with(&Append(1), |_| tell());
@@ -189,11 +199,11 @@ pub(super) fn one_is_killed() {
     for caller in callers {
         caller.join().expect("a caller");
     }
-    told.check();
+    notified.check();
 }
 
-/// Two callers at a leader that no follower answers any more: their commands are in its log at once, though
-/// they are not answered.
+/// Two callers at a leader that no follower answers any more: their commands are in its log at
+/// once, though they are not answered.
 pub(super) fn cut_off() {
     let pair = Pair::start(Disk::slow);
     let leader = pair.leader();
@@ -215,6 +225,7 @@ pub(super) fn cut_off() {
         }
         prompt.end();
     }
+
     leader.kill();
     for caller in callers {
         caller.join().expect("a caller");

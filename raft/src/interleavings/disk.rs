@@ -50,7 +50,8 @@ impl Disk {
     }
 
     fn new(platter: &Platter, broken_at: usize) -> Self {
-        let (memory, platter) = (MemoryPersister::new(), platter.clone());
+        let memory = MemoryPersister::new();
+        let platter = platter.clone();
         Self { memory, platter, broken_at }
     }
 

@@ -1,5 +1,5 @@
-//! Scenes with a follower: requests on network threads, answers that wait for the disk, callers that
-//! wait for a leader.
+//! Scenes with a follower: requests on network threads, answers that wait for the disk, callers
+//! that wait for a leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,7 +45,7 @@ fn append(
     from: Index,
     to: Index,
     platter: &Platter,
-    told: &Told,
+    notified: &Told,
     must_answer: bool,
 ) -> Awaited<()> {
     let entries = (from..=to).map(|index| Entry {
@@ -61,7 +61,9 @@ fn append(
         leader_commit: from - 1,
         entries: entries.collect(),
     };
-    let (peer, platter, tell) = (peer.clone(), platter.clone(), told.expect());
+    let peer = peer.clone();
+    let platter = platter.clone();
+    let tell = notified.expect();
     let service = peer.service();
     let (answered, answer) = promise();
     let done = Completion::new(move |reply| {
@@ -97,10 +99,11 @@ fn decode<T: Wire>(bytes: Vec<u8>) -> T {
 fn ask_for_vote(
     peer: &Replicated<List>,
     platter: &Platter,
-    told: &Told,
+    notified: &Told,
     must_answer: bool,
 ) -> Awaited<()> {
-    let (term, candidate_id) = (1, PeerId(2));
+    let term = 1;
+    let candidate_id = PeerId(2);
     let args = RequestVoteArgs {
         pre_vote: false,
         is_transfer: false,
@@ -108,7 +111,9 @@ fn ask_for_vote(
         candidate_id,
         last_log: EntryId::default(),
     };
-    let (peer, platter, tell) = (peer.clone(), platter.clone(), told.expect());
+    let peer = peer.clone();
+    let platter = platter.clone();
+    let tell = notified.expect();
     let service = peer.service();
     let (answered, answer) = promise();
     let done = Completion::new(move |reply| {
@@ -127,54 +132,62 @@ fn ask_for_vote(
     answer
 }
 
-/// Requests on three network threads. Where the peer is not killed, all are answered without waiting
-/// for a time-out.
+/// Requests on three network threads. Where the peer is not killed, all are answered without
+/// waiting for a time-out.
 pub(super) fn requests(disk: DiskOf, with_kill: bool) {
-    let (platter, told) = (Platter::default(), Told::default());
+    let platter = Platter::default();
+    let notified = Told::default();
     let peer = follower(disk, &platter);
     let prompt = Prompt::begin();
     let mut network = Vec::new();
     for nth in 0..3u64 {
-        let (peer, platter, told) = (peer.clone(), platter.clone(), told.clone());
+        let peer = peer.clone();
+        let platter = platter.clone();
+        let notified = notified.clone();
         network.push(thread::spawn(move || match nth {
-            0 => vec![ask_for_vote(&peer, &platter, &told, !with_kill)],
+            0 => vec![ask_for_vote(&peer, &platter, &notified, !with_kill)],
             1 => vec![
-                append(&peer, 1, 2, &platter, &told, !with_kill),
-                append(&peer, 3, 3, &platter, &told, !with_kill),
+                append(&peer, 1, 2, &platter, &notified, !with_kill),
+                append(&peer, 3, 3, &platter, &notified, !with_kill),
             ],
             // The first ones again, which may come before them, or say nothing new.
-            _ => vec![append(&peer, 1, 2, &platter, &told, !with_kill)],
+            _ => vec![append(&peer, 1, 2, &platter, &notified, !with_kill)],
         }));
     }
+
     if with_kill {
         peer.kill();
     }
+
     for thread in network {
         for answer in thread.join().expect("a network thread") {
             answer.wait();
         }
     }
+
     if !with_kill {
         assert_eq!(platter.held().last.index, 3);
         prompt.end();
         peer.kill();
     }
-    told.check();
+    notified.check();
 }
 
 /// A caller waits for a leader, and one shows itself; or the peer is killed.
 pub(super) fn leader_awaited(with_leader: bool) {
-    let (platter, told) = (Platter::default(), Told::default());
+    let platter = Platter::default();
+    let notified = Told::default();
     let peer = follower(Disk::slow, &platter);
     let prompt = Prompt::begin();
     let waiter = thread::spawn({
         let peer = peer.clone();
-        // A leader that shows itself once is forgotten after a time-out: then the wait ends as well.
+        // A leader that shows itself once is forgotten after a time-out: then the wait ends as
+        // well.
         let deadline = deadline_in(TIMEOUT);
         move || peer.wait_for_leader((0, None), deadline)
     });
     if with_leader {
-        let answer = append(&peer, 1, 1, &platter, &told, false);
+        let answer = append(&peer, 1, 1, &platter, &notified, false);
         answer.wait();
         let known = waiter.join().expect("the caller that waits");
         assert!(known == (1, Some(PeerId(2))) || deadlines_come_early());
@@ -185,29 +198,34 @@ pub(super) fn leader_awaited(with_leader: bool) {
         waiter.join().expect("the caller that waits");
         prompt.end();
     }
-    told.check();
+    notified.check();
 }
 
-/// Entries in numbers: while the applier rests no thread wakes it, and at the end it has done all that
-/// came.
+/// Entries in numbers: while the applier rests no thread wakes it, and at the end it has done all
+/// that came.
 pub(super) fn applier_rests() {
-    let (platter, told) = (Platter::default(), Told::default());
+    let platter = Platter::default();
+    let notified = Told::default();
     let peer = follower(Disk::slow, &platter);
+
     // Each commits what is before it.
     for (from, to) in [(1, 2), (3, 4), (5, 5), (6, 6)] {
-        append(&peer, from, to, &platter, &told, true).wait();
+        append(&peer, from, to, &platter, &notified, true).wait();
     }
+
     // No other leader shows itself: this waits for longer than any rest.
     peer.wait_for_leader((1, Some(PeerId(2))), deadline_in(PROMPTLY));
     let applied = peer.raft().status().last_applied;
     assert!(applied == 5 || deadlines_come_early(), "applied {applied}");
     peer.kill();
-    told.check();
+    notified.check();
 }
 
-/// A read waits for an entry that is still to come, which no message says to be committed; or the peer is killed.
+/// A read waits for an entry that is still to come, which no message says to be committed; or the
+/// peer is killed.
 pub(super) fn reader_waits(with_kill: bool) {
-    let (platter, told) = (Platter::default(), Told::default());
+    let platter = Platter::default();
+    let notified = Told::default();
     let peer = follower(Disk::slow, &platter);
     let prompt = Prompt::begin();
     let reader = thread::spawn({
@@ -215,17 +233,18 @@ pub(super) fn reader_waits(with_kill: bool) {
         move || peer.read_from_until(EntryId::new(3, 1), |_| (), far_off())
     });
     for (from, to) in [(1, 2), (3, 3)] {
-        append(&peer, from, to, &platter, &told, true).wait();
+        append(&peer, from, to, &platter, &notified, true).wait();
         if with_kill {
             peer.kill();
             break;
         }
     }
+
     let found = reader.join().expect("the reader");
     assert_eq!(found.is_err(), with_kill);
     prompt.end();
     peer.kill();
-    told.check();
+    notified.check();
 }
 
 #[test]

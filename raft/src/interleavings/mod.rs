@@ -1,5 +1,5 @@
-//! The threads of a peer under every order in which they may run: the shipped code, on locks, threads
-//! and time that a scheduler decides about (`oarlock_sync::model`).
+//! The threads of a peer under every order in which they may run: the shipped code, on locks,
+//! threads and time that a scheduler decides about (`oarlock_sync::model`).
 //!
 //! Goal: no thread waits for ever, or until some deadline comes to the rescue; every caller is told
 //! exactly once; nothing is said before it is on disk; what is committed is applied in order, once;
@@ -77,8 +77,8 @@ fn options() -> ReplicatedOptions {
     }
 }
 
-/// A stretch in which no thread may have to wait for a deadline. Where the exploration lets deadlines
-/// come early it says nothing.
+/// A stretch in which no thread may have to wait for a deadline. Where the exploration lets
+/// deadlines come early it says nothing.
 struct Prompt {
     begun: Duration,
 }
@@ -102,12 +102,12 @@ struct Told(Arc<Mutex<Vec<u32>>>);
 impl Told {
     /// A new caller, who is to call the function it gets.
     fn expect(&self) -> impl FnOnce() + Send + 'static {
-        let told = Arc::clone(&self.0);
-        let mut counts = told.lock().expect("no thread panics with it");
+        let notified = Arc::clone(&self.0);
+        let mut counts = notified.lock().expect("no thread panics with it");
         counts.push(0);
         let caller = counts.len() - 1;
         drop(counts);
-        move || told.lock().expect("no thread panics with it")[caller] += 1
+        move || notified.lock().expect("no thread panics with it")[caller] += 1
     }
 
     /// Everybody was told, once.

@@ -24,7 +24,7 @@ struct FrozenList {
     alive: Arc<AtomicUsize>,
     last_frozen: Vec<u8>,
     /// Whom to tell of the first that is published.
-    told: Arc<Mutex<Option<Promise<usize>>>>,
+    notified: Arc<Mutex<Option<Promise<usize>>>>,
 }
 
 struct Image {
@@ -67,31 +67,34 @@ impl StateMachine for FrozenList {
     fn freeze(&mut self, _: Option<&Snapshot>, _: Room) -> Option<Box<dyn Frozen>> {
         assert_eq!(self.alive.fetch_add(1, Ordering::SeqCst), 0, "two at a time");
         self.last_frozen = self.list.snapshot();
-        let (content, alive) = (self.last_frozen.clone(), Arc::clone(&self.alive));
+        let content = self.last_frozen.clone();
+        let alive = Arc::clone(&self.alive);
         Some(Box::new(Image { content, alive }))
     }
 
     fn published(&mut self, snapshot: &Snapshot) -> Option<Box<dyn Send>> {
         assert_eq!(*snapshot.bytes(), *self.last_frozen, "the state that was frozen last");
-        let told = self.told.lock().expect("no thread panics with it").take();
-        if let Some(told) = told {
-            told.keep(snapshot.len() / 8);
+        let notified = self.notified.lock().expect("no thread panics with it").take();
+        if let Some(notified) = notified {
+            notified.keep(snapshot.len() / 8);
         }
         None
     }
 }
 
-/// Two commands, each of which makes a snapshot due: both are answered while states are written, and
-/// one is published without waiting for anything but the disk; or the peer is killed meanwhile, and
-/// nothing of it is left.
+/// Two commands, each of which makes a snapshot due: both are answered while states are written,
+/// and one is published without waiting for anything but the disk; or the peer is killed meanwhile,
+/// and nothing of it is left.
 pub(super) fn frozen(with_kill: bool) {
-    let (list, platter, alive) = (List::default(), Platter::default(), Arc::default());
+    let list = List::default();
+    let platter = Platter::default();
+    let alive = Arc::default();
     let (tell, published) = promise();
     let machine = FrozenList {
         list: list.clone(),
         alive: Arc::clone(&alive),
         last_frozen: Vec::new(),
-        told: Arc::new(Mutex::new(Some(tell))),
+        notified: Arc::new(Mutex::new(Some(tell))),
     };
     let options =
         ReplicatedOptions { snapshot_log_bytes: Some(1), snapshot_log_bytes_max: 1, ..options() };

@@ -11,8 +11,11 @@ use crate::peer_header::{LastAcknowledged, PeerHeader, VoterSet};
 
 #[test]
 fn votes() {
-    let (term, last_log) = (300, EntryId::new(70_000, 299));
-    let (pre_vote, is_transfer, candidate_id) = (true, false, PeerId(2));
+    let term = 300;
+    let last_log = EntryId::new(70_000, 299);
+    let pre_vote = true;
+    let is_transfer = false;
+    let candidate_id = PeerId(2);
     assert_encoded(
         &RequestVoteArgs { pre_vote, is_transfer, term, candidate_id, last_log },
         "0101002c01(6)02(7)701101(5)2b01(6)",
@@ -37,7 +40,8 @@ fn entries() {
         entry(9, EntryKind::NoOp, b""),
         entry(10, EntryKind::Configuration, b"c"),
     ];
-    let (leader_id, prev_log) = (PeerId(1), EntryId::new(7, 2));
+    let leader_id = PeerId(1);
+    let prev_log = EntryId::new(7, 2);
     assert_encoded(
         &AppendEntriesArgs { term: 3, leader_id, prev_log, leader_commit: 6, entries },
         "0103(7)01(7)07(7)02(7)06(7)03(7)08(7)03(8)03(7)61626309(7)03(7)01(8)0a(7)03(7)0201(7)63",
@@ -85,7 +89,8 @@ fn configurations_of_the_first_version_are_read() {
     let found = Configuration::decode(&former).expect("a configuration of the first version");
     assert_eq!(found.voters().iter().copied().collect::<Vec<_>>(), [PeerId(7)]);
     assert!(!found.has_storage_ids() && found.bootstrap().is_done());
-    let (former, new) = (StorageId::of_former(), StorageId::of_new());
+    let former = StorageId::of_former();
+    let new = StorageId::of_new();
     assert!(
         found.may_record_storage_id(PeerId(7), former)
             && !found.may_record_storage_id(PeerId(7), new)
@@ -97,7 +102,8 @@ fn configurations_of_the_first_version_are_read() {
 fn cards() {
     let receiver =
         LastAcknowledged { storage_id: StorageId(4), term: 5, index: 6, has_voted: true };
-    let (storage_id, bootstrap) = (StorageId(3), Bootstrap::begun(StorageId(9)));
+    let storage_id = StorageId(3);
+    let bootstrap = Bootstrap::begun(StorageId(9));
     let voters = VoterSet::of(&Configuration::of_voters([1, 2, 3].map(PeerId)));
     assert_eq!(voters.ids(), [1, 2, 3].map(PeerId));
     let header =

@@ -1,5 +1,5 @@
-//! The applier: gives what is committed to the service, in order, exactly once. It may block there
-//! as long as it likes; it holds no lock meanwhile.
+//! The applier thread, which passes committed entries to the service in order and exactly once. It
+//! holds no lock while the service runs, so the service may block.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
@@ -8,16 +8,16 @@ use crate::error::{self, StateMachinePanic, Stopped};
 use crate::peer::Shared;
 use crate::rules::ApplyWork;
 
-/// Where committed work goes.
+/// The service's side of the applier: a state machine, or the labs' apply channel.
 pub(crate) trait Sink: Send + 'static {
-    /// Takes one piece of work. `Err` means that the service is gone: the applier ends.
+    /// Handles one piece of work. An error ends the applier.
     fn take(&mut self, work: ApplyWork, shared: &Shared) -> Result<(), ServiceGone>;
 
-    /// Nothing more will come.
+    /// Called once when the applier ends.
     fn end(&mut self, shared: &Shared);
 }
 
-/// The service is gone, or cannot take what comes; then the peer has been stopped for that reason.
+/// The service has gone away, or could not handle its work and has stopped the peer.
 #[derive(Debug)]
 pub(crate) struct ServiceGone;
 
@@ -25,7 +25,7 @@ pub(crate) fn applier_thread(shared: &Arc<Shared>, mut sink: impl Sink) {
     let mut applied = shared.look(|rules, _| rules.last_applied());
     while let Ok(work) = shared.take(&shared.committed, |rules, now| rules.apply_due(applied, now))
     {
-        let done = match &work {
+        let last_index = match &work {
             ApplyWork::Entries(entries) => entries.last().map(|entry| entry.id.index),
             ApplyWork::Restore(snapshot) => Some(snapshot.meta.last_included.index),
             _ => None,
@@ -35,16 +35,17 @@ pub(crate) fn applier_thread(shared: &Arc<Shared>, mut sink: impl Sink) {
             Ok(Err(ServiceGone)) => break,
             Err(panic) => {
                 let text = error::text_of(&*panic);
-                let at = done.map_or_else(String::new, |last| {
+                let at = last_index.map_or_else(String::new, |last| {
                     format!(" at log entries {} to {last}", applied + 1)
                 });
                 shared.stop(Stopped(format!("the state machine panicked{at}: {text}")));
-                // The callers that wait behind it are told. A further panic then is not the cause.
+                // Fail the waiting callers. A second panic in their callbacks must not hide the
+                // first.
                 drop(catch_unwind(AssertUnwindSafe(|| sink.end(shared))));
                 resume_unwind(Box::new(StateMachinePanic(panic)));
             }
         }
-        applied = done.unwrap_or(applied);
+        applied = last_index.unwrap_or(applied);
     }
     sink.end(shared);
 }

@@ -1,10 +1,10 @@
-//! What a peer tells people of lost directories: once each time it changes, in its log.
+//! Logs this peer's health issue and the members that have lost their data, once per change.
 
 use crate::peer::Shared;
 use crate::rules::{HealthIssue, Rules};
 use crate::types::PeerId;
 
-/// The last notice.
+/// The issues that were logged last.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct HealthLog {
     issue: Option<HealthIssue>,
@@ -16,21 +16,21 @@ impl HealthLog {
         Self { issue: rules.health_issue(), lost: rules.lost_members() }
     }
 
-    /// Whether there is something else to say than last time.
-    pub(super) fn is_news(&self, rules: &Rules) -> bool {
+    /// Whether the issues differ from those that were logged last.
+    pub(super) fn has_changed(&self, rules: &Rules) -> bool {
         *self != Self::of(rules)
     }
 
-    /// Says what has changed.
-    pub(super) fn say(&mut self, shared: &Shared) {
-        let (me, configuration, now) =
+    /// Logs the issues that are new.
+    pub(super) fn log_changes(&mut self, shared: &Shared) {
+        let (me, configuration, current) =
             shared.look(|rules, _| (rules.me(), rules.configuration().clone(), Self::of(rules)));
-        if let Some(issue) = now.issue.as_ref().filter(|_| now.issue != self.issue) {
+        if let Some(issue) = current.issue.as_ref().filter(|_| current.issue != self.issue) {
             log::error!(target: "CONF", "{}", issue.explain(me, &configuration));
         }
-        for &peer in now.lost.iter().filter(|peer| !self.lost.contains(peer)) {
+        for &peer in current.lost.iter().filter(|peer| !self.lost.contains(peer)) {
             log::error!(target: "CONF", "{}", HealthIssue::LostMemory.explain(peer, &configuration));
         }
-        *self = now;
+        *self = current;
     }
 }

@@ -1,15 +1,15 @@
-//! What the snapshot thread is to do.
+//! The jobs that the applier gives to the snapshot thread.
 
 use oarlock_storage::SnapshotMeta;
 
 use crate::replicated::state_machine::Frozen;
 use crate::rules::SnapshotReason;
 
-/// What the snapshot thread is to do.
+/// One job of the snapshot thread.
 pub(crate) enum Job {
     /// Write this snapshot, and make it current.
     Write(FrozenState),
-    /// Drop this, which takes long.
+    /// Drop this large value, which would take too long on the applier.
     Drop(Box<dyn Send>),
 }
 

@@ -1,9 +1,11 @@
-//! The log writer: the one thread that writes the log. (Snapshots are written aside by others.) It takes everything queued, makes it
-//! durable with one write and one sync (group commit), and then speaks for it.
+//! The log writer, the only thread that writes the log. It takes all queued mutations, makes them
+//! durable with one write and one sync (group commit), and then releases the replies that waited
+//! for them. Other threads write this peer's own snapshots to staging files.
 //!
-//! What has no room waits here, in order, and everything behind it; except for terms and votes,
-//! which rest on nothing in front of them, and for a snapshot of our own, which makes the entries it
-//! covers unnecessary and gives space back. No answer that rests on what waits is sent.
+//! When the disk is full, the step that does not fit waits here with all later steps, and no reply
+//! that depends on them is sent. Two things may overtake waiting steps:
+//! - The term and the vote, which depend on no earlier step.
+//! - This peer's own snapshot, which makes the entries it covers unnecessary and frees space.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,20 +18,21 @@ use crate::mutation::WriteStep;
 use crate::peer::Shared;
 use crate::rules::{Persisted, Rules, WriteReport};
 
-/// The disk, and the snapshot a leader is sending.
+/// The log writer's state: the storage, and the steps that are not written yet.
 pub(crate) struct LogWriter {
     persister: Box<dyn Persister>,
     stage: Arc<dyn SnapshotStage>,
+    /// The staged snapshot that a leader is sending.
     receiving: Option<Box<dyn SnapshotWriter>>,
-    /// What is still to be written, oldest first. Empty after every visit but those that end for
-    /// want of space.
+    /// The steps still to write, oldest first. Between calls of `write` it is empty unless the disk
+    /// is full.
     waiting: VecDeque<WriteStep>,
-    /// How many bytes of the log were written when this was last asked.
+    /// The storage's count of written log bytes at the last report.
     written_bytes: u64,
 }
 
-/// The thread's body: writes until the peer stops. The first storage error stops the peer for good, before anything that
-/// rests on it is spoken.
+/// The thread's body: writes until the peer stops. The first storage error stops the peer for good,
+/// before any reply that depends on the failed write is sent.
 pub(crate) fn log_writer_thread(shared: &Arc<Shared>, mut writer: LogWriter) {
     while let Ok(work) = shared.take(&shared.log_writer, Rules::writes_due) {
         match writer.write(work.steps) {
@@ -45,7 +48,7 @@ impl LogWriter {
         Self { stage, persister, receiving: None, waiting: VecDeque::new(), written_bytes: 0 }
     }
 
-    /// Makes the steps durable, in order, behind those that wait.
+    /// Makes `steps` durable in order, after any steps that still wait for room.
     pub(crate) fn write(&mut self, steps: Vec<WriteStep>) -> Result<WriteReport, StorageError> {
         for step in steps {
             match step {
@@ -53,6 +56,7 @@ impl LogWriter {
                 step => self.waiting.push_back(step),
             }
         }
+
         let mut snapshot = None;
         let persisted = loop {
             match self.write_in_order(&mut snapshot) {
@@ -60,8 +64,9 @@ impl LogWriter {
                 Err(StorageError::NoSpace { .. }) => {}
                 Err(error) => return Err(error),
             }
-            let fits = self.write_hard_state().and_then(|()| self.compact_first());
-            match fits {
+            // The disk is full. Write what may overtake, and retry if that frees space.
+            let overtaken = self.write_hard_state().and_then(|()| self.compact_first());
+            match overtaken {
                 Ok(Some(newest)) => snapshot = Some(newest),
                 Ok(None) => break Persisted::HardState,
                 Err(StorageError::NoSpace { .. }) => break self.persisted_so_far(),
@@ -73,19 +78,22 @@ impl LogWriter {
         Ok(WriteReport { persisted, snapshot, has_room: self.persister.has_room(), log_bytes })
     }
 
-    /// Gives back at once what pieces of a snapshot take of which the rest never comes, and writes no more of them: on a
-    /// full disk others would wait behind them without end.
+    /// Discards the partly received snapshot: frees its space at once, and drops its waiting
+    /// chunks. On a full disk those chunks would block all later steps for ever.
+    ///
+    /// A snapshot that has arrived completely, and only waits to be installed, is kept.
     fn abandon(&mut self) {
-        let whole = self.waiting.iter().rposition(|step| matches!(step, WriteStep::Install(_)));
-        if whole.is_none() {
+        let last_install =
+            self.waiting.iter().rposition(|step| matches!(step, WriteStep::Install(_)));
+        if last_install.is_none() {
             self.receiving = None;
         }
-        let mut behind = self.waiting.split_off(whole.map_or(0, |at| at + 1));
-        behind.retain(|step| !matches!(step, WriteStep::Receive { .. }));
-        self.waiting.append(&mut behind);
+        let mut later = self.waiting.split_off(last_install.map_or(0, |at| at + 1));
+        later.retain(|step| !matches!(step, WriteStep::Receive { .. }));
+        self.waiting.append(&mut later);
     }
 
-    /// Writes what waits, until nothing does or there is no room.
+    /// Writes the waiting steps in order, until none is left or the disk is full.
     fn write_in_order(&mut self, newest: &mut Option<Snapshot>) -> Result<(), StorageError> {
         while let Some(step) = self.waiting.front_mut() {
             match step {
@@ -95,23 +103,24 @@ impl LogWriter {
                         self.receiving = Some(self.stage.begin(meta.clone(), &[])?);
                         *first = false;
                     }
-                    let writer = self.receiving.as_mut().expect("a first piece began it");
+                    let writer =
+                        self.receiving.as_mut().expect("the first chunk began the snapshot");
                     writer.write(data)?;
                 }
                 WriteStep::SetStorageId(storage_id) => self.persister.renumber(*storage_id)?,
-                WriteStep::Abandon => unreachable!("it does not wait"),
+                WriteStep::Abandon => unreachable!("`Abandon` is never queued"),
                 WriteStep::Install(replaced) => {
                     drop(std::mem::take(replaced));
-                    let writer = self.receiving.as_mut().expect("pieces came before the last");
+                    let writer = self.receiving.as_mut().expect("chunks come before `Install`");
                     writer.complete()?;
                     self.persister.make_room(&Batch::default())?;
-                    let writer = self.receiving.take().expect("it was just there");
+                    let writer = self.receiving.take().expect("the writer was used above");
                     *newest = Some(self.publish(writer.finish()?)?);
                 }
                 WriteStep::Compact(_) => {
                     self.persister.make_room(&Batch::default())?;
                     let Some(WriteStep::Compact(staged)) = self.waiting.pop_front() else {
-                        unreachable!("it was just in front");
+                        unreachable!("the front step was matched above");
                     };
                     *newest = Some(self.publish(staged)?);
                     continue;
@@ -122,8 +131,8 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Writes the newest term and vote of all that waits. To be ahead of entries does no harm: it
-    /// only says less about the past than will be true.
+    /// Writes the newest term and vote among the waiting steps. Writing them ahead of entries is
+    /// safe: it acknowledges no entry.
     fn write_hard_state(&mut self) -> Result<(), StorageError> {
         let mut waiting = self.waiting.iter().rev();
         let Some(hard_state) = waiting.find_map(hard_state_of) else { return Ok(()) };
@@ -136,35 +145,40 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Makes the first snapshot of our own that waits behind nothing but entries current, ahead of
-    /// them: those it covers need not be written any more. `None` if there is no such snapshot.
+    /// Makes this peer's own snapshot current ahead of the waiting batches, so that the entries it
+    /// covers need not be written. Returns `None` unless such a snapshot waits directly after
+    /// batches.
     fn compact_first(&mut self) -> Result<Option<Snapshot>, StorageError> {
         let before = self.waiting.iter().take_while(|s| matches!(s, WriteStep::Persist(_))).count();
         if !matches!(self.waiting.get(before), Some(WriteStep::Compact(_))) {
             return Ok(None);
         }
-        let mut net = Batch::default();
+
+        let mut merged = Batch::default();
         for step in self.waiting.drain(..before) {
             if let WriteStep::Persist(next) = step {
-                add_up(&mut net, next);
+                merge_into(&mut merged, next);
             }
         }
-        // Whatever happens from here on, this stands for the steps it was made of.
-        self.waiting.push_front(WriteStep::Persist(net));
+
+        // The merged batch replaces its steps in the queue, even if the next call fails.
+        self.waiting.push_front(WriteStep::Persist(merged));
         self.persister.make_room(&Batch::default())?;
         let Some(WriteStep::Compact(staged)) = self.waiting.remove(1) else {
-            unreachable!("it is behind the sum");
+            unreachable!("the snapshot follows the merged batch");
         };
+
         let last_included = staged.meta.last_included.index;
-        let Some(WriteStep::Persist(net)) = self.waiting.front_mut() else {
-            unreachable!("it was just put in front");
+        let Some(WriteStep::Persist(merged)) = self.waiting.front_mut() else {
+            unreachable!("the merged batch is in front");
         };
-        let truncation = Batch { truncate_from: net.truncate_from.take(), ..Batch::default() };
-        net.entries.retain(|entry| entry.id.index > last_included);
+
+        let truncation = Batch { truncate_from: merged.truncate_from.take(), ..Batch::default() };
+        merged.entries.retain(|entry| entry.id.index > last_included);
         self.persister.save_state_and_snapshot(&truncation, staged).map(Some)
     }
 
-    /// How far the work has come when something of it has no room.
+    /// How much is on disk when some steps still wait for room.
     fn persisted_so_far(&self) -> Persisted {
         let has_hard_state = self.waiting.iter().any(|step| hard_state_of(step).is_some());
         if has_hard_state { Persisted::Nothing } else { Persisted::HardState }
@@ -182,16 +196,16 @@ fn hard_state_of(step: &WriteStep) -> Option<oarlock_storage::HardState> {
     }
 }
 
-/// Adds `later` to `net`, which is written before it.
-fn add_up(net: &mut Batch, later: Batch) {
+/// Merges the truncation and entries of `later` into the earlier batch `merged`.
+fn merge_into(merged: &mut Batch, later: Batch) {
     if let Some(from) = later.truncate_from {
-        let kept = net.entries.partition_point(|entry| entry.id.index < from);
-        net.entries.truncate(kept);
-        if net.entries.is_empty() {
-            net.truncate_from = Some(net.truncate_from.map_or(from, |known| known.min(from)));
+        let kept = merged.entries.partition_point(|entry| entry.id.index < from);
+        merged.entries.truncate(kept);
+        if merged.entries.is_empty() {
+            merged.truncate_from = Some(merged.truncate_from.map_or(from, |known| known.min(from)));
         }
     }
-    net.entries.extend(later.entries);
+    merged.entries.extend(later.entries);
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! The members thread: connects to members as they come, and ends the peer when it was removed (section 6).
+//! The members thread. It connects to members as they join, logs health issues, and stops the peer
+//! when it has been removed from the cluster (section 6) or contradicted by a leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,28 +12,31 @@ use crate::peer::Shared;
 use crate::rules::{Due, Rules};
 use crate::types::PeerId;
 
-/// Members that could not be connected to are tried again after this time.
-const TRY_AGAIN: Duration = Duration::from_secs(1);
+/// How long to wait before retrying the members that could not be connected to.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The other members, and where each is found.
+/// The other members, with their addresses.
 type Addresses = BTreeMap<PeerId, String>;
 
-/// The thread's own state.
+/// The state of the members thread.
 pub(crate) struct Members {
     me: PeerId,
     connect: Arc<dyn Connect>,
+    /// The members at the last update.
     known: Addresses,
+    /// The members to which there is a connection.
     connected: Addresses,
-    /// When to try again to reach the members that could not be connected to, if there are any.
-    try_again: Option<Instant>,
+    /// When to retry the members without a connection, if there are any.
+    retry_at: Option<Instant>,
 }
 
 impl Members {
-    /// Connects to the members there are now.
+    /// Connects to the current members.
     pub(crate) fn connect(shared: &Shared, me: PeerId, connect: Arc<dyn Connect>) -> Self {
-        let (known, connected) = (Addresses::new(), Addresses::new());
-        let mut members = Self { me, connect, known, connected, try_again: None };
-        members.follow(shared, shared.look(|rules, _| rules.other_members()));
+        let known = Addresses::new();
+        let connected = Addresses::new();
+        let mut members = Self { me, connect, known, connected, retry_at: None };
+        members.update_connections(shared, shared.look(|rules, _| rules.other_members()));
         members
     }
 
@@ -40,33 +44,37 @@ impl Members {
     pub(crate) fn run(mut self, shared: &Arc<Shared>) {
         let mut health_log = HealthLog::default();
         loop {
-            let due = |rules: &mut Rules, now| match (rules.other_members(), self.try_again) {
+            // `None` means that the peer must stop.
+            let due = |rules: &mut Rules, now| match (rules.other_members(), self.retry_at) {
                 _ if rules.is_removed() || rules.contradiction().is_some() => Due::Now(None),
-                _ if health_log.is_news(rules) => Due::Now(Some(self.known.clone())),
+                _ if health_log.has_changed(rules) => Due::Now(Some(self.known.clone())),
                 (wanted, None) if wanted == self.known => Due::WhenWoken,
                 (wanted, Some(at)) if wanted == self.known && now < at => Due::At(at),
                 (wanted, _) => Due::Now(Some(wanted)),
             };
             let Ok(wanted) = shared.take(&shared.members, due) else { break };
-            if let Some(what) = shared.look(|rules, _| rules.contradiction().map(str::to_owned)) {
-                log::error!(target: "CONF", "S{} stops: {what}", self.me);
-                shared.stop(Stopped::contradicted(&what));
+            if let Some(contradiction) =
+                shared.look(|rules, _| rules.contradiction().map(str::to_owned))
+            {
+                log::error!(target: "CONF", "S{} stops: {contradiction}", self.me);
+                shared.stop(Stopped::contradicted(&contradiction));
                 break;
             }
-            health_log.say(shared);
+            health_log.log_changes(shared);
             let Some(wanted) = wanted else {
                 log::info!(target: "CONF", "S{} was removed from its cluster", self.me);
                 shared.stop(Stopped::removed());
                 break;
             };
-            self.follow(shared, wanted);
+            self.update_connections(shared, wanted);
         }
-        // The peer stops.
+
+        // The peer has stopped: close all connections.
         self.connected.keys().for_each(|&peer| shared.set_end(peer, None));
     }
 
-    /// Connects to `wanted`, and to no others.
-    fn follow(&mut self, shared: &Shared, wanted: Addresses) {
+    /// Connects to the members in `wanted`, and disconnects from all others.
+    fn update_connections(&mut self, shared: &Shared, wanted: Addresses) {
         self.connected.retain(|&peer, address| {
             let stays = wanted.get(&peer) == Some(address);
             if !stays {
@@ -85,8 +93,9 @@ impl Members {
                 log::warn!(target: "CONF", "S{} cannot reach member {peer} at {address:?}", self.me);
             }
         }
+
         let are_all_connected = self.connected.len() == wanted.len();
-        self.try_again = (!are_all_connected).then(|| Shared::now() + TRY_AGAIN);
+        self.retry_at = (!are_all_connected).then(|| Shared::now() + RETRY_INTERVAL);
         self.known = wanted;
     }
 }

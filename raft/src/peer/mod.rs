@@ -1,20 +1,20 @@
-//! The mutex around the rules and its condition variables: the only module that locks.
+//! The mutex around the rules, and its condition variables. This is the only module that locks.
 //!
 //! | condition variable | predicate | changed by | waited for by |
 //! |---|---|---|---|
-//! | `election` | a round of votes to send, or the election deadline came | election rules | election thread |
+//! | `election` | vote requests are to be sent, or the election deadline has passed | election rules | election thread |
 //! | `entries_to_send` | a message to a follower is due that no other thread sends | appends, replies, commits, reads | replication thread |
-//! | `log_writer` | a mutation is queued, or a disk without room is to be looked at again | every rule that changes durable state | log writer |
-//! | `durable` | the durable sequence number passed one; a snapshot could not be written | log writer, applier, snapshot thread | election thread, `Raft::snapshot`, `take_snapshot` |
-//! | `committed` | something to apply, a read to serve or to fail | commits, rounds, log writer | applier |
-//! | `members` | the members differ from those connected to; a change has come further | configurations appended, truncated, committed; members that caught up; loss of leadership | members thread, `change_membership` |
-//! | `leader` | another leader is known, or none; a hand-over came to nothing | role changes, new configurations | `wait_for_leader`, `Leadership` |
-//! | `jobs` | a snapshot is to be written | the applier | snapshot thread |
-//! | `joined` | no thread joins those of the peer | `kill` | other calls of `kill` |
+//! | `log_writer` | a mutation is queued, or a full disk is due to be checked | every rule that changes durable state | log writer |
+//! | `durable` | a mutation is on disk, or a snapshot has failed | log writer, applier, snapshot thread | election thread, `Raft::snapshot`, `take_snapshot` |
+//! | `committed` | there are entries to apply, or reads to serve or fail | commits, read rounds, log writer | applier |
+//! | `members` | the members differ from the connected ones, or a change has progressed | configuration changes, learners that caught up, loss of leadership | members thread, `change_membership` |
+//! | `leader` | the known leader has changed, or a leadership transfer timed out | role changes, new configurations | `wait_for_leader`, `Leadership` |
+//! | `jobs` | a snapshot is to be written | applier | snapshot thread |
+//! | `joined` | no call of `kill` is still joining threads | `kill` | other calls of `kill` |
 //!
-//! Every predicate includes *stopped*. Rules only note what changed; every step ends by notifying
-//! those variables, so no wake-up can be forgotten in one of twenty places. Nothing that can wait
-//! is to happen under the lock: `docs/locking.md` has the rules.
+//! Every wait also ends when the peer stops. The rules only set flags for what has changed, and the
+//! end of each step notifies the matching variables, so all wake-ups happen in one place. Nothing
+//! that can block runs under the lock; `docs/locking.md` has the details.
 #![expect(clippy::disallowed_methods, reason = "this is the module that locks and reads the clock")]
 
 pub(crate) mod applier;
@@ -48,25 +48,26 @@ use crate::peer::senders::PeerSenders;
 use crate::peer_header::PeerHeader;
 use crate::rules::{Due, Persisted, Rules, WriteReport};
 
+/// Everything that the peer's mutex guards.
 struct State {
     rules: Rules,
     /// Replies that wait for the disk, oldest first.
     outbox: Vec<(Until, ReplySlot, Vec<u8>)>,
     stopped: Option<Stopped>,
     threads: Vec<JoinHandle<()>>,
-    /// How many are joining threads.
+    /// The number of callers that are joining this peer's threads.
     joining: usize,
-    /// The ways to the other members.
+    /// The connections to the other members.
     senders: PeerSenders,
-    /// What the snapshot thread is to do, in order.
+    /// The snapshot thread's queue.
     jobs: VecDeque<Job>,
-    /// Dropped when the peer stops, which every receiver of [`Shared::stop_signal`] sees.
+    /// Dropped when the peer stops, which disconnects every [`Shared::stop_signal`].
     stop_signal: Option<Sender<()>>,
 }
 
-/// What the threads of one peer share.
+/// The state that the threads of one peer share.
 pub(crate) struct Shared {
-    /// For the answers to what is sent.
+    /// Lets the completion of a call hold on to this peer.
     this: Weak<Self>,
     state: Mutex<State>,
     pub(crate) election: Condvar,
@@ -82,7 +83,7 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// The rules of a peer that starts now.
+    /// Wraps the rules of a starting peer.
     pub(crate) fn new(rules: Rules) -> Arc<Self> {
         let (sender, receiver) = bounded(0);
         let state = State {
@@ -111,12 +112,13 @@ impl Shared {
         })
     }
 
-    /// The moment the rules of a new peer begin at.
+    /// The current time, for code that may not read the clock itself.
     pub(crate) fn now() -> Instant {
         oarlock_sync::now()
     }
 
-    /// One step of the protocol: the only mutable access to the rules.
+    /// Runs one step of the protocol under the lock, then wakes threads and sends the resulting
+    /// short messages. Fails if the peer has stopped.
     pub(crate) fn step<T>(&self, f: impl FnOnce(&mut Rules, Instant) -> T) -> Result<T, Stopped> {
         let mut state = self.running()?;
         let now = oarlock_sync::now();
@@ -125,24 +127,24 @@ impl Shared {
         Ok(value)
     }
 
-    /// A look at the rules that changes nothing; works after the peer has stopped too.
+    /// Reads the rules under the lock. This also works after the peer has stopped.
     pub(crate) fn look<T>(&self, f: impl FnOnce(&Rules, Instant) -> T) -> T {
         f(&self.state.lock().rules, oarlock_sync::now())
     }
 
-    /// [`look`](Self::look), if no thread has the lock: this one may.
+    /// Like [`look`](Self::look), but returns `None` if the lock is held, perhaps by this thread.
     pub(crate) fn try_look<T>(&self, f: impl FnOnce(&Rules) -> T) -> Option<T> {
         self.state.try_lock().map(|state| f(&state.rules))
     }
 
-    /// [`look`](Self::look), with whether the peer still runs.
+    /// Like [`look`](Self::look), and also tells `f` whether the peer still runs.
     pub(crate) fn look_while_running<T>(&self, f: impl FnOnce(&Rules, bool) -> T) -> T {
         let state = self.state.lock();
         f(&state.rules, state.stopped.is_none())
     }
 
-    /// A step whose result answers a request, once it is durable. The caller does not wait: if the
-    /// disk is behind, the log writer sends the answer.
+    /// Runs a step that answers a request. The reply is sent as soon as the state it depends on is
+    /// durable: at once, or later by the log writer. The caller never waits.
     pub(crate) fn answer<R: Wire>(
         &self,
         slot: ReplySlot,
@@ -162,8 +164,8 @@ impl Shared {
         }
     }
 
-    /// Sleeps on `wake` until `look` finds something. It looks at once, after each notification, and at the moments that it
-    /// names.
+    /// Sleeps on `wake` until `look` returns work. Calls `look` at once, after each notification,
+    /// and at each deadline that `look` returns.
     fn wait<T>(
         &self,
         wake: &Condvar,
@@ -194,7 +196,7 @@ impl Shared {
         }
     }
 
-    /// Sleeps on `wake` until the rules have some work, or what the caller looks for.
+    /// Sleeps on `wake` until `due`, a step of the rules, returns a value.
     pub(crate) fn take<T>(
         &self,
         wake: &Condvar,
@@ -203,7 +205,8 @@ impl Shared {
         self.wait(wake, |state, now| due(&mut state.rules, now))
     }
 
-    /// The log writer has written what it could of the work up to `through`. Sends the answers that waited for it.
+    /// Records the log writer's result up to the mutation `through`, and sends the replies that
+    /// were waiting for it.
     pub(crate) fn on_written(&self, through: Seq, written: WriteReport) {
         let is_stalled = written.persisted != Persisted::All;
         let Ok(mut guard) = self.running() else { return };
@@ -213,17 +216,19 @@ impl Shared {
         stages::mark(Stage::Synced, state.rules.mutations().durable_index(), now);
         let is_durable = |(until, ..): &mut (Until, _, _)| state.rules.mutations().has(*until);
         let answers: Vec<_> = state.outbox.extract_if(.., is_durable).collect();
-        // The others may wait for entries that never get room. So their callers hear that nothing came back, and ask again.
-        let given_up = if is_stalled { std::mem::take(&mut state.outbox) } else { Vec::new() };
+
+        // If the disk is full, the remaining replies might wait for ever. Drop them, so that their
+        // calls fail and the senders retry.
+        let abandoned = if is_stalled { std::mem::take(&mut state.outbox) } else { Vec::new() };
         self.end_step_and_send(guard, now);
         self.durable.notify_all();
-        drop((replaced, given_up));
+        drop((replaced, abandoned));
         for (_, slot, bytes) in answers {
             slot.reply(bytes);
         }
     }
 
-    /// Blocks until everything `out` rests on is on disk.
+    /// Blocks until the mutations that `out` depends on are on disk, and returns its value.
     pub(crate) fn wait_until_durable<T>(&self, out: AfterDurable<T>) -> Result<T, Stopped> {
         self.take(&self.durable, |rules, _| {
             if rules.mutations().has(out.until) { Due::Now(()) } else { Due::WhenWoken }
@@ -231,14 +236,15 @@ impl Shared {
         Ok(out.value)
     }
 
-    /// The snapshot under way could not be written.
+    /// Reports that the snapshot under way could not be written.
     pub(crate) fn snapshot_failed(&self) {
         drop(self.step(Rules::snapshot_failed));
         self.durable.notify_all();
     }
 
-    /// Takes steps until one finds what it looks for, whenever the members may have changed, and now and then, since one may
-    /// be gone; at the latest until `deadline`.
+    /// Repeats `step` until it returns a value or `deadline` passes. It runs whenever the members
+    /// may have changed, and once per election time-out, because a member can fall silent without
+    /// any event.
     pub(crate) fn wait_for_members<T>(
         &self,
         deadline: Instant,
@@ -250,16 +256,17 @@ impl Shared {
         })
     }
 
-    /// Stops the peer, for `reason` if it still runs: wakes every thread and every caller that waits. Replies
-    /// that wait for the disk are never sent.
+    /// Stops the peer for `reason`, unless it has stopped already, and wakes every thread and every
+    /// waiting caller. Replies that wait for the disk are never sent.
     pub(crate) fn stop(&self, reason: Stopped) {
         let mut state = self.state.lock();
         if state.stopped.is_some() {
             return;
         }
+
         state.stopped = Some(reason);
-        let unspoken = std::mem::take(&mut state.outbox);
-        let undone = std::mem::take(&mut state.jobs);
+        let unsent_replies = std::mem::take(&mut state.outbox);
+        let unfinished_jobs = std::mem::take(&mut state.jobs);
         state.stop_signal = None;
         drop(state);
         let threads = [&self.election, &self.entries_to_send, &self.log_writer, &self.committed];
@@ -267,13 +274,15 @@ impl Shared {
         for wake in threads.into_iter().chain(others) {
             wake.notify_all();
         }
-        // Their callers hear nothing: that runs the network's code, so not under the lock.
-        drop(unspoken);
-        // As large as the state.
-        drop(undone);
+
+        // Dropping a reply slot runs the network's code, so it happens outside the lock.
+        drop(unsent_replies);
+
+        // A job can be as large as the state machine, and slow to drop.
+        drop(unfinished_jobs);
     }
 
-    /// Stops the peer because of `error`, which its log tells.
+    /// Logs `error` and stops the peer.
     pub(crate) fn fail(&self, error: &impl Display) {
         log::error!(target: "PERS", "{error}; this peer stops");
         self.stop(Stopped(error.to_string()));
@@ -284,7 +293,7 @@ impl Shared {
         self.state.lock().stopped.clone()
     }
 
-    /// Disconnected once the peer stops, for threads that wait on channels.
+    /// A channel that is disconnected when the peer stops, for threads that wait on channels.
     pub(crate) fn stop_signal(&self) -> Receiver<()> {
         self.stop_signal.clone()
     }
@@ -294,7 +303,8 @@ impl Shared {
         self.state.lock().threads.push(thread);
     }
 
-    /// Joins all threads. Callers that do so at the same time all wait until the last thread has ended. `Err` with what one of them panicked with.
+    /// Joins all threads of this peer. Concurrent callers all wait until the last thread has ended.
+    /// Returns a thread's panic as the error.
     pub(crate) fn join_threads(&self) -> thread::Result<()> {
         let threads = {
             let mut state = self.state.lock();
@@ -311,7 +321,7 @@ impl Shared {
         joined
     }
 
-    /// Has the snapshot thread do `job`, after those it has.
+    /// Queues `job` for the snapshot thread.
     pub(crate) fn queue_job(&self, job: Job) {
         let mut state = self.state.lock();
         if state.stopped.is_some() {
@@ -329,9 +339,9 @@ impl Shared {
         self.wait(&self.jobs, next).ok()
     }
 
-    /// Has the snapshot thread sleep for `rest`; false as soon as the peer stops.
-    pub(crate) fn rest(&self, rest: Duration) -> bool {
-        let until = oarlock_sync::now() + rest;
+    /// Lets the snapshot thread sleep for `pause`. Returns false as soon as the peer stops.
+    pub(crate) fn pause(&self, pause: Duration) -> bool {
+        let until = oarlock_sync::now() + pause;
         self.wait(&self.jobs, |_, now| Due::by(until, now, None::<()>)).is_ok()
     }
 
@@ -348,6 +358,7 @@ impl Shared {
         if cfg!(debug_assertions) {
             state.rules.check_invariants();
         }
+
         let wake = state.rules.take_wake();
         let woken = [
             (wake.election, &self.election),

@@ -1,63 +1,66 @@
-//! How fast a large snapshot is written: as slowly as the log allows, and evenly.
+//! Throttles the writing of a large snapshot: as slowly as the log's growth allows, and evenly.
 //!
-//! Writing a snapshot takes processors and the disk from clients that wait for answers. The log
-//! behind the last snapshot grows meanwhile, and is read again by a restart. So the writer rests
-//! between two bursts, and rests the longer the further it is ahead: of the content as much is to be
-//! written as the log has used up of what it may grow by. In haste at the end it would cost clients
-//! more than it spared them at the beginning.
+//! Writing a snapshot takes processor time and disk bandwidth from clients. But the log grows
+//! meanwhile, and a restart has to read all of it. So the log gets a growth allowance, and the
+//! writer pauses between bursts. It aims to have written the same fraction of the snapshot as the
+//! log has used of its allowance, and pauses longer the further it is ahead. A rush at the end
+//! would cost clients more than a slow start had saved them.
 //!
-//! If the log was longer than it should be already, it may grow by the same part of that.
+//! If the log is already over its limit when the snapshot begins, the allowance is the same
+//! fraction of its actual size.
 
 use std::time::{Duration, Instant};
 
 use crate::peer::Shared;
 use crate::rules::SnapshotReason;
 
-/// So many times as long as it has worked the writer rests, if it is neither ahead nor behind.
-const REST_PER_WORK: u32 = 5;
-/// The longest rest.
-const REST_MAX: Duration = Duration::from_millis(500);
+/// When the writer is exactly on schedule, it pauses this many times as long as it worked.
+const PAUSE_PER_WORK: u32 = 5;
+/// The longest pause.
+const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// How fast one snapshot is written.
+/// The throttle of one snapshot.
 pub(super) struct Pace {
     why: SnapshotReason,
     index: u64,
-    /// About how many bytes it will have.
+    /// The estimated size of the snapshot, in bytes.
     total: u64,
-    /// How long the log was when it began.
+    /// The size of the log when the snapshot began, in bytes.
     began_at: u64,
-    rested: Instant,
+    /// When the last pause ended.
+    resumed_at: Instant,
 }
 
 impl Pace {
-    /// Of a snapshot at `index` that begins now, and has about `total` bytes; if that is not known, as
-    /// many as the last one, or as the log that it replaces.
+    /// Starts the throttle for a snapshot at `index` with about `total` bytes. If the size is
+    /// unknown, it is estimated as that of the last snapshot or of the log, whichever is greater.
     pub(super) fn begin(
         shared: &Shared,
         index: u64,
         why: SnapshotReason,
         total: Option<u64>,
     ) -> Self {
-        let rested = Shared::now();
+        let resumed_at = Shared::now();
         shared.look(|rules, _| {
             let began_at = rules.log().entries_bytes();
             let total = total.unwrap_or_else(|| rules.snapshot_bytes().max(began_at));
-            Self { why, index, total, began_at, rested }
+            Self { why, index, total, began_at, resumed_at }
         })
     }
 
-    /// Rests, unless the snapshot is urgent; whether to go on. So many bytes are `written`.
+    /// Pauses after a burst, unless the snapshot is urgent; `written` counts the bytes so far.
+    /// Returns whether the snapshot is still wanted.
     pub(super) fn go_on(&mut self, shared: &Shared, written: u64) -> bool {
-        let worked = Shared::now().saturating_duration_since(self.rested);
+        let worked = Shared::now().saturating_duration_since(self.resumed_at);
         let (is_wanted, log_bytes, has_room) = shared.look(|rules, _| {
             (rules.wants_snapshot(self.index), rules.log().entries_bytes(), rules.has_room())
         });
-        let is_running = shared.rest(self.rest_after(worked, written, log_bytes, has_room));
-        self.rested = Shared::now();
+        let is_running = shared.pause(self.pause_after(worked, written, log_bytes, has_room));
+        self.resumed_at = Shared::now();
         is_wanted && is_running
     }
 
-    fn rest_after(
+    fn pause_after(
         &self,
         worked: Duration,
         written: u64,
@@ -68,8 +71,8 @@ impl Pace {
             SnapshotReason::LogIsLong { limit } if has_room => {
                 let used =
                     permille_used(self.began_at, log_bytes, longest(limit.max(self.began_at)));
-                let percent = percent_of_rest(permille(written, self.total), used);
-                (worked * REST_PER_WORK * percent / 100).min(REST_MAX)
+                let percent = pause_percent(permille(written, self.total), used);
+                (worked * PAUSE_PER_WORK * percent / 100).min(PAUSE_MAX)
             }
             SnapshotReason::LogIsLong { .. }
             | SnapshotReason::DiskIsFull
@@ -78,17 +81,20 @@ impl Pace {
     }
 }
 
-/// A log of less than this is short: clients hardly notice how fast the snapshot is written that
-/// replaces it, and more of it would be a large part of the memory that a small state takes.
-const SHORT_BYTES: u64 = 64 << 20;
+/// A log below this size gets a smaller allowance. Its snapshot is too small for clients to notice,
+/// and a longer log would add much to the memory that a small state needs.
+const SHORT_LOG_BYTES: u64 = 64 << 20;
 
-/// How long the log is to be at most when a snapshot is written that was due at `limit`. As the next is due
-/// when as much has come again, a higher limit spares writing, and a longer margin only lets it be slower.
+/// The size that the log may reach while a snapshot is written that was due at `limit`.
+///
+/// The allowance only lets the writer go slower. It does not save snapshots, because the next one
+/// is due when the log reaches `limit` again.
 fn longest(limit: u64) -> u64 {
-    limit.saturating_add(if limit < SHORT_BYTES { limit / 8 } else { limit / 10 * 4 })
+    limit.saturating_add(if limit < SHORT_LOG_BYTES { limit / 8 } else { limit / 10 * 4 })
 }
 
-/// How much of what it may grow by the log has used up, which was `began_at` and is `now` bytes long.
+/// How much of its allowance the log has used, in thousandths. The log had `began_at` bytes, has
+/// `now`, and may reach `longest`.
 fn permille_used(began_at: u64, now: u64, longest: u64) -> u32 {
     match longest.checked_sub(began_at) {
         None | Some(0) => u32::MAX,
@@ -101,8 +107,9 @@ fn permille(part: u64, whole: u64) -> u32 {
     u32::try_from(permille).unwrap_or(u32::MAX)
 }
 
-/// From 200, if a tenth of all, or more, is written ahead of time, to 0, if as much is late.
-fn percent_of_rest(permille_written: u32, permille_used: u32) -> u32 {
+/// The length of a pause, in per cent of the normal one: 200 if the writer is a tenth of the
+/// snapshot ahead or more, 0 if it is a tenth behind or more.
+fn pause_percent(permille_written: u32, permille_used: u32) -> u32 {
     (permille_written.min(1000) + 100).saturating_sub(permille_used).min(200)
 }
 

@@ -1,5 +1,5 @@
-//! Sends messages to the other members, and hands their answers to the rules (sections 5.3 and 7). [`PeerSenders`] says
-//! which thread sends.
+//! Sends messages to the other members, and passes their replies to the rules (sections 5.3 and 7).
+//! [`PeerSenders`] decides which thread sends.
 //!
 //! [`PeerSenders`]: super::senders::PeerSenders
 
@@ -18,7 +18,7 @@ use crate::peer_header::PeerHeader;
 use crate::rules::{Outgoing, Rules};
 use crate::types::PeerId;
 
-/// The replication thread: sends what no other thread sends.
+/// The replication thread, which sends the messages that no other thread sends.
 pub(crate) fn replication_thread(shared: &Arc<Shared>) {
     let due = |state: &mut State, now| state.senders.take_due(&mut state.rules, now);
     while let Ok(outbound) = shared.wait(&shared.entries_to_send, due) {
@@ -27,25 +27,29 @@ pub(crate) fn replication_thread(shared: &Arc<Shared>) {
 }
 
 impl Shared {
-    /// Keeps the end to a member, or none any more.
+    /// Sets or removes the connection to a member.
     pub(crate) fn set_end(&self, member: PeerId, end: Option<Arc<dyn End>>) {
         let before = self.state.lock().senders.set(member, end);
         self.entries_to_send.notify_all();
-        // Not under the lock, which its completions take.
+        // Dropping a connection runs its completions, which take the lock.
         drop(before);
     }
 
-    /// The ends to all members.
+    /// The connections to all other members.
     pub(crate) fn ends(&self) -> Peers {
         self.state.lock().senders.ends()
     }
 
-    /// Ends a step, unlocks the peer, and sends the short messages that the step gave rise to.
+    /// Ends a step, releases the lock, and sends the short messages that resulted from the step.
     pub(super) fn end_step_and_send(&self, mut guard: MutexGuard<'_, State>, now: Instant) {
         let state = &mut *guard;
-        let has_news = state.rules.take_entries_to_send();
-        let outbound =
-            if has_news { state.senders.take_short(&mut state.rules, now) } else { Vec::new() };
+        let may_have_messages = state.rules.take_entries_to_send();
+        let outbound = if may_have_messages {
+            state.senders.take_short(&mut state.rules, now)
+        } else {
+            Vec::new()
+        };
+
         self.end_step(state);
         drop(guard);
         if !outbound.is_empty() {
@@ -64,7 +68,7 @@ impl Shared {
     }
 }
 
-/// Senders that a thread has taken; given back with this value.
+/// The senders that a thread has taken. Dropping this value gives them back.
 struct TakenSenders<'a> {
     shared: &'a Shared,
     senders: Vec<(PeerId, Arc<dyn End>)>,
@@ -79,7 +83,7 @@ impl Drop for TakenSenders<'_> {
     }
 }
 
-/// Starts `message` on its way.
+/// Sends `message`, and arranges for the rules to get the reply.
 fn start(shared: &Arc<Shared>, to: (PeerId, &dyn End), message: Outgoing) {
     let peer = to.0;
     match message {
@@ -90,7 +94,8 @@ fn start(shared: &Arc<Shared>, to: (PeerId, &dyn End), message: Outgoing) {
             });
         }
         Outgoing::Chunk(snapshot, sent, header) => {
-            // The follower would write damaged bytes down with a good checksum.
+            // Verify the chunk first: the follower would store damaged bytes under a new, valid
+            // checksum.
             if let Err(error) = sent.check(&snapshot) {
                 return shared.fail(&error);
             }
@@ -101,27 +106,25 @@ fn start(shared: &Arc<Shared>, to: (PeerId, &dyn End), message: Outgoing) {
         }
         Outgoing::TimeoutNow(args) => {
             let term = args.term;
-            call(
-                shared,
-                to,
-                TIMEOUT_NOW,
-                (&args, PeerHeader::default()),
-                move |rules, reply, now| {
-                    rules.on_timeout_now_reply(term, reply.as_ref(), now);
-                },
-            );
+            let request = (&args, PeerHeader::default());
+            call(shared, to, TIMEOUT_NOW, request, move |rules, reply, now| {
+                rules.on_timeout_now_reply(term, reply.as_ref(), now);
+            });
         }
     }
 }
 
-/// Sends a request. Waits for nothing: `hear` gets the answer, perhaps before this returns; or `None` if nothing came back,
-/// nothing that this build can read, or something of another cluster.
+/// Sends a request without waiting. `on_reply` runs as a step of the rules, possibly before this
+/// function returns.
+///
+/// It gets `None` if the call failed, if the reply cannot be decoded, or if the reply comes from
+/// another cluster.
 pub(super) fn call<A: Wire, R: Wire>(
     shared: &Arc<Shared>,
     (peer, end): (PeerId, &dyn End),
     method: Method,
     (args, header): (&A, PeerHeader),
-    hear: impl FnOnce(&mut Rules, Option<R>, Instant) + Send + 'static,
+    on_reply: impl FnOnce(&mut Rules, Option<R>, Instant) + Send + 'static,
 ) {
     let mut bytes = codec::encode(args).expect("requests are bounded below their limits");
     header.append_to(&mut bytes);
@@ -131,10 +134,10 @@ pub(super) fn call<A: Wire, R: Wire>(
             let (bytes, header) = PeerHeader::split(&reply)?;
             Some((codec::decode::<R>(bytes).ok()?, header))
         });
-        // A peer that has stopped has no use for answers.
+        // A stopped peer ignores replies.
         drop(shared.step(|rules, now| {
-            let heard = reply.filter(|(_, header)| rules.accept_reply_header(peer, header, now));
-            hear(rules, heard.map(|(reply, _)| reply), now);
+            let accepted = reply.filter(|(_, header)| rules.accept_reply_header(peer, header, now));
+            on_reply(rules, accepted.map(|(reply, _)| reply), now);
         }));
     });
     end.start(method, bytes, done);

@@ -1,11 +1,12 @@
-//! Which thread sends to which follower.
+//! Decides which thread sends to which follower.
 //!
-//! The thread that took a step sends the short messages that result from it, unless another thread is sending to that
-//! follower: to wake the replication thread would take longer than to send. The replication thread sends all other
-//! messages: probes, snapshots, heartbeats, and those that became due while another thread was sending.
+//! The thread that took a step also sends the resulting short messages, because waking the
+//! replication thread would take longer than sending. The replication thread sends everything else:
+//! probes, snapshots, heartbeats, and messages that became due while another thread was sending.
 //!
-//! One thread at a time sends to a follower, so messages leave in the order in which they were made. A follower may answer
-//! before the send returns, on the same thread. That thread has the sender already, so it does not send again, ever deeper.
+//! A thread must take a follower's *sender* before it sends, so messages leave in the order in
+//! which they were made. A follower may reply on the sending thread before the send returns. The
+//! sender is still taken then, which keeps the reply from triggering further sends recursively.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,17 +18,17 @@ use crate::cluster::Peers;
 use crate::rules::{Due, Outgoing, Rules};
 use crate::types::PeerId;
 
-/// The connections to all members, each with the right to send on it.
+/// The connections to all other members, each with the right to send on it.
 #[derive(Default)]
 pub(crate) struct PeerSenders {
     peers: BTreeMap<PeerId, PeerSender>,
-    /// When the replication thread wakes by itself: never, if there is no such moment.
+    /// When the replication thread will wake by itself; `None` if it sleeps until it is notified.
     wakes_at: Option<Instant>,
 }
 
 struct PeerSender {
     end: Arc<dyn End>,
-    /// A thread is sending.
+    /// Whether a thread is sending on this connection.
     is_taken: bool,
 }
 
@@ -39,7 +40,7 @@ pub(crate) struct Outbound {
 }
 
 impl PeerSenders {
-    /// Keeps the end to a member, or none any more. Returns the one before.
+    /// Sets or removes the connection to a member. Returns the previous connection.
     pub(crate) fn set(&mut self, peer: PeerId, end: Option<Arc<dyn End>>) -> Option<Arc<dyn End>> {
         let before = match end {
             Some(end) => self.peers.insert(peer, PeerSender { end, is_taken: false }),
@@ -52,11 +53,11 @@ impl PeerSenders {
         self.peers.iter().map(|(&peer, sender)| (peer, Arc::clone(&sender.end))).collect()
     }
 
-    /// Takes the messages that any thread may send, and the senders for them. Wakes the replication thread only if it would
-    /// sleep too long for others.
+    /// Takes the short messages that any thread may send, with their senders. Wakes the replication
+    /// thread only if another message is due before that thread would wake anyway.
     pub(crate) fn take_short(&mut self, rules: &mut Rules, now: Instant) -> Vec<Outbound> {
         let mut outbound = Vec::new();
-        // A thread that has a sender looks for further messages when it gives it back.
+        // Taken senders are skipped: their threads check for further messages in `give_back`.
         for (&peer, sender) in self.peers.iter_mut().filter(|(_, sender)| !sender.is_taken) {
             match rules.quick_append(peer, now) {
                 Some(send) => outbound.push(sender.take(peer, send)),
@@ -77,8 +78,9 @@ impl PeerSenders {
                 Due::WhenWoken => {}
             }
         }
+
         if !outbound.is_empty() {
-            // It looks again before it sleeps.
+            // The thread asks again before it sleeps.
             self.wakes_at = Some(now);
             return Due::Now(outbound);
         }
@@ -86,7 +88,8 @@ impl PeerSenders {
         next
     }
 
-    /// Gives senders back. The replication thread sends the messages that have become due meanwhile.
+    /// Gives senders back. The replication thread sends the messages that have become due
+    /// meanwhile.
     pub(crate) fn give_back(
         &mut self,
         sent: &[(PeerId, Arc<dyn End>)],
@@ -94,7 +97,7 @@ impl PeerSenders {
         now: Instant,
     ) {
         for (peer, end) in sent {
-            // The member may have left, and be back on another connection.
+            // The member may have left and rejoined with a new connection.
             let sender = self.peers.get_mut(peer).filter(|sender| Arc::ptr_eq(&sender.end, end));
             if let Some(sender) = sender {
                 sender.is_taken = false;
@@ -111,7 +114,8 @@ impl PeerSender {
     }
 }
 
-/// Wakes the replication thread, which wakes by itself at `wakes_at`, if a message for `peer` is due before.
+/// Wakes the replication thread if a message for `peer` is due before `wakes_at`, when the thread
+/// would wake by itself.
 fn wake_for(wakes_at: Option<Instant>, peer: PeerId, rules: &mut Rules, now: Instant) {
     let next = rules.next_send(peer, now);
     if next.is_some_and(|at| wakes_at.is_none_or(|wakes_at| at < wakes_at)) {

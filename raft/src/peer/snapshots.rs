@@ -1,5 +1,5 @@
-//! The snapshot thread: writes down what the applier froze, burst by burst, while that goes on
-//! applying; and drops what is so large that the applier would be late.
+//! The snapshot thread. It writes the state that the applier froze, in bursts, while the applier
+//! continues. It also drops large values for the applier.
 
 use std::io::{self, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,15 +13,16 @@ use crate::peer::Shared;
 use crate::peer::jobs::{FrozenState, Job};
 use crate::peer::pace::Pace;
 
-/// How much is written at a time.
+/// The size of each write to the storage.
 const PIECE_BYTES: usize = 256 << 10;
-/// After so many bytes the thread rests, and looks whether the snapshot is still wanted. As many as
-/// the storage syncs at a time; after fewer, more of the work would be to begin again.
+/// The size of a burst, after which the thread pauses and checks whether the snapshot is still
+/// wanted. It equals the amount that the storage syncs at a time; smaller bursts would add
+/// overhead.
 const BURST_BYTES_MAX: u64 = 2 << 20;
-/// Of a smaller state there are so many bursts, unless they would be smaller than a piece.
+/// A small state is written in this many bursts, but no burst is smaller than [`PIECE_BYTES`].
 const BURSTS_MIN: u64 = 64;
 
-/// The thread's body: one job after the other, until the peer stops.
+/// The thread's body: runs jobs in order until the peer stops.
 pub(crate) fn snapshots_thread(shared: &Arc<Shared>, stage: &dyn SnapshotStage) {
     while let Some(job) = shared.take_job() {
         match job {
@@ -36,14 +37,15 @@ fn write(shared: &Shared, stage: &dyn SnapshotStage, frozen: FrozenState) {
     let why = frozen.why;
     let mut pace = Pace::begin(shared, index, why, frozen.state.len_hint());
     let written = frozen.write_staged(stage, &mut |written| pace.go_on(shared, written));
+
     // The state may be as large as the snapshot, and must not be dropped under the lock.
     drop(frozen);
     match written {
         Ok(Some(staged)) => {
-            // Not waited for: on a full disk that could take long.
-            let unused = shared.step(|rules, _| rules.snapshot_written(staged, why, true));
-            // A file is removed or memory given back, which is not for the lock either.
-            drop(unused);
+            // Do not wait until the snapshot is durable: on a full disk that could take long.
+            let garbage = shared.step(|rules, _| rules.snapshot_written(staged, why, true));
+            // Removing a file or freeing the log is too slow to do under the lock.
+            drop(garbage);
         }
         Ok(None) => shared.snapshot_failed(),
         Err(error @ SnapshotError::Damaged(_)) => shared.fail(&error),
@@ -55,54 +57,64 @@ fn write(shared: &Shared, stage: &dyn SnapshotStage, frozen: FrozenState) {
 }
 
 impl FrozenState {
-    /// Writes the state aside; `None` if `goes_on`, which is asked before each burst but the first and
-    /// told how much there is, says that it is not wanted any more.
+    /// Writes the state to a staged snapshot.
+    ///
+    /// Between bursts, `is_wanted` is called with the number of bytes written so far. If it returns
+    /// false, the snapshot is abandoned and the result is `None`.
     pub(crate) fn write_staged(
         &self,
         stage: &dyn SnapshotStage,
-        goes_on: &mut dyn FnMut(u64) -> bool,
+        is_wanted: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Option<StagedSnapshot>, SnapshotError> {
         let writer = stage.begin(self.meta.clone(), self.state.below())?;
         let buffer = Vec::with_capacity(PIECE_BYTES);
         let burst = self.state.len_hint().unwrap_or(u64::MAX) / BURSTS_MIN;
         let burst_bytes = burst.clamp(PIECE_BYTES as u64, BURST_BYTES_MAX);
-        let mut pieces =
-            Pieces { writer, buffer, burst_bytes, burst_ends: burst_bytes, goes_on, end: None };
-        // It is the embedder's code, and changes nothing here: the log stays, as after any other error.
-        let write = AssertUnwindSafe(|| codec::of_state(|| self.state.write_to(&mut pieces)));
+        let mut out = BurstWriter {
+            writer,
+            buffer,
+            burst_bytes,
+            burst_ends: burst_bytes,
+            is_wanted,
+            interruption: None,
+        };
+
+        // `write_to` is the embedding program's code and changes no state here. A panic in it is
+        // treated like any other error: the log is kept.
+        let write = AssertUnwindSafe(|| codec::of_state(|| self.state.write_to(&mut out)));
         let result = catch_unwind(write)
             .unwrap_or_else(|panic| Err(io::Error::other(error::text_of(&*panic).to_owned())))
-            .and_then(|()| pieces.flush());
-        match (pieces.end, result) {
-            (Some(End::Unwanted), _) => Ok(None),
-            (Some(End::Failed(error)), _) => Err(error.into()),
+            .and_then(|()| out.flush());
+        match (out.interruption, result) {
+            (Some(Interruption::Unwanted), _) => Ok(None),
+            (Some(Interruption::Failed(error)), _) => Err(error.into()),
             (None, Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
                 Err(SnapshotError::Damaged(error.to_string()))
             }
             (None, Err(error)) => Err(SnapshotError::StateMachine(error.to_string())),
-            (None, Ok(())) => Ok(Some(pieces.writer.finish()?)),
+            (None, Ok(())) => Ok(Some(out.writer.finish()?)),
         }
     }
 }
 
-/// Why there are to be no more pieces.
-enum End {
+/// Why the writing ended early.
+enum Interruption {
     Unwanted,
     Failed(StorageError),
 }
 
-/// Gathers what is written, so that the storage sees large pieces.
-struct Pieces<'a> {
+/// Buffers the state machine's output into large writes, and calls `is_wanted` between bursts.
+struct BurstWriter<'a> {
     writer: Box<dyn SnapshotWriter>,
     buffer: Vec<u8>,
     burst_bytes: u64,
-    /// How much is written when the burst ends.
+    /// The number of written bytes at which the current burst ends.
     burst_ends: u64,
-    goes_on: &'a mut dyn FnMut(u64) -> bool,
-    end: Option<End>,
+    is_wanted: &'a mut dyn FnMut(u64) -> bool,
+    interruption: Option<Interruption>,
 }
 
-impl Write for Pieces<'_> {
+impl Write for BurstWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let taken = bytes.len().min(PIECE_BYTES - self.buffer.len());
         self.buffer.extend_from_slice(&bytes[..taken]);
@@ -113,21 +125,22 @@ impl Write for Pieces<'_> {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        if self.end.is_none() && !self.buffer.is_empty() {
-            // No rest behind the last piece: a small state is not to wait for nothing.
+        if self.interruption.is_none() && !self.buffer.is_empty() {
+            // Pause before a write, not after it, so that no pause follows the last write.
             let written = self.writer.len_bytes();
             let burst_is_over = written >= self.burst_ends;
             if burst_is_over {
                 self.burst_ends = written + self.burst_bytes;
             }
-            self.end = if burst_is_over && !(self.goes_on)(written) {
-                Some(End::Unwanted)
+            self.interruption = if burst_is_over && !(self.is_wanted)(written) {
+                Some(Interruption::Unwanted)
             } else {
-                self.writer.write(&self.buffer).err().map(End::Failed)
+                self.writer.write(&self.buffer).err().map(Interruption::Failed)
             };
             self.buffer.clear();
         }
-        match self.end {
+
+        match self.interruption {
             None => Ok(()),
             Some(_) => Err(io::Error::other("the rest of this snapshot is not wanted")),
         }

@@ -1,5 +1,5 @@
-//! The threads of one peer, as the labs lay them out: each loop fetches work from the rules,
-//! does the slow part without the lock, and hands the result in.
+//! Starts the threads of a peer. Each thread loops: it takes work from the rules, does the slow
+//! part without the lock, and reports the result to the rules.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use crate::error::Stopped;
 use crate::peer::Shared;
 use crate::types::PeerId;
 
-/// Starts a thread of peer `me`. If its body panics, the peer stops, and the panic is raised again
-/// by `kill`: a dead thread must not look like a slow one.
+/// Starts a thread of peer `me`. If the thread panics, the peer stops and `kill` raises the panic
+/// again, so that a dead thread is never mistaken for a slow one.
 pub(crate) fn spawn(
     shared: &Arc<Shared>,
     me: PeerId,

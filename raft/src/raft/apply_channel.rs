@@ -10,19 +10,19 @@ use crate::peer::applier::{ServiceGone, Sink};
 use crate::rules::ApplyWork;
 use crate::types::{Entry, EntryId, EntryKind, Index, Snapshot, Term};
 
-/// What the labs' interface delivers on its apply channel.
+/// A message on the labs' apply channel.
 #[derive(Clone, Debug)]
 pub enum ApplyMsg {
     /// A committed command. Indexes come in order, without a gap.
     Command {
-        /// Where it stands in the log.
+        /// The command's index in the log.
         index: Index,
         /// The term of the leader that appended it.
         term: Term,
         /// The bytes that [`Raft::start`](crate::Raft::start) was given.
         command: Arc<[u8]>,
     },
-    /// The state up to and including `last_included`, in place of the commands up to there.
+    /// The state up to and including `last_included`, which replaces the commands up to there.
     Snapshot {
         /// The last entry it covers.
         last_included: EntryId,
@@ -31,8 +31,8 @@ pub enum ApplyMsg {
     },
 }
 
-/// How long a reader of the apply channel may be away before the applier waits for the peer's end
-/// as well.
+/// How long the applier waits for the channel's reader alone, before it also watches the stop
+/// signal.
 const READER_PATIENCE: Duration = Duration::from_millis(20);
 
 /// The labs' apply channel, which may be unbuffered, and whose reader may call into the peer.
@@ -42,10 +42,10 @@ pub(crate) struct ChannelSink {
 }
 
 impl ChannelSink {
-    /// Hands one message over. A reader that waits takes it off this thread's stack; of a sender
-    /// that waits for two things at once it would have to wait itself, spinning, until that has run
-    /// again, which on a busy machine takes longer than all else. Hence the stop signal is looked
-    /// at only when no reader waits.
+    /// Sends one message, or fails when the reader is gone or the peer stops.
+    ///
+    /// A plain send comes first because it is much cheaper than `select!`. With `select!`, the
+    /// reader has to spin until this thread runs again, which is slow on a busy machine.
     fn deliver(&self, message: ApplyMsg) -> Result<(), ServiceGone> {
         match self.apply_ch.send_timeout(message, READER_PATIENCE) {
             Ok(()) => Ok(()),
@@ -72,7 +72,7 @@ impl Sink for ChannelSink {
                 let last_included = snapshot.meta.last_included;
                 self.deliver(ApplyMsg::Snapshot { last_included, snapshot })
             }
-            // This interface has no reads, and leaves it to the service when to take snapshots.
+            // The labs' interface has no reads, and the service decides when to take snapshots.
             _ => Ok(()),
         }
     }

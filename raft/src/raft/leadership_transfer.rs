@@ -1,4 +1,4 @@
-//! Passing leadership on, from the outside: ask, and wait until another leads.
+//! The public side of a leadership transfer: start it, and wait until another peer leads.
 
 use std::time::Duration;
 
@@ -7,36 +7,37 @@ use crate::raft::Raft;
 use crate::rules::{Due, Rules};
 use crate::types::PeerId;
 
-/// Leadership was not passed on.
+/// Why a leadership transfer failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LeadershipTransferError {
-    /// This peer does not lead, so there is nothing to pass on.
+    /// This peer does not lead.
     #[error("this peer does not lead; {}", leader_is(*.leader))]
     NotLeader {
         /// The leader, as far as this peer knows.
         leader: Option<PeerId>,
     },
-    /// No other voter was heard lately and has room on its disk.
+    /// No other voter has both replied recently and room on its disk.
     #[error("no other voter that may lead has answered lately and has room on its disk")]
     NoSuccessor,
-    /// The successor did not take over in time; this peer leads on.
+    /// The successor did not take over in time; this peer still leads.
     #[error("{successor} did not take over in time; this peer leads on")]
     TimedOut {
-        /// The voter that was to lead.
+        /// The voter that should have taken over.
         successor: PeerId,
     },
-    /// The peer does not run any more.
+    /// The peer has stopped.
     #[error(transparent)]
     Stopped(#[from] Stopped),
 }
 
 impl Raft {
-    /// Passes leadership to the voter whose log is most up-to-date, as a leader should
-    /// before it is stopped (dissertation 3.10): clients then wait for one round of votes instead
-    /// of an election time-out. Returns the new leader.
+    /// Transfers leadership to the voter with the most up-to-date log, and returns the new leader
+    /// (dissertation 3.10).
     ///
-    /// Commands that come meanwhile are refused with `NotLeader`, and fare better if they are tried
-    /// again. If it does not come about within `timeout`, this peer leads on.
+    /// Call this before stopping a leader: clients then wait for one round of votes instead of an
+    /// election time-out. Commands that arrive during the transfer are refused with `NotLeader`,
+    /// and should be retried. If the transfer does not finish within `timeout`, this peer goes on
+    /// leading.
     pub fn transfer_leadership(
         &self,
         timeout: Duration,
@@ -44,8 +45,10 @@ impl Raft {
         self.transfer_and_wait(None, timeout)
     }
 
-    /// [`transfer_leadership`](Self::transfer_leadership), to the voter `successor`, once that answers and has room on its disk. Returns who
-    /// leads then, which is another member if that was elected meanwhile.
+    /// Like [`transfer_leadership`](Self::transfer_leadership), but to the voter `successor`, as
+    /// soon as that voter replies and has room on its disk.
+    ///
+    /// Returns the new leader, which can be another member if that one won the election.
     pub fn transfer_leadership_to(
         &self,
         successor: PeerId,
@@ -68,16 +71,17 @@ impl Raft {
             if !rules.is_leader() {
                 return Some(Err(LeadershipTransferError::NotLeader { leader: rules.leader() }));
             }
-            let waits = chosen.is_some_and(|chosen| rules.configuration().is_voter(chosen));
+            let may_become_ready =
+                chosen.is_some_and(|chosen| rules.configuration().is_voter(chosen));
             match rules.begin_leadership_transfer(chosen, deadline, now) {
                 Some(successor) => Some(Ok(successor)),
-                None if waits => None,
+                None if may_become_ready => None,
                 None => Some(Err(LeadershipTransferError::NoSuccessor)),
             }
         })?;
         let successor = begun.unwrap_or(Err(LeadershipTransferError::NoSuccessor))?;
         let leader = shared.take(&shared.leader, |rules, now| match rules.leader() {
-            // Patience ended a moment before the deadline of ours.
+            // The rules have timed the transfer out just before this call's own deadline.
             Some(_) if rules.is_leader() && !rules.transfers_leadership() => Due::Now(None),
             leader => Due::by(deadline, now, leader.filter(|_| !rules.is_leader())),
         })?;

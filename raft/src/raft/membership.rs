@@ -1,4 +1,4 @@
-//! Changes of the members, as a program asks for them: begin one, and wait until it is done.
+//! The public side of a membership change: start it, and wait until it is done.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,13 +13,15 @@ use crate::raft::Raft;
 use crate::types::PeerId;
 
 impl Raft {
-    /// Changes the members: those to be added receive the log first, as learners, and vote
-    /// once they are level with it; those to be removed leave in the same step. Returns the new
-    /// configuration once it is committed, so that it is safe to stop the peers that left.
+    /// Changes the members, and returns the new configuration once it is committed. From then on it
+    /// is safe to stop the removed peers.
     ///
-    /// Only the leader can, and one change at a time. What this asks for may be asked again, of
-    /// whichever peer leads then: it goes on where it was. After `timeout` it gives up, and drops the
-    /// learners it had added if it was still waiting for those. A leader that removes itself stops once that is done.
+    /// New members first receive the log as learners. When they have caught up, they become voters
+    /// and the removed members leave, in one step. A leader that removes itself stops afterwards.
+    ///
+    /// Only the leader can change the members, and only one change at a time. The same change may
+    /// be submitted again, even to another leader, and then resumes. After `timeout` the call gives
+    /// up; if its learners were still catching up, it removes them again.
     pub fn change_membership(
         &self,
         change: &Change,
@@ -34,8 +36,9 @@ impl Raft {
         }
     }
 
-    /// Has a change go on for `timeout`, and returns how far it has come: see
-    /// [`change_membership`](Self::change_membership). Members that are catching up then go on doing so.
+    /// Drives a change for at most `timeout`, and returns its state. Unlike
+    /// [`change_membership`](Self::change_membership), it leaves learners in place that are still
+    /// catching up.
     pub fn pursue_change_for(
         &self,
         change: &Change,
@@ -43,7 +46,9 @@ impl Raft {
     ) -> Result<ChangeState, ChangeError> {
         let deadline = oarlock_sync::deadline_in(timeout);
         let mut reached = None;
-        // A member that is busy for a moment answers again within a few election time-outs.
+
+        // `Unreachable` is returned only after a few election time-outs, because a busy member may
+        // reply again by then.
         let mut unreachable_until = None;
         let outcome = self.shared().wait_for_members(deadline, |rules, now| {
             match rules.advance_membership_change(change, now) {
@@ -65,7 +70,7 @@ impl Raft {
             let left = self.shared().look(|rules, _| rules.left_by(change));
             left.map(|configuration| Some(Ok(ChangeState::Done(configuration)))).ok_or(stopped)
         })?;
-        outcome.unwrap_or_else(|| Ok(reached.expect("it was asked at least once")))
+        outcome.unwrap_or_else(|| Ok(reached.expect("the step ran at least once")))
     }
 
     /// Takes the next step of a change, and returns at once: for callers that cannot wait. See
@@ -79,21 +84,22 @@ impl Raft {
         self.shared().look(|rules, _| rules.configuration().clone())
     }
 
-    /// The end to a member, as long as it is one.
+    /// The connection to `member`, while it is a member.
     pub fn end_to(&self, member: PeerId) -> Option<Arc<dyn End>> {
         self.ends().remove(&member)
     }
 
-    /// The ends to all other members.
+    /// The connections to all other members.
     pub fn ends(&self) -> Peers {
         self.shared().ends()
     }
 
-    /// Whether the members that were to catch up, and did not, are on their way out again.
+    /// Removes the learners of a change that timed out while they were catching up. Returns whether
+    /// their removal has begun.
     fn drop_learners(&self, change: &Change, state: &ChangeState) -> bool {
         let ChangeState::CatchingUp(_) = state else { return false };
         let dropped = self.shared().step(|rules, now| {
-            // A peer that votes was a member before, or has caught up at last.
+            // Voters stay: they were members before, or have caught up after all.
             let learners = change.add.keys().copied();
             let remove: BTreeSet<PeerId> =
                 learners.filter(|&peer| rules.configuration().is_learner(peer)).collect();

@@ -1,5 +1,5 @@
-//! A state machine, and the callers that wait for its answers: the applier's side of [`crate::Replicated`],
-//! without its thread.
+//! A state machine and the callers that wait for its results. This is the applier's part of
+//! [`crate::Replicated`], without the thread.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -21,7 +21,7 @@ pub(crate) type SubmitDone<M> = Box<dyn FnOnce(Answer<M>) + Send + 'static>;
 /// A callback that reads the state.
 pub(crate) type ReadDone<M> = Box<dyn FnOnce(Result<&M, ReadError>) + Send + 'static>;
 
-/// What the applier must know of callers.
+/// A caller that waits for a command or a read.
 pub(crate) enum Waiting<M: StateMachine> {
     Submit(EntryId, SubmitDone<M>),
     Read(ReadNumber, ReadDone<M>),
@@ -30,22 +30,24 @@ pub(crate) enum Waiting<M: StateMachine> {
 /// The state machine, and the callers that wait for its answers.
 pub(crate) struct AppliedState<M: StateMachine> {
     pub(crate) machine: M,
-    /// The last entry that was there when the peer started, until it is applied.
-    replays: Option<EntryId>,
-    /// Oldest first: a leader appends in order.
+    /// The last entry of the log at start-up, until it has been applied.
+    replay_until: Option<EntryId>,
+    /// The callers that wait for commands, in log order.
     submits: VecDeque<(EntryId, SubmitDone<M>)>,
-    /// Oldest first.
+    /// The callers that wait for reads, oldest first.
     reads: VecDeque<(ReadNumber, ReadDone<M>)>,
 }
 
 impl<M: StateMachine> AppliedState<M> {
-    /// `machine`, which is in its initial state, as a peer starts with what its disk holds.
+    /// Restores `machine`, which is in its initial state, from the recovered snapshot. Also checks
+    /// that it can decode the first command in the log.
     pub(crate) fn start(mut machine: M, recovered: &Recovered) -> Result<Self, OpenError> {
         if let Some(snapshot) = &recovered.snapshot {
             let last_included = snapshot.meta.last_included;
             restore(&mut machine, snapshot)
                 .map_err(|source| OpenError::Restore { last_included, source })?;
         }
+
         let is_command = |entry: &&Entry| entry.tag == EntryKind::Command.tag();
         if let Some(first) = recovered.entries.iter().find(is_command) {
             M::check_encoded(&first.data).map_err(|error| OpenError::Restore {
@@ -53,19 +55,20 @@ impl<M: StateMachine> AppliedState<M> {
                 source: unreadable(first.id, &error),
             })?;
         }
-        let replays = recovered.entries.last().map(|entry| entry.id);
-        if replays.is_some() {
+
+        let replay_until = recovered.entries.last().map(|entry| entry.id);
+        if replay_until.is_some() {
             machine.set_replaying(true);
         }
-        Ok(Self { replays, ..Self::new(machine) })
+        Ok(Self { replay_until, ..Self::new(machine) })
     }
 
     /// A machine without waiting callers.
     fn new(machine: M) -> Self {
-        Self { machine, replays: None, submits: VecDeque::new(), reads: VecDeque::new() }
+        Self { machine, replay_until: None, submits: VecDeque::new(), reads: VecDeque::new() }
     }
 
-    /// A caller waits.
+    /// Registers a waiting caller.
     pub(crate) fn expect(&mut self, waiting: Waiting<M>) {
         match waiting {
             Waiting::Submit(id, done) => self.submits.push_back((id, done)),
@@ -73,8 +76,8 @@ impl<M: StateMachine> AppliedState<M> {
         }
     }
 
-    /// Applies the next committed entries, and answers the callers that wait for them. An error says which entry the
-    /// state machine cannot read.
+    /// Applies the next committed entries, and answers the callers that wait for them. An error
+    /// says which entry the state machine cannot read.
     pub(crate) fn apply_all(&mut self, entries: &[Entry]) -> Result<(), String> {
         for entry in entries {
             self.apply(entry)?;
@@ -83,19 +86,19 @@ impl<M: StateMachine> AppliedState<M> {
         Ok(())
     }
 
-    /// Everything up to `applied` is applied. The log of before the start is done with then if an entry of a later term is
-    /// among that, even if the log was longer: its end has been cut off.
+    /// Ends the replay if `applied` has reached the end of the log at start-up. An entry of a later
+    /// term ends the replay too, because a new leader has then truncated the rest of that log.
     fn note_replayed(&mut self, applied: Option<EntryId>) {
-        let (Some(found), Some(applied)) = (self.replays, applied) else { return };
-        if applied.index >= found.index || applied.term > found.term {
-            self.replays = None;
+        let (Some(replay_end), Some(applied)) = (self.replay_until, applied) else { return };
+        if applied.index >= replay_end.index || applied.term > replay_end.term {
+            self.replay_until = None;
             self.machine.set_replaying(false);
         }
     }
 
-    /// Whether there is more to apply of the log that the peer had when it started.
+    /// Whether entries from before the start are still being applied.
     pub(crate) fn is_replaying(&self) -> bool {
-        self.replays.is_some()
+        self.replay_until.is_some()
     }
 
     fn apply(&mut self, entry: &Entry) -> Result<(), String> {
@@ -107,32 +110,34 @@ impl<M: StateMachine> AppliedState<M> {
             };
             output = Some(applied.map_err(error)?);
         }
+
         self.answer_superseded(entry.id);
         stages::applied(entry.id.index);
         if let Some(output) = output
-            && self.next_submit() == Some(entry.id)
+            && self.oldest_submit() == Some(entry.id)
         {
-            self.answer_next(Ok(output));
+            self.answer_oldest(Ok(output));
         }
         Ok(())
     }
 
-    /// Replaces the state by a leader's snapshot. An error says why the state machine cannot take it.
+    /// Replaces the state by a leader's snapshot. An error says why the state machine cannot take
+    /// it.
     pub(crate) fn restore(&mut self, snapshot: &Snapshot) -> Result<(), String> {
         let last_included = snapshot.meta.last_included;
         restore(&mut self.machine, snapshot).map_err(|error| {
             format!("the leader's snapshot at {last_included} cannot be restored: {error}")
         })?;
-        while let Some(id) = self.next_submit() {
+        while let Some(id) = self.oldest_submit() {
             let error = if id.index <= last_included.index {
-                // Whether the entry is among those it covers cannot be told.
+                // The snapshot does not say whether it includes this very entry.
                 SubmitError::Unknown { id: Some(id) }
             } else if id.term < last_included.term {
                 SubmitError::Superseded
             } else {
                 break;
             };
-            self.answer_next(Err(error));
+            self.answer_oldest(Err(error));
         }
         self.note_replayed(Some(last_included));
         Ok(())
@@ -145,20 +150,20 @@ impl<M: StateMachine> AppliedState<M> {
         }
     }
 
-    /// Fails every read up to `through`; `leader` may serve them.
+    /// Fails every read up to `through`, and refers the callers to `leader`.
     pub(crate) fn fail_reads(&mut self, through: ReadNumber, leader: Option<PeerId>) {
         while let Some(done) = self.next_read(through) {
             done(Err(ReadError::NotLeader { leader }));
         }
     }
 
-    /// The peer stops: every caller that waits is told why.
+    /// Fails every waiting caller with the reason why the peer stopped.
     pub(crate) fn end(&mut self, stopped: &Stopped) {
         let mut outcome = Ok(());
         while !self.is_done() {
-            // A callback that panics has been called: the others are still to be.
-            let told = catch_unwind(AssertUnwindSafe(|| self.tell_all(stopped)));
-            outcome = outcome.and(told);
+            // If one callback panics, the remaining ones must still be called.
+            let notified = catch_unwind(AssertUnwindSafe(|| self.fail_all(stopped)));
+            outcome = outcome.and(notified);
         }
         outcome.unwrap_or_else(|panic| resume_unwind(panic));
     }
@@ -168,33 +173,38 @@ impl<M: StateMachine> AppliedState<M> {
         self.submits.is_empty() && self.reads.is_empty()
     }
 
-    fn tell_all(&mut self, stopped: &Stopped) {
-        while let Some(id) = self.next_submit() {
-            self.answer_next(Err(SubmitError::Stopped { stopped: stopped.clone(), id: Some(id) }));
+    fn fail_all(&mut self, stopped: &Stopped) {
+        while let Some(id) = self.oldest_submit() {
+            self.answer_oldest(Err(SubmitError::Stopped {
+                stopped: stopped.clone(),
+                id: Some(id),
+            }));
         }
         while let Some((_, done)) = self.reads.pop_front() {
             done(Err(ReadError::Stopped(stopped.clone())));
         }
     }
 
-    /// Answers the callers that wait for commands of an earlier leadership of this peer, in whose place other
-    /// entries came or will come: behind `committed`, no log ever again has an entry of an older
-    /// term, so no caller waits until the log has grown as far as it once had.
+    /// Fails the commands that this peer appended as an earlier leader and that can no longer be
+    /// committed.
+    ///
+    /// No entry of an older term can ever follow `committed`. So such commands fail at once, even
+    /// if the log has not yet grown back to their index.
     fn answer_superseded(&mut self, committed: EntryId) {
-        while self.next_submit().is_some_and(|id| {
+        while self.oldest_submit().is_some_and(|id| {
             id.term < committed.term || (id.index <= committed.index && id != committed)
         }) {
-            self.answer_next(Err(SubmitError::Superseded));
+            self.answer_oldest(Err(SubmitError::Superseded));
         }
     }
 
     /// The oldest command that a caller waits for.
-    fn next_submit(&self) -> Option<EntryId> {
+    fn oldest_submit(&self) -> Option<EntryId> {
         self.submits.front().map(|(id, _)| *id)
     }
 
     /// Answers the caller that waits for the oldest command.
-    fn answer_next(&mut self, answer: Answer<M>) {
+    fn answer_oldest(&mut self, answer: Answer<M>) {
         if let Some((_, done)) = self.submits.pop_front() {
             done(answer);
         }
@@ -206,7 +216,7 @@ impl<M: StateMachine> AppliedState<M> {
     }
 }
 
-/// Why a peer does not start with a log whose first command its state machine cannot read.
+/// The error for a log whose first command the state machine cannot decode.
 fn unreadable(id: EntryId, error: &CodecError) -> RestoreError {
     RestoreError(format!(
         "log entry {id} holds another type of command: {error}; start the state machine that this log was written by, \
@@ -214,7 +224,8 @@ fn unreadable(id: EntryId, error: &CodecError) -> RestoreError {
     ))
 }
 
-/// Has `machine` take over the state in `snapshot`, if its own type wrote that.
+/// Restores `machine` from `snapshot`. Refuses a snapshot written with `Once` if the machine is not
+/// wrapped in `Once`.
 fn restore<M: StateMachine>(machine: &mut M, snapshot: &Snapshot) -> Result<(), RestoreError> {
     if !M::is_once() && snapshot.copy(0, ONCE_MAGIC.len()) == ONCE_MAGIC {
         let why = "it was written with `Once` around the state machine: start it with that";

@@ -1,4 +1,4 @@
-//! A notice when this peer begins or ceases to lead.
+//! Notifications when this peer gains or loses leadership.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use crate::rules::Due;
 use crate::types::Term;
 
 impl<M: StateMachine> Replicated<M> {
-    /// Tells when this peer begins or ceases to lead, for work that only the leader is to do:
+    /// Reports when this peer gains or loses leadership, for work that only the leader should do:
     ///
     /// ```no_run
     /// # fn example<M: oarlock_raft::StateMachine>(node: &oarlock_raft::Replicated<M>) {
@@ -23,17 +23,21 @@ impl<M: StateMachine> Replicated<M> {
     /// # }
     /// ```
     ///
-    /// The iterator waits for the next notice, and ends when the peer stops. It keeps no peer running. Another member may lead
-    /// already when `None` comes, so what the leader does outside the state machine may be done by two for a moment.
+    /// The iterator blocks until the next change, and ends when the peer stops. It does not keep
+    /// the peer running.
+    ///
+    /// Another member may already lead by the time `None` arrives. Work outside the state machine
+    /// can therefore run on two peers for a moment.
     pub fn leadership(&self) -> Leadership {
         Leadership { shared: Arc::clone(self.raft.shared()), leads_in: None }
     }
 }
 
-/// Gives the term in which a peer begins to lead, and `None` when it ceases to: see [`Replicated::leadership`].
+/// Yields the term when a peer gains leadership, and `None` when it loses it: see
+/// [`Replicated::leadership`].
 pub struct Leadership {
     shared: Arc<Shared>,
-    /// The last notice.
+    /// The item that was yielded last.
     leads_in: Option<Term>,
 }
 
@@ -46,7 +50,7 @@ impl Iterator for Leadership {
             let leads_now = rules.is_known_leader().then(|| rules.current_term());
             if leads_now == leads_in { Due::WhenWoken } else { Due::Now(leads_now) }
         });
-        // A peer that has stopped leads no longer.
+        // If a leader stops, yield a last `None` before the iterator ends.
         self.leads_in = changed.ok().or(leads_in.map(|_| None))?;
         Some(self.leads_in)
     }

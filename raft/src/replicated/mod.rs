@@ -1,8 +1,8 @@
-//! The interface most people want: a state machine of one's own, replicated.
+//! Replicates a state machine of your own. Most programs want this interface.
 //!
-//! [`Replicated::submit`] blocks until the command is committed, applied here, and answered by the
-//! state machine. [`Replicated::read`] is linearizable and never touches the log. Both have a form
-//! that returns at once and calls back.
+//! [`Replicated::submit`] blocks until the command is committed and applied at this peer, and
+//! returns the state machine's output. [`Replicated::read`] is linearizable and appends nothing to
+//! the log. Both have a variant that returns at once and calls a callback.
 
 pub(crate) mod applied_state;
 mod leadership;
@@ -42,20 +42,24 @@ use crate::replicated::sink::MachineSink;
 use crate::rules::Due;
 use crate::types::{PeerId, Term};
 
-/// How a replicated state machine runs.
+/// The settings of a replicated state machine.
 #[derive(Clone, Debug)]
 pub struct ReplicatedOptions {
-    /// The consensus under it.
+    /// The settings of the Raft peer.
     pub raft: Options,
-    /// A new snapshot is taken once the log behind the last one has more bytes than this, and than half of that snapshot;
-    /// `None` never takes one. Default: 8 MiB.
+    /// A snapshot is taken when the log after the last snapshot exceeds both this many bytes and
+    /// half of that snapshot's size. `None` turns automatic snapshots off.
     ///
-    /// So that the peers do not all write at the same time, each has 60 to 100 % of these limits, by its number. A leader lets the
-    /// log become up to three times as long while a follower that answers still needs it.
+    /// Each peer uses 60 to 100 % of the limit, depending on its id, so that the peers do not all
+    /// write at the same time. A leader lets the log grow to three times the limit while a
+    /// responsive follower still needs it.
+    /// Default: 8 MiB.
     pub snapshot_log_bytes: Option<u64>,
-    /// Behind a very large snapshot the log need not become half as long: with so many bytes (never fewer than
-    /// `snapshot_log_bytes`) the next one is begun. While that is written, the log grows by some two
-    /// fifths. More: a large state is written less often. Less: a shorter log, which is in memory too, and a quicker restart.
+    /// The log size at which a snapshot begins however large the last snapshot is, but never less
+    /// than `snapshot_log_bytes`. The log grows by about 40 % more while the snapshot is written.
+    ///
+    /// With a higher value, a large state is written less often. With a lower one, the log takes
+    /// less memory and a restart is quicker.
     /// Default: 512 MiB.
     pub snapshot_log_bytes_max: u64,
     /// How long [`Replicated::submit`] and [`Replicated::read`] wait.
@@ -73,10 +77,10 @@ impl Default for ReplicatedOptions {
     }
 }
 
-/// A handle on this peer of a replicated state machine. The peer is killed with its last handle.
+/// A handle on this peer of a replicated state machine. Dropping the last handle kills the peer.
 ///
-/// That, and [`kill`](Self::kill), wait for its threads, and must not be done by them: callbacks may have handles only if
-/// there are others, so give them a [`Weak`](std::sync::Weak) one.
+/// Killing the peer joins its threads, so it must not happen on one of them. A callback must
+/// therefore never hold the last handle: give it a [`Weak`](std::sync::Weak) one.
 pub struct Replicated<M: StateMachine> {
     raft: Raft,
     waiting: Sender<Waiting<M>>,
@@ -97,8 +101,8 @@ impl<M: StateMachine> Clone for Replicated<M> {
 }
 
 impl<M: StateMachine> Replicated<M> {
-    /// Starts this peer of a cluster of `me` and `peers`, all of them voters, from what `persister`
-    /// holds. See [`open_in`](Self::open_in) for clusters whose members change.
+    /// Starts this peer from the state in `persister`, in a cluster whose voters are `me` and
+    /// `peers`. For clusters whose members change, see [`open_in`](Self::open_in).
     pub fn open(
         me: PeerId,
         peers: Peers,
@@ -109,10 +113,10 @@ impl<M: StateMachine> Replicated<M> {
         Self::open_in(me, Cluster::of(me, peers), persister, machine, options)
     }
 
-    /// Starts this peer of `cluster`, from what `persister` holds.
+    /// Starts this peer of `cluster` from the state in `persister`.
     ///
-    /// `machine` is in its initial state: it is restored from the last snapshot, and the log behind
-    /// it is applied as it is found to be committed.
+    /// `machine` must be in its initial state. It is restored from the last snapshot, and later
+    /// entries are applied as the peer learns that they are committed.
     pub fn open_in(
         me: PeerId,
         cluster: Cluster,
@@ -147,13 +151,13 @@ impl<M: StateMachine> Replicated<M> {
     /// The term, and its leader as far as this peer knows; no leader once this peer has stopped.
     pub fn leader(&self) -> (Term, Option<PeerId>) {
         let shared = self.raft.shared();
-        shared.look_while_running(|rules, runs| {
-            (rules.current_term(), rules.leader().filter(|_| runs))
+        shared.look_while_running(|rules, is_running| {
+            (rules.current_term(), rules.leader().filter(|_| is_running))
         })
     }
 
-    /// Waits until a leader is known that is not `other_than` (a term and its leader), at the
-    /// latest until `deadline`; returns what is known then.
+    /// Waits until a term and leader other than `other_than` are known, or until `deadline`.
+    /// Returns the term and leader at that time.
     pub fn wait_for_leader(
         &self,
         other_than: (Term, Option<PeerId>),
@@ -162,19 +166,22 @@ impl<M: StateMachine> Replicated<M> {
         self.wait_for_leader_or(other_than, || false, deadline)
     }
 
-    /// [`wait_for_leader`](Self::wait_for_leader), or for any leader at all while `anyone` says so.
-    /// It is asked whenever another leader is known, or none, and before other threads learn of that
-    /// by [`leader`](Self::leader); it must not wait, nor ask this peer anything.
+    /// Like [`wait_for_leader`](Self::wait_for_leader), but accepts any leader while `accepts_any`
+    /// returns true.
+    ///
+    /// `accepts_any` is called whenever the known leader changes, before other threads can see the
+    /// change through [`leader`](Self::leader). It runs under the peer's lock, so it must neither
+    /// block nor call this peer.
     pub fn wait_for_leader_or(
         &self,
         other_than: (Term, Option<PeerId>),
-        anyone: impl Fn() -> bool,
+        accepts_any: impl Fn() -> bool,
         deadline: Instant,
     ) -> (Term, Option<PeerId>) {
         let shared = self.raft.shared();
         let found = shared.take(&shared.leader, |rules, now| {
             let known = (rules.current_term(), rules.leader());
-            let is_found = known.1.is_some() && (known != other_than || anyone());
+            let is_found = known.1.is_some() && (known != other_than || accepts_any());
             Due::by(deadline, now, is_found.then_some(known))
         });
         found.ok().flatten().unwrap_or_else(|| self.leader())
@@ -189,7 +196,7 @@ impl<M: StateMachine> Replicated<M> {
         self.raft.change_membership(change, timeout)
     }
 
-    /// Passes leadership on: see [`Raft::transfer_leadership`].
+    /// Transfers leadership: see [`Raft::transfer_leadership`].
     pub fn transfer_leadership(
         &self,
         timeout: Duration,
@@ -197,7 +204,7 @@ impl<M: StateMachine> Replicated<M> {
         self.raft.transfer_leadership(timeout)
     }
 
-    /// Passes leadership to a chosen voter: see [`Raft::transfer_leadership_to`].
+    /// Transfers leadership to a chosen voter: see [`Raft::transfer_leadership_to`].
     pub fn transfer_leadership_to(
         &self,
         successor: PeerId,
@@ -206,31 +213,34 @@ impl<M: StateMachine> Replicated<M> {
         self.raft.transfer_leadership_to(successor, timeout)
     }
 
-    /// What this peer knows of the cluster now.
+    /// This peer's current view of the cluster.
     pub fn status(&self) -> Status {
         self.raft.status()
     }
 
-    /// The peer underneath: for its state, its members and why it stopped. Its log belongs to the state machine, so
-    /// [`Raft::start`] and [`Raft::snapshot`] are refused.
+    /// The underlying Raft peer, for its status, its members and the reason why it stopped. Its log
+    /// belongs to the state machine, so [`Raft::start`] and [`Raft::snapshot`] are refused.
     pub fn raft(&self) -> &Raft {
         &self.raft
     }
 
-    /// What answers the other peers: the methods named `Raft.…`.
+    /// The RPC service for the other peers, with the methods named `Raft.…`.
     pub fn service(&self) -> Arc<dyn Service> {
         self.raft.service()
     }
 
-    /// Stops this peer and waits for all its threads; every caller that waits gets an error. Not to be called from a
-    /// callback, which would wait for itself. If the state machine had panicked, [`Raft::stopped`] says so.
+    /// Stops this peer and joins its threads. Every waiting caller gets an error. If the state
+    /// machine has panicked, [`Raft::stopped`] reports it.
+    ///
+    /// Must not be called from a callback, whose thread would wait for itself.
     pub fn kill(&self) {
         self.raft.kill_quietly();
     }
 
+    /// Tells the applier that a caller waits.
     fn expect(&self, waiting: Waiting<M>) {
-        // The channel is unbounded, so this does not wait; if the applier is gone, dropping the
-        // callback is what tells the caller.
+        // The channel is unbounded, so sending never blocks. If the applier has ended, the callback
+        // is dropped, which tells the caller.
         drop(self.waiting.send(waiting));
     }
 

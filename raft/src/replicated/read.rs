@@ -1,4 +1,5 @@
-//! Linearizable reads of a replicated state machine: at the leader, or at any peer that the leader gives a read index.
+//! Linearizable reads of a replicated state machine: at the leader, or at any peer that has a read
+//! index from the leader.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
@@ -14,13 +15,15 @@ use crate::replicated::state_machine::StateMachine;
 use crate::rules::{ReadNumber, Rules};
 use crate::types::EntryId;
 
-/// What a read found, or the panic that ended it.
-type Found<R> = Result<thread::Result<R>, ReadError>;
+/// The result of a read's closure, or its panic.
+type ReadResult<R> = Result<thread::Result<R>, ReadError>;
 
 impl<M: StateMachine> Replicated<M> {
-    /// Looks at the state, linearizably: `f` sees every command that was answered anywhere before
-    /// the call, and runs on the thread that applies, so it should be short, and must not
-    /// wait for other threads. If it panics, so does this call. Waits no longer than the options' time-out.
+    /// Runs `f` on the state, linearizably: `f` sees every command that any peer answered before
+    /// this call. Waits for at most the time-out in the options.
+    ///
+    /// `f` runs on the applier thread, so it should be short and must not wait for other threads.
+    /// If `f` panics, this call panics.
     pub fn read<R: Send + 'static>(
         &self,
         f: impl FnOnce(&M) -> R + Send + 'static,
@@ -28,39 +31,40 @@ impl<M: StateMachine> Replicated<M> {
         self.read_until(f, deadline_in(self.timeout))
     }
 
-    /// [`read`](Self::read), until `deadline`.
+    /// Like [`read`](Self::read), but waits until `deadline`.
     pub fn read_until<R: Send + 'static>(
         &self,
         f: impl FnOnce(&M) -> R + Send + 'static,
         deadline: Instant,
     ) -> Result<R, ReadError> {
-        let (promise, found) = promise();
+        let (promise, result) = promise();
         self.read_with(move |machine| promise.keep(machine.map(|machine| look(machine, f))));
-        self.wait_for_found(found, deadline)
+        self.wait_for_result(result, deadline)
     }
 
-    /// [`read`](Self::read) without waiting: `done` gets the state, exactly once, on the thread
-    /// that applies (or an error, perhaps on this one). It must not wait, and a panic in it stops this peer.
+    /// Like [`read`](Self::read), but returns at once. `done` is called exactly once: with the
+    /// state on the applier thread, or with an error, possibly on the calling thread.
+    ///
+    /// `done` must not block. A panic in it stops this peer.
     pub fn read_with(&self, done: impl FnOnce(Result<&M, ReadError>) + Send + 'static) {
         self.begin_read(Rules::begin_read, Box::new(done));
     }
 
-    /// Asks this peer, as the leader, for the *read index* (dissertation 6.4): `done` gets it once a majority has confirmed that
-    /// this peer still leads. Another peer that calls [`read_from_until`](Self::read_from_until) with it reads linearizably.
+    /// Asks this peer, which must lead, for a *read index* (dissertation 6.4). `done` gets the
+    /// index once a majority has confirmed the leadership. Another peer can pass it to
+    /// [`read_from_until`](Self::read_from_until) to read linearizably.
     pub fn ask_read_index(&self, done: impl FnOnce(Result<EntryId, ReadError>) + Send + 'static) {
         let shared = Arc::clone(self.raft.shared());
         self.read_with(move |state| {
-            // A later index than that of the beginning does no harm. This peer may lead no longer.
-            let read_index = |_| shared.look(|rules, _| rules.read_index());
-            done(
-                state
-                    .map(read_index)
-                    .and_then(|id| id.ok_or(ReadError::NotLeader { leader: None })),
-            );
+            // The index may be later than when the read began, which is harmless. There is none if
+            // this peer has lost its leadership since.
+            let read_index = state.map(|_| shared.look(|rules, _| rules.read_index()));
+            done(read_index.and_then(|id| id.ok_or(ReadError::NotLeader { leader: None })));
         });
     }
 
-    /// Begins a read, which gets its number from `begin`, unless this peer cannot serve it.
+    /// Registers a read with the number that `begin` returns. If this peer cannot serve the read,
+    /// `done` gets the error at once.
     pub(crate) fn begin_read(
         &self,
         begin: impl FnOnce(&mut Rules, Instant) -> Option<ReadNumber>,
@@ -70,7 +74,7 @@ impl<M: StateMachine> Replicated<M> {
         let outcome = self.raft.shared().step(|rules, now| {
             let number =
                 begin(rules, now).ok_or(ReadError::NotLeader { leader: rules.leader() })?;
-            self.expect(Waiting::Read(number, done.take().expect("it is handed over once")));
+            self.expect(Waiting::Read(number, done.take().expect("the step runs once")));
             Ok(())
         });
         let outcome = outcome.unwrap_or_else(|stopped| Err(stopped.into()));
@@ -79,31 +83,33 @@ impl<M: StateMachine> Replicated<M> {
         }
     }
 
-    /// Looks at the state of this peer, whichever peer leads, once everything up to `read_index` is applied here: linearizably, if
-    /// the leader was [asked](Self::ask_read_index) for that after the read came. Otherwise it is as [`read`](Self::read).
+    /// Like [`read`](Self::read), but at any peer: runs `f` once this peer has applied
+    /// `read_index`. The read is linearizable if the leader was [asked](Self::ask_read_index) for
+    /// the index after the read was requested.
     ///
-    /// A peer that lags behind, since its disk is full or a snapshot is on its way, has its callers wait as well.
+    /// If this peer lags, for example because its disk is full or it is receiving a snapshot, the
+    /// call waits for it.
     pub fn read_from_until<R: Send + 'static>(
         &self,
         read_index: EntryId,
         f: impl FnOnce(&M) -> R + Send + 'static,
         deadline: Instant,
     ) -> Result<R, ReadError> {
-        let (promise, found) = promise();
+        let (promise, result) = promise();
         let done = move |machine: Result<&M, _>| promise.keep(machine.map(|m| look(m, f)));
         let begin = move |rules: &mut Rules, now| Some(rules.begin_read_at(read_index, now));
         self.begin_read(begin, Box::new(done));
-        self.wait_for_found(found, deadline)
+        self.wait_for_result(result, deadline)
     }
 
-    fn wait_for_found<R>(
+    fn wait_for_result<R>(
         &self,
-        found: Awaited<Found<R>>,
+        result: Awaited<ReadResult<R>>,
         deadline: Instant,
     ) -> Result<R, ReadError> {
-        match found.wait_until(deadline) {
-            Ok(Some(found)) => {
-                found.map(|found| found.unwrap_or_else(|panic| resume_unwind(panic)))
+        match result.wait_until(deadline) {
+            Ok(Some(result)) => {
+                result.map(|result| result.unwrap_or_else(|panic| resume_unwind(panic)))
             }
             Ok(None) => Err(self.why_stopped().into()),
             Err(_) => Err(ReadError::TimedOut),
@@ -111,7 +117,8 @@ impl<M: StateMachine> Replicated<M> {
     }
 }
 
-/// A look changes nothing, so if it panics, that is its caller's affair, not the peer's.
+/// Runs a read's closure. A read changes nothing, so its panic goes to the caller and does not stop
+/// the peer.
 fn look<M, R>(machine: &M, f: impl FnOnce(&M) -> R) -> thread::Result<R> {
     catch_unwind(AssertUnwindSafe(|| f(machine)))
 }

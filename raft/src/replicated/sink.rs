@@ -1,4 +1,4 @@
-//! What the applier of a [`crate::Replicated`] does: applies, answers, and takes snapshots.
+//! The applier's work for a [`crate::Replicated`]: apply commands, answer callers, take snapshots.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -16,24 +16,25 @@ use crate::replicated::state_machine::{Frozen, Room, StateMachine};
 use crate::rules::{ApplyWork, SnapshotReason};
 use crate::types::{Index, PeerId, Snapshot, SnapshotMeta};
 
-/// A state of at most so many bytes is written by the applier itself: waking another thread, and
-/// telling the state machine, would cost more.
-const WRITTEN_HERE_MAX: usize = 64 << 10;
+/// The applier writes a snapshot of up to this many bytes itself. Waking the snapshot thread and
+/// notifying the state machine would cost more.
+const SMALL_SNAPSHOT_BYTES_MAX: usize = 64 << 10;
 
-/// A state machine may hold so many unsaved bytes more than the longest log that a leader keeps for a follower.
-const UNSAVED_BYTES: u64 = 32 << 20;
+/// A snapshot is taken early when the state machine's unsaved bytes exceed, by this margin, the
+/// longest log that a leader keeps for a follower.
+const UNSAVED_MARGIN_BYTES: u64 = 32 << 20;
 
-/// The state machine, and what the applier must know to serve it.
+/// The state machine, with everything that the applier needs to serve it.
 pub(crate) struct MachineSink<M: StateMachine> {
     pub(crate) me: PeerId,
     pub(crate) served: AppliedState<M>,
-    /// The callers that wait. Sent under the peer's lock, so it is on its way before the entry or round it names
-    /// can be committed.
+    /// The waiting callers. Each is sent under the peer's lock, so it is in the channel before its
+    /// entry can be committed or its read confirmed.
     pub(crate) incoming: Receiver<Waiting<M>>,
     pub(crate) stage: Arc<dyn SnapshotStage>,
     pub(crate) snapshot_log_bytes: Option<u64>,
     pub(crate) snapshot_log_bytes_max: u64,
-    /// About the size of the state, as the last snapshot has it that was taken here, or came from a leader.
+    /// The approximate size of the state, from the last snapshot taken here or received.
     pub(crate) last_snapshot_bytes: u64,
     /// [`StateMachine::state_bytes`] when the last snapshot was begun.
     pub(crate) last_state_bytes: u64,
@@ -41,7 +42,7 @@ pub(crate) struct MachineSink<M: StateMachine> {
 
 impl<M: StateMachine> Sink for MachineSink<M> {
     fn take(&mut self, work: ApplyWork, shared: &Shared) -> Result<(), ServiceGone> {
-        self.learn_who_waits();
+        self.receive_waiting_callers();
         match work {
             ApplyWork::Entries(entries) => {
                 let last = entries.last().expect("work has entries").id;
@@ -58,7 +59,7 @@ impl<M: StateMachine> Sink for MachineSink<M> {
                 if let Some(unwanted) = unwanted {
                     shared.queue_job(Job::Drop(unwanted));
                 }
-                // What came meanwhile may be too much already.
+                // The log may have passed the limit again while the snapshot was written.
                 self.snapshot_if_log_is_long(applied, shared);
             }
             ApplyWork::Snapshot(applied, why) => {
@@ -76,54 +77,57 @@ impl<M: StateMachine> Sink for MachineSink<M> {
     }
 
     fn end(&mut self, shared: &Shared) {
-        self.learn_who_waits();
+        self.receive_waiting_callers();
         let why = shared.stopped().unwrap_or_else(Stopped::killed);
         self.served.end(&why);
     }
 }
 
 impl<M: StateMachine> MachineSink<M> {
-    fn learn_who_waits(&mut self) {
-        self.incoming.try_iter().for_each(|who| self.served.expect(who));
+    fn receive_waiting_callers(&mut self) {
+        self.incoming.try_iter().for_each(|caller| self.served.expect(caller));
     }
 
-    /// How long the log may get before a snapshot is taken, if any ever is.
+    /// The log size at which the next snapshot is due; `None` if automatic snapshots are off.
     fn log_bytes_max(&self) -> Option<u64> {
-        let (snapshot_bytes, most) = (self.last_snapshot_bytes, self.snapshot_log_bytes_max);
-        let least = self.snapshot_log_bytes?;
+        let snapshot_bytes = self.last_snapshot_bytes;
+        let limit_max = self.snapshot_log_bytes_max;
+        let limit_min = self.snapshot_log_bytes?;
         let state_bytes = self.served.machine.state_bytes().unwrap_or(u64::MAX);
-        if is_mostly_deleted(self.last_state_bytes, state_bytes, least) {
+        if is_mostly_deleted(self.last_state_bytes, state_bytes, limit_min) {
             return Some(0);
         }
-        let limit = log_limit(least, snapshot_bytes, most, self.me);
-        let unsaved_max = limit.saturating_mul(3).saturating_add(UNSAVED_BYTES);
+        let limit = log_limit(limit_min, snapshot_bytes, limit_max, self.me);
+        let unsaved_max = limit.saturating_mul(3).saturating_add(UNSAVED_MARGIN_BYTES);
         Some(if self.served.machine.unsaved_bytes() > unsaved_max { 0 } else { limit })
     }
 
     fn snapshot_if_log_is_long(&mut self, applied: Index, shared: &Shared) {
-        // A peer that still applies what it had when it started has better things to do: clients wait.
+        // No snapshot is taken during the replay after a start, because clients are waiting for it.
         if let Some(limit) = self.log_bytes_max().filter(|_| !self.served.is_replaying()) {
             self.snapshot(applied, shared, SnapshotReason::LogIsLong { limit });
         }
     }
 
-    /// Takes a snapshot of everything up to `applied`, if one is due: here if the state is small, else
-    /// on the thread for that.
+    /// Takes a snapshot up to `applied`, if one is due. A small one is written at once, a large one
+    /// by the snapshot thread.
     fn snapshot(&mut self, applied: Index, shared: &Shared, why: SnapshotReason) {
         let begun = shared.step(|rules, now| rules.begin_snapshot(applied, why, now));
-        // A peer that has stopped takes no snapshots; the applier is about to see it too.
+        // If the peer has stopped, the applier finds out when it next asks for work.
         let Ok(Some((meta, current))) = begun else { return };
         self.last_state_bytes = self.served.machine.state_bytes().unwrap_or(0);
         match capture_state(&mut self.served.machine, current.as_ref(), why) {
-            Ok(CapturedState::Small(content)) => self.write_here(meta, &content, shared, why),
+            Ok(CapturedState::Small(content)) => {
+                self.write_small_snapshot(meta, &content, shared, why);
+            }
             Ok(CapturedState::Large(state)) => {
                 shared.queue_job(Job::Write(FrozenState { meta, why, state }));
             }
-            Err(error) => no_snapshot(shared, &meta, &error),
+            Err(error) => report_failed_snapshot(shared, &meta, &error),
         }
     }
 
-    fn write_here(
+    fn write_small_snapshot(
         &mut self,
         meta: SnapshotMeta,
         content: &[u8],
@@ -133,38 +137,39 @@ impl<M: StateMachine> MachineSink<M> {
         match self.stage.write_all(meta.clone(), content) {
             Ok(staged) => {
                 self.last_snapshot_bytes = content.len() as u64;
-                // Not waited for: on a full disk that could take long, and reads come by here.
-                let unused = shared.step(|rules, _| rules.snapshot_written(staged, why, false));
-                // A file is removed or memory given back, which is not for the lock.
-                drop(unused);
+                // Do not wait until the snapshot is durable: on a full disk that could block reads
+                // for long.
+                let garbage = shared.step(|rules, _| rules.snapshot_written(staged, why, false));
+                // Removing a file or freeing the log is too slow to do under the lock.
+                drop(garbage);
             }
-            Err(error) => no_snapshot(shared, &meta, &error.into()),
+            Err(error) => report_failed_snapshot(shared, &meta, &error.into()),
         }
     }
 }
 
-/// The snapshot that was begun could not be written. The log stays, and the next attempt comes later.
-fn no_snapshot(shared: &Shared, meta: &SnapshotMeta, error: &SnapshotError) {
+/// Reports that a snapshot could not be written. The log is kept, and a later attempt follows.
+fn report_failed_snapshot(shared: &Shared, meta: &SnapshotMeta, error: &SnapshotError) {
     log::warn!(target: "SNAP", "no snapshot at {}: {error}; the log is kept", meta.last_included.index);
     shared.snapshot_failed();
 }
 
-/// Stops the peer, whose state machine cannot take what comes.
+/// Stops the peer, because its state machine cannot handle an entry or a snapshot.
 fn stop(shared: &Shared, why: &str) -> ServiceGone {
     shared.fail(&why);
     ServiceGone
 }
 
-/// The state of a machine, to be written.
+/// A state machine's state, ready to be written as a snapshot.
 pub(crate) enum CapturedState {
-    /// It is here.
+    /// The serialised state, to be written at once.
     Small(Vec<u8>),
-    /// It is to be written burst by burst.
+    /// A frozen state, to be written in bursts by the snapshot thread.
     Large(Box<dyn Frozen>),
 }
 
-/// Takes the state of `machine` as it is now; `current` is the newest snapshot. A panic in
-/// [`StateMachine::snapshot`], which changes nothing, is an error like any other.
+/// Captures the state of `machine`; `current` is the newest snapshot. [`StateMachine::snapshot`]
+/// changes nothing, so a panic in it is treated as an ordinary error.
 pub(crate) fn capture_state(
     machine: &mut impl StateMachine,
     current: Option<&Snapshot>,
@@ -174,32 +179,36 @@ pub(crate) fn capture_state(
     if let Some(state) = machine.freeze(current, room) {
         return Ok(CapturedState::Large(state));
     }
+
     let snapshot = AssertUnwindSafe(|| codec::of_state(|| machine.snapshot()));
     let content = catch_unwind(snapshot)
         .map_err(|panic| SnapshotError::StateMachine(error::text_of(&*panic).to_owned()))?;
-    Ok(if content.len() > WRITTEN_HERE_MAX {
+    Ok(if content.len() > SMALL_SNAPSHOT_BYTES_MAX {
         CapturedState::Large(Box::new(content))
     } else {
         CapturedState::Small(content)
     })
 }
 
-/// Whether a state that had `before` bytes in the last snapshot, and has `now`, is worth another one for the space that
-/// it gives back: more than half of it, and several times `least`.
-fn is_mostly_deleted(before: u64, now: u64, least: u64) -> bool {
-    now.saturating_mul(2).saturating_add(least.saturating_mul(4)) < before
+/// Whether the state has shrunk so far, from `before` to `now` bytes, that a new snapshot is worth
+/// the disk space it frees: more than half, plus several times `limit_min`.
+fn is_mostly_deleted(before: u64, now: u64, limit_min: u64) -> bool {
+    now.saturating_mul(2).saturating_add(limit_min.saturating_mul(4)) < before
 }
 
-/// How large the log behind a snapshot of so many bytes gets at this peer before the next one is begun: half
-/// of it at most, or `least`. So the log, with what a state machine keeps in memory of it, stays the
-/// smaller part, and to write whole snapshots takes two to three times what writing the log does, until `most` counts.
+/// The log size at which this peer begins the next snapshot: half of the last snapshot, kept
+/// between `limit_min` and `limit_max`.
 ///
-/// All peers have the same log, and would write their snapshots at the same moments, for ever: no majority
-/// would be quick, and a disk that they share would have all the work at once. So
-/// no two of nine neighbours have the same limit, however small the state is, and those next to each other differ most.
-fn log_limit(least: u64, snapshot_bytes: u64, most: u64, PeerId(me): PeerId) -> u64 {
+/// The log thus stays smaller than the state, and so does the part that a state machine keeps in
+/// memory. Below `limit_max`, full snapshots cost two to three times the bytes written to the log.
+///
+/// All peers have the same log, so with equal limits they would always write their snapshots
+/// together. No majority would be fast then, and a shared disk would get all the load at once. So
+/// nine consecutive peer ids get nine different percentages of the limit, and neighbouring ids
+/// differ most.
+fn log_limit(limit_min: u64, snapshot_bytes: u64, limit_max: u64, PeerId(me): PeerId) -> u64 {
     let percent = 100 - 15 * (me % 3) - 5 * (me / 3 % 3);
-    (snapshot_bytes / 2).min(most).max(least) * percent / 100
+    (snapshot_bytes / 2).min(limit_max).max(limit_min) * percent / 100
 }
 
 #[cfg(test)]

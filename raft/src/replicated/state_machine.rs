@@ -1,5 +1,5 @@
-//! What a user writes: a state machine, and, if its state is large, how it is written down while it
-//! goes on changing.
+//! The traits that a user implements: a state machine and, for a large state, a frozen view that is
+//! written while the state goes on changing.
 
 use std::io::{self, Write};
 
@@ -9,53 +9,58 @@ use oarlock_storage::Payload;
 use crate::error::RestoreError;
 use crate::types::{EntryId, Part, Snapshot};
 
-/// What to do about a command that serde writes but cannot read.
+/// The advice in the error for a command that serde can encode but not decode.
 #[doc(hidden)]
 pub const COMMAND_ADVICE: &str = "commands must not have `skip_serializing_if`, `tag`, `untagged` or `flatten` of \
      serde's, nor values of any type, as `serde_json` has";
 
-/// Every snapshot of the crate `oarlock`'s `Once` begins with this.
+/// The first bytes of every snapshot written by `Once`, in the crate `oarlock`.
 #[doc(hidden)]
 pub const ONCE_MAGIC: [u8; 8] = *b"OARONCE1";
 
-/// What is replicated. Every peer applies the same commands in the same order, so `apply` must
-/// depend on nothing but the state and the command.
+/// The state that is replicated. Every peer applies the same commands in the same order, so `apply`
+/// must depend only on the state and the command.
 ///
-/// A machine of moderate size needs [`apply`](Self::apply), [`snapshot`](Self::snapshot) and
-/// [`restore`](Self::restore). The other methods are for one whose state is too large to be copied,
-/// or to be read as a whole at each start.
+/// A machine of moderate size needs only [`apply`](Self::apply), [`snapshot`](Self::snapshot) and
+/// [`restore`](Self::restore). The other methods are for a state that is too large to copy, or to
+/// read completely at each start.
 pub trait StateMachine: Send + 'static {
-    /// What changes the state; travels through the log in its encoded form.
+    /// A command, which is stored in the log in encoded form.
     ///
-    /// At each start the commands behind the last snapshot are applied again. If a build cannot decode one, or
-    /// [`apply`](Self::apply) panics at it, the peer stops: every peer, each time, until it runs a build that can apply it. So
-    /// begin with an enum, add variants only at its end, submit those once all peers know them, and leave the others as they are.
+    /// Each start applies the commands after the last snapshot again. If a build cannot decode one
+    /// of them, or [`apply`](Self::apply) panics on it, every peer with that build stops at every
+    /// start. So make this type an enum, add variants only at its end, submit them only once all
+    /// peers know them, and never change an existing variant. All builds that share a log must give
+    /// a command the same meaning: a new meaning needs a new variant.
     ///
-    /// A command must be readable as it is written, without a description: no `skip_serializing_if`, `tag` or `untagged` of
-    /// serde's, and no value of any type, as `serde_json` has. One that is not is refused when it is submitted. And all
-    /// builds that run together, or apply the same log, must do the same with a command: a new meaning is a new variant.
+    /// The encoding does not describe itself. Serde's `skip_serializing_if`, `tag` and `untagged`
+    /// therefore do not work, nor do dynamically typed values such as `serde_json::Value`. A
+    /// command that cannot be decoded is refused when it is submitted.
     type Command: Wire + Send + 'static;
-    /// What `apply` answers to the caller that submitted the command.
+    /// The result of `apply`, which goes to the caller that submitted the command.
     type Output: Send + 'static;
 
-    /// Takes one command. `id` is its place in the log. Nothing else is applied meanwhile, and callers
-    /// that were answered just before may sleep on until this returns: it must not wait for them.
+    /// Applies one command; `id` is its log entry.
+    ///
+    /// Nothing else is applied meanwhile, and callers that were answered just before may not wake
+    /// until this returns. So it must not wait for them.
     fn apply(&mut self, id: EntryId, command: Self::Command) -> Self::Output;
 
-    /// [`apply`](Self::apply), of the command that is encoded as `bytes`; an error if none is.
+    /// Applies the command that is encoded in `bytes`, or fails if it cannot be decoded.
     ///
-    /// The default decodes it. A machine that keeps large parts of commands may keep `bytes` instead,
-    /// and look at the parts in there: the log has them in memory anyway until the next snapshot. They
-    /// may lie beside those of commands that came together with this one, which are kept with them.
+    /// The default decodes the command and calls [`apply`](Self::apply). A machine that stores
+    /// large parts of commands can keep `bytes` instead of copying from it, since the log holds
+    /// them in memory until the next snapshot anyway. Commands that arrived together may share one
+    /// buffer, which then stays alive as a whole.
     fn apply_encoded(&mut self, id: EntryId, bytes: &Payload) -> Result<Self::Output, CodecError> {
         Ok(self.apply(id, codec::decode(bytes)?))
     }
 
-    /// Whether [`apply_encoded`](Self::apply_encoded) can read the command that is encoded as `bytes`. This is asked
-    /// before a command gets into the log, where one that cannot be read would stop every peer; and of the first
-    /// command in the log when a peer starts.
+    /// Checks that [`apply_encoded`](Self::apply_encoded) can decode `bytes`.
     ///
-    /// The default decodes it. A machine that reads commands in place should do the same here.
+    /// It is called before a command is appended, because an undecodable entry would stop every
+    /// peer, and for the first command in the log at start-up. The default decodes the command. A
+    /// machine that reads commands in place should validate them in place here.
     fn check_encoded(bytes: &[u8]) -> Result<(), CodecError>
     where
         Self: Sized,
@@ -72,110 +77,124 @@ pub trait StateMachine: Send + 'static {
         false
     }
 
-    /// Without effect: the thread that applies commands applies every one.
+    /// Has no effect: the applier thread applies every command.
     #[deprecated(note = "has no effect: the thread that applies commands applies every one")]
     fn is_quick(&self, bytes: &Payload) -> bool {
         let _ = bytes;
         false
     }
 
-    /// The whole state as bytes: equal states must give equal bytes. Other peers get them: write them in a new way only once
-    /// all of them can read it. [`codec::encode`] writes any [`Wire`] type, and has no limit here, in
-    /// [`restore`](Self::restore), and in [`Frozen::write_to`].
+    /// Serialises the whole state. Equal states must give equal bytes.
     ///
-    /// If this panics, there is no snapshot this time: the log says why, and grows until there is one.
+    /// Snapshots are sent to other peers, so change the format only once all peers can read the new
+    /// one. [`codec::encode`] encodes any [`Wire`] type; its size limit does not apply here, in
+    /// [`restore`](Self::restore), or in [`Frozen::write_to`].
+    ///
+    /// If this method panics, the panic is logged and no snapshot is taken. The Raft log then grows
+    /// until a later attempt succeeds.
     fn snapshot(&self) -> Vec<u8>;
 
-    /// Replaces the whole state by what [`snapshot`](Self::snapshot) wrote at some peer, or, if the machine has
-    /// states that go on from others, by what those wrote, one behind the other. On an
-    /// error, which says what is wrong with the bytes, the state stays as it was.
+    /// Replaces the whole state with one that [`snapshot`](Self::snapshot) wrote at some peer. For
+    /// an incremental snapshot ([`Frozen::below`]), the bytes are all its parts in order.
+    ///
+    /// On an error, which should say what is wrong with the bytes, the state must stay unchanged.
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError>;
 
-    /// About how many bytes the state takes in a snapshot, if that is known at once. Once most of the state was
-    /// deleted, the next snapshot is taken early, so that the disk gets the space back. Default: not known.
+    /// The approximate size of the state in a snapshot, if that is cheap to know. When most of the
+    /// state has been deleted, the next snapshot is taken early to free disk space. The default is
+    /// `None`.
     fn state_bytes(&self) -> Option<u64> {
         None
     }
 
-    /// About how many bytes of memory the next snapshot would free. If short commands have made that much more than the log
-    /// may hold, the snapshot is taken early. Default: none.
+    /// About how much memory the next snapshot would free. If short commands have made this much
+    /// larger than the log's limit, the snapshot is taken early. The default is 0.
     fn unsaved_bytes(&self) -> u64 {
         0
     }
 
-    /// The state as it is now, to be written by another thread while commands go on being applied
-    /// here. No command is applied and no read served meanwhile, so this should not take longer than
-    /// they do: what never changes is shared, and nothing large copied.
+    /// Returns a view of the current state, which the snapshot thread writes while the applier goes
+    /// on. Commands and reads wait for this call, so it should share immutable data and copy
+    /// nothing large.
     ///
-    /// `None`, the default, if it is not worth the trouble: then [`snapshot`](Self::snapshot) is
-    /// called instead. There is at most one such view at a time; what became of the last one is
-    /// known from [`published`](Self::published), or, if that was not called before the next
-    /// `freeze` or `restore_from`, it was of no use.
+    /// The default returns `None`, and then [`snapshot`](Self::snapshot) is called instead.
     ///
-    /// `current` is this peer's newest snapshot. The state may go on from its first parts
-    /// ([`Frozen::below`]), if the machine knows what they hold: then only the rest is written.
+    /// There is at most one view at a time. If it becomes the current snapshot,
+    /// [`published`](Self::published) is called. If the next `freeze` or `restore_from` comes
+    /// first, the view was discarded.
+    ///
+    /// `current` is this peer's newest snapshot. A machine that knows what its first parts hold may
+    /// reuse them ([`Frozen::below`]), so that only the changes are written.
     fn freeze(&mut self, current: Option<&Snapshot>, room: Room) -> Option<Box<dyn Frozen>> {
         let _ = (current, room);
         None
     }
 
-    /// What the last [`freeze`](Self::freeze) gave has become this peer's current snapshot; or, if it gave `None`, what
-    /// [`snapshot`](Self::snapshot) did, where that is more than 64 KiB. It is in
-    /// a memory-mapped file, if the storage has those, so the machine may keep it (that is cheap) and
-    /// look at the state of that moment there instead of in memory of its own.
+    /// Reports that the view from the last [`freeze`](Self::freeze) has become the current
+    /// snapshot. It is also called for a result of [`snapshot`](Self::snapshot) that is larger than
+    /// 64 KiB.
     ///
-    /// Returns what it has no more use for, to be dropped on a thread of its own.
+    /// With disk storage the snapshot is a memory-mapped file. The machine may keep it, which is
+    /// cheap, and read from it instead of holding that state in its own memory.
+    ///
+    /// Returns any data that the machine no longer needs, to be dropped on another thread.
     fn published(&mut self, snapshot: &Snapshot) -> Option<Box<dyn Send>> {
         let _ = snapshot;
         None
     }
 
-    /// [`restore`](Self::restore), for a machine that keeps the snapshot. The default does not.
+    /// Like [`restore`](Self::restore), for a machine that keeps the snapshot and reads from it.
+    /// The default calls `restore`.
     fn restore_from(&mut self, snapshot: &Snapshot) -> Result<(), RestoreError> {
         self.restore(&snapshot.bytes())
     }
 
-    /// A peer that starts applies the log behind its last snapshot, and clients wait for that. The machine is told `true`
-    /// before, and `false` after. Meanwhile it may put off work that only reads need. It may be read, restored or frozen
-    /// before it is told `false` all the same, if a new leader cuts the end of that log off. The default does nothing.
+    /// Called with `true` before a starting peer replays its log, and with `false` afterwards.
+    /// Clients wait during the replay, so the machine may put off work that only reads need.
+    ///
+    /// The machine can still be read, restored or frozen before the call with `false`, if a new
+    /// leader truncates the log. The default does nothing.
     fn set_replaying(&mut self, replaying: bool) {
         let _ = replaying;
     }
 }
 
-/// How much room a snapshot may take.
+/// How much disk space is available for a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Room {
-    /// As much as is good.
+    /// There is enough space.
     Enough,
-    /// The disk is full, and the snapshot is to give room back: the less is written now, the better.
+    /// The disk is full, and the snapshot's purpose is to free space. Write as little as possible.
     Short,
 }
 
 /// The whole state of a [`StateMachine`] at one moment.
 pub trait Frozen: Send + 'static {
-    /// The first parts of the snapshot that [`StateMachine::freeze`] was given, if this state goes on from
-    /// them. They are not written again, but stay where they are. Default: none.
+    /// The leading parts of the current snapshot, as passed to [`StateMachine::freeze`], on which
+    /// this state builds. They stay on disk and are not written again. The default is none.
     ///
-    /// Elsewhere the same bytes may come as one part: to a peer that this snapshot is sent to.
+    /// A peer that is sent this snapshot may receive the same bytes as a single part.
     fn below(&self) -> &[Part] {
         &[]
     }
 
-    /// Writes what, behind the parts [`below`](Self::below), makes a snapshot of that moment: without any, the
-    /// bytes that [`StateMachine::snapshot`] would have given. In pieces of any size. An error of `out` is to be
-    /// returned: it says that the rest is not wanted. One of the machine's own means that there is no snapshot this
-    /// time; of the kind [`io::ErrorKind::InvalidData`], that the state itself is damaged, so that the peer stops.
+    /// Writes the part of the snapshot that follows the parts [`below`](Self::below). Without such
+    /// parts, these are the bytes that [`StateMachine::snapshot`] would have returned. Writes may
+    /// have any size.
+    ///
+    /// An error from `out` means that the rest is not wanted, and must be returned. An error of the
+    /// machine's own skips this snapshot. If its kind is [`io::ErrorKind::InvalidData`], the state
+    /// counts as damaged and the peer stops.
     fn write_to(&self, out: &mut dyn Write) -> io::Result<()>;
 
-    /// About how many bytes that will be, if it is known: a large state is written as evenly as this
-    /// allows. Default: as many as the last snapshot has.
+    /// About how many bytes `write_to` will write, if that is known. It helps to spread the writing
+    /// of a large state evenly. By default, the size of the last snapshot is assumed.
     fn len_hint(&self) -> Option<u64> {
         None
     }
 }
 
-/// A state that was written down in memory already.
+/// A state that is already serialised in memory.
 impl Frozen for Vec<u8> {
     fn write_to(&self, out: &mut dyn Write) -> io::Result<()> {
         out.write_all(self)

@@ -1,4 +1,4 @@
-//! How commands are submitted: encoded, appended in one step of the peer, and answered by the applier.
+//! Submits commands: the caller encodes them and appends them in one step, and the applier answers.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -16,14 +16,17 @@ use crate::rules::Rules;
 use crate::types::EntryId;
 
 impl<M: StateMachine> Replicated<M> {
-    /// Replicates `command`, and returns what the state machine answered when it applied it here.
-    /// Waits no longer than the options' time-out (5 s by default). After an error the command may take effect all the same:
-    /// see [`SubmitError::may_have_taken_effect`] before you submit it again.
+    /// Replicates `command`, and returns the output of applying it at this peer. Waits for at most
+    /// the time-out in the options (5 s by default).
+    ///
+    /// The command may take effect even after an error. Check
+    /// [`SubmitError::may_have_taken_effect`] before you submit it again.
     pub fn submit(&self, command: &M::Command) -> Result<M::Output, SubmitError> {
         self.submit_until(command, deadline_in(self.timeout))
     }
 
-    /// [`submit`](Self::submit), until `deadline`: then the command's fate is unknown.
+    /// Like [`submit`](Self::submit), but waits until `deadline`. After that the error is
+    /// [`SubmitError::Unknown`].
     pub fn submit_until(
         &self,
         command: &M::Command,
@@ -39,12 +42,15 @@ impl<M: StateMachine> Replicated<M> {
         }
     }
 
-    /// [`submit`](Self::submit) without waiting: `done` gets the answer, exactly once, on the
-    /// thread that applies, which may be this one, before this returns. It must not wait, a panic in it stops this
-    /// peer, and there is no time-out: a command on a leader that is cut off is answered when that ends.
+    /// Like [`submit`](Self::submit), but returns at once. `done` is called exactly once, normally
+    /// on the applier thread, and possibly before this call returns. It must not block, and a panic
+    /// in it stops this peer.
     ///
-    /// A refusal is told before this returns. So submit again from elsewhere, later, and not from `done`, which would
-    /// be refused again at once, within itself.
+    /// There is no time-out: a command at a leader that is cut off is answered when the partition
+    /// ends.
+    ///
+    /// If the command is refused, `done` runs on the calling thread before this call returns. So do
+    /// not retry from within `done`: the retry would be refused at once too, recursively.
     pub fn submit_with(
         &self,
         command: &M::Command,
@@ -56,10 +62,12 @@ impl<M: StateMachine> Replicated<M> {
         }
     }
 
-    /// [`submit_with`](Self::submit_with), for several commands: those that are taken are appended in
-    /// this order, with no others in between, at much less cost than one by one. `done` gets the
-    /// answer to each, exactly once, with its place among `commands`: on the thread that applies,
-    /// in order, which may be this one, as it is for those that were not appended.
+    /// Like [`submit_with`](Self::submit_with), for several commands, and much cheaper than
+    /// submitting them one by one. The accepted commands are appended in order, with no others in
+    /// between.
+    ///
+    /// `done` is called exactly once per command, with its position in `commands`. Appended
+    /// commands are answered in order on the applier thread, refused ones on the calling thread.
     pub fn submit_all_with(
         &self,
         commands: &[M::Command],
@@ -81,7 +89,8 @@ impl<M: StateMachine> Replicated<M> {
 
     fn encode(&self, command: &M::Command) -> Result<Payload, SubmitError> {
         let bytes = codec::encode(command).map_err(SubmitError::Encode)?;
-        let (len, limit) = (bytes.len(), self.command_bytes_max);
+        let len = bytes.len();
+        let limit = self.command_bytes_max;
         if len > limit {
             return Err(SubmitError::TooLarge { len, limit });
         }
@@ -89,8 +98,8 @@ impl<M: StateMachine> Replicated<M> {
         Ok(bytes.into())
     }
 
-    /// Appends commands, and tells the applier which callers wait, in one step. Returns the first one's id. The callbacks of those
-    /// that are refused are called here.
+    /// Appends commands and registers their callers with the applier, in one step. Returns the id
+    /// of the first entry. Calls the callbacks of the refused commands.
     fn start(
         &self,
         mut commands: impl Iterator<Item = (Payload, SubmitDone<M>)>,
@@ -108,7 +117,8 @@ impl<M: StateMachine> Replicated<M> {
     }
 }
 
-/// Why a command is refused that serde writes but cannot read: in the log it would stop every peer.
+/// The error for a command that serde can encode but not decode. In the log, such a command would
+/// stop every peer.
 fn unreadable(error: &CodecError) -> CodecError {
     let (type_name, found) = match error {
         CodecError::Malformed { type_name, reason } => (*type_name, reason.clone()),
@@ -120,8 +130,8 @@ fn unreadable(error: &CodecError) -> CodecError {
     CodecError::Malformed { type_name, reason }
 }
 
-/// Appends as many of these commands as this peer may, and tells `expect` which callback waits for which entry. Returns the first one's
-/// id. The others stay in `commands`.
+/// Appends as many commands as this peer accepts, and passes each new entry's id and callback to
+/// `expect`. Returns the id of the first entry. The other commands stay in `commands`.
 pub(crate) fn start<D>(
     rules: &mut Rules,
     commands: &mut impl Iterator<Item = (Payload, D)>,
@@ -131,6 +141,7 @@ pub(crate) fn start<D>(
     if let Some(refusal) = rules.refusal() {
         return Err(refusal);
     }
+
     let mut id = EntryId::new(rules.log().last().index + 1, rules.current_term());
     let mut commands = commands.map(|(command, done)| {
         expect(id, done);

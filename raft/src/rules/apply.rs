@@ -1,8 +1,8 @@
-//! What the applier comes for (`lastApplied` of Figure 2).
+//! The applier's work (`lastApplied` of Figure 2).
 //!
-//! Callers wait for a leader's applier, but hardly ever for a follower's: only a read that was given a read index does. To wake a
-//! follower's applier for every message would cost as much as all else the follower does with one. So it takes entries every few
-//! milliseconds at most, while others gather.
+//! Callers wait for a leader's applier. On a follower, only reads that were given a read index do.
+//! Waking a follower's applier for every message would double the follower's cost per message, so
+//! it pauses for a few milliseconds after each batch while committed entries accumulate.
 
 use std::time::{Duration, Instant};
 
@@ -10,71 +10,81 @@ use super::{Due, ReadNumber, Rules, SnapshotReason};
 use crate::mistake;
 use crate::types::{Entry, Index, Snapshot};
 
-/// The most one visit of the applier takes along.
+/// The most entries, and the most payload bytes, in one batch for the applier.
 const ENTRIES_MAX: usize = 1024;
 const BYTES_MAX: usize = 4 << 20;
 
-/// How long a follower's applier rests after it took entries, unless so many are committed meanwhile.
-const REST: Duration = Duration::from_millis(5);
-const REST_ENTRIES_MAX: Index = 1024;
+/// How long a follower's applier pauses after it took a batch.
+const PAUSE: Duration = Duration::from_millis(5);
+/// The pause ends early when this many committed entries are waiting.
+const PAUSE_ENTRIES_MAX: Index = 1024;
 
 /// One piece of work for the applier, in the order it must be done.
 #[derive(Debug)]
 pub(crate) enum ApplyWork {
-    /// The reads up to this one fail: this peer leads no longer.
+    /// Fail the reads up to this number, because this peer no longer leads.
     FailReads { through: ReadNumber },
-    /// The reads up to this one may be served now.
+    /// Serve the reads up to this number.
     ServeReads { through: ReadNumber },
-    /// The state is replaced by a snapshot, which is durable.
+    /// Replace the state with this snapshot, which is on disk.
     Restore(Snapshot),
-    /// What the state machine last froze is the current snapshot; everything up to this index has been
-    /// applied meanwhile.
+    /// Tell the state machine that the state it last froze is now the current snapshot. The index
+    /// is the last one applied so far.
     Published(Snapshot, Index),
-    /// The next committed entries.
+    /// Apply the next committed entries.
     Entries(Vec<Entry>),
-    /// A snapshot of everything up to this index is to be taken, for this reason.
+    /// Take a snapshot of everything up to this index, for this reason.
     Snapshot(Index, SnapshotReason),
 }
 
 impl Rules {
-    /// The applier's work; it has done everything up to `applied`.
+    /// The applier's next work. The applier has applied everything up to `applied`.
     pub(crate) fn apply_due(&mut self, applied: Index, now: Instant) -> Due<ApplyWork> {
         self.note_applied(applied);
         if let Some(through) = self.reads.take_failed() {
             return Due::Now(ApplyWork::FailReads { through });
         }
-        // Reads that begin now wait for what is committed now, so they do not put off entries without end.
+
+        // Reads go before entries. They cannot starve entries, because a new read waits for
+        // everything that is committed when it begins.
         if let Some(through) = self.reads.take_ready(applied) {
             return Due::Now(ApplyWork::ServeReads { through });
         }
+
         if let Some(snapshot) = self.take_published() {
             return Due::Now(ApplyWork::Published(snapshot, applied));
         }
+
         let base = self.log.base();
         if applied < base.index {
-            // The entries are gone; the snapshot that covers them is there once it is durable.
+            // The next entries were compacted away. Restore the snapshot that covers them as soon
+            // as it is on disk.
             let current = self.newest_snapshot();
             return current.map_or(Due::WhenWoken, |s| Due::Now(ApplyWork::Restore(s)));
         }
+
         if self.snapshots.own.take_asked(applied) {
             return Due::Now(ApplyWork::Snapshot(applied, SnapshotReason::Asked));
         }
-        let rests_until = self.applied.rests_until.filter(|_| self.lets_applier_rest(now));
-        if applied < self.commit_index && rests_until.is_none() {
-            self.applied.rests_until = Some(now + REST);
-            return Due::Now(ApplyWork::Entries(self.committed_behind(applied)));
+
+        let paused_until = self.applied.paused_until.filter(|_| self.is_applier_paused(now));
+        if applied < self.commit_index && paused_until.is_none() {
+            self.applied.paused_until = Some(now + PAUSE);
+            return Due::Now(ApplyWork::Entries(self.committed_after(applied)));
         }
-        // With nothing behind it, a snapshot can replace the whole log.
-        let is_caught_up = applied > base.index && applied == self.log.last().index;
-        let compaction = if is_caught_up { self.space.compaction_due(now) } else { Due::WhenWoken };
+
+        // On a full disk, a snapshot at the very last entry can replace the whole log.
+        let is_all_applied = applied > base.index && applied == self.log.last().index;
+        let compaction =
+            if is_all_applied { self.space.compaction_due(now) } else { Due::WhenWoken };
         let snapshot = match compaction.map(|()| SnapshotReason::DiskIsFull) {
             Due::Now(why) => Due::Now(why),
             later => self.snapshots.own.postponed_due(now).or_at(later.deadline()),
         };
-        snapshot.map(|why| ApplyWork::Snapshot(applied, why)).or_at(rests_until)
+        snapshot.map(|why| ApplyWork::Snapshot(applied, why)).or_at(paused_until)
     }
 
-    fn committed_behind(&self, applied: Index) -> Vec<Entry> {
+    fn committed_after(&self, applied: Index) -> Vec<Entry> {
         let count_max = usize::try_from(self.commit_index - applied).unwrap_or(usize::MAX);
         let mut entries = self.log.slice(applied + 1, count_max.min(ENTRIES_MAX), BYTES_MAX);
         if mistake!(AppliesOutOfOrder) && entries.len() > 1 {
@@ -91,11 +101,11 @@ impl Rules {
         self.applied.index = applied;
     }
 
-    /// Whether the applier takes no entries now. It wakes by itself at the end of its rest.
-    pub(super) fn lets_applier_rest(&self, now: Instant) -> bool {
-        self.applied.rests_until.is_some_and(|until| now < until)
+    /// Whether the applier is pausing. It wakes by itself when the pause ends.
+    pub(super) fn is_applier_paused(&self, now: Instant) -> bool {
+        self.applied.paused_until.is_some_and(|until| now < until)
             && !self.is_leader()
-            && self.commit_index - self.applied.index < REST_ENTRIES_MAX
+            && self.commit_index - self.applied.index < PAUSE_ENTRIES_MAX
             && !self.is_read_waiting_for_entries()
     }
 }

@@ -1,4 +1,4 @@
-//! What a leader appends: clients' commands, and entries of its own; and when it refuses commands.
+//! How a leader appends entries, its clients' commands and its own, and when it refuses commands.
 
 use std::time::Instant;
 
@@ -8,12 +8,15 @@ use super::{Progress, Role, Rules};
 use crate::error::SubmitError;
 use crate::types::{Entry, EntryId, EntryKind, Index};
 
-/// The most that is sent to the reserve of one follower, in logical bytes: well below what it holds.
+/// The most logical bytes sent to a follower whose disk has only its reserve left. The reserve
+/// holds far more.
 const FROM_RESERVE_BYTES_MAX: u64 = 1 << 20;
 
 impl Rules {
-    /// Appends clients' commands, one behind the other, if this peer leads and refuses none: as many as there is room for.
-    /// Returns the first one's id. The others stay in `commands`.
+    /// Appends commands in order until the limit of unapplied bytes is reached; the remaining ones
+    /// stay in `commands`.
+    ///
+    /// Returns the id of the first new entry, or `None` if this peer appended nothing.
     pub(crate) fn start(
         &mut self,
         commands: &mut impl Iterator<Item = Payload>,
@@ -22,12 +25,14 @@ impl Rules {
         if self.refusal().is_some() {
             return None;
         }
+
         let first = EntryId::new(self.log.last().index + 1, self.current_term);
         while !self.is_overloaded()
             && let Some(command) = commands.next()
         {
             self.append(EntryKind::Command, command);
         }
+
         let count = self.log.last().index + 1 - first.index;
         if count > 0 {
             self.appended_as_leader(count, now);
@@ -35,7 +40,7 @@ impl Rules {
         (count > 0).then_some(first)
     }
 
-    /// Whether this leader holds as much that is not applied as it may.
+    /// Whether this leader has exceeded its limit of unapplied bytes.
     pub(crate) fn is_overloaded(&self) -> bool {
         self.is_leader() && self.applied.pending_bytes > self.options.unapplied_bytes_max
     }
@@ -45,41 +50,53 @@ impl Rules {
         self.space.has_room()
     }
 
-    /// Why this peer takes no commands, if it does not, however few wait. Another peer is about to lead if this one passes
-    /// its leadership on, or has no room on its disk while a majority of the others have.
+    /// Why this peer refuses all commands, whatever the load; `None` if it takes them.
+    ///
+    /// A leader answers `NotLeader` when another peer is about to lead: during a leadership
+    /// transfer, or when its own disk is full while the others form a majority with room.
     pub(crate) fn refusal(&self) -> Option<SubmitError> {
         let Role::Leader { progress } = &self.role else {
             return Some(SubmitError::NotLeader { leader: self.leader() });
         };
-        let gives_way = Some(SubmitError::NotLeader { leader: None });
+
+        let retry_elsewhere = Some(SubmitError::NotLeader { leader: None });
         if self.transfers_leadership() || !self.is_bootstrapped() {
-            return gives_way;
+            return retry_elsewhere;
         }
-        let own = self.space.has_room();
-        if own && progress.values().all(|follower| follower.room != Some(false)) {
+
+        // A follower that has not replied yet is assumed to have room.
+        let may_have_room = |follower: &Progress| follower.room != Some(false);
+        let leader_has_room = self.space.has_room();
+        if leader_has_room && progress.values().all(may_have_room) {
             return None;
         }
-        // A follower that has not answered yet is taken to have room.
-        let other = |peer| progress.get(&peer).is_some_and(|p: &Progress| p.room != Some(false));
-        let suffice = |own: bool| {
-            self.configuration()
-                .has_majority(|peer| if peer == self.me { own } else { other(peer) })
-        };
-        match (own, suffice(false)) {
-            (false, true) => gives_way,
-            _ if own && suffice(true) => None,
-            _ => Some(SubmitError::NoSpace),
+
+        let majority_has_room = self.configuration().has_majority(|peer| {
+            if peer == self.me {
+                leader_has_room
+            } else {
+                progress.get(&peer).is_some_and(may_have_room)
+            }
+        });
+
+        match (majority_has_room, leader_has_room) {
+            (true, true) => None,
+            (true, false) => retry_elsewhere,
+            (false, _) => Some(SubmitError::NoSpace),
         }
     }
 
-    /// From which index on entries are sent even to a follower without room for them: none while new
-    /// ones are taken. Once none are, little is left to send, a new leader's no-op among it; it may
-    /// be needed for a majority, and the follower's reserve is there for it.
+    /// The first index that is sent even to a follower whose disk has no room.
+    ///
+    /// While the leader takes commands, such a follower gets no entries. Once the leader refuses
+    /// commands, only a short tail of the log remains, such as a new leader's no-op. A majority may
+    /// need that tail, so it is sent and goes into the follower's reserve.
     pub(super) fn sent_without_room(&self) -> Index {
         let bytes_max = if self.refusal().is_none() { 0 } else { FROM_RESERVE_BYTES_MAX };
         self.log.first_index_of_last_bytes(bytes_max)
     }
 
+    /// Appends an entry of the leader's own: a no-op or a configuration.
     pub(super) fn append_as_leader(
         &mut self,
         kind: EntryKind,
@@ -104,12 +121,15 @@ impl Rules {
         entry
     }
 
-    /// So many entries are on their way to the disk. While others are expected, the threads look again by
-    /// themselves; where commands linger, those that send are woken once the log writer has taken them.
+    /// Tells group commit that `entries` new entries are queued, and wakes the threads if it says
+    /// so.
+    ///
+    /// While more commands are expected, the threads wake on their own deadlines. With a `linger`
+    /// time, the senders are woken only when the log writer takes the entries.
     fn appended_as_leader(&mut self, entries: Index, now: Instant) {
-        let is_first = self.group_commit.arrived(entries, now);
-        self.wake.log_writer |= is_first;
-        self.wake.entries_to_send |= is_first && self.options.linger.is_zero();
+        let must_wake = self.group_commit.arrived(entries, now);
+        self.wake.log_writer |= must_wake;
+        self.wake.entries_to_send |= must_wake && self.options.linger.is_zero();
     }
 }
 

@@ -1,20 +1,20 @@
-//! What the rules tell the threads: their work, until when they may sleep, and which of them a step wakes.
+//! How the rules direct the threads: a thread's next work or deadline, and which threads to wake.
 
 use std::time::Instant;
 
-/// What a thread finds when it comes for work.
+/// The answer to a thread that asks for work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Due<T> {
-    /// This, now.
+    /// Do this work now.
     Now(T),
-    /// Nothing before this moment, unless a step wakes it.
+    /// Sleep until this moment, or until a step wakes the thread.
     At(Instant),
-    /// Nothing until a step wakes it.
+    /// Sleep until a step wakes the thread.
     WhenWoken,
 }
 
 impl<T> Due<T> {
-    /// The same, but that a thread without work looks again at this moment.
+    /// Caps the sleep at `look_again`. Work that is due now is unaffected.
     pub(crate) fn or_at(self, look_again: Option<Instant>) -> Self {
         match (self, look_again) {
             (Self::At(at), Some(look_again)) => Self::At(at.min(look_again)),
@@ -23,7 +23,7 @@ impl<T> Due<T> {
         }
     }
 
-    /// The work, changed by `f`.
+    /// Applies `f` to the work, if there is any.
     pub(crate) fn map<U>(self, f: impl FnOnce(T) -> U) -> Due<U> {
         match self {
             Self::Now(work) => Due::Now(f(work)),
@@ -32,7 +32,7 @@ impl<T> Due<T> {
         }
     }
 
-    /// Until when a thread without work sleeps, unless a step wakes it.
+    /// The moment to sleep until, if there is one.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         match self {
             Self::At(at) => Some(*at),
@@ -42,13 +42,13 @@ impl<T> Due<T> {
 }
 
 impl<T> Due<Option<T>> {
-    /// Work that is `found`, or nothing once `deadline` has come.
+    /// A wait with a time-out: ends with `found` if that is `Some`, and with `None` at `deadline`.
     pub(crate) fn by(deadline: Instant, now: Instant, found: Option<T>) -> Self {
         if found.is_some() || now >= deadline { Self::Now(found) } else { Self::At(deadline) }
     }
 }
 
-/// Which threads a step gave something to look at: one flag for each condition variable.
+/// The threads to wake after a step: one flag for each condition variable.
 #[expect(clippy::struct_excessive_bools, reason = "independent flags, not a state")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Wake {

@@ -1,4 +1,4 @@
-//! For tests of the rules: how a peer comes to lead, and its disk keeps up.
+//! Helpers for unit tests of the rules: elect a leader, write its log, and play its followers.
 
 use std::time::Instant;
 
@@ -10,7 +10,7 @@ use crate::message::{AppendEntriesReply, AppendOutcome, RequestVoteReply};
 use crate::options::Options;
 use crate::types::PeerId;
 
-/// S0, as it starts, is elected by all `voters`. Returns when.
+/// Has the freshly started peer 0 elected by all `voters`. Returns the time of the election.
 pub(super) fn elect(rules: &mut Rules, voters: u64) -> Instant {
     let now = rules.election_timer.deadline;
     for _pre_vote_and_vote in 0..2 {
@@ -25,7 +25,7 @@ pub(super) fn elect(rules: &mut Rules, voters: u64) -> Instant {
     now
 }
 
-/// Everything queued gets onto the disk.
+/// Reports all queued mutations as written.
 pub(super) fn write(rules: &mut Rules, now: Instant) {
     while let Due::Now(work) = rules.writes_due(now) {
         let written =
@@ -34,7 +34,7 @@ pub(super) fn write(rules: &mut Rules, now: Instant) {
     }
 }
 
-/// The leader of term 1 among so many voters, with nothing committed yet.
+/// The leader of term 1 in a cluster of `voters` peers, with nothing committed yet.
 pub(super) fn leader_of(voters: u64) -> (Rules, Instant) {
     let start = crate::peer::Shared::now();
     let configuration = Configuration::of_voters((0..voters).map(PeerId));
@@ -45,7 +45,7 @@ pub(super) fn leader_of(voters: u64) -> (Rules, Instant) {
     (rules, now)
 }
 
-/// The message that `peer` is sent now, if it is sent one.
+/// Takes the `AppendEntries` that is due for `peer`, if there is one.
 pub(super) fn send(rules: &mut Rules, peer: PeerId, now: Instant) -> Option<SentAppend> {
     match rules.replication_due(peer, now) {
         Due::Now(Outgoing::Append(_, sent, _)) => Some(sent),
@@ -54,7 +54,7 @@ pub(super) fn send(rules: &mut Rules, peer: PeerId, now: Instant) -> Option<Sent
     }
 }
 
-/// `peer` has everything that the leader has.
+/// Replies for `peer` that it holds the leader's whole log.
 pub(super) fn answer(rules: &mut Rules, peer: PeerId, sent: &SentAppend, now: Instant) {
     let outcome = AppendOutcome::Matched { index: rules.log().last().index };
     let reply = AppendEntriesReply { term: 1, outcome, has_room: true };

@@ -19,31 +19,37 @@ pub(crate) struct VoteRound {
 }
 
 impl Rules {
-    /// The election thread's work: a round of requests, once our own vote in it is durable.
+    /// The election thread's next work: a round of vote requests, to be sent once this peer's own
+    /// vote is on disk.
     pub(crate) fn election_due(&mut self, now: Instant) -> Due<AfterDurable<VoteRound>> {
         if self.election_timer.round_to_send {
             self.election_timer.round_to_send = false;
             return Due::Now(self.vote_round());
         }
+
         if let Some(due) = self.rollback_check_due(now) {
             return due.map(|()| self.vote_round());
         }
+
         if self.is_leader() {
-            // Though it may have left the configuration: until that is committed, it leads.
+            // A leader that is no longer in the configuration still leads until that is committed.
             if now >= self.election_timer.deadline {
                 self.check_quorum(now);
             }
             self.expire_leadership_transfer(now);
             return Due::At(self.election_timer.deadline).or_at(self.transfer_until());
         }
+
         let may_campaign = self.may_campaign();
         if !may_campaign && !self.only_polls() {
-            // A change of the configuration wakes it.
+            // A change of the configuration wakes the thread.
             return Due::WhenWoken;
         }
+
         if now < self.election_timer.deadline {
             return Due::At(self.election_timer.deadline);
         }
+
         if may_campaign {
             self.become_pre_candidate(now);
         } else {
@@ -52,29 +58,33 @@ impl Rules {
         Due::Now(self.vote_round())
     }
 
-    /// Whether this peer asks for pre-votes, of which it makes nothing, only to hear of its cluster: as a voter without a
-    /// seat, or as a learner. That may have been removed while it was cut off. Then no member speaks to it any more, and it
-    /// has no elections in which it would be told.
+    /// Whether this peer sends pre-vote requests only to get news of its cluster, and ignores the
+    /// votes. Learners do so, and voters whose storage id forbids a campaign.
+    ///
+    /// Such a peer may have been removed while it was cut off. No member contacts it then, so
+    /// without these requests it would never find out.
     fn only_polls(&self) -> bool {
         let configuration = self.configuration();
         configuration.is_learner(self.me)
             || (configuration.is_voter(self.me) && !self.storage_allows_campaign())
     }
 
-    /// Whether this peer votes, or did until a change that is not known to be committed. In the
-    /// latter case the others may need it: its log may be the only one that is up-to-date enough
-    /// for a majority, and then it must lead until the change is committed (dissertation 4.2.2).
+    /// Whether this peer may campaign: it is a voter, or was one before a change that is not known
+    /// to be committed.
+    ///
+    /// A voter that is being removed may have the only log that is recent enough to win an
+    /// election. It must then lead until the change is committed (dissertation 4.2.2).
     pub(super) fn may_campaign(&self) -> bool {
         self.configurations.is_voter_since(self.commit_index, self.me)
             && self.storage_allows_campaign()
     }
 
-    /// Our own vote of this round is on disk, so it counts.
+    /// Counts this peer's own vote, now that it is on disk.
     pub(crate) fn on_own_vote(&mut self, args: &RequestVoteArgs, now: Instant) {
         self.count_vote(self.me, args, now);
     }
 
-    /// A voter answered.
+    /// Handles a voter's reply to `RequestVote`.
     pub(crate) fn on_vote_reply(
         &mut self,
         peer: PeerId,
@@ -92,17 +102,18 @@ impl Rules {
         }
     }
 
-    /// A candidate asks for this peer's vote, or whether it would have it.
+    /// Handles a request for a vote or a pre-vote.
     pub(crate) fn handle_request_vote(
         &mut self,
         args: &RequestVoteArgs,
         now: Instant,
     ) -> AfterDurable<RequestVoteReply> {
-        // A peer that hears from a leader ignores candidates altogether, their term included:
-        // one that was cut off, or left the cluster, must not depose a leader that works. Unless
-        // that leader wishes it.
+        // A peer that hears from a leader ignores candidates and their terms, so that a peer that
+        // was cut off or removed cannot depose a working leader. The exception is a leadership
+        // transfer, which that leader asked for.
         let listens = args.is_transfer || !self.has_live_leader(now);
         let granted = listens && self.storage_allows_vote(args) && self.grants_vote(args, now);
+
         let answer = if granted { "grants" } else { "refuses" };
         let kind = if args.pre_vote { " (pre-vote)" } else { "" };
         let RequestVoteArgs { candidate_id, term, last_log, .. } = args;
@@ -112,7 +123,8 @@ impl Rules {
             "VOTE",
             "{answer} S{candidate_id} T{term}{kind} their last={last_log} ours={ours}"
         );
-        // It may have left without hearing of it: no member speaks to it any more.
+
+        // A removed candidate may not know of its removal, because no member contacts it any more.
         let candidate_retired = self.is_retired_for_good(args.candidate_id);
         let reply =
             RequestVoteReply { term: self.current_term, vote_granted: granted, candidate_retired };
@@ -127,23 +139,28 @@ impl Rules {
         } else {
             args.last_log >= self.log.last() || self.is_log_void() || mistake!(VotesForAnyLog)
         };
+
         if args.pre_vote {
             return args.term > self.current_term && up_to_date;
         }
+
         if args.term < self.current_term {
             return false;
         }
+
         if args.term > self.current_term {
             self.advance_to_term(args.term, now);
         }
-        let free =
+
+        let is_vote_free =
             self.voted_for.is_none_or(|peer| peer == args.candidate_id) || mistake!(VotesTwice);
-        if !free || !up_to_date {
+        if !is_vote_free || !up_to_date {
             if mistake!(RefusedVoteResetsTimer) && !self.is_leader() {
                 self.postpone_election(now);
             }
             return false;
         }
+
         if self.voted_for.is_none() {
             self.set_term_and_vote(args.term, Some(args.candidate_id));
         }
@@ -151,12 +168,12 @@ impl Rules {
         true
     }
 
-    /// Whether a leader of the current term showed itself within the shortest election time-out.
+    /// Whether this peer leads, or has heard from the leader within the shortest election time-out.
     fn has_live_leader(&self, now: Instant) -> bool {
         self.is_leader() || self.election_timer.hears_leader(&self.options, now)
     }
 
-    /// The connection by which `peer` spoke to this one has ended.
+    /// Handles the end of the connection from `peer`. If `peer` leads, this peer campaigns early.
     pub(crate) fn on_hang_up(&mut self, peer: PeerId, now: Instant) {
         if self.raw_leader() != Some(peer) || self.is_leader() {
             return;
@@ -165,14 +182,14 @@ impl Rules {
         self.wake.election |= self.election_timer.on_hang_up(self.options.heartbeat_interval, now);
     }
 
-    /// Draws a new random time-out, as every change of role or leader does, and starts it.
+    /// Draws and starts a new random election time-out. Every change of role or leader does so.
     pub(super) fn draw_election_timeout(&mut self, now: Instant) {
         self.election_timer.draw(&self.options, self.space.has_room(), now);
-        // The new deadline may be before the one the election thread sleeps towards.
+        // The new deadline may be earlier than the one that the election thread is waiting for.
         self.wake.election = true;
     }
 
-    /// Starts the same time-out again.
+    /// Restarts the current election time-out.
     pub(super) fn postpone_election(&mut self, now: Instant) {
         debug_assert!(!self.is_leader(), "a leader has no election to postpone");
         self.election_timer.postpone(&self.options, self.space.has_room(), now);
@@ -215,7 +232,8 @@ impl Rules {
         self.wake.leader = true;
         self.wake.election = true;
         self.wake.entries_to_send = true;
-        let (last, commit) = (self.log.last(), self.commit_index);
+        let last = self.log.last();
+        let commit = self.commit_index;
         crate::trace!(self, "LEAD", "elected last={last} commit={commit}");
         if self.options.no_op_on_election {
             self.append_first_entry(now);
@@ -225,6 +243,7 @@ impl Rules {
     fn vote_round(&self) -> AfterDurable<VoteRound> {
         let only_polls = self.only_polls() || self.is_checking_rollback();
         let pre_vote = matches!(self.role, Role::PreCandidate { .. }) || only_polls;
+
         let term = self.current_term + u64::from(pre_vote);
         let last_log = self.log.last();
         let is_transfer = matches!(self.role, Role::Candidate { is_transfer: true, .. });
@@ -235,13 +254,14 @@ impl Rules {
         self.mutations.after_hard_state(VoteRound { args, voters: voters.collect() })
     }
 
-    /// Counts a vote if it is for the candidacy that is still under way.
+    /// Counts a vote if it belongs to the current candidacy, and moves on when there is a majority.
     fn count_vote(&mut self, from: PeerId, args: &RequestVoteArgs, now: Instant) {
         if args.term != self.current_term + u64::from(args.pre_vote)
             || !self.counts_in_majority(from)
         {
             return;
         }
+
         let votes = match &mut self.role {
             Role::PreCandidate { votes } if args.pre_vote => votes,
             Role::Candidate { votes, .. } if !args.pre_vote => votes,
@@ -252,6 +272,7 @@ impl Rules {
         if !self.is_elected_by(&votes) {
             return;
         }
+
         if args.pre_vote {
             self.become_candidate(false, now);
         } else {
@@ -259,27 +280,30 @@ impl Rules {
         }
     }
 
-    /// A leader that has not heard from a majority for the longest election time-out has no followers:
-    /// by then any follower that does not hear it campaigns. Nor had it better lead if its own disk
-    /// is what it does not hear from.
+    /// Makes this leader step down if it has not heard from a majority for the longest election
+    /// time-out; by then every follower that does not hear the leader is campaigning. The leader
+    /// also steps down if its own disk has stalled.
     fn check_quorum(&mut self, now: Instant) {
-        let since = now.checked_sub(self.election_timeout_max());
+        let silence_limit = now.checked_sub(self.election_timeout_max());
         let Role::Leader { progress } = &mut self.role else { return };
-        // A follower that is gone counts as one without room until it says otherwise.
-        for follower in progress.values_mut().filter(|p| Some(p.last_contact) < since) {
+
+        // A silent follower is assumed to have no room until it reports otherwise.
+        for follower in progress.values_mut().filter(|p| Some(p.last_contact) < silence_limit) {
             follower.room = Some(false);
         }
+
         let Role::Leader { progress } = &self.role else { return };
         let heard = |peer: PeerId| {
-            let is_heard = |p: &super::Progress| Some(p.last_contact) >= since;
+            let is_heard = |p: &super::Progress| Some(p.last_contact) >= silence_limit;
             self.counts_in_majority(peer)
                 && (peer == self.me || progress.get(&peer).is_some_and(is_heard))
         };
+
         if self.is_own_disk_stalled(now) {
-            crate::trace!(self, "LEAD", "its disk stalls, and it gives way");
+            crate::trace!(self, "LEAD", "steps down: its disk has stalled");
             self.become_follower(None, now);
         } else if self.configuration().has_majority(heard) || mistake!(NeverStepsDown) {
-            // Looked at again well within the next time-out.
+            // Check again well within the next time-out.
             self.election_timer.deadline = now + self.election_timeout_min() / 2;
         } else {
             self.become_follower(None, now);

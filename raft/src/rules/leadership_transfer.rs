@@ -1,14 +1,17 @@
-//! A leader that passes its leadership on before it stops (dissertation 3.10).
+//! Leadership transfer (dissertation 3.10), and stepping down because of a full or stalled disk.
 //!
-//! It takes no more commands, brings the successor's log level with its own, and tells it to
-//! campaign at once: `TimeoutNow`. That candidacy asks for no pre-votes, and voters listen to it
-//! though they hear a leader: it is that leader's own wish. For all else it is an election like any
-//! other, so nothing here bears on safety. Should it come to nothing, the leader goes on leading
-//! when its patience ends; commands that were refused meanwhile are tried again by the callers.
+//! In a transfer the leader stops taking commands, waits until the successor has caught up, and
+//! sends it `TimeoutNow`. The successor campaigns at once, without pre-votes, and voters consider
+//! it although they hear from a leader. Otherwise the election is an ordinary one, so nothing here
+//! affects safety. If the transfer times out, the leader takes commands again, and callers retry
+//! the ones it refused.
 //!
-//! A leader without room on its disk steps down once a follower with room holds its whole log; so does one whose disk finishes
-//! nothing for more than one election time-out, if a majority has on disk what it has not. Its heartbeats need no disk, so followers
-//! would see a leader that works, while one copy fewer is made of everything. To step down is always allowed.
+//! A leader whose disk is full steps down once a follower with room holds its whole log.
+//!
+//! A leader also steps down if its disk finishes no write for more than an election time-out while
+//! a majority has entries that it lacks on disk. Heartbeats need no disk, so the followers would
+//! otherwise see a working leader while every entry has one copy fewer. Stepping down is always
+//! safe.
 
 use std::time::{Duration, Instant};
 
@@ -18,13 +21,15 @@ use crate::message::{TimeoutNowArgs, TimeoutNowReply};
 use crate::mutation::AfterDurable;
 use crate::types::{PeerId, Term};
 
-/// How soon a successor that did not hear is told again.
+/// How soon a lost `TimeoutNow` is sent again.
 const ASK_AGAIN: Duration = Duration::from_millis(10);
 
 impl Rules {
-    /// Begins to pass leadership on, until `until`, to the voter `chosen`, or to the one whose log is most
-    /// up-to-date, if that was heard lately and has room. `None` if this peer does not lead, or there is
-    /// no such voter. A transfer that is under way goes on.
+    /// Begins a leadership transfer that times out at `until`, and returns the successor.
+    ///
+    /// The successor is the voter `chosen`, or else the voter with the longest matching log. It
+    /// must have replied recently and have room on its disk. Returns `None` if there is no such
+    /// voter, or this peer does not lead. A transfer that is already under way continues.
     pub(crate) fn begin_leadership_transfer(
         &mut self,
         chosen: Option<PeerId>,
@@ -34,50 +39,51 @@ impl Rules {
         if let Some(under_way) = self.transfer {
             return Some(under_way.to);
         }
+
         let Role::Leader { progress } = &self.role else { return None };
-        let is_there = |contact: Instant| now < contact + self.election_timeout_min();
+        let is_recent = |contact: Instant| now < contact + self.election_timeout_min();
         let (&to, _) = progress
             .iter()
             .filter(|(peer, _)| chosen.is_none_or(|chosen| chosen == **peer))
             .filter(|(peer, _)| {
                 self.configuration().is_voter(**peer) && self.counts_in_majority(**peer)
             })
-            .filter(|(_, p)| is_there(p.last_contact) && p.room != Some(false))
+            .filter(|(_, p)| is_recent(p.last_contact) && p.room != Some(false))
             .max_by_key(|(_, p)| p.match_index)?;
         self.transfer = Some(LeadershipTransfer { to, until, ask_at: Some(now) });
         self.wake.entries_to_send = true;
         self.wake.election = true;
-        crate::trace!(self, "LEAD", "hands over to S{to}");
+        crate::trace!(self, "LEAD", "transfers leadership to S{to}");
         Some(to)
     }
 
-    /// Whether this leader is passing its leadership on.
+    /// Whether a leadership transfer is under way.
     pub(crate) fn transfers_leadership(&self) -> bool {
         self.transfer.is_some()
     }
 
-    /// When this leader goes on leading, if it is handing over.
+    /// When the leadership transfer times out, if one is under way.
     pub(super) fn transfer_until(&self) -> Option<Instant> {
         self.transfer.map(|transfer| transfer.until)
     }
 
-    /// Goes on leading once patience has ended.
+    /// Gives up the leadership transfer if it has timed out.
     pub(crate) fn expire_leadership_transfer(&mut self, now: Instant) {
         if self.transfer_until().is_some_and(|until| now >= until) {
-            crate::trace!(self, "LEAD", "goes on leading: the transfer came to nothing");
+            crate::trace!(self, "LEAD", "goes on leading: the transfer timed out");
             self.transfer = None;
             self.wake.leader = true;
         }
     }
 
-    /// Whether `peer` is to be told to campaign.
+    /// The `TimeoutNow` for `peer`, if it is the successor and has caught up.
     pub(super) fn timeout_now_due(&mut self, peer: PeerId, now: Instant) -> Due<TimeoutNowArgs> {
         let Role::Leader { progress } = &self.role else { return Due::WhenWoken };
         let Some(transfer) = &mut self.transfer else { return Due::WhenWoken };
-        let is_caught_up = progress.get(&peer).is_some_and(|p| {
-            // What is behind its log's end would be lost with this leader.
-            p.match_index == self.log.last().index
-        });
+
+        // Entries that the successor lacks would be lost with this leader.
+        let last_index = self.log.last().index;
+        let is_caught_up = progress.get(&peer).is_some_and(|p| p.match_index == last_index);
         match transfer.ask_at {
             Some(at) if transfer.to == peer && is_caught_up => {
                 if now < at {
@@ -90,7 +96,7 @@ impl Rules {
         }
     }
 
-    /// The successor answered, or nothing came back.
+    /// Handles the successor's reply to `TimeoutNow`; `None` means that the call failed.
     pub(crate) fn on_timeout_now_reply(
         &mut self,
         term: Term,
@@ -105,14 +111,16 @@ impl Rules {
                     self.wake.entries_to_send = true;
                 }
             }
-            // It heard: its campaign, or our patience, ends this. Or it was long ago.
+            // Either the successor has the message, and its campaign or the time-out ends the
+            // transfer; or the call belongs to an earlier term.
             Some(_) | None => {}
         }
     }
 
-    /// The leader wants this peer to succeed it: campaigns at once, unless the message is of an
-    /// earlier term. A later one counts like any other message of its leader: where a log is empty,
-    /// this may be the first that is heard of it.
+    /// Handles `TimeoutNow`: campaigns at once, unless the message is of an earlier term.
+    ///
+    /// A later term is adopted as from any other message of a leader. If the log is empty, this can
+    /// be the first message that the peer gets from that leader.
     pub(crate) fn handle_timeout_now(
         &mut self,
         args: &TimeoutNowArgs,
@@ -128,7 +136,7 @@ impl Rules {
         self.mutations.after_hard_state(TimeoutNowReply { term: self.current_term })
     }
 
-    /// The log writer looked at the disk.
+    /// Records whether the disk has room, as the log writer has just reported.
     pub(super) fn on_room(&mut self, has_room: bool, now: Instant) {
         if !self.space.set_room(has_room, now) {
             return;
@@ -138,18 +146,19 @@ impl Rules {
         if self.is_leader() {
             self.step_down_if_disk_is_full(now);
         } else {
-            // How long it waits depends on its room.
+            // A peer without room has a longer election time-out.
             self.draw_election_timeout(now);
         }
     }
 
-    /// A leader without room steps down if a majority has room without it, and one of them holds
-    /// its whole log: that one can win the election, whatever this peer voted or will vote.
+    /// Makes a leader with a full disk step down, if the others form a majority with room and one
+    /// of them holds the whole log. That follower can win the election however this peer votes.
     pub(super) fn step_down_if_disk_is_full(&mut self, now: Instant) {
         let Role::Leader { progress } = &self.role else { return };
         if self.space.has_room() {
             return;
         }
+
         let last = self.log.last().index;
         let has_room = |peer: PeerId| progress.get(&peer).is_some_and(|p| p.room == Some(true));
         let is_caught_up = |peer: &PeerId| progress[peer].match_index == last;
@@ -159,18 +168,18 @@ impl Rules {
         if let Some(successor) = successor
             && self.configuration().has_majority(has_room)
         {
-            crate::trace!(self, "LEAD", "has no room and gives way, to S{successor} or another");
+            crate::trace!(self, "LEAD", "steps down: its disk is full, and S{successor} can lead");
             self.become_follower(None, now);
         }
     }
 
-    /// A leader whose disk has been busy with one visit of the log writer for one and a half of the
-    /// longest election time-outs, while a majority has on disk what it has not. The election thread
-    /// looks often enough to find out before there are two.
+    /// Whether one log write has been running for 1.5 times the longest election time-out, while a
+    /// majority has entries on disk that this leader has not. The election thread checks often
+    /// enough to notice before two time-outs have passed.
     pub(super) fn is_own_disk_stalled(&self, now: Instant) -> bool {
         let limit = self.election_timeout_max() * 3 / 2;
         let stalls = self.group_commit.writes_for(now) >= limit;
-        // What is committed and not on our disk, a majority without us has on theirs.
+        // If a committed entry is not on this disk, the other peers form a majority that has it.
         stalls && self.commit_index > self.mutations.durable_index()
     }
 }

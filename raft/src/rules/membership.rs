@@ -1,9 +1,9 @@
-//! Membership changes (section 6; chapter 4 of the dissertation): joint consensus, for voters that
-//! have caught up as learners before.
+//! Membership changes by joint consensus (section 6; chapter 4 of the dissertation). New voters
+//! first catch up as learners.
 //!
-//! A configuration is in force as soon as it is in the log. A change of voters is two entries: the
-//! joint one, which the leader is asked for, and the new one, which any leader appends once the
-//! joint one is committed. So the change goes on if a leader dies in between.
+//! A configuration is in force as soon as it is in the log. A change of voters takes two entries.
+//! The leader appends the joint configuration on request. Once that is committed, any leader
+//! appends the new configuration, so the change completes even if the first leader fails.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -21,7 +21,7 @@ impl Rules {
         self.configurations.latest()
     }
 
-    /// Whether this peer has left for good: it knows, or was told.
+    /// Whether this peer's removal is committed, according to its own log or to a voter's reply.
     pub(crate) fn is_removed(&self) -> bool {
         self.must_stop == Some(MustStop::Removed) || self.is_retired_for_good(self.me)
     }
@@ -31,13 +31,13 @@ impl Rules {
         self.configuration().is_retired(peer) && self.is_configuration_committed()
     }
 
-    /// A voter says that this peer was removed.
+    /// Makes this peer stop, because a voter has reported its removal.
     pub(super) fn learn_of_removal(&mut self) {
         self.must_stop.get_or_insert(MustStop::Removed);
         self.wake.members = true;
     }
 
-    /// The other members, and where each is found; empty if the configuration does not say.
+    /// The other members with their addresses. An address is empty if the configuration has none.
     pub(crate) fn other_members(&self) -> BTreeMap<PeerId, String> {
         let configuration = self.configuration();
         let others = configuration.members().into_iter().filter(|&peer| peer != self.me);
@@ -45,13 +45,13 @@ impl Rules {
         others.map(|peer| (peer, address(peer))).collect()
     }
 
-    /// Has every replication thread look.
+    /// Wakes the replication thread.
     pub(crate) fn wake_replication(&mut self) {
         self.wake.entries_to_send = true;
     }
 
-    /// Brings the members one step nearer to what `change` asks for, and tells how far they are.
-    /// Callers that wait for members ask again after each wake-up, until the change is done.
+    /// Takes the next step of `change`, and returns the change's state. Callers call again after
+    /// each wake-up of the `members` condition variable, until the change is done.
     pub(crate) fn advance_membership_change(
         &mut self,
         change: &Change,
@@ -61,6 +61,7 @@ impl Rules {
             let left = self.left_by(change).map(ChangeState::Done);
             return left.ok_or(ChangeError::NotLeader { leader: self.leader() });
         }
+
         let configuration = self.configuration().clone();
         if change.is_reached_by(&configuration) {
             let settled = self.is_configuration_committed() && !configuration.is_joint();
@@ -71,33 +72,43 @@ impl Rules {
                 ChangeState::Committing(configuration)
             });
         }
+
         change.check(&configuration)?;
         if configuration.is_joint() {
             return Err(ChangeError::InProgress { configuration: configuration.to_string() });
         }
+
         if !self.may_change_configuration() {
             return Ok(ChangeState::Committing(configuration));
         }
+
+        // First update the addresses and add the new members as learners.
         let mut next = configuration.clone();
         for (&peer, address) in &change.relocate {
             next = next.with_address(peer, address.clone());
         }
+
         for (&peer, address) in &change.add {
             if !next.is_member(peer) {
                 next = next.with_learner(peer, address.clone());
             }
         }
-        let is_another = next != configuration;
-        if is_another {
+
+        let is_changed = next != configuration;
+        if is_changed {
             self.append_configuration(&next, now);
         }
-        let behind = self.not_caught_up(change, now);
-        if !behind.is_empty() {
-            return Ok(ChangeState::CatchingUp(behind));
+
+        let lagging = self.not_caught_up(change, now);
+        if !lagging.is_empty() {
+            return Ok(ChangeState::CatchingUp(lagging));
         }
-        if is_another {
+
+        if is_changed {
             return Ok(ChangeState::Committing(next));
         }
+
+        // All learners have caught up: change the voters.
         let voters = change.voters_after(&configuration);
         if !self.are_reachable(&voters, now)? {
             return Ok(ChangeState::Committing(configuration));
@@ -106,7 +117,7 @@ impl Rules {
         Ok(ChangeState::Committing(self.configuration().clone()))
     }
 
-    /// The configuration that `change` has led to, if it removed this peer, and that is committed.
+    /// The configuration after `change`, if the change removed this peer and that is committed.
     pub(crate) fn left_by(&self, change: &Change) -> Option<Configuration> {
         if !change.remove.contains(&self.me) || !self.is_removed() {
             return None;
@@ -116,9 +127,11 @@ impl Rules {
         change.is_reached_by(&settled).then_some(settled)
     }
 
-    /// Whether a change may begin: this peer leads, the configuration in force is committed and no
-    /// joint one, and so is something of the leader's own term. Without the last, two leaders could
-    /// each begin a change that the other knows nothing of.
+    /// Whether a membership change may begin. This peer must lead, the configuration in force must
+    /// be committed and not joint, and an entry of the current term must be committed.
+    ///
+    /// Without the last condition, two successive leaders could each begin a change unaware of the
+    /// other's.
     pub(crate) fn may_change_configuration(&self) -> bool {
         self.is_leader()
             && !self.configuration().is_joint()
@@ -126,7 +139,7 @@ impl Rules {
             && (self.has_committed_in_term() || mistake!(ChangesInOneStep))
     }
 
-    /// Begins a change of voters.
+    /// Begins a change of voters by appending the joint configuration.
     pub(crate) fn change_voters(
         &mut self,
         voters: BTreeSet<PeerId>,
@@ -134,10 +147,11 @@ impl Rules {
         now: Instant,
     ) -> EntryId {
         let joint = self.with_storage_ids_of_new_voters(self.configuration().joint(voters, leave));
-        let moves = joint.voters().symmetric_difference(joint.outgoing()).count();
+        let changed_voters = joint.voters().symmetric_difference(joint.outgoing()).count();
         let skips = mistake!(SkipsJointConsensus);
-        let at_once = if mistake!(ChangesInOneStep) { moves == 1 } else { skips };
-        self.append_configuration(&if at_once { joint.settled() } else { joint }, now)
+        let at_once = if mistake!(ChangesInOneStep) { changed_voters == 1 } else { skips };
+        let next = if at_once { joint.settled() } else { joint };
+        self.append_configuration(&next, now)
     }
 
     /// Appends a configuration, which is in force at once.
@@ -146,9 +160,10 @@ impl Rules {
         self.append_as_leader(EntryKind::Configuration, next.encode().into(), now)
     }
 
-    /// A new leader's first entry, which it needs to commit anything at all (section 8). If the
-    /// configuration is nowhere but in how the peers were started, this is where it gets into the
-    /// log: from then on, a peer started with other ones changes nothing.
+    /// Appends a new leader's first entry, without which it cannot commit anything (section 8).
+    ///
+    /// If the configuration so far exists only in the peers' start-up options, this entry stores it
+    /// in the log. From then on, restarting a peer with other options does not change the members.
     pub(super) fn append_first_entry(&mut self, now: Instant) {
         if self.begin_wait_for_initial_voters(now) {
             self.record_storage_ids(now);
@@ -160,16 +175,17 @@ impl Rules {
         }
     }
 
-    /// Another configuration is in force.
+    /// Updates everything that depends on the configuration in force, after that has changed.
     pub(super) fn configuration_changed(&mut self, now: Instant) {
-        let (latest, at) = (self.configuration(), self.configurations.latest_index());
+        let latest = self.configuration();
+        let at = self.configurations.latest_index();
         crate::trace!(self, "CONF", "{latest} at {at}");
         self.refresh_followers(now);
-        // Fewer may have to agree.
+        // A smaller majority may now be enough to confirm waiting reads.
         self.confirm_reads();
         self.wake.members = true;
         self.wake.election = true;
-        // The cluster may be founded now: then the leader takes commands.
+        // The bootstrap may be done now, so that the leader takes commands.
         self.wake.leader = true;
         self.wake.entries_to_send |= self.is_leader();
     }
@@ -185,12 +201,14 @@ impl Rules {
         }
     }
 
-    /// Something was committed by this leader: it may be the joint configuration, then the new one
-    /// follows; or one that this leader is not in, then it has led for long enough.
+    /// Continues a membership change after this leader has committed entries. A committed joint
+    /// configuration is followed by the new one. A leader steps down once a configuration without
+    /// it is committed.
     pub(super) fn on_commit_for_membership(&mut self, now: Instant) {
         if !self.is_configuration_committed() {
             return;
         }
+
         if self.configuration().is_joint() {
             let settled = self.configuration().settled();
             self.append_configuration(&settled, now);
@@ -206,43 +224,51 @@ impl Rules {
         self.commit_index >= self.configurations.latest_index()
     }
 
-    /// The voters that `change` adds, and that are not level with this leader's log.
+    /// The learners that `change` adds and that have not caught up with this leader's log.
     fn not_caught_up(&self, change: &Change, now: Instant) -> Vec<CatchingUp> {
         let Role::Leader { progress } = &self.role else { return Vec::new() };
-        let lately = now.checked_sub(self.election_timeout_max());
-        // What it lacks fits one message.
+        let silence_limit = now.checked_sub(self.election_timeout_max());
+
+        // A learner has caught up if it replied recently and the entries it lacks fit in one
+        // message.
         let is_caught_up = |follower: &Progress| {
-            let (matched, last) = (follower.match_index, self.log.last().index);
-            Some(follower.last_contact) >= lately
+            let matched = follower.match_index;
+            let last = self.log.last().index;
+            Some(follower.last_contact) >= silence_limit
                 && matched > 0
                 && matched >= self.log.base().index
                 && last - matched <= self.options.append_entries_max as Index
                 && self.log.bytes_between(matched, last) <= self.options.append_bytes_max as u64
         };
         let learners = change.add.keys().filter(|&&peer| self.configuration().is_learner(peer));
-        let behind = learners.filter_map(|&id| {
+        let lagging = learners.filter_map(|&id| {
             let follower = progress.get(&id).filter(|follower| !is_caught_up(follower))?;
             let last_index = self.log.last().index;
             Some(CatchingUp { id, match_index: follower.match_index, last_index })
         });
-        behind.collect()
+        lagging.collect()
     }
 
-    /// Whether a majority of `voters` answers this leader, so that it could commit the change; false as long as it
-    /// leads too short a time to know.
+    /// Whether a majority of `voters` replies to this leader, so that the change could be
+    /// committed.
+    ///
+    /// Returns false if the leader is too new to know, and an error if a majority is known to be
+    /// silent.
     fn are_reachable(&self, voters: &BTreeSet<PeerId>, now: Instant) -> Result<bool, ChangeError> {
         let Role::Leader { progress } = &self.role else { return Ok(true) };
-        let lately = now.checked_sub(self.election_timeout_max());
+        let silence_limit = now.checked_sub(self.election_timeout_max());
         let count = |is_counted: fn(&Progress) -> bool| {
-            let is_there = |p: &Progress| Some(p.last_contact) >= lately && is_counted(p);
+            let is_reachable =
+                |p: &Progress| Some(p.last_contact) >= silence_limit && is_counted(p);
             let is_lost = |peer: &PeerId| {
                 self.configuration().is_voter(*peer) && !self.counts_in_majority(*peer)
             };
             let others =
                 voters.iter().filter(|peer| !is_lost(peer)).filter_map(|p| progress.get(p));
-            others.filter(|p| is_there(p)).count() + usize::from(voters.contains(&self.me))
+            others.filter(|p| is_reachable(p)).count() + usize::from(voters.contains(&self.me))
         };
-        let (reachable, majority) = (count(|p| p.has_answered), voters.len() / 2 + 1);
+        let reachable = count(|p| p.has_answered);
+        let majority = voters.len() / 2 + 1;
         if reachable < majority && count(|_| true) < majority {
             return Err(ChangeError::Unreachable { voters: voters.len(), reachable });
         }

@@ -1,16 +1,18 @@
-//! Figure 2 as a value: the state of one peer, its role changes, its invariants.
+//! The Raft protocol as a value: the state of one peer, its role changes and its invariants.
 //!
-//! Rules take the time and a seeded random source as arguments; they never read a clock, sleep,
-//! lock, send or touch a file. Three verbs tell which side of a call one is on:
-//! `handle_<rpc>(args, now) → reply`, `on_<rpc>_reply(peer, sent, reply, now)`, and
-//! `<duty>_due(now) → Due<work>` for what a thread comes to fetch.
+//! The rules get the time as an argument and draw random numbers from a seeded generator. They
+//! never read a clock, sleep, lock, send or touch a file. A method's name tells who calls it:
+//! - `handle_<rpc>(args, now)` handles a request and returns the reply.
+//! - `on_<rpc>_reply(peer, sent, reply, now)` handles the reply to a request of this peer.
+//! - `<duty>_due(now)` gives a thread its next work, or the time to ask again ([`Due`]).
 //!
-//! Invariants, checked after every step of a debug build, but for the third, which the simulation checks:
+//! Invariants. A debug build checks them after every step, except the third, which the simulation
+//! checks:
 //! 1. `last_included.index ≤ commit_index ≤ last log index`, and `last_applied ≤ commit_index`.
 //! 2. `current_term` is at least the term of every entry.
-//! 3. A leader's entries of its own term are never truncated (leader append-only, section 5.3).
-//! 4. `match_index < next_index` for every peer of a leader.
-//! 5. What this peer counts of itself towards a majority is on its disk.
+//! 3. A leader never truncates entries of its own term (leader append-only, section 5.3).
+//! 4. A leader has `match_index < next_index` for every follower.
+//! 5. A peer counts its own copy of an entry towards a majority only once the copy is on disk.
 //! 6. A leader's followers are the other members of the configuration in force.
 
 mod apply;
@@ -87,7 +89,7 @@ pub(crate) struct Rules {
     reads: ReadQueue,
     group_commit: GroupCommit,
     space: DiskSpace,
-    /// A leader's, while it passes its leadership on.
+    /// The leadership transfer that this leader has under way, if any.
     transfer: Option<LeadershipTransfer>,
     identity: StorageIdentity,
     must_stop: Option<MustStop>,
@@ -96,7 +98,8 @@ pub(crate) struct Rules {
 }
 
 impl Rules {
-    /// A peer as it starts or restarts: a follower, with what its disk held.
+    /// The state of a starting peer: a follower with the term, vote, snapshot and log from its
+    /// disk.
     pub(crate) fn recovered(
         me: PeerId,
         initial: Configuration,
@@ -120,6 +123,7 @@ impl Rules {
                 .appended(entry)
                 .map_err(|source| OpenError::Configuration { id, source })?;
         }
+
         let log = Log::recovered(base, entries);
         let rules = Self {
             me,
@@ -162,12 +166,12 @@ impl Rules {
         matches!(self.role, Role::Leader { .. })
     }
 
-    /// The leader of `current_term`, if this peer knows it, and that it takes commands.
+    /// The leader of the current term, if this peer knows it and the cluster is bootstrapped.
     pub(crate) fn leader(&self) -> Option<PeerId> {
         self.raw_leader().filter(|_| self.is_bootstrapped())
     }
 
-    /// The leader of `current_term`, whether or not it takes commands.
+    /// The leader of the current term, even during the bootstrap, when it takes no commands yet.
     fn raw_leader(&self) -> Option<PeerId> {
         match self.role {
             Role::Follower { leader } => leader,
@@ -176,12 +180,12 @@ impl Rules {
         }
     }
 
-    /// Whether this peer leads, and takes commands.
+    /// Whether this peer leads a bootstrapped cluster.
     pub(crate) fn is_known_leader(&self) -> bool {
         self.leader() == Some(self.me)
     }
 
-    /// Why this peer must stop, if what it was told cannot be true.
+    /// The contradiction that forces this peer to stop, if a leader's message has revealed one.
     pub(crate) fn contradiction(&self) -> Option<&str> {
         match &self.must_stop {
             Some(MustStop::Contradiction(what)) => Some(what),
@@ -189,7 +193,7 @@ impl Rules {
         }
     }
 
-    /// Two peers cannot both be right, and this one does not go on as if nothing were.
+    /// Makes this peer stop, because its state and another peer's cannot both be right.
     fn stop_for_contradiction(&mut self, what: String) {
         self.must_stop.get_or_insert(MustStop::Contradiction(what));
         self.wake.members = true;
@@ -203,7 +207,7 @@ impl Rules {
         self.commit_index
     }
 
-    /// What a write to the log takes, of late.
+    /// The recent average duration of a log write.
     pub(crate) fn write_takes(&self) -> Duration {
         self.group_commit.write_takes
     }
@@ -212,12 +216,13 @@ impl Rules {
         self.applied.index
     }
 
-    /// What must become durable, and how far it has come.
+    /// The queue of changes to durable state.
     pub(crate) fn mutations(&self) -> &Mutations {
         &self.mutations
     }
 
-    /// The log writer's work. While commands arrive one upon the other, they are let gather.
+    /// The log writer's next work. A leader briefly holds entries back while it expects more
+    /// commands for the same write (group commit).
     pub(crate) fn writes_due(&mut self, now: Instant) -> Due<WriteWork> {
         if self.is_leader()
             && self.mutations.only_entries_queued()
@@ -225,14 +230,16 @@ impl Rules {
         {
             return Due::At(until);
         }
+
         let work = self.mutations.take();
         if work.is_some() {
             self.group_commit.taken(self.log.last().index);
             self.wake.entries_to_send |= self.is_leader();
         }
+
         let due = match work {
             Some(work) => Due::Now(work),
-            None => self.space.look_due(now).map(|()| self.mutations.take_again()),
+            None => self.space.recheck_due(now).map(|()| self.mutations.take_again()),
         };
         if matches!(due, Due::Now(_)) {
             self.group_commit.writing_since = Some(now);
@@ -241,8 +248,10 @@ impl Rules {
         due
     }
 
-    /// The log writer did what it could of the work up to `through`. Returns the snapshot that is not the newest any
-    /// more, to be dropped without the lock: there may be no other handle on it, and its files are closed then.
+    /// Records the result of the log writer's work up to the mutation `through`.
+    ///
+    /// Returns the snapshot that a newer one has replaced. The caller drops it outside the lock,
+    /// because dropping the last handle closes its files.
     #[must_use]
     pub(crate) fn on_written(
         &mut self,
@@ -256,6 +265,7 @@ impl Rules {
             Persisted::HardState => self.mutations.on_hard_state_durable(through),
             Persisted::Nothing => {}
         }
+
         let replaced = written.snapshot.and_then(|snapshot| {
             self.wake.entries_to_send = true;
             self.wake.committed = true;
@@ -267,47 +277,50 @@ impl Rules {
         replaced
     }
 
-    /// Takes what the steps since the last call woke.
+    /// Takes the set of threads that the steps since the last call have to wake.
     pub(crate) fn take_wake(&mut self) -> Wake {
         std::mem::take(&mut self.wake)
     }
 
-    /// Takes along whether the steps since the last call have something for followers.
+    /// Takes only the flag which says that there may be messages for followers.
     pub(crate) fn take_entries_to_send(&mut self) -> bool {
         std::mem::take(&mut self.wake.entries_to_send)
     }
 
-    /// Moves to a higher term that another peer has (section 5.1).
+    /// Adopts a higher term seen in a message, and becomes a follower (section 5.1).
     fn advance_to_term(&mut self, term: Term, now: Instant) {
         assert!(term > self.current_term, "term {} → {term}", self.current_term);
         self.set_term_and_vote(term, None);
         self.become_follower(None, now);
     }
 
-    /// Follows `leader`, if one is known, in the current term. The vote of the term stays: a peer
-    /// that steps down within its term has voted in it.
+    /// Becomes a follower in the current term, of `leader` if one is known. The vote is kept: a
+    /// peer that steps down within a term must not vote again in that term.
     fn become_follower(&mut self, leader: Option<PeerId>, now: Instant) {
-        let led = self.is_leader();
-        // A candidate that is merely heard of postpones nothing.
-        let is_another = self.raw_leader() != leader;
-        let draws = (is_another && leader.is_some()) || !matches!(self.role, Role::Follower { .. });
+        let was_leader = self.is_leader();
+        // A follower that only learns of a higher term keeps its election deadline.
+        let leader_changes = self.raw_leader() != leader;
+        let needs_new_timeout =
+            (leader_changes && leader.is_some()) || !matches!(self.role, Role::Follower { .. });
         self.role = Role::Follower { leader };
         self.election_timer.round_to_send = false;
         self.voted_for = self.voted_for.filter(|_| !mistake!(ForgetsVoteOnStepDown));
-        if led {
+        if was_leader {
             self.election_timer.forget_leader();
             self.transfer = None;
             self.wake.committed |= self.reads.fail();
             self.wake.members = true;
             crate::trace!(self, "LEAD", "steps down last={}", self.log.last());
         }
-        if is_another {
+
+        if leader_changes {
             self.wake.leader = true;
             if let Some(leader) = leader {
                 crate::trace!(self, "LEAD", "follows S{leader}");
             }
         }
-        if draws {
+
+        if needs_new_timeout {
             self.draw_election_timeout(now);
         }
     }
@@ -324,6 +337,7 @@ impl Rules {
             self.election_timer.forget_leader();
             self.abandon_incoming();
         }
+
         self.current_term = term;
         self.voted_for = vote;
         let voted_for = vote.map(|peer| peer.0);
@@ -336,22 +350,23 @@ impl Rules {
 
     fn set_commit_index(&mut self, index: Index, now: Instant) {
         assert!(index >= self.commit_index, "commit_index {} → {index}", self.commit_index);
-        assert!(index <= self.log.last().index, "commit {index} behind {}", self.log.last());
+        assert!(index <= self.log.last().index, "commit {index} beyond {}", self.log.last());
         if index > self.commit_index {
-            let was_settled = self.is_configuration_committed();
+            let was_configuration_committed = self.is_configuration_committed();
             self.commit_index = index;
-            self.wake.committed |= !self.lets_applier_rest(now);
-            self.wake.members |= self.is_configuration_committed() && !was_settled;
-            let at = self.leader_view(now);
+            self.wake.committed |= !self.is_applier_paused(now);
+            self.wake.members |= self.is_configuration_committed() && !was_configuration_committed;
+            let view = self.leader_view(now);
             if let Role::Leader { progress } = &self.role {
-                self.wake.entries_to_send |= progress.values().any(|p| p.has_commit_news(&at));
+                self.wake.entries_to_send |= progress.values().any(|p| p.has_commit_news(&view));
             }
         }
     }
 
     /// Checks the numbered invariants of this module.
     pub(crate) fn check_invariants(&self) {
-        let (base, last) = (self.log.base(), self.log.last());
+        let base = self.log.base();
+        let last = self.log.last();
         assert!(base.index <= self.commit_index, "1: base {base}, commit {}", self.commit_index);
         assert!(self.commit_index <= last.index, "1: commit {}, last {last}", self.commit_index);
         assert!(

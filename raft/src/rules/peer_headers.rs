@@ -1,5 +1,5 @@
-//! Messages with the card of their sender ([`PeerHeader`]): what it says of directories and clusters is learned first.
-//! `storage_identity.rs` says why.
+//! The entry points for messages from other peers. Each processes the [`PeerHeader`] first, and
+//! then passes the message on to the ordinary Raft rule. `storage_identity.rs` explains why.
 
 use std::time::Instant;
 
@@ -14,7 +14,7 @@ use crate::peer_header::{LastAcknowledged, PeerHeader, VoterSet};
 use crate::types::{PeerId, Term};
 
 impl Rules {
-    /// What a message to `peer` says beside its contents.
+    /// The header for a message to `peer`.
     pub(crate) fn header_for(&self, peer: PeerId) -> PeerHeader {
         PeerHeader {
             storage_id: self.identity.storage_id,
@@ -26,25 +26,32 @@ impl Rules {
         }
     }
 
-    /// Takes in the card of a request in `term`. What a peer of another cluster sends has no effect, as if it were of the
-    /// first term; the card of the answer tells it why.
+    /// Processes the header of a request in `term`.
+    ///
+    /// A request from another cluster gets the term 0, so that the rules refuse it as stale. The
+    /// header of the reply shows its sender the reason.
     fn admit(&mut self, from: PeerId, term: &mut Term, header: &PeerHeader, now: Instant) {
         self.learn_from_header(from, header, now);
         if self.bootstrap().is_done() && self.bootstrap().differs_from(header.bootstrap) {
-            self.identity.apart = Some((from, header.voters));
+            self.identity.foreign_peer = Some((from, header.voters));
             self.wake.members = true;
             *term = 0;
         }
     }
 
-    /// [`admit`](Self::admit), for a leader's request.
+    /// Like [`admit`](Self::admit), for a request that only a leader sends. Also records what the
+    /// leader has on its disk.
     fn admit_leader(&mut self, leader: PeerId, term: &mut Term, header: &PeerHeader, now: Instant) {
         self.admit(leader, term, header, now);
         self.drop_log_of_failed_bootstrap(*term, header, now);
         if *term > 0 && !mistake!(ForgetsWhatLeadersHad) {
-            let (storage_id, index) = (header.storage_id, header.durable_index);
-            let said = LastAcknowledged { storage_id, term: *term, index, has_voted: true };
-            self.identity.last_acknowledged.entry(leader).or_default().add(said);
+            let on_leaders_disk = LastAcknowledged {
+                storage_id: header.storage_id,
+                term: *term,
+                index: header.durable_index,
+                has_voted: true,
+            };
+            self.identity.last_acknowledged.entry(leader).or_default().add(on_leaders_disk);
         }
     }
 
@@ -53,7 +60,7 @@ impl Rules {
         AfterDurable { value: (value, self.header_for(to)), until }
     }
 
-    /// A candidate's request.
+    /// Answers a `RequestVote`.
     pub(crate) fn answer_request_vote(
         &mut self,
         (mut args, header): (RequestVoteArgs, &PeerHeader),
@@ -64,7 +71,7 @@ impl Rules {
         self.with_header(args.candidate_id, reply)
     }
 
-    /// A leader's entries.
+    /// Answers an `AppendEntries`.
     pub(crate) fn answer_append_entries(
         &mut self,
         (mut args, header): (AppendEntriesArgs, &PeerHeader),
@@ -76,7 +83,7 @@ impl Rules {
         self.with_header(leader, reply)
     }
 
-    /// A piece of a leader's snapshot.
+    /// Answers an `InstallSnapshot`.
     pub(crate) fn answer_install_snapshot(
         &mut self,
         (mut args, header): (InstallSnapshotArgs, &PeerHeader),
@@ -88,7 +95,7 @@ impl Rules {
         self.with_header(leader, reply)
     }
 
-    /// A leader's wish to be succeeded.
+    /// Answers a `TimeoutNow`.
     pub(crate) fn answer_timeout_now(
         &mut self,
         (mut args, header): (TimeoutNowArgs, &PeerHeader),
@@ -99,7 +106,8 @@ impl Rules {
         self.with_header(args.leader_id, reply)
     }
 
-    /// An answer of `from` came with `header`. False if it is of another cluster, and to be ignored.
+    /// Processes the header of a reply. Returns false if `from` belongs to another cluster; the
+    /// caller must then ignore the reply.
     pub(crate) fn accept_reply_header(
         &mut self,
         from: PeerId,
@@ -108,22 +116,25 @@ impl Rules {
     ) -> bool {
         self.learn_from_header(from, header, now);
         if self.bootstrap().is_apart_from(header.bootstrap) {
-            self.identity.apart = Some((from, header.voters));
+            self.identity.foreign_peer = Some((from, header.voters));
             self.wake.members = true;
             return false;
         }
+
         if !header.met_early {
             self.identity.met_early.remove(&from);
         }
-        let before = self.identity.heard.insert(from, header.storage_id);
-        if before != Some(header.storage_id) {
+
+        let previous_id = self.identity.peer_storage_ids.insert(from, header.storage_id);
+        if previous_id != Some(header.storage_id) {
             self.wake.members = true;
-            if before.is_some() {
+            if previous_id.is_some() {
                 self.reset_progress_of(from, now);
             }
         }
-        if let Some(asking) = &mut self.identity.rollback_check {
-            asking.unheard.remove(&from);
+
+        if let Some(check) = &mut self.identity.rollback_check {
+            check.unheard.remove(&from);
             self.wake.election = true;
         }
         true

@@ -1,11 +1,12 @@
-//! Linearizable reads by *read index* (dissertation 6.4). They never touch the log.
+//! Linearizable reads by *read index* (dissertation 6.4). They append nothing to the log.
 //!
-//! A read notes the leader's commit index. A round of messages, which all reads share that begin before it leaves, proves that
-//! the leader still leads. Then the read may look at any state that holds everything up to that index: the leader's own, or
-//! that of a follower which asked for the index.
+//! A read notes the leader's commit index. A round of messages then confirms that the leader still
+//! leads; all reads that begin before the round is sent share it. After that, any state that has
+//! applied the noted index may serve the read: the leader's own, or that of a follower which asked
+//! the leader for the index.
 //!
-//! A follower that was given a read index need not wait for word that the entry there is committed: if its log holds that very
-//! entry, it is.
+//! A follower that is given a read index need not wait for the leader's commit index. If its log
+//! holds an entry with the same index and term, that entry is committed.
 
 use std::time::Instant;
 
@@ -14,7 +15,7 @@ use crate::mistake;
 use crate::types::EntryId;
 
 impl Rules {
-    /// Begins a read of this peer's state, if it leads.
+    /// Begins a read at the leader. Returns `None` if this peer does not lead.
     pub(crate) fn begin_read(&mut self, now: Instant) -> Option<ReadNumber> {
         if !self.is_known_leader() {
             return None;
@@ -28,13 +29,14 @@ impl Rules {
         Some(number)
     }
 
-    /// The index up to which a read that begins now must see, if this peer leads and knows. The entry there is of its own term.
+    /// The last entry that a read beginning now must see. Returns `None` unless this peer leads and
+    /// has committed an entry in its term.
     pub(crate) fn read_index(&self) -> Option<EntryId> {
         let is_known = self.is_leader() && self.has_committed_in_term();
         self.log.id_at(self.commit_index).filter(|_| is_known)
     }
 
-    /// Begins a read of this peer's state that waits until everything up to `read_index` is applied, which a leader gave.
+    /// Begins a read that waits until this peer has applied `read_index`, which came from a leader.
     pub(crate) fn begin_read_at(&mut self, read_index: EntryId, now: Instant) -> ReadNumber {
         let number = self.reads.wait_for(read_index);
         self.commit_read_index(now);
@@ -42,9 +44,12 @@ impl Rules {
         number
     }
 
-    /// Commits the entry at the latest read index that a leader gave this peer, if the log holds it. Then the log holds all
-    /// before it as that leader does (Log Matching, section 5.3). And it stays: it is of that leader's term, so this peer is in
-    /// that term at least, and follows no earlier leader that might still replace it.
+    /// Commits up to the latest read index that a leader gave this peer, if the log holds that
+    /// entry.
+    ///
+    /// All earlier entries then match that leader's (Log Matching, section 5.3). No earlier leader
+    /// can still replace the entry: it is of that leader's term, so this peer is at least in that
+    /// term.
     pub(super) fn commit_read_index(&mut self, now: Instant) {
         let read_index = self.reads.read_index;
         if read_index.index <= self.commit_index || self.is_leader() {
@@ -62,10 +67,11 @@ impl Rules {
         self.reads.read_index.index > self.applied.index
     }
 
-    /// Sees how far the rounds have come.
+    /// Confirms the reads of all rounds that a majority has acknowledged.
     pub(super) fn confirm_reads(&mut self) {
         let Role::Leader { progress } = &self.role else { return };
-        let (me, latest) = (self.me, self.reads.latest_round);
+        let me = self.me;
+        let latest = self.reads.latest_round;
         let confirmed = self.configuration().majority_value(|peer| {
             let acked =
                 if peer == me { latest } else { progress.get(&peer).map_or(0, |p| p.round_acked) };

@@ -1,4 +1,5 @@
-//! Log replication (section 5.3): both sides of `AppendEntries`, and when an entry is committed (5.4.2).
+//! Log replication (section 5.3): both sides of `AppendEntries`, and when an entry is committed
+//! (5.4.2).
 
 use std::time::{Duration, Instant};
 
@@ -12,13 +13,13 @@ use crate::mutation::AfterDurable;
 use crate::peer_header::PeerHeader;
 use crate::types::{Entry, EntryId, Index, PeerId, Snapshot, Term};
 
-/// What a replication thread sends.
+/// A message from the leader to one follower.
 #[derive(Debug)]
 pub(crate) enum Outgoing {
     Append(AppendEntriesArgs, SentAppend, PeerHeader),
-    /// A piece of this snapshot; the thread cuts it out after the lock is gone.
+    /// A chunk of this snapshot. The sending thread copies the bytes after releasing the lock.
     Chunk(Snapshot, SentChunk, PeerHeader),
-    /// To a successor.
+    /// The order to campaign, in a leadership transfer.
     TimeoutNow(TimeoutNowArgs),
 }
 
@@ -29,53 +30,55 @@ impl Rules {
         if matches!(transfer, Due::Now(_)) {
             return transfer;
         }
-        let at = self.leader_view(now);
+
+        let view = self.leader_view(now);
         let Role::Leader { progress } = &mut self.role else { return Due::WhenWoken };
         let Some(follower) = progress.get_mut(&peer) else { return Due::WhenWoken };
-        let wanted = match follower.wanted(&at) {
-            Due::Now(wanted) => wanted,
+        let next_message = match follower.next_message(&view) {
+            Due::Now(next_message) => next_message,
             Due::At(deadline) => return transfer.or_at(Some(deadline)),
             Due::WhenWoken => return transfer,
         };
-        match wanted {
-            NextMessage::Append { probe } => Due::Now(self.append_to(peer, probe, &at)),
-            NextMessage::Heartbeat { behind } => {
-                Due::Now(self.append_from(peer, behind, Vec::new(), &at))
+        match next_message {
+            NextMessage::Append { probe } => Due::Now(self.append_to(peer, probe, &view)),
+            NextMessage::Heartbeat { prev_index } => {
+                Due::Now(self.append_from(peer, prev_index, Vec::new(), &view))
             }
-            NextMessage::BeginSnapshot => self.begin_snapshot_to(peer, &at),
+            NextMessage::BeginSnapshot => self.begin_snapshot_to(peer, &view),
             NextMessage::Chunk => Due::Now(self.chunk_to(peer, now)),
         }
     }
 
-    /// A message for `peer` that any thread may send: it is short, and the follower's log is known
-    /// to match.
+    /// An `AppendEntries` for `peer` that any thread may send: it is short, and the follower's log
+    /// is known to match.
     pub(crate) fn quick_append(&mut self, peer: PeerId, now: Instant) -> Option<Outgoing> {
         if self.transfers_leadership() {
             return None;
         }
-        let at = self.leader_view(now);
+        let view = self.leader_view(now);
         let Role::Leader { progress } = &self.role else { return None };
-        let follower = progress.get(&peer).filter(|follower| follower.is_ready(&at))?;
+        let follower = progress.get(&peer).filter(|follower| follower.is_ready(&view))?;
         let sent_last = follower.next_index - 1;
-        let is_short = at.last_index - sent_last <= QUICK_ENTRIES_MAX
-            && self.log.bytes_between(sent_last, at.last_index) <= QUICK_BYTES_MAX;
-        is_short.then(|| self.append_to(peer, false, &at))
+        let is_short = view.last_index - sent_last <= QUICK_ENTRIES_MAX
+            && self.log.bytes_between(sent_last, view.last_index) <= QUICK_BYTES_MAX;
+        is_short.then(|| self.append_to(peer, false, &view))
     }
 
-    /// When the replication thread has to look for a message to `peer`, unless it is woken.
+    /// When the next message to `peer` is due, unless a step brings it forward.
     pub(crate) fn next_send(&mut self, peer: PeerId, now: Instant) -> Option<Instant> {
         if self.transfers_leadership() {
             return Some(now);
         }
-        let at = self.leader_view(now);
+        let view = self.leader_view(now);
         let Role::Leader { progress } = &mut self.role else { return None };
-        match progress.get_mut(&peer)?.wanted(&at) {
+        match progress.get_mut(&peer)?.next_message(&view) {
             Due::Now(_) => Some(now),
             due => due.deadline(),
         }
     }
 
-    /// The follower answered, or nothing came back.
+    /// Handles a follower's reply to an `AppendEntries` sent in `term`; `None` means that the call
+    /// failed.
     pub(crate) fn on_append_reply(
         &mut self,
         peer: PeerId,
@@ -87,14 +90,17 @@ impl Rules {
         if let Some(AppendEntriesReply { outcome: AppendOutcome::Matched { index }, .. }) = reply {
             self.record_acknowledgement(peer, term, *index, false);
         }
+
         let knows_more = |reply: &&AppendEntriesReply| reply.term > self.current_term;
         if let Some(reply) = reply.filter(|r| knows_more(r) && !mistake!(IgnoresHigherTerm)) {
             return self.advance_to_term(reply.term, now);
         }
-        let at = self.leader_view(now);
+
+        let view = self.leader_view(now);
         if term != self.current_term && !mistake!(BelievesOldReplies) {
             return;
         }
+
         let next_index = reply.map(|reply| self.next_index_after(sent.prev, &reply.outcome));
         let is_learner = self.configuration().is_learner(peer);
         let Role::Leader { progress } = &mut self.role else { return };
@@ -104,39 +110,42 @@ impl Rules {
             // A change of members waits until a majority of the future voters has answered.
             self.wake.members |= !follower.has_answered;
         }
+
         match reply.map(|reply| reply.outcome) {
-            None => follower.on_lost(sent, RETRY_AFTER, &at),
-            // A peer of our term cannot think it stale.
+            None => follower.on_lost(sent, RETRY_AFTER, &view),
+            // The follower is not in a later term, so it has refused the leader for another reason,
+            // such as a contradiction.
             Some(AppendOutcome::StaleTerm) => return,
             Some(AppendOutcome::Matched { index }) => {
                 stages::mark(Stage::Replied, index, now);
                 follower.on_match(sent, index.min(sent.last_index), now);
-                // A learner that is level may vote.
-                self.wake.members |= is_learner && follower.match_index == at.last_index;
+                // A learner that has caught up may be promoted to a voter.
+                self.wake.members |= is_learner && follower.match_index == view.last_index;
             }
             Some(AppendOutcome::Conflict { .. }) => {
                 let next_index = next_index.unwrap_or(1);
                 follower.on_conflict(sent, next_index, now);
-                // A learner may begin again with an empty directory; a voter must not.
+                // A learner may restart with an empty data directory. A voter must not.
                 if is_learner && sent.prev.index <= follower.match_index {
                     follower.reset(next_index, now);
                 }
             }
         }
+
         self.advance_commit(now);
         self.record_storage_ids(now);
         self.confirm_reads();
-        let at = self.leader_view(now);
+        let view = self.leader_view(now);
         if let Role::Leader { progress } = &self.role
             && let Some(follower) = progress.get(&peer)
         {
-            self.wake.entries_to_send |= follower.has_news(&at) || self.transfers_leadership();
+            self.wake.entries_to_send |= follower.has_news(&view) || self.transfers_leadership();
         }
         self.step_down_if_disk_is_full(now);
     }
 
-    /// The leader's rule: an index is committed when a majority has it on disk *and* it is of the
-    /// leader's own term; what is before it is committed with it (Figure 8 shows why).
+    /// Advances a leader's commit index. An entry is committed when a majority has it on disk *and*
+    /// it is of the leader's own term. Earlier entries are committed with it (Figure 8 shows why).
     pub(super) fn advance_commit(&mut self, now: Instant) {
         let Role::Leader { progress } = &self.role else { return };
         let is_counted_early = mistake!(CountsItselfBeforeSync);
@@ -152,6 +161,7 @@ impl Rules {
                 progress.get(&peer).map_or(0, |follower| follower.match_index)
             }
         });
+
         let of_own_term = self.log.id_at(reached).is_some_and(|id| id.term == self.current_term);
         if reached > self.commit_index && (of_own_term || mistake!(CommitsOlderTerms)) {
             self.wake.members |= !self.has_committed_in_term();
@@ -163,13 +173,13 @@ impl Rules {
         }
     }
 
-    /// A leader's entries, or its heartbeat (Figure 2, `AppendEntries`, receiver).
+    /// Handles a leader's entries or heartbeat (Figure 2, `AppendEntries`, receiver).
     pub(crate) fn handle_append_entries(
         &mut self,
         args: AppendEntriesArgs,
         now: Instant,
     ) -> AfterDurable<AppendEntriesReply> {
-        let before = self.mutations.last_log;
+        let last_log_mutation = self.mutations.last_log;
         let mut outcome = if args.term < self.current_term {
             if mistake!(StaleAppendResetsTimer) && !self.is_leader() {
                 self.postpone_election(now);
@@ -181,23 +191,27 @@ impl Rules {
             self.follow(args.term, args.leader_id, now);
             self.append_from_leader(args, now)
         };
-        let is_log_changed = self.mutations.last_log != before;
+
+        let is_log_changed = self.mutations.last_log != last_log_mutation;
         if let AppendOutcome::Matched { index } = &mut outcome
             && !is_log_changed
         {
             *index = self.mutations.durable_index().min(*index);
         }
-        let (term, has_room) = (self.current_term, self.space.has_room());
+
+        let term = self.current_term;
+        let has_room = self.space.has_room();
         let reply = AppendEntriesReply { term, outcome, has_room };
         if is_log_changed && !mistake!(RepliesBeforeSync) {
             return self.mutations.after_durable(reply);
         }
-        // A heartbeat, or entries that came before, are answered at once, for what is on disk already: a slow disk must not
-        // look like a dead peer to the leader, nor hold up its reads.
+
+        // A message that adds no entries is answered at once, with the index that is already on
+        // disk. A slow disk must not make this peer look dead, nor delay the leader's reads.
         self.mutations.after_hard_state(reply)
     }
 
-    /// Whether another peer leads the term that this one leads: then this one stops.
+    /// Whether `leader` claims the term that this peer leads. If so, this peer stops.
     pub(super) fn detect_second_leader(&mut self, term: Term, leader: PeerId) -> bool {
         let are_two = term == self.current_term && self.is_leader();
         if are_two {
@@ -208,12 +222,14 @@ impl Rules {
         are_two
     }
 
-    /// Whether a leader's message says what cannot be true, if what is committed here is: then this peer stops.
+    /// Whether a leader's message conflicts with this peer's leadership or with a committed entry.
+    /// If so, this peer stops.
     fn detect_contradiction(&mut self, args: &AppendEntriesArgs) -> bool {
         let AppendEntriesArgs { term, leader_id, .. } = *args;
         if self.detect_second_leader(term, leader_id) {
             return true;
         }
+
         let is_committed =
             |id: EntryId| id.index <= self.commit_index && id.index > self.log.base().index;
         let conflict = args.entries.iter().find(|e| is_committed(e.id) && !self.log.holds(e.id));
@@ -226,7 +242,7 @@ impl Rules {
         self.contradiction().is_some()
     }
 
-    /// A message of a leader of `term`, which is not behind ours: we follow it.
+    /// Follows `leader`, from which a message of the current or a later term has arrived.
     pub(super) fn follow(&mut self, term: Term, leader: PeerId, now: Instant) {
         if term > self.current_term {
             self.advance_to_term(term, now);
@@ -244,35 +260,39 @@ impl Rules {
         if prev_log.index >= base.index && !self.log.holds(prev_log) && !index_only {
             return self.conflict_at(prev_log.index);
         }
-        // What the snapshot covers is committed, so it is the same here and there.
+
+        // Entries that the snapshot covers are committed, so they equal the leader's.
         entries.retain(|entry| entry.id.index > base.index);
         self.append_new(entries, now);
-        let vouched_for =
+        let known_to_match =
             if mistake!(CommitsBeyondMatch) { self.log.last().index } else { matched };
-        self.set_commit_index(leader_commit.min(vouched_for).max(self.commit_index), now);
+        self.set_commit_index(leader_commit.min(known_to_match).max(self.commit_index), now);
         self.commit_read_index(now);
         AppendOutcome::Matched { index: matched }
     }
 
-    /// Appends what is not there yet, and truncates what conflicts (Figure 2, steps 3 and 4). A
-    /// message that says nothing new changes nothing: it may be an old one.
+    /// Truncates conflicting entries and appends the new ones (Figure 2, steps 3 and 4). A message
+    /// without new entries changes nothing, because it may be an old one that was delayed.
     fn append_new(&mut self, mut entries: Vec<Entry>, now: Instant) {
         let mut held = entries.iter().take_while(|entry| self.log.holds(entry.id)).count();
         if mistake!(TruncatesOnOldAppend) && held > 0 && held == entries.len() {
             let uncommitted = |entry: &Entry| entry.id.index > self.commit_index;
             held -= usize::from(entries.last().is_some_and(uncommitted));
         }
+
         let new = entries.split_off(held);
         let Some(first) = new.first().map(|entry| entry.id.index) else { return };
         let mut reconfigured = false;
         if first <= self.log.last().index {
             reconfigured |= self.truncate_from(first);
         }
+
         for entry in &new {
             self.log.append(entry.clone());
             let appended = self.configurations.appended(entry);
             reconfigured |= appended.expect("checked where messages come in");
         }
+
         self.mutations.append(new);
         stages::mark(Stage::Received, self.log.last().index, now);
         if reconfigured {
@@ -292,14 +312,16 @@ impl Rules {
 
     fn conflict_at(&self, index: Index) -> AppendOutcome {
         let term = self.log.id_at(index).map(|id| id.term);
-        let behind = self.log.last().index + 1;
-        let first_index = term.map_or(behind, |_| self.log.first_index_of_term_at(index));
+        let after_last = self.log.last().index + 1;
+        let first_index = term.map_or(after_last, |_| self.log.first_index_of_term_at(index));
         AppendOutcome::Conflict { term, first_index }
     }
 
-    /// Where to try next after a conflict at `prev` (section 5.3), which skips a term a round: the
-    /// follower's run of the conflicting term begins at its hint, and the logs can only meet behind
-    /// our last entry, before `prev`, that is of this term or an older one.
+    /// The `next_index` to try after a conflict at `prev` (section 5.3). Each round skips a whole
+    /// term.
+    ///
+    /// The follower's hint is the first index of its conflicting term. The logs cannot match later
+    /// than the leader's last entry before `prev` whose term is at most that term.
     fn next_index_after(&self, prev: EntryId, outcome: &AppendOutcome) -> Index {
         let AppendOutcome::Conflict { term, first_index } = *outcome else { return 1 };
         let next_index = match term {
@@ -310,41 +332,48 @@ impl Rules {
             }
             None => first_index,
         };
+
         let next_index = if mistake!(BacksUpOneByOne) { prev.index } else { next_index };
-        // Before `prev` at any rate: so every conflict brings the search nearer to its end.
+        // Always move back, so that the search ends.
         next_index.clamp(1, prev.index.max(1))
     }
 
-    fn append_to(&mut self, peer: PeerId, probe: bool, at: &LeaderView) -> Outgoing {
-        let behind = self.progress_of(peer).next_index - 1;
+    /// Builds the next `AppendEntries` for `peer`. A `probe` carries fewer bytes.
+    fn append_to(&mut self, peer: PeerId, probe: bool, view: &LeaderView) -> Outgoing {
+        let prev_index = self.progress_of(peer).next_index - 1;
         let bytes_max =
             if probe { self.options.probe_bytes_max } else { self.options.append_bytes_max };
-        let mut entries = self.log.slice(behind + 1, self.options.append_entries_max, bytes_max);
+        let mut entries =
+            self.log.slice(prev_index + 1, self.options.append_entries_max, bytes_max);
         if probe && entries.first().is_some_and(|entry| entry.data.len() > bytes_max) {
-            // Too much to send again and again to a follower that may not be there.
+            // The entry is too large to resend with every probe to a follower that may be down.
             entries.clear();
         }
+
         let follower = self.progress_of(peer);
-        if (!probe && follower.is_window_full(at)) || follower.is_held_back(at) {
-            // Only a heartbeat: the entries wait for replies, or for room.
+        if (!probe && follower.is_window_full(view)) || follower.is_held_back(view) {
+            // Send only a heartbeat. The entries wait for replies, or for room on the follower's
+            // disk.
             entries.clear();
         }
-        self.append_from(peer, behind, entries, at)
+        self.append_from(peer, prev_index, entries, view)
     }
 
-    /// A message with `entries`, which follow the one at `behind`. Our log must still reach back to it.
+    /// Builds an `AppendEntries` with `entries`, which follow `prev_index`. The log must still
+    /// reach back to that index.
     fn append_from(
         &mut self,
         peer: PeerId,
-        behind: Index,
+        prev_index: Index,
         entries: Vec<Entry>,
-        at: &LeaderView,
+        view: &LeaderView,
     ) -> Outgoing {
-        let prev_log = self.log.id_at(behind).expect("the log reaches back to it");
-        let sent = self.progress_of(peer).on_send(prev_log, &entries, at);
+        let prev_log = self.log.id_at(prev_index).expect("the log reaches back to prev_index");
+        let sent = self.progress_of(peer).on_send(prev_log, &entries, view);
         if sent.with_entries {
-            stages::mark(Stage::Sent, sent.last_index, at.now);
+            stages::mark(Stage::Sent, sent.last_index, view.now);
         }
+
         self.reads.has_started = true;
         let args = AppendEntriesArgs {
             term: self.current_term,
@@ -356,6 +385,7 @@ impl Rules {
         Outgoing::Append(args, sent, self.header_for(peer))
     }
 
+    /// Collects the leader's state that decides what each follower is sent.
     pub(super) fn leader_view(&self, now: Instant) -> LeaderView {
         LeaderView {
             now,
@@ -384,10 +414,9 @@ impl Rules {
     }
 }
 
-/// How soon a message is sent again when the first one is lost: well below any time-out, and far
-/// from a busy loop.
+/// How soon a message is resent after the first loss: far below any time-out, yet no busy loop.
 const RETRY_AFTER: Duration = Duration::from_millis(10);
 /// A message with more entries than these is left to the replication thread.
 const QUICK_ENTRIES_MAX: Index = 256;
-/// The same for their bytes.
+/// So is a message with more bytes than these.
 const QUICK_BYTES_MAX: u64 = 64 << 10;

@@ -12,34 +12,39 @@ use crate::mistake;
 use crate::mutation::{AfterDurable, WriteStep};
 use crate::types::{Index, PeerId};
 
-/// The most of [`SnapshotTransfer::patience`](super::state::snapshot_transfer::Transfer).
+/// The upper limit of a snapshot transfer's `patience` factor.
 const PATIENCE_MAX: u32 = 16;
 
-/// A leader's log may become so many times as long as it should for the sake of a follower that needs it.
-const LENIENCE: u64 = 3;
+/// A leader lets its log grow to this many times the limit while a follower still needs entries
+/// from it.
+const LOG_LIMIT_FACTOR_MAX: u64 = 3;
 
-/// To be dropped without the lock, since that may take long.
+/// A value that may be slow to drop. The caller drops it after releasing the peer's lock.
 pub(crate) type Garbage = Box<dyn std::any::Any + Send>;
 
 impl Rules {
-    /// What a snapshot of everything up to `index` stands for; `None` if there is one already that
-    /// reaches as far. The state machine must have been given everything up to `index`.
+    /// The metadata for a snapshot up to `index`; `None` if an existing snapshot already covers
+    /// that index. The state machine must have applied everything up to `index`.
     pub(crate) fn snapshot_meta(&self, index: Index) -> Option<SnapshotMeta> {
         assert!(index <= self.commit_index, "snapshot {index}, commit {}", self.commit_index);
         let last_included = self.log.id_at(index).filter(|id| id.index > self.log.base().index)?;
         Some(SnapshotMeta { last_included, configuration: self.configurations.at(index).encode() })
     }
 
-    /// Discards the log that `staged` covers. Returns what is to be dropped without the lock: that, or `staged`, if a
-    /// newer snapshot has come meanwhile.
+    /// Discards the entries that `staged` covers, and queues it to become the current snapshot.
+    ///
+    /// Returns the discarded entries as garbage, or `staged` itself if a newer snapshot has arrived
+    /// in the meantime.
     pub(crate) fn compact(&mut self, staged: StagedSnapshot) -> AfterDurable<Garbage> {
         let last_included = staged.meta.last_included;
         if last_included.index <= self.log.base().index || mistake!(NeverCompacts) {
             return self.mutations.after_durable(Box::new(staged));
         }
+
         if self.is_leader() {
             self.applied.discount_up_to(last_included.index, &self.log);
         }
+
         let (held, discarded) = self.log.compact(last_included);
         assert!(held, "the snapshot at {last_included} is of another log");
         self.configurations.compacted(last_included.index);
@@ -51,7 +56,7 @@ impl Rules {
         self.mutations.after_durable(Box::new(discarded))
     }
 
-    /// A piece of a leader's snapshot (Figure 13, receiver).
+    /// Handles one chunk of a leader's snapshot (Figure 13, receiver).
     pub(crate) fn handle_install_snapshot(
         &mut self,
         args: InstallSnapshotArgs,
@@ -68,7 +73,7 @@ impl Rules {
         self.mutations.after_durable(InstallSnapshotReply { term: self.current_term, wants })
     }
 
-    /// No more pieces come of the snapshot that a leader was sending, if one was.
+    /// Discards the partly received snapshot, if there is one.
     pub(super) fn abandon_incoming(&mut self) {
         if self.snapshots.incoming.take().is_some() {
             self.mutations.push(WriteStep::Abandon);
@@ -76,32 +81,40 @@ impl Rules {
         }
     }
 
-    /// Takes a piece if it is the next one; returns the offset wanted then, if any.
+    /// Accepts a chunk if it is the next one. Returns the offset that this peer wants next, or
+    /// `None` if it needs no more of this snapshot.
     fn receive_chunk(&mut self, args: InstallSnapshotArgs, now: Instant) -> Option<u64> {
         let last_included = args.last_included;
         if last_included.index <= self.commit_index {
             return None;
         }
-        let same = |incoming: &Incoming| {
+
+        let is_same_snapshot = |incoming: &Incoming| {
             (incoming.term, incoming.last_included) == (args.term, last_included)
         };
-        let wants = self.snapshots.incoming.as_ref().filter(|i| same(i)).map_or(0, |i| i.wants);
+        let wants =
+            self.snapshots.incoming.as_ref().filter(|i| is_same_snapshot(i)).map_or(0, |i| i.wants);
         if args.offset != wants {
             return Some(wants);
         }
+
         if args.offset == 0 {
             self.abandon_incoming();
         }
+
         let configuration = args.configuration().expect("checked where messages come in");
         let meta = args.meta();
         let wants = wants + args.data.len() as u64;
-        let (first, data) = (args.offset == 0, args.data);
+        let first = args.offset == 0;
+        let data = args.data;
         self.mutations.push(WriteStep::Receive { meta, first, data });
         self.wake.log_writer = true;
         self.snapshots.incoming = Some(Incoming { term: args.term, last_included, wants });
         if !args.done {
             return Some(wants);
         }
+
+        // That was the last chunk: the snapshot replaces the log.
         self.snapshots.incoming = None;
         let (log_kept, replaced) = self.log.compact(last_included);
         if mistake!(InstallDropsTail) && self.log.last().index > last_included.index {
@@ -109,18 +122,20 @@ impl Rules {
             self.mutations.truncate_from(last_included.index + 1);
             self.configurations.truncated_from(last_included.index + 1);
         }
+
         // Only committed entries are known to be the same in the replaced log and in the new one.
         let same_through = (!log_kept).then_some(self.commit_index);
         self.mutations.install(last_included.index, same_through, replaced);
         self.configurations.installed(last_included.index, configuration, log_kept);
         self.configuration_changed(now);
-        // The applier gets it from `snapshot` once the log writer has published it.
+
+        // The applier restores the snapshot once the log writer has made it current.
         self.set_commit_index(last_included.index, now);
         crate::trace!(self, "SNAP", "installs {last_included} log kept={log_kept}");
         None
     }
 
-    /// The follower answered a piece, or nothing came back.
+    /// Handles a follower's reply to a snapshot chunk; `None` means that the call failed.
     pub(crate) fn on_chunk_reply(
         &mut self,
         peer: PeerId,
@@ -131,12 +146,15 @@ impl Rules {
         if reply.is_some_and(|reply| reply.wants.is_none() && reply.term == sent.term) {
             self.record_acknowledgement(peer, sent.term, sent.last_included, false);
         }
+
         if let Some(reply) = reply.filter(|reply| reply.term > self.current_term) {
             return self.advance_to_term(reply.term, now);
         }
+
         if sent.term != self.current_term {
             return;
         }
+
         let pause = self.options.heartbeat_interval;
         let Role::Leader { progress } = &mut self.role else { return };
         let Some(follower) = progress.get_mut(&peer) else { return };
@@ -148,35 +166,43 @@ impl Rules {
         self.advance_commit(now);
     }
 
-    pub(super) fn begin_snapshot_to(&mut self, peer: PeerId, at: &LeaderView) -> Due<Outgoing> {
-        // While the newest snapshot is on its way to the disk there is nothing to send that would
-        // bring the follower as far as our log goes back: the log writer wakes us.
+    pub(super) fn begin_snapshot_to(&mut self, peer: PeerId, view: &LeaderView) -> Due<Outgoing> {
+        // The newest snapshot may not be on disk yet, and an older one would not reach the start of
+        // the log. The log writer wakes this thread when the snapshot is ready.
         let Some(snapshot) = self.newest_snapshot() else {
-            return Due::At(at.now + at.heartbeat_interval);
+            return Due::At(view.now + view.heartbeat_interval);
         };
         crate::trace!(self, "SNAP", "→ S{peer} begins {}", snapshot.meta.last_included);
         self.progress_of(peer).begin_transfer(snapshot);
-        Due::Now(self.chunk_to(peer, at.now))
+        Due::Now(self.chunk_to(peer, view.now))
     }
 
     pub(super) fn chunk_to(&mut self, peer: PeerId, now: Instant) -> Outgoing {
-        let (term, leader_id) = (self.current_term, self.me);
+        let term = self.current_term;
+        let leader_id = self.me;
         let len_max = self.options.snapshot_chunk_bytes;
         let ReplicationMode::Snapshot(transfer) = &mut self.progress_of(peer).mode else {
-            panic!("a piece of a snapshot is only sent while one is under way");
+            panic!("a chunk is only sent during a snapshot transfer");
         };
+
+        // If the chunk is sent again after a time-out, wait twice as long for its reply.
         if transfer.sent_at.replace(now).is_some() {
             transfer.patience = (transfer.patience * 2).min(PATIENCE_MAX);
         }
+
         let last_included = transfer.snapshot.meta.last_included.index;
         let sent = SentChunk { term, leader_id, last_included, offset: transfer.offset, len_max };
         let snapshot = transfer.snapshot.clone();
         Outgoing::Chunk(snapshot, sent, self.header_for(peer))
     }
 
-    /// Begins a snapshot of everything up to `applied`, if it is due and none is under way. Returns what it stands for, and
-    /// the newest there is, which it may go on from: the next current one is this one, or it is not wanted. That is
-    /// `None` while the newest is on its way to the disk, and where it may be the reason that the last attempt failed. It ends with [`Rules::snapshot_written`] or [`Rules::snapshot_failed`].
+    /// Begins a snapshot up to `applied`, if one is due and none is under way. The caller must end
+    /// it with [`Rules::snapshot_written`] or [`Rules::snapshot_failed`].
+    ///
+    /// Returns the new snapshot's metadata, and the current snapshot, whose parts the new one may
+    /// reuse. That is safe because the new snapshot either succeeds the current one directly or is
+    /// discarded. The current snapshot is withheld while it is not on disk yet, and when it may
+    /// have caused the last attempt to fail.
     pub(crate) fn begin_snapshot(
         &mut self,
         applied: Index,
@@ -191,13 +217,15 @@ impl Rules {
             return None;
         }
         let meta = self.snapshot_meta(applied)?;
-        let may_go_on = self.snapshots.own.begin(applied);
-        let current = self.newest_snapshot().filter(|_| may_go_on);
+        let may_build_on_current = self.snapshots.own.begin(applied);
+        let current = self.newest_snapshot().filter(|_| may_build_on_current);
         Some((meta, current))
     }
 
-    /// Discards the log that `staged` covers. Returns what is to be dropped without the lock: that, or
-    /// `staged`, if it is not wanted any more. With `tell`, the state machine is told when it is current.
+    /// Ends this peer's own snapshot: discards the entries that `staged` covers. With `tell`, the
+    /// state machine is notified when the snapshot has become current.
+    ///
+    /// Returns the discarded entries as garbage, or `staged` itself if it is no longer wanted.
     pub(crate) fn snapshot_written(
         &mut self,
         staged: StagedSnapshot,
@@ -214,13 +242,14 @@ impl Rules {
         value
     }
 
-    /// The snapshot under way could not be written, or a newer one came.
+    /// Ends this peer's own snapshot without a result: the write failed, or a newer snapshot
+    /// arrived.
     pub(crate) fn snapshot_failed(&mut self, now: Instant) {
         self.snapshots.own.failed(self.log.base().index, now);
     }
 
-    /// Has a snapshot taken of everything that is committed now. Returns the index it must cover, and how many attempts
-    /// in a row have failed so far.
+    /// Requests a snapshot of everything that is committed now. Returns the index that it must
+    /// cover and the number of consecutive failures so far, for [`Rules::asked_snapshot`].
     pub(crate) fn ask_for_snapshot(&mut self) -> (Index, u32) {
         if self.commit_index > self.log.base().index {
             self.snapshots.own.asked = Some(self.commit_index);
@@ -229,8 +258,8 @@ impl Rules {
         (self.commit_index, self.snapshots.own.failures)
     }
 
-    /// What became of a snapshot that was asked for: the index it covers, `Err` if it could not be written, `None` if it
-    /// is still to come.
+    /// The result of a requested snapshot: the index that it covers, or `Err` if it could not be
+    /// written. Returns `None` while it is pending.
     pub(crate) fn asked_snapshot(&self, asked: (Index, u32)) -> Option<Result<Index, ()>> {
         let (index, failures) = asked;
         let covered = self.newest_snapshot().map_or(0, |s| s.meta.last_included.index);
@@ -245,7 +274,7 @@ impl Rules {
         index > self.log.base().index
     }
 
-    /// The snapshot that the log begins behind, unless it is on its way to the disk.
+    /// The snapshot at the log's base; `None` if there is none, or it is not on disk yet.
     pub(crate) fn newest_snapshot(&self) -> Option<Snapshot> {
         self.snapshots.current.clone().filter(|s| s.meta.last_included == self.log.base())
     }
@@ -255,31 +284,34 @@ impl Rules {
         self.snapshots.current.as_ref().map_or(0, |snapshot| snapshot.len() as u64)
     }
 
-    /// The snapshot that the state machine is to be told of, once.
+    /// Takes the snapshot that has just become current, if the state machine wants to be notified.
     pub(super) fn take_published(&mut self) -> Option<Snapshot> {
-        let index = self.snapshots.own.on_its_way()?;
+        let index = self.snapshots.own.publishing_index()?;
         let current =
             self.snapshots.current.as_ref().filter(|s| s.meta.last_included.index >= index)?;
         let is_ours = current.meta.last_included.index == index;
         let current = is_ours.then(|| current.clone());
-        self.snapshots.own.told();
+        self.snapshots.own.notified();
         current
     }
 
-    /// Whether a follower that answers is still to be sent something that a snapshot up to `applied` would take out of
-    /// the log. It would have to be sent that snapshot instead, which takes long if it is large; by then there might
-    /// be the next, and so on.
+    /// Whether a responsive follower still needs entries that a snapshot up to `applied` would
+    /// discard.
+    ///
+    /// The follower would need that snapshot instead. Sending a large one can take so long that the
+    /// next is taken in the meantime, and the follower never catches up.
     fn is_log_needed(&self, applied: Index, why: SnapshotReason, now: Instant) -> bool {
         let Role::Leader { progress } = &self.role else { return false };
         let SnapshotReason::LogIsLong { limit } = why else { return false };
-        let lately = now.checked_sub(self.election_timeout_max());
-        self.log_bytes() <= limit.saturating_mul(LENIENCE)
+        let silence_limit = now.checked_sub(self.election_timeout_max());
+        self.log_bytes() <= limit.saturating_mul(LOG_LIMIT_FACTOR_MAX)
             && progress.values().any(|follower| {
-                follower.next_index <= applied && Some(follower.last_contact) >= lately
+                follower.next_index <= applied && Some(follower.last_contact) >= silence_limit
             })
     }
 
-    /// How long the log is: on disk, where each write takes whole blocks, or in memory.
+    /// The size of the log in memory or on disk, whichever is greater. On disk each write occupies
+    /// whole blocks.
     fn log_bytes(&self) -> u64 {
         self.log.entries_bytes().max(self.space.log_bytes)
     }

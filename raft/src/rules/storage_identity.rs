@@ -1,54 +1,82 @@
-//! A peer that lost what it had on disk neither votes nor counts.
+//! Storage ids and the bootstrap: a peer that has lost its data neither votes nor counts.
 //!
-//! Raft is safe as long as peers remember their votes and entries. Directories are lost, though: removed, not mounted,
-//! set back to an older copy. So a majority is not one of peers but of *directories*, each known by its random number
-//! ([`StorageId`]): the configuration names the directory in each voter's *seat*, every message says which one its
-//! sender has ([`PeerHeader`]), and messages from other directories count for nothing.
+//! Raft is safe only while peers remember their votes and entries. But a data directory can be
+//! deleted, left unmounted, or rolled back to an older copy. So majorities here are counted over
+//! data directories, not over peers. Each directory has a random [`StorageId`], the configuration
+//! records the storage id of each voter, and every message carries its sender's id in a
+//! [`PeerHeader`]. A voter counts only when the two ids match.
 //!
-//! **Seats.** A majority still needs as many voters as there are by number. An empty seat is filled by one entry of the
-//! log, as any change of members, once the configuration in force and an entry of the leader's term are committed.
-//! Any majority before that entry and any after it share a voter. It had its seat before, since it counted, and a
-//! filled seat never changes. So both majorities share a directory, and the usual proof holds.
+//! # Recording storage ids
 //!
-//! **Founding** takes three steps, and the leader takes no commands before the last:
-//! 1. While no log has an entry, any voter's vote counts if its log is empty too. The leader that is elected so appends
-//!    nothing. It waits until all voters have answered it, or for twice the longest election time-out.
-//! 2. Its first entry gives the cluster a number, and a seat to every voter that has answered.
-//! 3. When a majority has that entry, and all voters have it or the same time is over, the next entry says that the
-//!    cluster *is founded*.
+//! The size of a majority still depends on the number of voters, with or without a recorded id. A
+//! leader records a missing id with one configuration entry. As for any membership change, the
+//! configuration in force and an entry of the leader's term must be committed first.
 //!
-//! If the leader is lost before a majority has the first entry, either a voter that has the entry is elected and goes on,
-//! or voters without it found another cluster. A log that does not say that its cluster is founded holds nothing of
-//! clients, so its peer gives it up for that of another founding. After step 2 the others go on with the seats in the
-//! first entry. So a majority of the founders can go on after each step, if all had answered. A log that says that its
-//! cluster is founded may hold clients' writes: its peer ignores messages of a cluster with another number. A peer with
-//! an empty log that hears of a founded cluster founds none.
+//! This is safe because any majority before that entry and any majority after it share a voter.
+//! That voter counted before the entry, so its id was already recorded, and a recorded id never
+//! changes. Both majorities therefore share a data directory, and the usual proof holds.
 //!
-//! **A founder with a seat and an empty log** has answered the leader and missed the first entry. It must not found
-//! another cluster with a peer that has lost its directory since. That directory is younger than the founder's first
-//! term. So step 1 takes a majority of directories that met the candidate while both were in term 0, or else all voters.
-//! A peer that starts with a term and an empty log has met none.
+//! # Bootstrap
 //!
-//! **A founder that has not answered** has no seat until it comes. Of three founders, the first two then need each other.
-//! No rule can spare them that. Say that node 2 is cut off after the first entry, which names nodes 1 and 2. Node 3
-//! comes, gets its seat, and takes clients' writes with node 1. Then node 3 loses its directory, node 1 is down, and
-//! node 2 is back. Nodes 2 and 3 know exactly what they would know if node 1 had been lost at once and node 3 were new.
-//! If they could go on in that case, they would go on without the writes in this one.
+//! A new cluster is bootstrapped in three steps. The leader takes no commands before the last.
+//! 1. While all logs are empty, the vote of any voter with an empty log counts. The elected leader
+//!    appends nothing yet. It waits until all voters have replied, for at most twice the longest
+//!    election time-out.
+//! 2. The leader's first entry gives the bootstrap a number, and records the storage id of every
+//!    voter that has replied.
+//! 3. Once a majority has that entry, and either all voters have it or the same deadline has
+//!    passed, a second entry marks the bootstrap as done.
 //!
-//! **Directories set back** have the number that is in the seat. But each peer remembers what others told it: the latest
-//! term, a vote, the last entry acknowledged, and of a leader the last entry on its disk. It says so with every message,
-//! and a peer that starts asks all voters before it votes, for the shortest election time-out at most. One that hears of
-//! more than it has gives its directory another number, which is in no seat.
+//! If the leader fails before a majority has the first entry, either a voter with the entry is
+//! elected and continues, or the voters without it begin another bootstrap. After step 2 the others
+//! continue with the ids in the first entry. So if all initial voters had replied, a majority of
+//! them can continue after any step.
 //!
-//! **Not noticed** is a directory that is set back while all processes that it had acknowledged something to are down, or
-//! have been started again since; nor a leader's that lacks only what it wrote after its last message. Nor is it noticed
-//! that one was lost while a founder still has no seat and all others are down, for then two empty directories are a
-//! majority that may found a cluster. That one and the old one ignore each other.
+//! A log with an unfinished bootstrap holds no client's write, so its peer gives it up for the log
+//! of another bootstrap. A log with a finished bootstrap may hold clients' writes, so its peer
+//! ignores messages with another bootstrap number. A peer with an empty log never begins a
+//! bootstrap once it has heard of a finished one.
 //!
-//! **Clusters of Oarlock 0.1** have no seats. The first leader fills those of the voters whose directories are from
-//! before, too ([`StorageId::is_former`]): a directory that is made anew is of a voter that lost its own.
+//! **An initial voter with a recorded id and an empty log** replied to the leader but missed the
+//! first entry. It must not bootstrap a second cluster with a peer that has lost its data since.
+//! That peer's new directory is younger than the voter's first term. So step 1 needs either the
+//! votes of all voters, or those of a majority whose storage ids the candidate saw while both were
+//! in term 0. A peer that restarts with a term and an empty log has seen none.
 //!
-//! State without a number, and the labs, whose logs hold nothing but the tests' entries, do without all this.
+//! **An initial voter that has not replied** has no recorded id until it appears. Of three initial
+//! voters, the other two then depend on each other, and no rule can avoid that. Suppose node 2 is
+//! cut off after the first entry, which records nodes 1 and 2. Node 3 appears, gets its id
+//! recorded, and commits clients' writes with node 1. Then node 3 loses its data, node 1 goes down,
+//! and node 2 returns. Nodes 2 and 3 now see exactly what they would see if node 1 had failed at
+//! once and node 3 were new. If they could continue in that case, they would continue in this one
+//! too, and lose the writes.
+//!
+//! # Rolled-back directories
+//!
+//! An older copy of a directory still has the recorded storage id. To detect it, each peer
+//! remembers what every other peer last acknowledged: the term, a vote, and the last entry (for a
+//! leader, the last entry on its disk). Each message repeats that record to its receiver. A
+//! starting peer asks all voters before it votes, and waits for at most the shortest election
+//! time-out. A peer that has less than it once acknowledged takes a new storage id, which no
+//! configuration records.
+//!
+//! # What is not detected
+//!
+//! - A directory that is rolled back while all processes that had received its acknowledgements are
+//!   down, or have restarted since.
+//! - A leader's directory that lacks only the entries written after the leader's last message.
+//! - A directory that is lost while another initial voter has no recorded id and all remaining
+//!   voters are down. The two empty directories are then a majority and may bootstrap a new
+//!   cluster. The new cluster and the old one ignore each other.
+//!
+//! # Special cases
+//!
+//! Clusters of Oarlock 0.1 have no recorded ids. Their first leader on a later version records the
+//! ids of the voters whose directories also date from 0.1 ([`StorageId::is_former`]). A newer
+//! directory belongs to a voter that has lost its data.
+//!
+//! None of this applies to storage without an id, or to the labs, whose logs must hold only the
+//! tests' entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -65,7 +93,7 @@ use crate::peer_header::{LastAcknowledged, PeerHeader, VoterSet};
 use crate::types::{EntryKind, Index, PeerId, Term};
 
 impl Rules {
-    /// The peer's state has this number. Said right after it is recovered.
+    /// Sets this peer's storage id and begins the rollback check. Called right after recovery.
     pub(crate) fn set_storage_id(&mut self, storage_id: StorageId, now: Instant) {
         self.identity.storage_id = storage_id;
         if !self.options.may_found {
@@ -79,17 +107,17 @@ impl Rules {
         }
     }
 
-    /// Whether directories count here, not only peers.
+    /// Whether majorities are counted over storage ids: see "Special cases" above.
     fn tracks_storage_ids(&self) -> bool {
         self.options.no_op_on_election && self.identity.storage_id != StorageId::default()
     }
 
-    /// How this peer's cluster was founded, as its log says.
+    /// The bootstrap state of this peer's cluster, according to its log.
     pub(super) fn bootstrap(&self) -> Bootstrap {
         self.configuration().bootstrap()
     }
 
-    /// A follower answers from another directory: what the one before acknowledged is not there.
+    /// Forgets what a follower has acknowledged, because it now replies with another storage id.
     pub(super) fn reset_progress_of(&mut self, peer: PeerId, now: Instant) {
         let next_index = self.log.last().index + 1;
         let Role::Leader { progress } = &mut self.role else { return };
@@ -100,28 +128,31 @@ impl Rules {
         }
     }
 
-    /// Takes in what a card says of this peer and its cluster.
+    /// Learns from a header whether this peer was rolled back, and whether the cluster is already
+    /// bootstrapped.
     pub(super) fn learn_from_header(&mut self, from: PeerId, header: &PeerHeader, now: Instant) {
         if !self.tracks_storage_ids() || mistake!(LostMemoryCounts) {
             return;
         }
+
         if self.current_term == 0 {
             self.identity.met_early.insert(from, header.storage_id);
         } else if self.identity.met_early.get(&from) != Some(&header.storage_id) {
             self.identity.met_early.remove(&from);
         }
+
         let LastAcknowledged { storage_id, term, index, has_voted } = header.receiver;
-        let has_less = term > self.current_term
-            || term == self.current_term
-                && (index > self.log.last().index || has_voted && self.voted_for.is_none());
-        if storage_id == self.identity.storage_id && has_less {
-            crate::trace!(self, "LOST", "S{from} knows of T{term}, entry {index}: set back");
+        let lacks_entries = index > self.log.last().index;
+        let lacks_vote = has_voted && self.voted_for.is_none();
+        let is_rolled_back = term > self.current_term
+            || (term == self.current_term && (lacks_entries || lacks_vote));
+        if storage_id == self.identity.storage_id && is_rolled_back {
+            crate::trace!(self, "LOST", "S{from} knows of T{term}, entry {index}: rolled back");
             self.renew_storage_id(now);
         }
-        if header.bootstrap.is_done()
-            && self.log.last().index == 0
-            && self.identity.bootstrapped_by.is_none()
-        {
+
+        let is_log_empty = self.log.last().index == 0;
+        if header.bootstrap.is_done() && is_log_empty && self.identity.bootstrapped_by.is_none() {
             self.identity.bootstrapped_by = Some((from, header.voters));
             self.wake.members = true;
             self.wake.leader = true;
@@ -131,7 +162,8 @@ impl Rules {
         }
     }
 
-    /// This peer's state is older than what it has told others: it gets a number that is in no seat.
+    /// Takes a storage id that no configuration records, because this peer has less on its disk
+    /// than it once acknowledged.
     fn renew_storage_id(&mut self, now: Instant) {
         self.identity.storage_id = self.identity.storage_id.renewed();
         self.mutations.push(WriteStep::SetStorageId(self.identity.storage_id));
@@ -140,7 +172,7 @@ impl Rules {
         self.become_follower(None, now);
     }
 
-    /// A peer has told this process what is on its disk.
+    /// Records that `peer` has acknowledged this term, index and vote.
     pub(super) fn record_acknowledgement(
         &mut self,
         peer: PeerId,
@@ -148,13 +180,13 @@ impl Rules {
         index: Index,
         has_voted: bool,
     ) {
-        let said =
+        let acknowledged =
             LastAcknowledged { storage_id: self.storage_id_of(peer), term, index, has_voted };
-        self.identity.last_acknowledged.entry(peer).or_default().add(said);
+        self.identity.last_acknowledged.entry(peer).or_default().add(acknowledged);
     }
 
-    /// Whether what `peer` says counts towards a majority: if it is a voter and has the directory in its seat. While no
-    /// voter has a seat, each counts that may get one.
+    /// Whether `peer` counts towards a majority: it is a voter and has its recorded storage id.
+    /// While no id is recorded at all, every voter counts whose id may be recorded.
     pub(super) fn counts_in_majority(&self, peer: PeerId) -> bool {
         let storage_id = self.storage_id_of(peer);
         !self.tracks_storage_ids()
@@ -164,18 +196,19 @@ impl Rules {
                 && self.may_record_storage_id(peer, storage_id))
     }
 
-    /// Whether these votes, which all count, elect this peer.
+    /// Whether `votes` elect this peer. The caller has checked that each vote counts in a majority.
     pub(super) fn is_elected_by(&self, votes: &BTreeSet<PeerId>) -> bool {
         let configuration = self.configuration();
-        let founds = self.tracks_storage_ids() && self.log.last().index == 0;
-        let is_any_enough =
-            !founds || configuration.voters().is_subset(votes) || mistake!(LostMemoryCounts);
+        let is_bootstrap = self.tracks_storage_ids() && self.log.last().index == 0;
+        let any_vote_counts =
+            !is_bootstrap || configuration.voters().is_subset(votes) || mistake!(LostMemoryCounts);
         let met_early = |peer| peer == self.me || self.identity.met_early.contains_key(&peer);
         configuration
-            .has_majority(|peer| votes.contains(&peer) && (is_any_enough || met_early(peer)))
+            .has_majority(|peer| votes.contains(&peer) && (any_vote_counts || met_early(peer)))
     }
 
-    /// A round of pre-votes has run out. If it had a majority, the operator is told why that was not enough.
+    /// Called when a round of pre-votes has timed out. If the round had a majority, the bootstrap
+    /// lacks some initial voters, and the operator is told so.
     pub(super) fn note_missing_initial_voters(&mut self) {
         let Role::PreCandidate { votes } = &self.role else { return };
         let had_majority = self.configuration().has_majority(|peer| votes.contains(&peer));
@@ -183,7 +216,8 @@ impl Rules {
         self.wake.members |= had_majority;
     }
 
-    /// Whether `peer` may get a seat with this directory. Where nothing is in the log, any founder may.
+    /// Whether `storage_id` may be recorded for `peer`. Before the first configuration is in the
+    /// log, any id may.
     fn may_record_storage_id(&self, peer: PeerId, storage_id: StorageId) -> bool {
         !self.configurations.is_stored()
             || self.configuration().may_record_storage_id(peer, storage_id)
@@ -193,55 +227,65 @@ impl Rules {
         if peer == self.me {
             return self.identity.storage_id;
         }
-        self.identity.heard.get(&peer).copied().unwrap_or_default()
+        self.identity.peer_storage_ids.get(&peer).copied().unwrap_or_default()
     }
 
-    /// Whether this peer may ask for votes, as far as its directory is concerned.
+    /// Whether this peer's storage id and the state of the bootstrap allow it to campaign.
     pub(super) fn storage_allows_campaign(&self) -> bool {
         let configuration = self.configuration();
-        let may_found = self.log.last().index > 0 || self.identity.bootstrapped_by.is_none();
-        // One that has left may have to lead until that is committed, by the votes of others.
+        let has_log_or_may_bootstrap =
+            self.log.last().index > 0 || self.identity.bootstrapped_by.is_none();
+        // A removed voter may campaign until its removal is committed. It needs no recorded id,
+        // because only the others' votes elect it.
         let counts = !configuration.is_voter(self.me) || self.counts_in_majority(self.me);
-        !self.tracks_storage_ids() || mistake!(LostMemoryCounts) || (may_found && counts)
+        !self.tracks_storage_ids()
+            || mistake!(LostMemoryCounts)
+            || (has_log_or_may_bootstrap && counts)
     }
 
-    /// Whether this voter's log is of an unfinished founding that gave it no seat. No commit has counted on it, and it cannot
-    /// campaign with it. So it votes as if it had none: else it would keep the others from founding the cluster for ever.
+    /// Whether this voter's log comes from an unfinished bootstrap that did not record its id.
+    ///
+    /// No commit has relied on such a log, and the voter cannot campaign with it. The voter
+    /// therefore votes as if its log were empty. Otherwise it would block the bootstrap for ever.
     pub(super) fn is_log_void(&self) -> bool {
         let configuration = self.configuration();
         let is_unfinished = !self.bootstrap().is_done() && self.commit_index == 0;
         is_unfinished && configuration.is_voter(self.me) && !self.counts_in_majority(self.me)
     }
 
-    /// Whether this peer has just started, and asks what others remember of it: until then it gives no vote.
+    /// Whether this peer is still asking the voters if it was rolled back. It grants no vote until
+    /// the check ends.
     pub(super) fn is_checking_rollback(&self) -> bool {
         self.identity.rollback_check.is_some()
     }
 
-    /// Whether this peer may vote now for the candidate that asks. One that has just started does not know yet; and one
-    /// that knows of a founded cluster helps to found no other.
+    /// Whether this peer may vote for the candidate. It may not during the rollback check, nor for
+    /// a candidate with an empty log once it knows of a bootstrapped cluster.
     pub(super) fn storage_allows_vote(&self, args: &RequestVoteArgs) -> bool {
         !self.is_checking_rollback()
             && (args.last_log.index > 0 || self.identity.bootstrapped_by.is_none())
     }
 
-    /// When to ask the voters again what they remember; `None` once that is known, or has taken too long.
+    /// When to send the next round of the rollback check. Returns `None` once all voters have
+    /// replied, or the check has timed out.
     pub(super) fn rollback_check_due(&mut self, now: Instant) -> Option<Due<()>> {
-        let asking = self.identity.rollback_check.as_mut()?;
-        if asking.unheard.is_empty() || now >= asking.until {
+        let check = self.identity.rollback_check.as_mut()?;
+        if check.unheard.is_empty() || now >= check.until {
             self.identity.rollback_check = None;
             self.draw_election_timeout(now);
             return None;
         }
-        if now < asking.ask_at {
-            return Some(Due::At(asking.ask_at.min(asking.until)));
+        if now < check.ask_at {
+            return Some(Due::At(check.ask_at.min(check.until)));
         }
-        asking.ask_at = now + self.options.heartbeat_interval;
+        check.ask_at = now + self.options.heartbeat_interval;
         Some(Due::Now(()))
     }
 
-    /// Whether the leader takes commands, as far as this peer knows: its log says that the cluster is founded, and names
-    /// voters' directories. A peer with an empty log may have heard so.
+    /// Whether the bootstrap is done as far as this peer knows, so that the leader takes commands.
+    ///
+    /// Either this peer's log says so and records storage ids, or this peer does not lead and has
+    /// heard so from another peer.
     pub(crate) fn is_bootstrapped(&self) -> bool {
         let configuration = self.configuration();
         let log_says_so = configuration.bootstrap().is_done() && configuration.has_storage_ids();
@@ -249,34 +293,45 @@ impl Rules {
         !self.tracks_storage_ids() || log_says_so || has_heard
     }
 
-    /// Whether this leader's first entry is to name the voters' directories, and waits for them.
+    /// Starts a new leader's wait for the voters' replies. Returns whether its first entry must
+    /// record storage ids, and is therefore delayed.
     pub(super) fn begin_wait_for_initial_voters(&mut self, now: Instant) -> bool {
         self.identity.bootstrap_wait_until = Some(now + 2 * self.election_timeout_max());
         self.tracks_storage_ids() && !self.configuration().has_storage_ids()
     }
 
-    /// Gives seats to the voters that have none and are here, and says that the cluster is founded, as soon as this leader
-    /// may.
+    /// Lets a leader record the storage ids of voters that have appeared, and complete the
+    /// bootstrap. Does nothing until the next step is allowed.
     pub(super) fn record_storage_ids(&mut self, now: Instant) {
         let Role::Leader { progress } = &self.role else { return };
         if !self.tracks_storage_ids() {
             return;
         }
+
         let configuration = self.configuration();
-        let (is_first, bootstrap) = (!configuration.has_storage_ids(), configuration.bootstrap());
-        // Once there is a log, a voter must have some of it: then it does not help to found another cluster.
-        let is_here = |p: &Progress| if is_first { p.has_answered } else { p.match_index > 0 };
-        let others =
-            progress.iter().filter(|(_, follower)| is_here(follower)).map(|(&peer, _)| peer);
-        let here = others.chain([self.me]).map(|peer| (peer, self.storage_id_of(peer)));
-        let newcomers: BTreeMap<_, _> = here
+        let is_first_entry = !configuration.has_storage_ids();
+        let bootstrap = configuration.bootstrap();
+
+        // After the first entry, a voter must hold some of the log before its id is recorded. A
+        // voter with a log never helps to bootstrap another cluster.
+        let is_present = |follower: &Progress| {
+            if is_first_entry { follower.has_answered } else { follower.match_index > 0 }
+        };
+
+        let present_followers =
+            progress.iter().filter(|(_, follower)| is_present(follower)).map(|(&peer, _)| peer);
+        let newcomers: BTreeMap<_, _> = present_followers
+            .chain([self.me])
+            .map(|peer| (peer, self.storage_id_of(peer)))
             .filter(|&(peer, storage_id)| self.may_record_storage_id(peer, storage_id))
             .collect();
-        let is_awaited = |(&peer, follower)| configuration.is_voter(peer) && !is_here(follower);
+
+        let is_missing = |(&peer, follower)| configuration.is_voter(peer) && !is_present(follower);
         let waits = self.identity.bootstrap_wait_until.is_some_and(|until| now < until)
-            && progress.iter().any(is_awaited);
+            && progress.iter().any(is_missing);
+
         let next = configuration.with_storage_ids(&newcomers);
-        if is_first {
+        if is_first_entry {
             let next = if self.configurations.is_stored() {
                 next
             } else {
@@ -293,7 +348,7 @@ impl Rules {
         }
     }
 
-    /// The directories of `peers`, for the seats of those that are to vote.
+    /// Returns `configuration` with the storage ids of the learners that it promotes to voters.
     pub(super) fn with_storage_ids_of_new_voters(
         &self,
         configuration: Configuration,
@@ -301,54 +356,66 @@ impl Rules {
         if !self.tracks_storage_ids() || !configuration.has_storage_ids() {
             return configuration;
         }
-        let learned = |&peer: &PeerId| self.configuration().is_learner(peer);
-        let new = configuration.voters().iter().copied().filter(learned);
-        let storage_ids = new.map(|peer| (peer, self.storage_id_of(peer))).collect();
+        let was_learner = |&peer: &PeerId| self.configuration().is_learner(peer);
+        let promoted = configuration.voters().iter().copied().filter(was_learner);
+        let storage_ids = promoted.map(|peer| (peer, self.storage_id_of(peer))).collect();
         configuration.with_storage_ids(&storage_ids)
     }
 
-    /// A leader of `term` speaks. If it is of another founding than this peer's log, and that was never completed, the log
-    /// goes: it holds nothing of clients. Entries of two foundings may have the same index and term.
+    /// Drops this peer's log if it comes from an unfinished bootstrap and the leader of `term`
+    /// belongs to another bootstrap.
+    ///
+    /// Such a log holds no client's write. Log matching cannot repair it, because entries of two
+    /// bootstraps may have the same index and term.
     pub(super) fn drop_log_of_failed_bootstrap(
         &mut self,
         term: Term,
         header: &PeerHeader,
         now: Instant,
     ) {
-        let mine = self.configuration().bootstrap();
-        let is_other = !mine.is_done() && mine.differs_from(header.bootstrap);
-        if is_other && term >= self.current_term && !self.is_leader() && self.commit_index == 0 {
-            crate::trace!(self, "REPL", "drops the log of a founding that came to nothing");
+        let own = self.configuration().bootstrap();
+        let is_other_bootstrap = !own.is_done() && own.differs_from(header.bootstrap);
+        if is_other_bootstrap
+            && term >= self.current_term
+            && !self.is_leader()
+            && self.commit_index == 0
+        {
+            crate::trace!(self, "REPL", "drops the log of a failed bootstrap");
             self.truncate_from(1);
             self.configuration_changed(now);
         }
     }
 
-    /// What is wrong with this peer's place in its cluster.
+    /// The condition that keeps this peer from taking part in its cluster, if there is one.
     pub(crate) fn health_issue(&self) -> Option<HealthIssue> {
-        let (me, configuration) = (self.me, self.configuration());
+        let me = self.me;
+        let configuration = self.configuration();
         let is_lost = configuration.is_voter(me)
             && configuration.has_storage_ids()
             && !self.counts_in_majority(me);
         if is_lost && !configuration.may_record_storage_id(me, self.identity.storage_id) {
             return Some(HealthIssue::LostMemory);
         }
-        // A peer that was told of no voters joins a cluster, and waits for its leader as it should.
+
+        // A joining peer is no voter yet. For it, waiting for a leader with an empty log is normal.
         if let Some((founded_by, voters)) = self.identity.bootstrapped_by
             && configuration.is_voter(me)
             && self.log.last().index == 0
         {
             return Some(HealthIssue::WaitsForCluster { founded_by, voters: voters.ids() });
         }
+
         if self.identity.needs_all_initial_voters && self.log.last().index == 0 {
             return Some(HealthIssue::WaitsForFounders);
         }
+
         self.identity
-            .apart
+            .foreign_peer
             .map(|(from, voters)| HealthIssue::FoundedApart { from, voters: voters.ids() })
     }
 
-    /// The voters whose directory is another than the one that this leader's configuration names.
+    /// The voters that reply with a storage id other than the recorded one. Empty unless this peer
+    /// leads.
     pub(crate) fn lost_members(&self) -> Vec<PeerId> {
         if !self.is_leader()
             || !self.tracks_storage_ids()
@@ -356,12 +423,14 @@ impl Rules {
         {
             return Vec::new();
         }
+
         let configuration = self.configuration();
         let is_lost = |(&peer, &storage_id): (&PeerId, &StorageId)| {
             configuration.is_voter(peer)
                 && !configuration.has_storage_id(peer, storage_id)
                 && !configuration.may_record_storage_id(peer, storage_id)
         };
-        self.identity.heard.iter().filter(|heard| is_lost(*heard)).map(|(&peer, _)| peer).collect()
+        let storage_ids = self.identity.peer_storage_ids.iter();
+        storage_ids.filter(|pair| is_lost(*pair)).map(|(&peer, _)| peer).collect()
     }
 }

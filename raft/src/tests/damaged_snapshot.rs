@@ -33,11 +33,13 @@ fn a_leader_passes_no_snapshot_on_that_was_spoilt() {
     let sleeper = *cluster.peers.keys().find(|&&id| id != leader).expect("three peers");
     cluster.kill(sleeper);
     assert_eq!((0..500).map(|_| cluster.add(1)).max(), Some(501));
+
     // The leader when the sleeper comes back.
     let others: Vec<_> = cluster.peers.keys().copied().collect();
     for id in &others {
         cluster.disks[id].spoil_snapshots();
     }
+
     cluster.start(sleeper);
     let why = reason(|| cluster.peers.values().collect());
     assert!(why.contains("it was spoilt"), "{why}");
@@ -87,7 +89,8 @@ impl StateMachine for Spoilt {
 #[test]
 fn a_peer_whose_state_is_damaged_stops_instead_of_writing_it_down() {
     let options = ReplicatedOptions { snapshot_log_bytes: Some(2000), ..Default::default() };
-    let (cluster, disk) = (crate::Cluster::of(PeerId(1), Peers::new()), MemoryPersister::new());
+    let cluster = crate::Cluster::of(PeerId(1), Peers::new());
+    let disk = MemoryPersister::new();
     let me = PeerId(1);
     let peer = Replicated::open_in(me, cluster, Box::new(disk.clone()), Spoilt::default(), options);
     let peer = peer.expect("a memory persister opens");

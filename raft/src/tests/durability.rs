@@ -138,6 +138,7 @@ fn an_answer_waits_for_the_disks_of_a_majority() {
     cluster.add(1);
     let leader = cluster.leader();
     let others = followers(&cluster, leader);
+
     // Every choice of the one disk beside which a second makes a majority.
     for [first, second] in [[leader, others[0]], [others[0], others[1]], [others[1], leader]] {
         cluster.settle();
@@ -166,11 +167,14 @@ fn a_leader_with_a_slow_follower_disk_goes_on_leading() {
     for id in followers(&cluster, leader) {
         cluster.disks[&id].set(Gate::Closed);
     }
+
     let (tx, rx) = crossbeam_channel::bounded(1);
     cluster.peers[&leader].submit_with(&Add(1), move |answer| drop(tx.send(answer)));
+
     // Several election time-outs.
     assert!(rx.recv_timeout(Duration::from_secs(2)).is_err(), "no majority has it on disk");
     assert_eq!(cluster.peers[&leader].leader(), (term, Some(leader)), "heartbeats were answered");
+
     // Reads need no disk.
     assert_eq!(cluster.peers[&leader].read(|counter| counter.0), Ok(1));
     cluster.disks.values().for_each(|disk| disk.set(Gate::Open));
@@ -191,6 +195,7 @@ fn a_leader_whose_disk_stalls_gives_way() {
         known = other.wait_for_leader(known, deadline);
         assert!(std::time::Instant::now() < deadline, "no other leader in 10 s");
     }
+
     assert_eq!(cluster.add(1), 3, "and its disk still stalls");
     cluster.disks[&stalled].set(Gate::Open);
     assert_eq!(cluster.add(1), 4);
@@ -204,6 +209,7 @@ fn the_first_disk_error_stops_the_peer_and_tells_whoever_waits() {
     for disk in cluster.disks.values() {
         disk.set(Gate::Closed);
     }
+
     let (tx, rx) = crossbeam_channel::bounded(1);
     cluster.peers[&leader].submit_with(&Add(1), move |answer| drop(tx.send(answer)));
     cluster.disks[&leader].set(Gate::Broken);
@@ -211,6 +217,7 @@ fn the_first_disk_error_stops_the_peer_and_tells_whoever_waits() {
     let error = answer.expect_err("it is on no disk");
     assert!(error.may_have_taken_effect() && error.to_string().contains("broken"), "{error}");
     assert!(cluster.peers[&leader].raft().stopped().is_some());
+
     // The others go on without it.
     cluster.disks.values().for_each(|disk| disk.set(Gate::Open));
     let rest = cluster.peers[&followers(&cluster, leader)[0]].clone();

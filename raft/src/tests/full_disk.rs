@@ -56,7 +56,8 @@ fn refused(cluster: &Cluster) -> u64 {
     accepted
 }
 
-/// Neither can take a write, though the dead one never said so. And the leader's next term must be able to begin.
+/// Neither can take a write, though the dead one never said so. And the leader's next term must be
+/// able to begin.
 #[test]
 fn with_one_peer_gone_and_another_full_writes_are_refused_and_reads_go_on() {
     let mut cluster = Cluster::new(3, None);
@@ -141,6 +142,7 @@ fn a_follower_without_room_gets_nothing_more_and_catches_up_later() {
     let full = *cluster.peers.keys().find(|&&id| id != leader).expect("three peers");
     cluster.disks[&full].disk.set_room(MemoryRoom::Reserve);
     let has_room = |id: PeerId| cluster.peers[&id].status().has_room;
+
     // It is looked at with the next write.
     let mut written = 1;
     wait_until("it is noticed", || {
@@ -173,6 +175,7 @@ fn the_reply_behind_the_entries_that_fill_a_disk_says_that_it_is_full() {
     let full = PeerId(1);
     cluster.kill(PeerId(2));
     cluster.kill(PeerId(3));
+
     // A peer may apply an entry that the other two have committed before its own disk has it.
     wait_until("its log is on its disk", || {
         let stored = cluster.disks[&full].disk.copy().load();
@@ -207,6 +210,7 @@ fn what_has_no_room_is_not_acknowledged_before_it_has() {
     cluster.add(1);
     cluster.settle();
     let leader = cluster.leader();
+
     // Not noticed before the next write, which so comes too late to be refused.
     set_all(&cluster, MemoryRoom::NoEntries);
     let (tx, rx) = crossbeam_channel::bounded(1);
@@ -231,6 +235,7 @@ fn votes_are_cast_while_entries_wait() {
     for id in &voters {
         cluster.disks[id].disk.set_room(MemoryRoom::NoEntries);
     }
+
     cluster.peers[&leader].submit_with(&Add(1), drop);
     wait_until("both have an entry that waits", || {
         voters.iter().all(|id| !cluster.peers[id].status().has_room)
@@ -244,6 +249,7 @@ fn votes_are_cast_while_entries_wait() {
     for id in &voters {
         cluster.disks[id].disk.set_room(MemoryRoom::Enough);
     }
+
     // The entry was on both of their logs.
     assert_eq!(cluster.add(1), 3);
 }

@@ -51,9 +51,11 @@ fn a_cluster_of_three_grows_to_five_and_shrinks_to_three_others_under_load() {
     for _ in 0..200 {
         cluster.add(1);
     }
+
     for id in 4..=7 {
         cluster.start_new(PeerId(id));
     }
+
     let answered = AtomicU64::new(200);
     let over = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -68,7 +70,8 @@ fn a_cluster_of_three_grows_to_five_and_shrinks_to_three_others_under_load() {
         // Though an assertion fails: the scope waits for its threads.
         let _over = SetOnDrop(&over);
         let some_more_are_answered = || {
-            let (before, deadline) = (answered.load(Ordering::SeqCst), Instant::now() + PATIENCE);
+            let before = answered.load(Ordering::SeqCst);
+            let deadline = Instant::now() + PATIENCE;
             while answered.load(Ordering::SeqCst) < before + 20 {
                 assert!(Instant::now() < deadline, "no more than {before} are answered");
                 std::thread::yield_now();
@@ -90,9 +93,12 @@ fn a_cluster_of_three_grows_to_five_and_shrinks_to_three_others_under_load() {
     for id in [1, 2, 3, 4] {
         cluster.kill(PeerId(id));
     }
+
     let counted = cluster.add(0);
     let answered = answered.load(Ordering::SeqCst);
-    // A command that was appended by a leader that left meanwhile may count without having been answered.
+
+    // A command that was appended by a leader that left meanwhile may count without having been
+    // answered.
     assert!(counted >= answered, "{answered} were answered, {counted} are there");
     cluster.kill(PeerId(5));
     assert_eq!(cluster.add(1), counted + 1, "two of the three new ones are a majority");
@@ -106,6 +112,7 @@ fn a_peer_that_was_removed_stops_and_says_why() {
     let gone = *cluster.peers.keys().find(|&&id| id != leader).expect("three peers");
     let removed = cluster.peers[&gone].raft().stop_signal();
     change(&cluster, &Change::default().removing(gone));
+
     // It hears of it when it asks for votes.
     assert!(removed.recv_timeout(PATIENCE).is_err(), "nothing is ever sent");
     let why = cluster.peers[&gone].raft().stopped().expect("it stopped");
@@ -140,6 +147,7 @@ fn a_new_member_that_never_answers_is_dropped_again() {
     let Err(ChangeError::TimedOut { state, undone: true }) = error else {
         panic!("{error:?}");
     };
+
     let ChangeState::CatchingUp(behind) = *state else { panic!("{state}") };
     assert_eq!((behind.len(), behind[0].id, behind[0].match_index), (1, PeerId(9), 0));
     assert_eq!(leader.raft().configuration(), before);
@@ -155,16 +163,19 @@ fn a_change_that_would_leave_no_majority_is_refused() {
     cluster.kill(others[0]);
     let deadline = Instant::now() + PATIENCE;
     let without = Change::default().removing(others[1]);
+
     // Until the silence of the dead one is noticed, nothing is wrong with a vote of it.
     while cluster.peers[&leader].status().peers.iter().all(|p| p.last_contact.as_millis() < 600) {
         assert!(Instant::now() < deadline, "the dead peer is silent");
         std::thread::yield_now();
     }
+
     let error = cluster.peers[&leader].change_membership(&without, PATIENCE);
     assert_eq!(error, Err(ChangeError::Unreachable { voters: 2, reachable: 1 }));
     let everyone = Change { remove: set(&[1, 2, 3]), ..Change::default() };
     let error = cluster.peers[&leader].change_membership(&everyone, PATIENCE);
     assert_eq!(error, Err(ChangeError::NoVoters));
+
     // The dead one may go.
     change(&cluster, &Change::default().removing(others[0]));
     assert_eq!(cluster.add(1), 2);
@@ -183,6 +194,7 @@ fn a_replaced_member_needs_no_more_than_its_successor_and_the_others() {
     let second = cluster.leader();
     cluster.kill(second);
     assert_eq!(cluster.add(1), 2, "the new one and one of the old ones are a majority");
+
     // All of it survives restarts.
     cluster.kill(PeerId(4));
     cluster.start(PeerId(4));

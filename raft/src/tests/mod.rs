@@ -80,7 +80,8 @@ struct Wired {
 
 impl Connect for Wired {
     fn connect(&self, to: PeerId, _address: &str) -> Option<Arc<dyn End>> {
-        let (wires, cut) = (Arc::clone(&self.wires), Arc::clone(&self.cut));
+        let wires = Arc::clone(&self.wires);
+        let cut = Arc::clone(&self.cut);
         Some(Arc::new(DirectEnd { wires, to, cut }))
     }
 }
@@ -141,7 +142,9 @@ impl Cluster {
                 cut: Arc::clone(&self.cuts[&id]),
             }),
         };
-        // A restart finds all that is durable, and what the old peer still writes does not reach it.
+
+        // A restart finds all that is durable, and what the old peer still writes does not reach
+        // it.
         let disk = self.disks[&id].restarted();
         let options = ReplicatedOptions {
             raft: (self.options)(id),
@@ -240,7 +243,8 @@ fn a_member_that_cannot_be_reached_at_first_is_tried_again() {
             initial: Configuration::of_voters([1, 2].map(PeerId)),
             connect: Arc::new(Later(reached, AtomicBool::new(false))),
         };
-        let (disk, options) = (Box::new(MemoryPersister::new()), ReplicatedOptions::default());
+        let disk = Box::new(MemoryPersister::new());
+        let options = ReplicatedOptions::default();
         let begun = Replicated::open_in(id, cluster, disk, Counter::default(), options).unwrap();
         wires.write().insert(id, begun.service());
         begun
@@ -313,6 +317,7 @@ fn a_peer_that_slept_through_the_log_gets_a_snapshot() {
     cluster.settle();
     let status = cluster.peers[&sleeper].status();
     assert!(status.first_index > 400, "caught up by log, not by snapshot: {status:?}");
+
     // What it applied last may be in a snapshot of its own that is on its way to the disk.
     let deadline = Instant::now() + Duration::from_secs(10);
     while cluster.disks[&sleeper].raft_state_bytes() >= before + 4000 {
@@ -328,9 +333,11 @@ fn a_leader_that_is_cut_off_serves_no_reads_and_its_commands_have_no_effect() {
     cluster.add(7);
     let old = cluster.leader();
     let (other, _) = cluster.peers.iter().find(|(id, _)| **id != old).expect("three peers");
+
     // Neither its calls nor those to it arrive.
     let service = cluster.deafen(old);
     cluster.cuts[&old].store(true, Ordering::SeqCst);
+
     // More than the log of the new leader ever gets: none must wait for it to grow as long.
     let (tx, rx) = crossbeam_channel::bounded(10);
     for _ in 0..10 {
@@ -346,6 +353,7 @@ fn a_leader_that_is_cut_off_serves_no_reads_and_its_commands_have_no_effect() {
         known = cluster.peers[other].wait_for_leader(known, deadline);
         assert!(Instant::now() < deadline, "no other leader in 10 s");
     }
+
     assert_eq!(cluster.add(1), 8);
     assert!(rx.try_recv().is_err(), "its fate cannot be known yet");
     cluster.listen(old, service);
@@ -364,12 +372,14 @@ fn a_killed_peer_answers_whoever_waits() {
     for &id in &ids {
         cluster.kill(id);
     }
+
     let peer = cluster.peers[&leader].clone();
     let waiter = std::thread::spawn(move || peer.submit(&Add(1)));
     while cluster.peers[&leader].status().last_index == cluster.peers[&leader].status().commit_index
     {
         std::thread::yield_now();
     }
+
     cluster.kill(leader);
     let answer = waiter.join().expect("no panic");
     assert!(matches!(answer, Err(SubmitError::Stopped { id: Some(_), .. })), "{answer:?}");
@@ -381,6 +391,7 @@ fn commands_submitted_together_are_appended_together_and_answered_in_order() {
     cluster.add(0);
     let leader = cluster.leader();
     let (tx, rx) = crossbeam_channel::unbounded();
+
     // Longer than what any thread that comes by sends, so that the replication threads have a part.
     let commands: Vec<Add> = (0..1000).map(|_| Add(1)).collect();
     for _ in 0..5 {
@@ -388,16 +399,19 @@ fn commands_submitted_together_are_appended_together_and_answered_in_order() {
         let peer = &cluster.peers[&leader];
         peer.submit_all_with(&commands, move |nth, answer| drop(tx.send((nth, answer))));
     }
+
     for count in 0..5000 {
         let answer = rx.recv_timeout(Duration::from_secs(10));
         assert_eq!(answer, Ok((count % 1000, Ok(count as u64 + 1))));
     }
+
     let follower = cluster.peers.iter().find(|(id, _)| **id != leader).expect("three peers").1;
     follower.submit_all_with(&commands[..2], move |nth, answer| drop(tx.send((nth, answer))));
     for nth in 0..2 {
         let (refused, answer) = rx.recv_timeout(Duration::from_secs(10)).expect("an answer");
         assert!(matches!((refused, &answer), (n, Err(SubmitError::NotLeader { .. })) if n == nth));
     }
+
     let (tx, rx) = crossbeam_channel::unbounded();
     cluster.peers[&leader].kill();
     let peer = &cluster.peers[&leader];

@@ -10,8 +10,8 @@ const WORK: Duration = Duration::from_millis(2);
 fn pace(began_at: u64) -> Pace {
     let why = SnapshotReason::LogIsLong { limit: LIMIT };
     #[expect(clippy::disallowed_methods, reason = "it is not looked at")]
-    let rested = Instant::now();
-    Pace { why, index: 1, total: TOTAL, began_at, rested }
+    let resumed_at = Instant::now();
+    Pace { why, index: 1, total: TOTAL, began_at, resumed_at }
 }
 
 /// Writes 1 GiB in bursts of 2 MiB, while a log that was so long grows by so many bytes a second:
@@ -22,15 +22,18 @@ fn written_while(began_at: u64, log_grows: u64) -> (u64, Duration, Duration, Dur
     let pace = pace(began_at);
     let grown = |now: Duration| u128::from(log_grows) * now.as_micros() / 1_000_000;
     let log = |now| began_at + u64::try_from(grown(now)).expect("it is not written for years");
-    let (mut now, mut rests) = (Duration::ZERO, Vec::new());
+    let mut now = Duration::ZERO;
+    let mut rests = Vec::new();
     for written in (1..=TOTAL / BURST).map(|bursts| bursts * BURST) {
         now += WORK;
-        let rest = pace.rest_after(WORK, written, log(now), true);
+        let rest = pace.pause_after(WORK, written, log(now), true);
         rests.push(rest);
         now += rest;
     }
+
     let middle = || rests[rests.len() / 10..rests.len() * 9 / 10].iter().copied();
-    let (least, most) = (middle().min(), middle().max());
+    let least = middle().min();
+    let most = middle().max();
     (log(now), now, least.expect("there are some"), most.expect("there are some"))
 }
 
@@ -53,8 +56,8 @@ fn without_writes_the_writer_rests_at_length_and_comes_to_an_end() {
     let (_, took, least, most) = written_while(LIMIT, 0);
     assert_eq!((least, most), (WORK * 10, WORK * 10));
     assert!(took < WORK * 512 * 11, "{took:?}");
-    let long = pace(LIMIT).rest_after(Duration::from_secs(1), TOTAL / 2, LIMIT, true);
-    assert_eq!(long, REST_MAX);
+    let long = pace(LIMIT).pause_after(Duration::from_secs(1), TOTAL / 2, LIMIT, true);
+    assert_eq!(long, PAUSE_MAX);
 }
 
 #[test]
@@ -65,7 +68,7 @@ fn who_is_late_does_not_rest() {
 
 #[test]
 fn who_wants_room_does_not_rest() {
-    let rest = |pace: &Pace, has_room| pace.rest_after(WORK, TOTAL / 2, LIMIT, has_room);
+    let rest = |pace: &Pace, has_room| pace.pause_after(WORK, TOTAL / 2, LIMIT, has_room);
     let of_log = pace(LIMIT);
     assert_eq!((rest(&of_log, true), rest(&of_log, false)), (WORK * 10, Duration::ZERO));
     let of_disk = Pace { why: SnapshotReason::DiskIsFull, ..of_log };
@@ -74,8 +77,8 @@ fn who_wants_room_does_not_rest() {
 
 #[test]
 fn no_figures_are_too_strange() {
-    assert_eq!(percent_of_rest(permille(2 * MIB, 0), 0), 200, "more than was thought");
-    assert_eq!(percent_of_rest(permille(u64::MAX, 1), permille_used(0, u64::MAX, 1)), 0);
+    assert_eq!(pause_percent(permille(2 * MIB, 0), 0), 200, "more than was thought");
+    assert_eq!(pause_percent(permille(u64::MAX, 1), permille_used(0, u64::MAX, 1)), 0);
     assert_eq!(permille_used(0, 5, longest(0)), u32::MAX);
     assert_eq!(longest(u64::MAX), u64::MAX);
 }

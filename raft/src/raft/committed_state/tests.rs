@@ -19,8 +19,9 @@ fn what_a_peer_has_is_its_snapshot_and_all_that_is_committed_behind_it() {
         let commands = committed_state.entries.into_iter().filter(is_command);
         commands.map(|entry| entry.data.to_vec()).collect::<Vec<_>>()
     };
+
     // More than one visit takes.
-    let count = 2 * ENTRIES_A_VISIT as u64 + 1;
+    let count = 2 * ENTRIES_PER_LOCK as u64 + 1;
     let mut indexes = Vec::new();
     while (indexes.len() as u64) < count {
         let number = indexes.len() as u64;
@@ -29,7 +30,9 @@ fn what_a_peer_has_is_its_snapshot_and_all_that_is_committed_behind_it() {
             indexes.push(start.index);
         }
     }
-    let (half, last) = (indexes[indexes.len() / 2], *indexes.last().unwrap());
+
+    let half = indexes[indexes.len() / 2];
+    let last = *indexes.last().unwrap();
     while !matches!(applied.recv().unwrap(), ApplyMsg::Command { index, .. } if index == last) {}
     assert!(peer.committed_state(last + 1).unwrap().is_none(), "it has no such entry");
     let all = peer.committed_state(last).unwrap().unwrap();

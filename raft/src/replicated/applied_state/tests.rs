@@ -45,10 +45,11 @@ fn entries(commands: &[Add]) -> Vec<Entry> {
     std::iter::zip(ids, commands).map(entry).collect()
 }
 
-/// A machine that has applied commands 1 and 2 of term 1, and the answers to a caller that waits for 1 to 5.
+/// A machine that has applied commands 1 and 2 of term 1, and the answers to a caller that waits
+/// for 1 to 5.
 fn expecting_five() -> (AppliedState<Counter>, Receiver<(usize, Answer<Counter>)>) {
     let mut served = AppliedState::new(Counter::default());
-    let (tell, told) = channel();
+    let (tell, notified) = channel();
     for index in 1..=5 {
         let tell = tell.clone();
         let done = move |answer| {
@@ -56,53 +57,55 @@ fn expecting_five() -> (AppliedState<Counter>, Receiver<(usize, Answer<Counter>)
         };
         served.expect(Waiting::Submit(EntryId::new(index, 1), Box::new(done)));
     }
+
     let commands = [Add(1), Add(1)];
     served.apply_all(&entries(&commands)).unwrap();
-    let told_first: Vec<_> = told.try_iter().collect();
+    let told_first: Vec<_> = notified.try_iter().collect();
     assert_eq!(told_first, [(10, Ok(())), (11, Ok(()))]);
-    (served, told)
+    (served, notified)
 }
 
 #[test]
 fn whoever_waits_for_several_hears_of_each_that_is_superseded() {
-    let (mut served, told) = expecting_five();
+    let (mut served, notified) = expecting_five();
     let tag = EntryKind::NoOp.tag();
     let other = Entry { id: EntryId::new(3, 2), tag, data: [].into() };
     served.apply_all(&[other]).unwrap();
     let superseded = [12, 13, 14].map(|nth| (nth, Err(SubmitError::Superseded)));
-    assert_eq!(told.iter().collect::<Vec<_>>(), superseded);
+    assert_eq!(notified.iter().collect::<Vec<_>>(), superseded);
 }
 
 #[test]
 fn whoever_waits_for_several_hears_the_place_of_each_whose_fate_is_unknown_at_the_end() {
-    let (mut served, told) = expecting_five();
+    let (mut served, notified) = expecting_five();
     served.end(&Stopped::killed());
     let stopped = |(nth, index)| {
         let id = Some(EntryId::new(index, 1));
         (nth, Err(SubmitError::Stopped { stopped: Stopped::killed(), id }))
     };
-    assert_eq!(told.iter().collect::<Vec<_>>(), [(12, 3), (13, 4), (14, 5)].map(stopped));
+    assert_eq!(notified.iter().collect::<Vec<_>>(), [(12, 3), (13, 4), (14, 5)].map(stopped));
 }
 
 #[test]
 fn whoever_waits_for_several_hears_of_those_that_a_snapshot_covers_and_waits_for_the_rest() {
-    let (mut served, told) = expecting_five();
+    let (mut served, notified) = expecting_five();
     let last_included = EntryId::new(4, 1);
     let configuration = crate::Configuration::of_voters([PeerId(1)]);
     let meta = crate::SnapshotMeta { last_included, configuration: configuration.encode() };
     served.restore(&Snapshot::new(meta, Arc::new(Vec::new()))).unwrap();
     let unknown =
         |(nth, index)| (nth, Err(SubmitError::Unknown { id: Some(EntryId::new(index, 1)) }));
-    assert_eq!(told.try_iter().collect::<Vec<_>>(), [(12, 3), (13, 4)].map(unknown));
+    assert_eq!(notified.try_iter().collect::<Vec<_>>(), [(12, 3), (13, 4)].map(unknown));
     let last = entries(&[(); 5].map(|()| Add(1))).split_off(4);
     served.apply_all(&last).unwrap();
-    assert_eq!(told.iter().collect::<Vec<_>>(), [(14, Ok(()))]);
+    assert_eq!(notified.iter().collect::<Vec<_>>(), [(14, Ok(()))]);
 }
 
-/// A caller waits for an entry far up in the log of an earlier leadership, and for one further down in a later one.
+/// A caller waits for an entry far up in the log of an earlier leadership, and for one further down
+/// in a later one.
 #[test]
 fn what_a_snapshot_may_cover_is_not_called_superseded_whoever_waited_before() {
-    let (mut served, told) = expecting_five();
+    let (mut served, notified) = expecting_five();
     let (tell, told_later) = channel();
     let done = move |answer| tell.send(answer).expect("the test receives it");
     let later = EntryId::new(2, 2);
@@ -111,7 +114,7 @@ fn what_a_snapshot_may_cover_is_not_called_superseded_whoever_waited_before() {
     let meta = crate::SnapshotMeta { last_included: EntryId::new(2, 3), configuration };
     served.restore(&Snapshot::new(meta, Arc::new(Vec::new()))).unwrap();
     let superseded = [12, 13, 14].map(|nth| (nth, Err(SubmitError::Superseded)));
-    assert_eq!(told.iter().collect::<Vec<_>>(), superseded);
+    assert_eq!(notified.iter().collect::<Vec<_>>(), superseded);
     assert_eq!(told_later.recv(), Ok(Err(SubmitError::Unknown { id: Some(later) })));
 }
 

@@ -23,7 +23,8 @@ fn a_read_that_panics_is_its_callers_affair() {
     peer.kill();
 }
 
-/// Three peers and their leader, which are so patient that a busy machine elects no other leader meanwhile.
+/// Three peers and their leader, which are so patient that a busy machine elects no other leader
+/// meanwhile.
 fn steady_cluster() -> (Cluster, PeerId) {
     let options = |_| Options {
         election_timeout: Duration::from_secs(1)..=Duration::from_millis(1500),
@@ -39,15 +40,16 @@ fn a_follower_reads_what_the_leader_answered_before() {
     let (cluster, leader) = steady_cluster();
     let (_, follower) = cluster.peers.iter().find(|(id, _)| **id != leader).unwrap();
     let read = || {
-        let (tell, told) = unbounded();
+        let (tell, notified) = unbounded();
         cluster.peers[&leader].ask_read_index(move |index| tell.send(index).unwrap());
-        let read_index = told.recv_timeout(LONG).unwrap().expect("it leads");
+        let read_index = notified.recv_timeout(LONG).unwrap().expect("it leads");
         follower.read_from_until(read_index, |state| state.0, super::deadline_in(LONG)).unwrap()
     };
     for n in 1..=200 {
         assert_eq!(cluster.peers[&leader].submit(&Add(1)), Ok(n));
         assert_eq!(read(), n);
     }
+
     let panics = || {
         let now = EntryId::default();
         follower.read_from_until(now, |_| panic!("a read"), super::deadline_in(LONG))
@@ -57,8 +59,8 @@ fn a_follower_reads_what_the_leader_answered_before() {
     let far = EntryId::new(1000, 1);
     let soon = super::deadline_in(Duration::from_millis(50));
     assert_eq!(follower.read_from_until(far, |state| state.0, soon), Err(ReadError::TimedOut));
-    let (tell, told) = unbounded();
+    let (tell, notified) = unbounded();
     follower.ask_read_index(move |index| tell.send(index).unwrap());
-    let refused = told.recv_timeout(LONG).unwrap();
+    let refused = notified.recv_timeout(LONG).unwrap();
     assert_eq!(refused, Err(ReadError::NotLeader { leader: Some(leader) }));
 }

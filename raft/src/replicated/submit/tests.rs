@@ -73,6 +73,7 @@ fn commands_around_one_that_is_too_large_keep_their_places() {
         assert!(matches!(error, SubmitError::NotLeader { .. }), "{error}");
         std::thread::yield_now();
     }
+
     // Together they are longer than any of them may be, and one that is too long is the last.
     let commands = [40, 40, 200, 1, 200, 40, 200].map(|len| Text("x".repeat(len)));
     let answers = submit_all(&peer, &commands);
@@ -81,9 +82,11 @@ fn commands_around_one_that_is_too_large_keep_their_places() {
         assert!(matches!(answer, Err(SubmitError::TooLarge { .. })), "{answer:?}");
         assert_eq!(nth, expected);
     }
+
     for (expected, count) in [(0, 2), (1, 3), (3, 4), (5, 5)] {
         assert_eq!(next(&answers), (expected, Ok(count)));
     }
+
     // No caller is told twice: the callback, which has the only sender, is gone.
     assert_eq!(answers.iter().count(), 0);
     let answers = submit_all(&peer, &[200, 200].map(|len| Text("x".repeat(len))));
@@ -95,6 +98,7 @@ fn as_many_commands_are_taken_as_there_is_room_for() {
     let options = |_| Options { unapplied_bytes_max: 200, ..Options::default() };
     let cluster = Cluster::with_options(1, None, options);
     cluster.add(0);
+
     // What is answered takes room until the applier has said so.
     cluster.settle();
     let disk = &cluster.disks[&cluster.leader()];
@@ -103,11 +107,13 @@ fn as_many_commands_are_taken_as_there_is_room_for() {
     let answers = submit_all(&cluster.peers[&cluster.leader()], &commands);
     let (first_refused, answer) = next(&answers);
     assert_eq!(answer, Err(SubmitError::Busy));
+
     // Of 22 bytes each nine are 198; the tenth passes the limit, and the next finds it passed.
     assert_eq!(first_refused, 10);
     for nth in first_refused + 1..50 {
         assert_eq!(next(&answers), (nth, Err(SubmitError::Busy)));
     }
+
     disk.set(Gate::Open);
     for nth in 0..first_refused {
         assert_eq!(next(&answers), (nth, Ok(nth as u64 + 1)));
@@ -138,7 +144,8 @@ impl StateMachine for Delicate {
 #[test]
 fn everybody_is_answered_though_the_state_machine_panics() {
     for lens in [&[1, 9, 1, 1][..], &[9]] {
-        let (disk, options) = (Box::new(MemoryPersister::new()), ReplicatedOptions::default());
+        let disk = Box::new(MemoryPersister::new());
+        let options = ReplicatedOptions::default();
         let peer = Replicated::open(PeerId(0), Peers::new(), disk, Delicate, options).unwrap();
         peer.wait_for_leader((0, None), super::deadline_in(Duration::from_secs(10)));
         peer.submit(&Text(String::new())).unwrap();
@@ -158,17 +165,18 @@ fn everybody_is_answered_though_the_state_machine_panics() {
 
 #[test]
 fn a_callback_that_panics_keeps_nobody_elses_from_being_called() {
-    let (disk, options) = (Box::new(MemoryPersister::new()), ReplicatedOptions::default());
+    let disk = Box::new(MemoryPersister::new());
+    let options = ReplicatedOptions::default();
     let peer = Replicated::open(PeerId(0), Peers::new(), disk, Delicate, options).unwrap();
     peer.wait_for_leader((0, None), super::deadline_in(Duration::from_secs(10)));
     let commands: Vec<Text> = [9, 1, 1].map(|len| Text("x".repeat(len))).into();
-    let (tell, told) = unbounded();
+    let (tell, notified) = unbounded();
     peer.submit_all_with(&commands, move |nth, answer| {
         tell.send(nth).unwrap();
         answer.expect("this one takes no errors");
     });
     for nth in 0..commands.len() {
-        assert_eq!(told.recv_timeout(Duration::from_secs(10)), Ok(nth));
+        assert_eq!(notified.recv_timeout(Duration::from_secs(10)), Ok(nth));
     }
     peer.kill();
 }

@@ -65,15 +65,17 @@ fn a_followers_applier_lets_entries_gather() {
     let (mut rules, now) = follower();
     assert!(come(&mut rules, 1, now));
     takes(&mut rules, 0, 1, now);
-    assert_eq!(sleeps(&mut rules, 1, now), Some(now + REST));
+    assert_eq!(sleeps(&mut rules, 1, now), Some(now + PAUSE));
     let later = now + LAST_OF_REST;
     assert!(!come(&mut rules, 1, later) && !come(&mut rules, 3, later), "it is let be");
+
     // A wake-up for another reason ends no rest.
-    assert_eq!(sleeps(&mut rules, 1, later), Some(now + REST));
-    takes(&mut rules, 1, 4, now + REST);
+    assert_eq!(sleeps(&mut rules, 1, later), Some(now + PAUSE));
+    takes(&mut rules, 1, 4, now + PAUSE);
+
     // No entries come any more.
-    let end = now + REST * 2;
-    assert_eq!(sleeps(&mut rules, 5, now + REST), Some(end));
+    let end = now + PAUSE * 2;
+    assert_eq!(sleeps(&mut rules, 5, now + PAUSE), Some(end));
     assert_eq!(sleeps(&mut rules, 5, end), None);
     assert!(come(&mut rules, 1, end), "it sleeps for good, so it must be woken");
     takes(&mut rules, 5, 1, end);
@@ -84,10 +86,10 @@ fn a_rest_ends_when_much_has_come_or_at_an_election() {
     let (mut rules, now) = follower();
     come(&mut rules, 2, now);
     takes(&mut rules, 0, 2, now);
-    assert_eq!(sleeps(&mut rules, 2, now), Some(now + REST));
-    assert!(!come(&mut rules, REST_ENTRIES_MAX - 1, now) && come(&mut rules, 1, now));
+    assert_eq!(sleeps(&mut rules, 2, now), Some(now + PAUSE));
+    assert!(!come(&mut rules, PAUSE_ENTRIES_MAX - 1, now) && come(&mut rules, 1, now));
     takes(&mut rules, 2, ENTRIES_MAX, now);
-    assert_eq!(sleeps(&mut rules, 2 + REST_ENTRIES_MAX, now), Some(now + REST));
+    assert_eq!(sleeps(&mut rules, 2 + PAUSE_ENTRIES_MAX, now), Some(now + PAUSE));
     assert!(!come(&mut rules, 1, now));
     let wish = TimeoutNowArgs { term: 1, leader_id: PeerId(1) };
     drop(rules.handle_timeout_now(&wish, now));
@@ -97,7 +99,7 @@ fn a_rest_ends_when_much_has_come_or_at_an_election() {
     let reply = RequestVoteReply { term: args.term, vote_granted: true, candidate_retired: false };
     rules.on_vote_reply(PeerId(2), &args, &reply, now);
     assert!(rules.is_leader());
-    takes(&mut rules, 2 + REST_ENTRIES_MAX, 1, now);
+    takes(&mut rules, 2 + PAUSE_ENTRIES_MAX, 1, now);
 }
 
 #[test]
@@ -105,8 +107,9 @@ fn a_read_index_ends_a_rest_and_commits_the_entry_there() {
     let (mut rules, now) = follower();
     come(&mut rules, 2, now);
     takes(&mut rules, 0, 2, now);
-    assert_eq!(sleeps(&mut rules, 2, now), Some(now + REST));
+    assert_eq!(sleeps(&mut rules, 2, now), Some(now + PAUSE));
     assert!(!come(&mut rules, 1, now));
+
     // Two more come, which are not known to be committed.
     let args = AppendEntriesArgs {
         term: 1,
@@ -128,7 +131,9 @@ fn a_read_index_ends_a_rest_and_commits_the_entry_there() {
         matches!(due, Due::Now(ApplyWork::ServeReads { through }) if through == read),
         "{due:?}"
     );
-    // An entry that is still to come ends the rest as well, though no message says that it is committed.
+
+    // An entry that is still to come ends the rest as well, though no message says that it is
+    // committed.
     rules.begin_read_at(EntryId::new(6, 1), now);
     assert_eq!(sleeps(&mut rules, 4, now), None);
     rules.take_wake();

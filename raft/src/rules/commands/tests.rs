@@ -24,6 +24,7 @@ fn leader() -> (Rules, Instant) {
         rules.group_commit.writing_since = Some(now);
         rules.group_commit.write_ends(now + Duration::from_millis(1));
     }
+
     assert!(rules.start(&mut commands(2), now).is_some());
     now += Duration::from_millis(100);
     write(&mut rules, now);
@@ -61,6 +62,7 @@ fn what_is_committed_takes_room_until_it_is_applied() {
     assert!(rules.is_overloaded(), "nothing is applied yet");
     drop(rules.apply_due(applied + 1, now));
     assert!(!rules.is_overloaded());
+
     // Whatever a snapshot covers is applied, whether or not the applier has said so.
     let covered = rules.log.last();
     rules.applied.discount_up_to(covered.index, &rules.log);

@@ -20,7 +20,8 @@ fn pre_candidate() -> (Rules, Instant) {
 }
 
 fn args(pre_vote: bool, term: Term) -> RequestVoteArgs {
-    let (candidate_id, last_log) = (PeerId(0), EntryId::default());
+    let candidate_id = PeerId(0);
+    let last_log = EntryId::default();
     RequestVoteArgs { pre_vote, is_transfer: false, term, candidate_id, last_log }
 }
 

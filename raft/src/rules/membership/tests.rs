@@ -80,7 +80,8 @@ fn a_leader_begins_no_change_before_it_has_committed_something_of_its_term() {
     assert!(matches!(error, ChangeError::InProgress { .. }), "{error}");
 }
 
-/// Node 4 has been gone for days, node 3 is to leave: with both gone, 1 and 4 would be left to commit that.
+/// Node 4 has been gone for days, node 3 is to leave: with both gone, 1 and 4 would be left to
+/// commit that.
 #[test]
 fn a_new_leader_counts_on_nobody_it_has_not_heard() {
     let (mut rules, mut now) = leader();
@@ -95,6 +96,7 @@ fn a_new_leader_counts_on_nobody_it_has_not_heard() {
         assert!(!rules.configuration().is_joint(), "it may be there, and may not");
         now += patience / 3;
     }
+
     now += patience / 3;
     let error = rules.advance_membership_change(&change, now).unwrap_err();
     assert_eq!(error, ChangeError::Unreachable { voters: 2, reachable: 1 });
@@ -116,6 +118,7 @@ fn a_learner_that_begins_again_with_nothing_is_fed_again() {
     let Due::Now(Outgoing::Append(_, sent, _)) = rules.replication_due(PeerId(5), now) else {
         panic!("it gets a heartbeat")
     };
+
     assert_eq!(sent.prev.index, rules.log().last().index);
     let term = rules.current_term();
     let outcome = crate::message::AppendOutcome::Conflict { term: None, first_index: 1 };
@@ -184,15 +187,16 @@ fn a_candidate_that_was_removed_is_told_once_that_is_committed() {
         candidate_id: PeerId(4),
         last_log: EntryId::default(),
     };
-    for (leader_commit, told) in [(0, false), (1, true)] {
+    for (leader_commit, notified) in [(0, false), (1, true)] {
         let entries = vec![configuration_at(1, 1, &settled)];
         let prev_log = EntryId::default();
         let append =
             AppendEntriesArgs { term: 1, leader_id: PeerId(2), prev_log, leader_commit, entries };
         drop(rules.handle_append_entries(append, now));
         let reply = rules.handle_request_vote(&args, now).value;
-        assert_eq!((reply.vote_granted, reply.candidate_retired), (false, told));
+        assert_eq!((reply.vote_granted, reply.candidate_retired), (false, notified));
     }
+
     let (mut removed, now) = follower();
     let reply = RequestVoteReply { term: 1, vote_granted: false, candidate_retired: true };
     removed.on_vote_reply(PeerId(2), &args, &reply, now);
@@ -221,10 +225,11 @@ fn a_learner_that_hears_nobody_asks_whether_it_was_removed_and_never_leads() {
     for voter in [2, 3, 4] {
         rules.on_vote_reply(PeerId(voter), &args, &vote, later);
     }
+
     assert!(matches!(rules.role, Role::Follower { .. }) && rules.current_term() == 1);
     assert!(matches!(rules.election_due(later), Due::At(at) if at > later), "not at once again");
-    let told = RequestVoteReply { vote_granted: false, candidate_retired: true, ..vote };
-    rules.on_vote_reply(PeerId(2), &args, &told, later);
+    let notified = RequestVoteReply { vote_granted: false, candidate_retired: true, ..vote };
+    rules.on_vote_reply(PeerId(2), &args, &notified, later);
     assert!(rules.is_removed());
 }
 

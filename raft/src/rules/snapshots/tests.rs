@@ -9,7 +9,7 @@ use crate::configuration::Configuration;
 use crate::message::{AppendEntriesArgs, AppendOutcome};
 use crate::options::Options;
 use crate::rules::elected::{elect, write};
-use crate::rules::state::snapshots::{AGAIN_AFTER, OwnSnapshot};
+use crate::rules::state::snapshots::{OwnSnapshot, RETRY_AFTER_FAILURE};
 use crate::rules::{ApplyWork, Progress};
 use crate::types::{Entry, EntryId, EntryKind, PeerId};
 
@@ -45,12 +45,13 @@ fn a_snapshot_that_cannot_go_on_from_the_last_is_tried_without_it() {
     };
     drop(rules.handle_append_entries(args, now));
     for (attempt, goes_on) in (0..).zip([true, false, true]) {
-        let now = now + AGAIN_AFTER * attempt;
+        let now = now + RETRY_AFTER_FAILURE * attempt;
         let begun = rules.begin_snapshot(10, LOG_IS_LONG, now).expect("it is time");
         assert_eq!(begun.1.is_some(), goes_on, "attempt {attempt}");
         rules.snapshot_failed(now);
         assert!(rules.begin_snapshot(10, LOG_IS_LONG, now).is_none(), "not at once");
     }
+
     // One that the log does not begin behind: a newer one is on its way to the disk.
     let meta = SnapshotMeta { last_included: EntryId::new(5, 1), ..SnapshotMeta::default() };
     rules.snapshots.current = Some(Snapshot::new(meta, Arc::new(Vec::new())));

@@ -1,5 +1,7 @@
-//! Which configuration was in force where in the log: the latest one in the log is, committed or
-//! not, and goes with its entry if that is truncated (section 6).
+//! The configuration in force at each index of the log.
+//!
+//! The latest configuration in the log is in force, committed or not. If its entry is truncated,
+//! the previous configuration is in force again (section 6).
 
 use oarlock_rpc::codec::CodecError;
 
@@ -15,36 +17,35 @@ use crate::types::{Entry, EntryId, EntryKind, Index, PeerId};
 pub(crate) struct Configurations {
     /// In force at the log's base.
     base: Configuration,
-    /// Whether `base` is from a snapshot; if not, it is only what this peer was started with.
+    /// Whether `base` comes from a snapshot. If not, it is only this peer's start-up option.
     base_is_stored: bool,
     in_log: Vec<(Index, Configuration)>,
 }
 
 impl Configurations {
-    /// Of a log that begins behind a snapshot, which says what is in force there, or at its very
-    /// beginning, with what the peer was started with.
+    /// Starts with the configuration of the snapshot, or with `initial` if there is no snapshot.
     pub(crate) fn new(snapshot: Option<Configuration>, initial: Configuration) -> Self {
         let base_is_stored = snapshot.is_some();
         Self { base: snapshot.unwrap_or(initial), base_is_stored, in_log: Vec::new() }
     }
 
-    /// The one in force.
+    /// The configuration in force.
     pub(crate) fn latest(&self) -> &Configuration {
         self.in_log.last().map_or(&self.base, |(_, configuration)| configuration)
     }
 
-    /// Where it stands in the log; 0 if it is the one at the base, which is committed.
+    /// The index of the configuration in force; 0 if it is the one at the base, which is committed.
     pub(crate) fn latest_index(&self) -> Index {
         self.in_log.last().map_or(0, |(index, _)| *index)
     }
 
-    /// Whether the one in force is in the log or in a snapshot. If not, another start of this peer
-    /// may be given another one.
+    /// Whether the configuration in force is in the log or in a snapshot. If not, a restart with
+    /// other options could change it.
     pub(crate) fn is_stored(&self) -> bool {
         self.base_is_stored || !self.in_log.is_empty()
     }
 
-    /// The one in force at `index`, which is the base's or above.
+    /// The configuration in force at `index`, which must not be below the log's base.
     pub(crate) fn at(&self, index: Index) -> &Configuration {
         if mistake!(SnapshotsLatestConfiguration) {
             return self.latest();
@@ -59,7 +60,7 @@ impl Configurations {
         self.at(index).is_voter(peer) || later.map(|(_, c)| c).any(|c| c.is_voter(peer))
     }
 
-    /// Takes notice of an entry that was appended. Returns whether it changed what is in force.
+    /// Notes an appended entry. Returns whether the configuration in force has changed.
     pub(crate) fn appended(&mut self, entry: &Entry) -> Result<bool, CodecError> {
         if EntryKind::from_tag(entry.tag) != Some(EntryKind::Configuration) {
             return Ok(false);
@@ -70,7 +71,7 @@ impl Configurations {
         Ok(true)
     }
 
-    /// Every entry from `index` on is gone. Returns whether that changed what is in force.
+    /// Notes a truncation from `index` on. Returns whether the configuration in force has changed.
     pub(crate) fn truncated_from(&mut self, index: Index) -> bool {
         let kept = self.in_log.partition_point(|(at, _)| *at < index);
         let changed = kept < self.in_log.len();
@@ -82,15 +83,15 @@ impl Configurations {
         changed
     }
 
-    /// The log's base moved up to `index`, to a snapshot of this very log.
+    /// Notes that this peer's own snapshot has moved the log's base up to `index`.
     pub(crate) fn compacted(&mut self, index: Index) {
         self.base = self.at(index).clone();
         self.base_is_stored = true;
         self.in_log.retain(|(at, _)| *at > index);
     }
 
-    /// The log's base moved up to `index`, to a snapshot from elsewhere that says what is in force
-    /// there. The entries behind it are still there if `log_kept`.
+    /// Notes that a leader's snapshot, with the configuration `base`, has moved the log's base up
+    /// to `index`. `log_kept` says whether the entries after `index` remain.
     pub(crate) fn installed(&mut self, index: Index, base: Configuration, log_kept: bool) {
         self.base = base;
         self.base_is_stored = true;

@@ -1,11 +1,13 @@
 //! Whether this peer's disk has room for new entries.
 //!
-//! The storage keeps a reserve, and says that there is no room while the reserve is still there. From then on a leader takes no more
-//! entries than a majority can write, and gives way to a peer that has room. Entries that were appended before are written to the
-//! reserve. If that is full too, they wait, as for a slow disk, and are not acknowledged meanwhile.
+//! The storage keeps a reserve, and reports "no room" while the reserve is still free. From then on
+//! a leader takes commands only if a majority can write them, and steps down in favour of a peer
+//! with room. Entries that were already appended go into the reserve. If the reserve is full too,
+//! they wait unacknowledged, as they would for a slow disk.
 //!
-//! A leader whose followers have no room either goes on leading, so that reads go on. If all disks are full the peers still elect
-//! a leader, since terms, votes and the new leader's no-op fit the reserve.
+//! A leader whose followers have no room either stays in office, so that reads are still served.
+//! Peers can elect a leader even if all disks are full, because terms, votes and the new leader's
+//! no-op fit in the reserve.
 
 use std::time::{Duration, Instant};
 
@@ -13,29 +15,29 @@ use oarlock_storage::Snapshot;
 
 use crate::rules::due::Due;
 
-/// How often a disk without room is looked at again.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// How long after a snapshot that was to make room the next one is tried.
-const COMPACT_AGAIN: Duration = Duration::from_secs(1);
-/// Each wait is twice as long as the one before, up to this.
-const COMPACT_AGAIN_MAX: Duration = Duration::from_secs(32);
+/// How often a full disk is checked for room.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// The initial wait between snapshots that are taken to make room.
+const COMPACT_BACKOFF: Duration = Duration::from_secs(1);
+/// The wait doubles each time, up to this limit.
+const COMPACT_BACKOFF_MAX: Duration = Duration::from_secs(32);
 
-/// How far the log writer came with its work.
+/// How much of its work the log writer got onto the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Persisted {
     /// Everything is on disk.
     All,
-    /// Terms and votes are; something else waits for room.
+    /// The term and the vote are on disk; other steps wait for room.
     HardState,
-    /// Not even those fit.
+    /// Not even the term and the vote fit.
     Nothing,
 }
 
-/// What the log writer did.
+/// The log writer's report on one batch of work.
 #[derive(Clone, Debug)]
 pub(crate) struct WriteReport {
     pub(crate) persisted: Persisted,
-    /// The newest snapshot it made current.
+    /// The newest snapshot that this work made current.
     pub(crate) snapshot: Option<Snapshot>,
     /// Whether the disk has room beyond the reserve.
     pub(crate) has_room: bool,
@@ -43,13 +45,12 @@ pub(crate) struct WriteReport {
     pub(crate) log_bytes: u64,
 }
 
-/// This peer's own disk.
+/// The state of this peer's own disk.
 #[derive(Debug, Default)]
 pub(crate) struct DiskSpace {
-    /// When to look again; `None` as long as there is room.
-    look_at: Option<Instant>,
-    /// When to make room with a snapshot, unless there is room by then; and how long to wait after
-    /// that one.
+    /// When to check for room again; `None` while there is room.
+    recheck_at: Option<Instant>,
+    /// When to take a snapshot to make room, and how long to wait before the one after it.
     compact_at: Option<(Instant, Duration)>,
     /// How many bytes of the log were written since the last snapshot.
     pub(crate) log_bytes: u64,
@@ -57,24 +58,24 @@ pub(crate) struct DiskSpace {
 
 impl DiskSpace {
     pub(crate) fn has_room(&self) -> bool {
-        self.look_at.is_none()
+        self.recheck_at.is_none()
     }
 
-    /// The log writer looked at the disk. Returns whether that is news.
+    /// Records whether the disk has room. Returns whether that has changed.
     pub(crate) fn set_room(&mut self, has_room: bool, now: Instant) -> bool {
-        let before = self.has_room();
-        self.look_at = (!has_room).then_some(now + LOOK_EVERY);
-        if has_room != before {
-            // Not before what is under way has come: only with nothing behind it a snapshot can replace
-            // the whole log.
-            self.compact_at = (!has_room).then_some((now + LOOK_EVERY, COMPACT_AGAIN));
+        let previously = self.has_room();
+        self.recheck_at = (!has_room).then_some(now + RECHECK_INTERVAL);
+        if has_room != previously {
+            // Let the entries in flight arrive first: only a snapshot at the very last entry can
+            // replace the whole log.
+            self.compact_at = (!has_room).then_some((now + RECHECK_INTERVAL, COMPACT_BACKOFF));
         }
-        has_room != before
+        has_room != previously
     }
 
-    /// Whether it is time to look at the disk again.
-    pub(crate) fn look_due(&self, now: Instant) -> Due<()> {
-        match self.look_at {
+    /// Whether it is time to check a full disk for room.
+    pub(crate) fn recheck_due(&self, now: Instant) -> Due<()> {
+        match self.recheck_at {
             Some(at) if at <= now => Due::Now(()),
             Some(at) => Due::At(at),
             None => Due::WhenWoken,
@@ -85,7 +86,7 @@ impl DiskSpace {
     pub(crate) fn compaction_due(&mut self, now: Instant) -> Due<()> {
         match self.compact_at {
             Some((at, wait)) if at <= now => {
-                self.compact_at = Some((now + wait, (wait * 2).min(COMPACT_AGAIN_MAX)));
+                self.compact_at = Some((now + wait, (wait * 2).min(COMPACT_BACKOFF_MAX)));
                 Due::Now(())
             }
             Some((at, _)) => Due::At(at),

@@ -1,35 +1,40 @@
 //! When a peer campaigns: a random time after it last heard from its leader (section 5.2).
 //!
-//! A peer that has just started, and has heard of no leader and no candidate, does not wait for long. A leader that lives speaks
-//! within a heartbeat or two; if all peers were gone at once, there is none to wait for. Should the peer ask too early, voters that
-//! hear a leader refuse its pre-vote, and nothing is disturbed. After a candidacy, its own or one it votes for, it waits the usual time.
+//! Two cases shorten the wait. Campaigning too early is harmless in both, because voters that still
+//! hear from a leader refuse the pre-vote.
 //!
-//! When a process dies, the system closes its connections, and the peers it spoke to hear of it at once. They wait a heartbeat or two,
-//! 100 ms at most, for a leader that only lost a connection. Should that be too short, peers that still hear the leader refuse
-//! the pre-vote.
+//! **At start-up**, a peer uses a short time-out until it hears from a leader or a candidate, or
+//! campaigns itself. A live leader sends a heartbeat within that time, and after a restart of the
+//! whole cluster there is no leader to wait for.
+//!
+//! **When the leader's process dies**, the operating system closes its connections, and the
+//! followers notice at once. They wait for one or two heartbeat intervals (100 ms at most), in case
+//! the leader only lost a connection.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::time::{Duration, Instant};
+
+use oarlock_sync::random::SplitMix64;
 
 use crate::mistake;
 use crate::options::Options;
 use crate::types::PeerId;
 
-/// For so many of the longest time-outs a peer that hears of no other counts as one that has just started: the others
-/// may have more to read before they are there.
-const STARTS_FOR: u32 = 10;
+/// The short start-up time-out applies for this many of the longest election time-outs, because
+/// other peers may need longer to read their logs.
+const START_UP_TIMEOUTS: u32 = 10;
 
-/// Where heartbeats are rare, clients are not to wait for them when a leader's process has died.
+/// The longest wait after the leader's connection has closed, however rare heartbeats are.
 const AFTER_HANG_UP_MAX: Duration = Duration::from_millis(100);
 
 /// The election timer of one peer.
 #[derive(Debug)]
 pub(crate) struct ElectionTimer {
-    rng: Rng,
-    /// The random time-out of this stint as follower or candidate.
+    random: SplitMix64,
+    /// The random time-out drawn at the last change of role or leader.
     pub(crate) timeout: Duration,
     pub(crate) deadline: Instant,
-    /// Until then this peer counts as one that has just started, unless it hears of a leader or a candidate.
+    /// The end of the start-up phase; `None` once the peer has heard from a leader or a candidate.
     pub(crate) starts_until: Option<Instant>,
     /// When this peer last heard from the leader of the current term.
     pub(crate) heard_from_leader: Option<Instant>,
@@ -40,9 +45,9 @@ pub(crate) struct ElectionTimer {
 impl ElectionTimer {
     /// The timer of a peer that starts now.
     pub(crate) fn start(me: PeerId, options: &Options, now: Instant) -> Self {
-        let starts_for = *options.election_timeout.end() * STARTS_FOR;
+        let starts_for = *options.election_timeout.end() * START_UP_TIMEOUTS;
         let mut timer = Self {
-            rng: Rng::new(options.seed, me),
+            random: generator(options.seed, me),
             timeout: Duration::ZERO,
             deadline: now,
             starts_until: options.quick_first_election.then(|| now + starts_for),
@@ -53,25 +58,25 @@ impl ElectionTimer {
         timer
     }
 
-    /// Draws a new random time-out, as every change of role or leader does, and starts it.
+    /// Draws and starts a new random time-out.
     pub(crate) fn draw(&mut self, options: &Options, has_room: bool, now: Instant) {
-        let (mut shortest, mut longest) =
-            (*options.election_timeout.start(), *options.election_timeout.end());
+        let mut shortest = *options.election_timeout.start();
+        let mut longest = *options.election_timeout.end();
         if self.starts_until.is_some_and(|until| now < until) && !mistake!(SameTimeouts) {
             shortest = options.heartbeat_interval.max(shortest / 5);
             longest = shortest.max(longest * 3 / 10);
         }
-        let chance = self.rng.below(longest.saturating_sub(shortest));
-        self.timeout = if mistake!(SameTimeouts) { shortest } else { shortest + chance };
+
+        let jitter = random_duration(&mut self.random, longest.saturating_sub(shortest));
+        self.timeout = if mistake!(SameTimeouts) { shortest } else { shortest + jitter };
         if !has_room {
-            // Peers whose disks have room come first: they have campaigned twice before this one does, even if they have not
-            // just started.
+            // Let peers with room on their disks campaign twice before this one does.
             self.timeout += *options.election_timeout.end() * 2;
         }
         self.deadline = now + self.timeout;
     }
 
-    /// Starts the same time-out again, or a usual one if it was the short one of a start.
+    /// Restarts the time-out. The short start-up time-out is replaced by a normal one.
     pub(crate) fn postpone(&mut self, options: &Options, has_room: bool, now: Instant) {
         if self.starts_until.take().is_some() {
             return self.draw(options, has_room, now);
@@ -79,53 +84,37 @@ impl ElectionTimer {
         self.deadline = now + self.timeout;
     }
 
-    /// The leader that was heard leads no longer.
+    /// Forgets the last contact with the leader, which no longer leads.
     pub(crate) fn forget_leader(&mut self) {
         self.heard_from_leader = None;
     }
 
-    /// Whether the leader of the current term showed itself within the shortest time-out.
+    /// Whether this peer has heard from the current leader within the shortest time-out.
     pub(crate) fn hears_leader(&self, options: &Options, now: Instant) -> bool {
         self.heard_from_leader.is_some_and(|at| now < at + *options.election_timeout.start())
     }
 
-    /// The leader's connection has ended. Returns whether this peer campaigns earlier for that.
+    /// Handles the end of the leader's connection. Returns whether the deadline has moved forward.
     pub(crate) fn on_hang_up(&mut self, heartbeat_interval: Duration, now: Instant) -> bool {
         self.forget_leader();
         let wait = heartbeat_interval.min(AFTER_HANG_UP_MAX / 2);
-        let soon = now + wait + self.rng.below(wait);
+        let soon = now + wait + random_duration(&mut self.random, wait);
         let is_earlier = soon < self.deadline;
         self.deadline = self.deadline.min(soon);
         is_earlier
     }
 }
 
-/// The random source of time-outs: a SplitMix64 generator (Steele, Lea and Flood, 2014), so that a seed means the same run in every
-/// version.
-#[derive(Debug)]
-pub(crate) struct Rng(u64);
+/// A generator that differs for each peer. Seed 0 takes a seed from the operating system.
+fn generator(seed: u64, peer: PeerId) -> SplitMix64 {
+    let seed = if seed == 0 { RandomState::new().build_hasher().finish() } else { seed };
+    SplitMix64::new(seed ^ peer.0.wrapping_mul(SplitMix64::INCREMENT))
+}
 
-impl Rng {
-    /// A generator from `seed`, different for each peer; seed 0 takes one from the system.
-    pub(crate) fn new(seed: u64, peer: PeerId) -> Self {
-        let seed = if seed == 0 { RandomState::new().build_hasher().finish() } else { seed };
-        Self(seed ^ peer.0.wrapping_mul(0x9e37_79b9_7f4a_7c15))
-    }
-
-    /// The next 64 bits.
-    pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    /// A uniform duration up to `limit`, both ends included, in nanoseconds.
-    pub(crate) fn below(&mut self, limit: Duration) -> Duration {
-        let limit_ns = u64::try_from(limit.as_nanos()).unwrap_or(u64::MAX - 1);
-        Duration::from_nanos(self.next() % (limit_ns + 1))
-    }
+/// A uniformly random duration from zero to `limit`, both included.
+fn random_duration(random: &mut SplitMix64, limit: Duration) -> Duration {
+    let limit_ns = u64::try_from(limit.as_nanos()).unwrap_or(u64::MAX - 1);
+    Duration::from_nanos(random.below(limit_ns + 1))
 }
 
 #[cfg(test)]

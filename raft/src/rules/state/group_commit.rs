@@ -1,50 +1,57 @@
 //! Group commit: when a leader's new entries go to its disk and to its followers.
 //!
-//! Callers whose commands shared a sync are answered together, and usually submit their next commands together. If the first of
-//! these began a sync alone, the others would wait for it, and every sync would serve a part of the callers. So the log writer waits until
-//! as many callers have come as shared the last sync, or until none has come for the time of two writes (1 ms at most), or until the
-//! first has waited for 4 ms. A single caller never waits, unless the options say that commands linger; nor do entries that are so many
-//! that a sync of their own costs each of them next to nothing ([`ENOUGH`]).
+//! Callers whose commands shared a sync are answered together, and usually submit their next
+//! commands together. If the first of them started a sync alone, the others would have to wait for
+//! it, and every sync would serve only some of the callers. So the log writer waits until one of
+//! these happens:
+//! - As many callers have arrived as shared the last sync.
+//! - No caller has arrived for the duration of two writes (1 ms at most).
+//! - The first caller has waited for the duration of eight writes (4 ms at most).
+//! - So many entries are queued that the sync costs each of them next to nothing ([`ENOUGH`]).
+//!
+//! A single caller never waits, unless `Options::linger` is set.
 
 use std::time::{Duration, Instant};
 
 use crate::types::Index;
 
-/// Callers are no longer waited for when none has come for as long as so many writes take, at most so long.
+/// The wait ends when no caller has arrived for the duration of this many writes.
 const QUIET_WRITES: u32 = 2;
+/// The upper limit of that quiet time.
 const QUIET_MAX: Duration = Duration::from_millis(1);
-/// A moment shorter than this is none: no sleep ends in time.
+/// A shorter quiet time counts as zero, because a thread cannot sleep that briefly.
 const QUIET_MIN: Duration = Duration::from_micros(50);
-/// A write counts for one part in so many of what writes are thought to take.
+/// The moving average of write durations gives the latest write a weight of one in this many.
 const WRITES_REMEMBERED: u32 = 8;
-/// The longest any entry waits for others: for as long as so many writes take, …
+/// An entry waits for others for at most the duration of this many writes.
 const GATHER_WRITES: u32 = 8;
-/// … and no longer than this.
+/// The upper limit of that wait.
 const GATHER_MAX: Duration = Duration::from_millis(4);
 
-/// So many entries wait for no others, if the callers brought so many each.
+/// A batch with this many entries waits for no more, provided that it has [`ENOUGH_EACH`] entries
+/// per caller on average.
 const ENOUGH: Index = 200;
 const ENOUGH_EACH: Index = 16;
 
-/// What has arrived since the log writer last took entries.
+/// The callers and entries that have arrived since the log writer last took entries.
 #[derive(Debug)]
 pub(crate) struct GroupCommit {
     /// How long every command waits for others, alone or not.
     linger: Duration,
-    /// What writes take, of late.
+    /// The moving average of the duration of a write.
     pub(crate) write_takes: Duration,
     last_arrival: Instant,
-    /// How many callers have come since the log writer last took entries, each with one command or
-    /// with many.
-    came: u32,
-    /// How many callers brought the entries that the log writer took last: likely so many come again.
+    /// How many callers have arrived, each with one or more commands.
+    callers: u32,
+    /// How many callers shared the previous write. As many are expected again.
     expected: u32,
-    /// When the first entry came that the log writer has not taken.
+    /// When the oldest waiting entry arrived.
     since: Option<Instant>,
-    /// How many have come since then.
+    /// How many entries are waiting.
     entries: Index,
+    /// The last entry that the log writer has taken.
     pub(crate) taken_index: Index,
-    /// Since when the log writer is busy with what it took, if it is.
+    /// When the running write began, if there is one.
     pub(crate) writing_since: Option<Instant>,
 }
 
@@ -54,7 +61,7 @@ impl GroupCommit {
             linger,
             write_takes: Duration::ZERO,
             last_arrival: now,
-            came: 0,
+            callers: 0,
             expected: 0,
             since: None,
             entries: 0,
@@ -63,20 +70,22 @@ impl GroupCommit {
         }
     }
 
-    /// A caller has come, with so many entries. Returns whether the threads must be woken: for the first caller, for the last that
-    /// is expected, and for all if the log writer is late, so that followers get the entries.
+    /// Records a caller with this many entries, and returns whether to wake the threads.
+    ///
+    /// They are woken for the first caller and for the last expected one. If the log writer is
+    /// overdue, they are woken for every caller, so that followers still get the entries.
     pub(crate) fn arrived(&mut self, entries: Index, now: Instant) -> bool {
         let were_enough = self.are_enough();
         self.entries += entries;
         self.last_arrival = now;
-        self.came += 1;
+        self.callers += 1;
         let is_first = self.since.is_none();
         let since = *self.since.get_or_insert(now);
-        let is_last = self.came == self.expected || (self.are_enough() && !were_enough);
+        let is_last = self.callers == self.expected || (self.are_enough() && !were_enough);
         is_first || is_last || now >= since + GATHER_MAX
     }
 
-    /// When to look again, if what has arrived should wait for more.
+    /// Until when the waiting entries are held for more; `None` if they should be written now.
     pub(crate) fn until(&self, now: Instant) -> Option<Instant> {
         let since = self.since?;
         let mut until = since + self.linger;
@@ -87,35 +96,35 @@ impl GroupCommit {
         (now < until).then_some(until)
     }
 
-    /// Whether fewer have come than shared the last sync, and not with so much that it does not matter.
+    /// Whether fewer callers have arrived than shared the last sync, and the batch is still small.
     fn expects_others(&self) -> bool {
-        self.came < self.expected && !self.are_enough()
+        self.callers < self.expected && !self.are_enough()
     }
 
     fn are_enough(&self) -> bool {
-        self.entries >= ENOUGH.max(ENOUGH_EACH * Index::from(self.came))
+        self.entries >= ENOUGH.max(ENOUGH_EACH * Index::from(self.callers))
     }
 
-    /// How long entries that the log writer has not taken may be held back from followers: well
-    /// beyond the moment it takes them if it can, or they would go in two messages.
+    /// Until when entries that the log writer has not taken may be held back from followers. This
+    /// is well after the log writer normally takes them, so that one batch goes out as one message.
     pub(crate) fn held_until(&self) -> Option<Instant> {
         self.since.map(|since| since + self.linger + GATHER_MAX * 2)
     }
 
-    /// Whether what has arrived waits for more.
+    /// Whether the waiting entries are held for more.
     pub(crate) fn gathers(&self) -> bool {
         self.expects_others() || !self.linger.is_zero()
     }
 
-    /// The log writer took everything up to `last_index`.
+    /// Records that the log writer has taken all entries up to `last_index`.
     pub(crate) fn taken(&mut self, last_index: Index) {
         self.since = None;
         self.entries = 0;
-        self.expected = std::mem::take(&mut self.came);
+        self.expected = std::mem::take(&mut self.callers);
         self.taken_index = last_index;
     }
 
-    /// The log writer has written what it took.
+    /// Records the end of a write, and updates the average duration.
     pub(crate) fn write_ends(&mut self, now: Instant) {
         if let Some(since) = self.writing_since.take() {
             let took = now.saturating_duration_since(since);
@@ -124,12 +133,12 @@ impl GroupCommit {
         }
     }
 
-    /// For how long the log writer has been busy with what it took.
+    /// How long the running write has taken so far.
     pub(crate) fn writes_for(&self, now: Instant) -> Duration {
         self.writing_since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
     }
 
-    /// After how long without a caller no other is expected any more.
+    /// The time without a new caller after which no further caller is expected.
     fn quiet(&self) -> Duration {
         let quiet = (self.write_takes * QUIET_WRITES).min(QUIET_MAX);
         if quiet < QUIET_MIN { Duration::ZERO } else { quiet }

@@ -1,4 +1,5 @@
-//! What a peer's rules consist of. Each type here owns its fields, and knows nothing of [`Rules`](super::Rules).
+//! The parts of a peer's state. Each type manages its own fields and does not depend on
+//! [`Rules`](super::Rules).
 
 pub(crate) mod applied;
 pub(crate) mod configurations;

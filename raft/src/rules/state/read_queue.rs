@@ -1,6 +1,6 @@
-//! The reads that wait at one peer, and the rounds of messages that prove that it still leads.
+//! The reads that wait at one peer, and the rounds of messages that confirm its leadership.
 //!
-//! All reads that begin before a round's first message leaves share that round.
+//! All reads that begin before a round's first message is sent share that round.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -8,16 +8,16 @@ use std::time::Instant;
 use crate::mistake;
 use crate::types::{EntryId, Index};
 
-/// The number of a read at this peer; grows by one each.
+/// The sequence number of a read at this peer. Each is one more than the last.
 pub(crate) type ReadNumber = u64;
 
 #[derive(Debug)]
 struct Read {
     number: ReadNumber,
-    /// The round that confirms it; 0 if it needs none.
+    /// The round that confirms the read; 0 if the read needs no confirmation.
     round: u64,
-    /// What must be applied before it is served; unknown until the leader has committed an entry of its own term, since
-    /// its commit index may be behind before.
+    /// The index that must be applied before the read is served. It is unknown until the leader has
+    /// committed an entry of its own term, because its commit index may be stale until then.
     index: Option<Index>,
 }
 
@@ -26,12 +26,12 @@ struct Read {
 pub(crate) struct ReadQueue {
     waiting: VecDeque<Read>,
     next: ReadNumber,
-    /// Reads up to this one have failed: the leadership they relied on is over.
+    /// The reads up to this number have failed, because this peer lost its leadership.
     failed_through: Option<ReadNumber>,
     pub(crate) latest_round: u64,
     /// When the latest round may start, if it lingers for more reads.
     round_after: Option<Instant>,
-    /// Whether a message of the latest round has left: then it is too late to join.
+    /// Whether a message of the latest round has been sent. Later reads need a new round.
     pub(crate) has_started: bool,
     confirmed_round: u64,
     /// The latest read index that a leader gave this peer.
@@ -39,7 +39,8 @@ pub(crate) struct ReadQueue {
 }
 
 impl ReadQueue {
-    /// Adds a read that the next round confirms. A round that begins with it may start at `round_after`.
+    /// Adds a read to the next round. If the read opens a new round, that round may start at
+    /// `round_after`.
     pub(crate) fn join_round(&mut self, index: Option<Index>, round_after: Instant) -> ReadNumber {
         if self.has_started || self.latest_round == self.confirmed_round {
             self.latest_round += 1;
@@ -64,26 +65,27 @@ impl ReadQueue {
         number
     }
 
-    /// When the latest round may start by a message of its own.
+    /// The earliest moment to send a message only for the latest round.
     pub(crate) fn round_after(&self, now: Instant) -> Instant {
         self.round_after.unwrap_or(now)
     }
 
-    /// A majority has answered messages of this round. Returns whether that is news.
+    /// Records that a majority has acknowledged `round`. Returns whether that round is newly
+    /// confirmed.
     pub(crate) fn confirm(&mut self, round: u64) -> bool {
         let is_news = round > self.confirmed_round;
         self.confirmed_round = self.confirmed_round.max(round);
         is_news
     }
 
-    /// The leader has committed an entry of its own term: reads that waited for it know their index.
+    /// Gives `commit_index` to the reads that waited for the leader's first commit in its term.
     pub(crate) fn set_unknown_indexes(&mut self, commit_index: Index) {
         for read in self.waiting.iter_mut().filter(|read| read.index.is_none()) {
             read.index = Some(commit_index);
         }
     }
 
-    /// Leadership is over, and every read that waits fails. Returns whether there are any.
+    /// Fails all waiting reads, because leadership is lost. Returns whether there were any.
     pub(crate) fn fail(&mut self) -> bool {
         let Some(last) = self.waiting.back() else { return false };
         self.failed_through = Some(last.number);
@@ -96,7 +98,8 @@ impl ReadQueue {
         self.failed_through.take()
     }
 
-    /// The last of the reads that may be served where everything up to `applied` is applied. They wait no longer.
+    /// Removes the reads that can be served with everything up to `applied` applied, and returns
+    /// the number of the last one.
     pub(crate) fn take_ready(&mut self, applied: Index) -> Option<ReadNumber> {
         let confirmed = self.confirmed_round;
         let is_ready = |read: &&Read| {

@@ -19,7 +19,7 @@ pub(crate) enum Role {
     },
     Candidate {
         votes: BTreeSet<PeerId>,
-        /// The leader of the term before wants this peer to succeed it.
+        /// Whether the previous leader asked for this candidacy, in a leadership transfer.
         is_transfer: bool,
     },
     Leader {
@@ -27,21 +27,21 @@ pub(crate) enum Role {
     },
 }
 
-/// A transfer of leadership under way.
+/// A leadership transfer under way.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeadershipTransfer {
     pub(crate) to: PeerId,
-    /// When the leader goes on leading.
+    /// When the transfer times out.
     pub(crate) until: Instant,
-    /// Not to be told to campaign before this moment; `None` while it is being told.
+    /// When to send `TimeoutNow`; `None` once it is sent, unless the call fails.
     pub(crate) ask_at: Option<Instant>,
 }
 
 /// Why a peer must stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum MustStop {
-    /// A voter has said that it was removed from the cluster.
+    /// A voter has reported that this peer was removed from the cluster.
     Removed,
-    /// What it was told contradicts what it knows to be committed.
+    /// A leader's message contradicts this peer's leadership or committed entries.
     Contradiction(String),
 }

@@ -1,4 +1,4 @@
-//! A snapshot on its way to a follower that needs entries its leader no longer has.
+//! The transfer of a snapshot to a follower that needs entries which the leader has compacted.
 
 use std::time::Instant;
 
@@ -7,36 +7,38 @@ use oarlock_storage::{SnapshotMeta, StorageError};
 use crate::message::InstallSnapshotArgs;
 use crate::types::{Index, PeerId, Snapshot, Term};
 
-/// A snapshot on its way to one follower. The handle keeps it readable though a newer one comes.
+/// A snapshot transfer to one follower. The handle keeps the snapshot readable even after a newer
+/// one has replaced it.
 #[derive(Debug)]
 pub(crate) struct SnapshotTransfer {
     pub(crate) snapshot: Snapshot,
-    /// The offset of the piece to send next, in bytes.
+    /// The offset of the next chunk, in bytes.
     pub(crate) offset: u64,
-    /// When the piece under way was sent, if one is.
+    /// When the chunk in flight was sent, if there is one.
     pub(crate) sent_at: Option<Instant>,
-    /// So many times the usual patience an answer gets: over a slow link, what is sent again only makes others wait.
+    /// The factor on the usual time-out for a reply. It doubles with each resend, because resending
+    /// over a slow link only adds to the delay.
     pub(crate) patience: u32,
 }
 
-/// Which piece was sent, to be compared when the reply comes.
+/// The leader's record of a chunk, kept to interpret the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SentChunk {
     pub(crate) term: Term,
     pub(crate) leader_id: PeerId,
     pub(crate) last_included: Index,
     pub(crate) offset: u64,
-    /// The most bytes the piece may have.
+    /// The most bytes that the chunk may have.
     pub(crate) len_max: usize,
 }
 
 impl SentChunk {
-    /// Whether that part of `snapshot` still has its checksum.
+    /// Verifies the checksum of this chunk's range in `snapshot`.
     pub(crate) fn check(&self, snapshot: &Snapshot) -> Result<(), StorageError> {
         snapshot.check(usize::try_from(self.offset).unwrap_or(usize::MAX), self.len_max)
     }
 
-    /// The piece itself, of `snapshot`.
+    /// Copies this chunk out of `snapshot`, as the arguments of `InstallSnapshot`.
     pub(crate) fn of(&self, snapshot: &Snapshot) -> InstallSnapshotArgs {
         let SnapshotMeta { last_included, configuration } = &snapshot.meta;
         let len = snapshot.len();

@@ -17,16 +17,17 @@ fn drawn(timer: &mut ElectionTimer, options: &Options, now: Instant) -> (Duratio
     drawn.fold((Duration::MAX, Duration::ZERO), |(min, max), t| (min.min(t), max.max(t)))
 }
 
-/// Nodes that were all killed are back without waiting for a leader that is not there, and the leader that is elected then has
-/// as long to show itself as any other.
+/// Nodes that were all killed are back without waiting for a leader that is not there, and the
+/// leader that is elected then has as long to show itself as any other.
 #[test]
 fn a_peer_that_has_just_started_waits_for_a_heartbeat_or_two() {
     let (mut timer, options, now) = timer();
-    let (interval, shortest) = (options.heartbeat_interval, *options.election_timeout.start());
+    let interval = options.heartbeat_interval;
+    let shortest = *options.election_timeout.start();
     let (min, max) = drawn(&mut timer, &options, now);
     assert!(interval <= min && max <= interval * 3, "{min:?} to {max:?}");
     assert!(max > interval * 5 / 2, "chance decides");
-    let late = now + *options.election_timeout.end() * STARTS_FOR;
+    let late = now + *options.election_timeout.end() * START_UP_TIMEOUTS;
     assert!(drawn(&mut timer, &options, late).0 >= shortest, "no other peer is there");
     timer.postpone(&options, true, now);
     assert!(timer.deadline >= now + shortest, "it has voted for a candidate");
@@ -36,7 +37,8 @@ fn a_peer_that_has_just_started_waits_for_a_heartbeat_or_two() {
 fn time_outs_are_drawn_from_the_whole_range() {
     let (mut timer, options, now) = timer();
     timer.starts_until = None;
-    let (shortest, longest) = (*options.election_timeout.start(), *options.election_timeout.end());
+    let shortest = *options.election_timeout.start();
+    let longest = *options.election_timeout.end();
     let near = longest.saturating_sub(shortest) / 10;
     let (min, max) = drawn(&mut timer, &options, now);
     assert!(shortest <= min && min < shortest + near, "{min:?}");

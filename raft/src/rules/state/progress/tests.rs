@@ -58,6 +58,7 @@ fn what_is_under_way_is_bounded_in_messages_and_in_bytes() {
         }
         assert_eq!((follower.in_flight, follower.in_flight_bytes), (0, 0));
     }
+
     // Messages that were under way before a loss count no more.
     let sent = fill(&mut follower, 500, &at);
     follower.on_lost(&sent[0], Duration::ZERO, &at);
@@ -79,7 +80,7 @@ fn no_old_snapshot_is_kept_for_a_follower_that_is_gone() {
         let now = began.now + Duration::from_secs(seconds);
         // Whatever it is sent, heartbeats go on.
         follower.last_sent = now;
-        follower.wanted(&LeaderView { now, base, ..began })
+        follower.next_message(&LeaderView { now, base, ..began })
     };
     assert_eq!(after(0), Due::Now(NextMessage::Chunk));
     assert_eq!(after(9), Due::Now(NextMessage::Chunk), "it may be back in a moment");
@@ -102,23 +103,23 @@ fn two_answers_to_a_piece_of_a_snapshot_do_not_send_the_next_twice() {
     };
     sent_at(&mut follower, Some(at.now));
     follower.on_chunk_reply(9, Some(10), at.now);
-    assert!(matches!(follower.wanted(&at), Due::Now(NextMessage::Chunk)));
+    assert!(matches!(follower.next_message(&at), Due::Now(NextMessage::Chunk)));
     assert_eq!(sent_at(&mut follower, Some(at.now)), None);
     at.now += Duration::from_millis(1);
     follower.on_chunk_reply(9, Some(10), at.now);
-    assert!(matches!(follower.wanted(&at), Due::At(_)), "it is on its way");
+    assert!(matches!(follower.next_message(&at), Due::At(_)), "it is on its way");
     follower.on_chunk_reply(9, Some(20), at.now);
-    assert!(matches!(follower.wanted(&at), Due::Now(NextMessage::Chunk)));
+    assert!(matches!(follower.next_message(&at), Due::Now(NextMessage::Chunk)));
 }
 
-/// The first probe needs longer than a heartbeat's interval then. Were its entries sent again each time, the link would
-/// carry nothing else.
+/// The first probe needs longer than a heartbeat's interval then. Were its entries sent again each
+/// time, the link would carry nothing else.
 #[test]
 fn over_a_slow_link_a_probe_carries_its_entries_once() {
     #[expect(clippy::disallowed_methods, reason = "an origin for stated times")]
     let mut at = leader_view(Instant::now());
     let mut follower = Progress::new(1, at.now);
-    let wanted = |follower: &mut Progress, at: &LeaderView| match follower.wanted(at) {
+    let wanted = |follower: &mut Progress, at: &LeaderView| match follower.next_message(at) {
         Due::Now(wanted) => wanted,
         _ => panic!("nothing is due"),
     };
@@ -126,10 +127,11 @@ fn over_a_slow_link_a_probe_carries_its_entries_once() {
     let first = follower.on_send(EntryId::default(), &entries(EntryId::default(), 2, 10), &at);
     for _ in 0..3 {
         at.now += at.heartbeat_interval;
-        assert_eq!(wanted(&mut follower, &at), NextMessage::Heartbeat { behind: 0 });
+        assert_eq!(wanted(&mut follower, &at), NextMessage::Heartbeat { prev_index: 0 });
         let question = follower.on_send(EntryId::default(), &[], &at);
         follower.on_lost(&question, Duration::ZERO, &at);
     }
+
     // If they are known to be lost, they go once more.
     follower.on_lost(&first, Duration::ZERO, &at);
     at.now += at.heartbeat_interval;
