@@ -1,16 +1,16 @@
-//! Bytes of a snapshot or a segment, in memory or in a memory map. They never change.
+//! Immutable bytes of a snapshot or a segment, in memory or memory-mapped.
 
 use std::ops::Range;
 
 use crate::StorageError;
 
-/// The content of a snapshot part or of a segment: a memory map, or memory.
+/// The content of a snapshot part or of a segment, in memory or memory-mapped.
 pub trait SnapshotBytes: Send + Sync {
     /// All bytes.
     fn bytes(&self) -> &[u8];
 
-    /// Compares the bytes in `range` with their checksums; an error names the file and the place. The default has no checksums,
-    /// and finds nothing wrong.
+    /// Verifies the checksums of the bytes in `range`. An error names the file and the offset. The
+    /// default has no checksums and always succeeds.
     fn check(&self, range: Range<usize>) -> Result<(), StorageError> {
         let _ = range;
         Ok(())

@@ -6,11 +6,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::Payload;
 
-/// The identity of a log entry: where it is and the term that wrote it. Printed `index@term`.
+/// The id of a log entry: its index, and the term in which it was appended. Printed as
+/// `index@term`.
 ///
-/// Two logs that hold the same identity agree on everything before it (log matching, the paper's
-/// section 5.3). `EntryId::default()`, printed `0@0`, is the position before the first entry.
-/// Ordered as the up-to-date check of section 5.4.1 asks: by term, then by index.
+/// Two logs that hold an entry with the same id agree on all earlier entries (log matching, section
+/// 5.3 of the paper). `EntryId::default()`, printed `0@0`, is the position before the first entry.
+/// Ids are ordered by term and then by index, as in the up-to-date check of section 5.4.1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct EntryId {
     /// The position in the log; the first entry has index 1.
@@ -20,7 +21,7 @@ pub struct EntryId {
 }
 
 impl EntryId {
-    /// The identity of the entry at `index`, of `term`.
+    /// The id with this `index` and `term`.
     pub const fn new(index: u64, term: u64) -> Self {
         Self { index, term }
     }
@@ -47,9 +48,9 @@ impl fmt::Display for EntryId {
 /// One log entry. Cloning shares the data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Where it is, and of which term.
+    /// The entry's index and term.
     pub id: EntryId,
-    /// What kind of entry the layer above says it is; storage only keeps it.
+    /// The kind of entry. Only the layer above interprets it.
     pub tag: u8,
     /// The payload.
     pub data: Payload,
@@ -59,14 +60,14 @@ impl Entry {
     /// The logical size of an entry without its data: term (8), tag (1), length (4).
     pub(crate) const FRAME_BYTES: u64 = 8 + 1 + 4;
 
-    /// The bytes this entry counts for in [`crate::Persister::raft_state_bytes`]: its term, tag,
-    /// length and data.
+    /// The size of this entry in [`crate::Persister::raft_state_bytes`]: its term, tag, length and
+    /// data.
     pub fn logical_bytes(&self) -> u64 {
         Self::FRAME_BYTES + self.data.len() as u64
     }
 }
 
-/// What a peer must remember about elections (the paper's Figure 2, persistent state).
+/// The term and the vote, which a peer must keep across restarts (Figure 2 of the paper).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
     /// The latest term this peer has seen.

@@ -3,34 +3,35 @@
 use std::io;
 use std::path::PathBuf;
 
-/// An operating error of the storage engine. Each names the file, what happened, and the cure.
+/// An operating error of the storage engine. Each message names the file, the problem and the
+/// remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
-    /// A file operation failed. The persister is dead from here on.
+    /// A file operation failed. The persister refuses all further calls.
     #[error("{operation} {path}: {source}; fix the cause and start the node again")]
     Io {
         /// The operation that failed: `write`, `sync`, `rename`…
         operation: &'static str,
         /// The file or directory.
         path: PathBuf,
-        /// The error of the system.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// There is no space for something new, and so nothing was changed: the same call may succeed
-    /// later. The persister goes on.
+    /// There is no space for a new segment or snapshot. Nothing was changed, the persister still
+    /// works, and the same call may succeed later.
     #[error("{operation} {path}: {source}; free some space, and it goes on by itself")]
     NoSpace {
         /// The operation that failed.
         operation: &'static str,
         /// The file.
         path: PathBuf,
-        /// The error of the system.
+        /// The operating system's error.
         source: io::Error,
     },
     /// An earlier error made the persister refuse everything.
     #[error("the storage failed earlier and accepts nothing more: {0}; start the node again")]
     Latched(String),
-    /// A file is damaged: no crash can have left these bytes.
+    /// A file is damaged in a way that no crash can explain.
     #[error("{path}: damaged at offset {offset}: {what}; nothing was changed: {cure}")]
     Damaged {
         /// The file.
@@ -47,7 +48,7 @@ pub enum StorageError {
     InUse {
         /// The directory.
         path: PathBuf,
-        /// What the lock file says of its owner.
+        /// The owner, as described in the lock file.
         owner: String,
     },
     /// The directory belongs to another node or cluster, or to a newer format.
@@ -58,21 +59,22 @@ pub enum StorageError {
     Foreign {
         /// The directory or file.
         path: PathBuf,
-        /// The node and cluster that it belongs to, and those that were expected.
+        /// The owner or format that was found, and the one that was expected.
         what: String,
     },
 }
 
 impl StorageError {
     /// Whether there was no space left on the disk, or within the quota.
-    pub(crate) fn is_for_want_of_space(&self) -> bool {
+    pub(crate) fn is_out_of_space(&self) -> bool {
         let (Self::Io { source, .. } | Self::NoSpace { source, .. }) = self else { return false };
         matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
     }
 
-    /// The same error of an operation that may be tried again, since nothing was acknowledged that depends on it.
-    pub(crate) fn of_something_new(self) -> Self {
-        if !self.is_for_want_of_space() {
+    /// Turns an out-of-space error into [`StorageError::NoSpace`]. Only for operations that may be
+    /// retried, because nothing acknowledged depends on them.
+    pub(crate) fn into_retryable(self) -> Self {
+        if !self.is_out_of_space() {
             return self;
         }
         match self {

@@ -1,11 +1,12 @@
 //! The durable state of a Raft peer: log, votes and snapshots.
 //!
-//! One contract, [`Persister`], with two implementations that pass one shared suite:
+//! The trait [`Persister`] has two implementations, which pass the same test suite:
 //! [`DiskPersister`], a segmented write-ahead log with memory-mapped snapshots, and
-//! [`MemoryPersister`], for simulations. `docs/wal-format.md` and `docs/snapshot-format.md` have
-//! the bytes.
+//! [`MemoryPersister`], for simulations. `docs/wal-format.md` and `docs/snapshot-format.md`
+//! describe the files.
 //!
-//! **Boundary:** indexes and terms are numbers here; this crate knows no leaders, and no meaning of votes.
+//! **Boundary:** indexes, terms and votes are only numbers here. This crate knows nothing of
+//! leaders or elections.
 //!
 //! ```
 //! use oarlock_storage::{
@@ -18,14 +19,14 @@
 //! let mut persister = DiskPersister::open(dir, DiskOptions::new(1))?;
 //! assert!(persister.load().entries.is_empty());
 //!
-//! // One batch, one sync: when this returns, it outlives any crash.
+//! // One batch, one sync: once this returns, the batch survives any crash.
 //! persister.persist(&Batch {
 //!     hard_state: Some(HardState { current_term: 1, voted_for: Some(1) }),
 //!     entries: vec![Entry { id: EntryId::new(1, 1), tag: 0, data: b"x = 1".as_slice().into() }],
 //!     ..Batch::default()
 //! })?;
 //!
-//! // A snapshot is written aside, from any thread, and then takes the log's place.
+//! // Any thread may stage a snapshot. Saving it replaces the entries that it covers.
 //! let meta = SnapshotMeta { last_included: EntryId::new(1, 1), ..SnapshotMeta::default() };
 //! let staged = persister.snapshot_stage().write_all(meta, b"{x: 1}")?;
 //! persister.save_state_and_snapshot(&Batch::default(), staged)?;

@@ -1,5 +1,7 @@
-//! The indexes, terms and lengths of a log, without its payloads. Both persisters check each batch against them before they
-//! write anything, and count the logical size here.
+//! The shape of a log: its indexes, terms and lengths, without the payloads.
+//!
+//! Both persisters check each batch against the shape before they write, and get the log's logical
+//! size from it.
 
 use std::collections::VecDeque;
 
@@ -8,11 +10,14 @@ use crate::{Batch, Entry, EntryId, HardState};
 /// The logical size of an empty log: term (8), vote (1 + 8), and the log's base (8 + 8).
 pub(crate) const FIXED_BYTES: u64 = 8 + 9 + 16;
 
-/// Hard state, base and the terms of a log.
+/// The hard state, the base, and the term and length of each entry.
 ///
-/// Invariants, checked before every change: (1) indexes are contiguous from `base`; (2) terms never
-/// fall along the log; (3) `current_term` never falls, and within one term a vote is cast once;
-/// (4) nothing at or below `base` changes; (5) `base` only grows.
+/// Invariants, checked before every change:
+/// 1. Indexes are contiguous from `base`.
+/// 2. Terms never decrease along the log.
+/// 3. `current_term` never decreases, and there is at most one vote per term.
+/// 4. Nothing at or below `base` changes.
+/// 5. `base` only grows.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogShape {
     pub(crate) hard_state: HardState,
@@ -20,19 +25,19 @@ pub(crate) struct LogShape {
     pub(crate) base: EntryId,
     /// The length of each entry's data.
     data_lens: VecDeque<u32>,
-    /// The first entry of each term: few, however long the log is. Entries before the first that is
-    /// left may be gone.
+    /// The first entry of each term; there are few, however long the log is. The oldest may lie at
+    /// or below `base`.
     terms: VecDeque<EntryId>,
     entry_bytes: u64,
 }
 
 impl LogShape {
-    /// An empty log behind `base`.
+    /// An empty log after `base`.
     pub(crate) fn new(hard_state: HardState, base: EntryId) -> Self {
         Self { hard_state, base, ..Self::default() }
     }
 
-    /// The log of `entries` behind `base`.
+    /// The log of `entries` after `base`.
     pub(crate) fn of(hard_state: HardState, base: EntryId, entries: &[Entry]) -> Self {
         let mut shape = Self::new(hard_state, base);
         shape.append(entries);
@@ -64,16 +69,18 @@ impl LogShape {
         FIXED_BYTES + self.entry_bytes
     }
 
-    /// How many entries are behind the base.
+    /// The number of entries after the base.
     pub(crate) fn entry_count(&self) -> usize {
         self.data_lens.len()
     }
 
-    /// Panics if `batch` does not fit behind this log: the caller's bug, found before it is written.
+    /// Panics if `batch` would break an invariant. This catches the caller's bug before it is
+    /// written.
     pub(crate) fn check(&self, batch: &Batch) {
         if let Some(new) = batch.hard_state {
             self.check_hard_state(new);
         }
+
         let mut last = self.last();
         if let Some(from) = batch.truncate_from {
             assert!(from > self.base.index, "truncate from {from} at or below base {}", self.base);
@@ -82,6 +89,7 @@ impl LogShape {
                 last = EntryId::new(from - 1, term);
             }
         }
+
         for entry in &batch.entries {
             assert_eq!(entry.id.index, last.index + 1, "gap: {} appended to {last}", entry.id);
             assert!(entry.id.term >= last.term, "term falls: {} appended to {last}", entry.id);
@@ -108,7 +116,7 @@ impl LogShape {
         }
     }
 
-    /// Takes over what `batch` changes. It must have passed [`check`](Self::check).
+    /// Applies `batch`, which must have passed [`check`](Self::check).
     pub(crate) fn apply(&mut self, batch: &Batch) {
         if let Some(new) = batch.hard_state {
             self.hard_state = new;
@@ -124,11 +132,12 @@ impl LogShape {
         let mut last = self.last();
         let mut is_first = self.data_lens.is_empty();
         self.data_lens.extend(entries.iter().map(|entry| {
-            assert_eq!(entry.id.index, last.index + 1, "gap behind {last}");
+            assert_eq!(entry.id.index, last.index + 1, "gap after {last}");
             if is_first || entry.id.term != last.term {
                 self.terms.push_back(entry.id);
             }
-            (last, is_first) = (entry.id, false);
+            last = entry.id;
+            is_first = false;
             self.entry_bytes += entry.logical_bytes();
             u32::try_from(entry.data.len()).expect("an entry is smaller than 4 GiB")
         }));
@@ -138,7 +147,7 @@ impl LogShape {
     pub(crate) fn truncate(&mut self, from: u64) {
         assert!(from > self.base.index, "truncate from {from} at or below base {}", self.base);
         while self.last().index >= from && !self.data_lens.is_empty() {
-            let data_len = self.data_lens.pop_back().expect("the loop has looked");
+            let data_len = self.data_lens.pop_back().expect("the log is not empty");
             self.entry_bytes -= logical_bytes(data_len);
             let last_index = self.base.index + self.data_lens.len() as u64;
             if self.terms.back().is_some_and(|first| first.index > last_index)
@@ -149,9 +158,8 @@ impl LogShape {
         }
     }
 
-    /// Whether a snapshot up to `last_included`, taken after `batch`, drops the whole log: it does
-    /// unless the log then holds exactly that entry. Panics if the snapshot is not newer than the
-    /// current one.
+    /// Whether a snapshot up to `last_included` drops the whole log, because the log does not hold
+    /// that entry after `batch`. Panics if the snapshot is not newer than the current one.
     pub(crate) fn resets_log(&self, batch: &Batch, last_included: EntryId) -> bool {
         self.check_newer(last_included);
         let appended = batch.entries.iter().find(|entry| entry.id.index == last_included.index);
@@ -169,8 +177,8 @@ impl LogShape {
         );
     }
 
-    /// Moves the base up to `last_included`. The entries behind it stay if the log holds exactly
-    /// that entry; otherwise all go.
+    /// Moves the base up to `last_included`. If the log holds that entry, later entries stay;
+    /// otherwise all are dropped.
     pub(crate) fn compact(&mut self, last_included: EntryId) {
         self.check_newer(last_included);
         if self.term_at(last_included.index) == Some(last_included.term) {
@@ -183,6 +191,7 @@ impl LogShape {
             self.data_lens.clear();
             self.entry_bytes = 0;
         }
+
         if self.data_lens.is_empty() {
             self.terms.clear();
         }
@@ -190,7 +199,7 @@ impl LogShape {
     }
 }
 
-/// What an entry with so much data counts for.
+/// The logical size of an entry with `data_len` bytes of data.
 fn logical_bytes(data_len: u32) -> u64 {
     Entry::FRAME_BYTES + u64::from(data_len)
 }

@@ -1,5 +1,5 @@
-//! The persister in memory: for simulations and the lab suites. A test crashes a peer by starting another from a copy of its durable
-//! state.
+//! A persister in memory, for simulations and the lab suites. A test simulates a crash by starting
+//! a new peer from a copy of the state.
 
 use std::sync::Arc;
 
@@ -13,8 +13,8 @@ use crate::{
 
 /// Durable state that lives as long as its handles.
 ///
-/// Cloning shares the state: one clone goes to the log writer, another stays with the test, which
-/// can ask for sizes at any time and take a [`copy`](Self::copy) to "restart" from.
+/// Clones share the state. One goes to the log writer; the test keeps another, to ask for sizes and
+/// to take a [`copy`](Self::copy) for a restart.
 #[derive(Clone)]
 pub struct MemoryPersister {
     state: Arc<Mutex<State>>,
@@ -27,7 +27,7 @@ struct State {
     snapshot: Option<Snapshot>,
     loaded: bool,
     room: MemoryRoom,
-    directory: StorageId,
+    storage_id: StorageId,
 }
 
 /// How much room a persister in memory pretends to have.
@@ -36,29 +36,31 @@ pub enum MemoryRoom {
     /// No limit.
     #[default]
     Enough,
-    /// The reserve: everything still fits, but new entries had better not be taken on.
+    /// Only the reserve is left: everything still fits, but new entries should not be accepted.
     Reserve,
-    /// None for entries; terms, votes and snapshots fit.
+    /// Entries do not fit; terms, votes and snapshots do.
     NoEntries,
 }
 
 impl MemoryPersister {
-    /// An empty one: term 0, no vote, no log, no snapshot.
+    /// An empty persister: term 0, no vote, no log, no snapshot.
     pub fn new() -> Self {
-        let state = State { directory: StorageId::of_new(), ..State::default() };
+        let state = State { storage_id: StorageId::of_new(), ..State::default() };
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
-    /// A detached copy of what is durable now. Whatever is written through this handle later does
-    /// not show up in the copy: an old peer that still runs cannot reach its successor's state.
-    /// The copy can be loaded, once, like a newly opened directory.
+    /// An independent copy of the current state, which can be loaded once, like a newly opened
+    /// directory.
+    ///
+    /// Later writes to the original do not reach the copy, so an old peer that still runs cannot
+    /// affect its successor.
     #[must_use]
     pub fn copy(&self) -> Self {
         let state = State { loaded: false, ..self.state.lock().clone() };
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
-    /// From here on it has this much room.
+    /// Sets how much room the persister pretends to have.
     pub fn set_room(&self, room: MemoryRoom) {
         self.state.lock().room = room;
     }
@@ -141,13 +143,18 @@ impl Persister for MemoryPersister {
         batch: &Batch,
         staged: StagedSnapshot,
     ) -> Result<Snapshot, StorageError> {
-        let written = staged.handle.downcast::<Written>().expect("staged by this persister");
+        let written = staged.handle.downcast::<StagedContent>().expect("staged by this persister");
         let snapshot = Snapshot::on(&written.below, staged.meta, Arc::new(written.content));
         let mut state = self.state.lock();
         let current = state.snapshot.as_ref().map_or(&[][..], Snapshot::parts);
-        let goes_on = written.below.iter().zip(current).filter(|(below, now)| below.is(now));
-        assert_eq!(goes_on.count(), written.below.len(), "it goes on from the current one");
-        // All that can be wrong is found first: a batch that panics leaves nothing half done.
+        let shared_parts = written.below.iter().zip(current).filter(|(below, now)| below.is(now));
+        assert_eq!(
+            shared_parts.count(),
+            written.below.len(),
+            "reused parts are of the current snapshot"
+        );
+
+        // Check everything first, so that an invalid call changes nothing before it panics.
         state.shape.check(batch);
         state.shape.check_newer(snapshot.meta.last_included);
         state.apply(batch);
@@ -164,11 +171,11 @@ impl Persister for MemoryPersister {
     }
 
     fn directory(&self) -> StorageId {
-        self.state.lock().directory
+        self.state.lock().storage_id
     }
 
-    fn renumber(&mut self, directory: StorageId) -> Result<(), StorageError> {
-        self.state.lock().directory = directory;
+    fn renumber(&mut self, storage_id: StorageId) -> Result<(), StorageError> {
+        self.state.lock().storage_id = storage_id;
         Ok(())
     }
 }
@@ -182,17 +189,17 @@ impl SnapshotStage for MemoryStage {
         meta: SnapshotMeta,
         below: &[Part],
     ) -> Result<Box<dyn SnapshotWriter>, StorageError> {
-        let written = Written { below: below.to_vec(), content: Vec::new() };
+        let written = StagedContent { below: below.to_vec(), content: Vec::new() };
         Ok(Box::new(MemoryWriter { meta, written }))
     }
 }
 
 struct MemoryWriter {
     meta: SnapshotMeta,
-    written: Written,
+    written: StagedContent,
 }
 
-struct Written {
+struct StagedContent {
     below: Vec<Part>,
     content: Vec<u8>,
 }

@@ -1,4 +1,4 @@
-//! The bytes of an entry. They are shared, and have memory of their own or are a part of a message or a segment.
+//! The bytes of an entry: a shared buffer, or a slice of a shared message or segment.
 
 use std::fmt;
 use std::ops::Deref;
@@ -9,11 +9,12 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::SnapshotBytes;
 
-/// An entry's bytes. Cloning shares them.
+/// An entry's bytes. Clones share them.
 ///
-/// An entry that is submitted alone has memory of its own. Entries that came in one message, or were submitted together, share
-/// some. The bytes of an entry that was found when a directory was opened lie in the map of its segment, so that a long log need
-/// not be in memory as a whole. To read them may wait for the disk; to ask for their number does not.
+/// An entry that is submitted alone has its own buffer. Entries that arrived in one message, or
+/// were submitted together, share a buffer. Entries recovered from disk point into their
+/// memory-mapped segment, so that a long log need not fit in memory; reading them may wait for the
+/// disk.
 #[derive(Clone)]
 pub struct Payload(Repr);
 
@@ -23,18 +24,20 @@ enum Repr {
     Part { whole: Arc<dyn SnapshotBytes>, at: u32, len: u32 },
 }
 
-// The bytes never change, so no panic leaves them half done.
+// The bytes are immutable, so a panic cannot leave them half changed.
 impl UnwindSafe for Payload {}
 impl RefUnwindSafe for Payload {}
 
 impl Payload {
-    /// `len` bytes of `whole` from `at` on. Panics later, at their use, if it has fewer.
+    /// The `len` bytes of `whole` at offset `at`. If `whole` is too short, reading them panics.
     pub(crate) fn part(whole: Arc<dyn SnapshotBytes>, at: u32, len: u32) -> Self {
         Self(Repr::Part { whole, at, len })
     }
 
-    /// Copies of `parts`, which lie in `whole`, within one copy of that: for many small ones, to find
-    /// memory for each would take longer than to copy them. It is there as long as any of them is.
+    /// Copies `whole` once, and returns payloads for its slices `parts`, which share that copy.
+    ///
+    /// For many small parts this is faster than one allocation each. The copy lives as long as any
+    /// of the payloads.
     pub fn within_one_copy<'a>(
         whole: &'a [u8],
         parts: impl IntoIterator<Item = &'a [u8]>,
@@ -43,13 +46,14 @@ impl Payload {
         parts.into_iter().map(move |part| Self::part_like(part, whole, &copy))
     }
 
-    /// The part of `whole` that `part` is. `whole` is there as long as any of its parts is. What lies
-    /// elsewhere is copied.
+    /// A payload for `part`, a slice of `whole`, that keeps `whole` alive instead of copying. A
+    /// `part` outside `whole` is copied.
     pub fn within(whole: &Arc<Vec<u8>>, part: &[u8]) -> Self {
         Self::part_like(part, whole, whole)
     }
 
-    /// The part of `kept` that lies there as `part` does in `whole`, which holds the same.
+    /// The slice of `kept` at the position that `part` has in `whole`. `kept` has the same bytes as
+    /// `whole`.
     fn part_like(part: &[u8], whole: &[u8], kept: &Arc<Vec<u8>>) -> Self {
         let at = position_in(whole, part).and_then(|at| u32::try_from(at).ok());
         match (at, u32::try_from(part.len())) {
@@ -58,7 +62,7 @@ impl Payload {
         }
     }
 
-    /// How many bytes there are. Never waits for a disk.
+    /// The length in bytes. Never waits for the disk.
     pub fn len(&self) -> usize {
         match &self.0 {
             Repr::Own(bytes) => bytes.len(),
@@ -66,18 +70,18 @@ impl Payload {
         }
     }
 
-    /// Where in these bytes `part` lies, if that is a part of them and not a copy.
+    /// The offset of `part`, if it is a slice of these very bytes and not of a copy.
     pub fn position_of(&self, part: &[u8]) -> Option<usize> {
         position_in(self, part)
     }
 
-    /// Whether there are none.
+    /// Whether the payload is empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 }
 
-/// Where in `whole` `part` lies, if that is a part of it and not a copy.
+/// The offset of `part`, if it is a slice of `whole` and not of a copy.
 fn position_in(whole: &[u8], part: &[u8]) -> Option<usize> {
     let at = part.as_ptr().addr().checked_sub(whole.as_ptr().addr())?;
     let end = at.checked_add(part.len())?;
@@ -120,7 +124,7 @@ impl<const N: usize> From<[u8; N]> for Payload {
 }
 
 impl From<Payload> for Arc<[u8]> {
-    /// Shares the bytes if they have memory of their own, else copies them.
+    /// Shares the payload's own buffer; copies a slice of a larger one.
     fn from(payload: Payload) -> Self {
         match payload.0 {
             Repr::Own(bytes) => bytes,

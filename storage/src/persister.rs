@@ -1,85 +1,94 @@
-//! The contract of durable state.
+//! The interface to a peer's durable state.
 
 use std::fmt;
 use std::sync::Arc;
 
 use crate::{Entry, HardState, Part, Snapshot, SnapshotMeta, StorageError, StorageId};
 
-/// A peer's durable state, owned by its log writer: the one thread that changes it.
+/// A peer's durable state. One thread owns and changes it: the log writer.
 ///
-/// Guarantees, of both implementations:
+/// Both implementations guarantee:
 /// 1. When [`persist`](Self::persist) or [`save_state_and_snapshot`](Self::save_state_and_snapshot)
-///    returns `Ok`, everything given so far survives a crash of the process and of the machine.
-/// 2. Each call is atomic: after a crash the whole batch is there, or none of it.
-/// 3. The snapshot and the log's start move together: after a crash both are old or both are new.
-/// 4. After the first error the persister is dead: every later call fails with
-///    [`StorageError::Latched`] and touches nothing. It never tries a failed sync again. Only
-///    [`StorageError::NoSpace`] is no such error: it comes before anything was changed.
-/// 5. A batch that would break the log's shape (a gap, a falling term, a truncation at or below the
-///    snapshot, a second vote in one term) is our own bug: it panics before anything is written.
+///    returns `Ok`, all changes so far survive a crash of the process or the machine.
+/// 2. Each call is atomic: after a crash, the whole batch is there or none of it.
+/// 3. The snapshot and the start of the log change together: after a crash, both are old or both
+///    are new.
+/// 4. After the first error, every call fails with [`StorageError::Latched`] and changes nothing. A
+///    failed sync is never retried. The exception is [`StorageError::NoSpace`], which is returned
+///    before anything has changed.
+/// 5. An invalid batch is the caller's bug, and panics before anything is written. A batch is
+///    invalid if it leaves a gap, lowers a term, truncates at or below the snapshot, or votes twice
+///    in a term.
 pub trait Persister: Send {
-    /// Takes the state that was found at opening. Called once, before anything else; a second call panics.
+    /// Takes the state that was recovered on opening. Call it once, before any other method; a
+    /// second call panics.
     fn load(&mut self) -> Recovered;
 
-    /// Makes `batch` durable: one write and one sync, however much is in it.
+    /// Makes `batch` durable with one write and one sync, whatever its size.
     fn persist(&mut self, batch: &Batch) -> Result<(), StorageError>;
 
-    /// Finds space, so that the next call of [`persist`](Self::persist) or
-    /// [`save_state_and_snapshot`](Self::save_state_and_snapshot), with this very batch, does not
-    /// fail for want of space; [`StorageError::NoSpace`] if that cannot be had now. The former does
-    /// it by itself; the latter does not, because its snapshot would be lost.
+    /// Reserves disk space for `batch`, so that the next [`persist`](Self::persist) or
+    /// [`save_state_and_snapshot`](Self::save_state_and_snapshot) with that batch cannot run out of
+    /// space. Fails with [`StorageError::NoSpace`] if there is none now.
+    ///
+    /// `persist` does this itself. Call it before `save_state_and_snapshot`, which consumes the
+    /// staged snapshot even if it fails.
     fn make_room(&mut self, batch: &Batch) -> Result<(), StorageError> {
         let _ = batch;
         Ok(())
     }
 
-    /// Whether new entries had better be taken on. Once this is false there is still some room, a
-    /// reserve: for what is under way already, for terms and votes, and for the snapshot that gives
-    /// space back. It becomes true again by itself when there is space. Cheap.
+    /// Whether there is room to accept new entries. The call is cheap.
+    ///
+    /// When this turns false, a reserve is still left: for entries already accepted, for terms and
+    /// votes, and for the snapshot that frees space. It turns true again by itself once there is
+    /// space.
     fn has_room(&self) -> bool {
         true
     }
 
-    /// A way to write snapshots aside, usable from any thread while the log goes on.
+    /// Returns a handle with which any thread can stage snapshots while the log is being written.
     fn snapshot_stage(&self) -> Arc<dyn SnapshotStage>;
 
-    /// Makes `staged` the current snapshot, and `batch` (which comes before it in the order of
-    /// mutations) durable, in one atomic step.
+    /// Applies `batch` and then makes `staged` the current snapshot, durably and in one atomic
+    /// step.
     ///
-    /// Afterwards the log begins behind `staged`'s last entry. Entries after it are kept if the log
-    /// held exactly that entry (index and term), else the whole log is dropped: that is the rule of
-    /// `InstallSnapshot` (the paper's Figure 13, steps 6 and 7), and a peer's own snapshot of its
-    /// log always meets the first case. A snapshot not newer than the current one panics.
+    /// Afterwards the log begins after the snapshot's last entry. If the log held that entry (same
+    /// index and term), the later entries are kept; otherwise the whole log is dropped. This is the
+    /// rule of `InstallSnapshot` (Figure 13, steps 6 and 7). A peer's own snapshot always keeps the
+    /// later entries.
+    ///
+    /// Panics if the snapshot is not newer than the current one.
     fn save_state_and_snapshot(
         &mut self,
         batch: &Batch,
         staged: StagedSnapshot,
     ) -> Result<Snapshot, StorageError>;
 
-    /// The size of the logical state: hard state, the log's base, and each entry's
-    /// [`logical_bytes`](Entry::logical_bytes). Not the size of files, and without the snapshot.
+    /// The logical size of the state: the hard state, the log's base, and each entry's
+    /// [`logical_bytes`](Entry::logical_bytes). It excludes the snapshot and any overhead in files.
     fn raft_state_bytes(&self) -> u64;
 
-    /// How many bytes of the log were written since this was opened, with what fills blocks of the disk. Default: 0,
-    /// for state in memory.
+    /// The bytes written to the log since opening, including the padding to whole disk blocks. The
+    /// default, for state in memory, is 0.
     fn written_bytes(&self) -> u64 {
         0
     }
 
-    /// Without effect. It stays for persisters that implement it.
+    /// Has no effect, and is kept for persisters that implement it.
     fn is_instant(&self) -> bool {
         false
     }
 
-    /// The random number of this state. Other peers notice by it that a peer has lost its state. Default: none, and then they
-    /// do not notice.
+    /// The storage id, by which other peers detect that this peer has lost its data. The default is
+    /// no id, and then they cannot detect it.
     fn directory(&self) -> StorageId {
         StorageId::default()
     }
 
-    /// Gives the state another number, durably, because it has lost entries or votes that it had acknowledged.
-    fn renumber(&mut self, directory: StorageId) -> Result<(), StorageError> {
-        let _ = directory;
+    /// Durably replaces the storage id, because acknowledged entries or votes have been lost.
+    fn renumber(&mut self, storage_id: StorageId) -> Result<(), StorageError> {
+        let _ = storage_id;
         Ok(())
     }
 }
@@ -91,7 +100,8 @@ pub struct Batch {
     pub hard_state: Option<HardState>,
     /// Drop every entry with this index or above, before appending.
     pub truncate_from: Option<u64>,
-    /// Entries to append: contiguous, right behind the (truncated) log, terms never falling.
+    /// The entries to append. They follow the truncated log without a gap, and their terms never
+    /// decrease.
     pub entries: Vec<Entry>,
 }
 
@@ -109,15 +119,19 @@ pub struct Recovered {
     pub hard_state: HardState,
     /// The current snapshot, if there is one.
     pub snapshot: Option<Snapshot>,
-    /// The log behind the snapshot, contiguous.
+    /// The entries after the snapshot, without a gap.
     pub entries: Vec<Entry>,
 }
 
-/// Writes snapshots aside. Any number may be under way at once; an unfinished one is dropped with
-/// its handle, or at the next opening.
+/// Stages snapshots: writes them without making them current.
+///
+/// Any number may be under way at once. An unfinished one is removed when its writer is dropped, or
+/// after a crash at the next opening.
 pub trait SnapshotStage: Send + Sync {
-    /// Begins a snapshot of `meta` that goes on from `below`: its first parts are these, and what is
-    /// written becomes the last. They are the first of the snapshot that is current, or none.
+    /// Begins a snapshot of `meta` that reuses the parts `below`. The bytes written become its last
+    /// part.
+    ///
+    /// `below` must be empty, or a prefix of the current snapshot's parts.
     fn begin(
         &self,
         meta: SnapshotMeta,
@@ -136,31 +150,30 @@ pub trait SnapshotStage: Send + Sync {
     }
 }
 
-/// A snapshot being written aside, from its beginning to its end.
+/// Writes the content of a staged snapshot, from start to end.
 pub trait SnapshotWriter: Send {
-    /// Appends `bytes` to the content: all of them, or, after [`StorageError::NoSpace`], none.
+    /// Appends `bytes` to the content. After [`StorageError::NoSpace`], none of them was appended.
     fn write(&mut self, bytes: &[u8]) -> Result<(), StorageError>;
 
     /// How many bytes were written so far.
     fn len_bytes(&self) -> u64;
 
-    /// Writes whatever is needed behind the content, which is complete: after this,
-    /// [`finish`](Self::finish) needs no more space. After [`StorageError::NoSpace`] it may be
-    /// called again.
+    /// Writes the data that follows the complete content, so that [`finish`](Self::finish) needs no
+    /// more space. May be called again after [`StorageError::NoSpace`].
     fn complete(&mut self) -> Result<(), StorageError> {
         Ok(())
     }
 
-    /// Completes and syncs the content. It is durable, but not current, until
-    /// [`Persister::save_state_and_snapshot`] takes it.
+    /// Completes and syncs the snapshot. It is then durable, but becomes current only through
+    /// [`Persister::save_state_and_snapshot`].
     fn finish(self: Box<Self>) -> Result<StagedSnapshot, StorageError>;
 }
 
-/// A snapshot that is complete and synced, but not current yet. Dropped, its file is removed.
+/// A snapshot that is complete and synced, but not yet current. Dropping it removes its file.
 pub struct StagedSnapshot {
-    /// What it stands for.
+    /// The snapshot's metadata.
     pub meta: SnapshotMeta,
-    /// The staging implementation's own handle; only the persister it came from can take it.
+    /// A handle that only the persister which staged the snapshot can use.
     pub handle: Box<dyn std::any::Any + Send>,
 }
 

@@ -1,7 +1,8 @@
-//! Snapshots, to be read.
+//! Snapshots as readers see them.
 //!
-//! The content of a snapshot has one part, or several: the first ones are those of an earlier snapshot, and only the last was
-//! written for this one. So a state machine that changes little of a large state need not write all of it again.
+//! A snapshot's content has one or more parts. Only the last part is written for this snapshot; the
+//! others are shared with an earlier one. A state machine that changes little of a large state thus
+//! need not write all of it again.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -10,7 +11,7 @@ use std::sync::Arc;
 
 use crate::{EntryId, SnapshotBytes, StorageError};
 
-/// What a snapshot stands for.
+/// A snapshot's metadata: its place in the log, and the members at that place.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotMeta {
     /// The last entry the snapshot covers (`last_included_index` and `last_included_term`).
@@ -19,11 +20,11 @@ pub struct SnapshotMeta {
     pub configuration: Arc<[u8]>,
 }
 
-/// A part of a snapshot's content. Cloning shares it; it stays readable whatever becomes of the
-/// snapshots that it is a part of.
+/// A part of a snapshot's content. Clones share the bytes, which stay readable even after the
+/// snapshot is removed.
 #[derive(Clone)]
 pub struct Part {
-    /// The last entry of the snapshot that it was written for.
+    /// The last entry of the snapshot for which this part was written.
     pub last_included: EntryId,
     content: Arc<dyn SnapshotBytes>,
 }
@@ -34,13 +35,15 @@ impl Part {
         Self { last_included, content }
     }
 
-    /// Compares the bytes in `range` with their checksums, before they are sent to another node: a disk may return other bytes
-    /// than were written, long after the snapshot was opened. Reads up to 64 KiB more at either side.
+    /// Verifies the checksums of the bytes in `range`, reading up to 64 KiB more on either side.
+    ///
+    /// Call it before sending the bytes to another node: a disk can corrupt them long after the
+    /// snapshot was opened.
     pub fn check(&self, range: Range<usize>) -> Result<(), StorageError> {
         self.content.check(range)
     }
 
-    /// Whether this is the same part, and not an equal one.
+    /// Whether both values are clones of one part, and not merely equal in content.
     pub fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.content, &other.content)
     }
@@ -64,9 +67,9 @@ impl fmt::Debug for Part {
 /// replaces it.
 #[derive(Clone)]
 pub struct Snapshot {
-    /// What it stands for.
+    /// The snapshot's metadata.
     pub meta: SnapshotMeta,
-    /// In their order; at least one.
+    /// The parts in order; there is at least one.
     parts: Arc<[Part]>,
 }
 
@@ -76,7 +79,7 @@ impl Snapshot {
         Self::on(&[], meta, content)
     }
 
-    /// A snapshot of `meta` whose content is that of `below`, and behind it `content`.
+    /// A snapshot of `meta` whose content is the parts `below`, followed by `content`.
     pub fn on(below: &[Part], meta: SnapshotMeta, content: Arc<dyn SnapshotBytes>) -> Self {
         let last = Part::new(meta.last_included, content);
         let parts = below.iter().cloned().chain([last]).collect();
@@ -88,8 +91,8 @@ impl Snapshot {
         &self.parts
     }
 
-    /// The length of the longest part in bytes: about that of the state, whatever was replaced since is in there
-    /// twice.
+    /// The length of the longest part, in bytes. This estimates the size of the state better than
+    /// [`len`](Self::len), which counts overwritten data twice.
     pub fn len_of_longest_part(&self) -> usize {
         self.parts.iter().map(|part| part.len()).max().expect("there is a part")
     }
@@ -104,7 +107,7 @@ impl Snapshot {
         self.len() == 0
     }
 
-    /// The whole content: a copy, if it has several parts.
+    /// The whole content. It is copied if there are several parts.
     pub fn bytes(&self) -> Cow<'_, [u8]> {
         match &*self.parts {
             [only] => Cow::Borrowed(only),
@@ -112,9 +115,10 @@ impl Snapshot {
         }
     }
 
-    /// [`Part::check`], of so many bytes from `at` on.
+    /// Runs [`Part::check`] on `len` bytes from offset `at`.
     pub fn check(&self, at: usize, len: usize) -> Result<(), StorageError> {
-        let (mut begin, end) = (0, at.saturating_add(len));
+        let mut begin = 0;
+        let end = at.saturating_add(len);
         for part in self.parts() {
             let within = |at: usize| at.saturating_sub(begin).min(part.len());
             part.check(within(at)..within(end))?;
@@ -123,9 +127,10 @@ impl Snapshot {
         Ok(())
     }
 
-    /// A copy of the content from `at` on: `len` bytes, or what there is.
+    /// Copies up to `len` bytes of the content from offset `at`.
     pub fn copy(&self, at: usize, len: usize) -> Vec<u8> {
-        let (mut skipped, mut copy) = (at, Vec::with_capacity(len.min(self.len())));
+        let mut skipped = at;
+        let mut copy = Vec::with_capacity(len.min(self.len()));
         for part in self.parts() {
             let rest = &part[skipped.min(part.len())..];
             copy.extend_from_slice(&rest[..rest.len().min(len - copy.len())]);
@@ -137,7 +142,8 @@ impl Snapshot {
 
 impl fmt::Debug for Snapshot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (len, parts) = (self.len(), self.parts.len());
+        let len = self.len();
+        let parts = self.parts.len();
         write!(f, "Snapshot({}, {len} bytes in {parts} parts)", self.meta.last_included)
     }
 }
@@ -158,7 +164,8 @@ mod tests {
         for texts in
             [&["one two three"][..], &["one ", "two", "", " three"], &["", "one two three"]]
         {
-            let (snapshot, whole) = (of(texts), b"one two three");
+            let snapshot = of(texts);
+            let whole = b"one two three";
             assert_eq!((snapshot.len(), &*snapshot.bytes()), (whole.len(), &whole[..]));
             for at in 0..=whole.len() + 1 {
                 for len in 0..=whole.len() + 1 {

@@ -1,4 +1,4 @@
-//! Makes a directory, and reads which node and cluster it belongs to.
+//! Creates a data directory, and reads which node and cluster it belongs to.
 
 use std::io;
 
@@ -7,13 +7,13 @@ use super::lock_file::LockFile;
 use super::segment::{self, Blank};
 use super::{snapshot, vote};
 use crate::format::{
-    BlockFault, HEAD_BYTES, IDENTITY_BYTES, Identity, SegmentHead, StateCopy, is_zero,
+    BlockFault, HEAD_BYTES, IDENTITY_BYTES, Identity, LogState, SegmentHead, is_zero,
 };
 use crate::{StorageError, StorageId};
 
 const IDENTITY: &str = "IDENTITY";
-/// The names of unfinished files end like this.
-pub(crate) const ASIDE_SUFFIX: &str = ".tmp";
+/// The suffix of temporary files.
+pub(crate) const TEMP_SUFFIX: &str = ".tmp";
 
 /// The identity stored in the directory; `None` if it has none.
 pub(crate) fn read_identity(files: &Files) -> Result<Option<Identity>, StorageError> {
@@ -21,7 +21,7 @@ pub(crate) fn read_identity(files: &Files) -> Result<Option<Identity>, StorageEr
 }
 
 fn read(files: &Files) -> Result<Option<(Identity, StorageId)>, StorageError> {
-    // One byte more than it may have, to see that it has it.
+    // Read one byte too many, to detect a file that is too long.
     let Some(block) = files.read_small(IDENTITY, IDENTITY_BYTES as u64 + 1)? else {
         return Ok(None);
     };
@@ -32,45 +32,48 @@ fn read(files: &Files) -> Result<Option<(Identity, StorageId)>, StorageError> {
     }
 }
 
-/// The identity of the directory, checked against what the caller expects, and its number, which is 0 if it was made
-/// before directories had one. A new directory is made for the caller.
+/// Returns the directory's identity and storage id, after checking them against the caller's ids.
+/// An empty directory is initialised first. The storage id is 0 in a directory of Oarlock 0.1.
 pub(crate) fn identity_for(
     files: &Files,
     node_id: u64,
     cluster_id: Option<u64>,
     segment_bytes: u64,
 ) -> Result<(Identity, StorageId), StorageError> {
-    let Some((found, directory)) = read(files)? else {
+    let Some((found, storage_id)) = read(files)? else {
         let identity = Identity { cluster_id: cluster_id.unwrap_or(0), node_id };
         check_nothing_is_lost(files)?;
-        let directory = StorageId::of_new();
-        initialise(files, (identity, directory), segment_bytes)?;
-        return Ok((identity, directory));
+        let storage_id = StorageId::of_new();
+        initialise(files, (identity, storage_id), segment_bytes)?;
+        return Ok((identity, storage_id));
     };
     if found.node_id != node_id {
         let what = format!("made for node {}, opened for node {node_id}", found.node_id);
         return Err(files.foreign("", what));
     }
+
     match cluster_id {
         Some(cluster_id) if cluster_id != found.cluster_id => {
             let stored = found.cluster_id;
             Err(files.foreign("", format!("made for cluster {stored}, opened for {cluster_id}")))
         }
-        _ => Ok((found, directory)),
+        _ => Ok((found, storage_id)),
     }
 }
 
-/// The directory as it was opened: its path leads to it as long as the identity file found there is the same.
-pub(crate) struct InPlace((u64, u64));
+/// The device and inode of the identity file at opening. While the path still leads to that file,
+/// it leads to the same directory.
+pub(crate) struct DirectoryAnchor((u64, u64));
 
-impl InPlace {
-    /// The directory that `files` leads to now.
+impl DirectoryAnchor {
+    /// Notes the directory that `files` leads to now.
     pub(crate) fn find(files: &Files) -> Result<Self, StorageError> {
         let found = files.fs().file_id(&files.path(IDENTITY));
         found.map(Self).map_err(|error| files.io("find", error))
     }
 
-    /// Fails if the directory was removed, moved away or unmounted since. Otherwise every write would succeed and be lost.
+    /// Fails if the directory was removed, moved or unmounted since. Writes to open files would
+    /// otherwise succeed and be lost.
     pub(crate) fn check(&self, files: &Files) -> Result<(), StorageError> {
         if files.fs().file_id(&files.path(IDENTITY)).is_ok_and(|found| found == self.0) {
             return Ok(());
@@ -80,20 +83,21 @@ impl InPlace {
     }
 }
 
-/// Gives the directory another number, durably.
-pub(crate) fn renumber(
+/// Durably writes the identity file with this storage id.
+pub(crate) fn write_identity(
     files: &Files,
     identity: Identity,
-    directory: StorageId,
+    storage_id: StorageId,
 ) -> Result<(), StorageError> {
-    files.write_aside(IDENTITY, &identity.encode(directory))?;
+    files.write_atomically(IDENTITY, &identity.encode(storage_id))?;
     files.sync_dir()
 }
 
-/// A directory without identity must be empty, or hold no more than a crash during [`initialise`] leaves.
+/// Checks a directory without an identity file. It must be empty, or hold only the files that a
+/// crash during [`initialise`] can leave.
 pub(crate) fn check_nothing_is_lost(files: &Files) -> Result<(), StorageError> {
     for name in files.list()? {
-        if LockFile::is_name(&name) || name.ends_with(ASIDE_SUFFIX) || name == "lost+found" {
+        if LockFile::is_name(&name) || name.ends_with(TEMP_SUFFIX) || name == "lost+found" {
             continue;
         }
         let is_blank = match name.as_str() {
@@ -124,14 +128,15 @@ fn is_blank_segment(files: &Files, name: &str) -> Result<bool, StorageError> {
     Ok(true)
 }
 
-/// Makes the first segment, and then the identity, without which the directory counts as new.
+/// Creates the first segment and then the identity file. Until that file exists, the directory
+/// counts as new.
 fn initialise(
     files: &Files,
-    (identity, directory): (Identity, StorageId),
+    (identity, storage_id): (Identity, StorageId),
     segment_bytes: u64,
 ) -> Result<(), StorageError> {
-    let aside = format!("{}{ASIDE_SUFFIX}", segment::name(1));
-    let Blank { file, .. } = Blank::make(files, aside.clone(), segment_bytes)?;
+    let temp_name = format!("{}{TEMP_SUFFIX}", segment::name(1));
+    let Blank { file, .. } = Blank::make(files, temp_name.clone(), segment_bytes)?;
     let head = SegmentHead {
         identity,
         number: 1,
@@ -142,8 +147,8 @@ fn initialise(
         born_batches: 0,
         sums_crc: None,
         block_bytes: files.block_bytes() as u32,
-        state: StateCopy { last_term: Some(0), ..StateCopy::default() },
+        state: LogState { last_term: Some(0), ..LogState::default() },
     };
-    segment::publish(files, &aside, file, &head)?;
-    renumber(files, identity, directory)
+    segment::publish(files, &temp_name, file, &head)?;
+    write_identity(files, identity, storage_id)
 }

@@ -1,5 +1,5 @@
-//! The files of one directory: [`crate::fs`] with names instead of paths, and with errors that say
-//! which operation failed on which file.
+//! The files of one directory. This wraps [`crate::fs`] to take names instead of paths, and to
+//! return errors that name the operation and the file.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::fs::{Fs, FsFile, OpenMode};
 use crate::{SnapshotBytes, StorageError};
 
-/// What an operator can do about damage.
+/// The advice in an error about damage.
 pub(crate) const CURE: &str = "let a new node, with a number of its own and an empty directory, take \
                                its place, or, if no majority is left, begin a new cluster with what can be read here (oarlock log \
                                new-cluster); restore a copy only if the node has not run since it was made";
@@ -51,17 +51,17 @@ impl Files {
         self.dir.join(name)
     }
 
-    /// A failed call that concerns the directory as a whole.
+    /// The error for a failed operation on the directory itself.
     pub(crate) fn io(&self, operation: &'static str, source: io::Error) -> StorageError {
         io_error(operation, &self.dir, source)
     }
 
-    /// Damage at `offset` of the file `name`.
+    /// The error for damage at `offset` of the file `name`.
     pub(crate) fn damaged(&self, name: &str, offset: u64, what: impl Into<String>) -> StorageError {
         StorageError::Damaged { path: self.path(name), offset, what: what.into(), cure: CURE }
     }
 
-    /// A file that belongs to another node or cluster, or to a newer format.
+    /// The error for a file of another node or cluster, or of a newer format.
     pub(crate) fn foreign(&self, name: &str, what: impl Into<String>) -> StorageError {
         StorageError::Foreign { path: self.path(name), what: what.into() }
     }
@@ -119,14 +119,14 @@ impl Files {
         self.fs.unlink(&path).map_err(|error| io_error("remove", &path, error))
     }
 
-    /// Writes a small file aside and renames it, so that readers see the old content or the new. The name is durable only
-    /// after [`sync_dir`](Self::sync_dir).
-    pub(crate) fn write_aside(&self, name: &str, content: &[u8]) -> Result<(), StorageError> {
-        let aside = format!("{name}.tmp");
-        let file = self.open(&aside, OpenMode::Create)?;
+    /// Writes a small file under a temporary name and renames it, so that readers see either the
+    /// old content or the new. The name is durable only after [`sync_dir`](Self::sync_dir).
+    pub(crate) fn write_atomically(&self, name: &str, content: &[u8]) -> Result<(), StorageError> {
+        let temp_name = format!("{name}.tmp");
+        let file = self.open(&temp_name, OpenMode::Create)?;
         file.write_at(content, 0)?;
         file.sync()?;
-        self.rename(&aside, name)
+        self.rename(&temp_name, name)
     }
 }
 
@@ -138,7 +138,7 @@ pub(crate) struct File {
 }
 
 impl File {
-    /// The same file under its new name, which errors then give. The caller has renamed it.
+    /// Updates the name used in errors, after the caller has renamed the file.
     pub(crate) fn renamed(mut self, files: &Files, name: &str) -> Self {
         self.path = files.path(name);
         self

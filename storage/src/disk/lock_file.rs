@@ -1,4 +1,4 @@
-//! One owner per directory: the `LOCK` file.
+//! The `LOCK` file, which ensures that a directory has one owner at a time.
 
 use std::io;
 use std::path::Path;
@@ -9,32 +9,33 @@ use crate::fs::LockGuard;
 
 const LOCK: &str = "LOCK";
 
-/// The directory's lock, held until dropped. The system releases it when the process dies, so that nothing has to be cleaned
-/// up by hand.
+/// The directory's lock, held until dropped. The operating system releases it when the process
+/// dies, so there are no stale locks.
 pub(crate) struct LockFile {
     guard: Box<dyn LockGuard>,
 }
 
 impl LockFile {
-    /// Takes the lock, or fails at once with what the owner wrote about itself.
+    /// Takes the lock. If it is held, fails at once with the owner's description.
     pub(crate) fn acquire(files: &Files) -> Result<Self, StorageError> {
         let guard = files.fs().lock(&files.path(LOCK));
         guard.map(|guard| Self { guard }).map_err(|error| refused(files, error))
     }
 
-    /// Takes the lock for reading, without writing anything: `None` if there is no lock file, and so no owner.
+    /// Takes a shared lock without writing anything. Returns `None` if there is no lock file, and
+    /// so no owner.
     pub(crate) fn acquire_to_read(files: &Files) -> Result<Option<Self>, StorageError> {
         let guard = files.fs().lock_to_read(&files.path(LOCK));
         let guard = guard.map_err(|error| refused(files, error))?;
         Ok(guard.map(|guard| Self { guard }))
     }
 
-    /// Writes down which process and node have the directory, for the error of a process that finds it locked.
+    /// Writes the owner's process and node id into the file, for other processes' error messages.
     pub(crate) fn describe(&self, files: &Files, node_id: u64) -> Result<(), StorageError> {
         let text = format!("process {} (node {node_id})\n", std::process::id());
         match self.guard.describe(&text).map_err(|e| io_error("write", &files.path(LOCK), e)) {
-            // On a full disk the lock counts without its text.
-            Err(error) if error.is_for_want_of_space() => Ok(()),
+            // On a full disk, the lock works without the text.
+            Err(error) if error.is_out_of_space() => Ok(()),
             other => other,
         }
     }
@@ -45,7 +46,7 @@ impl LockFile {
     }
 }
 
-/// Why a lock was not taken.
+/// The error for a failed attempt to take the lock.
 fn refused(files: &Files, error: io::Error) -> StorageError {
     if error.kind() == io::ErrorKind::WouldBlock {
         return StorageError::InUse { path: files.dir().into(), owner: owner(files) };

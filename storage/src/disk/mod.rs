@@ -1,9 +1,9 @@
 //! Durable state in a directory: a segmented write-ahead log, a second copy of the hard state, and
 //! snapshot files.
 //!
-//! A call of [`Persister::persist`] is one batch in the log: one write and one sync. A change of
-//! term or vote costs a second sync, of its second copy. The log is the truth; a snapshot counts
-//! only once a batch in the log says so.
+//! Each call of [`Persister::persist`] appends one batch to the log, with one write and one sync. A
+//! new term or vote costs another sync, for the second copy. The log is authoritative: a snapshot
+//! file counts only once a *mark* in a batch refers to it.
 
 pub(crate) mod directory;
 pub(crate) mod files;
@@ -21,14 +21,14 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::format::{Changes, Mark, StateCopy, extent_of};
+use crate::format::{Changes, LogState, Mark, extent_of};
 use crate::fs::{Fs, RealFs};
 use crate::log_shape::LogShape;
 use crate::{
     Batch, EntryId, Identity, Persister, Recovered, Snapshot, SnapshotStage, StagedSnapshot,
     StorageError, StorageId,
 };
-use directory::InPlace;
+use directory::DirectoryAnchor;
 use files::Files;
 use lock_file::LockFile;
 use remover::Remover;
@@ -36,29 +36,29 @@ use snapshot::DiskStage;
 use vote::VoteFile;
 use wal::Wal;
 
-/// A previous snapshot that takes no more than this, besides twice the space of the current one, is kept.
+/// The previous snapshot is dropped early only if it takes this much more than twice the new one.
 const OUTGROWN_BYTES_MIN: u64 = 32 << 20;
 
-/// How a directory is to be opened.
+/// The settings for opening a directory.
 #[derive(Clone, Debug)]
 pub struct DiskOptions {
-    /// The node that the directory belongs to; that of another node is refused.
+    /// The node that owns the directory. Another node's directory is refused.
     pub node_id: u64,
-    /// The cluster it must belong to. `None` takes what is stored, or 0 for a new directory.
+    /// The cluster that the directory must belong to. `None` accepts the stored id, and gives a new
+    /// directory the id 0.
     pub cluster_id: Option<u64>,
-    /// The length of a segment of the log, in bytes. A batch that does not fit gets a longer one.
-    /// Opening copies at most one segment.
+    /// The size of a log segment, in bytes. A larger batch gets a larger segment. Opening a
+    /// directory copies at most one segment.
     pub segment_bytes: u64,
-    /// Whether snapshots, and the segments found when a directory is opened, are memory-mapped;
-    /// otherwise they are read into memory as a whole. Switch it off where other programs may cut
-    /// files short, as on network file systems.
+    /// Whether snapshots and recovered segments are memory-mapped; otherwise they are read into
+    /// memory. Turn it off where other programs may truncate files, as on network file systems.
     pub map_files: bool,
     /// Whether a thread fills the next segment with zeros ahead of time.
     pub prepare_spares: bool,
 }
 
 impl DiskOptions {
-    /// The usual options, for node `node_id`: 16 MiB segments, mapped snapshots, spares.
+    /// The default options for node `node_id`: 16 MiB segments, mapped files, spare segments.
     pub fn new(node_id: u64) -> Self {
         Self {
             node_id,
@@ -72,42 +72,49 @@ impl DiskOptions {
 
 /// The persister on disk.
 ///
-/// Invariants: (1) `state` and `shape` are what the durable batches add up to; (2) one write and
-/// one sync are in flight at a time; (3) nothing that is needed is written over; (4) after `failure` is
-/// set, nothing is written.
+/// Invariants:
+/// 1. `state` and `shape` are the result of all durable batches.
+/// 2. At most one write and its sync are in flight.
+/// 3. Data that is still needed is never overwritten.
+/// 4. Once `failure` is set, nothing is written.
 pub struct DiskPersister {
     files: Arc<Files>,
     identity: Identity,
-    directory: StorageId,
-    in_place: InPlace,
-    pub(crate) state: StateCopy,
+    storage_id: StorageId,
+    anchor: DirectoryAnchor,
+    pub(crate) state: LogState,
     pub(crate) shape: LogShape,
     pub(crate) wal: Wal,
     vote: VoteFile,
     snapshots: Arc<DiskStage>,
     pub(crate) files_of: FilesOf,
-    /// The current snapshot could not be read, and the previous one replaces it. The next one must not keep the damaged one as
-    /// its predecessor.
+    /// Whether the current snapshot was unreadable, so that recovery fell back on the previous one.
+    /// The next snapshot must not keep the damaged one as its fallback.
     current_is_damaged: bool,
     recovered: Option<Recovered>,
+    /// The first error, after which every call is refused.
     failure: Option<String>,
-    /// Removes old files, where threads may work ahead. It is dropped before the lock, which is so held until all are removed.
+    /// Removes old files in the background, if `prepare_spares` is set. It is dropped before the
+    /// lock, so the lock is held until all removals have ended.
     remover: Option<Remover>,
     _lock: LockFile,
 }
 
 impl DiskPersister {
-    /// Opens the directory, or makes it. The snapshot and the log behind it are verified as a whole, and durable when this
-    /// returns. Of the older segments, which would replace a damaged snapshot, only the heads are read unless it is damaged.
+    /// Opens the directory, or creates it. When this returns, the snapshot and the log after it are
+    /// completely verified and durable. Older segments are only a fallback for a damaged snapshot,
+    /// so normally only their heads are read.
     ///
-    /// A write that a crash cut short was never acknowledged, and is dropped. For any other damage this returns
-    /// [`StorageError::Damaged`] and changes nothing. [`StorageError::InUse`] if a process has the directory open,
-    /// [`StorageError::Foreign`] if it belongs to another node or cluster.
+    /// A write that a crash cut short was never acknowledged, and is dropped. Errors:
+    /// - [`StorageError::Damaged`] for any other damage. Nothing is changed.
+    /// - [`StorageError::InUse`] if a process has the directory open.
+    /// - [`StorageError::Foreign`] if the directory belongs to another node or cluster.
     pub fn open(dir: &Path, options: DiskOptions) -> Result<Self, StorageError> {
         Self::open_on(Arc::new(RealFs), dir, &options)
     }
 
-    /// [`open`](Self::open), on a disk whose power can be cut: writes that were not synced are lost then.
+    /// Like [`open`](Self::open), with a handle that simulates a power cut by undoing unsynced
+    /// writes.
     #[cfg(feature = "power-cut")]
     pub fn open_with_power_cut(
         dir: &Path,
@@ -136,7 +143,8 @@ impl DiskPersister {
         recovery::open(Arc::new(Files::new(fs, dir)), options)
     }
 
-    /// The node and cluster that `dir` belongs to, without opening it; `None` if it is no directory of Oarlock yet.
+    /// Reads the node and cluster that `dir` belongs to, without opening it. Returns `None` if it
+    /// is not a data directory yet.
     pub fn read_identity(dir: &Path) -> Result<Option<Identity>, StorageError> {
         directory::read_identity(&Files::new(Arc::new(RealFs), dir))
     }
@@ -151,14 +159,14 @@ impl DiskPersister {
         self.identity.cluster_id
     }
 
-    /// Runs `change`, which may write, unless an earlier call failed. Until it returns it counts as failed, so that nothing is
-    /// written after a panic either.
+    /// Runs `change`, which may write, unless an earlier call failed. The persister counts as
+    /// failed while `change` runs, so that a panic also blocks further writes.
     fn latched<T>(
         &mut self,
         change: impl FnOnce(&mut Self) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
         self.check_alive()?;
-        self.failure = Some("a call did not return".to_owned());
+        self.failure = Some("an earlier call panicked".to_owned());
         let result = change(self);
         self.failure = result.as_ref().err().map(ToString::to_string);
         result
@@ -171,24 +179,25 @@ impl DiskPersister {
         }
     }
 
-    /// Finds space for `batch`, with or without a mark behind it. After any failure but the want of space, nothing is written
-    /// any more.
-    fn have_room(&mut self, batch: &Batch) -> Result<(), StorageError> {
+    /// Reserves space for `batch`, with or without a mark. Any error but `NoSpace` blocks further
+    /// writes.
+    fn reserve_space(&mut self, batch: &Batch) -> Result<(), StorageError> {
         match self.wal.make_room(extent_of(&batch.entries)) {
             Err(error @ StorageError::NoSpace { .. }) => Err(error),
             other => self.latched(|_| other),
         }
     }
 
-    /// Makes `batch`, and `mark` behind it, durable in one step. There is room for it.
+    /// Makes `batch` and `mark` durable in one step. The caller has reserved the space.
     fn write(&mut self, batch: &Batch, mark: Option<Mark>) -> Result<(), StorageError> {
-        // The same hard state again changes nothing, and need not cost a sync of its own.
+        // An unchanged hard state is not written, which saves a sync.
         let new = batch.hard_state.filter(|new| *new != self.state.hard_state);
         let hard_state = new.map(|new| (self.state.generation.next(), new));
         let changes = Changes { hard_state, truncate_from: batch.truncate_from, mark };
         if changes == Changes::default() && batch.entries.is_empty() {
             return Ok(());
         }
+
         let number = self.wal.append(&self.state, changes, &batch.entries)?;
         if let Some((generation, new)) = hard_state {
             let alone = batch.truncate_from.is_none() && batch.entries.is_empty() && mark.is_none();
@@ -196,21 +205,23 @@ impl DiskPersister {
             self.state.generation = generation;
             self.state.hard_state = new;
         }
-        self.in_place.check(&self.files)?;
+
+        self.anchor.check(&self.files)?;
         self.shape.apply(batch);
         if let Some(mark) = mark {
             self.shape.compact(mark.snapshot.last_included);
             self.state.take_mark(mark.snapshot, mark.replaces_damaged);
         }
+
         let last = self.shape.last();
         self.state.last_index = last.index;
         self.state.last_term = Some(last.term);
         Ok(())
     }
 
-    /// Whether the files of the current snapshot, which would be kept as the previous one, take far more space than
-    /// `staged` does.
-    fn outgrows_state(&self, staged: &StagedSnapshot) -> Result<bool, StorageError> {
+    /// Whether keeping the current snapshot as a fallback would take far more space than `staged`
+    /// needs.
+    fn is_current_snapshot_oversized(&self, staged: &StagedSnapshot) -> Result<bool, StorageError> {
         let Some(current) = self.state.current else { return Ok(false) };
         let (below, staged_bytes) = snapshot::extent_of(staged);
         let mut freed_bytes = 0;
@@ -224,8 +235,8 @@ impl DiskPersister {
         Ok(freed_bytes > 2 * staged_bytes + OUTGROWN_BYTES_MIN)
     }
 
-    /// Removes segments and snapshots that are no longer needed, and `names`. That they are gone is durable when the directory
-    /// is synced for something else.
+    /// Removes obsolete segments and snapshots, and the files `names`. The removals become durable
+    /// with the next sync of the directory.
     fn remove_obsolete(&mut self, mut names: Vec<String>) -> Result<(), StorageError> {
         names.extend(self.wal.purge(self.state.floor()));
         let known = [self.state.current, self.state.previous].map(|r| r.map(|r| r.last_included));
@@ -236,22 +247,24 @@ impl DiskPersister {
         if let Some(remover) = &mut self.remover
             && self.wal.has_room()
         {
-            // Under its own name a file might be taken for the next one that a leader sends.
-            let aside = names.iter().map(|name| recovery::set_aside(&self.files, name));
-            remover.remove(aside.filter_map(Result::transpose).collect::<Result<_, _>>()?);
+            // Rename the files first: a leader may send a snapshot of the same name before the
+            // background removal runs.
+            let renamed = names.iter().map(|name| recovery::rename_for_removal(&self.files, name));
+            remover.remove(renamed.filter_map(Result::transpose).collect::<Result<_, _>>()?);
             return Ok(());
         }
+
         // The space is needed now.
         self.remover.iter_mut().for_each(Remover::wait);
         names.iter().try_for_each(|name| self.files.unlink(name))
     }
 }
 
-/// For each snapshot that the log refers to, by its last entry: the last entries of the files that it consists of. `None` if
-/// they cannot be read.
+/// The files of each snapshot that the log refers to. Snapshots and files are both named by their
+/// last entry. `None` means that the snapshot's list of files cannot be read.
 type FilesOf = BTreeMap<EntryId, Option<Vec<EntryId>>>;
 
-/// Whether one of these snapshots needs the file that was written for the entry `file`, or may need it.
+/// Whether any of these snapshots needs, or may need, the file named by the entry `file`.
 fn is_kept(files_of: &FilesOf, file: EntryId) -> bool {
     files_of.iter().any(|(id, files)| match files {
         Some(files) => files.contains(&file),
@@ -267,13 +280,13 @@ impl Persister for DiskPersister {
     fn persist(&mut self, batch: &Batch) -> Result<(), StorageError> {
         self.check_alive()?;
         self.shape.check(batch);
-        self.have_room(batch)?;
+        self.reserve_space(batch)?;
         self.latched(|this| this.write(batch, None))
     }
 
     fn make_room(&mut self, batch: &Batch) -> Result<(), StorageError> {
         self.check_alive()?;
-        self.have_room(batch)
+        self.reserve_space(batch)
     }
 
     fn has_room(&self) -> bool {
@@ -292,20 +305,22 @@ impl Persister for DiskPersister {
         self.check_alive()?;
         self.shape.check(batch);
         let last_included = staged.meta.last_included;
-        // If there is little space, or most of the state was deleted, the previous snapshot and the log are not kept to
-        // replace this snapshot. That is the same as a reset of the log, since the log ends with the snapshot.
+
+        // Normally the previous snapshot and the log are kept as a fallback. They are given up if
+        // space is short or most of the state was deleted. The log ends at this snapshot, so giving
+        // them up is the same as resetting the log.
         let is_whole_log = batch.entries.is_empty() && self.shape.last() == last_included;
         let resets_log = self.shape.resets_log(batch, last_included)
-            || is_whole_log && (!self.has_room() || self.outgrows_state(&staged)?);
-        self.have_room(batch)?;
+            || is_whole_log && (!self.has_room() || self.is_current_snapshot_oversized(&staged)?);
+        self.reserve_space(batch)?;
         self.latched(|this| {
             let (snapshot, reference) = snapshot::publish(&this.files, staged, resets_log)?;
             let files: Vec<EntryId> =
                 snapshot.parts().iter().map(|part| part.last_included).collect();
-            let (_, below) = files.split_last().expect("it has a part");
+            let (_, below) = files.split_last().expect("a snapshot has a part");
             assert!(
                 below.iter().all(|id| is_kept(&this.files_of, *id)),
-                "it goes on from what is gone: {files:?}"
+                "the snapshot reuses a removed file: {files:?}"
             );
             this.files_of.insert(last_included, Some(files));
             let replaces_damaged = this.current_is_damaged;
@@ -325,14 +340,14 @@ impl Persister for DiskPersister {
     }
 
     fn directory(&self) -> StorageId {
-        self.directory
+        self.storage_id
     }
 
-    fn renumber(&mut self, directory: StorageId) -> Result<(), StorageError> {
+    fn renumber(&mut self, storage_id: StorageId) -> Result<(), StorageError> {
         self.latched(|this| {
-            directory::renumber(&this.files, this.identity, directory)?;
-            this.directory = directory;
-            this.in_place = InPlace::find(&this.files)?;
+            directory::write_identity(&this.files, this.identity, storage_id)?;
+            this.storage_id = storage_id;
+            this.anchor = DirectoryAnchor::find(&this.files)?;
             Ok(())
         })
     }

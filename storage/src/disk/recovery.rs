@@ -1,10 +1,12 @@
-//! Opens a directory. Nothing is changed before everything has been read and judged; then all of it is made durable again, and
-//! only then the directory is in service.
+//! Recovery: opens a directory in three phases.
+//! 1. Read and verify everything that is needed, without changing anything.
+//! 2. Make all of it durable again, since some of it may be only in the page cache.
+//! 3. Remove obsolete files, and return the persister.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::directory::{self, ASIDE_SUFFIX, InPlace};
+use super::directory::{self, DirectoryAnchor, TEMP_SUFFIX};
 use super::files::{File, Files};
 use super::lock_file::LockFile;
 use super::reading::log_reader::{self, ClosedSegment, Extent, LastSegment, Log};
@@ -16,7 +18,7 @@ use super::vote::{self, VoteFile};
 use super::wal::{Closed, Wal, segment_bytes_for};
 use super::{DiskOptions, DiskPersister, DiskStage, FilesOf, snapshot};
 use crate::format::{
-    BatchHeader, Changes, HEAD_BYTES, Identity, SECTOR_BYTES, SegmentHead, StateCopy, bare_batch,
+    BatchHeader, Changes, HEAD_BYTES, Identity, LogState, SECTOR_BYTES, SegmentHead, bare_batch,
     restamp, seal_frame,
 };
 use crate::fs::OpenMode;
@@ -32,21 +34,25 @@ pub(crate) fn open(
     let segment_bytes = segment_bytes.next_multiple_of(HEAD_BYTES as u64);
     files.create_dir()?;
     let lock = LockFile::acquire(&files)?;
-    let (identity, mut directory) =
+    let (identity, mut storage_id) =
         directory::identity_for(&files, options.node_id, options.cluster_id, segment_bytes)?;
-    let how = (options.map_files, segment_bytes);
-    let Judged { log, shape, recovered, current_is_damaged } = judge(&files, identity, how)?;
+    let VerifiedDirectory { log, shape, recovered, current_is_damaged } =
+        read_and_verify(&files, identity, options.map_files, segment_bytes)?;
     let files_of = files_of(&files, &log.replay.state, recovered.snapshot.as_ref());
+
     lock.describe(&files, options.node_id)?;
-    let Durable { wal, vote, leftovers } =
+    let OpenFiles { wal, vote, leftovers } =
         make_durable(&files, identity, &log, segment_bytes, options)?;
-    if directory == StorageId::default() {
+
+    // A directory of Oarlock 0.1 gets its storage id now.
+    if storage_id == StorageId::default() {
         let is_blank = recovered.snapshot.is_none() && recovered.entries.is_empty();
-        directory = if is_blank { StorageId::of_new() } else { StorageId::of_former() };
-        directory::renumber(&files, identity, directory)?;
+        storage_id = if is_blank { StorageId::of_new() } else { StorageId::of_former() };
+        directory::write_identity(&files, identity, storage_id)?;
     }
+
     let mut persister = DiskPersister {
-        in_place: InPlace::find(&files)?,
+        anchor: DirectoryAnchor::find(&files)?,
         files_of,
         snapshots: Arc::new(DiskStage {
             files: Arc::clone(&files),
@@ -57,7 +63,7 @@ pub(crate) fn open(
         remover: options.prepare_spares.then(|| Remover::new(Arc::clone(&files))),
         files,
         identity,
-        directory,
+        storage_id,
         state: log.replay.state,
         shape,
         wal,
@@ -70,17 +76,19 @@ pub(crate) fn open(
     if let Some(remover) = &mut persister.remover {
         remover.remove(leftovers);
     }
-    persister
-        .remove_obsolete(log.stragglers.iter().map(|number| segment::name(*number)).collect())?;
+
+    let stragglers = log.stragglers.iter().map(|number| segment::name(*number));
+    persister.remove_obsolete(stragglers.collect())?;
     Ok(persister)
 }
 
-/// The files of the snapshots that `state` refers to, of which `opened` is open.
-fn files_of(files: &Files, state: &StateCopy, opened: Option<&Snapshot>) -> FilesOf {
+/// Lists the files of the snapshots that `state` refers to. `opened` is the snapshot that is
+/// already open.
+fn files_of(files: &Files, state: &LogState, opened: Option<&Snapshot>) -> FilesOf {
     let known = [state.current, state.previous].into_iter().flatten();
     let of = |id: EntryId| match opened.filter(|opened| opened.meta.last_included == id) {
         Some(opened) => Some(opened.parts().iter().map(|part| part.last_included).collect()),
-        // It is not needed now: if it cannot be read, that is no reason not to start.
+        // This snapshot is only a fallback, so an unreadable one does not prevent the start.
         None => snapshot::files_of(files, id).unwrap_or_else(|error| {
             log::warn!("{error}; older snapshots stay for now");
             None
@@ -89,84 +97,87 @@ fn files_of(files: &Files, state: &StateCopy, opened: Option<&Snapshot>) -> File
     known.map(|reference| (reference.last_included, of(reference.last_included))).collect()
 }
 
-/// The verified content of a directory, as far as it is needed.
-pub(crate) struct Judged {
+/// The verified content of a directory.
+pub(crate) struct VerifiedDirectory {
     pub(crate) log: Log,
     pub(crate) shape: LogShape,
     pub(crate) recovered: Recovered,
     pub(crate) current_is_damaged: bool,
 }
 
-/// Reads and verifies the snapshot and the log; changes nothing. `how` says whether files are mapped, and how long segments
-/// are.
-pub(crate) fn judge(
+/// Reads and verifies the snapshot and the log, without changing anything. `map` says whether files
+/// are memory-mapped.
+pub(crate) fn read_and_verify(
     files: &Files,
     identity: Identity,
-    how: (bool, u64),
-) -> Result<Judged, StorageError> {
+    map: bool,
+    segment_bytes: u64,
+) -> Result<VerifiedDirectory, StorageError> {
     let slot = vote::read(files)?;
-    let read = |extent| log_reader::read(files, identity, slot, how, extent);
+    let read = |extent| log_reader::read(files, identity, slot, (map, segment_bytes), extent);
     let mut log = read(Extent::WithoutStandby)?;
-    let (snapshot, current_is_damaged) = match current_snapshot(files, identity, &log, how.0)? {
+    let (snapshot, current_is_damaged) = match current_snapshot(files, identity, &log, map)? {
         Ok(current) => (current, false),
         Err(damage) => {
             log::warn!("{damage}; the previous snapshot and the log are to stand in for it");
-            // The log begins at the end of the previous snapshot.
+            // Read the log again, this time from the end of the previous snapshot.
             drop(log);
             log = read(Extent::All)?;
             let previous = log.replay.state.previous;
-            let open = |reference| snapshot::open(files, reference, identity.cluster_id, how.0);
+            let open = |reference| snapshot::open(files, reference, identity.cluster_id, map);
             (previous.as_ref().map(open).transpose()?, true)
         }
     };
     let (shape, recovered) = assemble(files, &mut log.replay, snapshot)?;
-    Ok(Judged { log, shape, recovered, current_is_damaged })
+    Ok(VerifiedDirectory { log, shape, recovered, current_is_damaged })
 }
 
-/// The files that are written to from now on.
-struct Durable {
+/// The files that the persister writes to.
+struct OpenFiles {
     wal: Wal,
     vote: VoteFile,
     /// Files that are still to be removed.
     leftovers: Vec<String>,
 }
 
-/// Makes the log durable, of which the end may have been in the page cache only.
+/// Makes the recovered log durable. Its end may so far be only in the page cache.
 fn make_durable(
     files: &Arc<Files>,
     identity: Identity,
     log: &Log,
     segment_bytes: u64,
     options: &DiskOptions,
-) -> Result<Durable, StorageError> {
-    let mut leftovers = unfinished(files, options.prepare_spares)?;
-    let active = match rehome(files, segment_bytes, &log.last, &[]) {
-        Err(error) if error.is_for_want_of_space() && !leftovers.is_empty() => {
-            let active = rehome(files, segment_bytes, &log.last, &leftovers);
+) -> Result<OpenFiles, StorageError> {
+    let mut leftovers = clear_temp_files(files, options.prepare_spares)?;
+    let active = match rewrite_last_segment(files, segment_bytes, &log.last, &[]) {
+        Err(error) if error.is_out_of_space() && !leftovers.is_empty() => {
+            let active = rewrite_last_segment(files, segment_bytes, &log.last, &leftovers);
             leftovers.clear();
             active
         }
         other => other,
     }?;
-    seal_the_one_before(files, log.closed.last())?;
+    seal_previous_segment(files, log.closed.last())?;
     let vote = VoteFile::open(files, identity)?;
     files.sync_dir()?;
     let state = &log.replay.state;
     if state.generation.0 > 0 {
-        // The slot is written again, since it may be in the page cache only; and only now, since a slot must not attest a
-        // batch that is not durable.
+        // Rewrite the vote slot, which may also be only in the page cache. This comes last, because
+        // a slot must never attest a batch that is not durable.
         let batch = log.hard_state_batch.unwrap_or((0, false));
         vote.write((state.generation, state.hard_state), batch)?;
     }
+
     let standby = log.standby.iter().map(|segment| (segment.number, segment.last_index));
     let closed = log.closed.iter().map(|segment| (segment.head.number, segment.last_index));
     let closed: VecDeque<Closed> =
         standby.chain(closed).map(|(number, last_index)| Closed { number, last_index }).collect();
     let wal = Wal::new(Arc::clone(files), segment_bytes, options.prepare_spares, closed, active);
-    Ok(Durable { wal, vote, leftovers })
+    Ok(OpenFiles { wal, vote, leftovers })
 }
 
-/// The current snapshot, if there is one. After the inner error, the previous snapshot and the log can replace it.
+/// Opens the current snapshot, if there is one. The inner error is damage that the previous
+/// snapshot and the log can make up for; the outer error is fatal.
 fn current_snapshot(
     files: &Files,
     identity: Identity,
@@ -181,21 +192,25 @@ fn current_snapshot(
     }
 }
 
-/// The log behind the snapshot, and its shape. Takes the entries out of `replay`.
+/// Takes the entries after the snapshot out of `replay`, and checks that snapshot and log fit
+/// together.
 fn assemble(
     files: &Files,
     replay: &mut Replay,
     snapshot: Option<Snapshot>,
 ) -> Result<(LogShape, Recovered), StorageError> {
     let base = snapshot.as_ref().map_or(EntryId::default(), |found| found.meta.last_included);
-    let (start, end) = (replay.start_index(), replay.state.last_index);
+    let start = replay.start_index();
+    let end = replay.state.last_index;
     let contradiction = |what: String| {
         let name = if base.index == 0 { segment::name(1) } else { snapshot::name(base) };
         Err(files.damaged(&name, 0, what))
     };
+
     if base.index < start || base.index > end {
         return contradiction(format!("{base} is outside the log, {} to {end}", start + 1));
     }
+
     let mut entries = std::mem::take(&mut replay.entries);
     let covered = usize::try_from(base.index - start).expect("no more than there are entries");
     if let Some(last) = entries.drain(..covered).next_back()
@@ -203,6 +218,7 @@ fn assemble(
     {
         return contradiction(format!("the log has {} where the snapshot has {base}", last.id));
     }
+
     let hard_state = replay.state.hard_state;
     let shape = LogShape::of(hard_state, base, &entries);
     replay.state.last_term = Some(shape.last().term);
@@ -210,13 +226,15 @@ fn assemble(
     Ok((shape, Recovered { hard_state, snapshot, entries }))
 }
 
-/// Deletes files that a crash left unfinished; or only gives them other names and returns those, to be removed `later`. A file
-/// system that tells its disk of free blocks may take a second for a large snapshot.
-fn unfinished(files: &Files, later: bool) -> Result<Vec<String>, StorageError> {
+/// Deletes the temporary files that a crash has left.
+///
+/// With `in_background` it only renames them, and returns the new names for the remover thread. A
+/// file system that sends discards to its disk can take a second to delete a large snapshot.
+fn clear_temp_files(files: &Files, in_background: bool) -> Result<Vec<String>, StorageError> {
     let mut leftovers = Vec::new();
-    for name in files.list()?.into_iter().filter(|name| name.ends_with(ASIDE_SUFFIX)) {
-        if later {
-            leftovers.extend(set_aside(files, &name)?);
+    for name in files.list()?.into_iter().filter(|name| name.ends_with(TEMP_SUFFIX)) {
+        if in_background {
+            leftovers.extend(rename_for_removal(files, &name)?);
         } else {
             files.unlink(&name)?;
         }
@@ -224,24 +242,32 @@ fn unfinished(files: &Files, later: bool) -> Result<Vec<String>, StorageError> {
     Ok(leftovers)
 }
 
-/// Gives an unneeded file a random name, and returns that. On a disk without room for another name, removes the file at once.
-pub(crate) fn set_aside(files: &Files, name: &str) -> Result<Option<String>, StorageError> {
-    let aside = format!("left-{:016x}{ASIDE_SUFFIX}", fastrand::u64(..));
-    match files.rename(name, &aside) {
-        Ok(()) => Ok(Some(aside)),
-        Err(error) if error.is_for_want_of_space() => files.unlink(name).map(|()| None),
+/// Renames an obsolete file to a random temporary name, and returns that name. If the disk has no
+/// room for the rename, removes the file at once.
+pub(crate) fn rename_for_removal(
+    files: &Files,
+    name: &str,
+) -> Result<Option<String>, StorageError> {
+    let temp_name = format!("left-{:016x}{TEMP_SUFFIX}", fastrand::u64(..));
+    match files.rename(name, &temp_name) {
+        Ok(()) => Ok(Some(temp_name)),
+        Err(error) if error.is_out_of_space() => files.unlink(name).map(|()| None),
         Err(error) => Err(error),
     }
 }
 
-/// Makes the last segment's batches durable, by copying them into a new file that takes its name.
+/// Makes the last segment's batches durable by copying them into a new file, which replaces the
+/// segment.
 ///
-/// They can be read, but after a crash of the process alone, or a sync that failed, they may be in the page cache only, on pages
-/// that the system will not write again; and behind them may stand the rest of a torn write. A segment that holds only the
-/// batches that it was born with was synced before it got its name. It stays, if its file was full of zeros before.
+/// A sync would not be enough. After a process crash or a failed sync, the batches may be readable
+/// from the page cache on pages that the kernel will never write again. The rest of a torn write
+/// may also follow them.
 ///
-/// The new file may have the room of `leftovers`, which are gone then.
-fn rehome(
+/// No copy is needed if the segment holds only its born batches, which were synced before it got
+/// its name, and is not a recycled file.
+///
+/// The space of `leftovers` may be used for the new file; they are all removed in that case.
+fn rewrite_last_segment(
     files: &Files,
     segment_bytes: u64,
     last: &LastSegment,
@@ -250,21 +276,26 @@ fn rehome(
     let LastSegment { head, bytes, end, is_torn, lost } = last;
     let mut next_batch = end.next_batch;
     let name = segment::name(head.number);
-    let is_as_born = next_batch - head.first_batch == head.born_batches && head.sums_crc.is_none();
+    let is_unchanged_since_creation =
+        next_batch - head.first_batch == head.born_batches && head.sums_crc.is_none();
     let is_aligned = u64::from(head.block_bytes) == files.block_bytes();
-    if is_as_born && is_aligned && !is_torn && lost.is_none() {
+    if is_unchanged_since_creation && is_aligned && !is_torn && lost.is_none() {
         return Ok(Segment::new(files.open(&name, OpenMode::WriteLog)?, head, *end));
     }
+
+    // Copy the good batches, stamped with the new file's salt.
     let salt = fastrand::u64(..);
     let mut chain = head.previous_chain;
     let mut content = Vec::with_capacity(bytes.len());
     let mut scan = Scan::new(head);
     while scan.number() < next_batch {
-        let (_, batch) = scan.batch(&bytes[scan.at()..]).expect("it was found good");
+        let (_, batch) = scan.batch(&bytes[scan.at()..]).expect("the batch was verified");
         let at = content.len();
         content.extend_from_slice(batch);
         chain = restamp(&mut content[at..], salt, chain);
     }
+
+    // Rebuild a lost last batch from the second copy of the hard state.
     if let Some(slot) = lost {
         let hard_state = Some((slot.generation, slot.hard_state));
         let changes = Changes { hard_state, ..Changes::default() };
@@ -280,6 +311,7 @@ fn rehome(
         content.extend_from_slice(&batch);
         next_batch += 1;
     }
+
     let head = SegmentHead {
         salt,
         file_bytes: segment_bytes_for(segment_bytes, files.whole_blocks(content.len() as u64)),
@@ -288,38 +320,39 @@ fn rehome(
         block_bytes: files.block_bytes() as u32,
         ..*head
     };
-    let aside = format!("{name}{ASIDE_SUFFIX}");
-    let file = match take_over(files, leftovers, &aside, head.file_bytes)? {
+    let temp_name = format!("{name}{TEMP_SUFFIX}");
+    let file = match reuse_leftover(files, leftovers, &temp_name, head.file_bytes)? {
         Some(file) => file,
-        None => files.open(&aside, OpenMode::CreateLog)?,
+        None => files.open(&temp_name, OpenMode::CreateLog)?,
     };
     file.write_at(&content, HEAD_BYTES as u64)?;
     let end_at = (HEAD_BYTES + content.len()) as u64;
     zero(&file, end_at, head.file_bytes)?;
-    let file = segment::publish(files, &aside, file, &head)?;
+    let file = segment::publish(files, &temp_name, file, &head)?;
     Ok(Segment::new(file, &head, BatchesEnd { at: files.whole_blocks(end_at), next_batch, chain }))
 }
 
-/// Removes `leftovers`, but for one of `len` bytes, if there is one, which is renamed to `aside` to be written over: the space
-/// of removed files may not be free at once.
-fn take_over(
+/// Removes `leftovers`, except that one with exactly `len` bytes is renamed to `temp_name` and
+/// returned for reuse. The space of a removed file is not always free at once.
+fn reuse_leftover(
     files: &Files,
     leftovers: &[String],
-    aside: &str,
+    temp_name: &str,
     len: u64,
 ) -> Result<Option<File>, StorageError> {
     let mut taken = None;
     for name in leftovers {
-        let is_fit = |file: File| file.len().map(|found| found == len);
-        if taken.is_none() && files.open_existing(name)?.map_or(Ok(false), is_fit)? {
-            match files.rename(name, aside) {
+        let has_right_size = |file: File| file.len().map(|found| found == len);
+        if taken.is_none() && files.open_existing(name)?.map_or(Ok(false), has_right_size)? {
+            match files.rename(name, temp_name) {
                 Ok(()) => {
-                    // It may have been a segment, and a power cut would bring back its old name.
+                    // The file may have been a segment. Sync the rename, so that a power cut cannot
+                    // bring the old name back on overwritten content.
                     files.sync_dir()?;
-                    taken = Some(files.open(aside, OpenMode::WriteLog)?);
+                    taken = Some(files.open(temp_name, OpenMode::WriteLog)?);
                     continue;
                 }
-                Err(error) if error.is_for_want_of_space() => {}
+                Err(error) if error.is_out_of_space() => {}
                 Err(error) => return Err(error),
             }
         }
@@ -328,9 +361,14 @@ fn take_over(
     Ok(taken)
 }
 
-/// Writes the seal of the segment before the last, if a crash came before it. A seal proves that the next segment exists. The
-/// name of that may be in the page cache only, so the directory is synced first.
-fn seal_the_one_before(files: &Files, before: Option<&ClosedSegment>) -> Result<(), StorageError> {
+/// Writes the seal of the segment before the last, if a crash prevented it.
+///
+/// A seal proves that the next segment exists. That segment's name may be only in the page cache,
+/// so the directory is synced first.
+fn seal_previous_segment(
+    files: &Files,
+    before: Option<&ClosedSegment>,
+) -> Result<(), StorageError> {
     match before {
         Some(before) if !before.is_sealed => {
             files.sync_dir()?;
@@ -340,13 +378,13 @@ fn seal_the_one_before(files: &Files, before: Option<&ClosedSegment>) -> Result<
                 let file = files.open(&name, OpenMode::Write)?;
                 return Segment::new(file, &before.head, before.end).seal();
             }
-            // The last batch ends within the block of the seal, and must not be lost with it if the power fails:
-            // the file is replaced.
+            // The seal would share a block with the last batch, and a power cut during the write
+            // could destroy both. So the whole file is replaced.
             let mut bytes =
                 files.open(&name, OpenMode::Read)?.read_at(0, before.head.file_bytes)?;
             let frame = seal_frame(before.head.salt, next_batch, chain);
             bytes[at as usize..][..SECTOR_BYTES].copy_from_slice(&frame);
-            files.write_aside(&name, &bytes)?;
+            files.write_atomically(&name, &bytes)?;
             files.sync_dir()
         }
         _ => Ok(()),

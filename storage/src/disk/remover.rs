@@ -1,12 +1,14 @@
-//! Removes old segments and snapshots on a thread of its own. The file system may wait for its journal, or for the disk,
-//! while it takes a large file's room back, and neither the log nor an opening should wait for that.
+//! Removes old segments and snapshots on a background thread.
+//!
+//! Freeing a large file can block on the file system's journal or on the disk. Neither the log
+//! writer nor recovery should wait for that.
 
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
 use super::files::Files;
 
-/// Removes files. Dropped, it waits for the removals that are under way.
+/// Removes files in the background. Dropping it waits for the pending removals.
 pub(crate) struct Remover {
     files: Arc<Files>,
     threads: Vec<JoinHandle<()>>,
@@ -17,11 +19,13 @@ impl Remover {
         Self { files, threads: Vec::new() }
     }
 
-    /// Removes these files, one after the other. One that cannot be removed stays, with a line in the log.
+    /// Starts removing these files, in order. A file that cannot be removed stays, and a warning is
+    /// logged.
     pub(crate) fn remove(&mut self, names: Vec<String>) {
         if names.is_empty() {
             return;
         }
+
         self.threads.retain(|thread| !thread.is_finished());
         let files = Arc::clone(&self.files);
         let remove = move || {
@@ -35,7 +39,7 @@ impl Remover {
         }
     }
 
-    /// Waits until nothing is under way.
+    /// Waits for all pending removals.
     pub(crate) fn wait(&mut self) {
         for thread in self.threads.drain(..) {
             if thread.join().is_err() {

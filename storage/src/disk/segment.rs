@@ -1,4 +1,4 @@
-//! Segment files: their names, how one is made, and the one that takes the next batch.
+//! Segment files: their names, their creation, and appending to the active one.
 
 use super::files::{File, Files};
 use crate::format::{
@@ -7,10 +7,10 @@ use crate::format::{
 use crate::fs::{OpenMode, PAGE_BYTES, Page};
 use crate::{Entry, StorageError};
 
-/// How much is filled with zeros by one write.
+/// The size of each write that fills a file with zeros.
 const ZERO_BYTES: usize = 256 * 1024;
 
-/// Zeros at a page's border, so that a disk can take them around the page cache.
+/// Page-aligned zeros, suitable for direct I/O.
 #[repr(align(4096))]
 struct Zeros([u8; ZERO_BYTES]);
 static ZEROS: Zeros = Zeros([0; ZERO_BYTES]);
@@ -29,9 +29,10 @@ pub(crate) fn number_of(name: &str) -> Option<u64> {
     digits.parse().ok()
 }
 
-/// A durable file of zeros to make a segment of.
+/// A durable file of zeros that can become a segment.
 ///
-/// Zeros are written, and room is not only reserved, because the sync of a later batch is then a plain write of data.
+/// The zeros are really written, not only allocated, so that syncing a later batch needs no update
+/// of file system metadata.
 pub(crate) struct Blank {
     pub(crate) name: String,
     pub(crate) file: File,
@@ -39,7 +40,7 @@ pub(crate) struct Blank {
 }
 
 impl Blank {
-    /// Makes such a file in one go.
+    /// Creates the file, fills it with zeros and syncs it.
     pub(crate) fn make(files: &Files, name: String, file_bytes: u64) -> Result<Self, StorageError> {
         let file = files.open(&name, OpenMode::CreateLog)?;
         zero(&file, 0, file_bytes)?;
@@ -59,7 +60,7 @@ pub(crate) fn zero(file: &File, from: u64, to: u64) -> Result<(), StorageError> 
     Ok(())
 }
 
-/// Where the batches of a segment end: the position, number and chain value of the next one.
+/// The end of a segment's batches: the offset, number and chain value of the next batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchesEnd {
     pub(crate) at: u64,
@@ -67,7 +68,7 @@ pub(crate) struct BatchesEnd {
     pub(crate) chain: u32,
 }
 
-/// The segment that takes the next batch.
+/// The active segment, to which batches are appended.
 pub(crate) struct Segment {
     file: File,
     pub(crate) number: u64,
@@ -92,23 +93,24 @@ impl Segment {
         }
     }
 
-    /// Makes a segment of `blank`: writes its head and gives it its name, durably.
+    /// Turns `blank` into a segment: writes the head and renames the file, durably.
     pub(crate) fn make(
         files: &Files,
         blank: Blank,
         head: &SegmentHead,
     ) -> Result<Self, StorageError> {
         let file = publish(files, &blank.name, blank.file, head)?;
-        let (next_batch, chain) = (head.first_batch, head.previous_chain);
+        let next_batch = head.first_batch;
+        let chain = head.previous_chain;
         Ok(Self::new(file, head, BatchesEnd { at: head.batches_at(), next_batch, chain }))
     }
 
-    /// Whether a batch of `len` bytes fits, and the seal behind it.
+    /// Whether a batch of `len` bytes fits, with room for the seal after it.
     pub(crate) fn has_room(&self, len: usize) -> bool {
         self.end_of(len) + SECTOR_BYTES as u64 <= self.file_bytes
     }
 
-    /// Where the batch behind one of `len` bytes begins.
+    /// The offset of the next batch, after appending one of `len` bytes.
     fn end_of(&self, len: usize) -> u64 {
         (self.end.at + len as u64).next_multiple_of(self.block_bytes)
     }
@@ -123,11 +125,12 @@ impl Segment {
         self.file_bytes.saturating_sub(self.end.at + len as u64) < self.file_bytes / 8
     }
 
-    /// Puts a batch of `len` bytes together in `room`, which is a block longer, and makes it durable: one write, one sync.
-    /// Returns how many bytes of the segment it takes.
+    /// Encodes a batch of `len` bytes in `buffer`, and makes it durable with one write and one
+    /// sync. `buffer` must be one block longer than the batch. Returns the bytes used in the
+    /// segment.
     pub(crate) fn append(
         &mut self,
-        room: &mut [u8],
+        buffer: &mut [u8],
         len: usize,
         header: BatchHeader,
         entries: &[Entry],
@@ -136,16 +139,16 @@ impl Segment {
         let BatchesEnd { at, next_batch, chain } = self.end;
         let header =
             BatchHeader { salt: self.salt, number: next_batch, previous_chain: chain, ..header };
-        // The whole block is written, so that the disk need not read what else is in it.
+        // Write whole blocks, so that the disk need not read and merge the last one.
         let end_at = self.end_of(len);
-        let bytes = &mut room[..(end_at - at) as usize];
+        let bytes = &mut buffer[..(end_at - at) as usize];
         let chain = encode_batch(bytes, header, entries);
         self.file.write_synced(bytes, at)?;
         self.end = BatchesEnd { at: end_at, next_batch: next_batch + 1, chain };
         Ok(end_at - at)
     }
 
-    /// Writes the seal, durably: from now on the next segment must exist.
+    /// Durably writes the seal. From now on, a missing next segment is damage.
     pub(crate) fn seal(&self) -> Result<(), StorageError> {
         let mut block = Page([0; PAGE_BYTES]);
         let frame = seal_frame(self.salt, self.end.next_batch, self.end.chain);
@@ -155,17 +158,17 @@ impl Segment {
     }
 }
 
-/// Writes the head of a segment to `file`, now called `aside`, and gives it its name, durably.
+/// Writes `head` to `file`, and durably renames it from `temp_name` to the segment's name.
 pub(crate) fn publish(
     files: &Files,
-    aside: &str,
+    temp_name: &str,
     file: File,
     head: &SegmentHead,
 ) -> Result<File, StorageError> {
     const { assert!(HEAD_BYTES == PAGE_BYTES, "a head fills a page") };
     file.write_synced(&Page(head.encode()).0, 0)?;
     let name = name(head.number);
-    files.rename(aside, &name)?;
+    files.rename(temp_name, &name)?;
     files.sync_dir()?;
     Ok(file.renamed(files, &name))
 }

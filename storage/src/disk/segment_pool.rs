@@ -1,9 +1,10 @@
-//! Fills the next segments with zeros ahead of time, on a thread of its own, so that the log writer does not wait for
-//! it. That thread is also the first to notice a full disk.
+//! Spare segments. A background thread fills them with zeros in advance, so that the log writer
+//! does not have to wait for that.
 //!
-//! A write into a segment of zeros needs no space any more, so a full disk shows here, where no promise depends on it.
-//! The thread tries again every half second until there is space. Until then the segments that are ready are a reserve: for
-//! terms and votes, which must be written, and for the snapshot whose end gives space back ([`ReservedSpace`]).
+//! Writing into a zero-filled segment needs no new space. So a full disk shows up in this thread
+//! first, where no acknowledgement depends on it. The thread retries every half second. Meanwhile
+//! the finished spares are a reserve: for terms and votes, and for the snapshot that frees space
+//! ([`ReservedSpace`]).
 
 use std::collections::VecDeque;
 use std::mem;
@@ -18,16 +19,17 @@ use super::segment::{Blank, zero};
 use crate::StorageError;
 use crate::fs::OpenMode;
 
-/// How many are kept ready for a log that grows.
+/// The number of spares kept ready for a growing log.
 pub(crate) const SPARES_MAX: usize = 2;
 
-/// How much is filled with one sync, unless the log writer waits: its own syncs may have to wait for that one.
+/// The bytes zero-filled between two syncs. Small steps keep the log's own syncs from waiting long.
+/// While the log writer waits for the spare, the intermediate syncs are skipped.
 const STEP_BYTES: u64 = 1 << 20;
 
-/// How long after a failure for want of space the next try is made.
+/// How long to wait before retrying after the disk was full.
 const RETRY_AFTER: Duration = Duration::from_millis(if cfg!(test) { 5 } else { 500 });
 
-/// The next segments, and the thread that makes them.
+/// The spare segments, and the thread that makes them.
 pub(crate) struct SegmentPool {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
@@ -37,31 +39,32 @@ struct Shared {
     files: Arc<Files>,
     file_bytes: u64,
     state: Mutex<State>,
-    /// Notified when `state` changes. The thread waits for work, the log writer for the segment in the making, a borrower
-    /// until there is none in the making.
+    /// Notified when `state` changes. The thread waits on it for work, the log writer for a spare,
+    /// and a borrower for the thread to pause.
     changed: Condvar,
 }
 
 #[derive(Default)]
 struct State {
     ready: VecDeque<Blank>,
-    /// How many the log has asked for and not taken yet.
+    /// How many spares the log has asked for and not yet taken.
     wanted: usize,
-    /// How many of those that are ready must not be lent.
+    /// How many ready spares must not be lent.
     kept: usize,
-    /// How many were begun: the last one's number.
+    /// How many spares have been started; also the number in the newest one's name.
     begun: u64,
+    /// Whether an unfinished spare exists.
     is_filling: bool,
-    /// The log writer waits for the one in the making.
+    /// Whether the log writer waits for the unfinished spare.
     is_awaited: bool,
-    /// There was no space for one that is wanted: when to try again.
-    short: Option<Instant>,
+    /// When to retry; set while a wanted spare does not fit on the disk.
+    retry_at: Option<Instant>,
     /// How many snapshots have borrowed the space.
     loans: usize,
-    /// How many of them are still removing files.
+    /// How many borrowers are still removing the spares' files.
     lending: usize,
-    /// The thread is to end, or has ended.
-    is_over: bool,
+    /// Whether the thread should end, or has ended.
+    is_stopped: bool,
 }
 
 impl State {
@@ -69,35 +72,39 @@ impl State {
         self.wanted.saturating_sub(self.ready.len())
     }
 
-    /// Gives up the segments that may be lent. From now on they are missing for want of space.
-    fn give_up(&mut self) -> VecDeque<Blank> {
-        let given_up = self.ready.split_off(self.kept.min(self.ready.len()));
+    /// Takes the spares that may be lent. They then count as missing for lack of space.
+    fn take_lendable(&mut self) -> VecDeque<Blank> {
+        let lendable = self.ready.split_off(self.kept.min(self.ready.len()));
         if self.missing() > 0 {
-            self.short = Some(now());
+            self.retry_at = Some(now());
         }
-        given_up
+        lendable
     }
 
-    /// Makes no more than there are, until the log asks again.
-    fn give_up_making(&mut self) {
-        (self.wanted, self.short, self.is_filling) = (self.ready.len(), None, false);
+    /// Stops making spares until the log asks again.
+    fn stop_making(&mut self) {
+        self.wanted = self.ready.len();
+        self.retry_at = None;
+        self.is_filling = false;
     }
 }
 
 impl SegmentPool {
-    /// A pool of segments of `file_bytes` bytes. Nothing is made before it is asked for.
+    /// A pool of spares of `file_bytes` bytes each. None is made until the log asks.
     pub(crate) fn new(files: Arc<Files>, file_bytes: u64) -> Self {
-        let (state, changed) = (Mutex::default(), Condvar::new());
+        let state = Mutex::default();
+        let changed = Condvar::new();
         Self { shared: Arc::new(Shared { files, file_bytes, state, changed }), thread: None }
     }
 
-    /// Asks for `count` segments, those that are ready included. Does not wait.
+    /// Asks for `count` spares in total, including the ready ones. Does not wait.
     pub(crate) fn prepare(&mut self, count: usize) {
         assert!(count <= SPARES_MAX, "{count} segments are more than are kept ready");
         let mut state = self.shared.state.lock();
-        if state.is_over {
+        if state.is_stopped {
             return;
         }
+
         state.wanted = state.wanted.max(count);
         let is_missing = state.missing() > 0;
         drop(state);
@@ -111,19 +118,20 @@ impl SegmentPool {
         if self.thread.is_some() {
             return;
         }
+
         let shared = Arc::clone(&self.shared);
         let thread = thread::Builder::new().name("oarlock-spare".to_owned());
         match thread.spawn(move || shared.run()) {
             Ok(thread) => self.thread = Some(thread),
             Err(error) => {
                 log::warn!("no thread to prepare segments: {error}");
-                self.shared.state.lock().give_up_making();
+                self.shared.state.lock().stop_making();
             }
         }
     }
 
-    /// Takes a segment; waits for the one in the making if none is ready. `None` if none was asked for, or it cannot be
-    /// made now.
+    /// Takes a spare, and waits for the unfinished one if none is ready. Returns `None` if none was
+    /// asked for, or none can be made now.
     pub(crate) fn take(&self) -> Option<Blank> {
         let mut state = self.shared.wait_for_one();
         let taken = state.ready.pop_front()?;
@@ -131,68 +139,70 @@ impl SegmentPool {
         Some(taken)
     }
 
-    /// Whether a segment is ready, once the one in the making is, or cannot be.
+    /// Whether a spare is ready, after waiting for the unfinished one to succeed or fail.
     pub(crate) fn is_one_ready(&self) -> bool {
         !self.shared.wait_for_one().ready.is_empty()
     }
 
-    /// Whether there was no space for one that is wanted, when it was last tried.
+    /// Whether the last attempt to make a wanted spare ran out of space.
     pub(crate) fn is_short(&self) -> bool {
-        self.shared.state.lock().short.is_some()
+        self.shared.state.lock().retry_at.is_some()
     }
 
-    /// Whether everything that was asked for is there, or there is no space for it.
+    /// Whether all wanted spares are ready, or the disk is known to be full.
     #[cfg(test)]
     pub(crate) fn is_settled(&self) -> bool {
         let state = self.shared.state.lock();
-        state.missing() == 0 || state.short.is_some()
+        state.missing() == 0 || state.retry_at.is_some()
     }
 
-    /// Says how many of those that are ready must not be lent.
+    /// Sets how many ready spares must not be lent.
     pub(crate) fn keep(&self, count: usize) {
         self.shared.state.lock().kept = count;
     }
 
-    /// A way to borrow their space.
+    /// A handle for borrowing the spares' disk space.
     pub(crate) fn reserved_space(&self) -> ReservedSpace {
         ReservedSpace(Arc::clone(&self.shared))
     }
 }
 
 impl Drop for SegmentPool {
-    /// A snapshot may still borrow afterwards. But the files belong to the next owner of the directory from here on, and its
-    /// segments get the same names.
+    /// Ends the thread and forgets the spares. A snapshot may still try to borrow afterwards, but
+    /// must not remove files: the directory's next owner uses the same names.
     fn drop(&mut self) {
-        self.shared.state.lock().is_over = true;
+        self.shared.state.lock().is_stopped = true;
         self.shared.changed.notify_all();
         if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
             log::error!("the thread that prepares segments panicked");
         }
+
         let mut state = self.shared.state.lock();
         while state.lending > 0 {
             self.shared.changed.wait(&mut state);
         }
+
         let ready = mem::take(&mut state.ready);
         drop(state);
         drop(ready);
     }
 }
 
-/// A segment in the making.
-struct Filling {
+/// A spare that is being filled with zeros.
+struct UnfinishedSpare {
     blank: Blank,
-    /// Up to here it is filled.
+    /// The number of bytes filled so far.
     at: u64,
 }
 
-/// Ends the waits for this thread when it ends, also in a panic.
-struct Ended<'a>(&'a Shared);
+/// Releases all waiters when the thread ends, even by a panic.
+struct ThreadExit<'a>(&'a Shared);
 
-impl Drop for Ended<'_> {
+impl Drop for ThreadExit<'_> {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
-        state.give_up_making();
-        state.is_over = true;
+        state.stop_making();
+        state.is_stopped = true;
         drop(state);
         self.0.changed.notify_all();
     }
@@ -201,11 +211,11 @@ impl Drop for Ended<'_> {
 impl Shared {
     /// The body of the thread.
     fn run(&self) {
-        let _ended = Ended(self);
+        let _exit = ThreadExit(self);
         let mut filling = None;
         while let Some(number) = self.wait_until_wanted(&mut filling) {
             let made = self.fill(&mut filling, number);
-            let is_full = made.as_ref().is_err_and(StorageError::is_for_want_of_space);
+            let is_full = made.as_ref().is_err_and(StorageError::is_out_of_space);
             if made.is_err() && !is_full {
                 self.discard(&mut filling);
             }
@@ -214,22 +224,22 @@ impl Shared {
                 Ok(Some(made)) => {
                     state.ready.push_back(made);
                     state.is_filling = false;
-                    if state.missing() == 0 && state.short.take().is_some() {
+                    if state.missing() == 0 && state.retry_at.take().is_some() {
                         log::info!("there is room for the next segments again");
                     }
                 }
-                // The thread is to end, or the space is lent: `wait_until_wanted` finds out.
+                // The pool is stopping, or the space is lent. `wait_until_wanted` handles both.
                 Ok(None) => {}
                 Err(error) if is_full => {
-                    if state.short.is_none() {
-                        log::warn!("no room for the next segments: {}", error.of_something_new());
+                    if state.retry_at.is_none() {
+                        log::warn!("no room for the next segments: {}", error.into_retryable());
                     }
-                    state.short = Some(now() + RETRY_AFTER);
+                    state.retry_at = Some(now() + RETRY_AFTER);
                     state.is_filling = filling.is_some();
                 }
                 Err(error) => {
                     log::warn!("a segment cannot be prepared: {error}");
-                    state.give_up_making();
+                    state.stop_making();
                 }
             }
             drop(state);
@@ -237,31 +247,35 @@ impl Shared {
         }
     }
 
-    /// Notifies all waiting threads, unless a test plants this `mistake`.
+    /// Notifies all waiting threads, unless a test has activated the mutant named `mistake`.
     fn notify_unless(&self, mistake: &'static str) {
         if !planted(mistake) {
             self.changed.notify_all();
         }
     }
 
-    /// Goes on with the segment in the making, or begins number `number`. `None` if it is not to be finished now.
+    /// Continues the unfinished spare, or starts spare `number`. Returns `None` if the work is
+    /// interrupted by a loan or by the pool's end.
     ///
-    /// Zeros that were written before the disk was full stay, so that another try writes little; but not after a failed sync.
+    /// After running out of space, the zeros written so far are kept, so that a retry writes
+    /// little. After a failed sync, the file is discarded.
     fn fill(
         &self,
-        filling: &mut Option<Filling>,
+        filling: &mut Option<UnfinishedSpare>,
         number: u64,
     ) -> Result<Option<Blank>, StorageError> {
         let file_bytes = self.file_bytes;
         if filling.is_none() {
             let name = format!("spare-{number}.tmp");
             let file = self.files.open(&name, OpenMode::CreateLog)?;
-            *filling = Some(Filling { blank: Blank { name, file, file_bytes }, at: 0 });
+            *filling = Some(UnfinishedSpare { blank: Blank { name, file, file_bytes }, at: 0 });
         }
-        let Filling { blank, at } = filling.as_mut().expect("it was just begun");
+
+        let UnfinishedSpare { blank, at } = filling.as_mut().expect("the spare was started above");
         while *at < file_bytes {
             let state = self.state.lock();
-            let (is_unwanted, is_awaited) = (state.is_over || state.loans > 0, state.is_awaited);
+            let is_unwanted = state.is_stopped || state.loans > 0;
+            let is_awaited = state.is_awaited;
             drop(state);
             if is_unwanted {
                 return Ok(None);
@@ -279,12 +293,12 @@ impl Shared {
         Ok(filling.take().map(|filling| filling.blank))
     }
 
-    /// Waits until a segment is wanted and may be tried, and returns its number; `None` once the thread is to end. Gives up
-    /// the one in the making while its space is lent.
-    fn wait_until_wanted(&self, filling: &mut Option<Filling>) -> Option<u64> {
+    /// Waits until a spare is wanted and may be tried, and returns its number; `None` if the thread
+    /// should end. Discards the unfinished spare while the space is lent.
+    fn wait_until_wanted(&self, filling: &mut Option<UnfinishedSpare>) -> Option<u64> {
         let mut state = self.state.lock();
         loop {
-            if state.is_over {
+            if state.is_stopped {
                 return None;
             }
             if state.loans > 0 && state.is_filling {
@@ -295,7 +309,7 @@ impl Shared {
                 self.changed.notify_all();
             } else if state.loans > 0 || state.missing() == 0 {
                 self.changed.wait(&mut state);
-            } else if let Some(at) = state.short.filter(|at| now() < *at) {
+            } else if let Some(at) = state.retry_at.filter(|at| now() < *at) {
                 let _ = self.changed.wait_until(&mut state, at);
             } else {
                 state.begun += u64::from(!state.is_filling);
@@ -305,12 +319,12 @@ impl Shared {
         }
     }
 
-    /// Waits until a segment is ready, if one is being made and there is space for it.
+    /// Waits until a spare is ready, unless none is wanted or there is no space for it.
     fn wait_for_one(&self) -> MutexGuard<'_, State> {
         let mut state = self.state.lock();
         while state.ready.is_empty()
             && state.missing() > 0
-            && state.short.is_none()
+            && state.retry_at.is_none()
             && state.loans == 0
         {
             state.is_awaited = true;
@@ -320,7 +334,7 @@ impl Shared {
         state
     }
 
-    fn discard(&self, filling: &mut Option<Filling>) {
+    fn discard(&self, filling: &mut Option<UnfinishedSpare>) {
         self.remove(filling.take().map(|filling| filling.blank));
     }
 
@@ -335,25 +349,26 @@ impl Shared {
     }
 }
 
-/// The space of the segments that are ready: a snapshot may borrow it on a full disk.
+/// The disk space of the ready spares, which a snapshot may borrow when the disk is full.
 #[derive(Clone)]
 pub(crate) struct ReservedSpace(Arc<Shared>);
 
 impl ReservedSpace {
-    /// Removes the segments that need not be kept, and has none made until the loan is over. Until one is ready again, the
-    /// log counts as short of space.
+    /// Removes the lendable spares, and makes no new ones until the loan ends. The log counts as
+    /// short of space until a spare is ready again.
     pub(crate) fn lend(&self) -> Loan {
         let shared = &self.0;
         let mut state = shared.state.lock();
         state.loans += 1;
         state.lending += 1;
-        let mut lent = state.give_up();
+        let mut lent = state.take_lendable();
         shared.changed.notify_all();
         while state.is_filling && !planted("a loan does not wait for the segment in the making") {
             shared.changed.wait(&mut state);
         }
-        // The one in the making may have become ready.
-        lent.extend(state.give_up());
+
+        // The unfinished spare may have become ready during the wait.
+        lent.extend(state.take_lendable());
         drop(state);
         shared.remove(lent);
         shared.state.lock().lending -= 1;
@@ -362,7 +377,7 @@ impl ReservedSpace {
     }
 }
 
-/// While it lives, no segments are made ahead.
+/// A loan of the spares' space. No spares are made until it is dropped.
 pub(crate) struct Loan(ReservedSpace);
 
 impl Drop for Loan {

@@ -1,7 +1,8 @@
-//! The second copy of the hard state: the file `VOTE`, with two slots that are written in turn.
+//! The file `VOTE`: a second copy of the hard state, in two slots that are written alternately.
 //!
-//! A term or a vote is acknowledged only when it is in both places. The log is written first, so a slot attests that its batch
-//! was durable. It can replace a damaged last batch that held nothing else.
+//! A term or a vote is acknowledged only when it is both in the log and here. The log is written
+//! first, so a slot proves that its batch was durable. If that batch is the last one, held only the
+//! hard state, and is damaged, it is rebuilt from the slot.
 
 use super::files::{File, Files};
 use crate::format::{BlockFault, Generation, Identity, SLOT_BYTES, SLOT_STRIDE, VoteSlot, is_zero};
@@ -12,8 +13,8 @@ use crate::{HardState, StorageError};
 pub(crate) const VOTE: &str = "VOTE";
 const FILE_BYTES: usize = 2 * SLOT_STRIDE;
 
-/// The slot with the newest generation, if one can be read. A damaged slot is no error: the log has the same state, and this
-/// file is written again.
+/// Reads the valid slot with the newest generation, if any. A damaged slot is not an error, because
+/// the log has the same state and recovery rewrites the slot.
 pub(crate) fn read(files: &Files) -> Result<Option<VoteSlot>, StorageError> {
     let Some(bytes) = files.read_small(VOTE, FILE_BYTES as u64)? else { return Ok(None) };
     let mut newest: Option<VoteSlot> = None;
@@ -42,18 +43,18 @@ pub(crate) struct VoteFile {
 }
 
 impl VoteFile {
-    /// Opens the file, or makes a new one if it is missing or has lost its length. The caller syncs
+    /// Opens the file, and recreates it if it is missing or has the wrong length. The caller syncs
     /// the directory.
     pub(crate) fn open(files: &Files, identity: Identity) -> Result<Self, StorageError> {
         let len = files.open_existing(VOTE)?.map(|file| file.len()).transpose()?;
         if len != Some(FILE_BYTES as u64) {
-            files.write_aside(VOTE, &[0; FILE_BYTES])?;
+            files.write_atomically(VOTE, &[0; FILE_BYTES])?;
         }
         Ok(Self { file: files.open(VOTE, OpenMode::Write)?, identity })
     }
 
-    /// Makes `hard_state` durable, in place of the generation before the last one. `batch`, which
-    /// holds it too, must be durable already; `alone` says that it holds nothing else.
+    /// Durably writes `hard_state` over the older slot. `batch` is the number of the batch with the
+    /// first copy, which must already be durable. `alone` says that the batch holds nothing else.
     pub(crate) fn write(
         &self,
         (generation, hard_state): (Generation, HardState),

@@ -1,8 +1,9 @@
-//! The write-ahead log: appends to the last segment, goes on to a new one, removes the oldest.
+//! The write-ahead log: appends to the active segment, rotates to a new one, and purges the oldest.
 //!
-//! Space is found before anything is written. Where segments are prepared ahead, long batches leave the last eighth of a
-//! segment alone unless the next one is ready, and begin no segment while there is no space for further ones. So short
-//! batches, a vote or a snapshot's mark, find room on a full disk.
+//! Space is reserved before anything is written. With spare segments, long batches also leave a
+//! reserve: they use the last eighth of a segment only if the next spare is ready, and start no new
+//! segment while the disk has no space for spares. Short batches, such as a vote or a snapshot's
+//! mark, thus still fit on a full disk.
 
 use std::collections::VecDeque;
 use std::io::ErrorKind;
@@ -12,12 +13,12 @@ use super::files::{Files, io_error};
 use super::segment::{self, Blank, Segment};
 use super::segment_pool::{ReservedSpace, SPARES_MAX, SegmentPool};
 use crate::format::{
-    BatchHeader, Changes, HEAD_BYTES, SECTOR_BYTES, SegmentHead, StateCopy, extent_of,
+    BatchHeader, Changes, HEAD_BYTES, LogState, SECTOR_BYTES, SegmentHead, extent_of,
 };
 use crate::fs::WriteBuffer;
 use crate::{Entry, StorageError};
 
-/// A batch of no more bytes than this may use the reserve.
+/// A batch of up to this many bytes may use the reserve.
 const SHORT_BATCH_BYTES: usize = 4096;
 
 /// A segment that takes no more batches.
@@ -32,14 +33,14 @@ pub(crate) struct Wal {
     files: Arc<Files>,
     segment_bytes: u64,
     pool: SegmentPool,
-    /// Whether segments are prepared ahead.
-    prepares: bool,
-    /// Oldest first; numbers are contiguous, up to the one before `active`.
+    /// Whether spare segments are prepared in advance.
+    uses_spares: bool,
+    /// The closed segments, oldest first. Their numbers lead up to `active` without a gap.
     closed: VecDeque<Closed>,
     active: Segment,
-    /// A file for the next segment, once one is needed.
+    /// The file for the next segment, once `make_room` has needed one.
     next: Option<Blank>,
-    /// Where batches are put together.
+    /// The memory in which batches are encoded.
     buffer: WriteBuffer,
     written_bytes: u64,
 }
@@ -48,17 +49,19 @@ impl Wal {
     pub(crate) fn new(
         files: Arc<Files>,
         segment_bytes: u64,
-        prepares: bool,
+        uses_spares: bool,
         closed: VecDeque<Closed>,
         active: Segment,
     ) -> Self {
         let pool = SegmentPool::new(Arc::clone(&files), segment_bytes);
-        let (next, buffer, written_bytes) = (None, WriteBuffer::default(), 0);
+        let next = None;
+        let buffer = WriteBuffer::default();
+        let written_bytes = 0;
         let mut wal = Self {
             files,
             segment_bytes,
             pool,
-            prepares,
+            uses_spares,
             closed,
             active,
             next,
@@ -79,38 +82,43 @@ impl Wal {
         self.written_bytes
     }
 
-    /// Whether it is known if there is room.
+    /// Whether the pool has finished its work, so that `has_room` is up to date.
     #[cfg(test)]
     pub(crate) fn is_settled(&self) -> bool {
         self.pool.is_settled()
     }
 
-    /// A way to borrow the space of the segments that are prepared.
+    /// A handle for borrowing the spare segments' disk space.
     pub(crate) fn reserved_space(&self) -> ReservedSpace {
         self.pool.reserved_space()
     }
 
-    /// Finds space for a batch of `len` bytes. The log is not changed by it; [`StorageError::NoSpace`] if there is none now.
+    /// Reserves space for a batch of `len` bytes, without changing the log. Fails with
+    /// [`StorageError::NoSpace`] if there is none now.
     pub(crate) fn make_room(&mut self, len: usize) -> Result<(), StorageError> {
         let is_long = len > SHORT_BATCH_BYTES;
         if self.active.has_room(len) {
-            if self.prepares && self.active.would_be_nearly_full(len) {
+            if self.uses_spares && self.active.would_be_nearly_full(len) {
                 self.pool.prepare(1);
                 if !self.pool.is_one_ready() && is_long {
-                    return self.check_not_short();
+                    return self.check_has_room();
                 }
             }
             return Ok(());
         }
+
         if is_long {
-            // The last prepared segment is for short batches; and its space for the next opening, which copies a segment.
-            self.check_not_short()?;
+            // Keep the last spare for short batches. The next recovery also needs its space, to
+            // copy a segment.
+            self.check_has_room()?;
         }
+
         let file_bytes = segment_bytes_for(self.segment_bytes, self.files.whole_blocks(len as u64));
         if self.next.as_ref().is_some_and(|next| next.file_bytes >= file_bytes) {
             return Ok(());
         }
-        // One that is there is too short, and its name is needed.
+
+        // An existing file is too short, and the new one needs its name.
         if let Some(Blank { name, .. }) = self.next.take() {
             self.files.unlink(&name)?;
         }
@@ -118,10 +126,11 @@ impl Wal {
         Ok(())
     }
 
-    /// Makes one batch durable and returns its number. `state` is what all batches before it add up to.
+    /// Makes one batch durable and returns its number. `state` is the result of all earlier
+    /// batches.
     pub(crate) fn append(
         &mut self,
-        state: &StateCopy,
+        state: &LogState,
         changes: Changes,
         entries: &[Entry],
     ) -> Result<u64, StorageError> {
@@ -129,33 +138,35 @@ impl Wal {
         if !self.active.has_room(len) {
             self.rotate(state)?;
         }
-        // The batch is filled up to the end of its last block.
-        let room = self.buffer.room(len + self.files.block_bytes() as usize).map_err(|error| {
-            let path = self.files.path(&segment::name(self.active.number));
-            io_error("find memory for a write to", &path, error)
-        })?;
+
+        // Leave room to pad the batch to the end of its last block.
+        let buffer =
+            self.buffer.room(len + self.files.block_bytes() as usize).map_err(|error| {
+                let path = self.files.path(&segment::name(self.active.number));
+                io_error("find memory for a write to", &path, error)
+            })?;
         let number = self.active.end.next_batch;
         let header = BatchHeader { changes, ..BatchHeader::default() };
-        self.written_bytes += self.active.append(room, len, header, entries)?;
+        self.written_bytes += self.active.append(buffer, len, header, entries)?;
         self.prepare_ahead();
         Ok(number)
     }
 
-    /// Asks for a segment once the active one is half full; and keeps it from being lent while the active one has little
-    /// room left.
+    /// Asks for a spare once the active segment is half full. While that segment is nearly full,
+    /// the spare must not be lent.
     fn prepare_ahead(&mut self) {
-        if self.prepares && self.active.is_half_full() {
+        if self.uses_spares && self.active.is_half_full() {
             self.pool.prepare(1);
             self.pool.keep(usize::from(self.active.would_be_nearly_full(0)));
         }
     }
 
-    /// Goes on to the segment that was made ready.
+    /// Rotates to the file that `make_room` has prepared.
     ///
-    /// The order matters. First the new segment becomes durable, under its name; then the old one is sealed, durably; only
-    /// then anything is written to the new one. So a seal proves that a successor existed, and a batch in the successor that
-    /// the old segment was complete.
-    fn rotate(&mut self, state: &StateCopy) -> Result<(), StorageError> {
+    /// The order matters: first the new segment becomes durable under its name, then the old one is
+    /// sealed durably, and only then is a batch written to the new one. So a seal proves that a
+    /// successor existed, and a batch in the successor proves that the old segment was complete.
+    fn rotate(&mut self, state: &LogState) -> Result<(), StorageError> {
         let old = &self.active;
         let blank = self.next.take().expect("room was made for the batch");
         let head = SegmentHead {
@@ -174,36 +185,40 @@ impl Wal {
         self.active.seal()?;
         self.closed.push_back(Closed { number: old.number, last_index: state.last_index });
         self.active = new;
-        // A log that needed one segment more is likely to need others, and soon.
-        if self.prepares {
+
+        // A log that has filled one segment will probably fill more soon.
+        if self.uses_spares {
             self.pool.prepare(SPARES_MAX);
             self.pool.keep(0);
         }
         Ok(())
     }
 
-    /// A file of that length for the next segment.
+    /// A zero-filled file of `file_bytes` for the next segment: a spare if possible, otherwise a
+    /// new file.
     fn blank(&self, file_bytes: u64) -> Result<Blank, StorageError> {
         if file_bytes == self.segment_bytes
             && let Some(prepared) = self.pool.take()
         {
             return Ok(prepared);
         }
-        self.check_not_short()?;
-        let aside = format!("{}.tmp", segment::name(self.active.number + 1));
-        Blank::make(&self.files, aside.clone(), file_bytes).map_err(|error| {
-            // The unfinished file takes space that is needed.
-            if error.is_for_want_of_space()
-                && let Err(error) = self.files.unlink(&aside)
+
+        self.check_has_room()?;
+        let temp_name = format!("{}.tmp", segment::name(self.active.number + 1));
+        Blank::make(&self.files, temp_name.clone(), file_bytes).map_err(|error| {
+            // Free the unfinished file's space, which is needed elsewhere.
+            if error.is_out_of_space()
+                && let Err(error) = self.files.unlink(&temp_name)
             {
                 log::warn!("an unfinished segment stays until the next opening: {error}");
             }
-            error.of_something_new()
+            error.into_retryable()
         })
     }
 
-    /// While there is no space to prepare a segment, there is none to make one here.
-    fn check_not_short(&self) -> Result<(), StorageError> {
+    /// Fails with `NoSpace` while the pool cannot make a spare; making a segment here would fail
+    /// too.
+    fn check_has_room(&self) -> Result<(), StorageError> {
         if self.has_room() {
             return Ok(());
         }
@@ -212,16 +227,16 @@ impl Wal {
         Err(StorageError::NoSpace { operation: "make", path, source })
     }
 
-    /// Forgets the oldest segments, as far as the log up to `floor` covers what is in them, and returns the names of their
-    /// files, for the caller to remove in this order. If a crash undoes some of the removals, the next opening recognises
-    /// the rest.
+    /// Forgets the oldest segments whose entries are all at or below `floor`, and returns their
+    /// file names. The caller removes the files in this order. If a crash undoes some removals, the
+    /// next recovery recognises the stragglers.
     pub(crate) fn purge(&mut self, floor: u64) -> Vec<String> {
         let count = self.closed.partition_point(|closed| closed.last_index <= floor);
         self.closed.drain(..count).map(|oldest| segment::name(oldest.number)).collect()
     }
 }
 
-/// The length of a segment that has room for `needed` bytes behind its head, and a seal.
+/// The size of a segment that holds a head, `needed` bytes and a seal: at least `segment_bytes`.
 pub(crate) fn segment_bytes_for(segment_bytes: u64, needed: u64) -> u64 {
     let least = HEAD_BYTES as u64 + needed + SECTOR_BYTES as u64;
     segment_bytes.max(least.next_multiple_of(HEAD_BYTES as u64))

@@ -1,8 +1,8 @@
-//! One batch: header, entries, padding, trailer. It begins and ends at a sector's border, so no
-//! sector that is durable is ever written again.
+//! The layout of a batch: header, entries, padding, trailer.
 //!
-//! The header has a CRC of its own and says which entries the batch holds: a batch with a damaged
-//! body can still be named.
+//! A batch begins and ends at a sector boundary, so a durable sector is never written again. The
+//! header has its own CRC and names the batch's entries, so an error can name them even if the body
+//! is damaged.
 
 use std::fmt;
 
@@ -16,8 +16,8 @@ use crate::{EntryId, HardState};
 pub(crate) const BATCH_HEADER_BYTES: usize = 144;
 /// The length of the trailer: the last bytes of the last sector.
 pub(super) const TRAILER_BYTES: usize = 8;
-/// The last byte of a header, and of a batch: where it is zero, the write was cut short before it.
-/// Half of its bits are set, so that no damage of a bit or two passes for that.
+/// The last byte of a header, and of a batch. A zero in its place means that the write was torn.
+/// Four bits are set, so that one or two flipped bits cannot look like a torn write.
 const END: u8 = 0xa5;
 const HEADER_END_AT: usize = BATCH_HEADER_BYTES - 1;
 
@@ -31,11 +31,11 @@ const REPLACES_DAMAGED: u32 = 16;
 const SEAL: u32 = 32;
 const KNOWN_FLAGS: u32 = 63;
 
-/// Makes a snapshot the current one.
+/// A record in a batch that makes a snapshot the current one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {
     pub(crate) snapshot: SnapshotRef,
-    /// The snapshot that was current turned out damaged: it does not become the previous one.
+    /// Whether the snapshot that was current is damaged, and must not become the fallback.
     pub(crate) replaces_damaged: bool,
 }
 
@@ -59,10 +59,12 @@ pub(crate) struct BatchHeader {
     pub(crate) payload_crc: u32,
     /// The chain value before this batch: the header CRC of the batch before it.
     pub(crate) previous_chain: u32,
-    /// How many of its sectors are, by right, what the segment held there before: zeros.
+    /// How many of the batch's sectors legitimately equal the segment's earlier content, which is
+    /// normally zeros.
     pub(crate) unchanged_sectors: u32,
     pub(crate) changes: Changes,
-    /// This is no batch but the seal, which ends the segment: the next segment exists, and begins with this number.
+    /// Whether this is a seal and not a batch. A seal ends its segment, and says that the next
+    /// segment exists and begins with batch `number`.
     pub(crate) is_seal: bool,
 }
 
@@ -124,28 +126,32 @@ impl BatchHeader {
             put_u64(block, 80, state.current_term);
             put_u64(block, 88, state.voted_for.unwrap_or(0));
         }
+
         put_u64(block, 96, self.changes.truncate_from.unwrap_or(0));
         if let Some(mark) = self.changes.mark {
             mark.snapshot.encode(block, 104);
         }
+
         block[HEADER_END_AT] = END;
         let crc = crc32fast::hash(&block[8..]);
         put_u32(block, 4, crc);
         crc
     }
 
-    /// The header at the beginning of `block` and its chain value; `None` if there is none, or it is
-    /// damaged.
+    /// The header at the beginning of `block` and its chain value; `None` if there is none, or it
+    /// is damaged.
     pub(crate) fn decode(block: &[u8]) -> Option<(Self, u32)> {
         let block = block.get(..BATCH_HEADER_BYTES)?;
         if get_u32(block, 0) != MAGIC {
             return None;
         }
+
         let crc = get_u32(block, 4);
         let flags = get_u32(block, 68);
         if crc != crc32fast::hash(&block[8..]) || flags & !KNOWN_FLAGS != 0 {
             return None;
         }
+
         let when = |flag: u32| flags & flag != 0;
         let hard_state = || HardState {
             current_term: get_u64(block, 80),
@@ -180,7 +186,8 @@ impl BatchHeader {
         extent(self.payload_bytes as usize)
     }
 
-    /// Whether `batch`, [`extent`](Self::extent) bytes from the header on, is as it was written.
+    /// Whether the trailer and the payload's CRC are right. `batch` is the [`extent`](Self::extent)
+    /// bytes from the header on.
     pub(crate) fn body_is_good(&self, batch: &[u8]) -> bool {
         let trailer_at = batch.len() - TRAILER_BYTES;
         get_u64(batch, trailer_at) == trailer(self.salt, self.number)
@@ -198,17 +205,17 @@ pub(super) fn zero_sectors(bytes: &[u8]) -> u32 {
     bytes.chunks(SECTOR_BYTES).filter(|sector| is_zero(sector)).count() as u32
 }
 
-/// The trailer of a batch. It ends with [`END`], so that a missing end always shows.
+/// The trailer of a batch. Its last byte is [`END`], so that a torn end is always visible.
 pub(super) fn trailer(salt: u64, number: u64) -> u64 {
     (salt ^ number) & (u64::MAX >> 8) | u64::from(END) << 56
 }
 
-/// Whether `batch`, with a good header and a bad body, lacks sectors: they were never written.
+/// Whether `batch`, which has a good header and a bad body, has sectors that were never written.
 pub(crate) fn lacks_sectors(header: &BatchHeader, batch: &[u8]) -> bool {
     zero_sectors(batch) > header.unchanged_sectors
 }
 
-/// Whether the trailer of `batch` is missing from some byte of it on.
+/// Whether the trailer of `batch` is correct up to some byte, and zeros from there on.
 pub(crate) fn has_no_end(header: &BatchHeader, batch: &[u8]) -> bool {
     let found = &batch[batch.len() - TRAILER_BYTES..];
     let written = found.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
@@ -216,8 +223,8 @@ pub(crate) fn has_no_end(header: &BatchHeader, batch: &[u8]) -> bool {
     written < TRAILER_BYTES && found[..written] == whole[..written]
 }
 
-/// Whether `sector` begins like the batch that is expected, and ends in zeros before its header
-/// does: a write that was cut short within the header.
+/// Whether `sector` holds the start of the expected header followed by zeros: a write that was torn
+/// inside the header.
 pub(crate) fn is_header_cut_short(sector: &[u8], salt: u64, number: u64) -> bool {
     let written = sector.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     if written > HEADER_END_AT {
@@ -227,17 +234,17 @@ pub(crate) fn is_header_cut_short(sector: &[u8], salt: u64, number: u64) -> bool
     put_u32(&mut expected, 0, MAGIC);
     put_u64(&mut expected, 8, salt);
     put_u64(&mut expected, 16, number);
-    // The CRC, at 4, cannot be known.
+    // The CRC at offset 4 cannot be predicted, so it is skipped.
     [0..4, 8..24].into_iter().flatten().all(|at| at >= written || sector[at] == expected[at])
 }
 
-/// Moves a complete batch into a segment of zeros, with another salt and chain. Returns the new chain
-/// value.
+/// Rewrites a complete batch for a zero-filled segment with another salt and chain. Returns the new
+/// chain value.
 pub(crate) fn restamp(batch: &mut [u8], salt: u64, previous_chain: u32) -> u32 {
     let (header, _) = BatchHeader::decode(batch).expect("only verified batches are moved");
     let trailer_at = batch.len() - TRAILER_BYTES;
     put_u64(batch, trailer_at, trailer(salt, header.number));
-    // It may come from a segment that held something else before.
+    // Count again, because the batch may come from a recycled segment.
     let unchanged_sectors = zero_sectors(batch);
     BatchHeader { salt, previous_chain, unchanged_sectors, ..header }.encode(batch)
 }
@@ -273,7 +280,7 @@ mod tests {
 
     fn stamped(header: BatchHeader, data: &[u8]) -> (Vec<u8>, u32) {
         let entries = [Entry { id: EntryId::new(7, 8), tag: 1, data: data.into() }];
-        // The bytes that the room held before must not matter.
+        // The buffer's earlier content must not matter.
         let mut room = vec![1; extent_of(&entries)];
         let chain = encode_batch(&mut room, header, &entries);
         (room, chain)

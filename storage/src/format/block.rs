@@ -1,11 +1,12 @@
-//! What all fixed-size blocks have in common: magic (8), CRC-32 (4), major (2), minor (2), fields.
-//! The CRC covers the whole block except itself.
+//! The common layout of all fixed-size blocks: magic (8 bytes), CRC-32 (4), major version (2),
+//! minor version (2), then the fields. The CRC covers the whole block except itself.
 
 use std::fmt;
 
-/// The newest format that is known.
+/// The newest major version that this build reads.
 const MAJOR: u16 = 4;
-/// The format that had a block first, as it is: programs that know only older ones refuse it.
+/// The major version that introduced a block's layout. Programs that know only older versions
+/// refuse the block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u16)]
 pub(crate) enum Since {
@@ -45,7 +46,7 @@ pub(crate) fn seal(block: &mut [u8], magic: [u8; 8]) {
     seal_as(Since::First, block, magic);
 }
 
-/// The same of a block that not every format has.
+/// Like [`seal`], for a block that needs the major version `since`.
 pub(crate) fn seal_as(since: Since, block: &mut [u8], magic: [u8; 8]) {
     block[..8].copy_from_slice(&magic);
     block[MAJOR_AT..MINOR_AT].copy_from_slice(&(since as u16).to_le_bytes());
@@ -54,7 +55,8 @@ pub(crate) fn seal_as(since: Since, block: &mut [u8], magic: [u8; 8]) {
     put_u32(block, CRC_AT, crc);
 }
 
-/// Checks a block: magic, CRC, version, in this order, so that damage never passes for a version.
+/// Checks a block's magic and CRC, and only then its version, so that damage is never mistaken for
+/// a newer version.
 pub(crate) fn check(block: &[u8], magic: [u8; 8]) -> Result<(), BlockFault> {
     if block[..8] != magic || get_u32(block, CRC_AT) != block_crc(block) {
         return Err(BlockFault::Damaged);

@@ -12,7 +12,7 @@ const SLOT_MAGIC: [u8; 8] = *b"OARLKVOT";
 pub(crate) const IDENTITY_BYTES: usize = SECTOR_BYTES;
 /// The length of a slot: one sector, written whole or not at all.
 pub(crate) const SLOT_BYTES: usize = SECTOR_BYTES;
-/// From one slot to the next: far enough that no write touches the block of the other.
+/// The distance between the slots, which puts them in different disk blocks.
 pub(crate) const SLOT_STRIDE: usize = 4096;
 
 const HAS_VOTE: u32 = 1;
@@ -28,17 +28,17 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// The content of the identity file of the directory with this number.
-    pub(crate) fn encode(self, directory: StorageId) -> [u8; IDENTITY_BYTES] {
+    /// Encodes the identity file.
+    pub(crate) fn encode(self, storage_id: StorageId) -> [u8; IDENTITY_BYTES] {
         let mut block = [0; IDENTITY_BYTES];
         put_u64(&mut block, FIELDS_AT, self.cluster_id);
         put_u64(&mut block, FIELDS_AT + 8, self.node_id);
-        put_u64(&mut block, FIELDS_AT + 16, directory.0);
+        put_u64(&mut block, FIELDS_AT + 16, storage_id.0);
         block::seal(&mut block, IDENTITY_MAGIC);
         block
     }
 
-    /// Whose directory it is, and its number: 0 if it was made before directories had one.
+    /// Decodes the identity file. The storage id is 0 in a directory of Oarlock 0.1.
     pub(crate) fn decode(block: &[u8]) -> Result<(Self, StorageId), BlockFault> {
         if block.len() != IDENTITY_BYTES {
             return Err(BlockFault::Damaged);
@@ -49,8 +49,8 @@ impl Identity {
     }
 }
 
-/// The second copy of the hard state. It is written after the batch that holds the first copy is
-/// durable, so it also attests that this batch once was.
+/// The second copy of the hard state. It is written after the batch with the first copy is durable,
+/// so it also proves that the batch existed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct VoteSlot {
     pub(crate) identity: Identity,
@@ -58,7 +58,7 @@ pub(crate) struct VoteSlot {
     pub(crate) hard_state: HardState,
     /// The batch that holds the first copy.
     pub(crate) batch: u64,
-    /// Whether that batch holds nothing else, so that this slot can stand in for it.
+    /// Whether that batch holds nothing else, so that it can be rebuilt from this slot.
     pub(crate) alone: bool,
 }
 
@@ -76,6 +76,7 @@ impl VoteSlot {
         for (i, field) in fields.into_iter().enumerate() {
             put_u64(&mut block, FIELDS_AT + 8 * i, field);
         }
+
         let vote = if self.hard_state.voted_for.is_some() { HAS_VOTE } else { 0 };
         let alone = if self.alone { ALONE } else { 0 };
         put_u32(&mut block, FIELDS_AT + 48, vote | alone);
@@ -87,6 +88,7 @@ impl VoteSlot {
         if block.len() != SLOT_BYTES {
             return Err(BlockFault::Damaged);
         }
+
         block::check(block, SLOT_MAGIC)?;
         let field = |i: usize| get_u64(block, FIELDS_AT + 8 * i);
         let flags = get_u32(block, FIELDS_AT + 48);
@@ -110,8 +112,8 @@ mod tests {
     #[test]
     fn blocks_come_back_as_they_were() {
         let identity = Identity { cluster_id: 5, node_id: 6 };
-        let directory = StorageId(7);
-        assert_eq!(Identity::decode(&identity.encode(directory)), Ok((identity, directory)));
+        let storage_id = StorageId(7);
+        assert_eq!(Identity::decode(&identity.encode(storage_id)), Ok((identity, storage_id)));
         for (voted_for, alone) in [(None, false), (Some(0), true), (Some(9), false)] {
             let slot = VoteSlot {
                 identity,

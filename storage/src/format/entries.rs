@@ -1,4 +1,4 @@
-//! A batch with its entries: put together in one piece of memory, and taken apart again.
+//! Encodes a batch with its entries into one buffer, and splits it into entries again.
 
 use super::SECTOR_BYTES;
 use super::batch::{BATCH_HEADER_BYTES, BatchHeader, TRAILER_BYTES, extent, trailer, zero_sectors};
@@ -13,20 +13,21 @@ pub(crate) fn extent_of(entries: &[Entry]) -> usize {
     extent(entries.iter().map(|entry| ENTRY_FRAME_BYTES + entry.data.len()).sum())
 }
 
-/// Writes the batch of `entries` to `room`, and zeros behind it. Of `header` the caller fills in what does not follow
-/// from the entries. Returns the new chain value.
-pub(crate) fn encode_batch(room: &mut [u8], header: BatchHeader, entries: &[Entry]) -> u32 {
+/// Encodes a batch of `entries` into `buffer`, and zeroes the rest of the buffer. The fields of
+/// `header` that describe the entries are filled in here. Returns the new chain value.
+pub(crate) fn encode_batch(buffer: &mut [u8], header: BatchHeader, entries: &[Entry]) -> u32 {
     let mut at = BATCH_HEADER_BYTES;
     for entry in entries {
         let len = u32::try_from(entry.data.len()).expect("an entry is smaller than 4 GiB");
-        let (frame, behind) = room[at..].split_at_mut(ENTRY_FRAME_BYTES);
+        let (frame, rest) = buffer[at..].split_at_mut(ENTRY_FRAME_BYTES);
         frame[..8].copy_from_slice(&entry.id.term.to_le_bytes());
         frame[8..12].copy_from_slice(&len.to_le_bytes());
         frame[12] = entry.tag;
-        behind[..entry.data.len()].copy_from_slice(&entry.data);
+        rest[..entry.data.len()].copy_from_slice(&entry.data);
         at += ENTRY_FRAME_BYTES + entry.data.len();
     }
-    room[at..].fill(0);
+
+    buffer[at..].fill(0);
     let mut header = BatchHeader {
         first: entries.first().map_or(EntryId::default(), |entry| entry.id),
         last_term: entries.last().map_or(0, |entry| entry.id.term),
@@ -36,11 +37,12 @@ pub(crate) fn encode_batch(room: &mut [u8], header: BatchHeader, entries: &[Entr
         ..header
     };
     let trailer_at = header.extent() - TRAILER_BYTES;
-    put_u64(room, trailer_at, trailer(header.salt, header.number));
-    header.payload_crc = crc32fast::hash(&room[BATCH_HEADER_BYTES..trailer_at]);
+    put_u64(buffer, trailer_at, trailer(header.salt, header.number));
+    header.payload_crc = crc32fast::hash(&buffer[BATCH_HEADER_BYTES..trailer_at]);
+
     // The first sector will hold the header, so it is not zero.
-    header.unchanged_sectors = zero_sectors(&room[SECTOR_BYTES..header.extent()]);
-    header.encode(room)
+    header.unchanged_sectors = zero_sectors(&buffer[SECTOR_BYTES..header.extent()]);
+    header.encode(buffer)
 }
 
 /// A batch without entries, and the new chain value.
@@ -63,12 +65,13 @@ pub(crate) struct RawEntry<'a> {
     pub(crate) data: &'a [u8],
 }
 
-/// Takes the first entry off `payload`, the bytes of a batch's entries; `None` if it is cut short.
+/// Splits the first entry off `payload`, a batch's encoded entries. Returns `None` if it is
+/// incomplete.
 pub(crate) fn split_entry<'a>(payload: &mut &'a [u8]) -> Option<RawEntry<'a>> {
-    let (frame, behind) = payload.split_first_chunk::<ENTRY_FRAME_BYTES>()?;
+    let (frame, rest) = payload.split_first_chunk::<ENTRY_FRAME_BYTES>()?;
     let term = u64::from_le_bytes(*frame.first_chunk().expect("eight of thirteen bytes"));
     let len = u32::from_le_bytes(frame[8..12].try_into().expect("four of thirteen bytes"));
-    let (data, behind) = behind.split_at_checked(len as usize)?;
-    *payload = behind;
+    let (data, rest) = rest.split_at_checked(len as usize)?;
+    *payload = rest;
     Some(RawEntry { term, tag: frame[12], data })
 }

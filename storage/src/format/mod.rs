@@ -1,5 +1,6 @@
-//! The layout of every file: little-endian, at fixed offsets, written by hand, so that a directory depends on no codec. It
-//! does no I/O. `docs/wal-format.md` and `docs/snapshot-format.md` have the tables.
+//! The layout of every file. Fields are little-endian and at fixed offsets, so that a directory
+//! depends on no serialisation library. This module does no I/O. `docs/wal-format.md` and
+//! `docs/snapshot-format.md` have the tables.
 
 mod batch;
 mod block;
@@ -23,26 +24,26 @@ pub(crate) use sector_sums::tests::encode as encode_sums;
 pub(crate) use sector_sums::{SectorSums, sums_bytes};
 pub(crate) use segment::SegmentHead;
 pub(crate) use snapshot::{FOOTER_BYTES, SnapshotFooter, SnapshotHead};
-pub(crate) use state::{Generation, SnapshotRef, StateCopy};
+pub(crate) use state::{Generation, LogState, SnapshotRef};
 
-/// The unit that a program can write: a disk writes each sector whole or not at all, unless the power fails
-/// while it writes another one of the same block ([`crate::fs::Fs::block_bytes`]).
+/// The logical sector. A disk writes it completely or not at all, but a power cut can also destroy
+/// the other sectors of the same block ([`crate::fs::Fs::block_bytes`]).
 pub(crate) const SECTOR_BYTES: usize = 512;
-/// The head of a segment or a snapshot: one page of a usual file system.
+/// The size of a segment's or snapshot's head: one page.
 pub(crate) const HEAD_BYTES: usize = 4096;
-/// The piece of a snapshot's content that one CRC covers.
+/// The size of a chunk: the piece of a snapshot's content that one CRC covers.
 pub(crate) const CHUNK_BYTES: usize = 64 * 1024;
 
 /// Whether `bytes` are zeros only.
 pub(crate) fn is_zero(bytes: &[u8]) -> bool {
-    // In blocks without an early exit inside, which compile to wide loads.
+    // The inner loop has no early exit, so it compiles to vector instructions.
     let mut blocks = bytes.chunks_exact(64);
     blocks.by_ref().all(|block| block.iter().fold(0, |any, byte| any | byte) == 0)
         && blocks.remainder().iter().all(|byte| *byte == 0)
 }
 
-/// Blocks whose checksum is right and whose fields are anything: what a bug could write, or a
-/// checksum let pass. Each is taken or refused, and never makes a reader fall over.
+/// Decodes blocks with a valid checksum and arbitrary fields, as a bug could write them. A reader
+/// must accept or refuse each, and never panic.
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -73,8 +74,9 @@ mod tests {
             _ = VoteSlot::decode(&block(SLOT_BYTES, *b"OARLKVOT", &fields));
             _ = SnapshotHead::decode(&block(HEAD_BYTES, *b"OARLKSNP", &fields));
             if let Ok((footer, _)) = SnapshotFooter::decode(&block(FOOTER_BYTES, *b"OARLKSNE", &fields)) {
-                // What it says of lengths is added up before anything is read.
-                let (table, file) = (footer.table_at(), footer.file_bytes());
+                // The lengths in the footer are added up before anything is read.
+                let table = footer.table_at();
+                let file = footer.file_bytes();
                 prop_assert!(file.is_none() || table.is_some() && table < file, "{:?}", footer);
             }
         }

@@ -1,5 +1,7 @@
-//! The checksum of each sector of a file before it became a segment. Oarlock 0.1 made some segments of old ones without
-//! filling them with zeros; there this tells a sector that no write has reached from a damaged one.
+//! The checksums of a recycled segment's old sectors.
+//!
+//! Oarlock 0.1 reused old segment files without zeroing them. In such a file, these checksums tell
+//! a sector that was never rewritten from a damaged one.
 
 use super::SECTOR_BYTES;
 use super::block::get_u32;
@@ -26,14 +28,15 @@ impl SectorSums {
         Some(Self(sectors.map(|nth| get_u32(bytes, nth * SUM_BYTES)).collect()))
     }
 
-    /// Whether the sector at `at` held just this.
+    /// Whether `sector` equals the old content at offset `at`.
     pub(crate) fn holds(&self, at: u64, sector: &[u8]) -> bool {
         self.0[sector_of(at)] == crc32fast::hash(sector)
     }
 
-    /// `bytes`, from `at` to the end of the file, as they would be if the file had been full of zeros before it was
-    /// written to: a sector that is as it was before is zeros here, and one of zeros that was not is none.
-    pub(crate) fn as_if_on_zeros(&self, at: usize, bytes: &[u8]) -> Vec<u8> {
+    /// Translates `bytes`, the file from offset `at` to its end, into what a zero-filled segment
+    /// would hold. A sector with its old content becomes zeros, and a sector that was overwritten
+    /// with zeros becomes non-zero.
+    pub(crate) fn as_if_zero_filled(&self, at: usize, bytes: &[u8]) -> Vec<u8> {
         let mut bytes = bytes.to_vec();
         let sums = &self.0[sector_of(at as u64)..];
         for (sector, before) in bytes.chunks_mut(SECTOR_BYTES).zip(sums) {
@@ -72,7 +75,7 @@ pub(crate) mod tests {
         let sums = SectorSums::decode(&kept, 8192, crc).unwrap();
         let mut bytes = [[1; 512], [0; 512], [9; 512]].concat();
         bytes.resize(4096, 0);
-        let found = sums.as_if_on_zeros(4096, &bytes);
+        let found = sums.as_if_zero_filled(4096, &bytes);
         assert!(crate::format::is_zero(&found[..512]), "as before");
         assert_eq!(found[512..1024], [0xff; 512], "zeros that were not there");
         assert_eq!(found[1024..1536], [9; 512], "something new");

@@ -1,10 +1,11 @@
-//! The first 4 KiB of a segment. It holds a copy of everything that the segments before it add up
-//! to, apart from entries: so any run of segments up to the last can be understood without the
-//! ones before it, and removing old segments never loses the hard state.
+//! The head of a segment: its first 4 KiB.
+//!
+//! The head holds the state after all earlier segments, except for their entries. So the log can be
+//! read from any segment on, and removing old segments never loses the hard state.
 
 use super::block::{self, BlockFault, FIELDS_AT, Since, get_u32, get_u64, put_u32, put_u64};
 use super::sector_sums::sums_bytes;
-use super::state::{Generation, REF_BYTES, SnapshotRef, StateCopy};
+use super::state::{Generation, LogState, REF_BYTES, SnapshotRef};
 use super::{HEAD_BYTES, Identity, SECTOR_BYTES};
 use crate::HardState;
 
@@ -14,7 +15,7 @@ const HAS_VOTE: u32 = 1;
 const HAS_CURRENT: u32 = 2;
 const HAS_PREVIOUS: u32 = 4;
 const LAST_TERM_KNOWN: u32 = 8;
-const STANDS_ON_OTHERS: u32 = 16;
+const RECYCLED: u32 = 16;
 const KNOWN_FLAGS: u32 = 31;
 
 const SUMS_CRC_AT: usize = 120 + 2 * REF_BYTES;
@@ -25,21 +26,23 @@ const BLOCK_BYTES_AT: usize = SUMS_CRC_AT + 4;
 pub(crate) struct SegmentHead {
     pub(crate) identity: Identity,
     pub(crate) number: u64,
-    /// Random: bytes of an earlier file on the same blocks cannot pass for this one's.
+    /// A random number in every batch, so that stale bytes of another file cannot pass for this
+    /// one's.
     pub(crate) salt: u64,
     pub(crate) file_bytes: u64,
     pub(crate) first_batch: u64,
-    /// The chain value at the end of the segment before.
+    /// The chain value at the end of the previous segment.
     pub(crate) previous_chain: u32,
-    /// How many batches were in it, synced, before it got its name.
+    /// The number of *born* batches: those that were already in the file, and synced, when it got
+    /// its name. Recovery creates such files.
     pub(crate) born_batches: u64,
-    /// The CRC of the sums, which follow the head, of the sectors as they were before anything of this
-    /// segment was written; `None` if they were zeros.
+    /// For a recycled segment, the CRC of the old sectors' checksums, which follow the head. `None`
+    /// for a zero-filled segment.
     pub(crate) sums_crc: Option<u32>,
-    /// Batches that are appended begin at a multiple of this. Those that were in the file before it got its name
-    /// follow each other without gaps.
+    /// Appended batches begin at a multiple of this size. Born batches follow each other without
+    /// padding.
     pub(crate) block_bytes: u32,
-    pub(crate) state: StateCopy,
+    pub(crate) state: LogState,
 }
 
 impl SegmentHead {
@@ -49,7 +52,7 @@ impl SegmentHead {
         HEAD_BYTES as u64 + sums_bytes.next_multiple_of(u64::from(self.block_bytes))
     }
 
-    /// How many bytes before that belong to nothing: the rest of a block.
+    /// The padding before the first batch.
     pub(crate) fn gap_bytes(&self) -> u64 {
         let sums_bytes = self.sums_crc.map_or(0, |_| sums_bytes(self.file_bytes));
         self.batches_at() - HEAD_BYTES as u64 - sums_bytes
@@ -75,25 +78,31 @@ impl SegmentHead {
         for (i, field) in fields.into_iter().enumerate() {
             put_u64(&mut block, FIELDS_AT + 8 * i, field);
         }
+
         let mut flags = 0;
         if state.hard_state.voted_for.is_some() {
             flags |= HAS_VOTE;
         }
+
         if state.last_term.is_some() {
             flags |= LAST_TERM_KNOWN;
         }
+
         if let Some(current) = state.current {
             flags |= HAS_CURRENT;
             current.encode(&mut block, 120);
         }
+
         if let Some(previous) = state.previous {
             flags |= HAS_PREVIOUS;
             previous.encode(&mut block, 120 + REF_BYTES);
         }
+
         if let Some(crc) = self.sums_crc {
-            flags |= STANDS_ON_OTHERS;
+            flags |= RECYCLED;
             put_u32(&mut block, SUMS_CRC_AT, crc);
         }
+
         put_u32(&mut block, 112, self.previous_chain);
         put_u32(&mut block, 116, flags);
         let since = if self.block_bytes as usize != SECTOR_BYTES {
@@ -116,6 +125,7 @@ impl SegmentHead {
         if flags & !KNOWN_FLAGS != 0 {
             return Err(BlockFault::Damaged);
         }
+
         let when = |flag: u32| flags & flag != 0;
         let block_bytes = match get_u32(block, BLOCK_BYTES_AT) {
             0 => SECTOR_BYTES as u32,
@@ -131,8 +141,8 @@ impl SegmentHead {
             first_batch: field(5),
             born_batches: field(6),
             previous_chain: get_u32(block, 112),
-            sums_crc: when(STANDS_ON_OTHERS).then(|| get_u32(block, SUMS_CRC_AT)),
-            state: StateCopy {
+            sums_crc: when(RECYCLED).then(|| get_u32(block, SUMS_CRC_AT)),
+            state: LogState {
                 last_index: field(7),
                 last_term: when(LAST_TERM_KNOWN).then(|| field(8)),
                 generation: Generation(field(9)),
@@ -169,7 +179,7 @@ mod tests {
             born_batches: 8,
             sums_crc: Some(16),
             block_bytes: 4096,
-            state: StateCopy {
+            state: LogState {
                 hard_state: HardState { current_term: 9, voted_for: Some(10) },
                 generation: Generation(11),
                 last_index: 12,
@@ -183,7 +193,7 @@ mod tests {
     #[test]
     fn a_head_comes_back_as_it_was() {
         let full = sample();
-        let bare = SegmentHead { state: StateCopy::default(), sums_crc: None, ..full };
+        let bare = SegmentHead { state: LogState::default(), sums_crc: None, ..full };
         let old = SegmentHead { block_bytes: 512, ..full };
         for head in [full, bare, old] {
             assert_eq!(SegmentHead::decode(&head.encode()), Ok(head));

@@ -11,13 +11,14 @@ const FOOTER_MAGIC: [u8; 8] = *b"OARLKSNE";
 /// The length of the footer, which ends the file.
 pub(crate) const FOOTER_BYTES: usize = 64;
 
-/// The head. It names the cluster and not the node, so that equal snapshots are equal files on every node.
+/// The head. It names the cluster and not the node, so that equal snapshots are equal files on
+/// every node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SnapshotHead {
     pub(crate) cluster_id: u64,
     pub(crate) last_included: EntryId,
-    /// The earlier file whose content comes before this one's, with all that comes before it. Only the third format has this: a
-    /// program that does not know of it would take a part for the whole.
+    /// The earlier file on which this one builds; that file's content comes first. Only format 3
+    /// has this field, because an older program would mistake a part for the whole.
     pub(crate) below: Option<SnapshotRef>,
 }
 
@@ -40,8 +41,8 @@ impl SnapshotHead {
         block
     }
 
-    /// The CRC of all that is neither content nor head: configuration and table; and, in front of them, of what
-    /// the head says of the file below, so that the footer vouches for that one too.
+    /// The CRC of `table`, which is the configuration and the chunks' CRCs. It also covers the
+    /// reference `below`, so that the footer vouches for the earlier file too.
     pub(crate) fn table_crc(&self, table: &[u8]) -> u32 {
         let mut hasher = crc32fast::Hasher::new();
         if let Some(below) = &self.below {
@@ -57,15 +58,15 @@ impl SnapshotHead {
         assert_eq!(block.len(), HEAD_BYTES, "the caller reads a whole head");
         block::check(block, HEAD_MAGIC)?;
         let field = |i: usize| get_u64(block, FIELDS_AT + 8 * i);
-        // The first entry has the number 1.
+        // Entries start at index 1, so an index of 0 means that there is no reference.
         let below =
             Some(SnapshotRef::decode(block, BELOW_AT)).filter(|b| b.last_included.index > 0);
         Ok(Self { cluster_id: field(0), last_included: EntryId::new(field(1), field(2)), below })
     }
 }
 
-/// The footer: how long the parts are, and the CRC of the two small ones. Known only when all the
-/// content has been written, hence at the end.
+/// The footer: the lengths of the file's sections, and the CRC of the configuration and the table.
+/// These are known only after the content is written, so they come last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SnapshotFooter {
     pub(crate) last_included: EntryId,
@@ -100,7 +101,7 @@ impl SnapshotFooter {
         Ok((footer, get_u32(block, 8)))
     }
 
-    /// Where the configuration begins: right behind the content.
+    /// The offset of the configuration, directly after the content.
     pub(crate) fn table_at(&self) -> Option<u64> {
         self.content_bytes.checked_add(HEAD_BYTES as u64)
     }
@@ -134,6 +135,7 @@ mod tests {
         for head in [whole, part] {
             assert_eq!(SnapshotHead::decode(&head.encode()), Ok(head));
         }
+
         let another = SnapshotHead { below: Some(SnapshotRef { footer_crc: 7, ..below }), ..whole };
         assert_ne!(part.table_crc(b"table"), another.table_crc(b"table"));
         let footer = SnapshotFooter {

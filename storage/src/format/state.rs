@@ -1,4 +1,4 @@
-//! The state that a log has besides its entries: the hard state, and which snapshots are current.
+//! A log's state apart from its entries: the hard state, and the current and previous snapshots.
 
 use super::block::{get_u32, get_u64, put_u32, put_u64};
 use crate::{EntryId, HardState};
@@ -17,15 +17,15 @@ impl Generation {
 /// How many bytes a [`SnapshotRef`] takes.
 pub(super) const REF_BYTES: usize = 32;
 
-/// The reference of the log to a snapshot, which tells its file from every other.
+/// The log's reference to a snapshot, which identifies its file exactly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SnapshotRef {
     pub(crate) last_included: EntryId,
     pub(crate) content_bytes: u64,
     /// The CRC of the snapshot's footer, which covers everything else in the file.
     pub(crate) footer_crc: u32,
-    /// The log held another history, or ended before it, and was dropped: nothing from before this
-    /// snapshot can stand in for it.
+    /// Whether the log before this snapshot was dropped, for example because it conflicted with the
+    /// snapshot or ended before it. Such a snapshot has no fallback.
     pub(crate) resets_log: bool,
 }
 
@@ -48,24 +48,25 @@ impl SnapshotRef {
     }
 }
 
-/// The state behind some batch, without the entries.
+/// The state of the log after some batch, without the entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct StateCopy {
+pub(crate) struct LogState {
     pub(crate) hard_state: HardState,
     pub(crate) generation: Generation,
-    /// The last entry of the log at that point. `None` for the term if the entry itself was dropped
-    /// with an old segment and its successors were truncated.
+    /// The last index of the log.
     pub(crate) last_index: u64,
+    /// The term at `last_index`; `None` if that entry was purged and all later ones were truncated.
     pub(crate) last_term: Option<u64>,
     /// The current snapshot.
     pub(crate) current: Option<SnapshotRef>,
-    /// The one before it, kept so that the current one may be lost, but for files that both are in.
+    /// The previous snapshot, kept as a fallback. It does not help if a file that both share is
+    /// damaged.
     pub(crate) previous: Option<SnapshotRef>,
 }
 
-impl StateCopy {
-    /// The log behind this index must be kept: the previous snapshot and the entries behind it can
-    /// replace the current one.
+impl LogState {
+    /// The index after which the log must be kept, so that the previous snapshot and the log can
+    /// replace the current snapshot.
     pub(crate) fn floor(&self) -> u64 {
         match (self.current, self.previous) {
             (None, _) => 0,
@@ -74,8 +75,8 @@ impl StateCopy {
         }
     }
 
-    /// Takes `mark` as the current snapshot. With `replaces_damaged`, the one that was current is
-    /// forgotten instead of kept as the previous one.
+    /// Makes `mark` the current snapshot. The old one becomes the previous snapshot, unless
+    /// `replaces_damaged` is set.
     pub(crate) fn take_mark(&mut self, mark: SnapshotRef, replaces_damaged: bool) {
         if !replaces_damaged {
             self.previous = self.current;
@@ -99,7 +100,7 @@ mod tests {
             footer_crc: 0,
             resets_log,
         };
-        let mut state = StateCopy::default();
+        let mut state = LogState::default();
         assert_eq!(state.floor(), 0);
         state.take_mark(mark(10, false), false);
         assert_eq!(state.floor(), 0, "without a previous snapshot the whole log stands in");

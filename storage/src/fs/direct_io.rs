@@ -1,10 +1,12 @@
-//! Writes logs around the page cache (`O_DIRECT`), where the file system can do that.
+//! Writes the log with direct I/O (`O_DIRECT`), where the file system supports it.
 //!
-//! A log is not read before it is opened again. A copy of it in the page cache would take memory, and it would take the
-//! system a third of the processor time of a write of 4 KiB and its sync, half of that of 1 MiB.
+//! The log is not read until the next recovery, so a copy in the page cache only wastes memory.
+//! Making the copy also costs a third of the kernel's processor time for a 4 KiB write and its
+//! sync, and half for 1 MiB.
 //!
-//! Such a write consists of whole sectors, and lies in memory at a page's border (`write_buffer`). Other writes, and all
-//! on a file system that refuses these, go through the cache; the two may be mixed, and a sync makes both durable.
+//! A direct write must consist of whole sectors, from page-aligned memory (see `write_buffer`). All
+//! other writes go through the page cache, as do all writes on a file system without direct I/O.
+//! The two kinds can be mixed, and a sync makes both durable.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -16,25 +18,28 @@ use rustix::fs::OFlags;
 
 use super::PAGE_BYTES;
 
-/// Where in a file such a write may begin and end. A disk with larger sectors refuses it, and gets ordinary writes.
+/// The alignment of a direct write's offset and length. A disk with larger sectors refuses the
+/// write, and gets ordinary writes from then on.
 const SECTOR_BYTES: usize = 512;
 
-/// A file that is written around the page cache.
+/// A file opened for direct I/O.
 pub(super) struct DirectFile {
     file: File,
-    /// The disk refused such a write, and is not asked again.
+    /// Whether the disk has refused a direct write. No more are tried then.
     is_refused: AtomicBool,
 }
 
 impl DirectFile {
-    /// Opens an existing file once more; `None` if the file system does not let it be written so.
+    /// Opens a second handle to an existing file. Returns `None` if the file system has no direct
+    /// I/O.
     pub(super) fn open(path: &Path) -> Option<Self> {
         let flags = i32::try_from(OFlags::DIRECT.bits()).ok()?;
         let file = OpenOptions::new().write(true).custom_flags(flags).open(path).ok()?;
         Some(Self { file, is_refused: AtomicBool::new(false) })
     }
 
-    /// Writes all of `bytes` at `offset`. False if that is not possible here: then the caller writes them in another way.
+    /// Writes all of `bytes` at `offset`. Returns false if direct I/O cannot do it; the caller then
+    /// uses an ordinary write.
     pub(super) fn write(&self, bytes: &[u8], offset: u64) -> io::Result<bool> {
         self.write_with(bytes, offset, |bytes, offset| self.file.write_all_at(bytes, offset))
     }
@@ -52,6 +57,7 @@ impl DirectFile {
         if !is_aligned || self.is_refused.load(Ordering::Relaxed) {
             return Ok(false);
         }
+
         match write(bytes, offset) {
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
                 self.is_refused.store(true, Ordering::Relaxed);
@@ -93,6 +99,7 @@ mod tests {
             assert!(found[1024..][..len] == *bytes, "the bytes that were written: {len}");
             assert!(found[..1024].iter().all(|byte| *byte == 1));
         }
+
         let before = std::fs::read(&path).unwrap();
         let bytes = buffer.room(1024).unwrap();
         assert!(!file.write(bytes, 1000).unwrap(), "not at a sector's border");

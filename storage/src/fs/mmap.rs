@@ -15,30 +15,35 @@ impl SnapshotBytes for Mmap {
     }
 }
 
-/// Maps `len` bytes of `file` from `offset`. A file that is already too short is an error here instead of a signal later. Pages
-/// come into memory when they are read.
+/// Maps `len` bytes of `file` from `offset`. A file that is already too short gives an error here,
+/// not a signal later.
 ///
-/// The caller has verified the content through `read`, or has just written it, and it does not change any more: it is a complete
-/// snapshot, or the batches of a segment that takes no more.
+/// The caller has just written the content, or verified it through `read`. The content must never
+/// change again: it is a complete snapshot, or the batches of a closed segment.
 pub(crate) fn map(file: &File, offset: u64, len: usize) -> io::Result<Arc<dyn SnapshotBytes>> {
     if len == 0 {
         return Ok(Arc::new(Vec::new()));
     }
+
     let end = offset.checked_add(len as u64);
     if end.is_none_or(|end| file.metadata().is_ok_and(|metadata| metadata.len() < end)) {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    // SAFETY: the slice must not change while it is borrowed. Only this crate writes the file. A
-    // snapshot was written aside, by one writer that is complete, and about to be consumed, when the
-    // file is mapped; it is read-only by then, is renamed, and only ever unlinked. Of a segment only the bytes up to the
-    // end of its last batch are mapped, and it is not the last segment of the log: nothing is
-    // written to it any more except its seal, which stands behind that end; then it is only ever
-    // unlinked. Unlinking leaves the mapping and its pages in place. The directory's lock keeps
-    // other Oarlock processes away. The mapping is private and read-only, `offset + len` lies
-    // inside the file's length, compared just above, and the `Mmap` owns the address range until
-    // the last `Arc` to it is dropped. What remains is an outsider who overwrites or cuts the file
-    // by hand, or a disk that fails to read what it read before: that means SIGBUS on access,
-    // which operators are told. Where that can happen, mapping is to be switched off (`map_files`).
+
+    // SAFETY: The mapped bytes must not change while they are borrowed.
+    // - Only this crate writes the file, and the directory's lock keeps other Oarlock processes
+    //   out.
+    // - A snapshot is mapped when its only writer has finished and made it read-only. After that it
+    //   is only renamed and unlinked.
+    // - A segment is mapped only up to the end of its last batch, and only if it is not the last
+    //   segment. The one later write, the seal, lies after that end. Then it is only unlinked.
+    // - Unlinking leaves the mapping and its pages intact.
+    // - The mapping is read-only, `offset + len` lies within the file (checked above), and the
+    //   `Mmap` owns the address range until its last `Arc` is dropped.
+    //
+    // Two risks remain: another program changes or truncates the file, or the disk fails to read
+    // data again. Access then raises SIGBUS. The manual tells operators to turn `map_files` off
+    // where that can happen.
     let map = unsafe { MmapOptions::new().offset(offset).len(len).map(file)? };
     Ok(Arc::new(map))
 }

@@ -1,5 +1,5 @@
-//! The file operations that durable state needs. Everything else in this crate goes through [`Fs`], so that tests can
-//! replace the disk by one that loses writes, tears them, and fails on command.
+//! The file operations that the storage needs. All I/O in this crate goes through [`Fs`], so that
+//! tests can substitute a disk that loses writes, tears them, and fails on command.
 
 mod direct_io;
 mod mmap;
@@ -18,7 +18,7 @@ use crate::SnapshotBytes;
 pub(crate) use real::RealFs;
 pub(crate) use write_buffer::{PAGE_BYTES, WriteBuffer};
 
-/// A page of memory, which a disk can take around the page cache.
+/// An aligned page of memory, suitable for direct I/O.
 #[repr(align(4096))]
 pub(crate) struct Page(pub(crate) [u8; PAGE_BYTES]);
 
@@ -29,60 +29,62 @@ pub(crate) enum OpenMode {
     Read,
     /// An existing file, to read and write.
     Write,
-    /// A file for reading and writing that is empty now, whether or not it existed.
+    /// A new or truncated file, to read and write.
     Create,
-    /// As `Write`, of a log: it is not read before it is opened again, so it need not stay in the page cache.
+    /// Like `Write`, for a log segment. A segment is not read until the next recovery, so it may
+    /// bypass the page cache.
     WriteLog,
-    /// As `Create`, of a log.
+    /// Like `Create`, for a log segment.
     CreateLog,
 }
 
 impl OpenMode {
-    /// Whether the file is empty now.
+    /// Whether this mode creates or truncates the file.
     pub(crate) fn creates(self) -> bool {
         matches!(self, Self::Create | Self::CreateLog)
     }
 
-    /// Whether the file is an existing one that is written.
+    /// Whether this mode writes to an existing file.
     #[cfg(any(test, feature = "power-cut"))]
     pub(crate) fn rewrites(self) -> bool {
         matches!(self, Self::Write | Self::WriteLog)
     }
 }
 
-/// A file system, as far as we need one.
+/// The file system operations that the storage uses.
 pub(crate) trait Fs: Send + Sync {
-    /// How many bytes, at the same multiple of a file, one loss of power may spoil if any of them are being
-    /// written: the physical sector of the disk.
+    /// The size of a physical sector: the aligned block that a power cut can destroy while any part
+    /// of it is being written.
     ///
-    /// The largest that disks have, whatever this one says. The system reports the size of physical sectors as the
-    /// device claims it, and virtual disks, loop devices and USB adapters claim 512 bytes whatever is below them;
-    /// tmpfs, NFS, overlayfs and btrfs have no device to ask; and a directory may move to another disk.
+    /// This is the largest size that disks have, whatever the actual disk reports. Virtual disks,
+    /// loop devices and USB adapters claim 512 bytes regardless of the hardware; tmpfs, NFS,
+    /// overlayfs and btrfs have no device to ask; and a directory can be moved to another disk.
     fn block_bytes(&self) -> usize {
         4096
     }
-    /// Makes `dir` and its parents, and their names durable. Does nothing if it exists.
+    /// Durably creates `dir` and its parents. Does nothing if it exists.
     fn create_dir(&self, dir: &Path) -> io::Result<()>;
     /// Opens a file.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn FsFile>>;
-    /// Gives a file a new name, in place of the file that has it, in one step.
+    /// Renames a file atomically, replacing any file of the new name.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a name.
     fn unlink(&self, path: &Path) -> io::Result<()>;
     /// The names in `dir`, sorted.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
-    /// What tells the file that has this name now from every other: its device and its inode.
+    /// The device and inode of the file at `path`.
     fn file_id(&self, path: &Path) -> io::Result<(u64, u64)> {
         let _ = path;
         Ok((0, 0))
     }
     /// Makes the names in `dir` durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
-    /// Takes the exclusive lock on the file at `path`, which is made if it is missing; `Err` of kind
-    /// [`io::ErrorKind::WouldBlock`] if another process has it. It is given back when the guard is dropped.
+    /// Takes the exclusive lock on the file at `path`, creating the file if needed. Fails with
+    /// [`io::ErrorKind::WouldBlock`] if another process holds it. Dropping the guard releases the
+    /// lock.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn LockGuard>>;
-    /// A lock that readers share and that keeps owners out, without making or writing the file; `None` if there
-    /// is none.
+    /// Takes a shared lock, which keeps owners out, without creating or writing the file. Returns
+    /// `None` if the file does not exist.
     fn lock_to_read(&self, path: &Path) -> io::Result<Option<Box<dyn LockGuard>>>;
 }
 
@@ -96,10 +98,9 @@ pub(crate) trait FsFile: Send + Sync {
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
     /// Makes content and length durable.
     fn sync_data(&self) -> io::Result<()>;
-    /// Takes away the permission to write, for later openers.
+    /// Removes the file's write permission. Open handles can still write.
     fn set_read_only(&self) -> io::Result<()>;
-    /// Maps `len` bytes from `offset`, which must not be changed or cut off from now on. They come into memory when
-    /// they are read.
+    /// Memory-maps `len` bytes from `offset`. From now on they must not be changed or truncated.
     fn map(&self, offset: u64, len: usize) -> io::Result<Arc<dyn SnapshotBytes>>;
 }
 

@@ -1,4 +1,5 @@
-//! The operating system's files: the standard library's, but for logs (`direct_io`) and maps (`mmap`).
+//! The real file system. It uses the standard library, plus `direct_io` for logs and `mmap` for
+//! maps.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
@@ -19,12 +20,14 @@ impl Fs for RealFs {
         if dir.is_dir() {
             return Ok(());
         }
+
         // An empty parent means the working directory.
         let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
         let parent = parent.unwrap_or_else(|| Path::new("."));
         if parent != dir {
             self.create_dir(parent)?;
         }
+
         match fs::create_dir(dir) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             _ => {}
@@ -42,6 +45,7 @@ impl Fs for RealFs {
                 _ = options.write(true).create(true).truncate(true);
             }
         }
+
         let file = options.open(path)?;
         let is_log = matches!(mode, OpenMode::WriteLog | OpenMode::CreateLog);
         let direct = if is_log { DirectFile::open(path) } else { None };
@@ -74,7 +78,7 @@ impl Fs for RealFs {
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn LockGuard>> {
-        // Not truncated: until it is locked, its text belongs to the owner.
+        // Do not truncate: until the lock is taken, the file's text is the current owner's.
         let mut options = OpenOptions::new();
         let file = options.read(true).write(true).create(true).truncate(false).open(path)?;
         locked(file, File::try_lock)
@@ -102,7 +106,7 @@ fn locked(
 
 struct RealFile {
     file: File,
-    /// The same file, to write a log around the page cache.
+    /// A second handle to the file, for direct I/O.
     direct: Option<DirectFile>,
 }
 
@@ -137,7 +141,7 @@ impl FsFile for RealFile {
     }
 }
 
-/// The system gives the lock back when the file is closed, however the process ends.
+/// A held lock. The operating system releases it when the file is closed, however the process ends.
 struct RealLock(File);
 
 impl LockGuard for RealLock {
@@ -149,7 +153,8 @@ impl LockGuard for RealLock {
 
 impl Drop for RealLock {
     fn drop(&mut self) {
-        // A program that is being started shares the open file for a moment, and the lock would last as long (flock(2)).
+        // Unlock explicitly. A child process that is being started shares the open file until it
+        // calls `exec`, and would keep the lock that long (flock(2)).
         drop(self.0.unlock());
     }
 }
@@ -158,12 +163,13 @@ impl Drop for RealLock {
 mod tests {
     use super::*;
 
-    /// An exclusive lock needs a file that is open for writing where the system makes it a lock on a range of
-    /// bytes, as it does on NFS.
+    /// Where locks are emulated by byte-range locks, as on NFS, an exclusive lock needs a file that
+    /// is open for writing.
     #[test]
     fn readers_share_the_lock_and_an_owner_has_it_alone() {
         let dir = tempfile::tempdir().unwrap();
-        let (fs, path) = (RealFs, dir.path().join("LOCK"));
+        let fs = RealFs;
+        let path = dir.path().join("LOCK");
         assert!(fs.lock_to_read(&path).unwrap().is_none(), "there is no lock file");
         let is_in_use = |error: io::Error| error.kind() == io::ErrorKind::WouldBlock;
         let owner = fs.lock(&path).unwrap();

@@ -1,36 +1,37 @@
-//! The memory that a log is written from: a huge page where the system has one.
+//! The memory from which the log is written: a huge page, if the system has one.
 //!
-//! A disk is told where data lies page by page, unless the pages lie side by side: of a huge page it is told once. That
-//! spares a fifth of the time of a write of 64 KiB and its sync, and a third with 256 KiB and more.
+//! For direct I/O, the kernel gives the disk one address per physically contiguous range, and a
+//! huge page is a single range. That saves a fifth of the time of a 64 KiB write and its sync, and
+//! a third from 256 KiB on.
 //!
-//! Each write lies behind the last one. A disk that has just taken data may hold it in its host's caches, and then it is
-//! slow to write to the same memory again.
+//! Successive writes use successive parts of the buffer. Memory that a device has just read can be
+//! slow to write again, because of caches on the host.
 
 use std::io;
 
 use memmap2::{Advice, MmapMut};
 
-/// The size of a huge page, and where in memory it begins.
+/// The size and alignment of a huge page.
 const HUGE_BYTES: usize = 2 << 20;
-/// Memory for a longer batch is given back behind it.
+/// A buffer that has grown beyond this size for one batch is freed at the next smaller batch.
 const KEPT_BYTES_MAX: usize = 4 << 20;
 
-/// Where a page of memory begins.
+/// The size and alignment of a normal page.
 pub(crate) const PAGE_BYTES: usize = 4 << 10;
 
 /// The memory that one thread writes from.
 #[derive(Default)]
 pub(crate) struct WriteBuffer {
-    /// Longer than `size` by a huge page, so that the part that is used can begin at one.
+    /// One huge page longer than `size`, so that the used part can be aligned to a huge page.
     memory: Option<MmapMut>,
     begin: usize,
     size: usize,
-    /// Where the next write goes, behind `begin`.
+    /// The offset of the next write, relative to `begin`.
     next: usize,
 }
 
 impl WriteBuffer {
-    /// Room for the next `len` bytes, at a page's border. It may hold bytes of earlier writes.
+    /// Returns `len` page-aligned bytes for the next write. They may hold data of earlier writes.
     pub(crate) fn room(&mut self, len: usize) -> io::Result<&mut [u8]> {
         let size = len.next_multiple_of(HUGE_BYTES).max(HUGE_BYTES);
         if self.size < size || self.size > KEPT_BYTES_MAX.max(size) {
@@ -41,9 +42,10 @@ impl WriteBuffer {
             let begin = memory.as_ptr().align_offset(HUGE_BYTES);
             *self = Self { memory: Some(memory), begin, size, next: 0 };
         }
+
         let at = if self.next + len <= self.size { self.next } else { 0 };
         self.next = (at + len).next_multiple_of(PAGE_BYTES);
-        let memory = self.memory.as_mut().expect("there is some for this length");
+        let memory = self.memory.as_mut().expect("memory was mapped above");
         Ok(&mut memory[self.begin + at..][..len])
     }
 }

@@ -1,4 +1,4 @@
-//! Makes a directory of a snapshot and a log that come from elsewhere: a backup, or a damaged directory.
+//! Creates a directory from a snapshot and a log that come from a backup or a damaged directory.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,17 +9,18 @@ use crate::{
 };
 use crate::{DiskOptions, DiskPersister};
 
-/// How many entries are written with one sync.
-const ENTRIES_A_BATCH: usize = 1024;
-/// The same in bytes, or a little more.
-const BYTES_A_BATCH: usize = 4 << 20;
+/// The most entries in one batch.
+const BATCH_ENTRIES_MAX: usize = 1024;
+/// A batch ends with the entry that brings it to this size.
+const BATCH_BYTES: usize = 4 << 20;
 
-/// A directory that is being written: first a snapshot, if there is one, then the log behind it. Every call is durable when it
-/// returns. Drop this before the directory is used.
+/// A directory under construction: first the snapshot, if any, then the entries after it. Each call
+/// is durable when it returns. Drop this value before a node opens the directory.
 pub struct Copy(DiskPersister);
 
 impl Copy {
-    /// Makes `dir`, or takes it if it is empty. `current_term` is the latest that is known; there is no vote in it.
+    /// Creates `dir`, which may exist if it is empty. The new directory has `current_term` and no
+    /// vote.
     pub fn begin(dir: &Path, identity: Identity, current_term: u64) -> Result<Self, StorageError> {
         let usual = DiskOptions::new(identity.node_id);
         let cluster_id = Some(identity.cluster_id);
@@ -42,7 +43,8 @@ impl Copy {
         Ok(Self(persister))
     }
 
-    /// Begins the snapshot, whose content is to be written by the caller.
+    /// Begins the snapshot. The caller writes its content, and passes the writer to
+    /// [`keep`](Self::keep).
     pub fn snapshot(&self, meta: SnapshotMeta) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         self.0.snapshot_stage().begin(meta, &[])
     }
@@ -52,13 +54,14 @@ impl Copy {
         self.0.save_state_and_snapshot(&Batch::default(), snapshot.finish()?).map(drop)
     }
 
-    /// Writes entries behind those that are there.
+    /// Appends entries to the log.
     pub fn append(&mut self, entries: &[Entry]) -> Result<(), StorageError> {
-        let (mut batch, mut bytes) = (Batch::default(), 0);
+        let mut batch = Batch::default();
+        let mut bytes = 0;
         for entry in entries {
             bytes += entry.data.len();
             batch.entries.push(entry.clone());
-            if batch.entries.len() >= ENTRIES_A_BATCH || bytes >= BYTES_A_BATCH {
+            if batch.entries.len() >= BATCH_ENTRIES_MAX || bytes >= BATCH_BYTES {
                 self.0.persist(&std::mem::take(&mut batch))?;
                 bytes = 0;
             }

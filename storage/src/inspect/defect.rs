@@ -23,7 +23,7 @@ impl fmt::Display for Defect {
 }
 
 impl Defect {
-    /// The defect that `error` is about; the error itself if it is about something else.
+    /// Converts an error about damage or a foreign file into a defect. Other errors are returned.
     pub(super) fn of(error: StorageError) -> Result<Self, StorageError> {
         match error {
             StorageError::Damaged { path, offset, what, .. } => Ok(Self { path, offset, what }),

@@ -1,11 +1,11 @@
-//! Everything in a directory, record by record, in the order of the log.
+//! Lists the content of a directory record by record, in log order.
 
 use std::fmt;
 use std::path::Path;
 
 use serde::Serialize;
 
-use super::Reading;
+use super::LockedDirectory;
 use super::snapshot::defects_of_snapshot;
 use super::walk::{Item, walk};
 use crate::disk::reading::scan::End;
@@ -18,14 +18,14 @@ use crate::{EntryId, StorageError};
 /// How much of an entry's data is shown.
 const PREVIEW_BYTES: usize = 32;
 
-/// One thing found in a directory.
+/// One record of a dump.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "record", rename_all = "snake_case")]
 #[expect(missing_docs, reason = "the fields are those of docs/wal-format.md, by the same names")]
 pub enum Record {
-    /// Whose directory it is.
+    /// The owner of the directory.
     Identity { cluster_id: u64, node_id: u64 },
-    /// The newest second copy of the hard state.
+    /// The newest slot of `VOTE`, the second copy of the hard state.
     Vote { generation: u64, current_term: u64, voted_for: Option<u64>, batch: u64 },
     /// The head of a segment.
     Segment { number: u64, file_bytes: u64, first_batch: u64, born_batches: u64, after: EntryId },
@@ -44,11 +44,11 @@ pub enum Record {
     },
     /// An entry of the batch before it.
     Entry { id: EntryId, tag: u8, len_bytes: usize, preview: String },
-    /// What stands behind the last batch of a segment: `seal`, `zeros` or `torn`.
+    /// What follows the last batch of a segment: `seal`, `zeros` or `torn`.
     End { segment: u64, offset: u64, what: &'static str },
     /// A snapshot file.
     Snapshot { last_included: EntryId, defects: usize },
-    /// Something that is not as it was written.
+    /// Damage.
     Defect { file: String, offset: u64, what: String },
 }
 
@@ -92,21 +92,25 @@ impl fmt::Display for Record {
 }
 
 impl Record {
-    /// What a batch changes beside its entries.
+    /// Formats a batch's changes other than its entries.
     fn changes(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self::Batch { current_term, voted_for, truncate_from, snapshot, resets_log, .. } = self
         else {
             return Ok(());
         };
+
         if let Some(term) = current_term {
             write!(f, ", term {term}")?;
         }
+
         if let Some(vote) = voted_for {
             write!(f, ", vote for {vote}")?;
         }
+
         if let Some(from) = truncate_from {
             write!(f, ", drops entries from {from} on")?;
         }
+
         if let Some(snapshot) = snapshot {
             let how = if *resets_log { ", in place of the log" } else { "" };
             write!(f, ", snapshot {snapshot} is current{how}")?;
@@ -115,10 +119,12 @@ impl Record {
     }
 }
 
-/// Shows `visit` everything in `dir`. Changes nothing, not even the lock file. Damage is a record; an
-/// error means that the directory could not be read, is in use, or has no log.
+/// Passes every record in `dir` to `visit`. Changes nothing, not even the lock file.
+///
+/// Damage is reported as a record. An error means that the directory is unreadable, is in use, or
+/// has no log.
 pub fn dump(dir: &Path, visit: &mut dyn FnMut(&Record)) -> Result<(), StorageError> {
-    let reading = Reading::begin(dir)?;
+    let reading = LockedDirectory::begin(dir)?;
     let files = &reading.files;
     let identity = reading.identity()?;
     visit(&Record::Identity { cluster_id: identity.cluster_id, node_id: identity.node_id });
@@ -130,12 +136,14 @@ pub fn dump(dir: &Path, visit: &mut dyn FnMut(&Record)) -> Result<(), StorageErr
             batch: slot.batch,
         });
     }
+
     for name in files.list()? {
         if let Some(last_included) = snapshot::id_of(&name) {
             let defects = defects_of_snapshot(files, &name, Some(identity.cluster_id))?;
             visit(&Record::Snapshot { last_included, defects: defects.len() });
         }
     }
+
     for segment in reading.segments()? {
         walk(files, identity, segment, &mut |item| match item {
             Item::Head(head) => visit(&of_head(head)),
@@ -188,7 +196,7 @@ fn of_batch(segment: u64, offset: u64, header: &BatchHeader) -> Record {
     }
 }
 
-/// The entries of a good batch, as far as they can be told apart.
+/// Visits the entries of a good batch, up to the first incomplete one.
 fn entries(header: &BatchHeader, batch: &[u8], visit: &mut dyn FnMut(&Record)) {
     let mut payload = &batch[BATCH_HEADER_BYTES..][..header.payload_bytes as usize];
     for nth in 0..u64::from(header.entry_count) {

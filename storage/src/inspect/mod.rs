@@ -1,8 +1,11 @@
-//! Reads a directory that no node is using, without changing a byte of it: `verify` finds every defect, `dump` shows every
-//! record. `repair` saves the readable part of a damaged directory in a new one, and `Copy` makes a directory from a backup.
+//! Tools for the directory of a stopped node.
 //!
-//! A directory in use is refused, with the process that uses it. A directory from which no node would start gives the same
-//! error here.
+//! [`verify()`] finds every defect and [`dump()`] shows every record; neither changes a byte.
+//! [`repair()`] saves the readable part of a damaged directory in a new one, and
+//! [`Copy`](struct@Copy) creates a directory from a backup.
+//!
+//! A directory in use is refused, and the error names the process that uses it. If a node would
+//! refuse the directory, these tools report the same error.
 
 mod copy;
 mod defect;
@@ -35,26 +38,27 @@ use crate::disk::{directory, segment};
 use crate::fs::{Fs, RealFs};
 use crate::{Identity, StorageError};
 
-/// A directory that is read, and the lock that keeps a node from starting meanwhile.
-struct Reading {
+/// A directory that is being read, with the lock that keeps a node from starting on it.
+struct LockedDirectory {
     files: Files,
     _lock: Option<LockFile>,
 }
 
-impl Reading {
+impl LockedDirectory {
     fn begin(dir: &Path) -> Result<Self, StorageError> {
         Self::begin_on(Arc::new(RealFs), dir)
     }
 
     fn begin_on(fs: Arc<dyn Fs>, dir: &Path) -> Result<Self, StorageError> {
         let files = Files::new(fs, dir);
-        // First, so that a directory that is not there is said so.
+        // List the directory first, so that a missing one is reported as missing.
         files.list()?;
         let lock = LockFile::acquire_to_read(&files)?;
         Ok(Self { files, _lock: lock })
     }
 
-    /// The node and cluster that it belongs to; an error if that cannot be told, or there is no log in it.
+    /// The node and cluster that the directory belongs to. Fails if they are unreadable, or there
+    /// is no log.
     fn identity(&self) -> Result<Identity, StorageError> {
         if let Some(identity) = directory::read_identity(&self.files)? {
             return Ok(identity);

@@ -1,7 +1,7 @@
-//! Repairs a directory from which no node starts.
+//! Repairs a directory that a node refuses to start from.
 //!
-//! The new directory belongs to a node with another id: a node that lost entries or votes must not vote again under its old
-//! id. The damaged directory stays beside the new one, as it was.
+//! The new directory gets a new node id, because a node that has lost entries or votes must not
+//! vote under its old id again. The damaged directory is kept unchanged beside the new one.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,12 +11,12 @@ use crate::DiskOptions;
 use crate::fs::{Fs, RealFs};
 use crate::{Identity, StorageError};
 
-/// Puts what can be saved of `dir` in its place, for a node with the id `new_node_id`, which no node had before; the damaged
-/// directory is kept beside it. A repair that was interrupted is repeated
-/// from its beginning, with the same id.
+/// Replaces `dir` with a directory that holds its readable part, for the node `new_node_id`, an id
+/// that was never used. The damaged directory is kept beside it. Repeat an interrupted repair with
+/// the same id.
 ///
-/// Refused with [`StorageError::Foreign`] if a node would start from the directory as it is, or if
-/// nothing in it can be saved: then start a new node with an empty directory.
+/// Fails with [`StorageError::Foreign`] if a node could start from the directory as it is, or if
+/// nothing can be saved. In the second case, start a new node with an empty directory.
 pub fn repair(dir: &Path, new_node_id: u64) -> Result<Repaired, StorageError> {
     let options = DiskOptions { prepare_spares: false, ..DiskOptions::new(new_node_id) };
     repair_on(&(Arc::new(RealFs) as Arc<dyn Fs>), &place_of(dir)?, &options)

@@ -1,4 +1,4 @@
-//! The newest state and log that can be read in the directory of a node, to be given to another node.
+//! Salvages the newest readable snapshot and log from a node's directory, for another node.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -9,50 +9,51 @@ use super::copy::Copy;
 use super::staging::Staging;
 use super::verify::verify_in;
 use super::walk::{Item, walk};
-use super::{Defect, Reading};
+use super::{Defect, LockedDirectory};
 use crate::disk::files::{Files, io_error};
 use crate::disk::reading::log_reader::{self, SalvagedLog};
 use crate::disk::{DiskOptions, segment, snapshot};
 use crate::fs::{Fs, RealFs};
 use crate::{Entry, EntryId, Identity, Snapshot, StorageError};
 
-/// The readable part of a directory. No node can use the directory while this exists.
+/// The readable part of a directory. No node can use the directory while this value exists.
 ///
-/// It may be changed before it is [put in place](Self::put_in_place): entries put behind the last, say.
+/// The fields may be changed, for example to append entries, before the result is
+/// [put in place](Self::put_in_place).
 pub struct Salvage {
-    /// The node and cluster that they belong to.
+    /// The node and cluster that the directory belongs to.
     pub identity: Identity,
     /// The newest term that is known.
     pub current_term: u64,
-    /// The newest snapshot that is whole.
+    /// The newest intact snapshot.
     pub snapshot: Option<Snapshot>,
-    /// The log behind it, up to the first defect. They may not all have been committed.
+    /// The entries after the snapshot, up to the first defect. Some may be uncommitted.
     pub entries: Vec<Entry>,
-    /// What is lost, in sentences; nothing, if a node would start from the directory as it is.
+    /// Descriptions of the lost data; empty if a node could start from the directory as it is.
     pub given_up: Vec<String>,
     fs: Arc<dyn Fs>,
     staging: Staging,
-    reading: Reading,
+    reading: LockedDirectory,
 }
 
 /// The result of a repair.
 #[derive(Debug)]
 pub struct Repaired {
-    /// Where the old directory is now, as it was.
+    /// The new path of the old directory, whose content is unchanged.
     pub evidence: PathBuf,
-    /// Whose directory the new one is.
+    /// The owner of the new directory.
     pub identity: Identity,
-    /// What it holds: the snapshot's last entry, and the entries behind it.
+    /// The last entry of the saved snapshot.
     pub snapshot: Option<EntryId>,
     /// The first and last of the entries that were saved.
     pub entries: Option<(EntryId, EntryId)>,
-    /// What is lost, in sentences; nothing, if the old directory was not damaged.
+    /// Descriptions of the lost data; empty if the old directory was not damaged.
     pub given_up: Vec<String>,
 }
 
 impl Salvage {
-    /// Reads all of `dir`, and changes nothing. [`StorageError::Foreign`] if there is nothing to be saved, or no other
-    /// directory could take its place.
+    /// Reads all of `dir` without changing it. Fails if nothing can be saved
+    /// ([`StorageError::Foreign`]), or if the directory is a mount point and so cannot be replaced.
     pub fn read(dir: &Path) -> Result<Self, StorageError> {
         Self::read_on(&(Arc::new(RealFs) as Arc<dyn Fs>), &place_of(dir)?)
     }
@@ -60,7 +61,7 @@ impl Salvage {
     /// [`read`](Self::read), on any file system.
     pub(crate) fn read_on(fs: &Arc<dyn Fs>, dir: &Path) -> Result<Self, StorageError> {
         let staging = Staging::of(Arc::clone(fs), dir)?;
-        let reading = Reading::begin_on(Arc::clone(fs), staging.old())?;
+        let reading = LockedDirectory::begin_on(Arc::clone(fs), staging.old())?;
         let is_damaged = verify_in(&reading)?.refusal.is_some();
         let identity = reading.identity()?;
         let Saved { current_term, snapshot, entries } = save(&reading.files, identity)?;
@@ -91,14 +92,16 @@ impl Salvage {
         self.entries.last().map_or(base.unwrap_or_default(), |entry| entry.id)
     }
 
-    /// Makes a directory of them for `identity`, in the place of the old one, which is kept beside it. If that is
-    /// interrupted, it is repeated from the beginning, for a node with the same id.
+    /// Replaces the old directory with a new one for `identity`, which holds the salvaged data. The
+    /// old directory is kept beside it.
+    ///
+    /// If this is interrupted, repeat it from the beginning with the same node id.
     pub fn put_in_place(self, identity: Identity) -> Result<Repaired, StorageError> {
         let usual = DiskOptions::new(identity.node_id);
         self.put_in_place_with(identity, &DiskOptions { prepare_spares: false, ..usual })
     }
 
-    /// [`put_in_place`](Self::put_in_place), with these options for what is written.
+    /// Like [`put_in_place`](Self::put_in_place), with these options for the new directory.
     pub(super) fn put_in_place_with(
         self,
         identity: Identity,
@@ -123,9 +126,10 @@ impl Salvage {
         self.reading.files.foreign("", what)
     }
 
-    /// Makes a directory that holds what could be read.
+    /// Writes the salvaged data to the staging directory.
     fn write(&self, options: &DiskOptions) -> Result<(), StorageError> {
-        let (fs, new_dir) = (Arc::clone(&self.fs), &self.staging.new_dir);
+        let fs = Arc::clone(&self.fs);
+        let new_dir = &self.staging.new_dir;
         let mut copy = Copy::begin_on(fs, new_dir, options, self.current_term)?;
         if let Some(snapshot) = &self.snapshot {
             let mut writer = copy.snapshot(snapshot.meta.clone())?;
@@ -138,11 +142,11 @@ impl Salvage {
     }
 }
 
-/// The directory itself, behind links. A directory on which a file system is mounted cannot be renamed, which is refused
-/// before everything is copied.
+/// Resolves symbolic links in `dir`. A mount point cannot be renamed, so it is refused here, before
+/// anything is copied.
 pub(super) fn place_of(dir: &Path) -> Result<PathBuf, StorageError> {
     let Ok(place) = dir.canonicalize() else {
-        // An interrupted repair may have moved it. Reading it tells what else is wrong.
+        // An interrupted repair may have moved the directory. Other problems show when it is read.
         let parent = dir.parent().unwrap_or(Path::new(""));
         return Ok(dir.read_link().map_or_else(|_| dir.into(), |place| parent.join(place)));
     };
@@ -160,7 +164,7 @@ struct Saved {
     entries: Vec<Entry>,
 }
 
-/// The newest snapshot that is whole, and the log up to the first defect, as far as it follows it.
+/// Reads the newest intact snapshot, and the entries that continue it up to the first defect.
 fn save(files: &Files, identity: Identity) -> Result<Saved, StorageError> {
     let mut ids: Vec<EntryId> =
         files.list()?.iter().filter_map(|name| snapshot::id_of(name)).collect();
@@ -176,6 +180,7 @@ fn save(files: &Files, identity: Identity) -> Result<Saved, StorageError> {
             Err(error) => return Err(error),
         }
     }
+
     let base = newest.as_ref().map_or(EntryId::default(), |found| found.meta.last_included);
     let SalvagedLog { entries, start_index, start_term, current_term } =
         log_reader::salvage(files, identity, base.index)?;
@@ -188,11 +193,13 @@ fn save(files: &Files, identity: Identity) -> Result<Saved, StorageError> {
     } else {
         term_at(base.index) == Some(base.term)
     };
+
     let entries = if follows {
         entries.into_iter().filter(|entry| entry.id.index > base.index).collect()
     } else {
         Vec::new()
     };
+
     if newest.is_none() && entries.is_empty() {
         let what = "nothing in it can be saved: start a new node with an empty directory";
         return Err(files.foreign("", what));
@@ -201,9 +208,10 @@ fn save(files: &Files, identity: Identity) -> Result<Saved, StorageError> {
     Ok(Saved { current_term, snapshot: newest, entries })
 }
 
-/// The entries and votes that the directory held and that are lost, in sentences. Entries up to `kept` are saved.
+/// Describes the entries and votes that are lost. The entries up to `kept` are saved.
 fn given_up(files: &Files, identity: Identity, kept: u64) -> Result<Vec<String>, StorageError> {
-    let (mut last_index, mut has_votes) = (0, false);
+    let mut last_index = 0;
+    let mut has_votes = false;
     let mut lost = Vec::new();
     for number in files.list()?.iter().filter_map(|name| segment::number_of(name)) {
         walk(files, identity, number, &mut |item| match item {
@@ -220,11 +228,13 @@ fn given_up(files: &Files, identity: Identity, kept: u64) -> Result<Vec<String>,
             Item::End(..) => {}
         })?;
     }
+
     if last_index > kept {
         lost.insert(0, format!("entries {} to {last_index}, at least", kept + 1));
     } else {
-        lost.insert(0, format!("entries behind {kept}, if there were any"));
+        lost.insert(0, format!("entries after {kept}, if there were any"));
     }
+
     if has_votes {
         lost.push("the votes of the old node id, which must not vote again".to_owned());
     }

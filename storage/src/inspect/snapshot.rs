@@ -19,16 +19,17 @@ pub struct SnapshotReport {
     pub cluster_id: Option<u64>,
     /// The last entry it covers.
     pub last_included: Option<EntryId>,
-    /// The last entry of the snapshot that it goes on from, if it does: whose file, with those that
-    /// one goes on from, has the first part of the state.
+    /// The last entry of the earlier snapshot on which this one builds, if any. That snapshot holds
+    /// the first part of the state.
     pub below: Option<EntryId>,
     /// The length of its content.
     pub content_bytes: Option<u64>,
     /// The length of the configuration in it.
     pub configuration_bytes: Option<u32>,
-    /// The checksum by which the log refers to it: equal for equal files, on every node.
+    /// The checksum by which the log refers to the file. Equal files have the same one on every
+    /// node.
     pub checksum: Option<u32>,
-    /// What is wrong, every piece of the content by itself.
+    /// The defects, with one for each damaged chunk.
     pub defects: Vec<Defect>,
 }
 
@@ -37,16 +38,16 @@ pub fn inspect_snapshot(path: &Path) -> Result<SnapshotReport, StorageError> {
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned());
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
     let files = Files::new(Arc::new(RealFs), dir.unwrap_or_else(|| Path::new(".")));
-    look_at(&files, &name.unwrap_or_default())
+    check_file(&files, &name.unwrap_or_default())
 }
 
-/// What is wrong with the snapshot called `name`, which is to be of cluster `cluster_id`.
+/// The defects of the snapshot file `name`, which must belong to the cluster `cluster_id`.
 pub(super) fn defects_of_snapshot(
     files: &Files,
     name: &str,
     cluster_id: Option<u64>,
 ) -> Result<Vec<Defect>, StorageError> {
-    let mut report = look_at(files, name)?;
+    let mut report = check_file(files, name)?;
     let is_another = |found: u64| cluster_id.is_some_and(|expected| expected != found);
     if report.cluster_id.is_some_and(is_another) {
         let what = "it is of another cluster".to_owned();
@@ -55,7 +56,7 @@ pub(super) fn defects_of_snapshot(
     Ok(report.defects)
 }
 
-fn look_at(files: &Files, name: &str) -> Result<SnapshotReport, StorageError> {
+fn check_file(files: &Files, name: &str) -> Result<SnapshotReport, StorageError> {
     let path = files.path(name);
     let mut report = SnapshotReport::default();
     let file = files.open(name, crate::fs::OpenMode::Read)?;
@@ -64,6 +65,7 @@ fn look_at(files: &Files, name: &str) -> Result<SnapshotReport, StorageError> {
         report.add(&path, len, "it is cut short");
         return Ok(report);
     }
+
     let head = SnapshotHead::decode(&file.read_at(0, HEAD_BYTES as u64)?);
     match head {
         Ok(head) => {
@@ -81,11 +83,12 @@ fn look_at(files: &Files, name: &str) -> Result<SnapshotReport, StorageError> {
             }
         }
     }
+
     let footer_at = len - FOOTER_BYTES as u64;
     match SnapshotFooter::decode(&file.read_at(footer_at, FOOTER_BYTES as u64)?) {
         Ok((footer, checksum)) => {
             report.checksum = Some(checksum);
-            report.look_behind(&file, &path, len, (head.ok(), footer))?;
+            report.check_table_and_content(&file, &path, len, (head.ok(), footer))?;
         }
         Err(fault) => report.add(&path, footer_at, format!("the footer: {fault}")),
     }
@@ -97,8 +100,8 @@ impl SnapshotReport {
         self.defects.push(Defect { path: PathBuf::from(path), offset, what: what.into() });
     }
 
-    /// The table and the content, whose lengths `footer` gives.
-    fn look_behind(
+    /// Checks the table and the content, whose lengths are in `footer`.
+    fn check_table_and_content(
         &mut self,
         file: &File,
         path: &Path,
@@ -111,16 +114,19 @@ impl SnapshotReport {
         if *self.last_included.get_or_insert(footer.last_included) != footer.last_included {
             self.add(path, footer_at, "head and footer are of two snapshots");
         }
+
         if footer.file_bytes() != Some(len) {
             self.add(path, footer_at, "the file is not as long as its footer says");
             return Ok(());
         }
+
         let table_at = footer.table_at().expect("it ends before the file does");
         let table = file.read_at(table_at, footer.table_bytes())?;
         if head.is_some_and(|head| head.table_crc(&table) != footer.table_crc) {
             self.add(path, table_at, "the table of checksums is wrong");
             return Ok(());
         }
+
         let crcs = &table[footer.configuration_bytes as usize..];
         let mut at = HEAD_BYTES as u64;
         for crc in crcs.chunks_exact(4) {

@@ -1,5 +1,6 @@
-//! The names beside a directory that is repaired: where the new one is made, where the old one goes, and what
-//! an interrupted repair has left there.
+//! The directories that a repair uses beside `DIR`: the new directory is staged as
+//! `DIR.unfinished`, and the old one is kept as `DIR.old-N`. Their presence also shows how far an
+//! interrupted repair had come.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,20 +11,21 @@ use crate::disk::lock_file::LockFile;
 use crate::fs::Fs;
 use crate::{Identity, StorageError};
 
-/// The file with the identity of a directory: the last to be removed.
+/// The identity file, which is removed last.
 const IDENTITY: &str = "IDENTITY";
 
-/// A directory and its neighbours.
+/// The paths involved in the repair of one directory.
 pub(super) struct Staging {
     fs: Arc<dyn Fs>,
     dir: PathBuf,
-    /// Where the new directory is made.
+    /// Where the new directory is staged.
     pub(super) new_dir: PathBuf,
-    /// Where the old one goes, or is already.
+    /// Where the old directory is kept.
     pub(super) evidence: PathBuf,
-    /// A repair was interrupted between its renames: the old directory has gone already.
+    /// Whether a repair was interrupted between its two renames, so that the old directory is
+    /// already at `evidence`.
     pub(super) is_moved: bool,
-    /// Something was left by a repair that was interrupted.
+    /// Whether an interrupted repair has left a staging directory.
     has_unfinished: bool,
 }
 
@@ -31,14 +33,14 @@ impl Staging {
     pub(super) fn of(fs: Arc<dyn Fs>, dir: &Path) -> Result<Self, StorageError> {
         let name = dir.file_name().unwrap_or(dir.as_os_str()).to_string_lossy().into_owned();
         let parent = parent_of(dir);
-        let there = fs.list(parent).map_err(|error| io_error("list", parent, error))?;
-        let is_there = |name: &String| there.contains(name);
+        let siblings = fs.list(parent).map_err(|error| io_error("list", parent, error))?;
+        let exists = |name: &String| siblings.contains(name);
         let old = |nth: u64| format!("{name}.old-{nth}");
         let nth = |other: &String| other.strip_prefix(&format!("{name}.old-"))?.parse().ok();
-        let last = there.iter().filter_map(nth).max().unwrap_or(0);
+        let last = siblings.iter().filter_map(nth).max().unwrap_or(0);
         let new = format!("{name}.unfinished");
-        let has_unfinished = is_there(&new);
-        let is_moved = !is_there(&name) && has_unfinished && last > 0;
+        let has_unfinished = exists(&new);
+        let is_moved = !exists(&name) && has_unfinished && last > 0;
         let evidence = old(if is_moved { last } else { last + 1 });
         Ok(Self {
             fs,
@@ -55,11 +57,13 @@ impl Staging {
         if self.is_moved { &self.evidence } else { &self.dir }
     }
 
-    /// Empties the directory that an interrupted repair for this node has left; refused if it belongs to another node.
+    /// Empties the staging directory that an interrupted repair has left. Fails if that repair was
+    /// for another node.
     pub(super) fn clear_unfinished(&self, identity: Identity) -> Result<(), StorageError> {
         if !self.has_unfinished {
             return Ok(());
         }
+
         let files = Files::new(Arc::clone(&self.fs), &self.new_dir);
         let _lock = LockFile::acquire(&files)?;
         match directory::read_identity(&files)? {
@@ -71,11 +75,14 @@ impl Staging {
             Some(_) => {}
             None => directory::check_nothing_is_lost(&files)?,
         }
+
         let names = files.list()?;
         for name in names.iter().filter(|name| *name != IDENTITY && !LockFile::is_name(name)) {
             files.unlink(name)?;
         }
-        // Without an identity, a directory must be empty.
+
+        // A directory without an identity file must be empty, so the other removals must be durable
+        // first.
         files.sync_dir()?;
         if names.iter().any(|name| name == IDENTITY) {
             files.unlink(IDENTITY)?;
@@ -83,10 +90,11 @@ impl Staging {
         files.sync_dir()
     }
 
-    /// Puts the old directory away, if it is still in its place, and then the new one there.
+    /// Renames the old directory to `evidence`, unless that is done, and moves the new one into its
+    /// place.
     ///
-    /// The directory is synced between the two: otherwise a crash might keep the second name and not the first, and the old
-    /// directory would have none.
+    /// The parent is synced between the two renames. Otherwise a crash could keep the second and
+    /// lose the first, and with it the old directory.
     pub(super) fn exchange(&self) -> Result<(), StorageError> {
         if !self.is_moved {
             self.rename(&self.dir, &self.evidence)?;

@@ -4,24 +4,24 @@ use std::path::Path;
 
 use super::snapshot::defects_of_snapshot;
 use super::walk::{Item, walk};
-use super::{Defect, Reading};
+use super::{Defect, LockedDirectory};
 use crate::disk::reading::log_reader::{self, Extent};
 use crate::disk::reading::scan::End;
-use crate::disk::recovery::{self, Judged};
+use crate::disk::recovery::{self, VerifiedDirectory};
 use crate::disk::{DiskOptions, segment, snapshot, vote};
 use crate::format::{BlockFault, SLOT_BYTES, SLOT_STRIDE, VoteSlot, is_zero};
 use crate::{EntryId, HardState, Identity, StorageError};
 
-/// What a directory holds that a node can start from.
+/// The state that a node would recover from a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Summary {
     /// The last durable term and vote.
     pub hard_state: HardState,
     /// The last entry of the current snapshot, if there is one, and the length of its content.
     pub snapshot: Option<(EntryId, u64)>,
-    /// How many entries are behind it.
+    /// The number of entries after the snapshot.
     pub entry_count: u64,
-    /// The last of them; without any, the snapshot's.
+    /// The last entry of the log, or of the snapshot if the log is empty.
     pub last: EntryId,
     /// How many segments the log has.
     pub segment_count: usize,
@@ -30,14 +30,13 @@ pub struct Summary {
 /// The result of reading a directory.
 #[derive(Debug)]
 pub struct Report {
-    /// What a node says instead of starting here, if it does.
+    /// The error with which a node would refuse to start, if it would.
     pub refusal: Option<StorageError>,
-    /// Everything that is wrong, whether or not a node starts in spite of it.
+    /// All defects, including those that do not keep a node from starting.
     pub defects: Vec<Defect>,
-    /// What is not wrong, but good to know: the rest of a write that a crash cut short, files that
-    /// the next start removes.
+    /// Harmless findings, such as a torn last write, or files that the next start removes.
     pub notes: Vec<String>,
-    /// What a node would start from, if it started.
+    /// The state that a node would recover, unless it refuses to start.
     pub summary: Option<Summary>,
 }
 
@@ -52,11 +51,11 @@ impl Report {
 ///
 /// An error means that it could not be read, is in use, or that there is no log in it.
 pub fn verify(dir: &Path) -> Result<Report, StorageError> {
-    verify_in(&Reading::begin(dir)?)
+    verify_in(&LockedDirectory::begin(dir)?)
 }
 
-/// The same of a directory that is being read.
-pub(super) fn verify_in(reading: &Reading) -> Result<Report, StorageError> {
+/// Like [`verify`], for a directory that is already locked.
+pub(super) fn verify_in(reading: &LockedDirectory) -> Result<Report, StorageError> {
     let mut report =
         Report { refusal: None, defects: Vec::new(), notes: Vec::new(), summary: None };
     let identity = match reading.identity() {
@@ -68,11 +67,11 @@ pub(super) fn verify_in(reading: &Reading) -> Result<Report, StorageError> {
         Err(error) => return Err(error),
     };
     let segment_bytes = DiskOptions::new(identity.node_id).segment_bytes;
-    match recovery::judge(&reading.files, identity, (true, segment_bytes)) {
-        Ok(judged) => {
-            report.summary = Some(summary(&judged));
-            if !judged.log.standby.is_empty() {
-                report.look_at_standby(reading, identity, segment_bytes)?;
+    match recovery::read_and_verify(&reading.files, identity, true, segment_bytes) {
+        Ok(verified) => {
+            report.summary = Some(summary(&verified));
+            if !verified.log.standby.is_empty() {
+                report.check_standby(reading, identity, segment_bytes)?;
             }
         }
         Err(error @ (StorageError::Damaged { .. } | StorageError::Foreign { .. })) => {
@@ -80,14 +79,15 @@ pub(super) fn verify_in(reading: &Reading) -> Result<Report, StorageError> {
         }
         Err(error) => return Err(error),
     }
-    report.look_at_segments(reading, identity)?;
-    report.look_at_slots(reading)?;
-    report.look_at_others(reading, identity)?;
+
+    report.check_segments(reading, identity)?;
+    report.check_vote_slots(reading)?;
+    report.check_other_files(reading, identity)?;
     Ok(report)
 }
 
-fn summary(judged: &Judged) -> Summary {
-    let Judged { log, recovered, .. } = judged;
+fn summary(verified: &VerifiedDirectory) -> Summary {
+    let VerifiedDirectory { log, recovered, .. } = verified;
     let snapshot = recovered.snapshot.as_ref();
     let snapshot = snapshot.map(|found| (found.meta.last_included, found.len() as u64));
     let base = snapshot.map_or(EntryId::default(), |(last_included, _)| last_included);
@@ -108,7 +108,7 @@ impl Report {
         self.refusal = Some(error);
     }
 
-    /// Notes a defect, unless one is known at its place.
+    /// Adds a defect, unless one is already known at the same offset.
     fn add(&mut self, defect: Defect) {
         let is_known = |known: &Defect| known.path == defect.path && known.offset == defect.offset;
         if !self.defects.iter().any(is_known) {
@@ -116,14 +116,15 @@ impl Report {
         }
     }
 
-    /// Reads the oldest segments, too, which the current snapshot covers and a node does not read.
-    fn look_at_standby(
+    /// Checks the standby segments, which the current snapshot covers and a starting node skips.
+    fn check_standby(
         &mut self,
-        reading: &Reading,
+        reading: &LockedDirectory,
         identity: Identity,
         segment_bytes: u64,
     ) -> Result<(), StorageError> {
-        let (files, how) = (&reading.files, (true, segment_bytes));
+        let files = &reading.files;
+        let how = (true, segment_bytes);
         match log_reader::read(files, identity, vote::read(files)?, how, Extent::All) {
             Ok(_) => Ok(()),
             Err(error) => {
@@ -133,9 +134,9 @@ impl Report {
         }
     }
 
-    fn look_at_segments(
+    fn check_segments(
         &mut self,
-        reading: &Reading,
+        reading: &LockedDirectory,
         identity: Identity,
     ) -> Result<(), StorageError> {
         let numbers = reading.segments()?;
@@ -156,13 +157,13 @@ impl Report {
         Ok(())
     }
 
-    fn look_at_slots(&mut self, reading: &Reading) -> Result<(), StorageError> {
+    fn check_vote_slots(&mut self, reading: &LockedDirectory) -> Result<(), StorageError> {
         let path = reading.files.path(vote::VOTE);
         let len_max = 2 * SLOT_STRIDE as u64;
         let Some(bytes) = reading.files.read_small(vote::VOTE, len_max)? else { return Ok(()) };
         for (nth, slot) in bytes.chunks(SLOT_STRIDE).enumerate() {
-            let (slot, behind) = slot.split_at(SLOT_BYTES.min(slot.len()));
-            if !is_zero(behind) {
+            let (slot, padding) = slot.split_at(SLOT_BYTES.min(slot.len()));
+            if !is_zero(padding) {
                 let offset = (nth * SLOT_STRIDE + SLOT_BYTES) as u64;
                 let what = "there should be zeros only; nothing depends on it".to_owned();
                 self.add(Defect { path: path.clone(), offset, what });
@@ -178,9 +179,9 @@ impl Report {
         Ok(())
     }
 
-    fn look_at_others(
+    fn check_other_files(
         &mut self,
-        reading: &Reading,
+        reading: &LockedDirectory,
         identity: Identity,
     ) -> Result<(), StorageError> {
         for name in reading.files.list()? {
@@ -189,7 +190,7 @@ impl Report {
                 {
                     self.add(defect);
                 }
-            } else if name.ends_with(crate::disk::directory::ASIDE_SUFFIX) {
+            } else if name.ends_with(crate::disk::directory::TEMP_SUFFIX) {
                 let path = reading.files.path(&name);
                 self.notes.push(format!("{}: unfinished work, or a spare", path.display()));
             }

@@ -1,4 +1,4 @@
-//! Shows one segment from its head to its end, past every defect.
+//! Walks one segment from its head to its end, skipping over defects.
 
 use super::Defect;
 use crate::StorageError;
@@ -11,15 +11,15 @@ use crate::format::{BatchHeader, Identity, SegmentHead};
 /// A piece of a segment.
 pub(super) enum Item<'a> {
     Head(&'a SegmentHead),
-    /// A good batch: where it is, its header, and all its bytes.
+    /// A good batch: its offset, its header, and all its bytes.
     Batch(usize, &'a BatchHeader, &'a [u8]),
     Defect(Defect),
-    /// What stands behind the last batch, and where.
+    /// The offset after the last batch, and what is there.
     End(usize, End),
 }
 
-/// Shows `visit` everything in segment `number`, in order. Damage is an item; an error means that the
-/// file could not be read.
+/// Passes every item of segment `number` to `visit`, in order. Damage is an item; an error means
+/// that the file could not be read.
 pub(super) fn walk(
     files: &Files,
     identity: Identity,
@@ -27,7 +27,7 @@ pub(super) fn walk(
     visit: &mut dyn FnMut(Item<'_>),
 ) -> Result<(), StorageError> {
     let opened = SegmentReader { files, identity, map: false }.open(number);
-    let Opened { file, head, before } = match opened {
+    let Opened { file, head, old_content } = match opened {
         Ok(opened) => opened,
         Err(error) => {
             visit(Item::Defect(Defect::of(error)?));
@@ -41,9 +41,10 @@ pub(super) fn walk(
     };
     let mut scan = Scan::new(&head);
     let gap_at = scan.at() - head.gap_bytes() as usize;
-    if !before.is_gap(gap_at, &bytes[gap_at..scan.at()]) {
-        visit(defect(gap_at, "something else was there before; nothing depends on it".to_owned()));
+    if !old_content.is_gap(gap_at, &bytes[gap_at..scan.at()]) {
+        visit(defect(gap_at, "the padding has changed; nothing depends on it".to_owned()));
     }
+
     loop {
         let at = scan.at();
         let rest = &bytes[at.min(bytes.len())..];
@@ -51,13 +52,13 @@ pub(super) fn walk(
             visit(Item::Batch(at, &header, batch));
             let end = at + batch.len();
             let gap = &rest[batch.len()..rest.len().min(scan.at() - at)];
-            if !before.is_gap(end, gap) {
-                let what = format!("there should be zeros behind {header}; nothing depends on it");
+            if !old_content.is_gap(end, gap) {
+                let what = format!("there should be zeros after {header}; nothing depends on it");
                 visit(defect(end, what));
             }
             continue;
         }
-        match before.judge(&scan, rest) {
+        match old_content.judge(&scan, rest) {
             Ok(end) => visit(Item::End(at, end)),
             Err(found) => {
                 visit(defect(at, found.what));

@@ -61,7 +61,8 @@ fn snapshot(persister: &mut dyn Persister, batch: &Batch, id: (u64, u64), conten
     assert_eq!(&*snapshot.bytes(), content);
 }
 
-/// Opens twice, so that what one opening changes is seen by the next, and returns the state that was found.
+/// Opens twice, so that what one opening changes is seen by the next, and returns the state that
+/// was found.
 #[track_caller]
 fn reopened(home: &mut dyn Home, old: Box<dyn Persister>) -> (Recovered, Box<dyn Persister>) {
     let size = old.raft_state_bytes();
@@ -122,6 +123,7 @@ fn a_snapshot_takes_over_the_log_it_covers(home: &mut dyn Home) {
     assert_eq!(&*found_snapshot.meta.configuration, b"members at 2");
     assert_eq!(found.entries, entries(&[(3, 1), (4, 2)]));
     assert_eq!(found.hard_state.current_term, 2);
+
     // One that covers everything leaves the log empty, and the next entry goes behind it.
     snapshot(&mut *persister, &Batch::default(), (4, 2), &vec![9; 200_000]);
     persister.persist(&append(&[(5, 2)])).unwrap();
@@ -174,11 +176,13 @@ fn a_snapshot_of_another_history_drops_the_log(home: &mut dyn Home) {
 fn the_batch_comes_before_the_snapshot(home: &mut dyn Home) {
     let mut persister = home.open();
     persister.persist(&append(&[(1, 1), (2, 1)])).unwrap();
+
     // The last included entry is in the batch itself, in place of another one.
     let batch = Batch { truncate_from: Some(2), ..append(&[(2, 3), (3, 3)]) };
     snapshot(&mut *persister, &batch, (2, 3), b"s");
     let (found, mut persister) = reopened(home, persister);
     assert_eq!(found.entries, entries(&[(3, 3)]));
+
     // The batch cuts the last included entry away: another history, so the log goes.
     let batch = Batch { truncate_from: Some(3), ..Batch::default() };
     snapshot(&mut *persister, &batch, (3, 3), b"t");

@@ -1,5 +1,5 @@
-//! Crashes at every operation, with every kind of loss: the acknowledged state comes back, perhaps with the one step that was
-//! under way.
+//! Crashes at every operation, with every kind of loss: the acknowledged state comes back, perhaps
+//! with the one step that was under way.
 
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -49,6 +49,7 @@ fn losses(fs: &SimFs, random: &mut fastrand::Rng, mixtures: usize) -> Vec<Vec<bo
             .map(|bits| (0..choices).map(|i| bits >> i & 1 == 1).collect())
             .collect();
     }
+
     let mut losses = vec![vec![false; choices], vec![true; choices]];
     for _ in 0..mixtures {
         let one = random.usize(..choices);
@@ -127,7 +128,8 @@ fn crash_states() -> usize {
 
 #[test]
 fn crashes_of_random_workloads_leave_the_old_state_or_the_new() {
-    let (distinct, next_seed) = (Mutex::new(HashSet::new()), AtomicU64::new(100));
+    let distinct = Mutex::new(HashSet::new());
+    let next_seed = AtomicU64::new(100);
     let began = Instant::now();
     std::thread::scope(|scope| {
         for _ in 0..2 {
@@ -144,7 +146,8 @@ fn crashes_of_random_workloads_leave_the_old_state_or_the_new() {
             });
         }
     });
-    let (states, workloads) = (distinct.lock().len(), next_seed.load(Ordering::Relaxed) - 100);
+    let states = distinct.lock().len();
+    let workloads = next_seed.load(Ordering::Relaxed) - 100;
     println!("{states} distinct states of {workloads} workloads in {:.1?}", began.elapsed());
 }
 
@@ -241,7 +244,8 @@ fn a_power_cut_during_recovery_from_a_kill_is_survived() {
 
 #[test]
 fn a_crash_during_recovery_from_a_crash_is_survived_two_levels_deep() {
-    let (mut states, mut deep_states) = (0, 0);
+    let mut states = 0;
+    let mut deep_states = 0;
     let mut random = fastrand::Rng::with_seed(9);
     for steps in [standard(), round_and_round()] {
         each_crash(&steps, 4, 1, |crashed, progress, context| {

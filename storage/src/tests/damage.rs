@@ -1,11 +1,12 @@
 //! Damage: a directory that no crash can have left is refused, with file, offset and index, and
 //! untouched; or it is opened, and every value is right. Never anything else.
 //!
-//! One exception is inherent: sectors of the last batch that are as they were before (zeros, mostly), or
-//! end with zeros where they should not, look like a write that a crash cut short, and nothing else on
-//! the disk speaks of that batch, unless it held a vote.
+//! One exception is inherent: sectors of the last batch that are as they were before (zeros,
+//! mostly), or end with zeros where they should not, look like a write that a crash cut short, and
+//! nothing else on the disk speaks of that batch, unless it held a vote.
 //!
-//! All of it is tried on segments that stand on zeros, and on ones that stand on the bytes of others.
+//! All of it is tried on segments that stand on zeros, and on ones that stand on the bytes of
+//! others.
 //!
 //! Every test says how many cases there were of each kind: `cargo test -p oarlock-storage damage --
 //! --nocapture`.
@@ -121,6 +122,7 @@ fn zero_sectors(ground: Ground) {
         assert!(outcome != Verdict::WithoutLast || may_lose_last, "{}", context());
         tally.count(outcome);
     }
+
     tally.tell(ground, "every sector zeroed");
     let (name, last, _) = &reference.last_batch;
     let blank = |sector: usize| is_zero(reference.before_last(name, sector));
@@ -194,6 +196,7 @@ fn check_swapped(reference: &Reference, a: (&String, usize), b: (&String, usize)
     if sector(a) == sector(b) {
         return Verdict::Same;
     }
+
     let described = || format!("{a:?} and {b:?}");
     let mut contents = reference.contents.clone();
     let mut put = |to: (&String, usize), from| {
@@ -204,6 +207,7 @@ fn check_swapped(reference: &Reference, a: (&String, usize), b: (&String, usize)
     put(a, b);
     put(b, a);
     let outcome = reference.check(&contents, &described);
+
     // A sector of another file that ends with zeros, and is not missed there; or where there were
     // others, just the earlier bytes.
     let may_lose = |to: (&String, usize), from| {
@@ -251,6 +255,7 @@ fn cut_and_exchange(ground: Ground) {
             check(&contents, &|| format!("{other} in place of {name}"));
         }
     }
+
     tally.tell(
         ground,
         "every file cut at each sector, made longer, removed, or replaced by another",

@@ -50,6 +50,7 @@ fn another_nodes_directory_is_refused_and_left_alone() {
         assert!(matches!(error, StorageError::Foreign { .. }), "{error}");
         assert!(error.to_string().contains(what), "{error}");
     }
+
     assert_eq!(contents(dir.path()), before);
     let stored = Identity { cluster_id: 7, node_id: 1 };
     assert_eq!(DiskPersister::read_identity(dir.path()).unwrap(), Some(stored));
@@ -177,6 +178,7 @@ fn the_usual_options_rotate_snapshot_and_reopen() {
             persister.save_state_and_snapshot(&Batch::default(), staged).unwrap();
         }
     }
+
     // One batch longer than a segment.
     let long = Entry { data: vec![1; 3 << 20].into(), ..entry(41) };
     persister.persist(&Batch { entries: vec![long], ..Batch::default() }).unwrap();

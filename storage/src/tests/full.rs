@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::workload::{Model, Step, perform, random_steps};
 use super::{DIR, open_with, options};
 use crate::disk::files::Files;
-use crate::disk::recovery::set_aside;
+use crate::disk::recovery::rename_for_removal;
 use crate::disk::{DiskOptions, DiskPersister};
 use crate::fs::OpenMode;
 use crate::fs::simulation::{Fault, SimFs};
@@ -160,6 +160,7 @@ fn a_snapshot_finds_room_on_a_full_disk_and_gives_space_back() {
         let used = fs.used_bytes();
         assert!(used <= BASE + 5 * SEGMENT, "{used} bytes");
     }
+
     let found = fs.after_power_cut(|| false);
     found.set_capacity(None);
     let found = open_with(&found, &with_spares()).unwrap().load();
@@ -198,6 +199,7 @@ fn a_snapshot_that_does_not_fit_leaves_nothing_and_can_be_written_on_later() {
             fs.set_capacity(Some(fs.used_bytes() + 30_000));
         }
     }
+
     fs.set_capacity(Some(fs.used_bytes()));
     assert!(matches!(writer.complete(), Err(StorageError::NoSpace { .. })));
     fs.set_capacity(None);
@@ -284,7 +286,7 @@ fn a_file_is_removed_at_once_where_a_longer_name_has_no_room() {
         if !has_room {
             fs.plan(0, Fault::Error(std::io::ErrorKind::StorageFull));
         }
-        let aside = set_aside(&files, "old").unwrap();
+        let aside = rename_for_removal(&files, "old").unwrap();
         assert_eq!(aside.is_some(), has_room);
         assert!(files.open_existing("old").unwrap().is_none());
     }

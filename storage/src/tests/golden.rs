@@ -1,8 +1,8 @@
-//! Directories that were written once and are kept under `testdata/`, one of each major format: every
-//! later version opens them, and finds their bytes where the documents in `docs/` say.
+//! Directories that were written once and are kept under `testdata/`, one of each major format:
+//! every later version opens them, and finds their bytes where the documents in `docs/` say.
 //!
-//! `OARLOCK_WRITE_GOLDEN=<dir> cargo test -p oarlock-storage golden` makes the newest again; that is for a
-//! new major format only.
+//! `OARLOCK_WRITE_GOLDEN=<dir> cargo test -p oarlock-storage golden` makes the newest again; that
+//! is for a new major format only.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -39,16 +39,20 @@ fn the_fourth_format_is_opened_and_its_offsets_hold() {
     if let Some(dir) = std::env::var_os("OARLOCK_WRITE_GOLDEN") {
         write_fourth(Path::new(&dir));
     }
+
     let segment = fs::read(golden(4).join("wal-00000000000000000001.log")).unwrap();
     assert_eq!((number(&segment, 12, 2), number(&segment, 188, 4)), (4, 4096));
     for (nth, at) in [(1, 4096), (2, 8192)] {
         assert_eq!((&segment[at..at + 4], number(&segment, at + 16, 8)), (&b"OBAT"[..], nth));
     }
+
     let copy = copy_of(4);
     let found = DiskPersister::open(copy.path(), golden_options()).unwrap().load();
     assert_eq!(found.hard_state, HardState { current_term: 2, voted_for: None });
     assert_eq!(found.entries, [entry(1, 1), entry(2, 1)]);
-    // What is copied to a new file as the directory is opened has no gaps; the next batch begins behind them.
+
+    // What is copied to a new file as the directory is opened has no gaps; the next batch begins
+    // behind them.
     let name = copy.path().join("wal-00000000000000000001.log");
     let segment = fs::read(name).unwrap();
     assert_eq!((&segment[4096 + 512..][..4], number(&segment, 64, 8)), (&b"OBAT"[..], 2));
@@ -58,7 +62,8 @@ fn the_fourth_format_is_opened_and_its_offsets_hold() {
 fn the_third_format_is_opened_and_its_offsets_hold() {
     let read =
         |index: u64| fs::read(golden(3).join(snapshot::name(EntryId::new(index, 1)))).unwrap();
-    let (first, second) = (read(1), read(2));
+    let first = read(1);
+    let second = read(2);
     assert_eq!((number(&first, 12, 2), number(&first, 40, 8)), (1, 0), "it is a whole one");
     assert_eq!(number(&second, 12, 2), 3);
     assert_eq!((number(&second, 40, 8), number(&second, 48, 8)), (1, 1), "what it goes on from");
@@ -80,6 +85,7 @@ fn the_second_format_is_opened_and_its_offsets_hold() {
     let segment = fs::read(golden(2).join(SECOND_LAST)).unwrap();
     assert_eq!((number(&segment, 12, 2), number(&segment, 48, 8)), (2, 8192));
     assert_eq!(number(&segment, 116, 4) & 16, 16, "it stands on others");
+
     // A sum for each of 16 sectors, in a sector of their own.
     let sums = &segment[4096..4608];
     assert_eq!(number(&segment, 184, 4) as u32, crc32fast::hash(sums));
@@ -91,6 +97,7 @@ fn the_second_format_is_opened_and_its_offsets_hold() {
         let bytes = &segment[sector * 512..][..512];
         assert_eq!(number(sums, sector * 4, 4) as u32, crc32fast::hash(bytes), "sector {sector}");
     }
+
     let copy = copy_of(2);
     let mut persister = DiskPersister::open(copy.path(), golden_options()).unwrap();
     let found = persister.load();
@@ -149,6 +156,7 @@ fn the_documented_offsets_hold() {
     let first = read("wal-00000000000000000001.log");
     assert_eq!(&first[..8], b"OARLKSEG");
     assert_eq!((number(&first, 32, 8), number(&first, 56, 8)), (1, 1));
+
     // The second batch: four entries.
     let batch = &first[4096 + 512..];
     assert_eq!(&batch[..4], b"OBAT");

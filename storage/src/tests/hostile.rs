@@ -57,6 +57,7 @@ fn a_segments_head_must_agree_with_the_segments_before_it() {
         .filter(|block| block.name.starts_with("wal-") && block.at == 0)
         .collect();
     assert!(blocks.len() > 1, "there are segments to compare");
+
     // First batch, last index and term, generation, term, vote, chain, current snapshot.
     for field in [56, 72, 80, 88, 96, 104, 112, 120, 128, 136, 144] {
         let mut contents = reference.contents();
@@ -73,7 +74,8 @@ fn a_segments_head_must_agree_with_the_segments_before_it() {
 #[test]
 fn false_fields_with_true_checksums_never_panic() {
     let mut random = fastrand::Rng::with_seed(1);
-    let (mut tried, mut opened) = (0, 0);
+    let mut tried = 0;
+    let mut opened = 0;
     for seed in [4, 5, 6] {
         let reference = SimFs::new();
         run(&reference, &random_steps(seed, 30));

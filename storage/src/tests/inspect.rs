@@ -85,6 +85,7 @@ fn a_flipped_bit_is_named_in_the_words_of_the_node() {
     for part in [path.to_str().unwrap(), &format!("offset {offset}"), "entries 23@1 to 23@1"] {
         assert!(refused.contains(part), "{refused}");
     }
+
     assert_eq!(report.defects.len(), 1, "{:?}", report.defects);
     assert!(refused.starts_with(&report.defects[0].to_string()), "{refused}");
     assert!(contents(dir.path()) == before, "verify changes nothing");
@@ -100,6 +101,7 @@ fn every_defect_is_named_not_only_the_first() {
     for (path, offset) in &places {
         flip(path, offset + 200);
     }
+
     // A header, a piece of a snapshot, and a slot.
     let (path, offset) = place_of(dir.path(), 29);
     flip(&path, offset + 20);
@@ -114,18 +116,21 @@ fn every_defect_is_named_not_only_the_first() {
     {
         assert!(found.contains(&(path, *offset)), "{path:?} {offset} is not among {found:?}");
     }
+
     assert_eq!(found.len(), 8, "{:?}", report.defects);
     let report = inspect_snapshot(&snapshot).unwrap();
     assert_eq!(report.last_included, Some(EntryId::new(20, 1)));
     assert_eq!((report.content_bytes, report.defects.len()), (Some(70_000), 1));
 }
 
-/// Bits all over the directory, in every file but the lock. Only in the room that is left at the end
-/// of the log a single bit may look like the rest of a write that was cut short; that is told as well.
+/// Bits all over the directory, in every file but the lock. Only in the room that is left at the
+/// end of the log a single bit may look like the rest of a write that was cut short; that is told
+/// as well.
 #[test]
 fn no_flipped_bit_escapes() {
     let dir = directory();
     let mut tried = 0;
+
     // One batch takes two sectors.
     let (path, offset) = place_of(dir.path(), 40);
     let last = (path, offset + 1024);

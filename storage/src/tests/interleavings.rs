@@ -26,7 +26,8 @@ fn spares() -> (SimFs, SegmentPool) {
 
 fn wait(time: Duration) {
     let until = now() + time;
-    let (mutex, never) = (Mutex::new(()), Condvar::new());
+    let mutex = Mutex::new(());
+    let never = Condvar::new();
     while !never.wait_until(&mut mutex.lock(), until).timed_out() {}
 }
 
@@ -62,6 +63,7 @@ fn lent() {
         drop(loan);
     });
     borrower.join().expect("a borrower");
+
     // Taken once the loan is over, and the thread has found out.
     wait(Duration::from_millis(50));
     if !deadlines_come_early() {

@@ -1,4 +1,5 @@
-//! Tests of more than one file, most of them on the simulated disk. Tests of one file stand at its end.
+//! Tests of more than one file, most of them on the simulated disk. Tests of one file stand at its
+//! end.
 
 mod crash;
 mod damage;

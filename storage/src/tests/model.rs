@@ -33,6 +33,7 @@ proptest! {
             let logical: u64 = model.entries.iter().map(crate::Entry::logical_bytes).sum();
             prop_assert_eq!(persister.raft_state_bytes(), crate::log_shape::FIXED_BYTES + logical);
         }
+
         drop(persister);
         let mut after = open(&fs.after_power_cut(|| false)).unwrap();
         prop_assert_eq!(Model::of(&after.load()), model);

@@ -90,6 +90,7 @@ fn damage_to_a_part_of_the_current_snapshot_alone_is_survived() {
     damage(dir.path(), 3);
     let mut rounds = Rounds::begin(dir.path());
     assert_eq!(*rounds.current.as_ref().unwrap().bytes(), *b"1 2 ");
+
     // The next one goes on from what stood in, and takes the place of the damaged one.
     let entry = rounds.persister.shape.last().index;
     assert_eq!(entry, 3, "the log has the rest");
@@ -150,6 +151,7 @@ fn a_snapshot_that_cannot_be_read_keeps_every_older_file() {
     for kept in [0, 1, 0] {
         rounds.next(kept);
     }
+
     drop(rounds);
     let previous = dir.path().join(snapshot::name(EntryId::new(2, 1)));
     let good = fs::read(&previous).unwrap();

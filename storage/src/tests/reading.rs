@@ -70,6 +70,7 @@ fn the_first_wrong_segment_is_the_one_reported() {
     for number in [3, 4, 9] {
         contents.remove(&format!("wal-{number:020}.log"));
     }
+
     let fs = SimFs::holding(&contents);
     for threads in 1..=3 {
         let (found, result) = read(&fs, &numbers, threads, true);

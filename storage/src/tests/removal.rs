@@ -122,6 +122,7 @@ fn while_there_is_no_room_old_files_are_removed_at_once() {
         rounds.append(1);
         wait_until("it is known if there is room", || rounds.persister.wal.is_settled());
     }
+
     assert!(!rounds.persister.has_room());
     rounds.persister.save_state_and_snapshot(&Batch::default(), staged).unwrap();
     wait_until("there is room again", || rounds.persister.has_room());

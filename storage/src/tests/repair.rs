@@ -76,6 +76,7 @@ fn a_directory_that_need_not_or_must_not_be_repaired_is_left_alone() {
             fs::remove_file(name).unwrap();
         }
     }
+
     let error = repair(&dir, 9).unwrap_err();
     assert!(matches!(error, StorageError::Foreign { .. }), "{error}");
     assert!(error.to_string().contains("start a new node"), "{error}");

@@ -41,6 +41,7 @@ fn damaged() -> Contents {
             persister.save_state_and_snapshot(&Batch::default(), staged).unwrap();
         }
     }
+
     drop(persister);
     let mut contents = fs.contents();
     let is_tenth = |content: &[u8]| content.windows(20).position(|bytes| bytes == [10; 20]);
@@ -76,9 +77,9 @@ fn is_repaired(tree: &Tree) -> bool {
 /// directory in its place, or a repair that can be had. Returns whether it was complete.
 #[track_caller]
 fn check(tree: &Tree, before: &Contents, context: &str) -> bool {
-    let in_place = tree.contents(DIR).as_ref() == Some(before);
+    let anchor = tree.contents(DIR).as_ref() == Some(before);
     let put_away = tree.contents(EVIDENCE).as_ref() == Some(before);
-    assert!(in_place != put_away, "{context}: the evidence: {in_place}, {put_away}");
+    assert!(anchor != put_away, "{context}: the evidence: {anchor}, {put_away}");
     let again = tree.after_kill();
     let was_complete = put_away && tree.contents(DIR).is_some();
     if was_complete {
@@ -90,13 +91,14 @@ fn check(tree: &Tree, before: &Contents, context: &str) -> bool {
         assert_eq!(repaired.entries, Some((EntryId::new(5, 1), EntryId::new(9, 1))), "{context}");
         assert!(repaired.given_up[0].contains("entries 10 to 16"), "{context}");
     }
+
     assert!(is_repaired(&again), "{context}");
     assert!(again.contents(EVIDENCE).as_ref() == Some(before), "{context}: the evidence changed");
     was_complete
 }
 
-/// Interrupts a repair of what `fresh` gives before each operation, and calls `visit` with what that
-/// can leave. Returns how many operations there were.
+/// Interrupts a repair of what `fresh` gives before each operation, and calls `visit` with what
+/// that can leave. Returns how many operations there were.
 fn each_crash(fresh: impl Fn() -> Tree, seed: u64, mut visit: impl FnMut(&Tree, u64)) -> u64 {
     let mut random = fastrand::Rng::with_seed(seed);
     for operation in 0.. {
@@ -129,7 +131,8 @@ fn each_crash(fresh: impl Fn() -> Tree, seed: u64, mut visit: impl FnMut(&Tree, 
 #[test]
 fn a_repair_interrupted_anywhere_can_be_had_again_and_loses_no_evidence() {
     let before = damaged();
-    let (mut states, mut complete) = (0, 0);
+    let mut states = 0;
+    let mut complete = 0;
     let operations = each_crash(
         || Tree::holding(DIR, &before),
         1,

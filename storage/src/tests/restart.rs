@@ -41,6 +41,7 @@ fn the_log_is_kept_from_the_previous_snapshot_on() {
     for index in 1..=30 {
         persister.persist(&append(index, 1000)).unwrap();
     }
+
     let oldest = first_segment();
     snapshot(&mut persister, 28);
     assert_eq!(first_segment(), oldest, "one snapshot alone replaces nothing");
@@ -59,6 +60,7 @@ fn unfinished_files_are_removed_aside_and_nothing_else_is() {
         let file = fs.open(&Path::new(DIR).join(name), OpenMode::Create).unwrap();
         file.write_all_at(&[7; 5000], 0).unwrap();
     }
+
     let mut persister = open_with(&fs, &DiskOptions { prepare_spares: true, ..options() }).unwrap();
     // Those that are made now may have the same names.
     (1..40).for_each(|index| persister.persist(&append(index, 1000)).unwrap());
@@ -128,6 +130,7 @@ fn the_whole_log_stands_in_for_a_first_snapshot() {
     for index in 1..=20 {
         persister.persist(&append(index, 900)).unwrap();
     }
+
     snapshot(&mut persister, 20);
     drop(persister);
     let mut contents = fs.contents();
@@ -214,6 +217,7 @@ fn damage_to_born_batches_is_never_taken_for_a_torn_write() {
     persister.persist(&append(1, 10)).unwrap();
     persister.persist(&append(2, 10)).unwrap();
     drop(persister);
+
     // Copied into a new file, synced as a whole: no write to it can have been cut short.
     drop(open(&fs).unwrap());
     let name = "wal-00000000000000000001.log";

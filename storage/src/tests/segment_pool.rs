@@ -95,6 +95,7 @@ fn a_loan_from_a_closed_pool_takes_nothing_from_the_next_owner() {
     spares.prepare(1);
     wait_until("a spare", || spares.is_settled());
     drop(spares);
+
     // The next owner removes such files when it opens the directory.
     files(&fs).unlink("spare-1.tmp").unwrap();
     let mut next = SegmentPool::new(files(&fs), 8192);

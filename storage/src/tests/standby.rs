@@ -85,6 +85,7 @@ fn damage_to_standby_segments_is_found_when_they_are_needed() {
         let StorageError::Damaged { path, .. } = &error else { panic!("{error}") };
         assert!(path.ends_with(segment::name(number)), "{number}: {error}");
     }
+
     for number in others {
         assert!(open(&damaged(&fs, number, 8)).is_err(), "{number}");
     }
@@ -148,10 +149,12 @@ fn a_vote_that_stands_by_outlives_two_openings_which_change_no_byte() {
     for index in 1..=LAST {
         persister.persist(&append(index)).unwrap();
     }
+
     snapshot(&mut persister, CURRENT);
     for index in LAST + 1..=LAST + 10 {
         persister.persist(&append(index)).unwrap();
     }
+
     drop(persister);
     assert!(segments(&fs).0.contains(&1), "the first segment stands by");
     assert_eq!(open(&fs).unwrap().load().hard_state, vote);

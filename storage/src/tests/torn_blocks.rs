@@ -1,5 +1,5 @@
-//! Disks whose physical sectors are longer than what a program can write: a loss of power may spoil the whole one
-//! that is being written. Nothing that was acknowledged may lie in it.
+//! Disks whose physical sectors are longer than what a program can write: a loss of power may spoil
+//! the whole one that is being written. Nothing that was acknowledged may lie in it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,8 +18,9 @@ fn long_segments() -> DiskOptions {
     DiskOptions { segment_bytes: 32 << 10, ..options() }
 }
 
-/// Checks that all which was acknowledged is there. Returns whether the directory is opened: where the batch that was
-/// being written holds bytes that were never written, that is refused, as other damage is.
+/// Checks that all which was acknowledged is there. Returns whether the directory is opened: where
+/// the batch that was being written holds bytes that were never written, that is refused, as other
+/// damage is.
 #[track_caller]
 fn check(fs: &SimFs, progress: &WorkloadState, context: &str) -> bool {
     match open_with(fs, &long_segments()) {
@@ -41,10 +42,12 @@ fn check(fs: &SimFs, progress: &WorkloadState, context: &str) -> bool {
     }
 }
 
-/// Runs `steps` on disks that `start` makes, cuts the power before each operation, and spoils each physical sector
-/// that was being written. Returns how many directories were opened, and how many refused.
+/// Runs `steps` on disks that `start` makes, cuts the power before each operation, and spoils each
+/// physical sector that was being written. Returns how many directories were opened, and how many
+/// refused.
 fn spoil_each_block(start: impl Fn() -> SimFs, steps: &[Step], acked: &Model) -> (usize, usize) {
-    let (mut opened, mut refused) = (0, 0);
+    let mut opened = 0;
+    let mut refused = 0;
     for operation in 0.. {
         fastrand::seed(3);
         let fs = start();
@@ -80,7 +83,8 @@ fn append(index: u64) -> Step {
     Step::Persist(Batch { entries: vec![entry], ..Batch::default() })
 }
 
-/// The directory has segments whose batches share physical sectors of the new disk, and one of them lacks its seal.
+/// The directory has segments whose batches share physical sectors of the new disk, and one of them
+/// lacks its seal.
 #[test]
 fn a_directory_that_moves_to_a_disk_with_longer_sectors_loses_nothing() {
     let mut unsealed = 0;

@@ -72,6 +72,7 @@ impl Tree {
                 rename(&mut names, from, to);
             }
         }
+
         let cut =
             names.iter().map(|(name, dir)| (name.clone(), dir.after_power_cut(&mut *survives)));
         let names: BTreeMap<_, _> = cut.collect();
@@ -134,11 +135,14 @@ impl Fs for Tree {
         if from.parent() != Some(Path::new(ROOT)) {
             return self.dir_of(from)?.rename(from, to);
         }
-        let (from, to) = (name_of(from), name_of(to));
+
+        let from = name_of(from);
+        let to = name_of(to);
         let mut state = self.0.lock();
         if state.names.contains_key(&to) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
+
         rename(&mut state.names, &from, &to);
         state.unsynced.push((from, to));
         Ok(())

@@ -54,9 +54,11 @@ impl Model {
         if let Some(hard_state) = batch.hard_state {
             next.hard_state = hard_state;
         }
+
         if let Some(from) = batch.truncate_from {
             next.entries.retain(|entry| entry.id.index < from);
         }
+
         next.entries.extend_from_slice(&batch.entries);
         if let Step::Snapshot(_, id, content, below) = step {
             let keeps = next.entries.iter().any(|entry| entry.id == *id);
@@ -171,8 +173,8 @@ pub(super) fn random_steps(seed: u64, count: usize) -> Vec<Step> {
     steps(&seeds)
 }
 
-/// `count` random steps of a log that goes round: snapshots again and again, and no restart, so that
-/// segments are used again.
+/// `count` random steps of a log that goes round: snapshots again and again, and no restart, so
+/// that segments are used again.
 pub(super) fn rounds(seed: u64, count: usize) -> Vec<Step> {
     const KINDS: [u8; 10] = [0, 0, 0, 0, 0, 6, 8, 9, 12, 12];
     let mut random = fastrand::Rng::with_seed(seed);

@@ -1,5 +1,5 @@
-//! Reads the log when a directory is opened: the head of every segment, every batch behind the current snapshot, and how the
-//! log ends. Writes nothing.
+//! Reads the log for recovery: the head of every segment, every batch after the current snapshot,
+//! and the way in which the log ends.
 
 use std::sync::Arc;
 
@@ -13,18 +13,19 @@ use crate::disk::vote;
 use crate::format::{Generation, Identity, SegmentHead, SnapshotRef, VoteSlot};
 use crate::{Entry, StorageError};
 
-/// What an operator can do if the last batch holds bytes that were never written. A disk may leave those when it loses power
-/// during the write, and nothing on this disk tells that from damage to a batch that was acknowledged.
+/// The advice for a last batch that holds bytes which were never written. A disk can leave such
+/// bytes when it loses power during the write. From this disk alone, that cannot be told from
+/// damage to an acknowledged batch.
 const CURE_OF_LAST_BATCH: &str = "type `oarlock log repair DIR --as-node ID` to save everything before it for a node \
                                   with a new ID; if the power failed during the last write, that is all that was acknowledged";
 
 /// The content of a log.
 pub(crate) struct Log {
     pub(crate) replay: Replay,
-    /// The batch that holds the newest hard state, if it still exists, and whether it holds nothing
-    /// else.
+    /// The number of the batch with the newest hard state, and whether that batch holds nothing
+    /// else. `None` if the batch was purged or not read.
     pub(crate) hard_state_batch: Option<(u64, bool)>,
-    /// The oldest segments, which the current snapshot covers, and which were not read.
+    /// The oldest segments, which the current snapshot covers. Their batches were not read.
     pub(crate) standby: Vec<Standby>,
     /// All other segments but the last, oldest first.
     pub(crate) closed: Vec<ClosedSegment>,
@@ -33,21 +34,21 @@ pub(crate) struct Log {
     pub(crate) stragglers: Vec<u64>,
 }
 
-/// How much of a log is to be read.
+/// How much of the log to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Extent {
     All,
-    /// All but the segments that the current snapshot covers, of which only the heads are read. They replace the snapshot if
-    /// it is lost.
+    /// Read only the heads of the standby segments. They are needed only if the current snapshot is
+    /// lost.
     WithoutStandby,
 }
 
-/// A segment all of whose entries are in the current snapshot.
+/// A standby segment: one whose entries are all in the current snapshot.
 pub(crate) struct Standby {
     pub(crate) number: u64,
-    /// The last index of the log before it.
+    /// The last index of the log before this segment.
     start_index: u64,
-    /// The last index of the log at its end.
+    /// The last index of the log at the end of this segment.
     pub(crate) last_index: u64,
 }
 
@@ -56,25 +57,27 @@ pub(crate) struct ClosedSegment {
     pub(crate) head: SegmentHead,
     pub(crate) end: BatchesEnd,
     pub(crate) is_sealed: bool,
-    /// The last index of the log at its end.
+    /// The last index of the log at the end of this segment.
     pub(crate) last_index: u64,
 }
 
-/// The segment that takes the next batch.
+/// The last segment, which was the active one.
 pub(crate) struct LastSegment {
     pub(crate) head: SegmentHead,
     /// The file up to the end of its last good batch.
     pub(crate) bytes: Arc<Vec<u8>>,
     pub(crate) end: BatchesEnd,
-    /// Something stands behind the last good batch.
+    /// Whether the remains of a torn write follow the last good batch.
     pub(crate) is_torn: bool,
-    /// The batch behind the last good one held only this hard state, and was lost after it was
-    /// durable: it is to be written again.
+    /// The vote slot from which to rebuild the next batch. That batch was durable, held only this
+    /// hard state, and has been lost.
     pub(crate) lost: Option<VoteSlot>,
 }
 
-/// Reads the log of a directory whose other evidence is `slot`, and whose segments are about
-/// `segment_bytes` long. With `map`, the entries of all segments but the last stay in their files.
+/// Reads and verifies the log. `slot` is the second copy of the hard state, and `segment_bytes` the
+/// approximate size of a segment.
+///
+/// With `map`, the entries of all segments but the last point into memory-mapped files.
 pub(crate) fn read(
     files: &Files,
     identity: Identity,
@@ -88,34 +91,40 @@ pub(crate) fn read(
     if numbers.is_empty() {
         return Err(files.damaged(&segment::name(1), 0, "there is no segment of the log"));
     }
+
     let run =
         numbers.chunk_by(|a, b| a + 1 == *b).next_back().expect("there is a segment").to_vec();
     numbers.truncate(numbers.len() - run.len());
+
     let segments = SegmentReader { files, identity, map };
     let standby = match extent {
         Extent::All => Vec::new(),
         Extent::WithoutStandby => match standby(&segments, &run) {
-            // Reading all of it says where.
+            // Read everything, to locate the damage exactly.
             Err(StorageError::Damaged { .. }) => Vec::new(),
             found => found?,
         },
     };
     let run = &run[standby.len()..];
-    let (first, last) = (run[0], run[run.len() - 1]);
+    let first = run[0];
+    let last = run[run.len() - 1];
     let mut reader = Reader::new(files, slot);
     let threads = threads_for(run.len(), segment_bytes);
     let done = segments.read_all(run, threads, |number, segment| {
-        reader.tell(number - first, run.len());
+        reader.report_progress(number - first, run.len());
         reader.check_continues(&segment.head)?;
-        if number == last { reader.take_last(segment) } else { reader.take_closed(segment) }
+        if number == last { reader.add_last(segment) } else { reader.add_closed(segment) }
     });
-    done.map_err(|error| reader.locate(error))?;
+
+    done.map_err(|error| reader.add_position(error))?;
     let Reader { log, hard_state_batch, closed, last, .. } = reader;
     let replay = log.expect("the last segment was read");
     let last = last.expect("the last segment was read");
+
     if let Some(oldest) = standby.first() {
-        // The segments that were not read may begin further back than their heads say, if entries were dropped behind that; and
-        // they may be needed, if the current snapshot is older than one that was damaged.
+        // Two cases need the standby segments after all. A later truncation can make them reach
+        // further back than their heads say. And the current snapshot can be an older one that has
+        // replaced a damaged one.
         let covers = |current: SnapshotRef| current.last_included.index >= replay.start_index();
         if oldest.start_index > replay.state.floor() || !replay.state.current.is_some_and(covers) {
             drop((replay, closed, last));
@@ -123,22 +132,22 @@ pub(crate) fn read(
         }
     } else if replay.start_index() > replay.state.floor() {
         let missing = segment::name(first.saturating_sub(1));
-        let (from, to) = (replay.state.floor() + 1, replay.start_index());
-        return Err(files.damaged(
-            &missing,
-            0,
-            format!("it is missing, with entries {from} to {to}"),
-        ));
+        let from = replay.state.floor() + 1;
+        let to = replay.start_index();
+        let what = format!("it is missing, with entries {from} to {to}");
+        return Err(files.damaged(&missing, 0, what));
     }
+
     let log = Log { replay, hard_state_batch, standby, closed, last, stragglers: numbers };
     check_slot(files, identity, &log, slot)?;
     Ok(log)
 }
 
-/// The segments at the beginning of `run` that the current snapshot covers.
+/// The leading segments of `run` that the current snapshot covers, judging by their heads.
 ///
-/// The last segment may say anew which snapshot is current; that covers as much, unless it takes the
-/// place of a damaged one. The segment before the last is always read: it may lack its seal.
+/// A mark in the last segment may name a newer snapshot. That covers at least as much, unless it
+/// replaces a damaged one. The segment before the last is always read, because it may lack its
+/// seal.
 fn standby(segments: &SegmentReader<'_>, run: &[u64]) -> Result<Vec<Standby>, StorageError> {
     let mut standby = Vec::new();
     let [others @ .., _, last] = run else { return Ok(standby) };
@@ -162,16 +171,17 @@ fn standby(segments: &SegmentReader<'_>, run: &[u64]) -> Result<Vec<Standby>, St
 
 /// The part of a log before its first defect.
 pub(crate) struct SalvagedLog {
-    /// Contiguous.
+    /// The entries, without a gap.
     pub(crate) entries: Vec<Entry>,
-    /// The index before the first of them, and its term, if that is known.
+    /// The index before the first entry.
     pub(crate) start_index: u64,
+    /// The term at `start_index`, if it is known.
     pub(crate) start_term: Option<u64>,
     pub(crate) current_term: u64,
 }
 
-/// Reads the log up to its first defect, from the newest segment on that begins at `base` or before it; if there is none, from
-/// the oldest.
+/// Reads the log up to its first defect. It starts at the newest segment that begins at or before
+/// index `base`, or at the oldest segment if there is no such one.
 pub(crate) fn salvage(
     files: &Files,
     identity: Identity,
@@ -189,19 +199,22 @@ pub(crate) fn salvage(
             Err(error) => return Err(error),
         }
     }
+
     let mut reader = Reader::new(files, None);
-    // Segments behind a gap do not follow those before it.
+    // Segments after a gap in the numbers do not continue the log.
     let run = numbers[first..].chunk_by(|a, b| a + 1 == *b).next().unwrap_or_default();
     let read = segments.read_all(run, 1, |_, segment| {
         reader.check_continues(&segment.head)?;
-        reader.take_closed(segment)
+        reader.add_closed(segment)
     });
     match read {
         Ok(()) | Err(StorageError::Damaged { .. } | StorageError::Foreign { .. }) => {}
         Err(error) => return Err(error),
     }
+
     let Some(replay) = reader.log else {
-        let (entries, start_term) = (Vec::new(), None);
+        let entries = Vec::new();
+        let start_term = None;
         return Ok(SalvagedLog { entries, start_index: 0, start_term, current_term: 0 });
     };
     Ok(SalvagedLog {
@@ -212,6 +225,7 @@ pub(crate) fn salvage(
     })
 }
 
+/// Replays segments in order, and checks that each continues the one before.
 struct Reader<'a> {
     files: &'a Files,
     slot: Option<VoteSlot>,
@@ -235,13 +249,13 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn tell(&mut self, done: u64, count: usize) {
+    fn report_progress(&mut self, done: u64, count: usize) {
         let dir = self.files.dir().display();
         self.progress.tell(format_args!("opening {dir}: {done} of {count} segments are read"));
     }
 
-    /// Adds to an error about damage how far the log is good.
-    fn locate(&self, mut error: StorageError) -> StorageError {
+    /// Adds the last good entry to an error about damage.
+    fn add_position(&self, mut error: StorageError) -> StorageError {
         if let StorageError::Damaged { what, .. } = &mut error {
             let place = match &self.log {
                 Some(replay) => format!("behind entry {}", replay.state.last_index),
@@ -258,12 +272,14 @@ impl<'a> Reader<'a> {
             self.log = Some(Replay::new(head.state));
             return Ok(());
         };
+
         let BatchesEnd { at, next_batch, chain } = before.end;
         if head.first_batch > next_batch {
             let what = format!("batches {next_batch} to {} are gone", head.first_batch - 1);
             return Err(files.damaged(&segment::name(before.head.number), at, what));
         }
-        // The term of the last entry may have gone with an old segment.
+
+        // The replay may not know the last entry's term, if that entry was in a purged segment.
         let mut state = replay.state;
         state.last_term = state.last_term.or(head.state.last_term);
         if head.first_batch != next_batch || head.previous_chain != chain || head.state != state {
@@ -273,16 +289,18 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    fn take_closed(&mut self, segment: ReadSegment) -> Result<(), StorageError> {
+    fn add_closed(&mut self, segment: ReadSegment) -> Result<(), StorageError> {
         let name = segment::name(segment.head.number);
-        let (head, end) = (segment.head, segment.end);
-        // Only the seal can be torn or damaged behind the last good batch: the head of the next segment says where the batches
-        // end, and is compared with that.
+        let head = segment.head;
+        let end = segment.end;
+
+        // After the last good batch only the seal can be torn or damaged. A lost batch would show
+        // when the next segment's head is checked.
         let found = match self.apply(&name, segment)? {
             Err(defect) if defect.last_batch.is_none() => return Err(self.damaged(&name, defect)),
             found => found.unwrap_or(End::Torn),
         };
-        let replay = self.log.as_ref().expect("its head was taken");
+        let replay = self.log.as_ref().expect("the segment's head was checked");
         self.closed.push(ClosedSegment {
             head,
             end,
@@ -292,9 +310,10 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    fn take_last(&mut self, mut segment: ReadSegment) -> Result<(), StorageError> {
+    fn add_last(&mut self, mut segment: ReadSegment) -> Result<(), StorageError> {
         let name = segment::name(segment.head.number);
-        let (head, end) = (segment.head, segment.end);
+        let head = segment.head;
+        let end = segment.end;
         let bytes = segment.bytes.take().expect("the last segment is kept in memory");
         let found = self.apply(&name, segment)?;
         let BatchesEnd { at, next_batch: number, .. } = end;
@@ -305,10 +324,11 @@ impl<'a> Reader<'a> {
             replay.state.hard_state = slot.hard_state;
             self.hard_state_batch = Some((number, true));
         }
+
         let is_torn = match found {
             Ok(End::Seal) => {
                 let missing = segment::name(head.number + 1);
-                return Err(self.files.damaged(&missing, 0, "it is missing: a seal names it"));
+                return Err(self.files.damaged(&missing, 0, "it is missing, but a seal names it"));
             }
             Err(defect) if defect.last_batch != Some(number) || lost.is_none() => {
                 let may_be_unfinished = defect.last_batch == Some(number) && !attested;
@@ -324,7 +344,7 @@ impl<'a> Reader<'a> {
             Ok(found) => {
                 let was_born = number < head.first_batch.saturating_add(head.born_batches);
                 if lost.is_none() && (attested || was_born) {
-                    let what = format!("batch {number} is gone, which was durable");
+                    let what = format!("batch {number} is gone, although it was durable");
                     return Err(self.files.damaged(&name, at, what));
                 }
                 found == End::Torn
@@ -334,14 +354,14 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Applies the batches of a segment. The outer error ends the opening, the inner one is for the
-    /// caller to judge.
+    /// Applies the batches of a segment. The outer error ends the recovery. The inner result says
+    /// how the segment ends, which the caller judges.
     fn apply(
         &mut self,
         name: &str,
         segment: ReadSegment,
     ) -> Result<Result<End, Defect>, StorageError> {
-        let replay = self.log.as_mut().expect("its head was taken");
+        let replay = self.log.as_mut().expect("the segment's head was checked");
         let mut entries = segment.entries.into_iter();
         for ReadBatch { header, at, split } in segment.batches {
             replay
@@ -354,7 +374,8 @@ impl<'a> Reader<'a> {
         Ok(segment.found)
     }
 
-    /// The hard state that batch `number` held, if the second copy attests that the batch was durable and held nothing else.
+    /// The vote slot that can rebuild batch `number`: it proves that the batch was durable and held
+    /// only the next hard state.
     fn lost_hard_state(&self, number: u64) -> Option<VoteSlot> {
         let generation = self.log.as_ref()?.state.generation.next();
         self.slot.filter(|slot| slot.batch == number && slot.alone && slot.generation == generation)
@@ -365,7 +386,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The two copies of the hard state must agree if they have the same generation.
+/// Checks that the vote slot is not ahead of the log, and agrees with it if both have the same
+/// generation.
 fn check_slot(
     files: &Files,
     identity: Identity,
@@ -378,6 +400,7 @@ fn check_slot(
     if slot.identity != identity {
         return Err(files.foreign(vote::VOTE, "it is another node's"));
     }
+
     let Generation(in_log) = state.generation;
     if slot.generation.0 > in_log
         || slot.generation.0 == in_log && slot.hard_state != state.hard_state

@@ -1,4 +1,4 @@
-//! Reading the log of a directory that is opened or inspected. Nothing here writes.
+//! Reads the log, for recovery and for inspection. Nothing in this module writes.
 
 pub(crate) mod log_reader;
 pub(crate) mod progress_log;

@@ -1,25 +1,25 @@
-//! Logs a line a second about work that takes long.
+//! Logs the progress of slow work, at most once a second.
 
 use std::fmt;
 use std::time::{Duration, Instant};
 
-/// How long no line follows the last.
-const SILENCE: Duration = Duration::from_secs(1);
+/// The shortest time between two lines.
+const INTERVAL: Duration = Duration::from_secs(1);
 
-/// When the last line was.
+/// Limits the rate of progress lines.
 pub(crate) struct ProgressLog {
     last: Instant,
 }
 
 impl ProgressLog {
-    /// Work begins now.
+    /// Starts the clock. The first line is logged after [`INTERVAL`].
     pub(crate) fn begin() -> Self {
         Self { last: Instant::now() }
     }
 
-    /// Logs how far the work is, unless there was a line within the last second. Returns whether it did.
+    /// Logs `what`, unless a line was logged within the last second. Returns whether it logged.
     pub(crate) fn tell(&mut self, what: fmt::Arguments<'_>) -> bool {
-        let is_due = self.last.elapsed() >= SILENCE;
+        let is_due = self.last.elapsed() >= INTERVAL;
         if is_due {
             log::info!("{what}");
             self.last = Instant::now();
@@ -36,7 +36,7 @@ mod tests {
     fn a_line_is_due_after_a_second_of_silence_and_not_before() {
         let mut progress = ProgressLog::begin();
         assert!(!progress.tell(format_args!("too early")));
-        let long_ago = Instant::now().checked_sub(SILENCE);
+        let long_ago = Instant::now().checked_sub(INTERVAL);
         progress.last = long_ago.expect("the machine has run for a second");
         assert!(progress.tell(format_args!("half is done")));
         assert!(!progress.tell(format_args!("and again")));

@@ -1,45 +1,52 @@
-//! Walks the bytes of one segment, batch by batch, and judges whether a crash or damage ended them. It does no I/O.
+//! Scans one segment batch by batch, and decides whether it ends normally, with a torn write, or
+//! with damage. It does no I/O.
 //!
-//! The writer fills a segment with zeros before anything else is written to it; it writes a batch only after the one before is
-//! synced; every batch has sectors of its own; and its header says how many of them are zero by right. So a crash can only
-//! leave parts of the *last* batch at zero: any of its sectors, or everything behind some byte. Everything else is damage.
+//! The decision rests on four facts about the writer:
+//! - A segment is filled with zeros before it is used.
+//! - A batch is written only after the previous one is synced.
+//! - No two batches share a sector.
+//! - A batch's header says how many of its sectors are legitimately all zeros.
 //!
-//! Some segments of Oarlock 0.1 stand on the bytes of earlier ones, and have the checksum of each sector as it was before.
-//! Sectors that still have it are judged like zeros. In such a segment, no write ends within a sector.
+//! So a crash can only leave zeros in the *last* batch: in any of its sectors, or from some byte to
+//! its end. Anything else is damage.
+//!
+//! Oarlock 0.1 also *recycled* old segment files without zeroing them, and stored the checksum of
+//! each sector's old content. A sector that still has that checksum is treated as zeros. In a
+//! recycled segment, no write ends inside a sector.
 
 use crate::format::{
     BatchHeader, SECTOR_BYTES, SegmentHead, has_no_end, is_header_cut_short, is_zero, lacks_sectors,
 };
 
-/// The end of a segment, behind its last batch.
+/// What follows the last good batch of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
     /// The seal: the segment ends here, and another one follows.
     Seal,
     /// Zeros to the end of the file.
     Nothing,
-    /// A write that a crash cut short: parts of it are still zero, and nothing follows it.
+    /// A torn write: parts of it are still zeros, and nothing follows it.
     Torn,
 }
 
 /// Damage: bytes that no crash can have left.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Defect {
-    /// Where, in bytes from the start of the file.
+    /// The offset in the file.
     pub(crate) offset: usize,
     pub(crate) what: String,
-    /// The batch in doubt, if it is the last thing in the segment: everything before it is good, and if its content is known from
-    /// elsewhere it may be written again.
+    /// The number of the damaged batch, if it is the last one in the segment. All earlier batches
+    /// are good, so this one can be rebuilt if its content is known from elsewhere.
     pub(crate) last_batch: Option<u64>,
 }
 
-/// A position in a segment. Its bytes are the caller's.
+/// A cursor in a segment. The caller supplies the bytes.
 pub(crate) struct Scan {
     salt: u64,
-    /// The file was full of zeros before.
-    is_on_zeros: bool,
+    /// Whether the file was zero-filled, and not recycled.
+    was_zero_filled: bool,
     file_bytes: usize,
-    /// Batches from this number on begin at blocks of so many bytes.
+    /// Batches from this number on are aligned to `block_bytes`; earlier ones only to sectors.
     aligned_from: u64,
     block_bytes: usize,
     at: usize,
@@ -48,11 +55,11 @@ pub(crate) struct Scan {
 }
 
 impl Scan {
-    /// Begins behind the head of a segment.
+    /// Starts at the first batch of a segment.
     pub(crate) fn new(head: &SegmentHead) -> Self {
         Self {
             salt: head.salt,
-            is_on_zeros: head.sums_crc.is_none(),
+            was_zero_filled: head.sums_crc.is_none(),
             file_bytes: usize::try_from(head.file_bytes).expect("a segment fits in memory"),
             aligned_from: head.first_batch.saturating_add(head.born_batches),
             block_bytes: head.block_bytes as usize,
@@ -62,13 +69,16 @@ impl Scan {
         }
     }
 
-    /// Goes on at `at`, behind a defect, where `header` is the next good one.
+    /// Skips a defect, and continues at offset `at` with the good batch `header`.
     pub(crate) fn skip_to(&mut self, at: usize, header: &BatchHeader) {
         assert!(at > self.at && header.number >= self.number, "a later batch is further on");
-        (self.at, self.number, self.chain) = (at, header.number, header.previous_chain);
+        self.at = at;
+        self.number = header.number;
+        self.chain = header.previous_chain;
     }
 
-    /// The first batch or seal of this file behind the one at the position, and where it is. `rest` begins at the position.
+    /// Finds the next batch or seal of this file after the cursor, and returns its offset and
+    /// header. `rest` begins at the cursor.
     pub(crate) fn later(&self, rest: &[u8]) -> Option<(usize, BatchHeader)> {
         let headers = rest.chunks(SECTOR_BYTES).enumerate().skip(1);
         let is_later =
@@ -94,50 +104,57 @@ impl Scan {
         self.chain
     }
 
-    /// Takes the next batch, if it is good and `rest`, which begins at the position, has all of it.
+    /// Returns the batch at the cursor and advances, if the batch is good and completely within
+    /// `rest`. `rest` begins at the cursor.
     pub(crate) fn batch<'a>(&mut self, rest: &'a [u8]) -> Option<(BatchHeader, &'a [u8])> {
         let (header, chain) = BatchHeader::decode(rest)?;
         if header.is_seal || self.check_order(&header).is_err() {
             return None;
         }
         let batch = rest.get(..header.extent()).filter(|batch| header.body_is_good(batch))?;
-        self.at += self.room_of(&header).min(self.file_bytes - self.at);
+        self.at += self.stride_of(&header).min(self.file_bytes - self.at);
         self.number += 1;
         self.chain = chain;
         Some((header, batch))
     }
 
-    /// How many bytes there are from the beginning of the batch at the position to where the next one begins.
-    fn room_of(&self, header: &BatchHeader) -> usize {
+    /// The distance from the batch at the cursor to the next batch, including padding.
+    fn stride_of(&self, header: &BatchHeader) -> usize {
         let is_aligned = self.number.saturating_add(1) >= self.aligned_from;
         let unit = if is_aligned { self.block_bytes } else { SECTOR_BYTES };
         (self.at + header.extent()).next_multiple_of(unit) - self.at
     }
 
-    /// Judges the bytes at the position, where [`batch`](Self::batch) found no good batch. `rest` goes to the end of the file,
-    /// and has zeros for each sector that is as it was before
-    /// ([`SectorSums::as_if_on_zeros`](crate::format::SectorSums::as_if_on_zeros)).
+    /// Classifies the bytes at the cursor, where [`batch`](Self::batch) found no good batch.
+    ///
+    /// `rest` reaches to the end of the file. For a recycled segment, it must have passed through
+    /// [`SectorSums::as_if_zero_filled`](crate::format::SectorSums::as_if_zero_filled).
     pub(crate) fn judge(&self, rest: &[u8]) -> Result<End, Defect> {
         if rest.len() < SECTOR_BYTES {
             return if is_zero(rest) { Ok(End::Nothing) } else { Err(self.defect("garbage")) };
         }
+
         let Some((header, _)) = BatchHeader::decode(rest) else {
             return self.without_header(rest);
         };
+
         self.check_order(&header)?;
         if header.is_seal {
             return self.seal(&header, rest);
         }
-        let (Some(batch), Some(behind)) =
-            (rest.get(..header.extent()), rest.get(self.room_of(&header)..))
+
+        let (Some(batch), Some(after)) =
+            (rest.get(..header.extent()), rest.get(self.stride_of(&header)..))
         else {
             return Err(self.defect(format!("{header} is longer than the file")));
         };
-        let is_good = self.is_on_zeros && header.body_is_good(batch);
+
+        let is_good = self.was_zero_filled && header.body_is_good(batch);
         assert!(!is_good, "a good batch is not the end");
-        if !is_zero(behind) {
+        if !is_zero(after) {
             return Err(self.defect(format!("the body of {header} is wrong, and more follows")));
         }
+
         if self.is_cut_short(&header, batch) {
             return Ok(End::Torn);
         }
@@ -147,10 +164,10 @@ impl Scan {
 
     /// Whether `batch`, with a good header and a bad body, was cut short.
     fn is_cut_short(&self, header: &BatchHeader, batch: &[u8]) -> bool {
-        lacks_sectors(header, batch) || self.is_on_zeros && has_no_end(header, batch)
+        lacks_sectors(header, batch) || self.was_zero_filled && has_no_end(header, batch)
     }
 
-    /// A header that is itself good must be the one expected here.
+    /// Checks that a valid header is also the one expected at the cursor.
     fn check_order(&self, header: &BatchHeader) -> Result<(), Defect> {
         if header.salt != self.salt {
             return Err(self.defect(format!("{header} belongs to another file")));
@@ -166,13 +183,15 @@ impl Scan {
     }
 
     fn seal(&self, header: &BatchHeader, rest: &[u8]) -> Result<End, Defect> {
-        let (frame, behind) = rest.split_at(SECTOR_BYTES);
-        if !is_zero(behind) {
+        let (frame, after) = rest.split_at(SECTOR_BYTES);
+        if !is_zero(after) {
             return Err(self.defect("something follows the seal"));
         }
+
         if header.extent() == SECTOR_BYTES && header.body_is_good(frame) {
             return Ok(End::Seal);
         }
+
         if self.is_cut_short(header, frame) {
             Ok(End::Torn)
         } else {
@@ -180,22 +199,28 @@ impl Scan {
         }
     }
 
-    /// No good header here: the end, a torn write that lacks its first sector, or damage.
+    /// Classifies bytes without a valid header: the end, a torn write that lacks its first sector,
+    /// or damage.
     fn without_header(&self, rest: &[u8]) -> Result<End, Defect> {
         let number = self.number;
-        let (first, behind) = rest.split_at(SECTOR_BYTES);
-        // A later one proves that the current one was synced. A client cannot write such bytes into an entry, since it does not
-        // know the salt; copies of batches that are in the file already have lower numbers.
+        let (first, after) = rest.split_at(SECTOR_BYTES);
+
+        // A later batch proves that this one was synced. A client cannot forge a header inside an
+        // entry, because it does not know the salt, and copies of this file's earlier headers have
+        // lower numbers.
         if let Some((offset, _)) = self.later(rest) {
             let what = format!("batch {number} is unreadable, and a later one follows at {offset}");
             return Err(self.defect(what));
         }
+
         if is_zero(first) {
-            return Ok(if is_zero(behind) { End::Nothing } else { End::Torn });
+            return Ok(if is_zero(after) { End::Nothing } else { End::Torn });
         }
-        if self.is_on_zeros && is_zero(behind) && is_header_cut_short(first, self.salt, number) {
+
+        if self.was_zero_filled && is_zero(after) && is_header_cut_short(first, self.salt, number) {
             return Ok(End::Torn);
         }
+
         // The header was written as a whole, and damaged later.
         let what = format!("the header of batch {number}, the last of the file, is wrong");
         Err(Defect { last_batch: Some(number), ..self.defect(what) })
@@ -209,7 +234,7 @@ impl Scan {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::{HEAD_BYTES, Identity, StateCopy, bare_batch};
+    use crate::format::{HEAD_BYTES, Identity, LogState, bare_batch};
 
     fn head() -> SegmentHead {
         SegmentHead {
@@ -222,7 +247,7 @@ mod tests {
             born_batches: 0,
             sums_crc: None,
             block_bytes: 512,
-            state: StateCopy::default(),
+            state: LogState::default(),
         }
     }
 
@@ -235,7 +260,7 @@ mod tests {
         bytes
     }
 
-    /// What stands at the beginning of a segment.
+    /// Classifies the bytes at the start of a segment.
     fn judge(bytes: &[u8]) -> Result<End, Defect> {
         let mut scan = Scan::new(&head());
         assert_eq!(scan.batch(&bytes[HEAD_BYTES..]), None);

@@ -1,11 +1,11 @@
-//! Reads one segment and verifies every checksum. A segment is judged without the others, so that several can be read at once.
-//! Writes nothing.
+//! Reads one segment and verifies all its checksums. A segment can be verified without the others,
+//! so several are read in parallel.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread;
 
-use super::replay::{Split, Whole, split_entries};
+use super::replay::{SegmentBytes, Split, split_entries};
 use super::scan::{Defect, End, Scan};
 use super::window::Window;
 use crate::disk::files::{File, Files};
@@ -16,7 +16,7 @@ use crate::format::{
 };
 use crate::{Entry, StorageError};
 
-/// A log of this many bytes is read by [`THREADS_MAX`] threads.
+/// A log of at least this size is read by [`THREADS_MAX`] threads.
 const THREADED_BYTES_MIN: u64 = 32 << 20;
 const THREADS_MAX: usize = 2;
 
@@ -26,25 +26,25 @@ pub(crate) fn threads_for(segments: usize, segment_bytes: u64) -> usize {
     if bytes < THREADED_BYTES_MIN { 1 } else { THREADS_MAX }
 }
 
-/// A segment as it was found.
+/// A segment that has been read.
 pub(crate) struct ReadSegment {
     pub(crate) head: SegmentHead,
     pub(crate) batches: Vec<ReadBatch>,
     /// The entries of all its batches, one after the other.
     pub(crate) entries: Vec<Entry>,
     pub(crate) end: BatchesEnd,
-    /// Why the batches end there.
+    /// What follows the last good batch.
     pub(crate) found: Result<End, Defect>,
-    /// The file as far as it was good, if it is kept in memory.
+    /// The file up to the end of its last good batch, if it is kept in memory.
     pub(crate) bytes: Option<Arc<Vec<u8>>>,
 }
 
 /// A batch whose checksums are right.
 pub(crate) struct ReadBatch {
     pub(crate) header: BatchHeader,
-    /// Where in the file.
+    /// The batch's offset in the file.
     pub(crate) at: u64,
-    /// How its bytes come apart into entries.
+    /// The result of splitting the batch into entries.
     pub(crate) split: Split,
 }
 
@@ -52,13 +52,13 @@ pub(crate) struct ReadBatch {
 pub(crate) struct SegmentReader<'a> {
     pub(crate) files: &'a Files,
     pub(crate) identity: Identity,
-    /// Whether entries are to lie in the map of their file, instead of in memory.
+    /// Whether payloads point into memory-mapped files, instead of into copies in memory.
     pub(crate) map: bool,
 }
 
 impl SegmentReader<'_> {
-    /// Reads the segments `numbers`, `threads` at a time, and gives them to `take` in their order.
-    /// The last one is kept in memory. Stops at the first error.
+    /// Reads the segments `numbers` on `threads` threads, and passes them to `take` in order. The
+    /// last segment is kept in memory. Stops at the first error.
     pub(crate) fn read_all(
         &self,
         numbers: &[u64],
@@ -71,9 +71,10 @@ impl SegmentReader<'_> {
                 take(*number, self.read(*number, nth + 1 == numbers.len(), &mut buffer)?)
             });
         }
+
         thread::scope(|scope| {
-            // The threads take turns, so that the next segment is always that of a known thread. Each waits when it is two
-            // ahead, so that memory is bounded.
+            // The threads take segments round-robin, so it is known which thread has the next one.
+            // Each blocks when it is two segments ahead, which bounds the memory.
             let readers: Vec<Receiver<Result<ReadSegment, StorageError>>> = (0..threads)
                 .map(|first| {
                     let (sender, receiver) = sync_channel(1);
@@ -93,7 +94,7 @@ impl SegmentReader<'_> {
                 .collect::<Result<_, _>>()
                 .map_err(|error| self.files.io("start a thread for", error))?;
             numbers.iter().enumerate().try_for_each(|(nth, number)| {
-                // A reader that panicked ends the scope with its panic.
+                // If a reader has panicked, the end of the scope raises its panic.
                 match readers[nth % threads].recv() {
                     Ok(segment) => take(*number, segment?),
                     Err(_) => Ok(()),
@@ -102,33 +103,35 @@ impl SegmentReader<'_> {
         })
     }
 
-    /// Reads one segment. `buffer` is memory to use again.
+    /// Reads one segment. `buffer` is memory to reuse.
     fn read(
         &self,
         number: u64,
         is_last: bool,
         buffer: &mut Vec<u8>,
     ) -> Result<ReadSegment, StorageError> {
-        let Opened { file, head, before } = self.open(number)?;
-        // Only after the head was verified, which has the length.
+        let Opened { file, head, old_content } = self.open(number)?;
+        // `open` has verified the head, and this length against the file.
         let file_bytes = usize::try_from(head.file_bytes).expect("it was compared with the file's");
         let keep = is_last || !self.map;
         let mut window = Window::new(&file, file_bytes, keep, std::mem::take(buffer))?;
-        let whole = Arc::new(Whole::default());
-        let (mut batches, mut entries) = (Vec::new(), Vec::new());
+        let content = Arc::new(SegmentBytes::default());
+        let mut batches = Vec::new();
+        let mut entries = Vec::new();
         let mut scan = Scan::new(&head);
         let found = loop {
             let at = scan.at();
             let rest = window.rest(at);
             if let Some((header, batch)) = scan.batch(rest) {
-                let split = split_entries(&header, at, batch, &whole, &mut entries);
+                let split = split_entries(&header, at, batch, &content, &mut entries);
                 batches.push(ReadBatch { header, at: at as u64, split });
             } else if window.is_complete() {
-                break before.judge(&scan, rest);
+                break old_content.judge(&scan, rest);
             } else {
                 window.read_on(at)?;
             }
         };
+
         let end =
             BatchesEnd { at: scan.at() as u64, next_batch: scan.number(), chain: scan.chain() };
         *buffer = window.into_buffer();
@@ -139,18 +142,21 @@ impl SegmentReader<'_> {
             kept.shrink_to_fit();
             bytes = Some(Arc::new(kept));
         }
-        whole.set(match &bytes {
+
+        content.set(match &bytes {
             Some(bytes) => Arc::clone(bytes) as _,
             None => file.map(0, scan.at())?,
         });
         Ok(ReadSegment { head, batches, entries, end, found, bytes })
     }
 
-    /// Opens a segment and checks that it is the one its name says, of the length its head says.
+    /// Opens a segment, and checks its number and length against its head.
     pub(crate) fn open(&self, number: u64) -> Result<Opened, StorageError> {
         let (file, head) = self.open_head(number)?;
-        let (files, name, len) = (self.files, segment::name(number), head.file_bytes);
-        let before = Before(match head.sums_crc {
+        let files = self.files;
+        let name = segment::name(number);
+        let len = head.file_bytes;
+        let old_content = OldContent(match head.sums_crc {
             None => None,
             Some(_) if len < head.batches_at() => {
                 return Err(files.damaged(&name, len, "it is cut short"));
@@ -158,24 +164,26 @@ impl SegmentReader<'_> {
             Some(crc) => {
                 let sums = file.read_at(HEAD_BYTES as u64, sums_bytes(len))?;
                 let sums = SectorSums::decode(&sums, len, crc);
-                let what = "the checksums of what it stands on are wrong";
+                let what = "the checksums of the recycled file's old sectors are wrong";
                 Some(sums.ok_or_else(|| files.damaged(&name, HEAD_BYTES as u64, what))?)
             }
         });
-        Ok(Opened { file, head, before })
+        Ok(Opened { file, head, old_content })
     }
 
-    /// [`open`](Self::open), without a look at what is behind the head.
+    /// Like [`open`](Self::open), but reads only the head.
     pub(crate) fn open_head(&self, number: u64) -> Result<(File, SegmentHead), StorageError> {
         let files = self.files;
         let name = segment::name(number);
         let Some(file) = files.open_existing(&name)? else {
             return Err(files.damaged(&name, 0, "it is missing"));
         };
+
         let len = file.len()?;
         if len < HEAD_BYTES as u64 {
             return Err(files.damaged(&name, len, "it is cut short"));
         }
+
         let head = file.read_at(0, HEAD_BYTES as u64)?;
         let head = SegmentHead::decode(&head).map_err(|fault| match fault {
             BlockFault::Newer(_) => files.foreign(&name, fault.to_string()),
@@ -186,10 +194,12 @@ impl SegmentReader<'_> {
             let what = format!("it is from node {node_id} of cluster {cluster_id}");
             return Err(files.foreign(&name, what));
         }
+
         if head.number != number {
             let what = format!("it is segment {}, under another name", head.number);
             return Err(files.damaged(&name, 0, what));
         }
+
         if head.file_bytes != len {
             let what = format!("it is {len} bytes long instead of {}", head.file_bytes);
             return Err(files.damaged(&name, len.min(head.file_bytes), what));
@@ -202,15 +212,15 @@ impl SegmentReader<'_> {
 pub(crate) struct Opened {
     pub(crate) file: File,
     pub(crate) head: SegmentHead,
-    pub(crate) before: Before,
+    pub(crate) old_content: OldContent,
 }
 
-/// The content of the sectors before the segment was made; `None` for zeros.
-pub(crate) struct Before(Option<SectorSums>);
+/// The checksums of a recycled segment's old sectors; `None` for a zero-filled segment.
+pub(crate) struct OldContent(Option<SectorSums>);
 
-impl Before {
-    /// Whether the bytes `gap` at `at`, between the end of a batch and that of its last block, are as expected: each sector is
-    /// zeros, or as it was before.
+impl OldContent {
+    /// Whether `gap`, the padding after a batch at offset `at`, is intact: each sector is zeros or
+    /// has its old content.
     pub(crate) fn is_gap(&self, at: usize, gap: &[u8]) -> bool {
         let is_as_before = |(nth, sector): (usize, &[u8])| {
             let sums = self.0.as_ref();
@@ -220,11 +230,11 @@ impl Before {
         sectors.all(|(nth, sector)| is_zero(sector) || is_as_before((nth, sector)))
     }
 
-    /// Has `scan` judge `rest`, where it found no good batch.
+    /// Lets `scan` classify `rest`, where it found no good batch.
     pub(crate) fn judge(&self, scan: &Scan, rest: &[u8]) -> Result<End, Defect> {
         match &self.0 {
             None => scan.judge(rest),
-            Some(sums) => scan.judge(&sums.as_if_on_zeros(scan.at(), rest)),
+            Some(sums) => scan.judge(&sums.as_if_zero_filled(scan.at(), rest)),
         }
     }
 }

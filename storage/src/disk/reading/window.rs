@@ -1,27 +1,27 @@
-//! Reads a file from its beginning to its end, with only a part in memory at a time: small enough to stay in the processor's
-//! cache until it is checked.
+//! Reads a file from start to end through a sliding window, which is small enough to stay in the
+//! processor's cache until its checksums are verified.
 
 use crate::StorageError;
 use crate::disk::files::File;
 
-/// How much is read with one call, unless a batch is longer.
+/// The size of each read, unless a batch is longer.
 const READ_BYTES: usize = 128 * 1024;
 
 /// The part of a file that is in memory.
 pub(crate) struct Window<'a> {
     file: &'a File,
     file_bytes: usize,
-    /// Whether everything read so far stays, from the beginning of the file on.
+    /// Whether the window keeps everything from the start of the file, instead of sliding.
     keep: bool,
     buffer: Vec<u8>,
-    /// Where in the file the buffer begins.
+    /// The file offset of the buffer's first byte.
     begin: usize,
-    /// How many bytes of the buffer are the file's.
+    /// The number of valid bytes in the buffer.
     len: usize,
 }
 
 impl<'a> Window<'a> {
-    /// The beginning of a file of `file_bytes`. `buffer` is memory to use again.
+    /// Opens a window on the start of a file of `file_bytes` bytes. `buffer` is memory to reuse.
     pub(crate) fn new(
         file: &'a File,
         file_bytes: usize,
@@ -33,7 +33,7 @@ impl<'a> Window<'a> {
         Ok(window)
     }
 
-    /// The bytes from `at` on that are in memory.
+    /// The buffered bytes from offset `at` on.
     pub(crate) fn rest(&self, at: usize) -> &[u8] {
         let from = at.saturating_sub(self.begin).min(self.len);
         &self.buffer[from..self.len]
@@ -44,8 +44,8 @@ impl<'a> Window<'a> {
         self.begin + self.len == self.file_bytes
     }
 
-    /// Reads more, and drops the bytes before `at` unless they are to be kept. The bytes in memory from there on at least
-    /// double, so that a long batch takes few calls.
+    /// Reads more, and drops the bytes before `at` unless `keep` is set. The buffered bytes after
+    /// `at` at least double, so that a long batch takes few reads.
     pub(crate) fn read_on(&mut self, at: usize) -> Result<(), StorageError> {
         assert!(at >= self.begin, "read on from {at}, which is forgotten");
         if !self.keep {
@@ -54,6 +54,7 @@ impl<'a> Window<'a> {
             self.begin += from;
             self.len -= from;
         }
+
         let offset = self.begin + self.len;
         let wanted = READ_BYTES.max(offset - at.min(offset));
         let count = wanted.min(self.file_bytes - offset);
@@ -61,12 +62,13 @@ impl<'a> Window<'a> {
         if self.buffer.len() < end {
             self.buffer.resize(end, 0);
         }
+
         self.file.read_into(&mut self.buffer[self.len..end], offset as u64)?;
         self.len = end;
         Ok(())
     }
 
-    /// The memory: the file from its beginning on, if that was to be kept.
+    /// Returns the buffer. With `keep`, it holds everything that was read.
     pub(crate) fn into_buffer(mut self) -> Vec<u8> {
         if self.keep {
             self.buffer.truncate(self.len);

@@ -1,5 +1,6 @@
-//! Compares the content of a snapshot's file with its checksums: all of it when the file is opened, and a part of it
-//! before another node relies on that. A mapped page may leave memory and be read again months later, and no disk is perfect.
+//! Verifies the content of a snapshot file: all of it on opening, and a range again before it is
+//! sent to another node. A mapped page can be evicted and read back months later, when the disk may
+//! have corrupted it.
 
 use std::ops::Range;
 use std::panic::resume_unwind;
@@ -11,16 +12,17 @@ use crate::disk::files::{CURE, File};
 use crate::format::{CHUNK_BYTES, HEAD_BYTES};
 use crate::{SnapshotBytes, StorageError};
 
-/// How many chunks, 256 KiB, are read with one call: few enough to stay in the processor's cache until they are checked.
+/// The number of chunks in one read: 256 KiB, which stay in the processor's cache until they are
+/// verified.
 const PIECE_CHUNKS: usize = (256 << 10) / CHUNK_BYTES;
 
-/// Content of so many bytes is verified by two threads.
+/// Content of at least this size is verified by two threads.
 const THREADED_BYTES_MIN: u64 = 32 << 20;
 
 struct Content {
-    /// Mapped, or in memory.
+    /// The content, memory-mapped or in memory.
     bytes: Arc<dyn SnapshotBytes>,
-    /// Of each chunk.
+    /// The CRC of each chunk.
     crcs: Box<[u32]>,
     path: PathBuf,
 }
@@ -34,10 +36,11 @@ impl SnapshotBytes for Content {
         if range.is_empty() {
             return Ok(());
         }
+
         let chunks = self.bytes().chunks(CHUNK_BYTES).zip(&self.crcs).enumerate();
-        let concerned =
+        let overlapping =
             chunks.take(range.end.div_ceil(CHUNK_BYTES)).skip(range.start / CHUNK_BYTES);
-        for (nth, (chunk, &crc)) in concerned {
+        for (nth, (chunk, &crc)) in overlapping {
             if crc32fast::hash(chunk) != crc {
                 return Err(StorageError::Damaged {
                     path: self.path.clone(),
@@ -51,7 +54,8 @@ impl SnapshotBytes for Content {
     }
 }
 
-/// The content of a `file` whose length has been checked, and which is at `path`, or will be. `crcs` are those of its chunks.
+/// Maps or reads the content of `file`, whose length has been checked. `path` is the file's final
+/// name, for errors; `crcs` are the CRCs of its chunks.
 pub(super) fn open(
     file: &File,
     path: PathBuf,
@@ -68,43 +72,47 @@ pub(super) fn open(
     Ok(Arc::new(Content { bytes, crcs, path }))
 }
 
-/// A content to be verified.
+/// The content of a snapshot file, before verification.
 pub(super) struct Unverified<'a> {
     pub(super) file: &'a File,
     pub(super) content_bytes: u64,
-    /// Of each chunk.
+    /// The CRC of each chunk.
     pub(super) crcs: &'a [u32],
 }
 
 impl Unverified<'_> {
-    /// Reads all of it through `read`, so that a disk which cannot read it answers with an error. The inner error is where
-    /// the content is wrong. `tell` is given about how many bytes are read, again and again.
+    /// Verifies all chunks. It uses `read` and not the map, so that a disk failure is an error and
+    /// not a signal.
+    ///
+    /// The inner error is the file offset of the first bad chunk. `report` is called repeatedly
+    /// with the approximate number of bytes verified.
     pub(super) fn verify(
         &self,
-        mut tell: impl FnMut(u64),
+        mut report: impl FnMut(u64),
     ) -> Result<Result<(), u64>, StorageError> {
         let end = self.crcs.len();
         if self.content_bytes < THREADED_BYTES_MIN {
-            return self.verify_chunks(0..end, tell);
+            return self.verify_chunks(0..end, report);
         }
+
         let half = (end / 2).next_multiple_of(PIECE_CHUNKS);
         let second_half = || self.verify_chunks(half..end, |_| {});
         thread::scope(|scope| {
             let builder = thread::Builder::new().name("oarlock-open".to_owned());
             let other = builder.spawn_scoped(scope, second_half);
-            let found = self.verify_chunks(0..half, |done| tell(2 * done))?;
-            let behind = match other {
+            let first_result = self.verify_chunks(0..half, |done| report(2 * done))?;
+            let second = match other {
                 Ok(thread) => thread.join().unwrap_or_else(|panic| resume_unwind(panic)),
                 Err(_) => second_half(),
             };
-            if found.is_err() { Ok(found) } else { behind }
+            if first_result.is_err() { Ok(first_result) } else { second }
         })
     }
 
     fn verify_chunks(
         &self,
         chunks: Range<usize>,
-        mut tell: impl FnMut(u64),
+        mut report: impl FnMut(u64),
     ) -> Result<Result<(), u64>, StorageError> {
         let mut buffer = vec![0; PIECE_CHUNKS * CHUNK_BYTES];
         for first in chunks.step_by(PIECE_CHUNKS) {
@@ -117,7 +125,7 @@ impl Unverified<'_> {
                 }
                 at += chunk.len() as u64;
             }
-            tell(at);
+            report(at);
         }
         Ok(Ok(()))
     }
@@ -129,7 +137,7 @@ mod tests {
     use crate::disk::files::Files;
     use crate::fs::{OpenMode, RealFs};
 
-    /// Of so many bytes of content; two of them are wrong, or the file is too short.
+    /// Verifies content of the given size, in which two bytes are wrong or the file is too short.
     #[test]
     fn the_first_wrong_chunk_is_found_on_one_thread_and_on_two() {
         let dir = tempfile::tempdir().unwrap();

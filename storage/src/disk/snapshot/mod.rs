@@ -1,4 +1,5 @@
-//! Snapshot files: written aside, synced, renamed; verified as a whole before they are used.
+//! Snapshot files. They are written under a temporary name, synced and renamed, and are completely
+//! verified before use.
 
 mod content;
 mod reader;

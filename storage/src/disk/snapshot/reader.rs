@@ -1,4 +1,4 @@
-//! Opens snapshots, and verifies all of them before they are used.
+//! Opens snapshots, and verifies them completely before they are used.
 
 use std::sync::Arc;
 
@@ -11,8 +11,10 @@ use crate::format::{
 };
 use crate::{EntryId, Part, Snapshot, SnapshotBytes, SnapshotMeta, StorageError};
 
-/// The reference to the last of these parts. Their files must be there, and go on from each other: head and footer of each are
-/// read, so that a new snapshot does not depend on a missing or damaged file.
+/// The reference to the last of `parts`, for a new snapshot that builds on them.
+///
+/// Reads the head and footer of each part's file and checks that they form a chain, so that the new
+/// snapshot does not depend on a missing or damaged file.
 pub(super) fn reference_to(
     files: &Files,
     parts: &[Part],
@@ -24,7 +26,7 @@ pub(super) fn reference_to(
         let file = files.open_existing(&name)?.ok_or_else(|| damaged("it is missing"))?;
         let head = head_of(&file, last_included)?.ok_or_else(|| damaged("its head is gone"))?;
         if head.below != reference {
-            return Err(damaged("it goes on from another snapshot than it did"));
+            return Err(damaged("it builds on a different snapshot than before"));
         }
         let footer_at = file.len()?.saturating_sub(FOOTER_BYTES as u64);
         let footer = SnapshotFooter::decode(&file.read_at(footer_at, FOOTER_BYTES as u64)?);
@@ -37,7 +39,7 @@ pub(super) fn reference_to(
     Ok(reference)
 }
 
-/// The head of `file`, that of the snapshot up to `last_included`, if it is good.
+/// The head of the snapshot file for `last_included`; `None` if it is invalid.
 fn head_of(file: &File, last_included: EntryId) -> Result<Option<SnapshotHead>, StorageError> {
     if file.len()? < HEAD_BYTES as u64 {
         return Ok(None);
@@ -46,13 +48,14 @@ fn head_of(file: &File, last_included: EntryId) -> Result<Option<SnapshotHead>, 
     Ok(head.filter(|head| head.below.is_none_or(|below| is_before(&below, last_included))))
 }
 
-/// The last entries of the files that hold the snapshot up to `last_included`: its own, and those that it goes on
-/// from. `None` if that cannot be told.
+/// Lists the files of the snapshot up to `last_included`, each by its last entry: the snapshot's
+/// own, and those it builds on. Returns `None` if one is missing or has a bad head.
 pub(crate) fn files_of(
     files: &Files,
     last_included: EntryId,
 ) -> Result<Option<Vec<EntryId>>, StorageError> {
-    let (mut ids, mut next) = (Vec::new(), Some(last_included));
+    let mut ids = Vec::new();
+    let mut next = Some(last_included);
     while let Some(id) = next {
         let Some(file) = files.open_existing(&name(id))? else { return Ok(None) };
         let Some(head) = head_of(&file, id)? else { return Ok(None) };
@@ -62,13 +65,13 @@ pub(crate) fn files_of(
     Ok(Some(ids))
 }
 
-/// The file that a snapshot goes on from ends before it does.
+/// Whether `below` ends before `id`, as the file that a snapshot builds on must.
 fn is_before(below: &SnapshotRef, id: EntryId) -> bool {
     below.last_included.index < id.index
 }
 
-/// Opens the snapshot that the log refers to, and verifies all of it. [`StorageError::Damaged`]
-/// means that another snapshot may stand in for it; no other error does.
+/// Opens and verifies the snapshot that the log refers to. Only after [`StorageError::Damaged`] may
+/// the caller fall back on another snapshot.
 pub(crate) fn open(
     files: &Files,
     reference: &SnapshotRef,
@@ -78,8 +81,7 @@ pub(crate) fn open(
     verified(files, reference.last_included, cluster_id, map, Some(reference))
 }
 
-/// Opens the snapshot up to `last_included`, and verifies all of it, whether or not the log knows of
-/// it.
+/// Opens and verifies the snapshot up to `last_included`, whether or not the log refers to it.
 pub(crate) fn open_alone(
     files: &Files,
     last_included: EntryId,
@@ -88,20 +90,21 @@ pub(crate) fn open_alone(
     verified(files, last_included, cluster_id, true, None)
 }
 
-/// The snapshot up to `last_included`, all of whose files are as they were written; the newest is the
-/// one that is `meant`, if that is known.
+/// Opens the snapshot up to `last_included` and verifies all its files. The newest file must match
+/// `expected`, if that is given.
 fn verified(
     files: &Files,
     last_included: EntryId,
     cluster_id: u64,
     map: bool,
-    meant: Option<&SnapshotRef>,
+    expected: Option<&SnapshotRef>,
 ) -> Result<Snapshot, StorageError> {
-    let newest = verified_file(files, last_included, cluster_id, map, meant)?;
-    let (mut below, mut next) = (Vec::new(), newest.below);
-    while let Some(meant) = next {
-        let file = verified_file(files, meant.last_included, cluster_id, map, Some(&meant))?;
-        below.push(Part::new(meant.last_included, file.content));
+    let newest = verified_file(files, last_included, cluster_id, map, expected)?;
+    let mut below = Vec::new();
+    let mut next = newest.below;
+    while let Some(expected) = next {
+        let file = verified_file(files, expected.last_included, cluster_id, map, Some(&expected))?;
+        below.push(Part::new(expected.last_included, file.content));
         next = file.below;
     }
     below.reverse();
@@ -110,7 +113,7 @@ fn verified(
 }
 
 /// A file whose checksums are right.
-struct Verified {
+struct VerifiedFile {
     content: Arc<dyn SnapshotBytes>,
     configuration: Arc<[u8]>,
     below: Option<SnapshotRef>,
@@ -121,18 +124,20 @@ fn verified_file(
     last_included: EntryId,
     cluster_id: u64,
     map: bool,
-    meant: Option<&SnapshotRef>,
-) -> Result<Verified, StorageError> {
+    expected: Option<&SnapshotRef>,
+) -> Result<VerifiedFile, StorageError> {
     let name = name(last_included);
     let damaged = |offset: u64, what: &str| files.damaged(&name, offset, what);
     let Some(file) = files.open_existing(&name)? else {
         return Err(damaged(0, "it is missing"));
     };
+
     let len = file.len()?;
     let least = (HEAD_BYTES + FOOTER_BYTES) as u64;
     if len < least {
         return Err(damaged(len, "it is cut short"));
     }
+
     let fault = |offset: u64, fault: BlockFault| match fault {
         BlockFault::Newer(_) => files.foreign(&name, fault.to_string()),
         BlockFault::Damaged => damaged(offset, &fault.to_string()),
@@ -144,25 +149,31 @@ fn verified_file(
     {
         return Err(damaged(0, "it is another snapshot than its name says"));
     }
+
     let footer_at = len - FOOTER_BYTES as u64;
     let footer = SnapshotFooter::decode(&file.read_at(footer_at, FOOTER_BYTES as u64)?);
     let (footer, crc) = footer.map_err(|why| fault(footer_at, why))?;
-    let is_meant = meant
-        .is_none_or(|meant| (crc, footer.content_bytes) == (meant.footer_crc, meant.content_bytes));
-    if !is_meant || footer.last_included != last_included || footer.file_bytes() != Some(len) {
+    let is_expected = expected.is_none_or(|expected| {
+        (crc, footer.content_bytes) == (expected.footer_crc, expected.content_bytes)
+    });
+    if !is_expected || footer.last_included != last_included || footer.file_bytes() != Some(len) {
         return Err(damaged(footer_at, "it is not the snapshot that is referred to"));
     }
+
     let table_at = footer.table_at().expect("it ends before the file does");
     let table = file.read_at(table_at, footer.table_bytes())?;
     if head.table_crc(&table) != footer.table_crc {
         return Err(damaged(table_at, "the table of checksums is wrong"));
     }
+
     let (configuration, crcs) = table.split_at(footer.configuration_bytes as usize);
     let mut progress = ProgressLog::begin();
-    let (dir, all) = (files.dir().display(), footer.content_bytes >> 20);
+    let dir = files.dir().display();
+    let total_mib = footer.content_bytes >> 20;
     let tell = |done: u64| {
         let done = done >> 20;
-        let what = format_args!("opening {dir}: {done} of {all} MiB of snapshot {last_included}");
+        let what =
+            format_args!("opening {dir}: {done} of {total_mib} MiB of snapshot {last_included}");
         progress.tell(what);
     };
     let crcs: Box<[u32]> = crcs.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();
@@ -171,5 +182,5 @@ fn verified_file(
         .verify(tell)?
         .map_err(|at| damaged(at, "the checksum of the content does not match"))?;
     let content = content::open(&file, files.path(&name), content_bytes, crcs, map)?;
-    Ok(Verified { content, configuration: configuration.into(), below: head.below })
+    Ok(VerifiedFile { content, configuration: configuration.into(), below: head.below })
 }

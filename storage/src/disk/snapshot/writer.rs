@@ -1,10 +1,10 @@
-//! Writes a snapshot aside, and gives it its name.
+//! Writes a snapshot to a temporary file, and publishes it under its final name.
 
 use std::sync::Arc;
 
 use super::reader::reference_to;
 use super::{content, name};
-use crate::disk::directory::ASIDE_SUFFIX;
+use crate::disk::directory::TEMP_SUFFIX;
 use crate::disk::files::{File, Files};
 use crate::disk::segment_pool::{Loan, ReservedSpace};
 use crate::format::{CHUNK_BYTES, HEAD_BYTES, SnapshotFooter, SnapshotHead, SnapshotRef};
@@ -14,13 +14,13 @@ use crate::{
     StorageError,
 };
 
-/// How many chunks, 2 MiB, are written with one sync. A single sync of a large snapshot would keep the disk from the log
-/// for seconds; each of these does for a few milliseconds.
+/// The number of chunks between two syncs: 2 MiB. Each such sync holds up the log's syncs for a few
+/// milliseconds; one sync of a whole large snapshot would do so for seconds.
 const CHUNKS_UNSYNCED: usize = (2 << 20) / CHUNK_BYTES;
 
 /// Writes snapshots into files of their own, from any thread.
 ///
-/// A snapshot gives space back on a full disk, so it may borrow that of the segments that are prepared ahead.
+/// On a full disk a snapshot frees space, so it may borrow the space of the spare segments.
 pub(crate) struct DiskStage {
     pub(crate) files: Arc<Files>,
     pub(crate) cluster_id: u64,
@@ -35,25 +35,26 @@ impl SnapshotStage for DiskStage {
         meta: SnapshotMeta,
         below: &[Part],
     ) -> Result<Box<dyn SnapshotWriter>, StorageError> {
-        let below_it = reference_to(&self.files, below)?;
-        // Two may be under way for one entry, and an earlier owner of the directory may still write one: a random name
-        // keeps them apart.
+        let below_ref = reference_to(&self.files, below)?;
+        // The name is random because two snapshots of one entry may be under way, and an earlier
+        // owner of the directory may still be writing one.
         let random = fastrand::u64(..);
-        let aside = Aside {
-            name: format!("{}.{random:016x}{ASIDE_SUFFIX}", name(meta.last_included)),
+        let temp = TempFile {
+            name: format!("{}.{random:016x}{TEMP_SUFFIX}", name(meta.last_included)),
             files: Arc::clone(&self.files),
             is_published: false,
         };
-        let mut space = Space { reserved: self.reserved_space.clone(), loan: None };
-        let file = space.with(|| self.files.open(&aside.name, OpenMode::Create))?;
-        let (cluster_id, last_included) = (self.cluster_id, meta.last_included);
-        let head = SnapshotHead { cluster_id, last_included, below: below_it };
+        let mut space = BorrowableSpace { reserved: self.reserved_space.clone(), loan: None };
+        let file = space.with(|| self.files.open(&temp.name, OpenMode::Create))?;
+        let cluster_id = self.cluster_id;
+        let last_included = meta.last_included;
+        let head = SnapshotHead { cluster_id, last_included, below: below_ref };
         space.with(|| file.write_at(&head.encode(), 0))?;
         Ok(Box::new(DiskWriter {
             meta,
             head,
             below: below.to_vec(),
-            aside,
+            temp,
             file,
             chunk: Vec::with_capacity(CHUNK_BYTES),
             crcs: Vec::new(),
@@ -64,33 +65,33 @@ impl SnapshotStage for DiskStage {
     }
 }
 
-/// What a snapshot may use beyond the space that is free.
-struct Space {
+/// The spare segments' space, which a snapshot borrows when the disk is full.
+struct BorrowableSpace {
     reserved: ReservedSpace,
-    /// Given back once the snapshot is written.
+    /// The loan, which ends when the snapshot is written.
     loan: Option<Loan>,
 }
 
-impl Space {
-    /// Does `write`; again with the reserved space, if there is too little.
+impl BorrowableSpace {
+    /// Runs `write`. If the disk is full, borrows the reserved space and runs it again.
     fn with<T>(&mut self, write: impl Fn() -> Result<T, StorageError>) -> Result<T, StorageError> {
         let mut result = write();
-        if self.loan.is_none() && result.as_ref().is_err_and(StorageError::is_for_want_of_space) {
+        if self.loan.is_none() && result.as_ref().is_err_and(StorageError::is_out_of_space) {
             self.loan = Some(self.reserved.lend());
             result = write();
         }
-        result.map_err(StorageError::of_something_new)
+        result.map_err(StorageError::into_retryable)
     }
 }
 
-/// A file that is removed again unless it is published.
-struct Aside {
+/// A file that is removed on drop, unless it has been published.
+struct TempFile {
     name: String,
     files: Arc<Files>,
     is_published: bool,
 }
 
-impl Drop for Aside {
+impl Drop for TempFile {
     fn drop(&mut self) {
         if !self.is_published
             && let Err(error) = self.files.unlink(&self.name)
@@ -104,20 +105,20 @@ struct DiskWriter {
     meta: SnapshotMeta,
     head: SnapshotHead,
     below: Vec<Part>,
-    aside: Aside,
+    temp: TempFile,
     file: File,
     /// The content that is not written yet: less than a chunk.
     chunk: Vec<u8>,
-    /// The CRCs of the chunks that are.
+    /// The CRCs of the chunks written so far.
     crcs: Vec<u32>,
-    space: Space,
-    /// Of a complete file.
+    space: BorrowableSpace,
+    /// The footer's CRC, once the file is complete.
     footer_crc: Option<u32>,
     map: bool,
 }
 
 impl DiskWriter {
-    /// Writes the chunk that is full.
+    /// Writes the buffered chunk, which is full.
     fn flush(&mut self) -> Result<(), StorageError> {
         let at = HEAD_BYTES + self.crcs.len() * CHUNK_BYTES;
         self.space.with(|| self.file.write_at(&self.chunk, at as u64))?;
@@ -129,7 +130,7 @@ impl DiskWriter {
         Ok(())
     }
 
-    /// The CRCs of all chunks, also of the last, which is not written yet.
+    /// The CRCs of all chunks, including the buffered one.
     fn all_crcs(&self) -> impl Iterator<Item = u32> {
         let last = (!self.chunk.is_empty()).then(|| crc32fast::hash(&self.chunk));
         self.crcs.iter().copied().chain(last)
@@ -150,12 +151,13 @@ impl DiskWriter {
 
 impl SnapshotWriter for DiskWriter {
     fn write(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
-        let before = (self.chunk.clone(), self.crcs.len());
+        let chunk_before = self.chunk.clone();
+        let chunk_count_before = self.crcs.len();
         let result = self.write_all(bytes);
         if result.is_err() {
-            // Bytes that were written behind the old end are written again when the call is repeated.
-            self.chunk = before.0;
-            self.crcs.truncate(before.1);
+            // Roll back. A retry overwrites the bytes that did reach the file.
+            self.chunk = chunk_before;
+            self.crcs.truncate(chunk_count_before);
         }
         result
     }
@@ -168,11 +170,13 @@ impl SnapshotWriter for DiskWriter {
         if self.footer_crc.is_some() {
             return Ok(());
         }
+
         let configuration = &self.meta.configuration;
         let mut table = configuration.to_vec();
         for crc in self.all_crcs() {
             table.extend_from_slice(&crc.to_le_bytes());
         }
+
         let footer = SnapshotFooter {
             last_included: self.meta.last_included,
             content_bytes: self.len_bytes(),
@@ -194,34 +198,36 @@ impl SnapshotWriter for DiskWriter {
         self.file.sync()?;
         let content_bytes = self.len_bytes();
         let footer_crc = self.footer_crc.expect("it is complete");
-        // Not when it is published, since the log writer does that.
+
+        // Map the file now, so that the log writer does not have to when it publishes the snapshot.
         let crcs = self.all_crcs().collect();
-        let path = self.aside.files.path(&name(self.meta.last_included));
+        let path = self.temp.files.path(&name(self.meta.last_included));
         let content = content::open(&self.file, path, content_bytes, crcs, self.map)?;
-        let Self { meta, below, aside, space, .. } = *self;
+        let Self { meta, below, temp, space, .. } = *self;
         let handle =
-            Staged { below, aside, content, content_bytes, footer_crc, reserved: space.reserved };
+            Staged { below, temp, content, content_bytes, footer_crc, reserved: space.reserved };
         Ok(StagedSnapshot { meta, handle: Box::new(handle) })
     }
 }
 
-/// A complete, synced file that has no name of its own yet.
+/// A complete, synced snapshot file under its temporary name.
 pub(crate) struct Staged {
     below: Vec<Part>,
-    aside: Aside,
+    temp: TempFile,
     content: Arc<dyn SnapshotBytes>,
     content_bytes: u64,
     footer_crc: u32,
     reserved: ReservedSpace,
 }
 
-/// The parts that a staged snapshot goes on from, and how many bytes of content its own file has.
+/// The parts that a staged snapshot builds on, and the size of its own content.
 pub(crate) fn extent_of(staged: &StagedSnapshot) -> (&[Part], u64) {
     let staged = staged.handle.downcast_ref::<Staged>().expect("staged by this persister");
     (&staged.below, staged.content_bytes)
 }
 
-/// Gives a staged snapshot its name, durably. It is not current before the log says so.
+/// Durably renames a staged snapshot to its final name. It becomes current only with a mark in the
+/// log.
 pub(crate) fn publish(
     files: &Arc<Files>,
     staged: StagedSnapshot,
@@ -229,18 +235,18 @@ pub(crate) fn publish(
 ) -> Result<(Snapshot, SnapshotRef), StorageError> {
     let StagedSnapshot { meta, handle } = staged;
     let mut staged = *handle.downcast::<Staged>().expect("staged by this persister");
-    assert!(Arc::ptr_eq(files, &staged.aside.files), "staged by this persister");
+    assert!(Arc::ptr_eq(files, &staged.temp.files), "staged by this persister");
     let name = name(meta.last_included);
-    let rename = || files.rename(&staged.aside.name, &name);
+    let rename = || files.rename(&staged.temp.name, &name);
     rename().or_else(|error| {
-        if !error.is_for_want_of_space() {
+        if !error.is_out_of_space() {
             return Err(error);
         }
-        // Another name may take one more block of the directory.
+        // The new name may need another block in the directory.
         let _loan = staged.reserved.lend();
         rename()
     })?;
-    staged.aside.is_published = true;
+    staged.temp.is_published = true;
     files.sync_dir()?;
     let reference = SnapshotRef {
         last_included: meta.last_included,

@@ -1,9 +1,8 @@
-//! A disk in memory, for tests: sectors that were not synced may be lost, one by one, and so may names; and any operation can be
-//! made to fail.
+//! A simulated disk in memory, for tests. A power cut can lose any unsynced sector or name, and any
+//! operation can be made to fail.
 //!
-//! It is harsher than any real file system, on purpose: unsynced sectors and names survive in any
-//! combination. Only two things are taken for granted: a sector is written whole or not at all, and
-//! a rename is.
+//! The disk is deliberately harsher than a real file system: unsynced sectors and names survive in
+//! any combination. Only the write of one sector and a rename are atomic.
 
 mod file;
 
@@ -18,16 +17,16 @@ use crate::fs::{Fs, FsFile, LockGuard, OpenMode};
 
 const SECTOR: usize = 512;
 
-/// What happens at the operation a fault is planned for.
+/// A fault that can be injected at one operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// The machine stops before it: it and everything after it fails and changes nothing.
+    /// The machine crashes. This operation and all later ones fail and change nothing.
     Crash,
-    /// It alone fails, with this error, and changes nothing. A failed sync leaves what it was to
-    /// sync readable, but nothing will ever write it out.
+    /// Only this operation fails, with this error, and changes nothing. After a failed sync the
+    /// data stays readable, but never becomes durable.
     Error(io::ErrorKind),
-    /// If it is a write, half of it is done and then it fails for want of room: whole sectors, where
-    /// the file has some already.
+    /// The operation runs out of space. A write first completes half of its bytes, in whole sectors
+    /// where it overwrites existing data.
     Short,
 }
 
@@ -49,36 +48,37 @@ struct Disk {
     plan: Option<(u64, Fault)>,
     /// How many bytes fit, if that is limited.
     capacity: Option<usize>,
-    /// If the room of removed files stays taken: how much that is by now.
+    /// If removed files free their space only at the next restart: the bytes that they still
+    /// occupy.
     late_bytes: Option<usize>,
     /// How many reads will still succeed, if that is limited.
     reads_left: Option<u64>,
     /// The machine went down: nothing works any more.
     is_down: bool,
-    /// The planned fault has come.
+    /// Whether the planned fault has happened.
     failed: bool,
     /// The operations that were tried after it.
     after_failure: Vec<&'static str>,
     unmade: Option<Unmade>,
-    /// The length of its physical sectors; 0 stands for those that a program can write.
+    /// The size of a physical sector; 0 means the same as a logical sector.
     block_bytes: usize,
 }
 
 #[derive(Clone, Default)]
 struct Inode {
-    /// What it was first called.
+    /// The name under which the file was created.
     made_as: String,
     current: Vec<u8>,
     durable: Vec<u8>,
     dirty: BTreeSet<usize>,
 }
 
-/// A sync that is not made though it was asked for: what a program without it would leave.
+/// Syncs that the disk silently skips, to show that tests notice a missing sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unmade {
-    /// Of directories.
+    /// The syncs of directories.
     OfDirectories,
-    /// Of files whose first names begin like this.
+    /// The syncs of files that were created under a name with this prefix.
     OfFiles(&'static str),
 }
 
@@ -94,8 +94,8 @@ impl NameChange {
         match self {
             Self::Link(name, file) => _ = names.insert(name.clone(), *file),
             Self::Rename(from, to, file) => {
-                // An earlier change of the old name may have been lost, but never is another file
-                // renamed in its place.
+                // An earlier change of the old name may have been lost. Remove the name only if it
+                // still refers to this file.
                 if names.get(from) == Some(file) {
                     names.remove(from);
                 }
@@ -112,7 +112,7 @@ impl SimFs {
         Self::default()
     }
 
-    /// The same disk with physical sectors of so many bytes.
+    /// The same disk with physical sectors of `bytes` bytes.
     #[cfg(test)]
     #[must_use]
     pub fn with_blocks_of(self, bytes: usize) -> Self {
@@ -127,13 +127,14 @@ impl SimFs {
         disk.plan = Some((at, fault));
     }
 
-    /// Limits the disk to `bytes` of files that have a name, or not at all. A write beyond that does
-    /// what fits, and fails.
+    /// Limits the total size of all named files; `None` removes the limit. A write beyond the limit
+    /// writes what fits, and fails.
     pub fn set_capacity(&self, bytes: Option<usize>) {
         self.0.lock().capacity = bytes;
     }
 
-    /// From now on the room of removed files is free only after the next restart, as on file systems that see to it later.
+    /// Makes removed files keep their space until the next restart, as file systems with deferred
+    /// freeing do.
     pub fn free_late(&self) {
         self.0.lock().late_bytes = Some(0);
     }
@@ -143,7 +144,7 @@ impl SimFs {
         self.0.lock().used_bytes()
     }
 
-    /// Plans no fault any more.
+    /// Cancels the planned fault.
     pub fn plan_nothing(&self) {
         self.0.lock().plan = None;
     }
@@ -153,7 +154,7 @@ impl SimFs {
         self.0.lock().reads_left = Some(count);
     }
 
-    /// Makes some syncs do nothing from now on, on this disk and those that come of it.
+    /// Makes some syncs do nothing, on this disk and on the disks derived from it.
     pub fn leave_unmade(&self, unmade: Unmade) {
         self.0.lock().unmade = Some(unmade);
     }
@@ -187,7 +188,7 @@ impl SimFs {
         Self(Arc::new(Mutex::new(disk)))
     }
 
-    /// The disk after a loss of power. Of everything unsynced, what `survives` says survives.
+    /// The disk after a power cut. `survives` decides for each unsynced sector and name.
     #[must_use]
     pub fn after_power_cut(&self, mut survives: impl FnMut() -> bool) -> Self {
         let old = self.0.lock();
@@ -202,6 +203,7 @@ impl SimFs {
                 change.apply(&mut disk.names);
             }
         }
+
         disk.files = vec![Inode::default(); old.files.len()];
         for file in disk.names.values() {
             let inode = &old.files[*file];
@@ -222,9 +224,11 @@ impl SimFs {
         Self(Arc::new(Mutex::new(disk)))
     }
 
-    /// The disk after a loss of power that spoils one of the physical sectors which were being written, the `nth` in
-    /// files that are in service: it holds nothing but `fill`. Of everything else that was not synced, all or nothing
-    /// survives. `None` if there are no so many.
+    /// The disk after a power cut that destroys a physical sector.
+    ///
+    /// The sector is the `nth` unsynced one in non-temporary files, and is filled with `fill`. All
+    /// other unsynced changes survive or none does, as `survives` says. Returns `None` if there are
+    /// not that many unsynced sectors.
     #[cfg(test)]
     pub fn after_torn_block(&self, nth: usize, fill: u8, survives: bool) -> Option<Self> {
         let old = self.0.lock();
@@ -316,7 +320,7 @@ fn write_sector(to: &mut Vec<u8>, from: &[u8], sector: usize) {
 }
 
 impl Inode {
-    /// How many of `len` bytes at `offset` are written if the write is cut short behind them.
+    /// How many bytes are written if a write at `offset` is cut short after `len` bytes.
     fn short_of(&self, offset: usize, len: usize) -> usize {
         let end = offset + len;
         if end < self.current.len() { (end / SECTOR * SECTOR).saturating_sub(offset) } else { len }
@@ -360,14 +364,16 @@ impl Disk {
         }
     }
 
-    /// Counts a change, and says what is to happen to it.
+    /// Counts a change, and returns the fault to inject into it, if any.
     fn change(&mut self, what: &'static str) -> io::Result<Option<Fault>> {
         if self.failed {
             self.after_failure.push(what);
         }
+
         if self.is_down {
             return Err(io::Error::other("the machine is down"));
         }
+
         let operation = self.operations;
         self.operations += 1;
         match self.plan {
@@ -414,6 +420,7 @@ impl Fs for SimFs {
             disk.files.push(Inode { made_as: name.clone(), ..Inode::default() });
             disk.rename_now(NameChange::Link(name.clone(), file));
         }
+
         let file = *disk.names.get(&name).ok_or(io::ErrorKind::NotFound)?;
         Ok(Arc::new(file::SimFile {
             disk: Arc::clone(&self.0),
@@ -425,7 +432,8 @@ impl Fs for SimFs {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut disk = self.0.lock();
         disk.change("rename")?;
-        let (from, to) = (name_of(from), name_of(to));
+        let from = name_of(from);
+        let to = name_of(to);
         let file = *disk.names.get(&from).ok_or(io::ErrorKind::NotFound)?;
         disk.rename_now(NameChange::Rename(from, to, file));
         Ok(())
@@ -438,6 +446,7 @@ impl Fs for SimFs {
         let Some(&file) = disk.names.get(&name) else {
             return Err(io::ErrorKind::NotFound.into());
         };
+
         let len = disk.files[file].current.len();
         if let Some(late_bytes) = &mut disk.late_bytes {
             *late_bytes += len;

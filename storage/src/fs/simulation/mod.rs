@@ -1,5 +1,5 @@
-//! Disks for tests: one in memory that loses and refuses what it is told to, and the system's own with a plug that can be
-//! pulled.
+//! Disks for tests: a simulated disk in memory with injected faults, and the real file system with
+//! a simulated power cut.
 
 #[cfg(any(test, feature = "simulation"))]
 pub(crate) mod disk;

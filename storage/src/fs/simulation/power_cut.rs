@@ -1,8 +1,8 @@
-//! The operating system's files, on which writes that were not synced can be undone, as if the machine had lost power. For tests
-//! that crash a peer without crashing the machine, whose page cache would keep everything the dead peer wrote.
+//! The real file system with a simulated power cut, which undoes unsynced writes. Without it, a
+//! test that crashes a peer would find all that peer's writes in the page cache.
 //!
-//! Every write first notes the bytes that it overwrites, and every change of a name how to undo it. A sync deletes the notes that
-//! it makes moot. [`PowerCut::forget`] undoes the others, newest first.
+//! Every write and every change of a name first records how to undo it. A sync deletes the records
+//! that it covers. [`PowerCut::forget`] undoes the remaining ones, newest first.
 
 use std::collections::HashMap;
 use std::fs::{self, File, OpenOptions};
@@ -17,21 +17,21 @@ use parking_lot::Mutex;
 use crate::SnapshotBytes;
 use crate::fs::{Fs, FsFile, LockGuard, OpenMode, RealFs};
 
-/// Files that are removed, but whose removal may be undone, get this behind their name.
+/// The suffix under which a removed file is kept until its removal is durable.
 const REMOVED: &str = ".removed";
 
 /// Undoes writes that were not synced.
 #[derive(Clone)]
-pub struct PowerCut(Arc<Mutex<Notes>>);
+pub struct PowerCut(Arc<Mutex<UndoLog>>);
 
-/// The operating system's file system, with notes.
-pub(crate) struct ForgetfulFs(Arc<Mutex<Notes>>);
+/// The real file system, with an undo log.
+pub(crate) struct ForgetfulFs(Arc<Mutex<UndoLog>>);
 
 #[derive(Default)]
-struct Notes {
-    /// The power is gone: nothing works any more.
+struct UndoLog {
+    /// Whether the power is cut, so that every operation fails.
     is_cut: bool,
-    files: HashMap<PathBuf, Arc<Noted>>,
+    files: HashMap<PathBuf, Arc<TrackedFile>>,
     /// Changes of names that are not durable, oldest first.
     names: Vec<NameChange>,
     removed: u64,
@@ -43,10 +43,10 @@ enum NameChange {
     Removed { path: PathBuf, kept: PathBuf },
 }
 
-/// A file under whatever name, and what its unsynced writes have overwritten, oldest first.
-struct Noted {
+/// An open file, and the bytes that its unsynced writes have overwritten, oldest first.
+struct TrackedFile {
     file: Arc<dyn FsFile>,
-    /// The same file, to undo with; `None` if it cannot be written.
+    /// A second handle for undoing writes; `None` if the file is read-only.
     undo: Option<File>,
     overwritten: Mutex<Vec<Overwritten>>,
 }
@@ -54,13 +54,14 @@ struct Noted {
 struct Overwritten {
     offset: u64,
     bytes: Vec<u8>,
-    /// How long the file was.
+    /// The file's length before the write.
     len: u64,
 }
 
-impl Noted {
+impl TrackedFile {
     fn open(path: &Path, mode: OpenMode) -> io::Result<Arc<Self>> {
-        // What a write overwrites is read first, which had better be in memory.
+        // No direct I/O: each write first reads the old bytes, which should come from the page
+        // cache.
         let mode = match mode {
             OpenMode::WriteLog => OpenMode::Write,
             OpenMode::CreateLog => OpenMode::Create,
@@ -85,10 +86,10 @@ impl Noted {
 }
 
 impl PowerCut {
-    /// A disk and the hand on its plug.
+    /// A file system, and the handle that cuts its power.
     pub(crate) fn new() -> (Self, ForgetfulFs) {
-        let notes = Arc::<Mutex<Notes>>::default();
-        (Self(Arc::clone(&notes)), ForgetfulFs(notes))
+        let undo_log = Arc::<Mutex<UndoLog>>::default();
+        (Self(Arc::clone(&undo_log)), ForgetfulFs(undo_log))
     }
 
     /// From here on every operation fails, and changes nothing.
@@ -96,15 +97,15 @@ impl PowerCut {
         self.0.lock().is_cut = true;
     }
 
-    /// Takes back everything that was not synced before the [`cut`](Self::cut). The peer that wrote
-    /// it must have stopped.
+    /// Undoes everything that was not synced before the [`cut`](Self::cut). The peer that wrote it
+    /// must have stopped.
     pub fn forget(&self) -> io::Result<()> {
-        let mut notes = self.0.lock();
-        notes.is_cut = true;
-        for change in mem::take(&mut notes.names).into_iter().rev() {
+        let mut undo_log = self.0.lock();
+        undo_log.is_cut = true;
+        for change in mem::take(&mut undo_log.names).into_iter().rev() {
             change.undo()?;
         }
-        mem::take(&mut notes.files).into_values().try_for_each(|noted| noted.forget())
+        mem::take(&mut undo_log.files).into_values().try_for_each(|tracked| tracked.forget())
     }
 }
 
@@ -120,7 +121,7 @@ impl NameChange {
         }
     }
 
-    /// The change is durable: the file that was kept to undo it is removed.
+    /// Removes the file that was kept to undo this change, now that the change is durable.
     fn settle(self) -> io::Result<()> {
         match self {
             Self::Removed { kept, .. } | Self::Renamed { replaced: Some(kept), .. } => {
@@ -136,12 +137,12 @@ impl NameChange {
     }
 }
 
-impl Notes {
+impl UndoLog {
     fn check(&self) -> io::Result<()> {
         if self.is_cut { Err(io::Error::other("the power is cut")) } else { Ok(()) }
     }
 
-    /// Keeps what has the name `path`, if anything has, under another name.
+    /// Links the file at `path`, if there is one, under a backup name, and returns that name.
     fn keep(&mut self, path: &Path) -> io::Result<Option<PathBuf>> {
         if !path.exists() {
             return Ok(None);
@@ -162,39 +163,41 @@ impl Fs for ForgetfulFs {
     }
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn FsFile>> {
-        let mut notes = self.0.lock();
-        notes.check()?;
+        let mut undo_log = self.0.lock();
+        undo_log.check()?;
         if mode.creates() {
-            // A new file in place of the old one: easier to undo than to empty that.
-            if let Some(kept) = notes.keep(path)? {
+            // Replace the file instead of truncating it, which is easier to undo.
+            if let Some(kept) = undo_log.keep(path)? {
                 fs::remove_file(path)?;
-                notes.names.push(NameChange::Removed { path: path.to_owned(), kept });
+                undo_log.names.push(NameChange::Removed { path: path.to_owned(), kept });
             }
-            let opened = Noted::open(path, mode)?;
-            notes.names.push(NameChange::Made(path.to_owned()));
-            notes.files.insert(path.to_owned(), Arc::clone(&opened));
-            return Ok(Arc::new(ForgetfulFile { notes: Arc::clone(&self.0), noted: opened }));
+            let opened = TrackedFile::open(path, mode)?;
+            undo_log.names.push(NameChange::Made(path.to_owned()));
+            undo_log.files.insert(path.to_owned(), Arc::clone(&opened));
+            return Ok(Arc::new(ForgetfulFile { undo_log: Arc::clone(&self.0), tracked: opened }));
         }
-        let known = notes.files.get(path).cloned();
+
+        let known = undo_log.files.get(path).cloned();
         let opened = match known.filter(|_| mode.rewrites()) {
             Some(known) => known,
-            None => Noted::open(path, mode)?,
+            None => TrackedFile::open(path, mode)?,
         };
         if mode.rewrites() {
-            notes.files.insert(path.to_owned(), Arc::clone(&opened));
+            undo_log.files.insert(path.to_owned(), Arc::clone(&opened));
         }
-        Ok(Arc::new(ForgetfulFile { notes: Arc::clone(&self.0), noted: opened }))
+        Ok(Arc::new(ForgetfulFile { undo_log: Arc::clone(&self.0), tracked: opened }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let mut notes = self.0.lock();
-        notes.check()?;
-        let replaced = notes.keep(to)?;
+        let mut undo_log = self.0.lock();
+        undo_log.check()?;
+        let replaced = undo_log.keep(to)?;
         RealFs.rename(from, to)?;
-        if let Some(noted) = notes.files.remove(from) {
-            notes.files.insert(to.to_owned(), noted);
+        if let Some(tracked) = undo_log.files.remove(from) {
+            undo_log.files.insert(to.to_owned(), tracked);
         }
-        notes.names.push(NameChange::Renamed {
+
+        undo_log.names.push(NameChange::Renamed {
             from: from.to_owned(),
             to: to.to_owned(),
             replaced,
@@ -203,11 +206,11 @@ impl Fs for ForgetfulFs {
     }
 
     fn unlink(&self, path: &Path) -> io::Result<()> {
-        let mut notes = self.0.lock();
-        notes.check()?;
-        let kept = notes.keep(path)?.ok_or(io::ErrorKind::NotFound)?;
+        let mut undo_log = self.0.lock();
+        undo_log.check()?;
+        let kept = undo_log.keep(path)?.ok_or(io::ErrorKind::NotFound)?;
         RealFs.unlink(path)?;
-        notes.names.push(NameChange::Removed { path: path.to_owned(), kept });
+        undo_log.names.push(NameChange::Removed { path: path.to_owned(), kept });
         Ok(())
     }
 
@@ -218,12 +221,12 @@ impl Fs for ForgetfulFs {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        let mut notes = self.0.lock();
-        notes.check()?;
+        let mut undo_log = self.0.lock();
+        undo_log.check()?;
         RealFs.sync_dir(dir)?;
         let (settled, left) =
-            mem::take(&mut notes.names).into_iter().partition(|change| change.is_in(dir));
-        notes.names = left;
+            mem::take(&mut undo_log.names).into_iter().partition(|change| change.is_in(dir));
+        undo_log.names = left;
         let settled: Vec<NameChange> = settled;
         settled.into_iter().try_for_each(NameChange::settle)
     }
@@ -240,57 +243,57 @@ impl Fs for ForgetfulFs {
 }
 
 struct ForgetfulFile {
-    notes: Arc<Mutex<Notes>>,
-    noted: Arc<Noted>,
+    undo_log: Arc<Mutex<UndoLog>>,
+    tracked: Arc<TrackedFile>,
 }
 
 impl ForgetfulFile {
     fn check(&self) -> io::Result<()> {
-        self.notes.lock().check()
+        self.undo_log.lock().check()
     }
 }
 
 impl FsFile for ForgetfulFile {
     fn len(&self) -> io::Result<u64> {
         self.check()?;
-        self.noted.file.len()
+        self.tracked.file.len()
     }
 
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         self.check()?;
-        self.noted.file.read_exact_at(buffer, offset)
+        self.tracked.file.read_exact_at(buffer, offset)
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.check()?;
-        let file = &self.noted.file;
+        let file = &self.tracked.file;
         let len = file.len()?;
         let held = len.saturating_sub(offset).min(bytes.len() as u64);
         let mut before = vec![0; usize::try_from(held).expect("no longer than what is written")];
         file.read_exact_at(&mut before, offset)?;
-        self.noted.overwritten.lock().push(Overwritten { offset, bytes: before, len });
+        self.tracked.overwritten.lock().push(Overwritten { offset, bytes: before, len });
         file.write_all_at(bytes, offset)
     }
 
     fn sync_data(&self) -> io::Result<()> {
         self.check()?;
-        let before = self.noted.overwritten.lock().len();
-        self.noted.file.sync_data()?;
-        // A sync that the cut overtakes has not happened.
-        let notes = self.notes.lock();
-        notes.check()?;
-        self.noted.overwritten.lock().drain(..before);
+        let before = self.tracked.overwritten.lock().len();
+        self.tracked.file.sync_data()?;
+        // If the power was cut during the sync, the sync does not count.
+        let undo_log = self.undo_log.lock();
+        undo_log.check()?;
+        self.tracked.overwritten.lock().drain(..before);
         Ok(())
     }
 
     fn set_read_only(&self) -> io::Result<()> {
         self.check()?;
-        self.noted.file.set_read_only()
+        self.tracked.file.set_read_only()
     }
 
     fn map(&self, offset: u64, len: usize) -> io::Result<Arc<dyn SnapshotBytes>> {
         self.check()?;
-        self.noted.file.map(offset, len)
+        self.tracked.file.map(offset, len)
     }
 }
 
@@ -342,6 +345,7 @@ mod tests {
         for path in [&a, &b, &c] {
             fs::write(path, path.file_name().unwrap().as_encoded_bytes()).unwrap();
         }
+
         let (power, disk) = PowerCut::new();
         disk.unlink(&a).unwrap();
         disk.sync_dir(dir.path()).unwrap();

@@ -73,6 +73,7 @@ fn steps() -> Vec<Step> {
         let id = EntryId::new(index - 1, if index <= CONFLICT { 1 } else { 2 });
         Step::Snapshot(Batch::default(), id, vec![index as u8; 3000], 0)
     };
+
     let mut steps = Vec::new();
     for index in 1..CONFLICT + 4 {
         let sizes = [20, 300, 2900, 1600];
@@ -88,6 +89,7 @@ fn steps() -> Vec<Step> {
             steps.push(Step::Persist(vote(index)));
         }
     }
+
     let after = [append(CONFLICT, 1200, 0), append(CONFLICT + 1, 700, 9)];
     let entries = after.into_iter().flat_map(|batch| batch.entries).collect();
     let batch = Batch { truncate_from: Some(CONFLICT), entries, ..Batch::default() };
@@ -112,12 +114,14 @@ pub(super) fn reference(ground: Ground, last: Batch) -> Reference {
     fastrand::seed(7);
     let fs = SimFs::new();
     let mut persister = open(&fs).unwrap();
-    let (mut model, mut earlier) = (Model::default(), Vec::new());
+    let mut model = Model::default();
+    let mut earlier = Vec::new();
     for step in steps() {
         earlier.push(ground.put(fs.contents()));
         perform(&mut persister, &step).unwrap();
         model = model.after(&step);
     }
+
     let before = ground.put(fs.contents());
     let last = Step::Persist(last);
     perform(&mut persister, &last).unwrap();
@@ -128,6 +132,7 @@ pub(super) fn reference(ground: Ground, last: Batch) -> Reference {
     let (name, end) = contents.iter().next_back().unwrap();
     assert!(before.contains_key(name), "the last batch is not the first of its segment");
     let was = &before[name];
+
     // Batches begin and end alike, so the first and the last byte may be as they were.
     let begin = was.iter().zip(end).position(|(a, b)| a != b).unwrap() / SECTOR * SECTOR;
     let end = was.iter().zip(end).rposition(|(a, b)| a != b).unwrap().next_multiple_of(SECTOR);

@@ -19,13 +19,16 @@ pub(super) fn in_used_files(contents: &Contents) -> Contents {
 fn in_used_file(content: &[u8], chain: &mut Option<u32>) -> Vec<u8> {
     let head = SegmentHead::decode(&content[..HEAD_BYTES]).unwrap();
     let file_bytes = content.len() + HEAD_BYTES;
-    // Each sector held one byte again and again: some just what will be written there, and some zeros.
+
+    // Each sector held one byte again and again: some just what will be written there, and some
+    // zeros.
     let mut bytes: Vec<u8> = (0..file_bytes).map(|at| (at / SECTOR % 4) as u8).collect();
     let (sums, crc) = encode_sums(&bytes);
     let mut previous_chain = chain.unwrap_or(head.previous_chain);
     let new =
         SegmentHead { file_bytes: file_bytes as u64, sums_crc: Some(crc), previous_chain, ..head };
-    let (mut at, mut scan) = (new.batches_at() as usize, Scan::new(&head));
+    let mut at = new.batches_at() as usize;
+    let mut scan = Scan::new(&head);
     loop {
         let rest = &content[scan.at()..];
         let (header, batch) = match scan.batch(rest) {
@@ -47,6 +50,7 @@ fn in_used_file(content: &[u8], chain: &mut Option<u32>) -> Vec<u8> {
         }
         previous_chain = next_chain;
     }
+
     bytes[..HEAD_BYTES].copy_from_slice(&new.encode());
     bytes[HEAD_BYTES..][..sums.len()].copy_from_slice(&sums);
     *chain = Some(previous_chain);

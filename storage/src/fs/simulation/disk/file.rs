@@ -9,7 +9,7 @@ use super::{Disk, Fault, SECTOR, Unmade, write_sector};
 use crate::SnapshotBytes;
 use crate::fs::{FsFile, LockGuard};
 
-/// The lock is not a file here: who owns it is of no interest to a disk.
+/// The directory's lock. It is only a flag here, without a file or an owner's text.
 pub(super) struct SimLock(pub(super) Arc<Mutex<Disk>>);
 
 impl LockGuard for SimLock {
@@ -47,6 +47,7 @@ impl FsFile for SimFile {
             Some(left) => *left -= 1,
             None => {}
         }
+
         let content = &disk.files[self.file].current;
         let start = offset as usize;
         let found = content.get(start..start + buffer.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
@@ -66,10 +67,12 @@ impl FsFile for SimFile {
         let is_short = done < bytes.len();
         let bytes = &bytes[..done];
         let inode = &mut disk.files[self.file];
-        let (start, end) = (offset as usize, offset as usize + done);
+        let start = offset as usize;
+        let end = offset as usize + done;
         if inode.current.len() < end {
             inode.current.resize(end, 0);
         }
+
         inode.current[start..end].copy_from_slice(bytes);
         inode.dirty.extend(start / SECTOR..end.div_ceil(SECTOR));
         if is_short { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
@@ -86,10 +89,12 @@ impl FsFile for SimFile {
         {
             return Ok(());
         }
+
         let dirty = std::mem::take(&mut inode.dirty);
         if let Some(Fault::Error(kind)) = fault {
             return Err(kind.into());
         }
+
         for sector in dirty {
             write_sector(&mut inode.durable, &inode.current, sector);
         }
