@@ -1,16 +1,18 @@
-//! A call: the end it starts from, the handle or completion it ends in, the service that answers.
+//! The parts of a call: the [`End`] that starts it, the [`Service`] that answers it, and the
+//! [`Completion`] or [`Call`] handle that receives the result.
 
 use std::fmt;
 use std::time::Instant;
 
 use crate::promise::{Awaited, promise};
 
-/// Which of a connection's lanes a method travels in.
+/// The lane of a connection that a method uses.
 ///
-/// A bulk message (a piece of a snapshot) never makes an urgent one (a heartbeat, a vote) wait.
+/// The lanes are independent, so a bulk message (a snapshot chunk) never delays an urgent one (a
+/// heartbeat, a vote).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Lane {
-    /// Everything a time-out depends on.
+    /// Messages on which a time-out depends.
     Urgent,
     /// Large transfers that may be slow.
     Bulk,
@@ -45,19 +47,19 @@ impl fmt::Display for Method {
 
 /// The client end of a connection to one server.
 ///
-/// Any number of calls may be in flight on one end; they may be answered in any order.
+/// Any number of calls may be in flight on one end, and they may be answered in any order.
 pub trait End: Send + Sync + 'static {
     /// Starts a call and returns at once; `done` gets the reply, or `None`, exactly once.
     ///
-    /// `done` runs on a thread of the network, or of the service that answers, or on this one before
-    /// this returns; it must not wait for anything but a short lock. The caller must therefore hold
-    /// no lock that `done` takes, nor one that a [prompt](Service::is_prompt) service takes.
+    /// `done` runs on a network thread, on the thread that answers, or on the calling thread before
+    /// `start` returns. It must not block, except on a short lock. The caller must therefore hold
+    /// no lock that `done` or a [prompt](Service::is_prompt) service takes.
     fn start(&self, method: Method, args: Vec<u8>, done: Completion);
 
-    /// Whether a call that started now would be sent at once, as far as is known. If this is false, a call may be sent all the
-    /// same.
+    /// Whether a call would be sent at once, as far as this end knows. A call may succeed even if
+    /// this is false.
     ///
-    /// Default: yes.
+    /// Default: true.
     fn is_connected(&self) -> bool {
         true
     }
@@ -70,14 +72,15 @@ pub trait End: Send + Sync + 'static {
     }
 }
 
-/// Takes the outcome of a call. If it is dropped, *nothing came back*.
+/// The callback that receives the result of a call.
 ///
-/// The function inside runs exactly once in either case.
-pub struct Completion(Option<OutcomeFn>);
+/// It runs exactly once. If the completion is dropped unused, the callback gets `None`.
+pub struct Completion(Option<Callback>);
 
-type OutcomeFn = Box<dyn FnOnce(Option<Vec<u8>>) + Send>;
+type Callback = Box<dyn FnOnce(Option<Vec<u8>>) + Send>;
 
-/// Takes the answer of a service, now or later, from any thread. If it is dropped, the caller gets nothing.
+/// Takes a service's reply, now or later, from any thread. If the slot is dropped, the caller gets
+/// `None`.
 pub type ReplySlot = Completion;
 
 impl Completion {
@@ -91,7 +94,7 @@ impl Completion {
         self.complete(Some(bytes));
     }
 
-    /// Delivers the outcome: a reply, or nothing.
+    /// Delivers the result: a reply, or `None`.
     pub fn complete(mut self, outcome: Option<Vec<u8>>) {
         if let Some(f) = self.0.take() {
             f(outcome);
@@ -129,7 +132,7 @@ impl Call {
         self.0.wait().flatten()
     }
 
-    /// Waits until `deadline`; gives the handle back if the call is still in flight then.
+    /// Waits until `deadline`. Returns the handle as the error if the call is still in flight.
     pub fn wait_until(self, deadline: Instant) -> Result<Option<Vec<u8>>, Self> {
         self.0.wait_until(deadline).map(Option::flatten).map_err(Self)
     }
@@ -145,16 +148,16 @@ impl Call {
 #[error("no service here has a method named {0:?}")]
 pub struct UnknownMethod(pub String);
 
-/// The server side of the contract.
+/// The server side of calls.
 pub trait Service: Send + Sync + 'static {
     /// Handles one request. `reply` may be kept and filled later, by any thread.
     ///
-    /// Runs on the thread that reads the connection (on TCP), so it must not wait for a disk, the
-    /// network or user code: it takes one step and returns.
+    /// On TCP this runs on the thread that reads the connection, so it must not wait for a disk,
+    /// the network or user code.
     fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod>;
 
-    /// [`handle`](Self::handle), of arguments that the service may keep without a copy. It must do the same as `handle`, and wait
-    /// for as little.
+    /// Like [`handle`](Self::handle), but the service may keep `args` without copying. It must
+    /// behave like `handle`, and must not block either.
     ///
     /// Default: `handle`.
     fn handle_owned(
@@ -166,19 +169,21 @@ pub trait Service: Send + Sync + 'static {
         self.handle(method, &args, reply)
     }
 
-    /// The connection by which node `peer` of the same cluster called has ended, and this side did not close it: the node has
-    /// died, or comes back by another connection. Must not wait.
+    /// Called when the connection from the peer `peer` has ended and this side did not close it.
+    /// The peer has died, or will reconnect. Must not block.
     ///
-    /// Default: nothing.
+    /// The default does nothing.
     fn hung_up(&self, peer: u64) {
         let _ = peer;
     }
 
-    /// Whether a network within one process may run `handle` on the thread that calls, and the completion on the thread that
-    /// fills the slot, instead of handing them to threads of its own. Such a service takes short locks only, and holds none
-    /// that another thread waits for while it fills or drops a slot.
+    /// Whether an in-process network may run `handle` on the caller's thread, and the completion on
+    /// the thread that fills the slot, instead of on its own threads.
     ///
-    /// Default: no.
+    /// A prompt service takes only short locks, and holds none that another thread waits for while
+    /// it fills or drops a slot.
+    ///
+    /// Default: false.
     fn is_prompt(&self) -> bool {
         false
     }

@@ -1,14 +1,15 @@
-//! Encodes values as bytes and back. This is the only file that names bincode.
+//! Encodes values as bytes, and decodes them. This is the only file that uses bincode.
 //!
-//! Every encoded value starts with one schema byte; an unknown one is a typed error. Integers are
-//! little-endian and of fixed width, so lengths are predictable and bytes readable by hand. No length
-//! claimed by the bytes exceeds what there is of them, and every byte must be consumed.
+//! Every encoded value starts with a schema byte; an unknown one is a typed error. Integers are
+//! little-endian and of fixed width, so sizes are predictable and dumps are readable. The decoder
+//! refuses a length that exceeds the remaining input, and input with bytes left over.
 //!
-//! A type's limit is one on messages and log entries. While a state machine writes or restores its state, there is
-//! none ([`of_state`]), and each encoded value is decoded once, since a state that cannot be restored is lost.
+//! Each type has a size limit, which applies to messages and log entries. It is lifted while a
+//! state machine writes or restores its state ([`of_state`]). Each value encoded then is also
+//! decoded as a check, because a state that cannot be restored is lost.
 //!
-//! Types that pass through here hold no recursive types, no zero-sized elements, no maps whose
-//! order is not fixed, and no floats: bincode accepts a vector of unit values of any length.
+//! Encoded types must not contain recursive types, maps without a fixed order, floats, or
+//! zero-sized elements (bincode accepts a vector of those with any length).
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,10 +23,11 @@ use bincode::serde::BorrowCompat;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// The largest value any type may allow itself in a message, in bytes.
+/// The upper bound for every type's [`Wire::MAX_BYTES`].
 pub const MAX_BYTES: usize = 64 << 20;
 
-/// The limit makes the decoder count what is claimed; [`decode_as`] leaves it as much as there is.
+/// Setting a limit makes bincode count the bytes that lengths claim. [`decode_as`] then lowers the
+/// remaining budget to the size of the input.
 const CONFIG: Configuration<LittleEndian, Fixint, Limit<{ usize::MAX }>> =
     bincode::config::standard()
         .with_little_endian()
@@ -36,32 +38,36 @@ thread_local! {
     static IS_OF_STATE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// A type that travels between peers or into the log, with its schema number and its size limit.
-/// What is in a log must stay readable: [`assert_encoded`] is for tests of that.
+/// A type that is sent between peers or stored in the log, with its schema number and size limit.
+///
+/// Values in a log must stay readable by later builds; [`assert_encoded`] helps to test that.
 pub trait Wire: Serialize + DeserializeOwned {
-    /// Written in front of the value; raised when the meaning of its bytes changes. Bytes with another number are
-    /// refused, so raise it only for what no log and no other node has.
+    /// The byte written before the value. Raise it when the encoding changes its meaning.
+    ///
+    /// Values with another number are refused, so raise it only for a type that no existing log or
+    /// running node has.
     const SCHEMA: u8 = 1;
-    /// The most bytes an encoded value may have in a message or a log entry, the schema byte included. The state that a
-    /// state machine writes down has no limit.
+    /// The size limit of an encoded value in a message or log entry, including the schema byte. A
+    /// state machine's snapshot has no limit.
     const MAX_BYTES: usize = 1 << 20;
 
-    /// About as many bytes as this value has encoded: room that is made ahead, no limit.
+    /// The estimated encoded size, used to allocate the buffer. It is not a limit.
     fn len_hint(&self) -> usize {
         256
     }
 }
 
-/// Implements [`Wire`] for types of the standard library, which others cannot.
+/// Implements [`Wire`] for types of the standard library, which other crates cannot do.
 macro_rules! wire {
     ($($type:ty),*) => { $(impl Wire for $type {})* };
 }
 
 wire!((), bool, char, u8, u16, u32, u64, u128, usize, i8, i16, i32, i64, i128, isize, String);
 
-/// The schema number of a value made of others: another one if that of any part is raised.
+/// The schema number of a compound value. It changes when the number of any part is raised.
 const fn schema_of_all(schemas: &[u8]) -> u8 {
-    let (mut all, mut nth) = (1_u8, 0);
+    let mut all = 1_u8;
+    let mut nth = 0;
     while nth < schemas.len() {
         all = all.wrapping_add(schemas[nth].wrapping_sub(1));
         nth += 1;
@@ -69,7 +75,8 @@ const fn schema_of_all(schemas: &[u8]) -> u8 {
     all
 }
 
-/// All elements together have as many bytes as one may have. They must have a size: `Vec<()>` does not compile.
+/// The whole vector has the size limit of one element. Elements must not be zero-sized: `Vec<()>`
+/// does not compile.
 impl<T: Wire> Wire for Vec<T> {
     const SCHEMA: u8 = {
         assert!(size_of::<T>() > 0, "a list of values without a size can claim any length");
@@ -87,7 +94,7 @@ impl<T: Wire + Ord> Wire for BTreeSet<T> {
     const MAX_BYTES: usize = T::MAX_BYTES;
 }
 
-/// Of the standard library's maps, this one has an order, which makes equal maps equal bytes.
+/// Only `BTreeMap` is supported, because its order makes equal maps encode equally.
 impl<K: Wire + Ord, V: Wire> Wire for BTreeMap<K, V> {
     const SCHEMA: u8 = <Vec<(K, V)> as Wire>::SCHEMA;
     const MAX_BYTES: usize = <(K, V) as Wire>::MAX_BYTES;
@@ -117,19 +124,21 @@ impl<T: Wire, E: Wire> Wire for Result<T, E> {
         if T::MAX_BYTES > E::MAX_BYTES { T::MAX_BYTES } else { E::MAX_BYTES }.saturating_add(4);
 }
 
-/// Has `f` write or restore the state of a state machine. Values that are encoded or decoded meanwhile, on this thread,
-/// may have any size; and each encoded value is decoded once, so that no state is written which cannot be restored.
+/// Runs `f`, which writes or restores a state machine's state.
+///
+/// Meanwhile the size limits do not apply on this thread. Each encoded value is also decoded once,
+/// so that no state is written that cannot be restored.
 pub fn of_state<T>(f: impl FnOnce() -> T) -> T {
-    /// Puts the former value back, also after a panic.
-    struct Before(bool);
+    /// Restores the previous value, even after a panic.
+    struct RestoreOnDrop(bool);
 
-    impl Drop for Before {
+    impl Drop for RestoreOnDrop {
         fn drop(&mut self) {
             IS_OF_STATE.set(self.0);
         }
     }
 
-    let _before = Before(IS_OF_STATE.replace(true));
+    let _restore = RestoreOnDrop(IS_OF_STATE.replace(true));
     f()
 }
 
@@ -173,9 +182,11 @@ pub fn encode<T: Wire>(value: &T) -> Result<Vec<u8>, CodecError> {
     Ok(bytes)
 }
 
-/// [`encode`], behind the bytes that `bytes` holds already. After an error there may be anything behind those.
+/// Like [`encode`], but appends to `bytes`. After an error, `bytes` may have a partial value
+/// appended.
 pub fn encode_behind<T: Wire>(value: &T, bytes: &mut Vec<u8>) -> Result<(), CodecError> {
-    let (type_name, begin) = (std::any::type_name::<T>(), bytes.len());
+    let type_name = std::any::type_name::<T>();
+    let begin = bytes.len();
     bytes.reserve(value.len_hint().min(T::MAX_BYTES));
     bytes.push(T::SCHEMA);
     bincode::serde::encode_into_std_write(value, bytes, CONFIG)
@@ -187,9 +198,11 @@ pub fn encode_behind<T: Wire>(value: &T, bytes: &mut Vec<u8>) -> Result<(), Code
     Ok(())
 }
 
-/// For tests of types that stay in logs, or are sent to nodes of other builds: fails if `value` is not encoded as it
-/// `always` was, or cannot be read any more. `always` has hexadecimal digits, and three zero bytes or more in a row as their
-/// number in brackets.
+/// Asserts that `value` is still encoded as it `always` was, and decodes again. Use it to test
+/// types that stay in logs or are sent to other builds.
+///
+/// `always` is hexadecimal. A run of three or more zero bytes is written as its length in
+/// parentheses.
 ///
 /// ```
 /// # use oarlock_rpc::codec::{Wire, assert_encoded};
@@ -202,7 +215,7 @@ pub fn encode_behind<T: Wire>(value: &T, bytes: &mut Vec<u8>) -> Result<(), Code
 ///
 /// # Panics
 ///
-/// If so.
+/// If the encoding differs, or the value does not decode to itself.
 #[track_caller]
 pub fn assert_encoded<T: Wire + Debug + PartialEq>(value: &T, always: &str) {
     let bytes = encode(value).expect("it can be encoded");
@@ -214,7 +227,7 @@ pub fn assert_encoded<T: Wire + Debug + PartialEq>(value: &T, always: &str) {
         digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
     });
     let text: String = text.collect();
-    assert_eq!(text, always, "logs and other builds have it otherwise: {value:?}");
+    assert_eq!(text, always, "the encoding has changed: {value:?}");
     assert_eq!(&decode::<T>(&bytes).expect("it can be read"), value);
 }
 
@@ -223,7 +236,8 @@ pub fn decode<T: Wire>(bytes: &[u8]) -> Result<T, CodecError> {
     decode_as::<T, T>(bytes)
 }
 
-/// [`decode`], of a `T`, as a type that is encoded alike and may borrow from `bytes`.
+/// Like [`decode`] for a `T`, but produces a `V`: a type with the same encoding that may borrow
+/// from `bytes`.
 pub fn decode_as<'a, T: Wire, V: Deserialize<'a>>(bytes: &'a [u8]) -> Result<V, CodecError> {
     let type_name = std::any::type_name::<T>();
     check_len::<T>(bytes.len())?;
@@ -231,8 +245,9 @@ pub fn decode_as<'a, T: Wire, V: Deserialize<'a>>(bytes: &'a [u8]) -> Result<V, 
     if found != T::SCHEMA {
         return Err(CodecError::UnknownSchema { type_name, found, known: T::SCHEMA });
     }
+
     let malformed = |reason| CodecError::Malformed { type_name, reason };
-    // Borrowed while it is decoded: bytes are copied once, to where they are kept.
+    // Decode by borrowing, so that bytes are copied only once, into the result.
     let mut decoder = DecoderImpl::new(SliceReader::new(body), CONFIG, ());
     let value = decoder
         .claim_bytes_read(usize::MAX - body.len())
@@ -297,6 +312,7 @@ mod tests {
             vote: Option<u64>,
             data: &'a [u8],
         }
+
         let bytes = encode(&sample()).unwrap();
         let Borrowed { term, vote, data } = decode_as::<Sample, _>(&bytes).unwrap();
         assert_eq!((term, vote, data), (3, Some(1), &[7; 5][..]));
@@ -350,7 +366,7 @@ mod tests {
         assert!(matches!(encode(&large), Err(CodecError::TooLarge { limit: 64, .. })));
     }
 
-    /// Serde leaves `note` out of the bytes, and looks for it when it reads them.
+    /// Serde skips `note` when encoding, but expects it when decoding.
     #[derive(Serialize, Deserialize)]
     struct LeavesOut {
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -395,6 +411,7 @@ mod tests {
         for cut in 0..bytes.len() {
             assert!(decode::<Sample>(&bytes[..cut]).is_err(), "cut at {cut}");
         }
+
         let padded = [bytes.as_slice(), &[0]].concat();
         assert!(matches!(decode::<Sample>(&padded), Err(CodecError::Malformed { .. })));
         let mut foreign = bytes;

@@ -1,12 +1,13 @@
-//! The calling contract that everything above the network is written against, the codec, and the
-//! TCP network.
+//! Remote calls: the interface that all layers above the network use, the codec, and the TCP
+//! network.
 //!
-//! One end of a connection offers one thing: *call this method with these bytes, and get the reply
-//! bytes or nothing*. Nothing means lost, refused, timed out or dead; the caller never learns
-//! which. Two networks implement the contract: [`tcp`] here, and the labs' simulated one in
-//! `oarlock-labrpc`. Both carry the same encoded bytes, made by [`codec`] alone.
+//! An [`End`] is the client side of a connection. It offers one operation: call a method with some
+//! bytes, and get the reply's bytes or `None`. `None` means that the call was lost, refused or
+//! timed out, or that the server is dead; the caller never learns which. Two networks implement the
+//! interface: [`tcp`] in this crate, and the labs' simulated network in `oarlock-labrpc`. Both
+//! carry the bytes that [`codec`] produces.
 //!
-//! **Boundary:** nothing here knows what the bytes mean.
+//! **Boundary:** this crate does not know what the bytes mean.
 
 mod call;
 pub mod codec;

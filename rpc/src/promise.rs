@@ -1,4 +1,4 @@
-//! A value that one thread waits for and another one delivers: the result of a call.
+//! A one-shot channel: one thread delivers a value, and another waits for it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use oarlock_sync::{Condvar, Mutex, planted};
 
-/// The side that delivers the value. Dropped without one, the promise is broken.
+/// The side that delivers the value. Dropping it without a value breaks the promise.
 pub struct Promise<T>(Option<Arc<Shared<T>>>);
 
 /// The side that waits for the value.
@@ -63,7 +63,7 @@ impl<T> Awaited<T> {
         take(&mut state)
     }
 
-    /// Waits until `deadline`; gives itself back if the promise is open then.
+    /// Waits until `deadline`. Returns `self` as the error if the promise is still open.
     pub fn wait_until(self, deadline: Instant) -> Result<Option<T>, Self> {
         let mut state = self.0.state.lock();
         while matches!(*state, State::Open) {

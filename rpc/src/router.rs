@@ -1,11 +1,11 @@
-//! Several services behind one name, told apart by the part of a method's name before the dot.
+//! Dispatches calls to several services, by the part of the method's name before the dot.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::{ReplySlot, Service, UnknownMethod};
 
-/// A bundle of services: what one server of the labs is, and what one listener serves.
+/// A set of services that one listener, or one server of the labs, offers.
 #[derive(Clone, Default)]
 pub struct Router {
     services: BTreeMap<&'static str, Arc<dyn Service>>,
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
     use crate::Call;
 
-    /// Says how its arguments came.
+    /// A service that replies whether its arguments were borrowed or owned.
     struct Tells;
 
     impl Service for Tells {
@@ -74,7 +74,7 @@ mod tests {
         }
     }
 
-    /// What `Tells` is told by one of these calls, of a router.
+    /// The reply of `Tells` to a call through a router.
     fn outcome(
         call: impl FnOnce(&Router, ReplySlot) -> Result<(), UnknownMethod>,
     ) -> Result<Option<Vec<u8>>, UnknownMethod> {

@@ -1,8 +1,8 @@
-//! Simulated time. It stands still while a thread can run, unless the exploration lets a deadline come early;
-//! then it jumps to the next deadline.
+//! Simulated time. It stands still while any thread can run, and then jumps to the next deadline.
+//! Some explorations also let it jump early.
 //!
-//! A thread of its own, the *clock*, moves the time; `scheduler.rs` treats it apart. The clock sleeps while no
-//! thread waits for a deadline, so that a thread which is never woken shows as a deadlock.
+//! A dedicated thread, the *clock*, advances the time; `scheduler.rs` runs it last. The clock parks
+//! while no thread waits for a deadline, so a thread that is never woken shows up as a deadlock.
 
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::AtomicBool;
@@ -12,15 +12,15 @@ use std::time::{Duration, Instant};
 use shuttle::sync::Condvar;
 use shuttle::thread::{self, JoinHandle, Thread};
 
-/// One wait. It has a condition variable of its own, so that the clock can wake it alone.
+/// One waiting thread. It has its own condition variable, so that the clock can wake it alone.
 #[derive(Default)]
 pub(crate) struct Waiter {
     pub(crate) wake: Condvar,
-    /// A notification ended the wait, and not its deadline.
+    /// Whether a notification ended the wait, and not the deadline.
     pub(crate) notified: AtomicBool,
 }
 
-/// What one execution knows of time. All threads of an execution run on one thread of the system.
+/// The time of one execution. All its threads run on one thread of the operating system.
 #[derive(Default)]
 struct Time {
     elapsed: Cell<Duration>,
@@ -53,7 +53,7 @@ pub(crate) fn elapsed() -> Duration {
 pub(crate) fn start() -> JoinHandle<()> {
     TIME.with(|time| {
         time.elapsed.set(Duration::ZERO);
-        // These belong to an execution that failed, and must not be dropped outside of it.
+        // Leftover waiters belong to a failed execution, and must not be dropped outside it.
         time.waiters.take().into_iter().for_each(std::mem::forget);
         time.is_over.set(false);
     });
@@ -70,10 +70,10 @@ pub(crate) fn end(clock: JoinHandle<()>) {
     clock.join().expect("the clock does not panic");
 }
 
-/// A deadline that is this far off never comes: such a thread must be woken by another.
+/// A deadline this far away never comes; only a notification ends such a wait.
 const NEVER: Duration = Duration::from_secs(3600);
 
-/// A thread is about to sleep until `deadline`.
+/// Registers a thread that is about to wait until `deadline`.
 pub(crate) fn sleeps(deadline: Instant, waiter: &Arc<Waiter>) {
     if deadline - now() >= NEVER {
         return;
@@ -85,7 +85,7 @@ pub(crate) fn sleeps(deadline: Instant, waiter: &Arc<Waiter>) {
     clock.expect("timed waits happen in an exploration").unpark();
 }
 
-/// The thread has woken.
+/// Deregisters a thread that has woken.
 pub(crate) fn woke(waiter: &Arc<Waiter>) {
     TIME.with(|time| {
         time.waiters.borrow_mut().retain(|(_, other)| !Arc::ptr_eq(other, waiter));
@@ -94,7 +94,7 @@ pub(crate) fn woke(waiter: &Arc<Waiter>) {
 
 fn run() {
     crate::scheduler::this_is_the_clock();
-    // The scheduler, which knows the clock from here on, decides when it goes on.
+    // Yield, so that the scheduler can hold the clock back from now on.
     thread::yield_now();
     while !TIME.with(|time| time.is_over.get()) {
         match next_deadline() {
@@ -111,10 +111,11 @@ fn next_deadline() -> Option<Instant> {
     TIME.with(|time| time.waiters.borrow().iter().map(|(deadline, _)| *deadline).min())
 }
 
-/// By then every scene is long over.
+/// No test needs this much simulated time; reaching it means that a thread is stuck.
 const OVER_BY: Duration = Duration::from_secs(120);
 
-/// Wakes all threads whose deadlines have come. A thread that was about to fall asleep is woken the next time.
+/// Advances the time and wakes the threads whose deadlines have passed. A thread that has not
+/// fallen asleep yet is woken in the next round.
 fn advance_to(deadline: Instant) {
     let is_stuck = deadline - origin() > OVER_BY;
     assert!(!is_stuck, "a thread waits for ever, while others wait for one deadline after another");

@@ -1,8 +1,8 @@
-//! Locks, condition variables, threads and the clock of timed waits, as all crates of Oarlock use them.
+//! The locks, condition variables, threads and clock that all crates of Oarlock use.
 //!
-//! In every product these are the types of `parking_lot` and the standard library, re-exported. With the
-//! feature `interleavings`, for tests, they are look-alikes under a scheduler that decides which thread runs
-//! next, so that tests explore how the threads of the shipped code may interleave: see `model`.
+//! In a normal build these are re-exports from `parking_lot` and the standard library. The test
+//! feature `interleavings` replaces them with equivalents under a scheduler that picks the next
+//! thread, so that tests can explore the interleavings of the shipped code: see `model`.
 
 #[cfg(feature = "interleavings")]
 mod clock;
@@ -29,21 +29,22 @@ pub use parking_lot::{Condvar, Mutex, MutexGuard, WaitTimeoutResult};
 #[cfg(not(feature = "interleavings"))]
 pub use std::thread;
 
-/// The present, by the clock that measures the deadlines of waits.
+/// The current time, on the clock that deadlines of waits refer to.
 #[cfg(not(feature = "interleavings"))]
 #[inline]
 pub fn now() -> std::time::Instant {
     std::time::Instant::now()
 }
 
-/// The moment that is `timeout` from now. Thirty years stand for a time-out that the clock cannot count to, such as
-/// [`Duration::MAX`](std::time::Duration::MAX).
+/// The moment `timeout` from now. The time-out is capped at thirty years, so that
+/// [`Duration::MAX`](std::time::Duration::MAX) does not overflow.
 pub fn deadline_in(timeout: std::time::Duration) -> std::time::Instant {
     const LONG: std::time::Duration = std::time::Duration::from_secs(30 * 365 * 86_400);
     now() + timeout.min(LONG)
 }
 
-/// Whether the code is to make the mistake of this description: only in tests that show that it is found.
+/// Whether the mutant with this description is active. Only tests under `interleavings` activate
+/// one, to show that they detect it.
 #[cfg(not(feature = "interleavings"))]
 #[inline]
 pub const fn planted(_mistake: &str) -> bool {

@@ -1,11 +1,13 @@
-//! Explores how threads may interleave: runs the same body under many schedules, and fails with the
-//! schedule that replays what it found.
+//! Explores thread interleavings: runs a test body under many schedules, and on failure prints the
+//! schedule that replays it.
 //!
-//! Half of the schedules are drawn at random, half by PCT (probabilistic concurrency testing: random
-//! priorities that change at a few random moments, which finds any bug that takes few preemptions
-//! with a known probability). In half of each, time passes only when no thread can run; in the others a
-//! deadline may come at any moment. So a wake-up that was forgotten is a deadlock, or shows in
-//! [`elapsed`], where a deadline came to the rescue.
+//! Half of the schedules are random. The other half use PCT (probabilistic concurrency testing):
+//! random priorities that change at a few random points, which finds any bug that needs few
+//! preemptions with a known probability.
+//!
+//! In half of each kind, time passes only when no thread can run; in the rest, a deadline may come
+//! at any moment. A lost wake-up therefore shows as a deadlock, or as [`elapsed`] time if a
+//! deadline ended the wait.
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -18,20 +20,20 @@ use shuttle::{Config, FailurePersistence, MaxSteps, Runner};
 use crate::clock;
 use crate::scheduler::{TimeLast, take_executions};
 
-/// How many schedules of each body are tried; a hundred thousand are no problem.
+/// The environment variable for the number of schedules per body. A hundred thousand are feasible.
 pub const SCHEDULES_VARIABLE: &str = "OARLOCK_SCHEDULES";
-/// A schedule that a failure printed, to be replayed instead.
+/// The environment variable for a schedule to replay, as a failure printed it.
 pub const REPLAY_VARIABLE: &str = "OARLOCK_REPLAY";
-/// In front of one in which deadlines came early.
+/// The prefix of a schedule in which deadlines came early.
 const EARLY_PREFIX: &str = "early:";
-/// Another seed than the usual one: other schedules.
+/// The environment variable for another seed, which gives other schedules.
 pub const SEED_VARIABLE: &str = "OARLOCK_SCHEDULES_SEED";
 
 /// How many preemptions PCT looks for.
 const PCT_DEPTH: usize = 3;
 /// How many deadlines may come early in one execution.
 const EARLY_MAX: usize = 12;
-/// Far beyond what any execution takes: a thread that gets there runs in circles.
+/// The step limit of an execution. Only a livelock reaches it.
 const STEPS_MAX: usize = 200_000;
 
 thread_local! {
@@ -39,7 +41,7 @@ thread_local! {
     static EARLY: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether the mistake of this description is to be made here.
+/// Whether the mutant with this description is active.
 pub fn planted(mistake: &str) -> bool {
     PLANTED.get() == Some(mistake)
 }
@@ -59,14 +61,14 @@ pub fn pause() {
     shuttle::thread::yield_now();
 }
 
-/// Runs `body` under `schedules` schedules, or as many as the environment says, or under the one it
-/// says. Panics as `body` does under the first that fails, having printed how to replay it.
+/// Runs `body` under `schedules` schedules; the environment can override the number, or name one
+/// schedule. At the first failure it prints how to replay it, and panics as `body` did.
 pub fn explore(schedules: usize, body: impl Fn() + Send + Sync + 'static) {
-    apart(move || explore_here(schedules, &Arc::new(body)));
+    on_new_thread(move || explore_here(schedules, &Arc::new(body)));
 }
 
-/// Runs `job` on a thread of its own: after a failed execution, a thread can run no other.
-fn apart<T: Send + 'static>(job: impl FnOnce() -> T + Send + 'static) -> T {
+/// Runs `job` on a new thread, because a thread cannot run another execution after a failed one.
+fn on_new_thread<T: Send + 'static>(job: impl FnOnce() -> T + Send + 'static) -> T {
     std::thread::spawn(job).join().unwrap_or_else(|panic| resume_unwind(panic))
 }
 
@@ -78,6 +80,7 @@ fn explore_here<F: Fn() + Send + Sync + 'static>(schedules: usize, body: &Arc<F>
         run(ReplayScheduler::new_from_encoded(&schedule), FailurePersistence::None, body);
         return;
     }
+
     let schedules = number(SCHEDULES_VARIABLE).map_or(schedules, |n| n as usize);
     for kind in KINDS {
         let outcome = catch_unwind(AssertUnwindSafe(|| {
@@ -94,22 +97,23 @@ fn explore_here<F: Fn() + Send + Sync + 'static>(schedules: usize, body: &Arc<F>
     eprintln!("{} schedules", take_executions());
 }
 
-/// What a planted mistake came to.
+/// How a mutant was detected.
 #[derive(Clone, Debug)]
 pub struct Found {
     /// How many schedules it took.
     pub schedules: usize,
-    /// What the failure said.
+    /// The failure's message.
     pub message: String,
 }
 
-/// Runs `body` with `mistake` planted until a schedule shows it; `None` if `schedules` do not.
+/// Runs `body` with the mutant `mistake` until a schedule fails. Returns `None` if none of
+/// `schedules` does.
 pub fn find(
     mistake: &'static str,
     schedules: usize,
     body: impl Fn() + Send + Sync + 'static,
 ) -> Option<Found> {
-    apart(move || find_here(mistake, schedules, &Arc::new(body)))
+    on_new_thread(move || find_here(mistake, schedules, &Arc::new(body)))
 }
 
 fn find_here<F: Fn() + Send + Sync + 'static>(
@@ -119,7 +123,8 @@ fn find_here<F: Fn() + Send + Sync + 'static>(
 ) -> Option<Found> {
     PLANTED.set(Some(mistake));
     let mut tried = 0;
-    // The kinds take turns, a few schedules each, so that none has to wait for the others.
+
+    // Alternate between the kinds of schedule, a few at a time, so that each kind is tried early.
     let mut found = None;
     let mut turn = 0;
     while tried < schedules && found.is_none() {

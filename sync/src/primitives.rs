@@ -1,8 +1,7 @@
 //! Mutex and condition variable with the interface of `parking_lot`, under the exploring scheduler.
 //!
-//! A timed wait ends by a notification, or when the simulated clock passes its deadline. There are
-//! no spurious wake-ups, as there are none in `parking_lot`: a wake-up that the code forgot is not
-//! made good by accident.
+//! A timed wait ends by a notification, or when the simulated clock passes its deadline. As in
+//! `parking_lot`, there are no spurious wake-ups, so a lost wake-up is never hidden by accident.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::Ordering;
@@ -25,12 +24,12 @@ impl<T> Mutex<T> {
         Self(shuttle::sync::Mutex::new(value))
     }
 
-    /// Waits until no other thread has it.
+    /// Locks the mutex.
     pub fn lock(&self) -> MutexGuard<'_, T> {
         MutexGuard(Some(self.0.lock().unwrap_or_else(PoisonError::into_inner)))
     }
 
-    /// Takes it, unless another thread has it.
+    /// Locks the mutex, unless another thread holds it.
     pub fn try_lock(&self) -> Option<MutexGuard<'_, T>> {
         match self.0.try_lock() {
             Ok(guard) => Some(MutexGuard(Some(guard))),
@@ -59,7 +58,8 @@ impl<T> DerefMut for MutexGuard<'_, T> {
 /// Like `parking_lot::Condvar`.
 #[derive(Default)]
 pub struct Condvar {
-    /// The threads that wait. The lock is the standard library's: it is never held where threads may switch.
+    /// The waiting threads. A standard mutex is enough, because it is never held across a switch of
+    /// threads.
     waiters: std::sync::Mutex<Vec<Arc<Waiter>>>,
 }
 
@@ -75,17 +75,17 @@ impl WaitTimeoutResult {
 }
 
 impl Condvar {
-    /// One that no thread waits for.
+    /// A condition variable without waiters.
     pub const fn new() -> Self {
         Self { waiters: std::sync::Mutex::new(Vec::new()) }
     }
 
     /// Wakes all threads that wait.
     pub fn notify_all(&self) {
-        // Other threads may run before: it matters which of them have fallen asleep by now.
+        // Allow a switch of threads here: it matters which waiters are asleep by now.
         shuttle::thread::sleep(Duration::ZERO);
-        // A copy, not the list itself: a thread that is about to fall asleep, and holds the mutex until
-        // then, may miss this notification, but not the next.
+        // Copy the list instead of draining it. A thread that still holds the mutex and is about to
+        // sleep may miss this notification, but must not miss the next.
         let waiting = self.waiters().clone();
         for waiter in waiting {
             waiter.notified.store(true, Ordering::Relaxed);
@@ -112,14 +112,15 @@ impl Condvar {
 
     /// Returns whether a notification ended it.
     fn sleep<T>(&self, guard: &mut MutexGuard<'_, T>, deadline: Option<Instant>) -> bool {
-        // Other threads may run between the look at the predicate and this: a notification by a thread
-        // that did not hold the mutex is missed.
+        // Allow a switch of threads between the check of the predicate and the wait, so that a
+        // notification sent without the mutex can be missed.
         shuttle::thread::sleep(Duration::ZERO);
         let waiter = Arc::new(Waiter::default());
         self.waiters().push(Arc::clone(&waiter));
         if let Some(deadline) = deadline {
             clock::sleeps(deadline, &waiter);
         }
+
         let held = guard.0.take().expect(HELD);
         guard.0 = Some(waiter.wake.wait(held).unwrap_or_else(PoisonError::into_inner));
         self.waiters().retain(|other| !Arc::ptr_eq(other, &waiter));

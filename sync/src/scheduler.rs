@@ -1,9 +1,12 @@
-//! Which thread runs next: a scheduler of `shuttle`'s, but for the clock, which comes last, so that time
-//! passes only when no thread can run; or, a few times in an execution, at any moment.
+//! Picks the next thread. It wraps one of `shuttle`'s schedulers, but runs the clock thread last,
+//! so that time passes only when no other thread can run. Optionally, the clock also runs early a
+//! few times per execution.
 
 use std::cell::Cell;
 
 use shuttle::scheduler::{Schedule, Scheduler, Task, TaskId};
+
+use crate::random::SplitMix64;
 
 thread_local! {
     static CLOCK: Cell<Option<TaskId>> = const { Cell::new(None) };
@@ -20,30 +23,21 @@ pub(crate) fn take_executions() -> usize {
     EXECUTIONS.take()
 }
 
-/// At one decision in so many the clock may run though others can, as long as it may at all.
+/// While early ticks are left, the clock runs ahead of other threads at one decision in this many.
 const EARLY_ONE_IN: u64 = 12;
 
-/// A scheduler for which time is apart.
+/// A scheduler that runs the clock thread last.
 pub(crate) struct TimeLast<S> {
     inner: S,
-    /// How often in an execution time may pass though a thread can run.
+    /// How often per execution time may pass although another thread can run.
     early_max: usize,
     early_left: usize,
-    random: u64,
+    random: SplitMix64,
 }
 
 impl<S: Scheduler> TimeLast<S> {
     pub(crate) fn new(inner: S, early_max: usize, seed: u64) -> Self {
-        Self { inner, early_max, early_left: 0, random: seed }
-    }
-
-    /// `SplitMix64`.
-    fn one_in(&mut self, count: u64) -> bool {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.random;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ (z >> 31)).is_multiple_of(count)
+        Self { inner, early_max, early_left: 0, random: SplitMix64::new(seed) }
     }
 }
 
@@ -65,13 +59,15 @@ impl<S: Scheduler> Scheduler for TimeLast<S> {
         let Some(clock) = CLOCK.get() else {
             return self.inner.next_task(runnable, current, is_yielding);
         };
+
         let can_tick = runnable.iter().any(|task| task.id() == clock && task.runnable());
-        if can_tick && self.early_left > 0 && self.one_in(EARLY_ONE_IN) {
+        if can_tick && self.early_left > 0 && self.random.chance(1, EARLY_ONE_IN) {
             self.early_left -= 1;
             return Some(clock);
         }
+
         let others = runnable.iter().copied().filter(|task| task.id() != clock);
-        // A thread that is parked could wake for no reason; only the clock ever is.
+        // Shuttle also offers parked threads, for spurious wake-ups. Only the clock ever parks.
         let others: Vec<&Task> = others.filter(|task| task.runnable()).collect();
         if others.is_empty() {
             return Some(clock);

@@ -1,8 +1,8 @@
-//! Where the time of a write goes: the moment it passes each stage on its way, on every peer.
+//! Timestamps for each stage of a write on every peer, to show where the time goes.
 //!
-//! With the feature `stages` each call is noted in memory, and [`write`] puts all in a file; without it
-//! these functions are empty. A write is known by its index in the log. Most stages are passed by all
-//! entries up to an index at once, so what is noted for an index holds for those before it.
+//! With the feature `stages`, each call is recorded in memory and `write` saves the records to a
+//! file. Without it, the functions do nothing. A write is identified by its log index. Most stages
+//! handle all entries up to an index at once, so a record also applies to earlier indexes.
 
 #[cfg(not(feature = "stages"))]
 use std::time::Instant;
@@ -35,27 +35,27 @@ pub enum Stage {
 #[cfg(feature = "stages")]
 pub use noted::{Answering, answered, answering, applied, asked, mark, submitted, write};
 
-/// The write that is answered; nothing at all where nothing is noted.
+/// The write that is being answered; empty without the feature.
 #[cfg(not(feature = "stages"))]
 #[derive(Clone, Copy, Debug)]
 pub struct Answering;
 
-/// A write passed a stage.
+/// Records that the write at `index` has passed a stage.
 #[cfg(not(feature = "stages"))]
 #[inline]
 pub fn mark(_stage: Stage, _index: u64, _at: Instant) {}
 
-/// What this thread submits next was read at this moment.
+/// Records when the command that this thread submits next was read.
 #[cfg(not(feature = "stages"))]
 #[inline]
 pub fn asked(_read_at: Instant) {}
 
-/// This thread submitted a write, and got this index.
+/// Records that this thread has submitted a write at `index`.
 #[cfg(not(feature = "stages"))]
 #[inline]
 pub fn submitted(_index: u64, _at: Instant) {}
 
-/// This thread applied a write, and answers it next.
+/// Records that this thread has applied a write, which it answers next.
 #[cfg(not(feature = "stages"))]
 #[inline]
 pub fn applied(_index: u64) {}
@@ -67,7 +67,7 @@ pub fn answering() -> Answering {
     Answering
 }
 
-/// The answer to this write is written to the client's socket.
+/// Records that the answer has been written to the client's socket.
 #[cfg(not(feature = "stages"))]
 #[inline]
 pub fn answered(_write: Answering) {}
@@ -83,12 +83,12 @@ mod noted {
 
     use super::Stage;
 
-    /// More than these are not noted.
+    /// The most records that are kept.
     const MARKS_MAX: usize = 8 << 20;
 
     static MARKS: Mutex<Vec<(Stage, u64, Instant)>> = Mutex::new(Vec::new());
 
-    /// The write that is answered: its index; 0 if none.
+    /// The index of the write that is being answered; 0 if there is none.
     #[derive(Clone, Copy, Debug)]
     pub struct Answering(u64);
 
@@ -97,7 +97,7 @@ mod noted {
         static CURRENT: Cell<u64> = const { Cell::new(0) };
     }
 
-    /// A write passed a stage.
+    /// Records that the write at `index` has passed a stage.
     pub fn mark(stage: Stage, index: u64, at: Instant) {
         let mut marks = MARKS.lock();
         if marks.len() < MARKS_MAX {
@@ -105,12 +105,12 @@ mod noted {
         }
     }
 
-    /// What this thread submits next was read at this moment.
+    /// Records when the command that this thread submits next was read.
     pub fn asked(read_at: Instant) {
         READ_AT.set(Some(read_at));
     }
 
-    /// This thread submitted a write, and got this index.
+    /// Records that this thread has submitted a write at `index`.
     pub fn submitted(index: u64, at: Instant) {
         if let Some(read_at) = READ_AT.take() {
             mark(Stage::Read, index, read_at);
@@ -118,7 +118,7 @@ mod noted {
         }
     }
 
-    /// This thread applied a write, and answers it next.
+    /// Records that this thread has applied a write, which it answers next.
     pub fn applied(index: u64) {
         CURRENT.set(index);
         mark(Stage::Applied, index, Instant::now());
@@ -129,13 +129,13 @@ mod noted {
         Answering(CURRENT.get())
     }
 
-    /// The answer to this write is written to the client's socket.
+    /// Records that the answer has been written to the client's socket.
     pub fn answered(write: Answering) {
         mark(Stage::Answered, write.0, Instant::now());
     }
 
-    /// Writes everything that was noted into a file, one line each: stage, index, and the nanoseconds
-    /// since 1970, which are the same for all processes of a machine.
+    /// Writes all records to a file, one per line: stage, index, and nanoseconds since 1970, which
+    /// are comparable between the processes of one machine.
     pub fn write(path: &Path) -> io::Result<()> {
         let marks = std::mem::take(&mut *MARKS.lock());
         let (now, today) = (Instant::now(), SystemTime::now());

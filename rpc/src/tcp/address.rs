@@ -4,15 +4,15 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
-/// A host and a port, in the one spelling that all usual ones come to: `LocalHost:07001` is `localhost:7001`,
-/// and `[0:0:0:0:0:0:0:1]:7001` is `[::1]:7001`.
+/// A host and a port in canonical form: `LocalHost:07001` becomes `localhost:7001`, and
+/// `[0:0:0:0:0:0:0:1]:7001` becomes `[::1]:7001`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Address {
     host: String,
     port: u16,
 }
 
-/// Why a text is no [`Address`]: what is wrong with it, and the form that is right.
+/// Why a text is not an [`Address`]. The message also shows the right form.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct NotAnAddress(String);
@@ -28,8 +28,8 @@ impl Address {
         self.port
     }
 
-    /// Whether the host stands for every address of a machine, as `0.0.0.0` and `[::]` do: a node can listen there, but
-    /// another machine cannot connect to it.
+    /// Whether the host is a wildcard such as `0.0.0.0` or `[::]`. A node can listen on it, but
+    /// other machines cannot connect to it.
     pub fn is_unspecified(&self) -> bool {
         self.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified())
     }
@@ -71,9 +71,11 @@ impl FromStr for Address {
             let rest = rest.trim_end_matches('/');
             return Err(wrong(&format!("leave out {scheme}://, and write {rest}")));
         }
+
         if text.contains([',', ' ', ';']) {
             return Err(wrong("it takes one HOST:PORT, not a list"));
         }
+
         let is_bare_ip = text.trim_matches(['[', ']']).parse::<Ipv6Addr>().is_ok();
         let Some((host, port)) = text.rsplit_once(':').filter(|_| !is_bare_ip) else {
             let host = if text.is_empty() { "127.0.0.1" } else { text.trim_matches(['[', ']']) };
@@ -96,23 +98,28 @@ impl FromStr for Address {
 /// Reads the part before the port, or a host that stands alone; an IPv6 address has brackets.
 fn parse_host(host: &str) -> Result<String, String> {
     if let Some(inner) = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
-        // Behind a % is the network card that a link-local address belongs to.
-        let (ip, card) = inner.split_once('%').map_or((inner, None), |(ip, card)| (ip, Some(card)));
+        // A link-local address has its network interface after a `%`.
+        let (ip, zone) = inner.split_once('%').map_or((inner, None), |(ip, zone)| (ip, Some(zone)));
         let ip: Ipv6Addr = ip.parse().map_err(|_| format!("{inner:?} is no IPv6 address"))?;
-        return Ok(card.map_or_else(|| ip.to_string(), |card| format!("{ip}%{card}")));
+        return Ok(zone.map_or_else(|| ip.to_string(), |zone| format!("{ip}%{zone}")));
     }
+
     if host.matches(':').count() > 1 {
         return Err(format!("an IPv6 address needs brackets, as in [{host}]:PORT"));
     }
+
     let is_usual = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '.');
     if let Some(strange) = host.chars().find(|&c| !is_usual(c)) {
         return Err(format!("no host has a {strange:?} in its name; expected HOST:PORT"));
     }
+
     let last = host.trim_end_matches('.').rsplit('.').next().unwrap_or_default();
     if last.is_empty() {
         return Err("the host is missing; expected HOST:PORT, such as 127.0.0.1:7001".to_owned());
     }
-    // The system would read 10.0.0.010 as 10.0.0.8, and 10.1 as 10.0.0.1.
+
+    // Refuse short and octal forms: the system would read 10.0.0.010 as 10.0.0.8, and 10.1 as
+    // 10.0.0.1.
     if last.bytes().all(|byte| byte.is_ascii_digit()) {
         let ip = host.parse::<Ipv4Addr>();
         let ip = ip.map_err(|_| {
@@ -132,9 +139,11 @@ pub fn parse_lone_host(text: &str) -> Result<String, NotAnAddress> {
     if let Ok(ip) = host.parse::<Ipv6Addr>() {
         return Ok(ip.to_string());
     }
+
     if host == "*" {
         return Err(wrong("for all addresses of this machine write 0.0.0.0, or [::]"));
     }
+
     if !host.ends_with(']') && host.contains(':') {
         return Err(wrong("write it without a port"));
     }
@@ -160,6 +169,7 @@ mod tests {
         ] {
             assert_eq!(typed.parse::<Address>().unwrap().to_string(), read, "{typed}");
         }
+
         let [plain, dotted] = ["a.example:1", "A.example.:1"].map(|text| text.parse().unwrap());
         assert!(Address::is_same(&plain, &dotted));
         assert!(!plain.is_same(&"a.example:2".parse().unwrap()));
@@ -213,6 +223,7 @@ mod tests {
         {
             assert_eq!(parse_lone_host(typed).as_deref(), Ok(read), "{typed}");
         }
+
         for (typed, form) in [
             ("0.0.0.0:7001", "without a port"),
             ("[::]:7001", "without a port"),

@@ -2,9 +2,9 @@
 
 use crate::codec::MAX_BYTES;
 
-/// The length and the checksum, which stand before the body of every frame.
+/// The size of the length and the checksum, which precede every frame's body.
 pub(crate) const PREFIX_LEN: usize = 8;
-/// Kind and call id, which stand first in every body.
+/// The size of the kind and the call id, with which every body begins.
 const BODY_LEN_MIN: usize = 9;
 /// The longest name of a method, in bytes: its length travels in one byte.
 const METHOD_LEN_MAX: usize = u8::MAX as usize;
@@ -47,18 +47,24 @@ pub(crate) fn no_reply(call_id: u64) -> Vec<u8> {
     encode(NO_REPLY, call_id, &[], &[]).expect("an empty payload is not too long")
 }
 
-fn encode(kind: u8, call_id: u64, more: &[&[u8]], payload: &[u8]) -> Result<Vec<u8>, FrameError> {
+fn encode(
+    kind: u8,
+    call_id: u64,
+    method_fields: &[&[u8]],
+    payload: &[u8],
+) -> Result<Vec<u8>, FrameError> {
     if payload.len() > MAX_BYTES {
         let len = payload.len();
         return Err(FrameError(format!(
             "a payload of {len} bytes, more than the {MAX_BYTES} allowed"
         )));
     }
+
     let mut frame = Vec::with_capacity(64 + payload.len());
     frame.extend([0; PREFIX_LEN]);
     frame.push(kind);
     frame.extend(call_id.to_le_bytes());
-    frame.extend(more.concat());
+    frame.extend(method_fields.concat());
     frame.extend_from_slice(payload);
     let body = &frame[PREFIX_LEN..];
     let body_len = u32::try_from(body.len()).expect("the limit on payloads is far below 4 GiB");
@@ -68,9 +74,10 @@ fn encode(kind: u8, call_id: u64, more: &[&[u8]], payload: &[u8]) -> Result<Vec<
     Ok(frame)
 }
 
-/// The length of the whole frame that begins `bytes`, once enough bytes are there to tell.
+/// The total length of the frame at the start of `bytes`; `None` until its length field has
+/// arrived.
 ///
-/// A length that no frame may have is an error, before memory is allocated for it.
+/// An impossible length is refused here, before any memory is allocated for it.
 pub(crate) fn frame_len(bytes: &[u8]) -> Result<Option<usize>, FrameError> {
     let Some(len) = bytes.first_chunk() else { return Ok(None) };
     let len = u32::from_le_bytes(*len);
@@ -82,7 +89,7 @@ pub(crate) fn frame_len(bytes: &[u8]) -> Result<Option<usize>, FrameError> {
     Ok(Some(PREFIX_LEN + body_len))
 }
 
-/// Takes a whole frame apart; `bytes` has the length that [`frame_len`] told.
+/// Parses a complete frame. `bytes` has the length that [`frame_len`] returned.
 pub(crate) fn parse(bytes: &[u8]) -> Result<Frame<'_>, FrameError> {
     let (prefix, body) = bytes.split_at(PREFIX_LEN);
     let found = u32::from_le_bytes([prefix[4], prefix[5], prefix[6], prefix[7]]);
@@ -91,6 +98,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Frame<'_>, FrameError> {
         let what = format!("a frame with checksum {found:08x}, but its bytes have {expected:08x}");
         return Err(FrameError(what));
     }
+
     let (start, rest) = body.split_at(BODY_LEN_MIN);
     let call_id = u64::from_le_bytes(
         start[1..].try_into().expect("a body starts with one byte of kind and eight of id"),
@@ -184,7 +192,7 @@ mod tests {
         assert!(reply(1, &vec![0; MAX_BYTES + 1]).unwrap_err().0.contains("67108865 bytes"));
     }
 
-    /// What becomes of these bytes; `None` if more are needed.
+    /// The result of parsing these bytes; `None` if more are needed.
     fn taken_apart(bytes: &[u8]) -> Option<Result<(), FrameError>> {
         match frame_len(bytes) {
             Ok(Some(len)) => {
@@ -221,7 +229,7 @@ mod tests {
             prop_assert_eq!(taken_apart(&bytes), Some(Ok(())));
             let bit = bit.index(bytes.len() * 8);
             bytes[bit / 8] ^= 1 << (bit % 8);
-            // Of a longer frame, more is waited for.
+            // If the frame is longer, the parser waits for more.
             prop_assert!(matches!(taken_apart(&bytes), None | Some(Err(_))));
         }
     }

@@ -1,7 +1,8 @@
-//! The first messages on a connection: which node dials which, in which version, and whether the listener accepts.
+//! The handshake: which node dials which, in which protocol version, and whether the listener
+//! accepts.
 //!
-//! The layout is in the [module's documentation](super). Nothing is checksummed here: each field
-//! that matters is compared with what the other side expects.
+//! The layout is in the [module's documentation](super). The messages have no checksum, because the
+//! receiver compares every field that matters with the value it expects.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -16,7 +17,7 @@ use crate::tcp::encryption::{Keys, Secret};
 pub const FIRST_BYTE: u8 = MAGIC[0];
 /// The first bytes of both sides of every handshake.
 pub const MAGIC: [u8; 4] = [0xA7, b'O', b'A', b'R'];
-/// The first bytes instead, where both sides have a secret.
+/// The magic of an encrypted handshake, used when there is a secret.
 const MAGIC_SEALED: [u8; 4] = [FIRST_BYTE, b'O', b'A', b'E'];
 /// The lowest version of the protocol that this build speaks.
 pub const VERSION_MIN: u16 = 1;
@@ -29,7 +30,7 @@ const HELLO_BODY_LEN: usize = 26;
 /// The longest hello that a later version may send, in bytes.
 const HELLO_BODY_LEN_MAX: u16 = 1024;
 const ANSWER_PREFIX_LEN: usize = 8;
-/// The longest sealed message of a handshake, in bytes: more than a hello ever has.
+/// The longest encrypted handshake message, in bytes; enough for any hello.
 const SEALED_LEN_MAX: u16 = 2048;
 /// The longest reason a refusal gives, in bytes: its length travels in one byte.
 const REASON_LEN_MAX: usize = u8::MAX as usize;
@@ -46,15 +47,15 @@ pub(crate) enum Role {
 /// The first message of a dialer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Hello {
-    /// The cluster and the node that dials; from a client, the cluster it wants or 0, and 0.
+    /// The dialling node. A client sends node id 0, and the cluster that it wants or 0.
     pub(crate) dialer: Identity,
-    /// The node it means to reach; from a client, 0 for any.
+    /// The intended listener. A client may send 0 for any.
     pub(crate) listener_id: u64,
     pub(crate) lane: Lane,
     pub(crate) role: Role,
 }
 
-/// Why a listener does not want a connection.
+/// Why one side refuses a connection.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refusal {
     #[error("expected the magic {MAGIC:02x?}, found {0:02x?}")]
@@ -65,7 +66,7 @@ pub(crate) enum Refusal {
     Version { min: u16, max: u16 },
     #[error(
         "expected cluster {expected}, found cluster {found}; nodes that were first started with other lists of members \
-         have founded other clusters"
+         have bootstrapped other clusters"
     )]
     Cluster { expected: u64, found: u64 },
     #[error("expected a dialer for node {expected}, found one for node {found}")]
@@ -131,6 +132,7 @@ impl Hello {
         let Some(body) = body.first_chunk::<HELLO_BODY_LEN>() else {
             return Err(Refusal::Malformed("it is too short"));
         };
+
         let word = |at: usize| {
             u64::from_le_bytes(body[at..at + 8].try_into().expect("a slice of eight bytes"))
         };
@@ -145,15 +147,18 @@ impl Hello {
         })
     }
 
-    /// Whether this dialer means to reach the listener `me`.
+    /// Checks that the dialer intends to reach the listener `me`.
     fn check(&self, me: Identity) -> Result<(), Refusal> {
-        let any = self.role == Role::Client;
-        let (expected, found) = (me.cluster_id, self.dialer.cluster_id);
-        if found != expected && !(any && found == 0) {
+        let is_client = self.role == Role::Client;
+        let expected = me.cluster_id;
+        let found = self.dialer.cluster_id;
+        if found != expected && !(is_client && found == 0) {
             return Err(Refusal::Cluster { expected, found });
         }
-        let (expected, found) = (me.node_id, self.listener_id);
-        if found != expected && !(any && found == 0) {
+
+        let expected = me.node_id;
+        let found = self.listener_id;
+        if found != expected && !(is_client && found == 0) {
             return Err(Refusal::Node { expected, found });
         }
         Ok(())
@@ -169,8 +174,10 @@ fn choose_version(min: u16, max: u16) -> Result<u16, Refusal> {
     Ok(version)
 }
 
-/// The dialer's side: sends `hello`, and returns once the listener has accepted. With a `secret`, only a listener that has the
-/// same can read the hello, and everything that follows is sealed with the keys.
+/// The dialer's side: sends `hello`, and returns once the listener has accepted.
+///
+/// With a `secret`, only a listener that has the same one can read the hello, and the returned keys
+/// encrypt everything that follows.
 pub(crate) fn dial(
     stream: &TcpStream,
     hello: &Hello,
@@ -178,35 +185,38 @@ pub(crate) fn dial(
     deadline: Instant,
 ) -> Result<Option<Keys>, HandshakeError> {
     let hello = hello.encode(VERSION_MIN, VERSION_MAX);
-    let mut source = InTime(stream, deadline);
+    let mut source = DeadlineReader(stream, deadline);
     let keys = if let Some(secret) = secret {
-        let (asking, first) = secret.ask(&hello);
+        let (initiator, first) = secret.initiate(&hello);
         (&*stream).write_all(&sealed(&first))?;
         let magic = read(&mut source)?;
         if magic != MAGIC_SEALED {
-            hear_answer(magic, &mut source)?;
+            read_answer(magic, &mut source)?;
             return Err(Refusal::NoSecret.into());
         }
-        let answer = Keys::hear(asking, &hear_sealed(&mut source)?);
+        let answer = Keys::for_dialer(initiator, &read_sealed(&mut source)?);
         let (mut keys, answer) = answer.ok_or(Refusal::OtherSecret)?;
         let answer = &mut &*answer;
-        hear_answer(read(answer)?, answer)?;
-        // A dialer that repeats a recorded hello cannot send this.
+        read_answer(read(answer)?, answer)?;
+        // Prove possession of the keys, which a replay of a recorded hello cannot do.
         let mut proof = Vec::new();
         keys.sealer.seal(&[], &mut proof);
         (&*stream).write_all(&proof)?;
         Some(keys)
     } else {
         (&*stream).write_all(&hello)?;
-        hear_answer(read(&mut source)?, &mut source)?;
+        read_answer(read(&mut source)?, &mut source)?;
         None
     };
     stream.set_read_timeout(None)?;
     Ok(keys)
 }
 
-/// The listener's side: hears the dialer's hello and answers it. `serves` says which roles are served. With a `secret`, the
-/// dialer must have the same; `on_secret` runs before it proves that it did not repeat a recorded hello.
+/// The listener's side: reads the dialer's hello and answers it. `serves` says which roles are
+/// served.
+///
+/// With a `secret`, the dialer must have the same one. `on_secret` is called when its hello has
+/// been decrypted, before it proves that the hello was not a replay.
 pub(crate) fn accept(
     stream: &TcpStream,
     me: Identity,
@@ -215,25 +225,26 @@ pub(crate) fn accept(
     on_secret: impl FnOnce(),
     deadline: Instant,
 ) -> Result<(Hello, Option<Keys>), HandshakeError> {
-    let mut source = InTime(stream, deadline);
+    let mut source = DeadlineReader(stream, deadline);
     let magic = read(&mut source)?;
-    let (heard, answering) = if magic == MAGIC_SEALED {
-        let message = hear_sealed(&mut source)?;
+    let (received, responder) = if magic == MAGIC_SEALED {
+        let message = read_sealed(&mut source)?;
         let opened = secret
             .ok_or(Refusal::Secret)
-            .and_then(|secret| secret.hear(&message).ok_or(Refusal::OtherSecret));
+            .and_then(|secret| secret.respond(&message).ok_or(Refusal::OtherSecret));
         match opened {
-            Ok((answering, hello)) => {
+            Ok((responder, hello)) => {
                 let hello = &mut &*hello;
-                (hear(read(hello)?, hello, me, serves), Some(answering))
+                (read_hello(read(hello)?, hello, me, serves), Some(responder))
             }
             Err(refusal) => (Err(refusal.into()), None),
         }
     } else {
-        let heard = hear(magic, &mut source, me, serves);
-        (if secret.is_some() { refuse_without_secret(heard) } else { heard }, None)
+        let received = read_hello(magic, &mut source, me, serves);
+        (if secret.is_some() { refuse_without_secret(received) } else { received }, None)
     };
-    let answer = match &heard {
+
+    let answer = match &received {
         Ok((_, version)) => encode_answer(0, *version, ""),
         Err(HandshakeError::Refused(refusal)) if !matches!(refusal, Refusal::Magic(_)) => {
             encode_answer(refusal.code(), 0, &refusal.to_string())
@@ -241,17 +252,18 @@ pub(crate) fn accept(
         // A remote that speaks another protocol would not understand an answer.
         Err(_) => Vec::new(),
     };
-    let (mut keys, answer) = match answering {
-        Some(answering) => {
-            let (keys, message) = Keys::answer(answering, &answer);
+    let (mut keys, answer) = match responder {
+        Some(responder) => {
+            let (keys, message) = Keys::for_listener(responder, &answer);
             (Some(keys), sealed(&message))
         }
         None => (None, answer),
     };
-    let said = (&*stream).write_all(&answer);
+    let written = (&*stream).write_all(&answer);
+
     // A refusal is returned even if the dialer is gone and cannot read it.
-    let (hello, _) = heard?;
-    said?;
+    let (hello, _) = received?;
+    written?;
     if let Some(keys) = &mut keys {
         on_secret();
         keys.opener.read_proof(&mut source)?;
@@ -260,21 +272,22 @@ pub(crate) fn accept(
     Ok((hello, keys))
 }
 
-/// A dialer without the secret is told that it needs one, and no more. But a client is told that this is no address for it.
+/// Handles an unencrypted hello at a listener with a secret. The dialer learns only that it needs a
+/// secret, except that a client is told that this address is not for clients.
 fn refuse_without_secret(
-    heard: Result<(Hello, u16), HandshakeError>,
+    received: Result<(Hello, u16), HandshakeError>,
 ) -> Result<(Hello, u16), HandshakeError> {
-    match heard {
-        Err(HandshakeError::Refused(Refusal::Magic(_) | Refusal::Role(Role::Client))) => heard,
+    match received {
+        Err(HandshakeError::Refused(Refusal::Magic(_) | Refusal::Role(Role::Client))) => received,
         Ok(_) | Err(HandshakeError::Refused(_)) => Err(Refusal::NoSecret.into()),
-        Err(_) => heard,
+        Err(_) => received,
     }
 }
 
-/// Reads from a socket until a deadline.
-struct InTime<'a>(&'a TcpStream, Instant);
+/// A socket whose reads fail after a deadline.
+struct DeadlineReader<'a>(&'a TcpStream, Instant);
 
-impl Read for InTime<'_> {
+impl Read for DeadlineReader<'_> {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         let left = self.1.saturating_duration_since(Instant::now());
         if left.is_zero() {
@@ -283,7 +296,7 @@ impl Read for InTime<'_> {
         self.0.set_read_timeout(Some(left))?;
         let mut stream = self.0;
         stream.read(bytes).map_err(|e| match e.kind() {
-            // A read that runs out of time says so on some systems.
+            // Some systems report a read time-out as `WouldBlock`.
             ErrorKind::WouldBlock => ErrorKind::TimedOut.into(),
             _ => e,
         })
@@ -302,14 +315,14 @@ fn read_vec(source: &mut impl Read, len: usize) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// A sealed message as it travels.
+/// An encrypted handshake message with its magic and length.
 fn sealed(message: &[u8]) -> Vec<u8> {
     let len = u16::try_from(message.len()).expect("a handshake's messages are short");
     [&MAGIC_SEALED[..], &len.to_le_bytes(), message].concat()
 }
 
-/// Reads a sealed message behind its magic.
-fn hear_sealed(source: &mut impl Read) -> Result<Vec<u8>, HandshakeError> {
+/// Reads an encrypted handshake message, after its magic.
+fn read_sealed(source: &mut impl Read) -> Result<Vec<u8>, HandshakeError> {
     let len = u16::from_le_bytes(read(source)?);
     if len > SEALED_LEN_MAX {
         return Err(Refusal::Malformed("it is too long").into());
@@ -317,25 +330,27 @@ fn hear_sealed(source: &mut impl Read) -> Result<Vec<u8>, HandshakeError> {
     Ok(read_vec(source, len.into())?)
 }
 
-/// Reads a listener's answer, of which the `magic` has come; an error unless it accepts.
-fn hear_answer(magic: [u8; 4], source: &mut impl Read) -> Result<(), HandshakeError> {
+/// Reads the listener's answer, after its `magic`. Fails unless the listener has accepted.
+fn read_answer(magic: [u8; 4], source: &mut impl Read) -> Result<(), HandshakeError> {
     if magic != MAGIC {
         return Err(Refusal::Magic(magic).into());
     }
+
     let [code, v0, v1, reason_len] = read::<{ ANSWER_PREFIX_LEN - MAGIC.len() }>(source)?;
     let reason = read_vec(source, reason_len.into())?;
     if code != 0 {
-        // Escaped: the remote writes into our log.
+        // Escape the text, because it comes from the remote and goes into the log.
         let reason = String::from_utf8_lossy(&reason).escape_debug().to_string();
         return Err(HandshakeError::RefusedByRemote { code, reason });
     }
+
     let version = u16::from_le_bytes([v0, v1]);
     choose_version(version, version)?;
     Ok(())
 }
 
-/// Reads a hello, of which the `magic` has come, and judges it: the hello and the version to speak.
-fn hear(
+/// Reads and checks a hello, after its `magic`. Returns it with the protocol version to use.
+fn read_hello(
     magic: [u8; 4],
     source: &mut impl Read,
     me: Identity,
@@ -344,12 +359,16 @@ fn hear(
     if magic != MAGIC {
         return Err(Refusal::Magic(magic).into());
     }
+
     let rest: [u8; HELLO_PREFIX_LEN - MAGIC.len()] = read(source)?;
     let half = |at: usize| u16::from_le_bytes([rest[at], rest[at + 1]]);
-    let (min, max, body_len) = (half(0), half(2), half(4));
+    let min = half(0);
+    let max = half(2);
+    let body_len = half(4);
     if body_len > HELLO_BODY_LEN_MAX {
         return Err(Refusal::Malformed("it is too long").into());
     }
+
     let body = read_vec(source, body_len.into())?;
     let version = choose_version(min, max)?;
     let hello = Hello::decode(&body)?;
@@ -387,10 +406,12 @@ mod tests {
         for word in [7u64, 1, 2] {
             expected.extend(word.to_le_bytes());
         }
+
         expected.extend([1, 0]);
         let hello = hello(Role::Peer, 7, 2);
         assert_eq!(hello.encode(1, 2), expected);
         assert_eq!(Hello::decode(&expected[10..]), Ok(hello));
+
         // A later version appends.
         expected.push(99);
         assert_eq!(Hello::decode(&expected[10..]), Ok(hello));

@@ -1,13 +1,13 @@
-//! The TCP network under the calling contract.
+//! Calls over TCP.
 //!
-//! [`TcpEnd`] is the client end of a connection to one peer, [`TcpServer`] the listener that hands
-//! requests to a [`Service`](crate::Service). Everything on the wire is little-endian and laid out
-//! by hand, so that any byte of a capture can be read without this code.
+//! [`TcpEnd`] is the client side of a connection to one peer. [`TcpServer`] is the listener, which
+//! passes requests to a [`Service`](crate::Service). All fields on the wire are little-endian and
+//! documented below, so a capture can be read without this code.
 //!
 //! # The handshake
 //!
-//! The dialer speaks first. Magic, versions and length have the same place in every version;
-//! later versions append to the body, and a reader ignores what it does not know of.
+//! The dialer sends first. Magic, versions and length are at the same offsets in every version.
+//! Later versions append to the body, and a reader ignores the bytes it does not know.
 //!
 //! | offset | bytes | the dialer's hello |
 //! |---|---|---|
@@ -29,16 +29,18 @@
 //! | 7 | 1 | length of the reason |
 //! | 8 | n | the reason in UTF-8, for the dialer's log |
 //!
-//! Bytes that do not begin with the magic get no answer. The handshake tells misconfigured nodes
-//! apart; it authenticates a node only if both sides have a [`Secret`].
+//! Bytes that do not begin with the magic get no answer. The handshake detects misconfigured nodes;
+//! it authenticates a node only if both sides have a [`Secret`].
 //!
 //! # With a secret
 //!
-//! Hello and answer are then said in the two messages of a handshake of the
-//! [Noise protocol](https://noiseprotocol.org/noise.html), `Noise_NNpsk0_25519_AESGCM_BLAKE2s`, each behind the
-//! magic `A7 4F 41 45` and its length in two bytes. What follows are records, of a length (two bytes) and as many
-//! bytes, in which the frames lie one behind the other; the dialer's first is empty, and proves that it did not repeat what
-//! another said. A refusal for want of the right secret is an answer as above.
+//! Hello and answer are then the payloads of the two handshake messages of the
+//! [Noise protocol](https://noiseprotocol.org/noise.html) `Noise_NNpsk0_25519_AESGCM_BLAKE2s`. Each
+//! message is preceded by the magic `A7 4F 41 45` and a two-byte length.
+//!
+//! Encrypted records follow, each with a two-byte length; their plaintext is the stream of frames.
+//! The dialer's first record is empty, and proves that its hello was not a replay. A missing or
+//! wrong secret is refused with an unencrypted answer as above.
 //!
 //! # Frames
 //!
@@ -51,16 +53,18 @@
 //! | 17 | 1 + n | requests only: length of the method's name, and the name in UTF-8 |
 //! | | rest | arguments or reply |
 //!
-//! The checksum is there although TCP has one: TCP's is 16 bits wide, and a flipped bit that slips
-//! past it would be written into a follower's log under a good checksum, where nothing could ever
-//! find it. It costs some 0.1 ns a byte.
+//! TCP's own checksum has only 16 bits. A corruption that passed it would be written to a
+//! follower's log under a valid checksum, and never be detected. The CRC costs about 0.1 ns per
+//! byte.
 //!
 //! # Threads
 //!
-//! An accepted connection has a reader, which runs the handlers, and a writer. A [`TcpEnd`] has
-//! for each lane a thread that dials and then reads, which runs the completions, and a writer
-//! while connected; and one timer for both lanes. Each lock here guards a few fields and is never
-//! held across a call that can wait, a handler or a completion.
+//! An accepted connection has a reader thread, which runs the handlers, and a writer thread. A
+//! [`TcpEnd`] has one timer thread, and for each lane a thread that dials, reads replies and runs
+//! the completions, plus a writer thread while it is connected.
+//!
+//! Each lock guards a few fields, and is never held during a blocking call, a handler or a
+//! completion.
 
 mod address;
 mod client;
@@ -82,11 +86,11 @@ pub use encryption::{NotASecret, Secret};
 pub use handshake::{FIRST_BYTE, MAGIC, VERSION_MAX, VERSION_MIN};
 pub use server::{Accepting, Listener, ServerOptions, TcpServer};
 
-/// Which node this is, and of which cluster.
+/// The id of a node and of its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Identity {
-    /// The cluster's number; chosen once, not 0 (a client that does not care says 0).
+    /// The cluster's id, which never changes. Only a client that accepts any cluster uses 0.
     pub cluster_id: u64,
-    /// The node's number within its cluster.
+    /// The node's id within its cluster.
     pub node_id: u64,
 }

@@ -1,8 +1,8 @@
-//! Looks up host names, each in a thread of its own, and keeps the answers.
+//! Resolves host names on background threads, and caches the results.
 //!
-//! The system's look-up cannot be interrupted, and takes many seconds if the name server is down. So the threads that dial
-//! wait for an answer on a channel, which ends at once when their end is closed. A name that was found before is dialled at its
-//! last addresses while it is looked up again.
+//! The system's resolver cannot be interrupted, and takes many seconds if the name server is down.
+//! So a dialling thread waits for the result on a channel, and closing its end interrupts that
+//! wait. While a known name is being resolved again, its previous addresses are used.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs as _};
@@ -15,9 +15,10 @@ use parking_lot::Mutex;
 
 use crate::tcp::address::Address;
 
-/// How long a name that was found is not looked up again. A peer that is down is dialled ten times a second.
+/// How long addresses are cached. Without the cache, a peer that is down would be looked up ten
+/// times a second.
 const ANSWER_KEPT: Duration = Duration::from_secs(5);
-/// The same for a name that was not found: that of a new machine may be known soon.
+/// How long a failure is cached. It is shorter, because a new machine's name may appear soon.
 const FAILURE_KEPT: Duration = Duration::from_secs(1);
 
 /// The addresses of a name, or why there are none.
@@ -26,7 +27,7 @@ pub(crate) type Answer = Result<Arc<[SocketAddr]>, String>;
 /// The names that this process has looked up.
 pub(crate) static NAMES: Names = Names::new(look_up);
 
-/// Names, their addresses, and the threads that wait for them.
+/// The cache of names, with the threads that wait for results.
 pub(crate) struct Names {
     look_up: fn(&str) -> Answer,
     known: Mutex<BTreeMap<String, Name>>,
@@ -34,7 +35,7 @@ pub(crate) struct Names {
 
 #[derive(Default)]
 struct Name {
-    /// The last answer. A failure does not take the place of addresses.
+    /// The last result. A failure never replaces known addresses.
     answer: Option<Answer>,
     /// The name is not looked up again until then.
     kept_until: Option<Instant>,
@@ -48,18 +49,21 @@ impl Names {
         Self { look_up, known: Mutex::new(BTreeMap::new()) }
     }
 
-    /// Sends the addresses of `address` (`host:port`) to `sender`: the last that are known, or the first answer.
+    /// Sends the addresses of `address` (`host:port`) to `sender`: the cached result at once, or
+    /// the first result when it arrives. Starts a look-up if the cache is stale.
     pub(crate) fn ask(&'static self, address: &str, sender: Sender<Answer>) {
         let mut known = self.known.lock();
         let name = known.entry(address.to_owned()).or_default();
         match &name.answer {
-            // Fails if the dial has ended.
+            // Fails harmlessly if the dial has ended.
             Some(answer) => _ = sender.send(answer.clone()),
             None => name.waiting.push(sender),
         }
+
         if name.is_asked || name.kept_until.is_some_and(|until| Instant::now() < until) {
             return;
         }
+
         name.is_asked = true;
         drop(known);
         let asked = address.to_owned();
@@ -78,11 +82,12 @@ impl Names {
         if answer.is_ok() || !matches!(name.answer, Some(Ok(_))) {
             name.answer = Some(answer);
         }
-        (name.is_asked, name.kept_until) = (false, Some(Instant::now() + kept));
+        name.is_asked = false;
+        name.kept_until = Some(Instant::now() + kept);
     }
 }
 
-/// Asks the system, for as long as that takes.
+/// Calls the system's resolver, which may block for a long time.
 fn look_up(address: &str) -> Answer {
     #[cfg(test)]
     tests::stand_still_for(address);
@@ -105,7 +110,7 @@ mod tests {
 
     use super::*;
 
-    /// A look-up of a name that begins so takes as long as the test process lives.
+    /// Looking up a name with this prefix blocks until the test process ends.
     pub(crate) fn stand_still_for(address: &str) {
         while address.starts_with("name-server-is-down") {
             thread::park();
@@ -121,6 +126,7 @@ mod tests {
                 _ => Err("no answer".to_owned()),
             }
         }
+
         let names: &'static Names = Box::leak(Box::new(Names::new(first_found_then_not)));
         let is_found = || {
             let (sender, answers) = unbounded();

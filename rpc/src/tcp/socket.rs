@@ -1,4 +1,5 @@
-//! Operations on a TCP socket that the standard library lacks: options, a send that never waits, and an end of `accept`.
+//! Socket operations that the standard library lacks: keep-alive options, a non-blocking send, and
+//! interrupting `accept`.
 
 use std::io::{self, ErrorKind};
 use std::net::{TcpListener, TcpStream};
@@ -8,19 +9,19 @@ use socket2::{SockRef, TcpKeepalive};
 
 /// An idle connection is probed after this long, and then every [`PROBE_INTERVAL`].
 const IDLE_BEFORE_PROBE: Duration = Duration::from_secs(10);
-/// The time between two probes of an idle connection; the third without an answer breaks it. On
-/// Linux the first does, for it has been idle for longer than [`UNACKNOWLEDGED_MAX`] by then.
+/// The time between keep-alive probes. The third unanswered probe breaks the connection. On Linux
+/// the first one does, because [`UNACKNOWLEDGED_MAX`] has passed by then.
 const PROBE_INTERVAL: Duration = Duration::from_secs(3);
-/// A connection whose remote acknowledges nothing for this long, or takes nothing in, is broken.
+/// A connection is broken when the remote has acknowledged or accepted nothing for this long.
 ///
-/// While packets are lost TCP tries ever more rarely: 3 s after it began, 6, 13, 26. A network that
-/// is mended in between stays unused until the next try. From here on we dial instead, at least
-/// every other second.
+/// TCP retransmits ever more rarely: after 3, 6, 13 and 26 s. A network that recovers in between
+/// stays unused until the next attempt. Breaking the connection lets the end redial instead, at
+/// least every two seconds.
 #[cfg(target_os = "linux")]
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(5);
 
-/// Prepares a connected socket, whatever was done to it before: calls on it wait, small messages
-/// are not delayed, and a dead remote is noticed.
+/// Configures a connected socket, whatever its previous settings: blocking, without Nagle's
+/// algorithm, and with keep-alive.
 pub(crate) fn tune(stream: &TcpStream) -> io::Result<()> {
     stream.set_nonblocking(false)?;
     stream.set_write_timeout(None)?;
@@ -32,28 +33,29 @@ pub(crate) fn tune(stream: &TcpStream) -> io::Result<()> {
     socket.set_tcp_keepalive(&probes.with_retries(3))
 }
 
-/// Sends what the socket takes at once, and never waits: [`ErrorKind::WouldBlock`] if nothing.
+/// Sends as much as the socket accepts without blocking. Fails with [`ErrorKind::WouldBlock`] if it
+/// accepts nothing.
 #[cfg(target_os = "linux")]
 pub(crate) fn send_now(stream: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
-    // Of Linux's <sys/socket.h>; the same on every architecture that Rust supports.
+    // From Linux's <sys/socket.h>; the same on every architecture that Rust supports.
     const MSG_DONTWAIT: std::ffi::c_int = 0x40;
-    // A remote that is gone is an error here, not a signal to the process.
+    // Report a closed connection as an error instead of raising SIGPIPE.
     const MSG_NOSIGNAL: std::ffi::c_int = 0x4000;
     SockRef::from(stream).send_with_flags(bytes, MSG_DONTWAIT | MSG_NOSIGNAL)
 }
 
-/// Sends nothing: without a flag for one send, whatever is queued is left to the writer thread.
+/// Sends nothing. Without a per-call non-blocking flag, the writer thread does all writing.
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn send_now(_: &TcpStream, _: &[u8]) -> io::Result<usize> {
     Err(ErrorKind::WouldBlock.into())
 }
 
-/// Whether the same call on the same socket may well succeed next time.
-pub(crate) fn is_passing(error: &io::Error) -> bool {
+/// Whether the call may succeed if it is repeated.
+pub(crate) fn is_transient(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::Interrupted | ErrorKind::WouldBlock)
 }
 
-/// Wakes a thread that waits in `accept`, which then fails, now and from now on.
+/// Wakes a thread that is blocked in `accept`, and makes every `accept` fail from now on.
 ///
 /// Where a listening socket cannot be shut down, a connection to itself wakes the thread instead.
 pub(crate) fn wake_listener(listener: &TcpListener) -> io::Result<()> {

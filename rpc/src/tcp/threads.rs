@@ -1,8 +1,8 @@
-//! The end of a thread of the network.
+//! Joins the network's threads.
 
 use std::thread::{self, JoinHandle};
 
-/// Joins a thread, unless it is the one that asks: that one ends by itself.
+/// Joins a thread and logs its panic. Does nothing if the thread is the calling one.
 pub(crate) fn join(thread: JoinHandle<()>) {
     if thread.thread().id() == thread::current().id() {
         return;

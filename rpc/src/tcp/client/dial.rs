@@ -1,4 +1,5 @@
-//! One attempt to connect: looks the name up, connects to the first address that answers, and shakes hands.
+//! One connection attempt: resolves the name, connects to the first address that answers, and
+//! performs the handshake.
 
 use std::io;
 use std::iter;
@@ -16,7 +17,8 @@ use crate::tcp::handshake::{self, HandshakeError};
 use crate::tcp::names::{Answer, NAMES};
 use crate::tcp::socket;
 
-/// How long the first look-up of a name may take. It goes on without the dial, and the next dial finds its answer.
+/// How long a dial waits for the first look-up of a name. The look-up continues in the background,
+/// and a later dial uses its result.
 const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why there is no connection.
@@ -29,10 +31,11 @@ pub enum DialError {
     /// No connection to the address can be made.
     #[error("{0}")]
     Connect(io::Error),
-    /// The system picked the very port that was dialled to dial from.
+    /// The operating system chose the dialled port as the source port, so the socket connected to
+    /// itself.
     #[error("connected to itself: nothing listens there")]
     Itself,
-    /// The listener is another one than was meant, or not of Oarlock.
+    /// The listener is the wrong node, or is not Oarlock.
     #[error("{0}")]
     Refused(String),
     /// The listener did not answer the handshake.
@@ -52,42 +55,45 @@ impl From<HandshakeError> for DialError {
     }
 }
 
-/// What a dial waits for, so that it can be interrupted.
+/// The handle that interrupts the wait in which a dial is blocked.
 pub(crate) enum Interrupt {
     LookUp(Sender<Answer>),
     Connect(Socket),
 }
 
 impl Interrupt {
-    /// Ends the wait. The dial then finds out that its end is closed, when it calls `show` the next time.
+    /// Ends the wait. The dial sees that its end is closed at its next call of `register`.
     pub(crate) fn interrupt(self) {
         match self {
-            // Fails if the dial has its answer.
+            // Fails harmlessly if the dial already has its answer.
             Self::LookUp(sender) => _ = sender.send(Err("interrupted".to_owned())),
-            // Fails if it was not connecting yet: then the dial finds the end closed.
+            // Fails harmlessly if the socket is not connecting yet; the dial then finds its end
+            // closed.
             Self::Connect(socket) => _ = socket.shutdown(std::net::Shutdown::Both),
         }
     }
 }
 
-/// Connects once, shakes hands, and closes the connection, to find out whether the listener that `options` mean is at their
-/// address. Waits for some seconds at most.
+/// Checks that the listener described by `options` is reachable: connects, performs the handshake
+/// and closes the connection. Takes a few seconds at most.
 pub fn try_connect(options: &EndOptions) -> Result<(), DialError> {
-    // Not the urgent lane: a peer that closes that one is taken for dead.
+    // Use the bulk lane: a peer that closes its urgent lane is assumed to have died.
     dial(options, Lane::Bulk, &|_| true).map(drop)
 }
 
-/// Connects to the first address that answers, and shakes hands. Before each wait, `show` gets the way to interrupt it; it
-/// returns false once the end is closed.
+/// Connects to the first address that answers, and performs the handshake.
+///
+/// Before each wait, `register` gets the handle that interrupts it. `register` returns false once
+/// the end is closed.
 pub(crate) fn dial(
     options: &EndOptions,
     lane: Lane,
-    show: &dyn Fn(Option<Interrupt>) -> bool,
+    register: &dyn Fn(Option<Interrupt>) -> bool,
 ) -> Result<(TcpStream, Option<Keys>), DialError> {
-    // Of the first address, which is the one that is named.
+    // Report the error of the first address, which is the one that log lines name.
     let mut failure = None;
     for name in iter::once(&options.address).chain(&options.other_addresses) {
-        let addresses = match look_up(name, show) {
+        let addresses = match look_up(name, register) {
             Ok(addresses) => addresses,
             Err(e) => {
                 failure.get_or_insert(e);
@@ -95,14 +101,15 @@ pub(crate) fn dial(
             }
         };
         for &address in &*addresses {
-            match dial_address(options, lane, address, show) {
+            match dial_address(options, lane, address, register) {
                 Ok(connected) => return Ok(connected),
                 Err(e) => _ = failure.get_or_insert(e),
             }
         }
     }
+
     // Closing the end interrupts its dial, which then looks like a failure.
-    if show(None) {
+    if register(None) {
         Err(failure.expect("a name has an address, or fails"))
     } else {
         Err(DialError::Closed)
@@ -111,13 +118,13 @@ pub(crate) fn dial(
 
 fn look_up(
     name: &str,
-    show: &dyn Fn(Option<Interrupt>) -> bool,
+    register: &dyn Fn(Option<Interrupt>) -> bool,
 ) -> Result<Arc<[SocketAddr]>, DialError> {
     if let Ok(address) = name.parse() {
         return Ok(Arc::new([address]));
     }
     let (sender, answers) = unbounded();
-    if !show(Some(Interrupt::LookUp(sender.clone()))) {
+    if !register(Some(Interrupt::LookUp(sender.clone()))) {
         return Err(DialError::Closed);
     }
     NAMES.ask(name, sender);
@@ -129,20 +136,23 @@ fn dial_address(
     options: &EndOptions,
     lane: Lane,
     address: SocketAddr,
-    show: &dyn Fn(Option<Interrupt>) -> bool,
+    register: &dyn Fn(Option<Interrupt>) -> bool,
 ) -> Result<(TcpStream, Option<Keys>), DialError> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))
         .map_err(DialError::Connect)?;
-    let shown = socket.try_clone().map_err(DialError::Connect)?;
-    if !show(Some(Interrupt::Connect(shown))) {
+    let handle = socket.try_clone().map_err(DialError::Connect)?;
+    if !register(Some(Interrupt::Connect(handle))) {
         return Err(DialError::Closed);
     }
+
     socket.connect_timeout(&address.into(), options.connect_timeout).map_err(DialError::Connect)?;
     let stream = TcpStream::from(socket);
+
     // A dial of a local port that nothing listens on may pick that very port to dial from.
     if stream.local_addr().is_ok_and(|local| local == address) {
         return Err(DialError::Itself);
     }
+
     socket::tune(&stream).map_err(DialError::Connect)?;
     let deadline = Instant::now() + options.handshake_timeout;
     let hello = options.hello(lane);

@@ -1,7 +1,9 @@
-//! One lane of an end: its calls in flight. Its phase decides whether a new call is sent, held or failed.
+//! A link is one lane of an end, with its calls in flight. Its phase decides whether a new call is
+//! sent, held or failed.
 //!
-//! A call is in the table from its start to its outcome. The thread that takes it out of the table completes it: for a reply, a
-//! time-out, a broken connection, or because the end is dropped. So each completion runs exactly once, and never under the lock.
+//! A call stays in the table until it ends by a reply, a time-out, a broken connection or the end
+//! being dropped. The thread that removes the call completes it, so each completion runs exactly
+//! once, and never under the lock.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,19 +23,19 @@ pub(crate) struct Link {
     pub(crate) options: Arc<EndOptions>,
     timer: Arc<Timer>,
     state: Mutex<State>,
-    /// The phase changed: the link's thread has to dial, or to end.
+    /// Notified when the phase changes so that the link's thread must dial or exit.
     changed: Condvar,
 }
 
 struct State {
     phase: Phase,
-    /// The calls in flight by id. They all have the same time to live, so that the first is the
-    /// first to expire, but for the moment it takes to start a call.
+    /// The calls in flight, by id. All have the same time-out, so they expire in the order of their
+    /// ids, give or take the time it takes to start a call.
     calls: BTreeMap<u64, InFlight>,
 }
 
 enum Phase {
-    /// There was no call yet.
+    /// No call has been made yet, so the link has not dialled.
     Unused,
     /// Calls are held until the dial under way has succeeded or failed.
     Dialling {
@@ -84,6 +86,7 @@ impl Link {
             state.phase = Phase::dialling();
             self.changed.notify_all();
         }
+
         let send = match &mut state.phase {
             Phase::Connected(out) => Some((Arc::clone(out), frame)),
             Phase::Dialling { held, held_len, .. } if *held_len < unsent_max => {
@@ -118,7 +121,7 @@ impl Link {
         }
     }
 
-    /// Completes the calls whose time is up; returns when the next one's will be.
+    /// Fails the calls that have timed out, and returns the next deadline.
     pub(crate) fn expire(&self, now: Instant) -> Option<Instant> {
         loop {
             let mut state = self.state.lock();
@@ -132,7 +135,8 @@ impl Link {
         }
     }
 
-    /// Waits for the first call, or for `pause` behind a failed dial, and then says that a dial is under way; false once closed.
+    /// Waits until it is time to dial: for the first call on an unused link, or for `pause` after a
+    /// failure. Returns false once the link is closed.
     pub(crate) fn wait_to_dial(&self, pause: Duration) -> bool {
         let deadline = Instant::now() + pause;
         let mut state = self.state.lock();
@@ -149,19 +153,20 @@ impl Link {
         }
     }
 
-    /// Notes what the dial waits for, so that closing the link interrupts it; false once closed.
-    pub(crate) fn show(&self, shown: Option<Interrupt>) -> bool {
+    /// Stores the handle with which `close` interrupts the dial. Returns false once the link is
+    /// closed.
+    pub(crate) fn register_interrupt(&self, interrupt: Option<Interrupt>) -> bool {
         let mut state = self.state.lock();
         let Phase::Dialling { waits_for, .. } = &mut state.phase else { return false };
-        let previous = std::mem::replace(waits_for, shown);
+        let previous = std::mem::replace(waits_for, interrupt);
         drop(state);
         drop(previous);
         true
     }
 
-    /// The dial has succeeded: sends the calls that were held; false once closed.
+    /// Enters the connected phase and sends the held calls. Returns false if the link is closed.
     pub(crate) fn connected(&self, out: &Arc<Outgoing>) -> bool {
-        // Nothing is written under the lock.
+        // The cork keeps `send` from writing to the socket under this lock.
         let cork = out.cork();
         let mut state = self.state.lock();
         let State { phase, calls } = &mut *state;
@@ -169,19 +174,21 @@ impl Link {
         let waited_for = waits_for.take();
         let mut refused = Vec::new();
         for Held { call_id, frame } in std::mem::take(held) {
-            // A held call may be over already: its time was up.
+            // A held call may have timed out already.
             if calls.contains_key(&call_id) && !out.send(frame) {
                 refused.extend(calls.remove(&call_id));
             }
         }
+
         *phase = Phase::Connected(Arc::clone(out));
         drop(state);
-        // The cork sends the calls; a completion that is dropped gets `None`.
+
+        // Dropping the cork sends the calls. Dropping a refused call completes it with `None`.
         drop((cork, waited_for, refused));
         true
     }
 
-    /// The dial has failed or the connection is broken: nothing comes back for any call in flight.
+    /// Enters the down phase after a failed dial or a broken connection, and fails all calls.
     pub(crate) fn down(&self) {
         let mut state = self.state.lock();
         if !matches!(state.phase, Phase::Closed) {
@@ -209,7 +216,7 @@ impl Link {
     }
 }
 
-/// Closes the link when a thread of it ends, however that is.
+/// Closes the link when one of its threads ends, even by a panic.
 pub(crate) struct CloseOnExit<'a>(pub(crate) &'a Link);
 
 impl Drop for CloseOnExit<'_> {

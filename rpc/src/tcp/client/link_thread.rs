@@ -17,14 +17,17 @@ pub(crate) fn run(link: &Link) {
     let _close = CloseOnExit(link);
     let options = &link.options;
     let mut last_failure = None;
-    let (mut pause, mut next_pause) = (Duration::ZERO, options.backoff_min);
-    // There is a pause after a break as well, so that a remote that accepts and closes is not dialled in a spin.
+    let mut pause = Duration::ZERO;
+    let mut backoff = options.backoff_min;
+
+    // A broken connection is also followed by a pause, or a remote that accepts and closes would be
+    // dialled in a tight loop.
     while link.wait_to_dial(pause) {
-        match dial(&link.options, link.lane, &|waits_for| link.show(waits_for)) {
+        match dial(&link.options, link.lane, &|waits_for| link.register_interrupt(waits_for)) {
             Ok((stream, keys)) => {
-                next_pause = options.backoff_min;
+                backoff = options.backoff_min;
                 last_failure = None;
-                // It may be one of the other addresses.
+                // The connection may be to one of the alternative addresses.
                 let found =
                     stream.peer_addr().map_or_else(|_| String::new(), |at| format!(" at {at}"));
                 log::info!(target: "NETW", "connected to {}{found} ({:?})", options.address, link.lane);
@@ -34,13 +37,14 @@ pub(crate) fn run(link: &Link) {
             Err(e) => note_failure(link, &mut last_failure, e.to_string()),
         }
         link.down();
-        // Between half and all of the step, so that the many ends that lost one peer do not come back at the same moment.
-        pause = next_pause.mul_f64(0.5 + fastrand::f64() / 2.0);
-        next_pause = (2 * next_pause).min(options.backoff_max);
+        // Jitter: pause for 50 to 100 % of the backoff, so that the ends that lost the same peer do
+        // not all redial together.
+        pause = backoff.mul_f64(0.5 + fastrand::f64() / 2.0);
+        backoff = (2 * backoff).min(options.backoff_max);
     }
 }
 
-/// Reads replies until the connection ends, and says why it did.
+/// Reads replies until the connection ends, and returns the reason.
 fn receive(link: &Link, stream: TcpStream, keys: Option<Keys>) -> ReadError {
     let (sealer, opener) = keys.map(Keys::split).unzip();
     let out = Arc::new(Outgoing::new(stream, sealer, link.options.unsent_bytes_max));
@@ -51,6 +55,7 @@ fn receive(link: &Link, stream: TcpStream, keys: Option<Keys>) -> ReadError {
     if !link.connected(&out) {
         return ReadError::ClosedHere;
     }
+
     let end = read_frames(&out, opener, false, |frame| {
         match frame {
             Frame::Reply { call_id, payload } => link.finish(call_id, Some(payload.to_vec())),
@@ -64,10 +69,11 @@ fn receive(link: &Link, stream: TcpStream, keys: Option<Keys>) -> ReadError {
     end
 }
 
-/// Logs why there is no connection: a line for each new reason, none for each retry.
+/// Logs why there is no connection, unless the reason is the same as last time.
 fn note_failure(link: &Link, last: &mut Option<String>, reason: String) {
     if last.as_ref() != Some(&reason) {
-        let (address, lane) = (&link.options.address, link.lane);
+        let address = &link.options.address;
+        let lane = link.lane;
         log::warn!(target: "NETW", "no connection to {address} ({lane:?}): {reason}");
         *last = Some(reason);
     }

@@ -20,15 +20,14 @@ use crate::{Completion, End, Lane, Method};
 use link::{CloseOnExit, Link};
 use timer::Timer;
 
-/// The end of a connection to one address, on TCP.
+/// The client side of a TCP connection to one address.
 ///
-/// It connects by itself, and again whenever the connection breaks. Each lane has its own
-/// connection; the bulk one is dialled when it is first used. A call that starts while a dial is
-/// under way waits for that dial; one that starts between two dials fails at once.
+/// It connects in the background, and reconnects whenever the connection breaks. Each lane has its
+/// own connection; the bulk lane is dialled on first use. A call that starts during a dial waits
+/// for that dial. A call that starts between two dials fails at once.
 ///
-/// Dropped, it gives every call in flight `None` and joins its threads. The last owner may drop it
-/// from within a completion of its own, but must then hold no lock that its other completions
-/// take.
+/// Dropping the end fails all calls in flight and joins its threads. The last owner may drop it
+/// inside one of its completions, but must then hold no lock that its other completions take.
 pub struct TcpEnd {
     next_call_id: AtomicU64,
     /// The urgent lane and the bulk lane.
@@ -49,6 +48,7 @@ impl TcpEnd {
             timer: Arc::clone(&timer),
             threads: Vec::new(),
         };
+
         // From here on, an early return drops the end, which joins its threads.
         let links = end.links.clone();
         end.spawn(options.thread_name(Lane::Urgent, "time"), move || {
@@ -81,7 +81,7 @@ impl End for TcpEnd {
         }
     }
 
-    /// Of the urgent lane: the other is not dialled before it is used.
+    /// Reports on the urgent lane, since the bulk lane is dialled only on first use.
     fn is_connected(&self) -> bool {
         self.links[0].is_connected()
     }

@@ -1,4 +1,4 @@
-//! Which listener an end dials, as which node, and its limits.
+//! The settings of a [`TcpEnd`](super::TcpEnd).
 
 use std::time::Duration;
 
@@ -7,23 +7,25 @@ use crate::tcp::Identity;
 use crate::tcp::encryption::Secret;
 use crate::tcp::handshake::{Hello, Role};
 
-/// The longest pause between two dials of a peer. A node that starts again knows of no leader, and
-/// can do nothing for its clients, before the leader has dialled it.
+/// The longest pause between two dials of a peer. It is short because a restarted node cannot serve
+/// clients until the leader has dialled it.
 const PEER_BACKOFF_MAX: Duration = Duration::from_millis(100);
 
-/// Which listener an end dials, as which node, and its limits.
+/// The listener that an end dials, the identity that it presents, and its limits.
 #[derive(Clone, Debug)]
 pub struct EndOptions {
-    /// `host:port`. A name is looked up again after some seconds.
+    /// The listener's `host:port`. A name is looked up again every few seconds.
     pub address: String,
-    /// Others, tried in turn if the listener that is meant does not answer at that one. Default: none.
+    /// Alternative addresses, tried in order if the intended listener does not answer at `address`.
+    /// Default: none.
     pub other_addresses: Vec<String>,
-    /// The node that dials; a client has node id 0, and cluster id 0 if any cluster will do.
+    /// The dialling node. A client has node id 0, and cluster id 0 if it accepts any cluster.
     dialer: Identity,
-    /// The node that is meant; 0 from a client if any will do.
+    /// The intended listener's node id; 0 if a client accepts any node.
     listener_id: u64,
     role: Role,
-    /// With one, the other side must have the same, and what is said is encrypted. Default: none.
+    /// The cluster's secret. If set, the listener must have the same one, and all traffic is
+    /// encrypted. Default: none.
     pub secret: Option<Secret>,
     /// How long one address may take to connect. Default: 1 s.
     pub connect_timeout: Duration,
@@ -41,19 +43,19 @@ pub struct EndOptions {
 }
 
 impl EndOptions {
-    /// The peer `dialer` dials the peer `listener_id` of its own cluster.
+    /// The options with which the peer `dialer` dials the peer `listener_id` of its own cluster.
     pub fn peer(address: impl Into<String>, dialer: Identity, listener_id: u64) -> Self {
         let options = Self::new(address.into(), dialer, listener_id, Role::Peer);
         Self { backoff_max: PEER_BACKOFF_MAX, ..options }
     }
 
-    /// A client dials whichever node answers at `address`.
+    /// The options for a client that accepts whichever node answers at `address`.
     pub fn client(address: impl Into<String>) -> Self {
         let no_node = Identity { cluster_id: 0, node_id: 0 };
         Self::new(address.into(), no_node, 0, Role::Client)
     }
 
-    /// A client that insists on this cluster and this node.
+    /// Makes a client accept only this node of this cluster.
     #[must_use]
     pub fn insist_on(mut self, listener: Identity) -> Self {
         self.dialer.cluster_id = listener.cluster_id;

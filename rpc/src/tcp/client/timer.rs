@@ -1,14 +1,14 @@
-//! The timer of one end: one thread that sleeps until the oldest call's time is up.
+//! The timer of one end: a thread that sleeps until the oldest call times out.
 
 use std::time::Instant;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-/// When the thread has to look at the calls in flight.
+/// The time at which the thread next checks the calls in flight.
 #[derive(Debug, Default)]
 pub(crate) struct Timer {
     state: Mutex<State>,
-    /// The alarm moved to an earlier moment, or the timer is stopped.
+    /// Notified when the alarm moves to an earlier time, or the timer is stopped.
     changed: Condvar,
 }
 
@@ -19,10 +19,10 @@ struct State {
 }
 
 impl Timer {
-    /// Makes sure that the calls are looked at no later than at `deadline`.
+    /// Ensures that the calls are checked no later than `deadline`.
     ///
-    /// An alarm is not taken back when its call is answered: on a busy end the thread wakes about
-    /// once in each call time-out and finds where the oldest call is now.
+    /// An alarm is not cancelled when its call is answered. On a busy end the thread simply wakes
+    /// about once per call time-out, and finds the deadline of the oldest remaining call.
     pub(crate) fn arm(&self, deadline: Instant) {
         let mut state = self.state.lock();
         if state.alarm.is_none_or(|alarm| deadline < alarm) {
@@ -37,7 +37,8 @@ impl Timer {
         self.changed.notify_all();
     }
 
-    /// The body of the thread: `expire` ends the calls whose time is up, and says when the next one's will be.
+    /// The thread's body. `expire` fails the calls that have timed out, and returns the next
+    /// deadline.
     pub(crate) fn run(&self, expire: impl Fn(Instant) -> Option<Instant>) {
         let mut state = self.state.lock();
         while !state.stopped {

@@ -1,6 +1,7 @@
-//! The receiving half of a connection: it takes in many frames with one read, and hands each on without a copy.
+//! The receiving half of a connection. One read takes in many frames, and each is passed on without
+//! copying.
 //!
-//! The buffer grows with the bytes that have come, never with the length that a frame claims.
+//! The buffer grows with the bytes received, never with the length that a frame claims.
 
 use std::io::{self, ErrorKind, Read};
 use std::net::TcpStream;
@@ -10,11 +11,11 @@ use crate::tcp::encryption::records::{CLEAR_LEN_MAX, Opener};
 use crate::tcp::frame::{self, Frame, FrameError};
 use crate::tcp::socket;
 
-/// The buffer of a connection that carries small frames, in bytes: two of the longest sealed records.
+/// The initial size of the buffer: two of the longest encrypted records.
 const BUFFER_LEN: usize = 128 << 10;
-/// A buffer that has grown past this for one large frame is given back after it, in bytes.
+/// A buffer that has grown beyond this size is freed once it is empty.
 const BUFFER_LEN_KEPT: usize = 1 << 20;
-/// At most this many frames are handled before the answers to the first go out.
+/// The most frames that are handled before their corked replies are sent.
 const CORKED_MAX: usize = 32;
 
 /// Why no more frames come.
@@ -34,7 +35,7 @@ pub(crate) enum ReadError {
     Changed,
 }
 
-/// A connection's bytes, opened if they are sealed.
+/// A connection's incoming bytes, decrypted if the connection is encrypted.
 struct Source<'a> {
     stream: &'a TcpStream,
     opener: Option<Opener>,
@@ -49,14 +50,16 @@ impl Read for Source<'_> {
     }
 }
 
-/// Reads `out`'s connection until it ends, with `opener` if it is sealed, and runs `on_frame` on each frame.
+/// Reads frames from `out`'s connection until it ends, and calls `on_frame` for each. `opener`
+/// decrypts an encrypted connection.
 ///
-/// Answers to several frames of one read leave together. A reader that `pauses` reads no more requests while the remote does
-/// not read their replies, so that these cannot pile up. Only one side of a connection may, or both could wait for ever.
+/// Replies to the frames of one read are sent together. With `backpressure`, reading pauses while
+/// the remote is not reading its replies, so that they cannot pile up. Only one side of a
+/// connection may use that, or both could wait for ever.
 pub(crate) fn read_frames(
     out: &Outgoing,
     opener: Option<Opener>,
-    pauses: bool,
+    backpressure: bool,
     mut on_frame: impl FnMut(Frame<'_>) -> Result<(), ReadError>,
 ) -> ReadError {
     let mut incoming = Incoming::new();
@@ -65,8 +68,8 @@ pub(crate) fn read_frames(
         match incoming.fill(&mut source) {
             Ok(0) => return ReadError::Closed,
             Ok(_) => {}
-            Err(e) if socket::is_passing(&e) => {}
-            // Of an opener alone.
+            Err(e) if socket::is_transient(&e) => {}
+            // Only decryption returns this kind of error.
             Err(e) if e.kind() == ErrorKind::InvalidData => {
                 return ReadError::Changed;
             }
@@ -78,20 +81,20 @@ pub(crate) fn read_frames(
                 Ok(false) => break,
                 Err(e) => return e,
             }
-            if pauses && !out.wait_for_room() {
+            if backpressure && !out.wait_for_room() {
                 return ReadError::ClosedHere;
             }
         }
     }
 }
 
-/// Handles some of the frames in the buffer; false if there was none.
+/// Handles up to [`CORKED_MAX`] buffered frames. Returns false if there was none.
 fn handle_batch(
     incoming: &mut Incoming,
     out: &Outgoing,
     on_frame: &mut impl FnMut(Frame<'_>) -> Result<(), ReadError>,
 ) -> Result<bool, ReadError> {
-    // The answer to the first frame leaves at once, those to the others together.
+    // The reply to the first frame is sent at once; the later ones are corked and sent together.
     let mut cork = None;
     for handled in 0..CORKED_MAX {
         let Some(frame) = incoming.next()? else { return Ok(handled > 0) };
@@ -106,7 +109,7 @@ fn handle_batch(
     Ok(true)
 }
 
-/// The bytes that have come and were not handled yet.
+/// The received bytes that are not handled yet.
 struct Incoming {
     buffer: Vec<u8>,
     start: usize,
@@ -118,7 +121,8 @@ impl Incoming {
         Self { buffer: vec![0; BUFFER_LEN], start: 0, end: 0 }
     }
 
-    /// Reads more bytes, after [`Incoming::next`] has said that it needs them; 0 at the end.
+    /// Reads more bytes, after [`Incoming::next`] has found no complete frame. Returns 0 at the end
+    /// of the stream.
     fn fill(&mut self, source: &mut impl Read) -> io::Result<usize> {
         self.make_room();
         let len = source.read(&mut self.buffer[self.end..])?;
@@ -138,20 +142,25 @@ impl Incoming {
         }
     }
 
-    /// Makes sure that there is room for a record behind the bytes of the frame that is still incomplete.
+    /// Ensures that one more record fits after the incomplete frame.
     fn make_room(&mut self) {
         if self.start == self.end && self.buffer.len() > BUFFER_LEN_KEPT {
             self.buffer = vec![0; BUFFER_LEN];
         }
+
         if self.start == self.end {
-            (self.start, self.end) = (0, 0);
+            self.start = 0;
+            self.end = 0;
         }
+
         if self.buffer.len() - self.end < CLEAR_LEN_MAX {
             self.buffer.copy_within(self.start..self.end, 0);
-            (self.start, self.end) = (0, self.end - self.start);
+            self.end -= self.start;
+            self.start = 0;
         }
+
         if self.buffer.len() - self.end < CLEAR_LEN_MAX {
-            // No longer than the frame needs, if its length is known.
+            // Double the buffer, but not beyond what the frame needs, if its length is known.
             let claimed = frame::frame_len(&self.buffer[..self.end]).ok().flatten();
             let needed = claimed.map_or(usize::MAX, |len| len.max(self.end) + CLEAR_LEN_MAX);
             self.buffer.resize(needed.min(2 * self.buffer.len()), 0);

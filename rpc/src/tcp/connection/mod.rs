@@ -1,4 +1,4 @@
-//! The two halves of a connection behind its handshake: frames out, frames in.
+//! An established connection: its receiving half and its sending half.
 
 pub(crate) mod incoming;
 pub(crate) mod outgoing;

@@ -1,9 +1,11 @@
 //! The sending half of a connection.
 //!
-//! A thread that sends a frame puts it into the queue. One thread at a time writes: it takes the write buffer out of the
-//! shared state, fills it from the queue when it is empty, and writes without the lock. So bytes leave in the order they were
-//! queued. A sender that finds buffer and queue empty writes at once, without waiting; what the socket does not take then is
-//! left to the writer thread, which does wait.
+//! Senders append frames to a queue, and one thread at a time writes. The writing thread takes the
+//! write buffer out of the shared state, refills it from the queue when it is empty, and writes
+//! without the lock. Bytes therefore leave in the order in which they were queued.
+//!
+//! A sender that finds buffer and queue empty writes at once, without blocking. Anything that the
+//! socket does not accept is left to the writer thread, which does block.
 
 use std::io::{self, Write};
 use std::net::{Shutdown, TcpStream};
@@ -16,9 +18,10 @@ use super::write_buffer::WriteBuffer;
 use crate::tcp::encryption::records::Sealer;
 use crate::tcp::socket;
 
-/// More unsent bytes than this are left to the writer thread: to copy them takes longer than to wake it.
+/// A sender leaves more unsent bytes than this to the writer thread, because copying them takes
+/// longer than waking that thread.
 const INLINE_LEN_MAX: usize = 128 << 10;
-/// How often a sender goes on for frames that others queued meanwhile.
+/// The most writes that one sender makes, including those for frames that others queue meanwhile.
 const SEND_ROUNDS: usize = 4;
 /// A server reads no more requests of a connection while this many bytes of replies are unsent.
 const BACKLOG_LEN_MAX: usize = 4 << 20;
@@ -28,9 +31,9 @@ pub(crate) struct Outgoing {
     stream: TcpStream,
     unsent_max: usize,
     state: Mutex<State>,
-    /// There is something to write and no thread writes, or the connection is closed.
+    /// Notified when the writer thread has work, or the connection is closed.
     work: Condvar,
-    /// Most of the replies are sent, or the connection is closed.
+    /// Notified when the backlog is within its limit, or the connection is closed.
     room: Condvar,
 }
 
@@ -45,8 +48,8 @@ struct State {
 }
 
 impl Outgoing {
-    /// The sending half of `stream`, which refuses frames while `unsent_max` bytes are unsent, and seals them with `sealer`,
-    /// if there is one.
+    /// The sending half of `stream`. It refuses frames while `unsent_max` bytes are unsent, and
+    /// encrypts them if there is a `sealer`.
     pub(crate) fn new(stream: TcpStream, sealer: Option<Sealer>, unsent_max: usize) -> Self {
         let buffer = Some(WriteBuffer::new(sealer));
         let state = Mutex::new(State { queue: Vec::new(), buffer, unsent: 0, closed: false });
@@ -58,13 +61,13 @@ impl Outgoing {
         &self.stream
     }
 
-    /// Queues a frame and gets it on its way; never waits for the remote. False if too many bytes are unsent, or the
-    /// connection is closed.
+    /// Queues a frame and starts sending it, without waiting for the remote. Returns false if too
+    /// many bytes are unsent, or the connection is closed.
     pub(crate) fn send(&self, frame: Vec<u8>) -> bool {
         self.send_within(frame, self.unsent_max)
     }
 
-    /// Sends a frame that is small enough not to count.
+    /// Sends a tiny frame, ignoring the limit of unsent bytes.
     pub(crate) fn send_always(&self, frame: Vec<u8>) {
         self.send_within(frame, usize::MAX);
     }
@@ -74,6 +77,7 @@ impl Outgoing {
         if state.closed || state.unsent >= unsent_max {
             return false;
         }
+
         let is_idle =
             state.queue.is_empty() && state.buffer.as_ref().is_some_and(WriteBuffer::is_empty);
         state.unsent += frame.len();
@@ -82,25 +86,28 @@ impl Outgoing {
         } else {
             state.queue.append(&mut frame);
         }
+
         if is_idle {
             self.send_inline(state);
         }
         true
     }
 
-    /// Keeps all frames back until the cork is dropped, and then sends them together; `None` if a thread writes already. The
-    /// thread that holds a cork must not wait for this connection.
+    /// Holds back all frames until the cork is dropped, and then sends them together. Returns
+    /// `None` if a write is already under way. The holder of a cork must not wait for this
+    /// connection.
     pub(crate) fn cork(&self) -> Option<Cork<'_>> {
         let buffer = self.state.lock().buffer.take_if(|buffer| buffer.is_empty())?;
         Some(Cork { out: self, buffer: Some(buffer) })
     }
 
-    /// Whether the remote has taken in most of what it was sent.
+    /// Whether the unsent bytes are within [`BACKLOG_LEN_MAX`].
     pub(crate) fn has_room(&self) -> bool {
         self.state.lock().unsent <= BACKLOG_LEN_MAX
     }
 
-    /// Waits until the remote has taken in most of what it was sent; false if closed.
+    /// Waits until the unsent bytes are within [`BACKLOG_LEN_MAX`]. Returns false if the connection
+    /// is closed.
     pub(crate) fn wait_for_room(&self) -> bool {
         let mut state = self.state.lock();
         while !state.closed && state.unsent > BACKLOG_LEN_MAX {
@@ -118,12 +125,12 @@ impl Outgoing {
             self.room.notify_all();
             drop(state);
             drop(unsent);
-            // Fails if the remote closed first: then it is closed.
+            // This fails only if the remote has closed the connection already.
             let _ = self.stream.shutdown(Shutdown::Both);
         }
     }
 
-    /// Writes without waiting; leaves to the writer thread what cannot be written so.
+    /// Writes without blocking, and leaves the rest to the writer thread.
     fn send_inline(&self, mut state: MutexGuard<'_, State>) {
         let Some(mut buffer) = state.buffer.take() else { return };
         let mut outcome = Ok(());
@@ -137,13 +144,15 @@ impl Outgoing {
                 break;
             }
         }
-        let is_left = !buffer.is_empty() || !state.queue.is_empty();
+
+        let has_unsent = !buffer.is_empty() || !state.queue.is_empty();
         state.buffer = Some(buffer);
-        if is_left {
+        if has_unsent {
             self.work.notify_all();
         }
+
         drop(state);
-        if outcome.is_err_and(|e| !socket::is_passing(&e)) {
+        if outcome.is_err_and(|e| !socket::is_transient(&e)) {
             self.close();
         }
     }
@@ -162,7 +171,7 @@ impl Outgoing {
         Ok(())
     }
 
-    /// The writer thread: writes whatever senders leave, until the connection is closed.
+    /// The writer thread's body: writes what senders have left, until the connection is closed.
     fn write_all(&self) {
         let mut state = self.state.lock();
         while !state.closed {
@@ -177,7 +186,7 @@ impl Outgoing {
                 Ok(())
             };
             state.buffer = Some(buffer);
-            if written.is_err_and(|e| !socket::is_passing(&e)) {
+            if written.is_err_and(|e| !socket::is_transient(&e)) {
                 drop(state);
                 return self.close();
             }
@@ -188,7 +197,7 @@ impl Outgoing {
     }
 }
 
-/// Holds the write buffer and writes nothing: frames that are queued meanwhile leave in one piece.
+/// Holds the write buffer without writing, so that the frames queued meanwhile are sent together.
 pub(crate) struct Cork<'a> {
     out: &'a Outgoing,
     buffer: Option<WriteBuffer>,
@@ -202,9 +211,9 @@ impl Drop for Cork<'_> {
     }
 }
 
-/// The writer thread of a connection. Dropped, it closes the connection and joins the thread.
+/// The writer thread of a connection. Dropping it closes the connection and joins the thread.
 ///
-/// The thread runs no code but ours, so that any thread may join it.
+/// The thread never runs a handler or a completion, so any thread may join it.
 pub(crate) struct Writer {
     out: Arc<Outgoing>,
     thread: Option<JoinHandle<()>>,
@@ -241,7 +250,7 @@ mod tests {
 
     const UNSENT_MAX: usize = 1 << 20;
 
-    /// Both ends of a connection, of which the near one seals what it sends, if told so.
+    /// Both ends of a connection. The near end encrypts if there is a `sealer`.
     fn connection_sealed(sealer: Option<Sealer>) -> (Arc<Outgoing>, Arc<Outgoing>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let near = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
@@ -258,8 +267,8 @@ mod tests {
         out.send(frame::reply(call_id, &vec![call_id as u8; len]).unwrap())
     }
 
-    /// Senders who race each other, the writer thread and corks, with messages of all sizes:
-    /// each frame arrives whole, and the frames of one sender in their order.
+    /// Races senders, the writer thread and corks, with messages of all sizes. Each frame must
+    /// arrive whole, and the frames of one sender in order.
     fn frames_arrive_in_order(sealer: Option<Sealer>, opener: Option<Opener>) {
         const SENDERS: u64 = 4;
         const FRAMES: u64 = 2000;
@@ -275,7 +284,7 @@ mod tests {
                         let len = if rng.u8(..) < 10 { 60_000 } else { rng.usize(..500) };
                         let call_id = sender * FRAMES + frame;
                         while !send(near, call_id, len) {
-                            // Full, and nothing leaves while the cork is held.
+                            // The queue is full, and cannot drain while the cork is held.
                             cork = None;
                             std::thread::yield_now();
                         }
@@ -305,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn sealed_frames_do_too() {
+    fn encrypted_frames_of_one_sender_arrive_in_order() {
         let (near, far) = Keys::pair();
         frames_arrive_in_order(Some(near.sealer), Some(far.opener));
     }
@@ -318,9 +327,12 @@ mod tests {
         for call_id in 0..3 {
             assert!(send(&near, call_id, 10));
         }
+
         assert_eq!(near.state.lock().unsent, 3 * 27);
         drop(cork);
-        // There is no writer thread: the thread that drops the cork sends, where a send need not wait.
+
+        // There is no writer thread here. On systems with a non-blocking send, dropping the cork
+        // sends.
         if cfg!(target_os = "linux") {
             assert_eq!(near.state.lock().unsent, 0);
             let mut bytes = [0; 3 * 27];

@@ -1,20 +1,20 @@
-//! The bytes that one thread writes to a socket: frames as they are, or sealed.
+//! The bytes that one thread is writing to a socket: plain frames, or encrypted records.
 
 use std::io::{self, ErrorKind};
 
 use crate::tcp::encryption::records::{CLEAR_LEN_MAX, Sealer};
 
-/// How much is written with one call at most, so that progress is noticed in between.
+/// The most bytes in one write, so that waiters see progress in between.
 const WRITE_LEN_MAX: usize = 1 << 20;
-/// How much is sealed at a time: whole records.
+/// The most plaintext that is encrypted at once: a whole number of records.
 const SEALED_LEN_MAX: usize = 4 * CLEAR_LEN_MAX;
-/// A buffer that has grown past this is given back once it is empty.
+/// A buffer that has grown beyond this size is freed once it is empty.
 const KEPT_LEN_MAX: usize = 1 << 20;
 
 /// Frames on their way to the socket.
 pub(super) struct WriteBuffer {
     frames: Vec<u8>,
-    /// How many bytes of the frames are sealed, or sent.
+    /// How many bytes of `frames` have been encrypted or, without encryption, sent.
     done: usize,
     sealing: Option<Sealing>,
 }
@@ -24,7 +24,7 @@ struct Sealing {
     records: Vec<u8>,
     /// How many bytes of the records are sent.
     sent: usize,
-    /// How many bytes of frames are in them.
+    /// The size of the records' plaintext.
     clear_len: usize,
 }
 
@@ -40,7 +40,7 @@ impl WriteBuffer {
         self.done == self.frames.len() && self.sealing.as_ref().is_none_or(Sealing::is_sent)
     }
 
-    /// Takes all of `queue` if this is empty; false if there is nothing to write.
+    /// Takes all of `queue` if the buffer is empty. Returns whether there is anything to write.
     pub(super) fn refill(&mut self, queue: &mut Vec<u8>) -> bool {
         if self.is_empty() {
             self.frames.clear();
@@ -53,7 +53,7 @@ impl WriteBuffer {
         !self.is_empty()
     }
 
-    /// Writes once. Returns how many bytes of frames are sent now, and were not before.
+    /// Writes once. Returns how many more bytes of frames are now completely sent.
     pub(super) fn write_once(
         &mut self,
         write: impl FnOnce(&[u8]) -> io::Result<usize>,
@@ -81,10 +81,11 @@ impl Sealing {
         self.sent == self.records.len()
     }
 
-    /// Seals these bytes of frames, and returns how many they are.
+    /// Encrypts `frames` into records, and returns the length of `frames`.
     fn seal(&mut self, frames: &[u8]) -> usize {
         self.records.clear();
-        (self.sent, self.clear_len) = (0, frames.len());
+        self.sent = 0;
+        self.clear_len = frames.len();
         frames.chunks(CLEAR_LEN_MAX).for_each(|piece| self.sealer.seal(piece, &mut self.records));
         frames.len()
     }
@@ -99,7 +100,8 @@ mod tests {
         let frames: Vec<u8> = (0..3 * WRITE_LEN_MAX).map(|at| (at % 251) as u8).collect();
         for step in [70_000, usize::MAX] {
             let mut buffer = WriteBuffer::new(None);
-            let (mut queue, mut sent) = (frames.clone(), Vec::new());
+            let mut queue = frames.clone();
+            let mut sent = Vec::new();
             while buffer.refill(&mut queue) {
                 let write = |bytes: &[u8]| {
                     assert!(!bytes.is_empty() && bytes.len() <= WRITE_LEN_MAX);
@@ -111,6 +113,7 @@ mod tests {
             }
             assert!(queue.is_empty() && sent == frames, "step {step}");
         }
+
         let mut buffer = WriteBuffer::new(None);
         buffer.refill(&mut vec![1]);
         assert!(buffer.write_once(|_| Ok(0)).is_err(), "a socket that takes nothing is broken");

@@ -1,8 +1,11 @@
-//! The secret that all nodes of a cluster share: it authenticates them to each other, and their messages are encrypted.
+//! The secret that a cluster's nodes share, with which they authenticate each other and encrypt
+//! their traffic.
 //!
-//! This is the [Noise protocol](https://noiseprotocol.org/noise.html), pattern `NNpsk0`: both sides prove that they have
-//! the secret, and agree on keys that are theirs alone. With a secret that leaks later, only the dialer's hello can be read of
-//! a connection that was recorded before.
+//! This is the [Noise protocol](https://noiseprotocol.org/noise.html) with the pattern `NNpsk0`.
+//! Both sides prove that they have the secret, and agree on fresh keys for the connection. If the
+//! secret leaks later, only the dialer's hello of a recorded connection can be read.
+//!
+//! In this module, to *seal* is to encrypt and authenticate, and to *open* is the reverse.
 
 pub(crate) mod records;
 
@@ -14,19 +17,21 @@ use snow::{Builder, HandshakeState, StatelessTransportState};
 
 use crate::tcp::encryption::records::{Opener, Sealer};
 
-/// X25519, AES-256-GCM and BLAKE2s. Processors have instructions for AES: a short message takes a fifth of what it takes with others.
+/// X25519, AES-256-GCM and BLAKE2s. With the processor's AES instructions, a short message takes a
+/// fifth of the time that other ciphers need.
 const PATTERN: &str = "Noise_NNpsk0_25519_AESGCM_BLAKE2s";
-/// Both sides hash this first, so that no other use of the same secret can be confused with this one.
+/// Both sides hash this first, so that no other use of the same secret can be confused with this
+/// one.
 const PROLOGUE: &[u8] = b"oarlock peers 1";
 const SECRET_LEN: usize = 32;
-/// How many bytes a message of the handshake has besides its content: a public key and a tag.
+/// The bytes that a handshake message has besides its payload: a public key and a tag.
 const OVERHEAD: usize = 32 + 16;
 
 /// The secret of a cluster's nodes: 32 random bytes, written as 64 hexadecimal digits.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret([u8; SECRET_LEN]);
 
-/// The text is no [`Secret`].
+/// The text is not a valid [`Secret`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a secret has 64 hexadecimal digits, as `openssl rand -hex 32` writes them")]
 pub struct NotASecret;
@@ -58,33 +63,36 @@ impl Secret {
         builder.psk(0, &self.0).and_then(|b| b.prologue(PROLOGUE)).expect("each is set once")
     }
 
-    /// The dialer's first message, with `hello` in it.
-    pub(crate) fn ask(&self, hello: &[u8]) -> (HandshakeState, Vec<u8>) {
+    /// Starts the handshake as the dialer. Returns its state and the first message, which carries
+    /// `hello`.
+    pub(crate) fn initiate(&self, hello: &[u8]) -> (HandshakeState, Vec<u8>) {
         let mut state = self.builder().build_initiator().expect("the pattern needs no more");
-        let message = say(&mut state, hello);
+        let message = write_message(&mut state, hello);
         (state, message)
     }
 
-    /// The hello in the first `message` of the dialer; `None` if it has another secret.
-    pub(crate) fn hear(&self, message: &[u8]) -> Option<(HandshakeState, Vec<u8>)> {
+    /// Starts the handshake as the listener, and returns the hello in the dialer's first `message`.
+    /// Returns `None` if the dialer has another secret.
+    pub(crate) fn respond(&self, message: &[u8]) -> Option<(HandshakeState, Vec<u8>)> {
         let mut state = self.builder().build_responder().expect("the pattern needs no more");
-        let hello = hear(&mut state, message)?;
+        let hello = read_message(&mut state, message)?;
         Some((state, hello))
     }
 }
 
-fn say(state: &mut HandshakeState, what: &[u8]) -> Vec<u8> {
-    let mut message = vec![0; what.len() + OVERHEAD];
-    let len = state.write_message(what, &mut message).expect("it is short, and its turn");
+fn write_message(state: &mut HandshakeState, payload: &[u8]) -> Vec<u8> {
+    let mut message = vec![0; payload.len() + OVERHEAD];
+    let len =
+        state.write_message(payload, &mut message).expect("a short payload, in this side's turn");
     message.truncate(len);
     message
 }
 
-fn hear(state: &mut HandshakeState, message: &[u8]) -> Option<Vec<u8>> {
-    let mut what = vec![0; message.len()];
-    let len = state.read_message(message, &mut what).ok()?;
-    what.truncate(len);
-    Some(what)
+fn read_message(state: &mut HandshakeState, message: &[u8]) -> Option<Vec<u8>> {
+    let mut payload = vec![0; message.len()];
+    let len = state.read_message(message, &mut payload).ok()?;
+    payload.truncate(len);
+    Some(payload)
 }
 
 /// The keys of one side of a connection.
@@ -94,33 +102,38 @@ pub(crate) struct Keys {
 }
 
 impl Keys {
-    /// The keys of the dialer, and what the listener answered in its `message`; `None` if it has another secret.
-    pub(crate) fn hear(mut dialer: HandshakeState, message: &[u8]) -> Option<(Self, Vec<u8>)> {
-        let answer = hear(&mut dialer, message)?;
+    /// Finishes the handshake as the dialer. Returns the keys and the answer in the listener's
+    /// `message`, or `None` if the listener has another secret.
+    pub(crate) fn for_dialer(
+        mut dialer: HandshakeState,
+        message: &[u8],
+    ) -> Option<(Self, Vec<u8>)> {
+        let answer = read_message(&mut dialer, message)?;
         Some((Self::of(dialer), answer))
     }
 
-    /// The keys of the listener, and the message that says `answer`.
-    pub(crate) fn answer(mut listener: HandshakeState, answer: &[u8]) -> (Self, Vec<u8>) {
-        let message = say(&mut listener, answer);
+    /// Finishes the handshake as the listener. Returns the keys and the message that carries
+    /// `answer`.
+    pub(crate) fn for_listener(mut listener: HandshakeState, answer: &[u8]) -> (Self, Vec<u8>) {
+        let message = write_message(&mut listener, answer);
         (Self::of(listener), message)
     }
 
     fn of(state: HandshakeState) -> Self {
         let keys: StatelessTransportState =
-            state.into_stateless_transport_mode().expect("both messages were said");
+            state.into_stateless_transport_mode().expect("the handshake is complete");
         let keys = Arc::new(keys);
         Self { sealer: Sealer::new(Arc::clone(&keys)), opener: Opener::new(keys) }
     }
 
-    /// Those of both sides of a connection.
+    /// The keys of both sides of a connection.
     #[cfg(test)]
     pub(crate) fn pair() -> (Self, Self) {
         let secret = Secret([7; SECRET_LEN]);
-        let (asking, first) = secret.ask(b"");
-        let (answering, _) = secret.hear(&first).expect("it is the same secret");
-        let (far, second) = Self::answer(answering, b"");
-        (Self::hear(asking, &second).expect("it is the same secret").0, far)
+        let (asking, first) = secret.initiate(b"");
+        let (answering, _) = secret.respond(&first).expect("it is the same secret");
+        let (far, second) = Self::for_listener(answering, b"");
+        (Self::for_dialer(asking, &second).expect("it is the same secret").0, far)
     }
 
     pub(crate) fn split(self) -> (Sealer, Opener) {
@@ -147,14 +160,14 @@ mod tests {
     #[test]
     fn both_sides_hear_each_other_if_they_have_the_same_secret() {
         let secret = Secret([7; SECRET_LEN]);
-        let (asking, first) = secret.ask(b"hello");
+        let (asking, first) = secret.initiate(b"hello");
         assert!(!first.windows(5).any(|bytes| bytes == b"hello"));
-        assert!(Secret([8; SECRET_LEN]).hear(&first).is_none());
-        let (answering, hello) = secret.hear(&first).unwrap();
+        assert!(Secret([8; SECRET_LEN]).respond(&first).is_none());
+        let (answering, hello) = secret.respond(&first).unwrap();
         assert_eq!(hello, b"hello");
-        let (_, second) = Keys::answer(answering, b"welcome");
-        // An answer to another hello, recorded before.
-        assert!(Keys::hear(secret.ask(b"hello").0, &second).is_none());
-        assert_eq!(Keys::hear(asking, &second).unwrap().1, b"welcome");
+        let (_, second) = Keys::for_listener(answering, b"welcome");
+        // A replayed answer to another hello.
+        assert!(Keys::for_dialer(secret.initiate(b"hello").0, &second).is_none());
+        assert_eq!(Keys::for_dialer(asking, &second).unwrap().1, b"welcome");
     }
 }

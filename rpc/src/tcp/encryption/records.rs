@@ -1,7 +1,8 @@
-//! Encrypted records, which cannot be read or changed on their way: a length (two bytes) and as many bytes, of which the
-//! last 16 are a tag.
+//! Encrypted, authenticated records. A record is a two-byte length and that many bytes, of which
+//! the last 16 are the authentication tag.
 //!
-//! Each record has a number that both sides count, so none can be left out, repeated or moved.
+//! Both sides count the records and use the count as the nonce, so no record can be dropped,
+//! repeated or reordered unnoticed.
 
 use std::io::{self, ErrorKind, Read};
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use snow::StatelessTransportState;
 
 const TAG_LEN: usize = 16;
 const LENGTH_LEN: usize = 2;
-/// So many bytes fit into one record.
+/// The most plaintext in one record.
 pub(crate) const CLEAR_LEN_MAX: usize = u16::MAX as usize - TAG_LEN;
 /// Room for two of the longest records, so that one read may bring several.
 const BUFFER_LEN: usize = 2 * (LENGTH_LEN + u16::MAX as usize);
@@ -27,7 +28,7 @@ impl Sealer {
         Self { keys, next: 0 }
     }
 
-    /// Puts `clear`, of at most [`CLEAR_LEN_MAX`] bytes, behind `records` as one more.
+    /// Encrypts `clear`, at most [`CLEAR_LEN_MAX`] bytes, and appends the record to `records`.
     pub(crate) fn seal(&mut self, clear: &[u8], records: &mut Vec<u8>) {
         let len = u16::try_from(clear.len() + TAG_LEN).expect("it fits into one record");
         records.extend(len.to_le_bytes());
@@ -43,7 +44,7 @@ impl Sealer {
 pub(crate) struct Opener {
     keys: Arc<StatelessTransportState>,
     next: u64,
-    /// Records as they came; those before `start` are opened.
+    /// The received records. Those before `start` have been decrypted.
     sealed: Vec<u8>,
     start: usize,
     end: usize,
@@ -54,16 +55,17 @@ impl Opener {
         Self { keys, next: 0, sealed: vec![0; BUFFER_LEN], start: 0, end: 0 }
     }
 
-    /// Reads the empty record with which a dialer shows that it has the keys.
+    /// Reads the empty record with which a dialer proves that it has the keys.
     pub(crate) fn read_proof(&mut self, source: &mut impl Read) -> io::Result<()> {
         let mut record = [0; LENGTH_LEN + TAG_LEN];
         source.read_exact(&mut record)?;
         let len = self.keys.read_message(self.next, &record[LENGTH_LEN..], &mut []);
         self.next += 1;
-        if len == Ok(0) { Ok(()) } else { Err(changed()) }
+        if len == Ok(0) { Ok(()) } else { Err(tampered()) }
     }
 
-    /// Reads records from `source` and opens them into `into`, which has room for the longest; 0 at the end.
+    /// Reads records from `source` and decrypts them into `into`, which must have room for the
+    /// longest record. Returns 0 at the end of the stream.
     pub(crate) fn read(&mut self, source: &mut impl Read, into: &mut [u8]) -> io::Result<usize> {
         assert!(into.len() >= CLEAR_LEN_MAX, "{} bytes are no room for a record", into.len());
         loop {
@@ -72,7 +74,8 @@ impl Opener {
                 return Ok(opened);
             }
             self.sealed.copy_within(self.start..self.end, 0);
-            (self.start, self.end) = (0, self.end - self.start);
+            self.end -= self.start;
+            self.start = 0;
             match source.read(&mut self.sealed[self.end..])? {
                 0 if self.end == 0 => return Ok(0),
                 0 => return Err(ErrorKind::UnexpectedEof.into()),
@@ -81,7 +84,7 @@ impl Opener {
         }
     }
 
-    /// Opens the records that have come whole, as far as there is room.
+    /// Decrypts the complete records, as many as fit in `into`.
     fn open_records(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let mut opened = 0;
         while let Some((length, records)) =
@@ -89,9 +92,9 @@ impl Opener {
         {
             let len = usize::from(u16::from_le_bytes(*length));
             let Some(record) = records.get(..len) else { break };
-            let clear_len = len.checked_sub(TAG_LEN).ok_or_else(changed)?;
+            let clear_len = len.checked_sub(TAG_LEN).ok_or_else(tampered)?;
             let Some(clear) = into[opened..].get_mut(..clear_len) else { break };
-            self.keys.read_message(self.next, record, clear).map_err(|_| changed())?;
+            self.keys.read_message(self.next, record, clear).map_err(|_| tampered())?;
             opened += clear_len;
             self.next += 1;
             self.start += LENGTH_LEN + len;
@@ -100,7 +103,7 @@ impl Opener {
     }
 }
 
-fn changed() -> io::Error {
+fn tampered() -> io::Error {
     io::Error::new(ErrorKind::InvalidData, "a record that was changed on its way, or never sealed")
 }
 
@@ -133,7 +136,8 @@ mod tests {
     fn sealed_bytes_are_opened_in_whatever_pieces_they_come() {
         for (step, room) in [(100, 70_000), (1 << 20, CLEAR_LEN_MAX), (70_000, 1 << 20)] {
             let (mut near, mut far) = Keys::pair();
-            let (mut records, mut said) = (Vec::new(), Vec::new());
+            let mut records = Vec::new();
+            let mut said = Vec::new();
             for len in [1, 0, 500, 17, CLEAR_LEN_MAX, 3, 40_000] {
                 let clear: Vec<u8> = (0..len).map(|at| (at % 251) as u8).collect();
                 near.sealer.seal(&clear, &mut records);

@@ -1,4 +1,5 @@
-//! One accepted connection: its handshake, and then its requests, each handed to the service.
+//! Serves one accepted connection: performs the handshake, and then passes each request to the
+//! service.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -16,8 +17,8 @@ use crate::tcp::server::registry::Registry;
 use crate::tcp::socket;
 use crate::{Completion, Lane, Service};
 
-/// The cause under which handshakes that broke off are logged; refusals have their own codes.
-const BROKE_OFF: u8 = 0;
+/// The cause code for logging aborted handshakes. Refusals have their own codes.
+const ABORTED: u8 = 0;
 
 /// The state that the threads of a server share.
 pub(crate) struct Shared {
@@ -41,35 +42,38 @@ impl Shared {
     }
 }
 
-/// The body of a connection's reader: from the first byte to the last.
+/// The body of a connection's reader thread, from the handshake until the connection ends.
 pub(crate) fn serve(shared: &Shared, id: u64, stream: TcpStream, remote: SocketAddr) {
     let deadline = Instant::now() + shared.options.handshake_timeout;
     let serves = |role| shared.service(role).is_some();
     let ServerOptions { identity, secret, .. } = &shared.options;
-    let shaken = socket::tune(&stream).map_err(HandshakeError::from).and_then(|()| {
+    let handshake_result = socket::tune(&stream).map_err(HandshakeError::from).and_then(|()| {
         let on_secret = || shared.registry.note_secret(id);
         handshake::accept(&stream, *identity, secret.as_ref(), serves, on_secret, deadline)
     });
-    let (hello, keys) = match shaken {
-        Ok(shaken) => shaken,
+    let (hello, keys) = match handshake_result {
+        Ok(accepted) => accepted,
         Err(HandshakeError::Refused(refusal)) => {
             shared.refusals.log(remote, refusal.code(), refusal);
             return;
         }
-        // A stopped server breaks off its own handshakes.
+        // A stopping server aborts handshakes itself, which is not worth logging.
         Err(_) if shared.registry.is_stopped() => return,
         Err(e) => {
-            shared.refusals.log(remote, BROKE_OFF, e);
+            shared.refusals.log(remote, ABORTED, e);
             return;
         }
     };
-    if !shared.registry.introduce(id) {
+
+    if !shared.registry.complete_handshake(id) {
         return;
     }
+
     let Some(service) = shared.service(hello.role) else { return };
     log::debug!(target: "NETW", "{} connected", Dialer(remote, hello));
     let end = serve_requests(shared, (stream, keys), service.as_ref(), remote, hello);
     let end = end.unwrap_or_else(ReadError::Io);
+
     let by_remote = matches!(end, ReadError::Closed | ReadError::Io(_));
     if by_remote
         && !shared.registry.is_stopped()
@@ -78,6 +82,7 @@ pub(crate) fn serve(shared: &Shared, id: u64, stream: TcpStream, remote: SocketA
     {
         service.hung_up(hello.dialer.node_id);
     }
+
     match end {
         ReadError::Frame(_) | ReadError::Direction | ReadError::Changed => {
             log::warn!(target: "NETW", "closed the connection of {}: {end}", Dialer(remote, hello));
@@ -123,14 +128,14 @@ fn reply(out: &Weak<Outgoing>, call_id: u64, outcome: Option<Vec<u8>>) {
     if let Some(Err(e)) = &frame {
         log::error!(target: "NETW", "a reply could not be sent: {e}");
     }
-    // A remote that does not read its replies loses them, and learns so if it reads on. The frame that says so is smaller than
-    // what the call took here.
+    // If the reply cannot be queued, because the remote is not reading, send "no reply" instead.
+    // That frame ignores the limit, but is smaller than the request was.
     if !frame.and_then(Result::ok).is_some_and(|frame| out.send(frame)) {
         out.send_always(frame::no_reply(call_id));
     }
 }
 
-/// The remote, as log lines name it.
+/// Formats the remote side for log lines.
 struct Dialer(SocketAddr, Hello);
 
 impl std::fmt::Display for Dialer {

@@ -1,7 +1,7 @@
 //! Listening sockets, and the threads that accept connections from them.
 //!
-//! A name may stand for several addresses of this machine, as `localhost` does for 127.0.0.1 and `::1`. Each client picks
-//! one of them, so a listener has a socket for each.
+//! A name can resolve to several local addresses, as `localhost` does to 127.0.0.1 and `::1`. A
+//! client may pick any of them, so a listener has a socket for each.
 
 use std::convert::Infallible;
 use std::io::{self, ErrorKind};
@@ -17,11 +17,13 @@ use socket2::SockRef;
 use crate::tcp::socket;
 use crate::tcp::threads::join;
 
-/// How many connections may wait to be accepted. Of 3,000 that come at once, up to 1,863 waited for a second and more
-/// with the usual 128, and none with this. The system's own limit (`net.core.somaxconn`) is 4,096 as a rule.
+/// The length of the accept queue. With the usual 128, up to 1,863 of 3,000 simultaneous
+/// connections waited a second or more; with this length none did. The kernel's own limit
+/// (`net.core.somaxconn`) is normally 4,096.
 const BACKLOG: i32 = 4096;
-/// After so many failures of `accept` in a row, each further one is followed by a pause: the cause lasts, such as too many
-/// open files. A single failure concerns one connection, which the remote has closed already.
+/// After this many consecutive failures of `accept`, the thread pauses after each further one,
+/// because the cause persists (too many open files, for example). A single failure only means that
+/// one remote has already closed its connection.
 const ACCEPT_FAILURES_MAX: u32 = 16;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -32,14 +34,15 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Listens on each address of this machine that `address` stands for. Those that the machine does not have are left
-    /// out, as long as it has one.
+    /// Listens on every address that `address` resolves to. Addresses that this machine does not
+    /// have are skipped, as long as one remains.
     pub fn bind(address: impl ToSocketAddrs) -> io::Result<Self> {
         let mut sockets: Vec<TcpListener> = Vec::new();
-        let (mut bound, mut missing) = (Vec::new(), None);
+        let mut bound = Vec::new();
+        let mut missing = None;
         let addresses: Vec<SocketAddr> = address.to_socket_addrs()?.collect();
         for &address in &addresses {
-            // The system chooses port 0 anew for each socket, and a listener has one port.
+            // With port 0, each socket would get a different port, so only the first is bound.
             if bound.contains(&address) || (address.port() == 0 && !bound.is_empty()) {
                 continue;
             }
@@ -55,6 +58,7 @@ impl Listener {
                 }
             }
         }
+
         match (sockets.is_empty(), missing) {
             (false, _) => Ok(Self { sockets }),
             (true, Some(error)) => Err(error),
@@ -62,7 +66,7 @@ impl Listener {
         }
     }
 
-    /// The first address; it has the port of all.
+    /// The first address. All addresses have the same port.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.sockets[0].local_addr()
     }
@@ -79,13 +83,14 @@ impl Listener {
         serve: impl Fn(TcpStream) + Send + Sync + 'static,
     ) -> io::Result<Accepting> {
         let serve = Arc::new(serve);
-        // Dropped on an error, it ends the threads that have begun.
+        // If an error returns early, dropping `accepting` ends the threads already started.
         let (until, ended) = bounded(0);
         let mut accepting = Accepting { until: Some(until), threads: Vec::new() };
         for socket in self.sockets {
             SockRef::from(&socket).listen(BACKLOG)?;
             let socket = Arc::new(socket);
-            let (ended, serve) = (ended.clone(), Arc::clone(&serve));
+            let ended = ended.clone();
+            let serve = Arc::clone(&serve);
             let accepted = Arc::clone(&socket);
             let thread = thread::Builder::new().name(thread_name.to_owned());
             let thread = thread.spawn(move || accept_all(|| accepted.accept(), &ended, &*serve))?;
@@ -101,13 +106,14 @@ impl From<TcpListener> for Listener {
     }
 }
 
-/// Whether this machine does not have the address, or not its kind: IPv6 may be switched off.
+/// Whether this machine lacks the address, or its address family: IPv6 may be disabled.
 fn is_missing_here(error: &io::Error) -> bool {
     let errno = Errno::from_io_error(error);
     matches!(errno, Some(Errno::ADDRNOTAVAIL | Errno::AFNOSUPPORT))
 }
 
-/// The threads that accept the connections of a [`Listener`]. Dropped, they end and the sockets are closed.
+/// The threads that accept a [`Listener`]'s connections. Dropping this value ends them and closes
+/// the sockets.
 #[derive(Debug)]
 pub struct Accepting {
     /// The threads accept until this is dropped.
@@ -121,7 +127,7 @@ impl Drop for Accepting {
         for (listener, thread) in self.threads.drain(..) {
             match socket::wake_listener(&listener) {
                 Ok(()) => join(thread),
-                // Better one thread left behind than never to return.
+                // Leak the thread rather than block for ever.
                 Err(e) => log::error!(target: "NETW", "a listener cannot be closed: {e}"),
             }
         }
@@ -187,7 +193,9 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let stream = TcpStream::connect(address).unwrap();
         let (until, ended) = bounded(0);
-        let (mut until, mut calls, served) = (Some(until), 0, std::cell::Cell::new(0));
+        let mut until = Some(until);
+        let mut calls = 0;
+        let served = std::cell::Cell::new(0);
         let accept = || {
             calls += 1;
             until.take_if(|_| calls > 2 * FAILURES);
@@ -197,6 +205,7 @@ mod tests {
                 Ok((stream.try_clone()?, address))
             }
         };
+
         let began = std::time::Instant::now();
         accept_all(accept, &ended, &|_| served.set(served.get() + 1));
         assert_eq!(served.get(), FAILURES);
@@ -207,7 +216,8 @@ mod tests {
     fn a_listener_has_a_socket_for_each_address_that_the_machine_has() {
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let address = |ip: &str| SocketAddr::new(ip.parse().unwrap(), port);
-        // 192.0.2.1 is for documents: no machine has it.
+
+        // 192.0.2.1 is reserved for documentation, so no machine has it.
         let name = ["127.0.0.1", "192.0.2.1", "127.0.0.2", "127.0.0.1"].map(address);
         let listener = Listener::bind(&name[..]).unwrap();
         assert_eq!(listener.local_addrs().unwrap(), [name[0], name[2]]);
@@ -216,6 +226,7 @@ mod tests {
             let mut stream = TcpStream::connect(address).unwrap();
             assert_eq!(stream.read(&mut [0]).unwrap(), 0, "it was accepted and closed");
         }
+
         let error = Listener::bind(&name[..]).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::AddrInUse);
         drop(accepting);

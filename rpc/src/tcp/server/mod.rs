@@ -1,4 +1,4 @@
-//! The server side: a listener, and the services behind it.
+//! The server side: accepts connections, and passes their requests to services.
 
 mod connection;
 mod listener;
@@ -19,10 +19,10 @@ use connection::Shared;
 use refusals::RefusalLog;
 use registry::{NotAdmitted, Registry};
 
-/// The cause under which connections are logged for which there is no room.
+/// The cause code for logging connections that exceed the server's limits.
 const NO_ROOM: u8 = u8::MAX;
 
-/// A server on TCP. Dropped, it shuts down as by [`TcpServer::shutdown`].
+/// A TCP server. Dropping it calls [`TcpServer::shutdown`].
 pub struct TcpServer {
     shared: Arc<Shared>,
     local_addr: Option<SocketAddr>,
@@ -35,7 +35,8 @@ impl TcpServer {
         Self::listen(Listener::bind(address)?, options)
     }
 
-    /// Serves a listener that is bound already, for programs that must know its port before its services exist.
+    /// Serves a listener that is bound already, for programs that must know its port before its
+    /// services exist.
     pub fn listen(listener: impl Into<Listener>, options: ServerOptions) -> io::Result<Self> {
         let listener = listener.into();
         let mut server = Self::unbound(options);
@@ -59,17 +60,17 @@ impl TcpServer {
         self.local_addr
     }
 
-    /// Serves a connection that someone else accepted and of which nothing has been consumed: its
-    /// first byte, if it was peeked at, is [`FIRST_BYTE`](super::FIRST_BYTE).
+    /// Serves a connection that the caller has accepted, and from which nothing has been read. A
+    /// caller that shares the port can peek: the first byte is [`FIRST_BYTE`](super::FIRST_BYTE).
     ///
-    /// Returns at once. A connection for which there is no room is closed.
+    /// Returns at once. The connection is closed if the server has too many.
     pub fn serve_stream(&self, stream: TcpStream) {
         serve_stream(&self.shared, stream);
     }
 
     /// Closes the listener and all connections, and joins all threads. Idempotent.
     ///
-    /// The caller must hold no lock that a handler takes; a handler may itself be the caller.
+    /// The caller must hold no lock that a handler takes. A handler may call this.
     pub fn shutdown(&self) {
         self.shared.registry.refuse_all();
         let accepting = self.accepting.lock().take();
@@ -85,17 +86,17 @@ impl Drop for TcpServer {
 }
 
 fn serve_stream(shared: &Arc<Shared>, stream: TcpStream) {
-    let (remote, second) = match (stream.peer_addr(), stream.try_clone()) {
-        (Ok(remote), Ok(second)) => (remote, second),
+    let (remote, shutdown_handle) = match (stream.peer_addr(), stream.try_clone()) {
+        (Ok(remote), Ok(shutdown_handle)) => (remote, shutdown_handle),
         (Err(e), _) | (_, Err(e)) => {
             log::debug!(target: "NETW", "a connection was gone before it was served: {e}");
             return;
         }
     };
     let reader_shared = Arc::clone(shared);
-    let admitted = shared.registry.admit(second, shared.thread_name("in"), move |id| {
-        // Leaves even if a handler panics.
-        let _leave = Leave { shared: &reader_shared, id };
+    let admitted = shared.registry.admit(shutdown_handle, shared.thread_name("in"), move |id| {
+        // Deregisters the connection even if a handler panics.
+        let _deregister = Deregister { shared: &reader_shared, id };
         connection::serve(&reader_shared, id, stream, remote);
     });
     match admitted {
@@ -105,12 +106,12 @@ fn serve_stream(shared: &Arc<Shared>, stream: TcpStream) {
 }
 
 /// Takes a connection out of the registry when its reader ends.
-struct Leave<'a> {
+struct Deregister<'a> {
     shared: &'a Shared,
     id: u64,
 }
 
-impl Drop for Leave<'_> {
+impl Drop for Deregister<'_> {
     fn drop(&mut self) {
         self.shared.registry.leave(self.id);
     }

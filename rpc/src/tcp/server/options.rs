@@ -1,4 +1,4 @@
-//! Which node a server is, what it serves, and its limits.
+//! The settings of a [`TcpServer`](super::TcpServer).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,22 +7,23 @@ use crate::Service;
 use crate::tcp::Identity;
 use crate::tcp::encryption::Secret;
 
-/// Which node a server is, what it serves, and its limits.
+/// A server's identity, services and limits.
 #[derive(Clone)]
 pub struct ServerOptions {
-    /// The node. A peer that means another cluster or another node is refused.
+    /// This node's identity. A dialer that expects another cluster or node is refused.
     pub identity: Identity,
-    /// With one, a dialer must have the same, and all messages are encrypted. Default: none.
+    /// The cluster's secret. If set, every dialer must have the same one, and all traffic is
+    /// encrypted. Default: none.
     pub secret: Option<Secret>,
-    /// What peers may call; `None` refuses peers.
+    /// The service for peers; `None` refuses peers.
     pub peer_service: Option<Arc<dyn Service>>,
-    /// What clients may call; `None` refuses clients.
+    /// The service for clients; `None` refuses clients.
     pub client_service: Option<Arc<dyn Service>>,
     /// A connection that has not completed its handshake within this time is closed. Default: 5 s.
     pub handshake_timeout: Duration,
-    /// The most connections, of two threads each. Default: 1,024.
+    /// The most connections. Each has two threads. Default: 1,024.
     pub connections_max: usize,
-    /// The most connections in their handshake; one more, and the oldest of them is closed. Default: 64.
+    /// The most connections in the handshake. A further one closes the oldest. Default: 64.
     pub handshaking_max: usize,
     /// With more unsent bytes than this on a connection, further replies on it are dropped.
     /// Default: 64 MiB.

@@ -1,5 +1,5 @@
-//! Logs the connections that a listener refuses: each cause once a minute for each remote host, so that clients which dial all
-//! day do not fill the disk.
+//! Logs refused connections, at most once a minute per remote host and cause, so that a client that
+//! keeps dialling cannot fill the disk.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -8,30 +8,31 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// After a line about one remote host and one cause, further ones are not logged for this long.
-const SILENCE: Duration = Duration::from_secs(60);
+/// The shortest time between two warnings for the same host and cause.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// At most this many pairs of host and cause are remembered.
 const REMEMBERED_MAX: usize = 256;
 
-/// The lines of the last minute.
+/// When each pair of host and cause was last logged.
 #[derive(Debug, Default)]
 pub(crate) struct RefusalLog {
     logged: Mutex<HashMap<(IpAddr, u8), Instant>>,
 }
 
 impl RefusalLog {
-    /// Logs that a connection from `remote` was refused; `cause` tells alike reasons apart.
+    /// Logs that a connection from `remote` was refused. Refusals with the same `cause` count as
+    /// repeats.
     pub(crate) fn log(&self, remote: SocketAddr, cause: u8, reason: impl fmt::Display) {
-        if self.is_news(remote.ip(), cause, Instant::now()) {
+        if self.should_warn(remote.ip(), cause, Instant::now()) {
             log::warn!(target: "NETW", "refused a connection from {remote}: {reason}");
         } else {
             log::debug!(target: "NETW", "refused a connection from {remote} again: {reason}");
         }
     }
 
-    fn is_news(&self, host: IpAddr, cause: u8, now: Instant) -> bool {
+    fn should_warn(&self, host: IpAddr, cause: u8, now: Instant) -> bool {
         let mut logged = self.logged.lock();
-        if logged.get(&(host, cause)).is_some_and(|&at| now < at + SILENCE) {
+        if logged.get(&(host, cause)).is_some_and(|&at| now < at + REPEAT_INTERVAL) {
             return false;
         }
         if logged.len() >= REMEMBERED_MAX {
@@ -51,14 +52,14 @@ mod tests {
         let log = RefusalLog::default();
         let start = Instant::now();
         let host = |n: u16| IpAddr::from([10, 0, n.to_be_bytes()[0], n.to_be_bytes()[1]]);
-        assert!(log.is_news(host(1), 1, start));
-        assert!(!log.is_news(host(1), 1, start + SILENCE / 2));
-        assert!(log.is_news(host(1), 2, start), "another cause");
-        assert!(log.is_news(host(1), 1, start + SILENCE));
+        assert!(log.should_warn(host(1), 1, start));
+        assert!(!log.should_warn(host(1), 1, start + REPEAT_INTERVAL / 2));
+        assert!(log.should_warn(host(1), 2, start), "another cause");
+        assert!(log.should_warn(host(1), 1, start + REPEAT_INTERVAL));
         for n in 0..2000 {
-            log.is_news(host(n), 3, start + SILENCE);
+            log.should_warn(host(n), 3, start + REPEAT_INTERVAL);
         }
         assert!(log.logged.lock().len() <= REMEMBERED_MAX);
-        assert!(log.is_news(host(5000), 1, start + 3 * SILENCE), "old ones make room");
+        assert!(log.should_warn(host(5000), 1, start + 3 * REPEAT_INTERVAL), "old ones make room");
     }
 }

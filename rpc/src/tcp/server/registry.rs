@@ -24,7 +24,7 @@ pub(crate) struct Registry(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     connections_max: usize,
-    /// The most connections at each stage before the last.
+    /// The most connections in each of the stages `Silent` and `Proving`.
     handshaking_max: usize,
     stopped: bool,
     next_id: u64,
@@ -35,7 +35,7 @@ struct State {
 
 #[derive(Debug)]
 struct Entry {
-    /// A second handle of the socket, to shut it down by.
+    /// A second handle to the socket, for shutting it down.
     stream: TcpStream,
     stage: Stage,
     reader: JoinHandle<()>,
@@ -43,11 +43,12 @@ struct Entry {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// It has sent no hello.
+    /// The dialer has not sent a hello yet.
     Silent,
-    /// It has sent a hello that takes the secret, or one that was recorded, and is to prove which.
+    /// The dialer's hello was encrypted with the right secret. It still has to prove that the hello
+    /// was not a replay.
     Proving,
-    /// Its handshake is complete, or it was closed.
+    /// The handshake is complete, or the connection was closed.
     Decided,
 }
 
@@ -56,10 +57,11 @@ impl Registry {
         Self(Mutex::new(State { connections_max, handshaking_max, ..State::default() }))
     }
 
-    /// Admits a connection: starts its reader, which gets the connection's number and must end with
-    /// [`Registry::leave`].
+    /// Admits a connection and starts its reader thread. `read` gets the connection's id, and must
+    /// call [`Registry::leave`] when it ends.
     ///
-    /// If too many have sent no hello, the oldest of them is closed: connections that send nothing cannot keep others out.
+    /// If too many connections are silent, the oldest is closed, so that silent connections cannot
+    /// keep others out.
     pub(crate) fn admit(
         &self,
         stream: TcpStream,
@@ -74,7 +76,8 @@ impl Registry {
         outcome
     }
 
-    /// A connection seems to have the secret. From now on connections that send nothing cannot push it out.
+    /// Notes that a connection's hello used the right secret. Silent connections can no longer
+    /// evict it.
     pub(crate) fn note_secret(&self, id: u64) {
         let mut state = self.0.lock();
         state.make_room(Stage::Proving);
@@ -85,18 +88,19 @@ impl Registry {
         }
     }
 
-    /// A connection has completed its handshake; false if it was closed meanwhile.
-    pub(crate) fn introduce(&self, id: u64) -> bool {
+    /// Marks a connection's handshake as complete. Returns false if the connection was closed
+    /// meanwhile.
+    pub(crate) fn complete_handshake(&self, id: u64) -> bool {
         let mut state = self.0.lock();
         let stopped = state.stopped;
         let Some(entry) = state.live.get_mut(&id) else { return false };
         !stopped && std::mem::replace(&mut entry.stage, Stage::Decided) != Stage::Decided
     }
 
-    /// A connection's reader has nothing left to do.
+    /// Removes a connection whose reader is about to end.
     pub(crate) fn leave(&self, id: u64) {
         let mut state = self.0.lock();
-        // Not there once the server is stopped: then `stop` joins the thread.
+        // After `close_all` the entry is gone, and `close_all` joins the thread.
         let Some(Entry { stream, reader, .. }) = state.live.remove(&id) else { return };
         state.finished.push(reader);
         drop(state);
@@ -113,14 +117,14 @@ impl Registry {
         self.0.lock().stopped = true;
     }
 
-    /// Closes all connections and joins their readers, except for the one that calls this.
+    /// Closes all connections and joins their readers, except for the calling thread.
     pub(crate) fn close_all(&self) {
         let mut state = self.0.lock();
         let live = std::mem::take(&mut state.live);
         let finished = std::mem::take(&mut state.finished);
         drop(state);
         for entry in live.values() {
-            // Fails if the remote closed first: then it is closed.
+            // This fails only if the remote has closed the connection already.
             let _ = entry.stream.shutdown(Shutdown::Both);
         }
         live.into_values().map(|entry| entry.reader).chain(finished).for_each(join);
@@ -137,15 +141,18 @@ impl State {
         if self.stopped {
             return Err(NotAdmitted::Stopped);
         }
+
         if self.live.len() >= self.connections_max {
             let count = self.live.len();
             let what = format!("there are {count} connections already, as many as allowed");
             return Err(NotAdmitted::Refused(what));
         }
+
         self.make_room(Stage::Silent);
         let id = self.next_id;
         self.next_id += 1;
-        // Under the lock, so that the entry is there before its thread leaves.
+
+        // Spawn under the lock, so that the entry exists before its thread can call `leave`.
         let reader = thread::Builder::new()
             .name(thread_name)
             .spawn(move || read(id))
@@ -154,15 +161,15 @@ impl State {
         Ok(())
     }
 
-    /// Closes the connection that has been at this stage longest, if there are as many as allowed.
+    /// Closes the oldest connection in `stage`, if the stage is full.
     fn make_room(&mut self, stage: Stage) {
-        let mut there = self.live.values_mut().filter(|entry| entry.stage == stage);
-        if let Some(longest) = there.next()
-            && there.count() + 1 >= self.handshaking_max
+        let mut in_stage = self.live.values_mut().filter(|entry| entry.stage == stage);
+        if let Some(oldest) = in_stage.next()
+            && in_stage.count() + 1 >= self.handshaking_max
         {
-            longest.stage = Stage::Decided;
-            // Fails if the remote closed first: then it is closed.
-            let _ = longest.stream.shutdown(Shutdown::Both);
+            oldest.stage = Stage::Decided;
+            // This fails only if the remote has closed the connection already.
+            let _ = oldest.stream.shutdown(Shutdown::Both);
         }
     }
 }

@@ -84,6 +84,7 @@ fn replies_may_come_later_from_another_thread_and_in_another_order() {
     for (i, call) in (1..).zip(calls) {
         assert_eq!(call.wait(), Some(vec![i]));
     }
+
     assert!(!first.is_done(), "the first is still in flight");
     first_slot.reply(vec![9]);
     assert_eq!(first.wait(), Some(vec![9]));
@@ -114,6 +115,7 @@ fn a_completion_may_start_the_next_call() {
         });
         end.start(ECHO, left.to_le_bytes().to_vec(), completion);
     }
+
     let fixture = Fixture::new();
     let end = Arc::new(fixture.end());
     let (call, done) = Call::pair();
@@ -131,6 +133,7 @@ fn a_handler_may_start_calls_of_its_own() {
             Ok(())
         }
     }
+
     let last = Fixture::new();
     let forward: Arc<dyn Service> = Arc::new(Forward(last.end()));
     let first = Fixture::with(|mut options| {
@@ -166,6 +169,7 @@ fn a_stream_that_was_accepted_elsewhere_is_served() {
     let mut first = [0];
     assert_eq!(stream.peek(&mut first).unwrap(), 1);
     assert_eq!(first[0], crate::tcp::FIRST_BYTE);
+
     // As an event loop would hand it over.
     stream.set_nonblocking(true).unwrap();
     server.serve_stream(stream);

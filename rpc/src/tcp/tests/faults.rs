@@ -26,7 +26,8 @@ fn calls_fail_at_once_where_nothing_listens() {
     assert!(started.elapsed() < PATIENCE);
 }
 
-/// It has been away for long, and is wanted back at once: until it is dialled it hears of no leader.
+/// It has been away for long, and is wanted back at once: until it is dialled it hears of no
+/// leader.
 #[test]
 fn a_peer_that_stays_away_is_dialled_often() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -57,6 +58,7 @@ fn a_call_whose_time_is_up_gets_nothing_and_its_late_reply_is_ignored() {
     for (_, slot) in fixture.service.take_kept(2) {
         slot.reply(vec![3]);
     }
+
     // A third call, behind the late replies: they have been read by now.
     eventually("a quick call succeeds", || end.call(ECHO, vec![4]).wait() == Some(vec![4]));
     assert_eq!(*outcomes.0.lock(), [None]);
@@ -87,6 +89,7 @@ fn a_break_ends_all_calls_in_flight_and_the_end_connects_again() {
     for _ in 0..100 {
         end.start(KEEP, vec![], outcomes.completion());
     }
+
     let kept = fixture.service.take_kept(100);
     let started = Instant::now();
     fixture.server.shutdown();
@@ -94,6 +97,7 @@ fn a_break_ends_all_calls_in_flight_and_the_end_connects_again() {
     assert!(outcomes.all_none());
     assert!(started.elapsed() < PATIENCE, "at once, not by time-out");
     assert_eq!(end.call(ECHO, vec![1]).wait(), None);
+
     // Answers after the end are dropped silently.
     for (_, slot) in kept {
         slot.reply(vec![1]);
@@ -102,6 +106,7 @@ fn a_break_ends_all_calls_in_flight_and_the_end_connects_again() {
     let address = fixture.addr();
     let service: Arc<dyn Service> = fixture.service.clone();
     let options = ServerOptions::new(fixture.me).serve_peers(service);
+
     // Meanwhile some other socket of this machine may have been given the port for a moment.
     eventually("the server is up again", || match TcpServer::bind(address, options.clone()) {
         Ok(server) => {
@@ -129,6 +134,7 @@ fn a_remote_that_does_not_read_does_not_block_its_callers() {
     for _ in 0..200 {
         end.start(ECHO, vec![1; LEN], outcomes.completion());
     }
+
     assert!(started.elapsed() < PATIENCE);
     eventually("most calls have failed", || outcomes.count() > 100);
     assert!(outcomes.all_none());
@@ -164,6 +170,7 @@ fn a_client_that_does_not_read_its_replies_is_made_to_wait() {
     for i in 0..100 {
         assert_eq!(end.call(ECHO, vec![i]).wait(), Some(vec![i]));
     }
+
     std::thread::sleep(Duration::from_millis(200));
     assert!(!asking.is_finished(), "100 MiB of requests were taken without a reply being read");
     for call_id in 0..CALLS {
@@ -192,10 +199,13 @@ fn replies_past_the_limit_are_dropped_and_the_caller_is_told() {
         let frame = crate::tcp::frame::request(call_id, "Test.Keep", &[]).unwrap();
         slow.write_all(&frame).unwrap();
     }
+
     for (_, slot) in fixture.service.take_kept(10) {
         slot.reply(vec![9; LEN]);
     }
-    let (mut replies, mut told) = (0, 0);
+
+    let mut replies = 0;
+    let mut told = 0;
     for _ in 0..10 {
         let mut head = [0; 17];
         slow.read_exact(&mut head).unwrap();
@@ -234,9 +244,11 @@ fn a_handler_that_panics_closes_its_connection_alone() {
             self.0.handle(method, args, reply)
         }
     }
+
     let fixture =
         Fixture::with(|options| options.serve_peers(Arc::new(Panics(TestService::default()))));
-    let (end, other) = (fixture.end(), fixture.end());
+    let end = fixture.end();
+    let other = fixture.end();
     assert_eq!(other.call(ECHO, vec![1]).wait(), Some(vec![1]));
     assert_eq!(end.call(ECHO, b"panic".to_vec()).wait(), None);
     assert_eq!(other.call(ECHO, vec![2]).wait(), Some(vec![2]));
@@ -248,11 +260,13 @@ fn a_service_hears_of_nodes_that_hang_up_and_not_of_clients() {
     let fixture = Fixture::new();
     let dialer = node(fresh_id());
     let peer = || EndOptions::peer(fixture.addr().to_string(), dialer, fixture.me.node_id);
-    let (first, second) = (patient(peer()), patient(peer()));
+    let first = patient(peer());
+    let second = patient(peer());
     let client = patient(EndOptions::client(fixture.addr().to_string()));
     for end in [&first, &second, &client] {
         assert_eq!(end.call(ECHO, vec![1]).wait(), Some(vec![1]));
     }
+
     drop(client);
     drop(first);
     eventually("it is told", || !fixture.service.hung_up.lock().is_empty());

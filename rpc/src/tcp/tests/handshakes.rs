@@ -1,5 +1,5 @@
-//! Unauthenticated connections: a dialer that is not meant to connect is refused with a reason in the log of both sides,
-//! and costs the listener nothing.
+//! Unauthenticated connections: a dialer that is not meant to connect is refused with a reason in
+//! the log of both sides, and costs the listener nothing.
 
 use std::io::{ErrorKind, Read, Write};
 

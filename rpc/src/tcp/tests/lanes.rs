@@ -30,6 +30,7 @@ fn heartbeats_pass_while_a_large_transfer_is_stuck() {
     for _ in 0..16 {
         end.start(BULK_ECHO, vec![1; 4 << 20], outcomes.completion());
     }
+
     let mut round_trips: Vec<Duration> = (0..200)
         .map(|_| {
             let started = Instant::now();

@@ -1,5 +1,5 @@
-//! Servers and ends with a secret: they understand each other if they have the same. A third side that records or repeats their
-//! bytes does not.
+//! Servers and ends with a secret: they understand each other if they have the same. A third side
+//! that records or repeats their bytes does not.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -42,6 +42,7 @@ fn a_dialer_without_the_secret_is_refused_and_both_logs_say_why() {
         (Some(secret('a')), None, 7, "expected a secret, found none"),
         (None, Some(secret('b')), 8, "expected no secret, found one"),
     ];
+
     // A client's own mistake is another.
     let fixture = Fixture::with(|options| ServerOptions {
         secret: Some(secret('a')),
@@ -91,7 +92,8 @@ fn say(fixture: &Fixture, bytes: &[u8]) {
 fn tap(to: SocketAddr, listener: &TcpListener, change: impl Fn(&mut [u8], usize)) -> Vec<u8> {
     let (mut near, _) = listener.accept().unwrap();
     let mut far = TcpStream::connect(to).unwrap();
-    let (mut back_from, mut back_to) = (far.try_clone().unwrap(), near.try_clone().unwrap());
+    let mut back_from = far.try_clone().unwrap();
+    let mut back_to = near.try_clone().unwrap();
     let back = std::thread::spawn(move || {
         _ = std::io::copy(&mut back_from, &mut back_to);
         _ = back_to.shutdown(std::net::Shutdown::Both);
@@ -104,6 +106,7 @@ fn tap(to: SocketAddr, listener: &TcpListener, change: impl Fn(&mut [u8], usize)
             break;
         }
     }
+
     _ = far.shutdown(std::net::Shutdown::Both);
     back.join().unwrap();
     said
@@ -128,6 +131,7 @@ fn recorded_bytes_are_encrypted_and_repeating_them_is_refused() {
     for (args, slot) in fixture.service.take_kept(1) {
         slot.reply(args);
     }
+
     assert_eq!(call.wait(), Some(b"attack at dawn".to_vec()));
     drop(end);
     let said = tapped.join().unwrap();
@@ -137,11 +141,13 @@ fn recorded_bytes_are_encrypted_and_repeating_them_is_refused() {
     }
     eventually("it has hung up", || fixture.service.hung_up.lock().len() == 1);
 
-    // All of it, and the first message alone: an answer comes, but nothing is done for who cannot read it.
+    // All of it, and the first message alone: an answer comes, but nothing is done for who cannot
+    // read it.
     let first = 6 + usize::from(u16::from_le_bytes([said[4], said[5]]));
     for said in [&said[..], &said[..first]] {
         say(&fixture, said);
     }
+
     let end = end_with(&fixture, secret('a'));
     assert_eq!(end.call(ECHO, vec![1]).wait(), Some(vec![1]));
     assert!(fixture.service.kept.lock().is_empty());
@@ -175,7 +181,8 @@ fn a_message_that_is_changed_on_its_way_reaches_no_service() {
     assert!(fixture.service.hung_up.lock().is_empty(), "it was us who closed it");
 }
 
-/// A dialer that is about to prove its secret, over a slow network, is not pushed out by connections that send nothing.
+/// A dialer that is about to prove its secret, over a slow network, is not pushed out by
+/// connections that send nothing.
 #[test]
 fn connections_without_a_hello_do_not_push_out_one_with_the_secret() {
     const SILENT: usize = 20;
@@ -187,7 +194,8 @@ fn connections_without_a_hello_do_not_push_out_one_with_the_secret() {
     });
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let end = end_by(&listener, &fixture);
-    let (to, silent) = (fixture.addr(), Mutex::new(Vec::new()));
+    let to = fixture.addr();
+    let silent = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
         scope.spawn(|| {
             tap(to, &listener, |_, at| {
@@ -224,6 +232,7 @@ fn a_senseless_hello_harms_no_other_connection() {
             say(&fixture, said);
         }
     }
+
     let end = end_with(&fixture, secret('a'));
     assert_eq!(end.call(ECHO, vec![1]).wait(), Some(vec![1]));
     assert!(fixture.service.hung_up.lock().is_empty());

@@ -12,6 +12,7 @@ fn dropping_an_end_ends_its_calls() {
         let method = if i % 2 == 0 { KEEP } else { Method::bulk(KEEP.name) };
         end.start(method, vec![1; 100], outcomes.completion());
     }
+
     let started = Instant::now();
     drop(end);
     assert!(started.elapsed() < PATIENCE);
@@ -65,6 +66,7 @@ fn a_handler_may_shut_its_server_down() {
             Ok(())
         }
     }
+
     let me = node(fresh_id());
     let service = Arc::new(Suicidal(Mutex::new(None)));
     let options = ServerOptions::new(me).serve_peers(service.clone());
@@ -126,10 +128,12 @@ fn no_thread_is_left_behind() {
         drop(end);
         eventually("the end's threads are gone", || threads_named(&names[0]) == 0);
     }
+
     let ends: Vec<TcpEnd> = (0..5).map(|_| fixture.end()).collect();
     for end in &ends {
         assert_eq!(end.call(ECHO, vec![1]).wait(), Some(vec![1]));
     }
+
     eventually("there is an acceptor, and two threads a connection", || {
         threads_named(&names[1]) >= 11
     });
@@ -153,6 +157,7 @@ fn a_drop_interrupts_a_dial() {
         fillers.push(filler);
         assert!(fillers.len() < 50, "the queue does not fill up");
     }
+
     let mut options = EndOptions::client(address.to_string());
     options.connect_timeout = 10 * PATIENCE;
     let end = TcpEnd::connect(options).unwrap();
