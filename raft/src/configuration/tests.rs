@@ -36,7 +36,7 @@ fn a_change_under_way_needs_both_majorities() {
 }
 
 #[test]
-fn a_learner_becomes_a_voter_in_two_steps_and_whoever_it_replaces_retires() {
+fn a_learner_becomes_a_voter_in_two_steps_and_the_replaced_voter_retires() {
     let learning = of(1..4).with_learner(PeerId(4), "d".to_owned());
     assert!(learning.is_learner(PeerId(4)) && learning.has_majority(|p| p.0 < 3));
     assert!(!learning.has_majority(|p| p.0 > 2), "a learner counts in nothing");
@@ -58,7 +58,7 @@ fn a_learner_that_leaves_was_no_voter_and_needs_no_second_step() {
 }
 
 #[test]
-fn it_survives_its_encoding() {
+fn a_configuration_decodes_to_itself() {
     let one = of(1..4).with_learner(PeerId(4), "host:1".to_owned());
     for configuration in [one.joint(set(&[1, 4]), &set(&[])), one, of(0..0)] {
         assert_eq!(Configuration::decode(&configuration.encode()).unwrap(), configuration);
@@ -66,7 +66,7 @@ fn it_survives_its_encoding() {
 }
 
 #[test]
-fn contradictions_are_not_decoded() {
+fn an_inconsistent_configuration_is_refused() {
     let learner_and_voter = Configuration { learners: set(&[1]), ..of(1..4) };
     let only_old = Configuration { outgoing: set(&[1]), ..Configuration::default() };
     let stranger = Configuration { addresses: [(PeerId(9), String::new())].into(), ..of(1..4) };

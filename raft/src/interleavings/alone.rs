@@ -274,7 +274,7 @@ fn a_broken_disk_tells_every_caller_once() {
 }
 
 #[test]
-fn nothing_of_the_state_outlives_a_kill() {
+fn the_state_machine_is_dropped_before_kill_returns() {
     explore(SCHEDULES, looked_at_and_killed);
 }
 

@@ -115,7 +115,7 @@ pub(super) fn callers() {
     assert!(a.starts_with(&b) || b.starts_with(&a), "{a:?}, {b:?}");
 }
 
-/// The leader lets the other one go, whose replication thread ends with that, while commands come.
+/// The leader removes the other member while commands arrive.
 pub(super) fn member_leaves() {
     let pair = Pair::start(Disk::slow);
     let leader = pair.leader();
@@ -143,7 +143,7 @@ pub(super) fn member_leaves() {
     notified.check();
 }
 
-/// The leader passes its leadership on while a command comes, and perhaps is killed meanwhile.
+/// The leader transfers its leadership while a command arrives, and may be killed meanwhile.
 pub(super) fn transfers_leadership(with_kill: bool) {
     let pair = Pair::start(Disk::slow);
     let leader = pair.leader();
@@ -246,7 +246,7 @@ fn a_member_leaves() {
 
 #[test]
 fn commands_are_written_though_no_follower_answers() {
-    explore(SCHEDULES / 3, || cut_off());
+    explore(SCHEDULES / 3, cut_off);
 }
 
 #[test]

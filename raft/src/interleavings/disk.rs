@@ -1,4 +1,4 @@
-//! A disk for scenes: others run while it works, and it remembers what is durable.
+//! A disk for the scenes. It lets other threads run during a write, and records what is durable.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -55,7 +55,7 @@ impl Disk {
         Self { memory, platter, broken_at }
     }
 
-    /// Others run while it works.
+    /// Lets other threads run during the write.
     fn work(&mut self) -> Result<(), StorageError> {
         model::pause();
         let mut held = self.platter.held();

@@ -201,8 +201,8 @@ pub(super) fn leader_awaited(with_leader: bool) {
     notified.check();
 }
 
-/// Entries in numbers: while the applier rests no thread wakes it, and at the end it has done all
-/// that came.
+/// Many entries arrive. No thread wakes the applier while it pauses, yet it applies all of them in
+/// the end.
 pub(super) fn applier_rests() {
     let platter = Platter::default();
     let notified = Told::default();
@@ -213,7 +213,7 @@ pub(super) fn applier_rests() {
         append(&peer, from, to, &platter, &notified, true).wait();
     }
 
-    // No other leader shows itself: this waits for longer than any rest.
+    // No other leader appears, so this waits for longer than any pause of the applier.
     peer.wait_for_leader((1, Some(PeerId(2))), deadline_in(PROMPTLY));
     let applied = peer.raft().status().last_applied;
     assert!(applied == 5 || deadlines_come_early(), "applied {applied}");
@@ -254,8 +254,8 @@ fn a_read_at_a_follower_is_woken() {
 }
 
 #[test]
-fn an_applier_that_rests_wakes_by_itself() {
-    explore(SCHEDULES, || applier_rests());
+fn a_paused_applier_wakes_by_itself() {
+    explore(SCHEDULES, applier_rests);
 }
 
 #[test]

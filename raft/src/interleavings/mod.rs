@@ -1,10 +1,13 @@
-//! The threads of a peer under every order in which they may run: the shipped code, on locks,
-//! threads and time that a scheduler decides about (`oarlock_sync::model`).
+//! Runs a peer's real threads under a scheduler that explores their interleavings
+//! (`oarlock_sync::model`). Each test is a small scene with a few threads, played under thousands
+//! of schedules.
 //!
-//! Goal: no thread waits for ever, or until some deadline comes to the rescue; every caller is told
-//! exactly once; nothing is said before it is on disk; what is committed is applied in order, once;
-//! `kill` returns when the peer is gone. Method: small scenes with a few threads, each played under
-//! thousands of schedules.
+//! The scenes check that:
+//! - No thread waits for ever, or relies on a deadline to wake it.
+//! - Every caller is answered exactly once.
+//! - No reply is sent before its state is on disk.
+//! - Committed entries are applied in order, once.
+//! - `kill` returns only when the peer is gone.
 
 mod alone;
 mod cluster;
@@ -24,11 +27,11 @@ use crate::{EntryId, Options, ReplicatedOptions, RestoreError, StateMachine};
 /// How many schedules of each scene are tried, unless the environment says otherwise.
 const SCHEDULES: usize = 2000;
 
-/// More than a burst of commands gathers for, and less than any time-out: what takes longer was
-/// forgotten, and found by accident.
+/// Longer than group commit waits, and shorter than any time-out. A longer wait means a lost
+/// wake-up.
 const PROMPTLY: Duration = Duration::from_millis(40);
 
-/// A command: what is appended.
+/// A command, which appends a number to the list.
 #[derive(Serialize, Deserialize)]
 struct Append(u64);
 
@@ -77,8 +80,8 @@ fn options() -> ReplicatedOptions {
     }
 }
 
-/// A stretch in which no thread may have to wait for a deadline. Where the exploration lets
-/// deadlines come early it says nothing.
+/// A period in which no thread may need a deadline to wake up. It is not checked under schedules in
+/// which deadlines come early.
 struct Prompt {
     begun: Duration,
 }
@@ -95,12 +98,12 @@ impl Prompt {
     }
 }
 
-/// Counts how often a caller is told something.
+/// Counts how often each caller is answered.
 #[derive(Clone, Default)]
 struct Told(Arc<Mutex<Vec<u32>>>);
 
 impl Told {
-    /// A new caller, who is to call the function it gets.
+    /// Registers a caller, and returns the function that answers it.
     fn expect(&self) -> impl FnOnce() + Send + 'static {
         let notified = Arc::clone(&self.0);
         let mut counts = notified.lock().expect("no thread panics with it");
@@ -110,7 +113,7 @@ impl Told {
         move || notified.lock().expect("no thread panics with it")[caller] += 1
     }
 
-    /// Everybody was told, once.
+    /// Asserts that every caller was answered exactly once.
     #[track_caller]
     fn check(&self) {
         let counts = self.0.lock().expect("no thread panics with it");

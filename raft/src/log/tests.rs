@@ -21,19 +21,19 @@ fn an_empty_log_ends_at_its_base() {
 }
 
 #[test]
-#[should_panic(expected = "append 3@1 behind 1@1")]
+#[should_panic(expected = "append 3@1 after 1@1")]
 fn a_gap_is_refused() {
     log(&[1]).append(entry(3, 1));
 }
 
 #[test]
-#[should_panic(expected = "append 2@1 behind 1@2")]
+#[should_panic(expected = "append 2@1 after 1@2")]
 fn a_falling_term_is_refused() {
     log(&[2]).append(entry(2, 1));
 }
 
 #[test]
-fn compaction_keeps_what_is_behind_a_held_base_only() {
+fn compaction_keeps_later_entries_only_if_the_log_holds_the_base() {
     for index in 1..=4 {
         let mut held = log(&[2, 2, 2, 2]);
         let (was_held, gone) = held.compact(EntryId::new(index, 2));
@@ -50,7 +50,7 @@ fn compaction_keeps_what_is_behind_a_held_base_only() {
 }
 
 #[test]
-fn a_slice_is_bounded_by_count_and_bytes_but_never_empty_of_a_large_entry() {
+fn a_slice_is_bounded_by_count_and_bytes_but_includes_its_first_entry() {
     let log = log(&[1, 1, 1, 1]);
     let indexes = |slice: Vec<Entry>| slice.iter().map(|e| e.id.index).collect::<Vec<_>>();
     assert_eq!(indexes(log.slice(2, 9, 1000)), [2, 3, 4]);
@@ -61,7 +61,7 @@ fn a_slice_is_bounded_by_count_and_bytes_but_never_empty_of_a_large_entry() {
 }
 
 #[test]
-fn bytes_are_counted_over_a_range_behind_the_base() {
+fn bytes_are_counted_over_a_range_after_the_base() {
     let mut log = log(&[1, 1, 1, 1]);
     log.compact(EntryId::new(1, 1));
     assert_eq!(log.bytes_between(1, 4), 3 * entry(1, 1).logical_bytes());

@@ -1,4 +1,4 @@
-//! What messages look like on their way, byte by byte: nodes of other builds must understand them.
+//! The exact bytes of each message, which nodes of other builds must understand.
 
 mod fuzz;
 
@@ -10,7 +10,7 @@ use crate::configuration::Bootstrap;
 use crate::peer_header::{LastAcknowledged, PeerHeader, VoterSet};
 
 #[test]
-fn votes() {
+fn vote_messages_keep_their_encoding() {
     let term = 300;
     let last_log = EntryId::new(70_000, 299);
     let pre_vote = true;
@@ -29,7 +29,7 @@ fn votes() {
 }
 
 #[test]
-fn entries() {
+fn append_messages_keep_their_encoding() {
     let entry = |index, kind: EntryKind, data: &[u8]| Entry {
         id: EntryId::new(index, 3),
         tag: kind.tag(),
@@ -56,7 +56,7 @@ fn entries() {
 }
 
 #[test]
-fn snapshots_and_configurations() {
+fn snapshot_messages_and_configurations_keep_their_encoding() {
     let args = InstallSnapshotArgs {
         term: 3,
         leader_id: PeerId(1),
@@ -82,7 +82,7 @@ fn snapshots_and_configurations() {
     );
 }
 
-/// Logs and snapshots of Oarlock 0.1 have configurations without seats.
+/// Logs and snapshots of Oarlock 0.1 have configurations without storage ids.
 #[test]
 fn configurations_of_the_first_version_are_read() {
     let former = [&[2_u8, 1][..], &[0; 7], &[7], &[0; 7], &[0; 32]].concat();
@@ -99,7 +99,7 @@ fn configurations_of_the_first_version_are_read() {
 }
 
 #[test]
-fn cards() {
+fn peer_headers_keep_their_encoding() {
     let receiver =
         LastAcknowledged { storage_id: StorageId(4), term: 5, index: 6, has_voted: true };
     let storage_id = StorageId(3);

@@ -1,4 +1,4 @@
-//! What is queued for the log writer, and how far it has come.
+//! The queue of mutations, and the durable index.
 
 use super::*;
 use crate::types::EntryId;
@@ -16,7 +16,7 @@ fn only_batch(mutations: &mut Mutations) -> Batch {
 }
 
 #[test]
-fn what_was_appended_and_truncated_before_the_writer_came_is_never_written() {
+fn entries_truncated_while_queued_are_never_written() {
     let mut mutations = Mutations::recovered(4);
     mutations.append(entries(5..=8, 1));
     mutations.truncate_from(7);

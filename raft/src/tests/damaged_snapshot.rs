@@ -1,4 +1,4 @@
-//! Snapshots that a disk spoils after they were written: what they hold gets no further.
+//! Snapshots that the disk corrupts after they were written. The corrupt bytes must not spread.
 #![expect(clippy::disallowed_methods, reason = "these tests wait in real time")]
 
 use std::io::{self, Write};
@@ -26,7 +26,7 @@ fn reason<'a, M: StateMachine>(peers: impl Fn() -> Vec<&'a Replicated<M>>) -> St
 }
 
 #[test]
-fn a_leader_passes_no_snapshot_on_that_was_spoilt() {
+fn a_leader_does_not_send_a_damaged_snapshot() {
     let mut cluster = Cluster::new(3, Some(2000));
     cluster.add(1);
     let leader = cluster.leader();

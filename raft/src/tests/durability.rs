@@ -1,4 +1,5 @@
-//! Durable before spoken, with real threads: disks that only finish when they are told to.
+//! Replies wait for the disk, tested with real threads and disks that finish only when they are
+//! told to.
 //!
 //! Goal: an answer comes after the sync of a majority, and never before. Method: three peers whose
 //! persisters wait at a gate; commands are submitted while gates are closed, and the gates are
@@ -182,7 +183,7 @@ fn a_leader_with_a_slow_follower_disk_goes_on_leading() {
 }
 
 #[test]
-fn a_leader_whose_disk_stalls_gives_way() {
+fn a_leader_whose_disk_stalls_steps_down() {
     let cluster = Cluster::new(3, None);
     cluster.add(1);
     let stalled = cluster.leader();
@@ -202,7 +203,7 @@ fn a_leader_whose_disk_stalls_gives_way() {
 }
 
 #[test]
-fn the_first_disk_error_stops_the_peer_and_tells_whoever_waits() {
+fn the_first_disk_error_stops_the_peer_and_fails_waiting_callers() {
     let cluster = Cluster::new(3, None);
     cluster.add(1);
     let leader = cluster.leader();

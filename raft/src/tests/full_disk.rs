@@ -103,7 +103,7 @@ fn when_all_disks_are_full_writes_are_refused_and_reads_go_on() {
 }
 
 #[test]
-fn a_leader_without_room_gives_way_to_a_peer_that_has_some() {
+fn a_leader_without_room_steps_down_for_a_peer_with_room() {
     let cluster = Cluster::new(3, None);
     let mut expected = cluster.add(1);
     for room in [MemoryRoom::Reserve, MemoryRoom::NoEntries] {
@@ -168,7 +168,7 @@ fn a_follower_without_room_gets_nothing_more_and_catches_up_later() {
 
 /// The reply waits for the write that finds the disk full, so it must say what that write found.
 #[test]
-fn the_reply_behind_the_entries_that_fill_a_disk_says_that_it_is_full() {
+fn the_reply_to_the_entries_that_fill_a_disk_says_that_it_is_full() {
     let mut cluster = Cluster::new(3, None);
     cluster.add(1);
     cluster.settle();
@@ -205,7 +205,7 @@ fn the_reply_behind_the_entries_that_fill_a_disk_says_that_it_is_full() {
 }
 
 #[test]
-fn what_has_no_room_is_not_acknowledged_before_it_has() {
+fn entries_that_wait_for_room_are_not_acknowledged() {
     let cluster = Cluster::new(3, None);
     cluster.add(1);
     cluster.settle();

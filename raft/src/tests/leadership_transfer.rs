@@ -1,4 +1,4 @@
-//! Whole peers with their threads: leadership is passed on, or is not.
+//! Leadership transfers between whole peers with their threads.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ fn led_by_the_first() -> Cluster {
 }
 
 #[test]
-fn the_successor_leads_though_no_timeout_of_anybodys_has_come() {
+fn the_successor_leads_without_an_election_timeout() {
     let cluster = led_by_the_first();
     for n in 1..=20 {
         assert_eq!(cluster.peers[&PeerId(1)].submit(&Add(1)), Ok(n));
@@ -34,7 +34,7 @@ fn the_successor_leads_though_no_timeout_of_anybodys_has_come() {
 }
 
 #[test]
-fn the_successor_is_who_has_the_whole_log() {
+fn the_successor_is_the_voter_with_the_whole_log() {
     let cluster = led_by_the_first();
     let _deaf = cluster.deafen(PeerId(2));
     for n in 1..=5 {
@@ -45,11 +45,12 @@ fn the_successor_is_who_has_the_whole_log() {
 }
 
 #[test]
-fn a_leader_nobody_can_succeed_leads_on() {
+fn a_leader_goes_on_leading_if_the_transfer_times_out() {
     let cluster = led_by_the_first();
     let first = &cluster.peers[&PeerId(1)];
     assert_eq!(first.submit(&Add(1)), Ok(1));
-    // Heard a moment ago, but deaf: the wish is lost, again and again, until patience ends.
+    // The successor replied a moment ago, but now receives nothing. Every `TimeoutNow` is lost
+    // until the transfer times out.
     let services = [2, 3].map(|id| cluster.deafen(PeerId(id)));
     let outcome = first.transfer_leadership(Duration::from_millis(20));
     assert!(matches!(outcome, Err(LeadershipTransferError::TimedOut { .. })), "{outcome:?}");
@@ -60,7 +61,7 @@ fn a_leader_nobody_can_succeed_leads_on() {
 }
 
 #[test]
-fn whoever_does_not_lead_has_nothing_to_pass_on() {
+fn a_follower_cannot_transfer_leadership() {
     let cluster = led_by_the_first();
     assert_eq!(cluster.peers[&PeerId(1)].submit(&Add(1)), Ok(1));
     let outcome = cluster.peers[&PeerId(2)].transfer_leadership(Duration::from_secs(1));

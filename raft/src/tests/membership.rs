@@ -1,5 +1,5 @@
-//! Members that come and go, with real threads: under load, with others than the first ones left in
-//! the end, with new ones that never answer.
+//! Membership changes with real threads: under load, replacing all initial voters, and with new
+//! members that never reply.
 #![expect(clippy::disallowed_methods, reason = "these tests wait in real time")]
 
 use std::collections::BTreeSet;
@@ -81,7 +81,7 @@ fn a_cluster_of_three_grows_to_five_and_shrinks_to_three_others_under_load() {
         let five = Change::default().adding(PeerId(4), "").adding(PeerId(5), "");
         assert_eq!(change(&cluster, &five).voters(), &set(&[1, 2, 3, 4, 5]));
         some_more_are_answered();
-        // The founders leave, the leader with them.
+        // The initial voters leave, including the leader.
         let others = Change::default().adding(PeerId(6), "").removing(PeerId(1));
         assert_eq!(change(&cluster, &others).voters(), &set(&[2, 3, 4, 5, 6]));
         some_more_are_answered();

@@ -211,7 +211,7 @@ impl Cluster {
         let deadline = Instant::now() + Duration::from_secs(10);
         let commit = self.peers.values().map(|p| p.status().commit_index).max().expect("peers");
         while self.peers.values().any(|peer| peer.status().last_applied < commit) {
-            assert!(Instant::now() < deadline, "peers are not level after 10 s");
+            assert!(Instant::now() < deadline, "peers have not caught up after 10 s");
             std::thread::yield_now();
         }
     }
@@ -364,7 +364,7 @@ fn a_leader_that_is_cut_off_serves_no_reads_and_its_commands_have_no_effect() {
 }
 
 #[test]
-fn a_killed_peer_answers_whoever_waits() {
+fn a_killed_peer_fails_its_waiting_callers() {
     let mut cluster = Cluster::new(3, None);
     cluster.add(1);
     let leader = cluster.leader();

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_write_has_pages_of_its_own_behind_the_last() {
+    fn each_write_uses_the_pages_after_the_last() {
         let mut buffer = WriteBuffer::default();
         let begin = buffer.room(512).unwrap().as_ptr().addr();
         assert!(begin.is_multiple_of(HUGE_BYTES));
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_for_a_long_batch_is_given_back_behind_it() {
+    fn memory_for_a_long_batch_is_freed_afterwards() {
         let mut buffer = WriteBuffer::default();
         for (len, size) in [(1, 2), (3 << 20, 4), (1, 4), (5 << 20, 6), (6 << 20, 6), (1, 2)] {
             assert_eq!(buffer.room(len).unwrap().len(), len);

@@ -152,7 +152,7 @@ fn crashes_of_random_workloads_leave_the_old_state_or_the_new() {
 }
 
 #[test]
-fn life_goes_on_after_a_crash() {
+fn the_log_can_be_written_after_a_crash() {
     each_crash(&round_and_round(), 2, 1, |crashed, progress, context| {
         let mut persister = open(crashed).unwrap();
         let mut model = Model::of(&persister.load());
@@ -207,10 +207,10 @@ fn each_crash_of_opening(
     }
 }
 
-/// A process is killed between giving a new segment its name and syncing the directory; the next
-/// opening sees both segments, and seals the first; then the power goes, and takes the name of the
-/// second, but not the seal that names it: the opening after that refused the directory. So no seal
-/// is written before the directory is synced.
+/// A process is killed between renaming a new segment and syncing the directory. The next recovery
+/// sees both segments and seals the first. If a power cut then lost the second's name but kept the
+/// seal, the directory would be refused. So recovery must sync the directory before it writes a
+/// seal.
 #[test]
 fn a_power_cut_during_recovery_from_a_kill_is_survived() {
     let mut openings = 0;

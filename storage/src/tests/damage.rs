@@ -1,12 +1,11 @@
-//! Damage: a directory that no crash can have left is refused, with file, offset and index, and
-//! untouched; or it is opened, and every value is right. Never anything else.
+//! A damaged directory is either refused, unchanged and with an error that names file, offset and
+//! index, or it is opened with every value right.
 //!
-//! One exception is inherent: sectors of the last batch that are as they were before (zeros,
-//! mostly), or end with zeros where they should not, look like a write that a crash cut short, and
-//! nothing else on the disk speaks of that batch, unless it held a vote.
+//! One exception is unavoidable. Damage to the last batch looks like a torn write if its sectors
+//! have their old content or end in zeros. Nothing else on the disk refers to that batch, unless it
+//! held a vote.
 //!
-//! All of it is tried on segments that stand on zeros, and on ones that stand on the bytes of
-//! others.
+//! Every test runs on zero-filled segments and on recycled ones.
 //!
 //! Every test says how many cases there were of each kind: `cargo test -p oarlock-storage damage --
 //! --nocapture`.

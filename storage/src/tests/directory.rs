@@ -58,9 +58,9 @@ fn another_nodes_directory_is_refused_and_left_alone() {
     assert_eq!((persister.cluster_id(), persister.identity()), (7, stored));
 }
 
-/// By its number a directory is told from what is made in its place after it was lost.
+/// The storage id tells a directory from a new one at the same path.
 #[test]
-fn a_directory_keeps_its_number_and_another_in_its_place_has_another() {
+fn a_directory_keeps_its_storage_id_and_its_replacement_has_another() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("node");
     let number = || DiskPersister::open(&path, options()).unwrap().directory();
@@ -77,7 +77,7 @@ fn a_directory_keeps_its_number_and_another_in_its_place_has_another() {
 }
 
 #[test]
-fn a_directory_without_a_number_gets_one_that_says_whether_it_held_anything() {
+fn a_directory_without_a_storage_id_gets_one_that_says_whether_it_held_data() {
     for is_blank in [true, false] {
         let dir = tempfile::tempdir().unwrap();
         let mut persister = DiskPersister::open(dir.path(), options()).unwrap();

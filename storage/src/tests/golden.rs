@@ -77,7 +77,7 @@ fn the_third_format_is_opened_and_its_offsets_hold() {
     assert_eq!(*found.bytes(), *b"state at 1, and at 2");
 }
 
-/// The last segment of the second format, which stands on the bytes of an earlier one.
+/// The last segment of the second format, which is recycled.
 const SECOND_LAST: &str = "wal-00000000000000000007.log";
 
 #[test]

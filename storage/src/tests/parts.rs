@@ -1,4 +1,4 @@
-//! Snapshots that go on from others: which files there are, and what damage to one of them means.
+//! Snapshots that build on others: which files are kept, and the effect of damage to each.
 
 use std::fs;
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
@@ -50,7 +50,7 @@ fn files(dir: &Path) -> Vec<u64> {
 }
 
 #[test]
-fn a_file_stays_as_long_as_a_snapshot_goes_on_from_it() {
+fn a_file_stays_as_long_as_a_snapshot_builds_on_it() {
     let dir = tempfile::tempdir().unwrap();
     let mut rounds = Rounds::begin(dir.path());
     for (kept, meant) in [
@@ -120,7 +120,7 @@ fn damage_to_a_part_that_both_snapshots_have_is_named() {
 }
 
 #[test]
-fn no_snapshot_goes_on_from_a_file_that_is_gone_or_damaged() {
+fn no_snapshot_builds_on_a_missing_or_damaged_file() {
     let dir = tempfile::tempdir().unwrap();
     let mut rounds = Rounds::begin(dir.path());
     (0..3).for_each(|kept| rounds.next(kept));

@@ -65,7 +65,7 @@ fn the_remover_is_done_when_it_is_dropped_and_survives_a_missing_file() {
 }
 
 #[test]
-fn a_closed_directory_has_two_snapshots_and_the_log_behind_the_first() {
+fn a_closed_directory_has_two_snapshots_and_the_log_after_the_first() {
     let dir = tempfile::tempdir().unwrap();
     for _ in 0..4 {
         let mut rounds = Rounds::of(DiskPersister::open(dir.path(), with_threads()).unwrap());

@@ -84,7 +84,7 @@ fn a_directory_that_need_not_or_must_not_be_repaired_is_left_alone() {
 
 /// A leader may have sent it just before the end, in place of a log that was never committed.
 #[test]
-fn no_entries_are_saved_behind_a_snapshot_that_they_do_not_follow() {
+fn entries_that_do_not_continue_the_snapshot_are_not_saved() {
     let (_parent, dir) = damaged(39);
     let segment_of = |index| place_of(&dir, index).0;
     let ends_segment = |index: &u64| segment_of(*index) != segment_of(index + 1);

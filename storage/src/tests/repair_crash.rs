@@ -129,7 +129,7 @@ fn each_crash(fresh: impl Fn() -> Tree, seed: u64, mut visit: impl FnMut(&Tree, 
 }
 
 #[test]
-fn a_repair_interrupted_anywhere_can_be_had_again_and_loses_no_evidence() {
+fn an_interrupted_repair_can_be_repeated_and_keeps_the_old_directory() {
     let before = damaged();
     let mut states = 0;
     let mut complete = 0;

@@ -52,7 +52,7 @@ fn the_log_is_kept_from_the_previous_snapshot_on() {
 }
 
 #[test]
-fn unfinished_files_are_removed_aside_and_nothing_else_is() {
+fn only_temporary_files_are_removed_in_the_background() {
     let fs = SimFs::new();
     drop(open(&fs).unwrap());
     let leftovers = ["spare-1.tmp", "wal-00000000000000000002.log.tmp", "snapshot-1.snap.7.tmp"];
@@ -141,7 +141,7 @@ fn the_whole_log_stands_in_for_a_first_snapshot() {
 }
 
 #[test]
-fn nothing_stands_in_for_an_installed_snapshot() {
+fn an_installed_snapshot_has_no_fallback() {
     let fs = SimFs::new();
     let mut persister = open(&fs).unwrap();
     persister.persist(&append(1, 10)).unwrap();

@@ -73,7 +73,7 @@ fn a_spare_that_fails_otherwise_can_be_asked_for_again() {
 }
 
 #[test]
-fn another_failure_ends_the_want_of_space() {
+fn another_failure_ends_the_shortage_of_space() {
     let fs = SimFs::new();
     let mut spares = SegmentPool::new(files(&fs), 8192);
     fs.set_capacity(Some(4096));

@@ -1,4 +1,4 @@
-//! What the current snapshot covers is not read when a directory is opened, until it is needed.
+//! Standby segments, which the current snapshot covers, are not read until they are needed.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -141,7 +141,7 @@ fn a_repair_saves_what_follows_the_snapshot() {
 }
 
 #[test]
-fn a_vote_that_stands_by_outlives_two_openings_which_change_no_byte() {
+fn a_vote_in_a_standby_segment_survives_two_openings_that_change_no_byte() {
     let fs = SimFs::new();
     let mut persister = open(&fs).unwrap();
     let vote = HardState { current_term: 7, voted_for: Some(3) };

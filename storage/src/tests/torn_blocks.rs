@@ -1,5 +1,5 @@
-//! Disks whose physical sectors are longer than what a program can write: a loss of power may spoil
-//! the whole one that is being written. Nothing that was acknowledged may lie in it.
+//! Disks whose physical sectors are larger than their logical ones. A power cut can destroy the
+//! whole physical sector that is being written, so no acknowledged data may share it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -70,7 +70,7 @@ fn spoil_each_block(start: impl Fn() -> SimFs, steps: &[Step], acked: &Model) ->
 }
 
 #[test]
-fn a_spoilt_block_holds_nothing_that_was_acknowledged() {
+fn a_destroyed_block_holds_nothing_that_was_acknowledged() {
     for steps in [random_steps(4, 60), rounds(3, 120)] {
         let start = || SimFs::new().with_blocks_of(BLOCK);
         let (opened, refused) = spoil_each_block(start, &steps, &Model::default());
@@ -118,7 +118,7 @@ fn a_directory_that_moves_to_a_disk_with_longer_sectors_loses_nothing() {
 }
 
 #[test]
-fn a_spoilt_slot_of_the_vote_costs_no_vote() {
+fn a_destroyed_vote_slot_loses_no_vote() {
     let vote = |term| {
         let hard_state = Some(HardState { current_term: term, voted_for: Some(term) });
         Step::Persist(Batch { hard_state, ..Batch::default() })

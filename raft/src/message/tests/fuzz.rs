@@ -1,4 +1,5 @@
-//! Messages of bytes that no peer sent: an error, or a message that is written as it was read.
+//! Decodes arbitrary bytes as messages. The result must be an error, or a message that encodes to
+//! the same bytes.
 
 use std::fmt::Debug;
 

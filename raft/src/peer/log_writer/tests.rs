@@ -1,11 +1,11 @@
-//! A snapshot of which the last pieces never come.
+//! A received snapshot whose last chunks never arrive.
 
 use oarlock_storage::{DiskOptions, DiskPersister, SnapshotMeta};
 
 use super::*;
 
 #[test]
-fn of_a_snapshot_that_is_abandoned_nothing_stays_and_the_next_is_taken() {
+fn an_abandoned_snapshot_leaves_nothing_and_the_next_is_accepted() {
     let dir = tempfile::tempdir().unwrap();
     let persister = DiskPersister::open(dir.path(), DiskOptions::new(1)).unwrap();
     let mut writer = LogWriter::new(Box::new(persister));

@@ -14,9 +14,9 @@ fn pace(began_at: u64) -> Pace {
     Pace { why, index: 1, total: TOTAL, began_at, resumed_at }
 }
 
-/// Writes 1 GiB in bursts of 2 MiB, while a log that was so long grows by so many bytes a second:
-/// how long it is then, how long that takes, and the shortest and the longest rest but for the
-/// first and the last tenth.
+/// Simulates writing 1 GiB in bursts of 2 MiB while the log grows at a given rate. Returns the
+/// log's final size, the total time, and the shortest and longest pause, ignoring the first and
+/// last tenth.
 fn written_while(began_at: u64, log_grows: u64) -> (u64, Duration, Duration, Duration) {
     const BURST: u64 = 2 * MIB;
     let pace = pace(began_at);
@@ -38,7 +38,7 @@ fn written_while(began_at: u64, log_grows: u64) -> (u64, Duration, Duration, Dur
 }
 
 #[test]
-fn a_snapshot_takes_evenly_as_long_as_the_log_has_room_for_it() {
+fn a_snapshot_is_spread_evenly_over_the_growth_of_the_log() {
     for began_at in [LIMIT, LIMIT * 9 / 8] {
         for mib_a_second in [20, 40, 60] {
             let (log, _, least, most) = written_while(began_at, mib_a_second * MIB);
@@ -52,7 +52,7 @@ fn a_snapshot_takes_evenly_as_long_as_the_log_has_room_for_it() {
 }
 
 #[test]
-fn without_writes_the_writer_rests_at_length_and_comes_to_an_end() {
+fn without_writes_the_writer_pauses_long_but_finishes() {
     let (_, took, least, most) = written_while(LIMIT, 0);
     assert_eq!((least, most), (WORK * 10, WORK * 10));
     assert!(took < WORK * 512 * 11, "{took:?}");
@@ -61,13 +61,13 @@ fn without_writes_the_writer_rests_at_length_and_comes_to_an_end() {
 }
 
 #[test]
-fn who_is_late_does_not_rest() {
+fn a_late_writer_does_not_pause() {
     let (_, took, ..) = written_while(LIMIT, 1 << 40);
     assert_eq!(took, WORK * 512);
 }
 
 #[test]
-fn who_wants_room_does_not_rest() {
+fn a_snapshot_that_frees_space_does_not_pause() {
     let rest = |pace: &Pace, has_room| pace.pause_after(WORK, TOTAL / 2, LIMIT, has_room);
     let of_log = pace(LIMIT);
     assert_eq!((rest(&of_log, true), rest(&of_log, false)), (WORK * 10, Duration::ZERO));
@@ -76,7 +76,7 @@ fn who_wants_room_does_not_rest() {
 }
 
 #[test]
-fn no_figures_are_too_strange() {
+fn extreme_sizes_do_not_overflow() {
     assert_eq!(pause_percent(permille(2 * MIB, 0), 0), 200, "more than was thought");
     assert_eq!(pause_percent(permille(u64::MAX, 1), permille_used(0, u64::MAX, 1)), 0);
     assert_eq!(permille_used(0, 5, longest(0)), u32::MAX);

@@ -67,7 +67,7 @@ fn a_large_state_is_written_in_bursts() {
 }
 
 #[test]
-fn what_nobody_wants_is_not_written_to_its_end() {
+fn an_unwanted_snapshot_is_abandoned() {
     let (asked, is_written) = written(7 << 20, None, |written| written < 3 << 20);
     assert!(!is_written && asked.len() == 2, "{asked:?}");
 }

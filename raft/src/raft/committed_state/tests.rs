@@ -1,4 +1,4 @@
-//! What a backup gets of a running peer.
+//! The committed state that a backup gets from a running peer.
 
 use crossbeam_channel::unbounded;
 use oarlock_storage::MemoryPersister;
@@ -9,7 +9,7 @@ use crate::raft::ApplyMsg;
 use crate::types::{EntryKind, PeerId};
 
 #[test]
-fn what_a_peer_has_is_its_snapshot_and_all_that_is_committed_behind_it() {
+fn committed_state_is_the_snapshot_and_all_committed_entries_after_it() {
     let (apply_ch, applied) = unbounded();
     let persister = Box::new(MemoryPersister::default());
     let options = Options::default();
@@ -20,7 +20,7 @@ fn what_a_peer_has_is_its_snapshot_and_all_that_is_committed_behind_it() {
         commands.map(|entry| entry.data.to_vec()).collect::<Vec<_>>()
     };
 
-    // More than one visit takes.
+    // More entries than are cloned under one lock.
     let count = 2 * ENTRIES_PER_LOCK as u64 + 1;
     let mut indexes = Vec::new();
     while (indexes.len() as u64) < count {

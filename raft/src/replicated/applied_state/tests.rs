@@ -1,4 +1,4 @@
-//! What callers are told of their commands, and the state machine of the log that is applied again.
+//! The results that waiting callers get, and the notifications of a state machine about the replay.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
@@ -66,7 +66,7 @@ fn expecting_five() -> (AppliedState<Counter>, Receiver<(usize, Answer<Counter>)
 }
 
 #[test]
-fn whoever_waits_for_several_hears_of_each_that_is_superseded() {
+fn each_superseded_command_is_reported() {
     let (mut served, notified) = expecting_five();
     let tag = EntryKind::NoOp.tag();
     let other = Entry { id: EntryId::new(3, 2), tag, data: [].into() };
@@ -76,7 +76,7 @@ fn whoever_waits_for_several_hears_of_each_that_is_superseded() {
 }
 
 #[test]
-fn whoever_waits_for_several_hears_the_place_of_each_whose_fate_is_unknown_at_the_end() {
+fn a_stop_reports_the_entry_of_each_pending_command() {
     let (mut served, notified) = expecting_five();
     served.end(&Stopped::killed());
     let stopped = |(nth, index)| {
@@ -87,7 +87,7 @@ fn whoever_waits_for_several_hears_the_place_of_each_whose_fate_is_unknown_at_th
 }
 
 #[test]
-fn whoever_waits_for_several_hears_of_those_that_a_snapshot_covers_and_waits_for_the_rest() {
+fn a_snapshot_ends_the_commands_it_covers_and_the_rest_stay_pending() {
     let (mut served, notified) = expecting_five();
     let last_included = EntryId::new(4, 1);
     let configuration = crate::Configuration::of_voters([PeerId(1)]);
@@ -104,7 +104,7 @@ fn whoever_waits_for_several_hears_of_those_that_a_snapshot_covers_and_waits_for
 /// A caller waits for an entry far up in the log of an earlier leadership, and for one further down
 /// in a later one.
 #[test]
-fn what_a_snapshot_may_cover_is_not_called_superseded_whoever_waited_before() {
+fn a_command_that_a_snapshot_may_cover_is_not_reported_as_superseded() {
     let (mut served, notified) = expecting_five();
     let (tell, told_later) = channel();
     let done = move |answer| tell.send(answer).expect("the test receives it");
@@ -118,7 +118,7 @@ fn what_a_snapshot_may_cover_is_not_called_superseded_whoever_waited_before() {
     assert_eq!(told_later.recv(), Ok(Err(SubmitError::Unknown { id: Some(later) })));
 }
 
-/// Notes what it is told of the log that is applied once more.
+/// Records the calls of `set_replaying`.
 #[derive(Default)]
 struct Replaying(Option<bool>);
 
@@ -143,7 +143,7 @@ impl StateMachine for Replaying {
 }
 
 #[test]
-fn a_machine_knows_when_the_log_of_before_is_applied() {
+fn a_machine_is_told_when_the_replay_ends() {
     let entries = entries(&[(); 4].map(|()| Add(1)));
     let (found, new) = entries.split_at(3);
     let recovered = Recovered { entries: found.to_vec(), ..Recovered::default() };

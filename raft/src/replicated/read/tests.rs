@@ -12,7 +12,7 @@ use crate::{EntryId, Options, PeerId, Peers, ReadError, Replicated, ReplicatedOp
 const LONG: Duration = Duration::from_secs(10);
 
 #[test]
-fn a_read_that_panics_is_its_callers_affair() {
+fn a_panic_in_a_read_goes_to_its_caller() {
     let disk = Box::new(MemoryPersister::new());
     let options = ReplicatedOptions::default();
     let peer = Replicated::open(PeerId(0), Peers::new(), disk, Counter(7), options).unwrap();

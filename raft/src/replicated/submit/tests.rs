@@ -99,7 +99,7 @@ fn as_many_commands_are_taken_as_there_is_room_for() {
     let cluster = Cluster::with_options(1, None, options);
     cluster.add(0);
 
-    // What is answered takes room until the applier has said so.
+    // Answered commands count against the limit until the applier reports them applied.
     cluster.settle();
     let disk = &cluster.disks[&cluster.leader()];
     disk.set(Gate::Closed);
@@ -121,7 +121,7 @@ fn as_many_commands_are_taken_as_there_is_room_for() {
     assert_eq!(cluster.add(1), first_refused as u64 + 1, "what is refused is never applied");
 }
 
-/// Cannot bear long texts.
+/// A state machine that panics on long texts.
 struct Delicate;
 
 impl StateMachine for Delicate {
@@ -142,7 +142,7 @@ impl StateMachine for Delicate {
 }
 
 #[test]
-fn everybody_is_answered_though_the_state_machine_panics() {
+fn every_caller_is_answered_though_the_state_machine_panics() {
     for lens in [&[1, 9, 1, 1][..], &[9]] {
         let disk = Box::new(MemoryPersister::new());
         let options = ReplicatedOptions::default();
@@ -164,7 +164,7 @@ fn everybody_is_answered_though_the_state_machine_panics() {
 }
 
 #[test]
-fn a_callback_that_panics_keeps_nobody_elses_from_being_called() {
+fn other_callbacks_are_called_though_one_panics() {
     let disk = Box::new(MemoryPersister::new());
     let options = ReplicatedOptions::default();
     let peer = Replicated::open(PeerId(0), Peers::new(), disk, Delicate, options).unwrap();

@@ -28,7 +28,7 @@ fn entry(index: Index) -> Entry {
     }
 }
 
-/// So many entries come in one message, which commits them. Whether the applier is woken.
+/// Delivers entries in one message that also commits them. Returns whether the applier is woken.
 fn come(rules: &mut Rules, count: Index, now: Instant) -> bool {
     let last = rules.log().last();
     let args = AppendEntriesArgs {
@@ -69,7 +69,7 @@ fn a_followers_applier_lets_entries_gather() {
     let later = now + LAST_OF_REST;
     assert!(!come(&mut rules, 1, later) && !come(&mut rules, 3, later), "it is let be");
 
-    // A wake-up for another reason ends no rest.
+    // A wake-up for another reason does not end the pause.
     assert_eq!(sleeps(&mut rules, 1, later), Some(now + PAUSE));
     takes(&mut rules, 1, 4, now + PAUSE);
 
@@ -82,7 +82,7 @@ fn a_followers_applier_lets_entries_gather() {
 }
 
 #[test]
-fn a_rest_ends_when_much_has_come_or_at_an_election() {
+fn a_pause_ends_when_many_entries_wait_or_at_an_election() {
     let (mut rules, now) = follower();
     come(&mut rules, 2, now);
     takes(&mut rules, 0, 2, now);
@@ -103,7 +103,7 @@ fn a_rest_ends_when_much_has_come_or_at_an_election() {
 }
 
 #[test]
-fn a_read_index_ends_a_rest_and_commits_the_entry_there() {
+fn a_read_index_ends_a_pause_and_commits_its_entry() {
     let (mut rules, now) = follower();
     come(&mut rules, 2, now);
     takes(&mut rules, 0, 2, now);
@@ -132,8 +132,8 @@ fn a_read_index_ends_a_rest_and_commits_the_entry_there() {
         "{due:?}"
     );
 
-    // An entry that is still to come ends the rest as well, though no message says that it is
-    // committed.
+    // A read index for an entry that has not arrived also ends the pause, though no message commits
+    // that entry.
     rules.begin_read_at(EntryId::new(6, 1), now);
     assert_eq!(sleeps(&mut rules, 4, now), None);
     rules.take_wake();

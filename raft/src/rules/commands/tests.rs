@@ -36,7 +36,7 @@ fn commands(count: usize) -> impl Iterator<Item = Payload> {
 }
 
 #[test]
-fn several_in_one_step_wait_for_nobody_if_they_came_alone_last_time() {
+fn commands_of_a_lone_caller_are_written_at_once() {
     for count in [1, 2, 50] {
         let (mut rules, now) = leader();
         let before = rules.log.last().index;
@@ -49,7 +49,7 @@ fn several_in_one_step_wait_for_nobody_if_they_came_alone_last_time() {
 }
 
 #[test]
-fn what_is_committed_takes_room_until_it_is_applied() {
+fn committed_entries_count_against_the_limit_until_applied() {
     let (mut rules, now) = leader();
     rules.options.unapplied_bytes_max = 100;
     let applied = rules.log.last().index;
@@ -73,13 +73,13 @@ fn what_is_committed_takes_room_until_it_is_applied() {
 }
 
 #[test]
-fn what_there_is_no_room_for_stays() {
+fn commands_beyond_the_limit_are_not_appended() {
     let (mut rules, now) = leader();
     drop(rules.apply_due(rules.log.last().index, now));
     rules.options.unapplied_bytes_max = 100;
     let mut commands = commands(50);
     assert!(rules.start(&mut commands, now).is_some());
-    // Each is counted with the 13 bytes of what stands before it.
+    // Each entry also counts 13 bytes of fixed fields.
     assert_eq!(commands.count(), 45);
     assert_eq!(rules.start(&mut [].into_iter(), now), None);
 }

@@ -43,7 +43,7 @@ fn a_candidate_that_timed_out_counts_no_votes() {
 }
 
 #[test]
-fn who_hears_a_leader_listens_only_to_the_successor_it_wishes_for() {
+fn a_peer_that_hears_a_leader_votes_only_in_a_leadership_transfer() {
     let (mut rules, now) = pre_candidate();
     rules.follow(1, PeerId(1), now);
     let of_another =

@@ -7,7 +7,7 @@ use crate::configuration::Configuration;
 use crate::options::Options;
 
 #[test]
-fn a_wish_of_an_earlier_term_is_nothing_and_one_of_a_later_term_is_heeded() {
+fn timeout_now_of_an_earlier_term_is_ignored_and_of_a_later_term_obeyed() {
     let now = crate::peer::Shared::now();
     let voters = Configuration::of_voters([0, 1, 2].map(PeerId));
     let options = Options { seed: 1, ..Options::lab() };

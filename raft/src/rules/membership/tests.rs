@@ -83,7 +83,7 @@ fn a_leader_begins_no_change_before_it_has_committed_something_of_its_term() {
 /// Node 4 has been gone for days, node 3 is to leave: with both gone, 1 and 4 would be left to
 /// commit that.
 #[test]
-fn a_new_leader_counts_on_nobody_it_has_not_heard() {
+fn a_new_leader_counts_only_voters_that_have_replied() {
     let (mut rules, mut now) = leader();
     write(&mut rules, now);
     acknowledge(&mut rules, 2, now);
@@ -106,7 +106,7 @@ fn a_new_leader_counts_on_nobody_it_has_not_heard() {
 }
 
 #[test]
-fn a_learner_that_begins_again_with_nothing_is_fed_again() {
+fn a_learner_that_restarts_empty_is_sent_the_log_again() {
     let (mut rules, now) = leader();
     write(&mut rules, now);
     acknowledge(&mut rules, 2, now);
@@ -149,7 +149,7 @@ fn the_new_configuration_follows_once_a_majority_of_both_has_the_joint_one() {
 }
 
 #[test]
-fn who_is_left_out_by_a_change_not_known_to_be_committed_may_have_to_lead() {
+fn a_removed_voter_may_campaign_until_its_removal_is_committed() {
     let (mut rules, now) = follower();
     let settled = Configuration::of_voters([1, 2, 3, 4].map(PeerId))
         .joint(set(&[2, 3, 4]), &BTreeSet::new())
@@ -204,7 +204,7 @@ fn a_candidate_that_was_removed_is_told_once_that_is_committed() {
 }
 
 #[test]
-fn a_learner_that_hears_nobody_asks_whether_it_was_removed_and_never_leads() {
+fn an_isolated_learner_asks_whether_it_was_removed_and_never_leads() {
     let (mut rules, now) = follower();
     let voters = Configuration::of_voters([2, 3, 4].map(PeerId));
     let learning = voters.with_learner(PeerId(1), String::new());
@@ -234,7 +234,7 @@ fn a_learner_that_hears_nobody_asks_whether_it_was_removed_and_never_leads() {
 }
 
 #[test]
-fn a_peer_that_joins_knows_nobody_and_waits() {
+fn a_joining_peer_knows_no_members_and_waits() {
     let now = crate::peer::Shared::now();
     let options = Options { seed: 1, ..Options::default() };
     let empty = Configuration::default();

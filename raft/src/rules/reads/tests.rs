@@ -53,7 +53,7 @@ fn a_new_leader_serves_no_read_before_it_has_committed_an_entry_of_its_term() {
 }
 
 #[test]
-fn a_leader_alone_asks_nobody() {
+fn a_lone_leader_confirms_reads_without_messages() {
     let (mut rules, now) = leader_of(1);
     write(&mut rules, now);
     rules.applied.index = rules.commit_index;

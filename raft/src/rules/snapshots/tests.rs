@@ -33,7 +33,7 @@ fn started(voters: u64) -> (Rules, Instant) {
 }
 
 #[test]
-fn a_snapshot_that_cannot_go_on_from_the_last_is_tried_without_it() {
+fn a_failed_incremental_snapshot_is_retried_as_a_full_one() {
     let (mut rules, now) = started(3);
     rules.snapshots.current = Some(Snapshot::new(SnapshotMeta::default(), Arc::new(Vec::new())));
     let args = AppendEntriesArgs {
@@ -97,12 +97,12 @@ fn a_follower_that_answers_gets_the_log_before_it_is_cut_off() {
     assert!(begins(&mut rules, 1, later), "it is gone");
 }
 
-/// S1 led term 1, was cut off, and has entries 3 to 6 on its disk that were never committed. S2
-/// sends it a snapshot up to `5@2`, in which it finds its log to be another, and a heartbeat right
-/// behind the last piece, while S1's disk is still busy with the pieces. S1 must not say that it
-/// has entry 5: its disk has another one there.
+/// S1 led term 1, was cut off, and has uncommitted entries 3 to 6 on its disk. S2 sends it a
+/// snapshot up to `5@2`, which conflicts with that log. A heartbeat follows the last chunk while
+/// S1's disk is still writing. S1 must not acknowledge entry 5, because its disk still has the old
+/// one.
 #[test]
-fn a_heartbeat_behind_a_snapshot_is_not_answered_for_the_old_log() {
+fn a_heartbeat_after_a_snapshot_does_not_acknowledge_the_old_log() {
     let now = crate::peer::Shared::now();
     let recovered = Recovered {
         hard_state: HardState { current_term: 1, voted_for: Some(1) },

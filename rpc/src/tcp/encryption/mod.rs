@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn both_sides_hear_each_other_if_they_have_the_same_secret() {
+    fn the_handshake_succeeds_only_with_the_same_secret() {
         let secret = Secret([7; SECRET_LEN]);
         let (asking, first) = secret.initiate(b"hello");
         assert!(!first.windows(5).any(|bytes| bytes == b"hello"));

@@ -1,4 +1,4 @@
-//! What breaks: the remote dies, hangs, does not read, comes back. Every call ends all the same.
+//! Remotes that die, hang, stop reading or come back. Every call must still end.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -26,8 +26,8 @@ fn calls_fail_at_once_where_nothing_listens() {
     assert!(started.elapsed() < PATIENCE);
 }
 
-/// It has been away for long, and is wanted back at once: until it is dialled it hears of no
-/// leader.
+/// A peer that returns after a long time must be dialled at once, because it learns of no leader
+/// until then.
 #[test]
 fn a_peer_that_stays_away_is_dialled_often() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -162,7 +162,7 @@ fn a_handshake_that_stops_half_way_is_cut_off() {
     }
 }
 
-/// Who opens many connections and says nothing neither keeps others out nor takes more threads.
+/// Many silent connections neither keep others out nor take more threads.
 #[test]
 fn connections_without_a_hello_are_closed_to_make_room() {
     let fixture = Fixture::with(|mut options| {

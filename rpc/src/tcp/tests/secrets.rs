@@ -68,7 +68,7 @@ fn a_dialer_without_the_secret_is_refused_and_both_logs_say_why() {
 
 /// Only a dialer with the secret is told what is wrong with its hello.
 #[test]
-fn another_cluster_is_refused_with_a_reason_as_ever() {
+fn another_cluster_is_refused_with_a_reason_under_encryption() {
     keep_log();
     let fixture = server_with(secret('a'));
     let other = Identity { cluster_id: 98, node_id: fresh_id() };
@@ -141,8 +141,7 @@ fn recorded_bytes_are_encrypted_and_repeating_them_is_refused() {
     }
     eventually("it has hung up", || fixture.service.hung_up.lock().len() == 1);
 
-    // All of it, and the first message alone: an answer comes, but nothing is done for who cannot
-    // read it.
+    // Replay everything, and the first message alone. An answer comes, but no request is served.
     let first = 6 + usize::from(u16::from_le_bytes([said[4], said[5]]));
     for said in [&said[..], &said[..first]] {
         say(&fixture, said);

@@ -1,4 +1,4 @@
-//! Ends and servers that go: every call ends, every thread is joined, promptly, from anywhere.
+//! Dropping ends and servers, from any thread: every call ends and every thread is joined promptly.
 
 use super::*;
 use crate::Call;

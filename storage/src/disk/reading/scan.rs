@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_of_an_earlier_life_behind_the_end_proves_nothing() {
+    fn a_batch_of_another_file_after_the_end_proves_nothing() {
         // Its salt is another one: these are not this file's bytes, but they are no torn write.
         let bytes = segment(&[BatchHeader { salt: 78, number: 9, ..BatchHeader::default() }]);
         let mut shifted = vec![0; HEAD_BYTES + SECTOR_BYTES];

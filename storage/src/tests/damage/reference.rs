@@ -1,4 +1,4 @@
-//! The directory that is damaged, what it holds, and what is made of it afterwards.
+//! The reference directory for the damage tests, and the checks of what recovery makes of it.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -49,11 +49,11 @@ const CONFLICT: u64 = 20;
 /// The last entry before the batch that is to be the last.
 const LAST: u64 = 31;
 
-/// What the segments of a directory stand on.
+/// The content of the segment files before they were written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ground {
     Zeros,
-    /// On other bytes, as some segments of Oarlock 0.1 do.
+    /// Old data, as in the recycled segments of Oarlock 0.1.
     Used,
 }
 

@@ -1,4 +1,4 @@
-//! Segments as Oarlock 0.1 also made them: in files that held something else before.
+//! Builds recycled segments, as Oarlock 0.1 made them from old files.
 
 use super::reference::{Contents, SECTOR};
 use crate::disk::reading::scan::{End, Scan};

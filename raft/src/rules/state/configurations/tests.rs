@@ -42,7 +42,7 @@ fn a_snapshot_gets_the_one_at_its_last_entry_not_the_latest() {
 }
 
 #[test]
-fn an_installed_snapshot_brings_its_own_and_keeps_what_is_behind_it_with_its_log() {
+fn an_installed_snapshot_sets_the_base_and_later_configurations_follow_the_log() {
     let mut kept = two_in_log();
     kept.installed(4, of(7), true);
     assert_eq!((kept.at(4), kept.latest()), (&of(7), &of(3)));

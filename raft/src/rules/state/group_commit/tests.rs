@@ -33,7 +33,7 @@ fn three_came(write_takes: Duration) -> (GroupCommit, Instant) {
 }
 
 #[test]
-fn whoever_comes_first_waits_for_as_many_as_shared_the_last_sync() {
+fn the_first_caller_waits_for_as_many_as_shared_the_last_sync() {
     let (mut gather, start) = three_came(Duration::from_micros(200));
     let quiet = gather.quiet();
     assert!((390..=400).contains(&quiet.as_micros()), "two writes: {quiet:?}");
@@ -48,7 +48,7 @@ fn whoever_comes_first_waits_for_as_many_as_shared_the_last_sync() {
 }
 
 #[test]
-fn who_stays_away_is_waited_for_once_and_not_for_long() {
+fn an_absent_caller_is_waited_for_once_and_briefly() {
     let (mut gather, start) = three_came(Duration::from_micros(200));
     gather.arrived(1, start);
     gather.arrived(1, start);
@@ -73,7 +73,7 @@ fn who_stays_away_is_waited_for_once_and_not_for_long() {
 }
 
 #[test]
-fn many_entries_wait_for_nobody() {
+fn a_large_batch_is_written_at_once() {
     let (mut gather, start) = three_came(Duration::from_millis(1));
     gather.arrived(ENOUGH - 1, start);
     assert!(gather.until(start).is_some() && gather.gathers());
@@ -89,7 +89,7 @@ fn many_entries_wait_for_nobody() {
 }
 
 #[test]
-fn where_a_write_takes_no_time_nobody_waits() {
+fn no_caller_waits_if_writes_take_no_time() {
     let (mut gather, start) = three_came(Duration::from_micros(10));
     gather.arrived(1, start);
     assert_eq!(gather.until(start), None);

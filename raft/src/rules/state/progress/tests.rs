@@ -1,4 +1,4 @@
-//! What is under way to one follower is bounded.
+//! The limits on the messages in flight to one follower.
 
 use super::*;
 use crate::types::Snapshot;
@@ -41,7 +41,7 @@ fn fill(follower: &mut Progress, bytes: usize, at: &LeaderView) -> Vec<SentAppen
 }
 
 #[test]
-fn what_is_under_way_is_bounded_in_messages_and_in_bytes() {
+fn the_window_is_bounded_in_messages_and_in_bytes() {
     #[expect(clippy::disallowed_methods, reason = "an origin for stated times")]
     let at = leader_view(Instant::now());
     let mut follower = Progress::new(1, at.now);
@@ -89,7 +89,7 @@ fn no_old_snapshot_is_kept_for_a_follower_that_is_gone() {
 
 /// Over a slow link a piece is sent again before it is answered, and then there are two answers.
 #[test]
-fn two_answers_to_a_piece_of_a_snapshot_do_not_send_the_next_twice() {
+fn two_replies_to_a_chunk_do_not_send_the_next_twice() {
     #[expect(clippy::disallowed_methods, reason = "an origin for stated times")]
     let mut at = LeaderView { base: EntryId::new(9, 1), ..leader_view(Instant::now()) };
     let meta =
@@ -112,8 +112,8 @@ fn two_answers_to_a_piece_of_a_snapshot_do_not_send_the_next_twice() {
     assert!(matches!(follower.next_message(&at), Due::Now(NextMessage::Chunk)));
 }
 
-/// The first probe needs longer than a heartbeat's interval then. Were its entries sent again each
-/// time, the link would carry nothing else.
+/// On a slow link the first probe takes longer than a heartbeat interval. Resending its entries
+/// each time would fill the link.
 #[test]
 fn over_a_slow_link_a_probe_carries_its_entries_once() {
     #[expect(clippy::disallowed_methods, reason = "an origin for stated times")]
