@@ -1,10 +1,17 @@
 //! Turns the attempts of a job into the bars of a timeline.
 
+use std::collections::BTreeMap;
+
 use super::rules::{Attempt, AttemptState, Job, TaskId};
+use super::state::JobState;
+use crate::engine::input::Split;
 use crate::timeline::{Bar, Colour};
 
 /// A row shows a process's number modulo this: enough to tell the processes of a machine apart.
 const SHOWN_PROCESS_NUMBERS: u64 = 10_000;
+
+/// A label quotes at most this many characters of the reason for a failure.
+const REASON_CHARS_MAX: usize = 600;
 
 /// Returns one bar for each attempt, in the row of the worker that made it.
 pub fn bars(job: &Job) -> Vec<Bar> {
@@ -13,6 +20,47 @@ pub fn bars(job: &Job) -> Vec<Bar> {
         bars.extend(task.attempts.iter().map(|attempt| bar(job, id, attempt)));
     }
     bars
+}
+
+/// Like [`bars`], but each label also names the input of a map task, and the reason of a failure.
+/// `splits` are those that the job was started with.
+pub fn detailed_bars(state: &JobState, splits: &[Split]) -> Vec<Bar> {
+    let failures = state.failures();
+    state.look(|job| job.map(|job| labelled_bars(job, splits, &failures)).unwrap_or_default())
+}
+
+fn labelled_bars(job: &Job, splits: &[Split], failures: &BTreeMap<(TaskId, u32), String>) -> Vec<Bar> {
+    let mut bars = Vec::new();
+    for (id, task) in job.tasks() {
+        let split = match id {
+            TaskId::Map(map) => splits.get(map as usize),
+            TaskId::Reduce(_) => None,
+        };
+        let name = split.and_then(name_of).map_or(id.to_string(), |input| format!("{id}: {input}"));
+
+        for (number, attempt) in (0..).zip(&task.attempts) {
+            let label = match failures.get(&(id, number)) {
+                Some(reason) => format!("{name}; {}", one_line(reason)),
+                None => name.clone(),
+            };
+            bars.push(Bar { label, ..bar(job, id, attempt) });
+        }
+    }
+    bars
+}
+
+fn name_of(split: &Split) -> Option<String> {
+    let (first, others) = split.pieces.split_first()?;
+    let file = first.path.display();
+    let place = if first.start > 0 { format!(" from byte {}", first.start) } else { String::new() };
+    let more =
+        if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+    Some(format!("{file}{place}{more}"))
+}
+
+fn one_line(reason: &str) -> String {
+    let words: Vec<_> = reason.split_whitespace().collect();
+    words.join(" ").chars().take(REASON_CHARS_MAX).collect()
 }
 
 fn bar(job: &Job, task: TaskId, attempt: &Attempt) -> Bar {

@@ -9,11 +9,13 @@ use serde::{Deserialize, Serialize};
 
 use super::folder::FileName;
 use super::json_lines::Intermediate;
-use super::programs::Commands;
+use super::programs::{Commands, Streaming};
 use super::rules::{End, TaskId, WorkerId};
+use super::summary::TaskSummary;
 use crate::engine::input::Split;
 
-/// Asks a coordinator for the job's [`Description`].
+/// Asks a coordinator for the job's [`Description`]. The argument is the worker's [`REVISION`];
+/// workers of revision 1 send `()`.
 pub(super) const DESCRIBE: Method = Method::urgent("Job.Describe");
 
 /// Sends a [`TaskRequest`]. The [`TaskReply`] may take up to [`PARKED_MAX`].
@@ -24,6 +26,9 @@ pub(super) const AWAIT_END: Method = Method::urgent("Job.AwaitEnd");
 
 /// Sends a [`ReadRequest`]. The reply is the bytes, which are fewer only at the end of the file.
 pub(super) const READ: Method = Method::bulk("Files.Read");
+
+/// The revision of these messages. A worker can help with a job only if it knows the job's recipe.
+pub(super) const REVISION: u32 = 2;
 
 /// How long a coordinator holds back its reply to a worker for which it has no task.
 pub(super) const PARKED_MAX: Duration = Duration::from_secs(5);
@@ -70,8 +75,31 @@ pub enum Recipe {
     Own,
     /// The built-in index, which lists the files that each word is in.
     Index,
-    /// These shell commands.
+    /// These shell commands, without counters or settings. A reducer gets its lines sorted with
+    /// their line ends, so `k TAB 1` comes before `k`. Workers of every release know this recipe.
     Commands(Commands),
+    /// Shell commands with the settings and the counters of Hadoop Streaming.
+    Streaming(Streaming),
+    /// The built-in index, over text in a given encoding.
+    IndexOf {
+        /// The name of the encoding, or `auto` to guess it for each file.
+        encoding: String,
+    },
+}
+
+impl Recipe {
+    /// The first [`REVISION`] that knows this recipe.
+    pub(super) fn revision(&self) -> u32 {
+        match self {
+            Self::Own | Self::Index | Self::Commands(_) => 1,
+            Self::Streaming(_) | Self::IndexOf { .. } => 2,
+        }
+    }
+
+    /// Whether workers send a summary with each finished attempt.
+    pub(super) fn has_summaries(&self) -> bool {
+        matches!(self, Self::Streaming(_))
+    }
 }
 
 /// A worker asks for its next task.
@@ -103,6 +131,8 @@ pub(super) enum AttemptResult {
     Failed(String),
     /// The worker could not fetch intermediate files from the process with this id.
     FetchFailed(u64),
+    /// Like `Done`, in a job whose recipe [has summaries](Recipe::has_summaries).
+    Summarized(TaskSummary),
 }
 
 /// A coordinator's reply to a [`TaskRequest`].
@@ -135,6 +165,8 @@ pub(super) enum TaskInput {
     Split(Split, Vec<FileStamp>),
     /// A reduce task reads one file of each map task.
     MapOutputs(Vec<MapOutput>),
+    /// The first reduce task gets this if the summaries of all map tasks show no record.
+    NoRecords,
 }
 
 /// The length and age of a file. A worker compares stamps to see whether the file that it finds at

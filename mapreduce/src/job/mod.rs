@@ -12,6 +12,7 @@
 //! | `worker` | the threads that ask for tasks and run them |
 //! | `programs` | map and reduce functions, written in Rust or as shell commands |
 //! | `message`, `transfer` | the messages between processes, and the copying of files |
+//! | `summary` | the counters and messages of a task |
 //! | `folder`, `json_lines` | the names of a job's files, and the lab's format for them |
 //! | `running` | a job as the program that starts it sees it |
 //! | `bars` | a job's attempts as the bars of a timeline |
@@ -26,19 +27,22 @@ mod programs;
 pub mod rules;
 mod running;
 mod state;
+mod summary;
 mod transfer;
 mod worker;
 
-pub use bars::bars;
+pub use bars::{bars, detailed_bars};
 pub use json_lines::Intermediate;
 pub use log::{JobLog, LogError};
 pub use message::{Description, Recipe};
 pub use programs::{
-    Application, Attached, CommandProgram, Commands, Emit, Failure, Index, Input, Mapped, Part,
-    Program, Records, TakeRecord, Values, program,
+    Application, Attached, CommandProgram, Commands, Emit, Failure, FieldRange, Index, Input,
+    KeyFormat, Mapped, Part, Program, Records, Streaming, TakeRecord, Values, files_used_by,
+    program,
 };
-pub use running::{JobError, JobOptions, Output, RunningJob};
+pub use running::{JobError, JobOptions, Output, Reuse, RunningJob};
 pub use state::JobState;
+pub use summary::{Counters, TaskSummary};
 pub use worker::{Files, WorkError, WorkerOptions, work};
 
 /// Another name for [`JobState`].

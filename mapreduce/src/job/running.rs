@@ -18,8 +18,8 @@ use super::log::{JobLog, LogError};
 use super::message::{Description, Inputs, Recipe};
 use super::programs::Program;
 use super::rules::{End, Plan, TaskId};
-use super::state::JobState;
-use super::worker::{WorkerPool, bound_address};
+use super::state::{Command, JobState};
+use super::worker::{WorkError, WorkerPool, bound_address};
 use crate::engine::input::Split;
 
 /// How a job is run.
@@ -102,6 +102,16 @@ pub enum Output {
     At(String),
 }
 
+/// The finished tasks that [`RunningJob::restart`] takes over from the job in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Reuse {
+    /// The map tasks. The reduce tasks run again.
+    MapTasks,
+    /// The map tasks, and also the reduce tasks if the recipe is unchanged.
+    AllTasks,
+}
+
 /// A job that has been started or resumed.
 pub struct RunningJob {
     coordinator: Coordinator,
@@ -128,6 +138,10 @@ impl Wire for Definition {
 }
 
 impl Definition {
+    fn new(splits: Vec<Split>, recipe: Recipe, options: &JobOptions) -> Self {
+        Self { splits, reduces: options.reduces.max(1), intermediate: options.intermediate, recipe }
+    }
+
     fn plan(&self, options: &JobOptions) -> io::Result<Plan> {
         let encoded = codec::of_state(|| codec::encode(self)).map_err(io::Error::other)?;
         Ok(Plan {
@@ -152,17 +166,54 @@ impl RunningJob {
         program: Arc<dyn Program>,
         options: &JobOptions,
     ) -> Result<Self, JobError> {
-        let folder = Folder::new(&options.folder)?;
-        let reduces = options.reduces.max(1);
-        let definition = Definition { splits, reduces, intermediate: options.intermediate, recipe };
+        let definition = Definition::new(splits, recipe, options);
         let plan = definition.plan(options)?;
+        Self::launch(log, definition, plan, program, options)
+    }
+
+    /// Like [`start`](Self::start), but also continues a job that has failed, or that had another
+    /// reducer. The log must be that of a [lone coordinator](JobLog::alone).
+    ///
+    /// The caller vouches that the tasks which `reuse` names would give the same results again.
+    pub fn restart(
+        log: JobLog,
+        splits: Vec<Split>,
+        recipe: Recipe,
+        program: Arc<dyn Program>,
+        options: &JobOptions,
+        reuse: Reuse,
+    ) -> Result<Self, JobError> {
+        assert!(log.coordinators.len() <= 1, "a job of {:?} cannot restart", log.coordinators);
+        let definition = Definition::new(splits, recipe, options);
+        let plan = definition.plan(options)?;
+
+        // The entry is committed before the coordinator starts, which would find the job ended.
+        // The first notice of leadership comes when this peer has elected itself.
+        log.replicated.leadership().next();
+        let restart =
+            Command::Restart { plan: plan.clone(), keeps_reduces: reuse == Reuse::AllTasks };
+        let submitted = log.replicated.submit(&restart);
+        submitted.map_err(|error| JobError::Stopped { reason: error.to_string() })?;
+
+        Self::launch(log, definition, plan, program, options)
+    }
+
+    /// Starts the coordinator and the workers of this process.
+    fn launch(
+        log: JobLog,
+        definition: Definition,
+        plan: Plan,
+        program: Arc<dyn Program>,
+        options: &JobOptions,
+    ) -> Result<Self, JobError> {
+        let folder = Folder::new(&options.folder)?;
         let fingerprint = plan.fingerprint;
 
         let description = Description {
             cluster_id: log.cluster_id,
             node_id: log.node_id,
             coordinators: log.coordinators,
-            reduces,
+            reduces: definition.reduces,
             intermediate: definition.intermediate,
             recipe: definition.recipe,
         };
@@ -194,7 +245,15 @@ impl RunningJob {
             self.folder.clone(),
             self.secret.as_ref(),
         )?;
-        thread::Builder::new().name("job-workers".to_owned()).spawn(move || pool.run(count))?;
+
+        let state = self.progress().clone();
+        let run = move || {
+            // Without workers the job would wait for ever.
+            if let Err(WorkError::Io(error)) = pool.run(count) {
+                state.stop(format!("its workers cannot run: {error}"));
+            }
+        };
+        thread::Builder::new().name("job-workers".to_owned()).spawn(run)?;
         Ok(())
     }
 

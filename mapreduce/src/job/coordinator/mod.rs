@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Sender, bounded, unbounded};
 use oarlock_raft::{Leadership, Replicated};
 use oarlock_rpc::tcp::{EndOptions, Secret, TcpEnd};
-use oarlock_rpc::{End as _, Router, Service, codec};
+use oarlock_rpc::{End as _, Router, Service};
 
 use super::folder::Folder;
 use super::message::{AWAIT_END, Description, Inputs};
@@ -74,10 +74,7 @@ impl Coordinator {
         let (notices, inbox) = unbounded();
 
         let files = FileService::start(&folder, Arc::clone(&inputs))?;
-        let job = JobService {
-            scheduler: notices.clone(),
-            description: codec::encode(description).map_err(io::Error::other)?,
-        };
+        let job = JobService::new(notices.clone(), description)?;
         let service = Router::new().with("Job", Arc::new(job)).with("Files", Arc::new(files));
 
         // From here on an early return drops the coordinator, which ends the threads started so far.

@@ -4,6 +4,7 @@
 //! All events that arrive while one entry is being committed share the next entry. A worker for
 //! which there is no task is parked: it gets its reply as soon as a task can start.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -18,7 +19,8 @@ use crate::job::message::{
     Assignment, AttemptResult, Inputs, MapOutput, Report, TaskInput, TaskReply, TaskRequest,
 };
 use crate::job::rules::{Event, Job, Millis, Order, Plan, Task, TaskId};
-use crate::job::state::{Command, JobState};
+use crate::job::state::{AttemptTotals, Command, JobState};
+use crate::job::summary::TaskSummary;
 
 /// The time after which an entry is submitted again. A leader refuses entries while it
 /// bootstraps its cluster.
@@ -65,6 +67,8 @@ pub(super) struct Scheduler {
     has_warned: bool,
     /// The open [`Notice::AwaitEnd`] calls of other coordinators.
     awaiting_end: Vec<ReplySlot>,
+    /// The warnings of tasks that have been logged.
+    task_warnings: BTreeSet<String>,
 }
 
 /// The events of the next log entry.
@@ -73,6 +77,8 @@ struct Batch {
     events: Vec<Event>,
     /// The requests that the entry answers, each with the index of its [`Event::Asks`].
     requests: Vec<(usize, OpenRequest)>,
+    /// The totals of the attempts that the events report as done.
+    totals: Vec<AttemptTotals>,
 }
 
 impl Batch {
@@ -97,6 +103,7 @@ impl Scheduler {
             retry_at: None,
             has_warned: false,
             awaiting_end: Vec::new(),
+            task_warnings: BTreeSet::new(),
         }
     }
 
@@ -156,7 +163,10 @@ impl Scheduler {
     fn receive_request(&mut self, request: TaskRequest, reply: ReplySlot, batch: &mut Batch) {
         let TaskRequest { worker, name, address, report } = request;
         let request = self.workers.open_request(worker, reply);
-        let state = &self.setup.state;
+        let state = self.setup.state.clone();
+        // Messages from another process name its machine.
+        let is_local = worker.process == self.setup.node_id;
+        let origin = if is_local { String::new() } else { format!("on {name}: ") };
 
         let has_joined = state.holds(|job| {
             job.processes().get(&worker.process).is_some_and(|known| known.address == address)
@@ -169,17 +179,37 @@ impl Scheduler {
         }
 
         if let Some(Report { task, attempt, result }) = report {
-            batch.events.push(match result {
+            let event = match result {
                 AttemptResult::Done => Event::Done(worker, task, attempt),
-                AttemptResult::Failed(reason) => Event::Failed(worker, task, attempt, reason),
+                AttemptResult::Summarized(summary) => {
+                    self.log_messages(&summary, &origin);
+                    let TaskSummary { counters, records, .. } = summary;
+                    batch.totals.push(AttemptTotals { task, attempt, records, counters });
+                    Event::Done(worker, task, attempt)
+                }
+                AttemptResult::Failed(reason) => {
+                    Event::Failed(worker, task, attempt, format!("{origin}{reason}"))
+                }
                 AttemptResult::FetchFailed(from) => Event::Missed(worker, task, attempt, from),
-            });
+            };
+            batch.events.push(event);
             batch.add_request(request);
         } else if state.holds(|job| job.is_busy(worker)) {
             // The worker never received its assignment. The rules will repeat it.
             batch.add_request(request);
         } else {
             self.workers.park(request);
+        }
+    }
+
+    fn log_messages(&mut self, summary: &TaskSummary, origin: &str) {
+        for message in &summary.messages {
+            log::warn!(target: "JOB", "{origin}{message}");
+        }
+        for warning in &summary.warnings {
+            if self.task_warnings.insert(warning.clone()) {
+                log::warn!(target: "JOB", "{warning}");
+            }
         }
     }
 
@@ -214,9 +244,14 @@ impl Scheduler {
                 return self.start_collector();
             }
 
-            let Batch { events, requests } = std::mem::take(&mut batch);
+            let Batch { events, requests, totals } = std::mem::take(&mut batch);
+            let command = if totals.is_empty() {
+                Command::Step { now, events }
+            } else {
+                Command::StepWithTotals { now, events, totals }
+            };
             // If the log refuses the entry, the workers get no reply and repeat their reports.
-            let Some(orders) = self.submit(&Command::Step { now, events }) else { return };
+            let Some(orders) = self.submit(&command) else { return };
             for (index, request) in requests {
                 self.pass_on(orders[index].clone(), request);
             }
@@ -272,6 +307,7 @@ impl Scheduler {
 
     fn assignment(&self, task: TaskId, attempt: u32) -> Assignment {
         let inputs = &self.setup.inputs;
+        let reduces_nothing = task == TaskId::Reduce(0) && self.setup.state.has_no_records();
         self.setup.state.look(|job| {
             let job = job.expect("a job that gives orders has begun");
             let input = match task {
@@ -279,6 +315,7 @@ impl Scheduler {
                     let split = inputs.splits[map as usize].clone();
                     TaskInput::Split(split, inputs.stamps[map as usize].clone())
                 }
+                TaskId::Reduce(_) if reduces_nothing => TaskInput::NoRecords,
                 TaskId::Reduce(_) => TaskInput::MapOutputs(map_outputs(job)),
             };
             Assignment { task, attempt, is_last_try: job.is_last_try(task), input }

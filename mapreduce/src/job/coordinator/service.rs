@@ -1,18 +1,50 @@
 //! The `Job.…` methods of a coordinator. They pass the requests on to the scheduler's thread.
 
+use std::io;
+use std::sync::Once;
+
 use crossbeam_channel::Sender;
 use oarlock_rpc::{ReplySlot, Service, UnknownMethod, codec};
 
 use super::scheduler::Notice;
-use crate::job::message::{AWAIT_END, DESCRIBE, NEXT};
+use crate::job::message::{AWAIT_END, DESCRIBE, Description, NEXT, Recipe};
 
 pub(super) struct JobService {
-    pub(super) scheduler: Sender<Notice>,
+    scheduler: Sender<Notice>,
     /// The job's description, encoded.
-    pub(super) description: Vec<u8>,
+    description: Vec<u8>,
+    /// The lowest revision of a worker that can decode `description`.
+    revision: u32,
+    /// For workers of a lower revision: a description that they can decode, and that makes them
+    /// leave because they do not have the job's program.
+    refusal: Vec<u8>,
+    warn_of_old_worker: Once,
 }
 
 impl JobService {
+    pub(super) fn new(scheduler: Sender<Notice>, description: &Description) -> io::Result<Self> {
+        let refusal = Description { recipe: Recipe::Own, ..description.clone() };
+        Ok(Self {
+            scheduler,
+            description: codec::encode(description).map_err(io::Error::other)?,
+            revision: description.recipe.revision(),
+            refusal: codec::encode(&refusal).map_err(io::Error::other)?,
+            warn_of_old_worker: Once::new(),
+        })
+    }
+
+    /// The description for the worker that has called with `args`.
+    fn describe(&self, args: &[u8]) -> Vec<u8> {
+        let worker_revision: u32 = codec::decode(args).unwrap_or(1);
+        if worker_revision >= self.revision {
+            return self.description.clone();
+        }
+        self.warn_of_old_worker.call_once(|| {
+            log::warn!(target: "JOB", "a worker of an older release cannot help; update it");
+        });
+        self.refusal.clone()
+    }
+
     fn notify(&self, notice: Notice) {
         // Once the scheduler has ended the notice is dropped, and its caller gets no reply.
         let _ = self.scheduler.send(notice);
@@ -22,7 +54,7 @@ impl JobService {
 impl Service for JobService {
     fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
         if method == DESCRIBE.name {
-            reply.reply(self.description.clone());
+            reply.reply(self.describe(args));
         } else if method == NEXT.name {
             match codec::decode(args) {
                 Ok(request) => self.notify(Notice::Request(request, reply)),

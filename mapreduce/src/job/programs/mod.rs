@@ -10,6 +10,8 @@ mod index;
 mod program;
 
 pub use application::{Application, Emit, Input, Values, program};
-pub use commands::{Attached, CommandProgram, Commands};
+pub use commands::{
+    Attached, CommandProgram, Commands, FieldRange, KeyFormat, Streaming, files_used_by,
+};
 pub use index::Index;
 pub use program::{Failure, Mapped, Part, Program, Records, TakeRecord};

@@ -7,8 +7,12 @@ use std::path::Path;
 use crate::engine;
 use crate::engine::input::{Piece, Text};
 use crate::engine::runs::{Merge, RunReader, Sorter};
+use crate::job::summary::TaskSummary;
 
 /// The code that the tasks of a job run.
+///
+/// A program needs only [`map`](Self::map) and [`reduce`](Self::reduce). Workers call the methods
+/// whose names end in `_task`; a program overrides those to report counters and messages.
 pub trait Program: Send + Sync + 'static {
     /// Turns a part of the input into records.
     fn map(&self, part: &Part<'_>, out: &mut Mapped) -> Result<(), Failure>;
@@ -35,6 +39,47 @@ pub trait Program: Send + Sync + 'static {
         is_last_try: bool,
         out: &mut dyn Write,
     ) -> Result<(), Failure>;
+
+    /// Maps all parts of one task. Default: calls [`map`](Self::map) for each of them.
+    fn map_task(
+        &self,
+        parts: &[Part<'_>],
+        out: &mut Mapped,
+        _summary: &mut TaskSummary,
+    ) -> Result<(), Failure> {
+        parts.iter().try_for_each(|part| self.map(part, out))
+    }
+
+    /// [`combine`](Self::combine), with the summary of the map task.
+    fn combine_task(
+        &self,
+        records: Records,
+        out: &mut TakeRecord<'_>,
+        _summary: &mut TaskSummary,
+    ) -> Result<(), Failure> {
+        self.combine(records, out)
+    }
+
+    /// [`reduce`](Self::reduce), with the summary of the reduce task.
+    fn reduce_task(
+        &self,
+        records: Records,
+        is_last_try: bool,
+        out: &mut dyn Write,
+        _summary: &mut TaskSummary,
+    ) -> Result<(), Failure> {
+        self.reduce(records, is_last_try, out)
+    }
+
+    /// Runs as the first reduce task of a [`Streaming`](crate::job::Streaming) job whose map tasks
+    /// made no record at all, so that `wc -l` can write its 0. Default: writes nothing.
+    fn reduce_nothing(
+        &self,
+        _out: &mut dyn Write,
+        _summary: &mut TaskSummary,
+    ) -> Result<(), Failure> {
+        Ok(())
+    }
 }
 
 /// Why a task has failed, in words for the user.
@@ -81,13 +126,31 @@ pub struct Mapped {
     pub(in crate::job) sorter: Sorter,
     /// The number of reduce tasks.
     pub(in crate::job) partitions: u32,
+    /// The number of the map task.
+    map: u32,
+    /// The number of records so far.
+    pub(in crate::job) records: u64,
 }
 
 impl Mapped {
+    pub(in crate::job) fn new(map: u32, sorter: Sorter, partitions: u32) -> Self {
+        Self { sorter, partitions, map, records: 0 }
+    }
+
     /// Adds a record. It goes to the reduce task whose number is `hash` modulo the number of
     /// reduce tasks.
     pub fn add(&mut self, hash: u128, key: &[u8], value: &[u8]) -> io::Result<()> {
         let partition = hash % u128::from(self.partitions);
+        self.records += 1;
         self.sorter.add(partition as u32, key, value)
+    }
+
+    /// Adds a record for the first reduce task, with a key that keeps the order of the input.
+    pub(super) fn add_in_input_order(&mut self, value: &[u8]) -> io::Result<()> {
+        let mut key = [0; size_of::<u32>() + size_of::<u64>()];
+        let (map, record) = key.split_at_mut(size_of::<u32>());
+        map.copy_from_slice(&self.map.to_be_bytes());
+        record.copy_from_slice(&self.records.to_be_bytes());
+        self.add(0, &key, value)
     }
 }

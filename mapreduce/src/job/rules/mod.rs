@@ -184,6 +184,32 @@ impl Job {
         Order::Wait
     }
 
+    /// Whether `plan` has as many map and reduce tasks as this job.
+    pub(super) fn has_shape_of(&self, plan: &Plan) -> bool {
+        self.plan.maps == plan.maps && self.plan.reduces == plan.reduces
+    }
+
+    /// Continues the job under `plan`, which has the same shape, as if no attempt had ever failed.
+    ///
+    /// Finished map tasks stay finished. Finished reduce tasks do so only if `keeps_reduces` is set
+    /// and the fingerprint is unchanged.
+    pub(super) fn restart(&mut self, plan: Plan, keeps_reduces: bool) {
+        let keeps_reduces = keeps_reduces && plan.fingerprint == self.plan.fingerprint;
+        self.plan = plan;
+        self.end.take_if(|end| !keeps_reduces || matches!(end, End::Failed { .. }));
+
+        for task in &mut self.maps {
+            task.forget_attempts(self.now, true);
+        }
+        for task in &mut self.reduces {
+            task.forget_attempts(self.now, keeps_reduces);
+        }
+        // A process counts as connected again once one of its workers asks for a task.
+        for process in self.processes.values_mut() {
+            process.is_gone = true;
+        }
+    }
+
     /// The host name of the machine that `process` runs on.
     pub(super) fn machine_of(&self, process: u64) -> &str {
         self.processes.get(&process).map_or("?", |process| &process.name)

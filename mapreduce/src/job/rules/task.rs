@@ -150,6 +150,17 @@ impl Task {
         }
     }
 
+    /// Marks all attempts as lost, except for the one that finished the task if `keeps_result` is
+    /// set. The attempts keep their numbers, which name their files.
+    pub(super) fn forget_attempts(&mut self, now: Millis, keeps_result: bool) {
+        for attempt in &mut self.attempts {
+            if !(keeps_result && attempt.outcome == AttemptState::Done) {
+                attempt.outcome = AttemptState::Lost;
+                attempt.ended.get_or_insert(now);
+            }
+        }
+    }
+
     /// The attempts in `state`, each with its number.
     fn attempts_in(&self, state: AttemptState) -> impl Iterator<Item = (u32, &Attempt)> {
         (0..).zip(&self.attempts).filter(move |(_, attempt)| attempt.outcome == state)

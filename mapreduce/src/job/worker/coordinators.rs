@@ -12,7 +12,9 @@ use oarlock_rpc::tcp::{EndOptions, Identity, Secret, TcpEnd, try_connect};
 use oarlock_rpc::{Completion, End, Method, Service};
 use parking_lot::{Condvar, Mutex};
 
-use crate::job::message::{DESCRIBE, Description, NEXT, PARKED_MAX, TaskReply, TaskRequest};
+use crate::job::message::{
+    DESCRIBE, Description, NEXT, PARKED_MAX, REVISION, TaskReply, TaskRequest,
+};
 use crate::job::transfer::Origin;
 
 /// The back-off after a round in which no coordinator led or accepted a connection. A process that
@@ -155,7 +157,7 @@ impl Coordinators {
     fn all_gone(&self, waited: Duration) -> WorkError {
         let addresses = self.connections.iter().map(|connection| connection.address.as_deref());
         let addresses: Vec<_> = addresses.map(|known| known.unwrap_or("this process")).collect();
-        let reason = "the connection is gone".to_owned();
+        let reason = "the connection is gone, or another job listens there now".to_owned();
         WorkError::CoordinatorsGone { addresses: addresses.join(", "), reason, waited }
     }
 }
@@ -191,7 +193,7 @@ fn describe(
 
     loop {
         for (options, end) in &candidates {
-            if let Some(description) = call(end, DESCRIBE, &()) {
+            if let Some(description) = call(end, DESCRIBE, &REVISION) {
                 return Ok((options.address.clone(), description));
             }
         }

@@ -107,6 +107,7 @@ pub fn work(
         process,
         reduces: description.reduces,
         intermediate: description.intermediate,
+        sends_summaries: description.recipe.has_summaries(),
     };
     WorkerPool { runner, address }.run(options.workers)
 }
@@ -137,19 +138,28 @@ impl WorkerPool {
             process: description.node_id,
             reduces: description.reduces,
             intermediate: description.intermediate,
+            sends_summaries: description.recipe.has_summaries(),
         };
         let address = description.address_of(description.node_id).map(str::to_owned);
         Ok(Self { runner, address })
     }
 
-    /// Starts `count` worker threads, and waits until all of them have ended.
+    /// Starts `count` worker threads, or as many as the system allows, and waits until all of them
+    /// have ended.
     pub(super) fn run(self, count: usize) -> Result<End, WorkError> {
         let pool = Arc::new(self);
         let mut threads = Vec::new();
         for slot in 0..count.max(1) as u32 {
             let pool = Arc::clone(&pool);
             let thread = thread::Builder::new().name(format!("job-worker-{slot}"));
-            threads.push(thread.spawn(move || pool.run_worker(slot))?);
+            match thread.spawn(move || pool.run_worker(slot)) {
+                Ok(thread) => threads.push(thread),
+                Err(error) if threads.is_empty() => return Err(error.into()),
+                Err(error) => {
+                    log::warn!(target: "JOB", "only {slot} of {count} workers run: {error}");
+                    break;
+                }
+            }
         }
 
         let panicked = || io::Error::other("a worker ended by a panic, as it says above").into();

@@ -15,6 +15,7 @@ use crate::job::json_lines::{self, Intermediate};
 use crate::job::message::{Assignment, AttemptResult, FileStamp, MapOutput, TaskInput};
 use crate::job::programs::{Failure, Mapped, Part, Program, Records};
 use crate::job::rules::TaskId;
+use crate::job::summary::TaskSummary;
 use crate::job::transfer::{FetchError, Fetcher, FileRange, Origin};
 
 /// The memory that a map task fills with records before it spills them to a file.
@@ -37,6 +38,8 @@ pub(super) struct TaskRunner {
     /// The number of reduce tasks.
     pub(super) reduces: u32,
     pub(super) intermediate: Intermediate,
+    /// Whether summaries go to the coordinator. Otherwise this process logs their messages.
+    pub(super) sends_summaries: bool,
 }
 
 /// Why an attempt has produced no files.
@@ -55,17 +58,29 @@ impl<E: Into<Failure>> From<E> for AttemptError {
 impl TaskRunner {
     /// Makes the attempt that a coordinator has assigned.
     pub(super) fn run(&self, assignment: &Assignment) -> AttemptResult {
+        let mut summary = TaskSummary::default();
         let result = match (assignment.task, &assignment.input) {
             (TaskId::Map(map), TaskInput::Split(split, stamps)) => {
-                self.map(map, assignment, split, stamps)
+                self.map(map, assignment, split, stamps, &mut summary)
             }
             (TaskId::Reduce(reduce), TaskInput::MapOutputs(outputs)) => {
-                self.reduce(reduce, assignment, outputs)
+                self.reduce(reduce, assignment, outputs, &mut summary)
+            }
+            (TaskId::Reduce(reduce), TaskInput::NoRecords) => {
+                let name = FileName::Output { reduce, attempt: assignment.attempt };
+                self.write_output(name, |output| self.program.reduce_nothing(output, &mut summary))
             }
             (task, _) => Err(Failure(format!("{task} came with the input of another kind")).into()),
         };
+
         match result {
-            Ok(()) => AttemptResult::Done,
+            Ok(()) if self.sends_summaries => AttemptResult::Summarized(summary),
+            Ok(()) => {
+                for message in summary.messages.iter().chain(&summary.warnings) {
+                    log::warn!(target: "JOB", "{message}");
+                }
+                AttemptResult::Done
+            }
             Err(AttemptError::Failed(Failure(reason))) => AttemptResult::Failed(reason),
             Err(AttemptError::FetchFailed(process)) => AttemptResult::FetchFailed(process),
         }
@@ -78,23 +93,28 @@ impl TaskRunner {
         assignment: &Assignment,
         split: &Split,
         stamps: &[FileStamp],
+        summary: &mut TaskSummary,
     ) -> Result<(), AttemptError> {
         let &Assignment { attempt, is_last_try, .. } = assignment;
-        let sorter = Sorter::new(self.folder.path(), SORT_BYTES);
-        let mut mapped = Mapped { sorter, partitions: self.reduces };
 
+        let mut pieces = Vec::new();
         for ((index, piece), stamp) in (0..).zip(&split.pieces).zip(stamps) {
-            let name = FileName::Input { map, piece: index };
-            let local = self.local_piece(name, piece, *stamp)?;
-            let part = Part { name: &piece.path, piece: &local.piece, is_last_try };
-            self.program.map(&part, &mut mapped)?;
+            pieces.push(self.local_piece(FileName::Input { map, piece: index }, piece, *stamp)?);
         }
+        let parts: Vec<_> = (split.pieces.iter().zip(&pieces))
+            .map(|(piece, local)| Part { name: &piece.path, piece: &local.piece, is_last_try })
+            .collect();
+
+        let sorter = Sorter::new(self.folder.path(), SORT_BYTES);
+        let mut mapped = Mapped::new(map, sorter, self.reduces);
+        self.program.map_task(&parts, &mut mapped, summary)?;
+        summary.records = mapped.records;
 
         let name = |reduce| FileName::Intermediate { map, attempt, reduce };
         let runs = mapped.sorter.finish(self.reduces, |reduce| self.folder.create(name(reduce)))?;
         for (reduce, mut run) in (0..).zip(runs) {
             if self.program.combines() {
-                run = self.combine(run, name(reduce))?;
+                run = self.combine(run, name(reduce), summary)?;
             }
             self.encode(run, name(reduce))?.publish()?;
         }
@@ -128,10 +148,15 @@ impl TaskRunner {
     }
 
     /// Replaces a sorted run by the shorter one that the program's combiner makes of it.
-    fn combine(&self, run: PartialFile, name: FileName) -> Result<PartialFile, Failure> {
+    fn combine(
+        &self,
+        run: PartialFile,
+        name: FileName,
+        summary: &mut TaskSummary,
+    ) -> Result<PartialFile, Failure> {
         let records = merge(vec![run.read_back()?])?;
         let mut combined = RunWriter::new(self.folder.create(name)?)?;
-        self.program.combine(records, &mut |key, value| combined.add(key, value))?;
+        self.program.combine_task(records, &mut |key, value| combined.add(key, value), summary)?;
         Ok(combined.finish()?)
     }
 
@@ -166,6 +191,7 @@ impl TaskRunner {
         reduce: u32,
         assignment: &Assignment,
         map_outputs: &[MapOutput],
+        summary: &mut TaskSummary,
     ) -> Result<(), AttemptError> {
         let &Assignment { attempt, is_last_try, .. } = assignment;
 
@@ -178,8 +204,20 @@ impl TaskRunner {
             }
         }
 
-        let mut output = BufWriter::new(self.folder.create(FileName::Output { reduce, attempt })?);
-        self.program.reduce(merge(runs)?, is_last_try, &mut output)?;
+        let records = merge(runs)?;
+        self.write_output(FileName::Output { reduce, attempt }, |output| {
+            self.program.reduce_task(records, is_last_try, output, summary)
+        })
+    }
+
+    /// Lets `write` write the output of a reduce task, and publishes it.
+    fn write_output(
+        &self,
+        name: FileName,
+        write: impl FnOnce(&mut dyn io::Write) -> Result<(), Failure>,
+    ) -> Result<(), AttemptError> {
+        let mut output = BufWriter::new(self.folder.create(name)?);
+        write(&mut output)?;
         let output = output.into_inner().map_err(io::IntoInnerError::into_error)?;
 
         // The output must be durable, because the user may delete the input once the job is done.

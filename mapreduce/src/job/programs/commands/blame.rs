@@ -1,5 +1,6 @@
 //! Finds the input line at which a command fails, by running it on prefixes of its input.
 
+use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 /// The search gives up after this time.
@@ -7,6 +8,9 @@ const SEARCH_MAX: Duration = Duration::from_secs(20);
 
 /// The search gives up when the command succeeds on this many lines: more than any input has.
 const LINES_MAX: u64 = 1 << 40;
+
+/// A message quotes at most this many bytes of the line that is to blame.
+const QUOTED_BYTES_MAX: usize = 400;
 
 /// The cause of a command's failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +50,50 @@ pub(super) fn first_failing_line(mut fails_on: impl FnMut(u64) -> bool) -> Blame
         if fails_on(middle) { bad = middle } else { good = middle }
     }
     Blame::Line(bad)
+}
+
+/// A writer that passes on the first lines of its input, and then acts as a closed pipe.
+pub(super) struct FirstLines<'a> {
+    to: &'a mut dyn Write,
+    remaining: u64,
+    /// The beginning of the last line that was passed on.
+    last_line: Vec<u8>,
+    is_at_line_start: bool,
+}
+
+impl<'a> FirstLines<'a> {
+    pub(super) fn new(count: u64, to: &'a mut dyn Write) -> Self {
+        Self { to, remaining: count, last_line: Vec::new(), is_at_line_start: true }
+    }
+
+    pub(super) fn last_line(&self) -> String {
+        String::from_utf8_lossy(&self.last_line).trim_end().to_owned()
+    }
+}
+
+impl Write for FirstLines<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.remaining == 0 {
+            self.to.flush()?;
+            return Err(io::ErrorKind::BrokenPipe.into());
+        }
+        let Some(line) = bytes.split_inclusive(|&byte| byte == b'\n').next() else { return Ok(0) };
+        self.to.write_all(line)?;
+
+        if self.is_at_line_start {
+            self.last_line.clear();
+        }
+        let room = QUOTED_BYTES_MAX - self.last_line.len();
+        self.last_line.extend_from_slice(&line[..line.len().min(room)]);
+
+        self.is_at_line_start = line.ends_with(b"\n");
+        self.remaining -= u64::from(self.is_at_line_start);
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.to.flush()
+    }
 }
 
 #[cfg(test)]

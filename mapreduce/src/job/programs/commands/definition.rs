@@ -1,0 +1,68 @@
+//! The commands and settings of a job, in the form in which they travel to its workers.
+
+use serde::{Deserialize, Serialize};
+
+use super::keys::KeyFormat;
+
+/// The commands of a job. Each is the path of a program, or anything that `/bin/sh` accepts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Commands {
+    /// Reads the lines of the input.
+    pub map: String,
+    /// Reads the lines that `map` wrote, sorted. Without it, those lines are the output.
+    pub reduce: Option<String>,
+    /// Reads the sorted lines that `map` wrote in one task, and writes fewer.
+    pub combine: Option<String>,
+    /// The files that the commands need, for workers on other machines.
+    pub files: Vec<Attached>,
+}
+
+/// A file that is sent to the workers along with the commands.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Attached {
+    /// Its path, relative to the folder in which the commands run.
+    pub name: String,
+    /// Its contents.
+    #[serde(with = "serde_bytes")]
+    pub bytes: Vec<u8>,
+    /// Whether it gets the permission to be executed.
+    pub is_executable: bool,
+}
+
+/// A job of commands, with the settings that Hadoop Streaming offers.
+///
+/// ```
+/// use oarlock_mapreduce::job::{CommandProgram, Commands, Recipe, Streaming};
+///
+/// let mut job = Streaming::new(Commands { map: "cut -f1,3".into(), ..Commands::default() });
+/// job.keys.sort_by = vec!["1,1".parse()?, "2,2nr".parse()?];
+///
+/// // The two arguments of `RunningJob::start` that say what the tasks do.
+/// let program = CommandProgram::streaming(job.clone(), ".");
+/// let recipe = Recipe::Streaming(job);
+/// # Ok::<(), String>(())
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Streaming {
+    /// The commands.
+    pub commands: Commands,
+    /// How the lines of the map command are partitioned and sorted.
+    pub keys: KeyFormat,
+    /// Whether the lines of the map command are the job's output, unsorted and in the order of the
+    /// input. They all go to the first reduce task, which only copies them.
+    pub is_map_only: bool,
+    /// Whether one process of the map command reads all files of a task, one after another.
+    /// Otherwise each file gets its own process.
+    pub shares_processes: bool,
+    /// The header lines of input files, each with the bytes of its file's path. A map process that
+    /// reads a later part of such a file gets the header first.
+    pub headers: Vec<(Vec<u8>, Vec<u8>)>,
+}
+
+impl Streaming {
+    /// A job of `commands` with the default settings.
+    pub fn new(commands: Commands) -> Self {
+        Self { commands, ..Self::default() }
+    }
+}

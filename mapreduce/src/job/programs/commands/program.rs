@@ -1,0 +1,414 @@
+//! [`CommandProgram`]: runs the commands of each task, and converts between lines and records.
+
+use std::fs::{self, Permissions};
+use std::io::{self, BufRead as _, BufReader, BufWriter, Read, Write};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::blame::{Blame, FirstLines, first_failing_line};
+use super::definition::{Attached, Commands, Streaming};
+use super::feed::MapInput;
+use super::files::is_below;
+use super::keys::RecordLayout;
+use super::launch::{Launcher, PIPE_BYTES, RunError};
+use super::process_groups::ProcessGroups;
+use super::stderr::Stderr;
+use super::verdict::CommandFailure;
+use crate::job::programs::program::{Failure, Mapped, Part, Program, Records, TakeRecord};
+use crate::job::summary::TaskSummary;
+
+/// The name of a reducer's input in messages.
+const SORTED_INPUT: &str = "its sorted input";
+
+/// This many lines of a map process are examined for keys that end at a blank.
+const SAMPLED_LINES: u64 = 100;
+
+/// The reducers that treat a line as a whole, and so need no tab in it.
+const WHOLE_LINE_REDUCERS: [&str; 4] = ["uniq", "cat", "wc", "sort"];
+
+/// Writes the complete input of a command, as often as it is called.
+type Replay<'a> = dyn Fn(&mut dyn Write) -> io::Result<()> + Sync + 'a;
+
+/// A [`Program`] that runs shell commands in a folder.
+pub struct CommandProgram {
+    job: Streaming,
+    layout: RecordLayout,
+    map: Launcher,
+    combine: Option<Launcher>,
+    reduce: Option<Launcher>,
+    groups: ProcessGroups,
+    is_map_faulty: AtomicBool,
+}
+
+impl CommandProgram {
+    /// The program for [`Recipe::Streaming`](crate::job::Recipe::Streaming). Its commands run in
+    /// `folder`, which holds the files that they need.
+    pub fn streaming(job: Streaming, folder: impl Into<PathBuf>) -> Self {
+        let folder = folder.into();
+        let launcher = |text: &String| Launcher::new(text, &folder);
+        let has_sort_key = job.is_map_only || !job.keys.sort_by.is_empty();
+        Self {
+            layout: if has_sort_key {
+                RecordLayout::SortKeyAndLine
+            } else {
+                RecordLayout::KeyAndRest
+            },
+            map: launcher(&job.commands.map),
+            combine: job.commands.combine.as_ref().map(launcher),
+            reduce: job.commands.reduce.as_ref().map(launcher),
+            job,
+            groups: ProcessGroups::default(),
+            is_map_faulty: AtomicBool::new(false),
+        }
+    }
+
+    /// Like [`streaming`](Self::streaming), but first writes the attached files into `folder`.
+    pub fn unpack_streaming(job: Streaming, folder: impl Into<PathBuf>) -> io::Result<Self> {
+        let folder = folder.into();
+        unpack_files(&job.commands.files, &folder)?;
+        Ok(Self::streaming(job, folder))
+    }
+
+    /// The program for [`Recipe::Commands`](crate::job::Recipe::Commands). Its commands run in
+    /// `folder`, which holds the files that they need.
+    pub fn new(commands: Commands, folder: impl Into<PathBuf>) -> Self {
+        Self {
+            layout: RecordLayout::WholeLine,
+            ..Self::streaming(Streaming::new(commands), folder)
+        }
+    }
+
+    /// Like [`new`](Self::new), but first writes the attached files into `folder`.
+    pub fn unpack(commands: Commands, folder: impl Into<PathBuf>) -> io::Result<Self> {
+        let folder = folder.into();
+        unpack_files(&commands.files, &folder)?;
+        Ok(Self::new(commands, folder))
+    }
+
+    /// Runs the map command on `input`, outside of any task, and returns its lines. `file` is the
+    /// file that the input comes from, if there is exactly one. `None` if the command fails.
+    pub fn try_map(&self, input: &[u8], file: Option<&Path>) -> Option<Vec<Vec<u8>>> {
+        let mut lines = Vec::new();
+        let take = |output: &mut dyn Read| {
+            for_each_line(output, |line| {
+                lines.push(line.to_vec());
+                Ok(())
+            })
+        };
+        self.map.run(&self.groups, file, &mut |to| to.write_all(input), take).ok()?;
+        Some(lines)
+    }
+
+    /// Whether the map command was found to fail reproducibly. Then the command or its input must
+    /// change, and the job's finished map tasks are of no further use.
+    pub fn is_map_faulty(&self) -> bool {
+        self.is_map_faulty.load(Ordering::Relaxed)
+    }
+
+    /// Runs one process of the map command on `parts`.
+    fn map_in_one_process(
+        &self,
+        parts: &[Part<'_>],
+        out: &mut Mapped,
+        summary: &mut TaskSummary,
+    ) -> Result<(), Failure> {
+        let input = MapInput::new(&self.job, parts);
+        let mut scratch = Vec::new();
+        let mut sample = BlankKeySample::default();
+        let take = |output: &mut dyn Read| {
+            for_each_line(output, |line| {
+                if self.job.is_map_only {
+                    return out.add_in_input_order(line);
+                }
+                sample.add(line);
+                let (key, value) = self.layout.record(&self.job.keys, line, &mut scratch);
+                out.add(self.job.keys.hash(line), key, value)
+            })
+        };
+
+        match self.map.run(&self.groups, input.file(), &mut |to| input.write_to(to), take) {
+            Ok(stderr) => record_stderr(&self.map, stderr, summary),
+            Err(error) if parts[0].is_last_try => return Err(self.blame_map(&input, error)),
+            Err(error) => return Err(describe(&self.map, error, &input.name())),
+        }
+        if sample.is_suspicious() && out.partitions > 1 && self.reducer_needs_keys() {
+            summary.warn(
+                "the lines of the map command have a blank but no tab, so each whole line is a key, \
+                 and lines with the same first word may reach different reducers: write a tab after \
+                 the key, or give --key-separator ' '",
+            );
+        }
+        Ok(())
+    }
+
+    /// Whether there is a reducer that probably relies on the default key, the text before a tab.
+    fn reducer_needs_keys(&self) -> bool {
+        let keys = &self.job.keys;
+        let reducer = self.reduce.as_ref().and_then(|reduce| reduce.text.split_whitespace().next());
+        let has_default_key = keys.separator == b'\t' && keys.partition_by.is_empty();
+        has_default_key && reducer.is_some_and(|program| !WHOLE_LINE_REDUCERS.contains(&program))
+    }
+
+    fn blame_map(&self, input: &MapInput<'_>, error: RunError) -> Failure {
+        let replay = |to: &mut dyn Write| input.write_to(to);
+        let blame = self.find_blame(&self.map, &error, input.file(), &replay);
+        self.is_map_faulty.fetch_or(blame != Blame::Unknown, Ordering::Relaxed);
+
+        let place = place_of(blame, &input.name(), |number| input.name_line(number), &replay);
+        describe(&self.map, error, &place)
+    }
+
+    /// Runs a command that has failed on prefixes of its input, to find the line that is to blame.
+    fn find_blame(
+        &self,
+        command: &Launcher,
+        error: &RunError,
+        file: Option<&Path>,
+        replay: &Replay<'_>,
+    ) -> Blame {
+        if matches!(error, RunError::Io(_)) {
+            return Blame::Unknown;
+        }
+        first_failing_line(|count| {
+            let mut feed = |to: &mut dyn Write| replay(&mut FirstLines::new(count, to));
+            let discard = |output: &mut dyn Read| io::copy(output, &mut io::sink()).map(drop);
+            matches!(command.run(&self.groups, file, &mut feed, discard), Err(RunError::Command(_)))
+        })
+    }
+
+    /// Reads the first record, and returns a function that writes the lines of all records. `None`
+    /// if there are no records.
+    fn lines_of(
+        &self,
+        mut records: Records,
+    ) -> io::Result<Option<impl FnMut(&mut dyn Write) -> io::Result<()> + Send + use<>>> {
+        let layout = self.layout;
+        let Some((key, value)) = records.next()? else { return Ok(None) };
+        let mut first_line = Vec::new();
+        layout.write_line(key, value, &mut first_line)?;
+
+        Ok(Some(move |to: &mut dyn Write| {
+            to.write_all(&first_line)?;
+            while let Some((key, value)) = records.next()? {
+                layout.write_line(key, value, to)?;
+            }
+            Ok(())
+        }))
+    }
+}
+
+impl Program for CommandProgram {
+    fn map(&self, part: &Part<'_>, out: &mut Mapped) -> Result<(), Failure> {
+        self.map_task(std::slice::from_ref(part), out, &mut TaskSummary::default())
+    }
+
+    fn combines(&self) -> bool {
+        self.combine.is_some()
+    }
+
+    fn combine(&self, records: Records, out: &mut TakeRecord<'_>) -> Result<(), Failure> {
+        self.combine_task(records, out, &mut TaskSummary::default())
+    }
+
+    fn reduce(
+        &self,
+        records: Records,
+        is_last_try: bool,
+        out: &mut dyn Write,
+    ) -> Result<(), Failure> {
+        self.reduce_task(records, is_last_try, out, &mut TaskSummary::default())
+    }
+
+    fn stop(&self) {
+        self.groups.stop();
+    }
+
+    fn map_task(
+        &self,
+        parts: &[Part<'_>],
+        out: &mut Mapped,
+        summary: &mut TaskSummary,
+    ) -> Result<(), Failure> {
+        let parts_per_process = if self.job.shares_processes { parts.len().max(1) } else { 1 };
+        let mut processes = parts.chunks(parts_per_process);
+        processes.try_for_each(|parts| self.map_in_one_process(parts, out, summary))
+    }
+
+    fn combine_task(
+        &self,
+        records: Records,
+        out: &mut TakeRecord<'_>,
+        summary: &mut TaskSummary,
+    ) -> Result<(), Failure> {
+        let Some(command) = &self.combine else { return Ok(()) };
+        let Some(mut feed) = self.lines_of(records)? else { return Ok(()) };
+
+        let mut combined = Vec::new();
+        let mut scratch = Vec::new();
+        let take = |output: &mut dyn Read| {
+            for_each_line(output, |line| {
+                let (key, value) = self.layout.record(&self.job.keys, line, &mut scratch);
+                combined.push((key.to_vec(), value.to_vec()));
+                Ok(())
+            })
+        };
+        let run = command.run(&self.groups, None, &mut feed, take);
+        let stderr = run.map_err(|error| describe(command, error, "the lines of a map task"))?;
+        record_stderr(command, stderr, summary);
+
+        // A combiner need not write its lines in order.
+        combined.sort_unstable();
+        Ok(combined.iter().try_for_each(|(key, value)| out(key, value))?)
+    }
+
+    fn reduce_task(
+        &self,
+        records: Records,
+        is_last_try: bool,
+        out: &mut dyn Write,
+        summary: &mut TaskSummary,
+    ) -> Result<(), Failure> {
+        // As in `madoop`, a partition without lines gets no process. Many reducers would write a
+        // line for a key that does not exist.
+        let Some(mut feed) = self.lines_of(records)? else { return Ok(()) };
+        let Some(command) = &self.reduce else { return Ok(feed(out)?) };
+        let take = |output: &mut dyn Read| io::copy(output, out).map(drop);
+
+        let stderr = if is_last_try {
+            // The input goes through a file, so that it can be replayed to find the failing line.
+            let mut input = BufWriter::new(tempfile::NamedTempFile::new()?);
+            feed(&mut input)?;
+            input.flush()?;
+            let replay =
+                |to: &mut dyn Write| io::copy(&mut input.get_ref().reopen()?, to).map(drop);
+
+            command.run(&self.groups, None, &mut |to| replay(to), take).map_err(|error| {
+                let blame = self.find_blame(command, &error, None, &replay);
+                let name_line = |number| Some(format!("{SORTED_INPUT}, line {number}"));
+                describe(command, error, &place_of(blame, SORTED_INPUT, name_line, &replay))
+            })?
+        } else {
+            let run = command.run(&self.groups, None, &mut feed, take);
+            run.map_err(|error| describe(command, error, SORTED_INPUT))?
+        };
+        record_stderr(command, stderr, summary);
+        Ok(())
+    }
+
+    fn reduce_nothing(
+        &self,
+        out: &mut dyn Write,
+        summary: &mut TaskSummary,
+    ) -> Result<(), Failure> {
+        let Some(command) = &self.reduce else { return Ok(()) };
+        let mut output = Vec::new();
+        let take = |from: &mut dyn Read| from.read_to_end(&mut output).map(drop);
+
+        match command.run(&self.groups, None, &mut |_| Ok(()), take) {
+            Ok(stderr) => {
+                record_stderr(command, stderr, summary);
+                out.write_all(&output)?;
+            }
+            // A reducer that cannot cope with empty input has lost no data.
+            Err(RunError::Command(failure)) => summary.warn(&format!(
+                "the output is empty: the map command wrote no line, and `{}` fails without input ({})",
+                command.text, failure.status
+            )),
+            Err(error) => return Err(describe(command, error, "empty input")),
+        }
+        Ok(())
+    }
+}
+
+/// Watches the first lines of a map process for the mistake of a blank in place of a tab.
+#[derive(Default)]
+struct BlankKeySample {
+    lines: u64,
+    /// The number of lines that have a blank and no tab.
+    suspicious_lines: u64,
+}
+
+impl BlankKeySample {
+    fn add(&mut self, line: &[u8]) {
+        if self.lines < SAMPLED_LINES {
+            self.lines += 1;
+            self.suspicious_lines += u64::from(line.contains(&b' ') && !line.contains(&b'\t'));
+        }
+    }
+
+    fn is_suspicious(&self) -> bool {
+        self.lines > 0 && self.suspicious_lines == self.lines
+    }
+}
+
+/// Adds the counters and messages of a successful run to the task's summary.
+fn record_stderr(command: &Launcher, stderr: Stderr, summary: &mut TaskSummary) {
+    summary.counters.add_all(&stderr.counters);
+    if !stderr.messages.is_empty() {
+        summary.say(format!("`{}` says: {}", command.text, stderr.messages));
+    }
+}
+
+/// Says where in the input `input_name` the blame lies.
+fn place_of(
+    blame: Blame,
+    input_name: &str,
+    name_line: impl FnOnce(u64) -> Option<String>,
+    replay: &Replay<'_>,
+) -> String {
+    match blame {
+        Blame::Unknown => input_name.to_owned(),
+        Blame::NoInput => format!("{input_name}, and without any input"),
+        Blame::Line(number) => {
+            let mut sink = io::sink();
+            let mut lines = FirstLines::new(number, &mut sink);
+            // The replay ends with an error once it has passed the line.
+            let _ = replay(&mut lines);
+            let place = name_line(number).unwrap_or_else(|| input_name.to_owned());
+            format!("{place}: {}", lines.last_line())
+        }
+    }
+}
+
+/// The message for a run of `command` that went wrong at `place`.
+fn describe(command: &Launcher, error: RunError, place: &str) -> Failure {
+    let CommandFailure { status, messages, hint } = match error {
+        RunError::Io(error) => return Failure(format!("{place}: {error}")),
+        RunError::Command(failure) => failure,
+    };
+    let messages = if messages.is_empty() { "(nothing on standard error)" } else { &messages };
+    let hint = hint.map(|hint| format!("\nhint: {hint}")).unwrap_or_default();
+    Failure(format!("`{}` failed ({status}) at {place}\n{messages}{hint}", command.text))
+}
+
+/// Calls `f` with each line of `output`, without its line end.
+fn for_each_line(
+    output: &mut dyn Read,
+    mut f: impl FnMut(&[u8]) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut output = BufReader::with_capacity(PIPE_BYTES, output);
+    let mut line = Vec::new();
+    while output.read_until(b'\n', &mut line)? > 0 {
+        f(line.strip_suffix(b"\n").unwrap_or(&line))?;
+        line.clear();
+    }
+    Ok(())
+}
+
+fn unpack_files(files: &[Attached], folder: &Path) -> io::Result<()> {
+    for file in files {
+        if !is_below(Path::new(&file.name)) {
+            return Err(io::Error::other(format!("{} is outside of the folder", file.name)));
+        }
+        let path = folder.join(&file.name);
+        if let Some(parent) = path.parent() {
+            fs::create_dir_all(parent)?;
+        }
+        fs::write(&path, &file.bytes)?;
+
+        let mode = if file.is_executable { 0o755 } else { 0o644 };
+        fs::set_permissions(&path, Permissions::from_mode(mode))?;
+    }
+    Ok(())
+}
