@@ -80,7 +80,7 @@ fn a_command_that_does_not_exist_is_named() {
     let output = folder.run(&["run", "--map", "./missing.py", "in"]);
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{errors}");
-    assert!(errors.contains("missing.py") && errors.contains("without any input"), "{errors}");
+    assert!(errors.contains("missing.py") && errors.contains("is not found"), "{errors}");
 }
 
 #[test]

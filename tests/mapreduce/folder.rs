@@ -9,18 +9,18 @@ use std::time::{Duration, Instant};
 
 use crate::program::mr;
 
-/// Far beyond what anything here takes on a busy machine.
+/// The time-out of a wait, far above what any step takes on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Writes a line `word TAB 1` for each word.
 pub(crate) const MAP: &str = r#"exec awk '{ for (i = 1; i <= NF; i++) print $i "\t1" }'"#;
-/// Adds the numbers behind each word up.
+/// Adds up the numbers of each word.
 pub(crate) const REDUCE: &str = r#"exec awk -F '\t' '
     $1 != word && NR > 1 { print word "\t" sum; sum = 0 }
     { word = $1; sum += $2 }
     END { print word "\t" sum }'"#;
 
-/// So many lines, each with one of seven words and another.
+/// A text of `lines` lines, each with one of seven words and the word `oar`.
 pub(crate) fn seven_words(lines: usize) -> String {
     let lines = (0..lines).map(|nth| format!("word-{} oar\n", nth % 7));
     lines.collect::<Vec<_>>().concat()
@@ -71,7 +71,21 @@ impl Folder {
         String::from_utf8(output.stdout).expect("text")
     }
 
-    /// The names in the folder, hidden ones too.
+    /// Runs a job that succeeds, and returns its standard error.
+    #[track_caller]
+    pub(crate) fn remarks(&self, args: &[&str]) -> String {
+        let output = self.run(args);
+        let errors = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(output.status.success(), "{args:?}: {errors}");
+        errors
+    }
+
+    #[track_caller]
+    pub(crate) fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path().join(name)).expect(name)
+    }
+
+    /// The names in the folder, including hidden ones.
     pub(crate) fn names(&self) -> Vec<String> {
         let entries = fs::read_dir(self.path()).expect("it is there");
         let name = |entry: fs::DirEntry| entry.file_name().to_string_lossy().into_owned();
@@ -117,7 +131,7 @@ impl Drop for Running {
     }
 }
 
-/// Waits until `f` finds something.
+/// Waits until `f` returns a value. `what` names the event in the message of a time-out.
 #[track_caller]
 pub(crate) fn wait_for<T>(what: &str, mut f: impl FnMut() -> Option<T>) -> T {
     let began = Instant::now();

@@ -9,7 +9,7 @@ use crate::ports::free_ports;
 
 const SECRET: &str = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
 
-/// A job that others are to do, and the address where they can join.
+/// Starts a job that listens, and returns it with the address at which workers can join.
 fn begin(folder: &Folder, args: &[&str]) -> (Running, String) {
     let job =
         ["run", "--map", "./slow.sh", "--reduce", "./reduce.sh", "in.txt", "--task-bytes", "1"];
@@ -27,13 +27,12 @@ fn folder() -> (Folder, String) {
     let folder = Folder::new();
     folder.write("in.txt", &seven_words(20));
     folder.script("slow.sh", "./map.sh && sleep 0.1");
-    // It is found beside the script that is named in the command.
     let expected =
         folder.output(&["run", "--map", "./map.sh", "--reduce", "./reduce.sh", "in.txt"]);
     (folder, expected)
 }
 
-/// A worker in a folder where nothing is.
+/// The command for a worker whose folder has none of the job's files.
 fn worker(elsewhere: &Folder, address: &str, args: &[&str]) -> Command {
     let mut command =
         elsewhere.command(&["worker", "--join", address, "--folder", ".", "--workers", "1"]);
@@ -58,12 +57,12 @@ fn workers_need_nothing_but_the_program_and_one_may_be_killed() {
     let start = || Running::start(&mut worker(&elsewhere, &address, &["--allow-commands"]));
     let mut killed = start();
     let others = [start(), start()];
-    // Its files show that it has done a task.
-    let has_worked = || {
+    // Each worker makes a folder of its own when it starts.
+    let have_started = || {
         let own = elsewhere.names().len();
         (own >= 3).then_some(())
     };
-    wait_for("three workers", has_worked);
+    wait_for("three workers", have_started);
     std::thread::sleep(std::time::Duration::from_millis(400));
     killed.kill();
     job.wait_for_success();
@@ -131,4 +130,19 @@ fn of_three_coordinators_one_may_be_lost_for_good() {
         folders[1..].iter().filter(|folder| folder.path().join("out").exists()).collect();
     assert_eq!(outputs.len(), 1, "one of them has the output");
     assert_eq!(outputs[0].parts("out"), expected);
+}
+
+#[test]
+fn a_worker_gets_the_scripts_of_a_pipeline_and_its_messages_reach_the_job() {
+    let folder = Folder::new();
+    folder.write("in.txt", "oar\n");
+    folder.script("my map.sh", "echo careful >&2; cat");
+    let address = format!("127.0.0.1:{}", free_ports(1)[0]);
+
+    let elsewhere = Folder::new();
+    let _worker = Running::start(&mut worker(&elsewhere, &address, &["--allow-commands"]));
+    let job = ["run", "--map", "'./my map.sh'|cat", "in.txt", "-o", "out", "--workers", "0"];
+    let remarks = folder.remarks(&[&job[..], &["--listen", &address]].concat());
+    assert!(remarks.contains("says: careful"), "{remarks}");
+    assert_eq!(folder.parts("out"), "oar\n");
 }

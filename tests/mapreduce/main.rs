@@ -4,11 +4,13 @@
 //! - `count`: `oarlock mr count`.
 //! - `inputs`: encodings, skipped files and outputs among the input, for `count` and `index`.
 //! - `commands`: jobs of commands on one machine, and what goes wrong with them.
+//! - `streaming`: keys, counters, tables and small files; `failures`: jobs that fail or are stopped.
 //! - `killed`: a job whose coordinator is killed again and again.
 //! - `machines`: workers that join, and several coordinators.
 
 mod commands;
 mod count;
+mod failures;
 mod folder;
 mod inputs;
 mod killed;
@@ -16,3 +18,4 @@ mod machines;
 #[path = "../server/ports.rs"]
 mod ports;
 mod program;
+mod streaming;

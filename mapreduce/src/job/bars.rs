@@ -29,7 +29,11 @@ pub fn detailed_bars(state: &JobState, splits: &[Split]) -> Vec<Bar> {
     state.look(|job| job.map(|job| labelled_bars(job, splits, &failures)).unwrap_or_default())
 }
 
-fn labelled_bars(job: &Job, splits: &[Split], failures: &BTreeMap<(TaskId, u32), String>) -> Vec<Bar> {
+fn labelled_bars(
+    job: &Job,
+    splits: &[Split],
+    failures: &BTreeMap<(TaskId, u32), String>,
+) -> Vec<Bar> {
     let mut bars = Vec::new();
     for (id, task) in job.tasks() {
         let split = match id {

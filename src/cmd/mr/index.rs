@@ -1,10 +1,10 @@
 //! `oarlock mr index`: lists the files that each word is in.
 
-use oarlock_mapreduce::engine::input::Encoding;
+use oarlock_mapreduce::engine::input::{self, Encoding, Planner};
 use oarlock_mapreduce::job::{Index, Recipe};
 
 use super::inputs::ENCODING_HELP;
-use super::job::{self, JobArgs, Work};
+use super::job::{self, Identity, JobArgs, Phase, PlannedJob, hash_splits};
 
 /// List the files that each word is in.
 ///
@@ -23,7 +23,27 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
-    let program = Index::program(args.encoding);
-    // A single reduce task makes one output file, sorted as a whole.
-    job::run(&args.job, Work { recipe: Recipe::Index, program, reduces: 1 })
+    let encoding = args.encoding;
+    job::run(&args.job, move |input, _| {
+        input::check_text(&input.files, encoding)?;
+        let splits = Planner::new(input.task_bytes()).decoding(encoding).plan(&input.files)?;
+        let splits = input.spread(&splits, false);
+
+        let identity = Identity {
+            input: input.hash,
+            splits: hash_splits(&splits),
+            map: Phase::new(&("index", encoding.to_string()), []),
+            reduce: Phase::default(),
+            shares_processes: false,
+        };
+        Ok(PlannedJob {
+            splits,
+            recipe: Recipe::IndexOf { encoding: encoding.to_string() },
+            program: Index::program(encoding),
+            // A single reduce task makes one output file, sorted as a whole.
+            reduces: 1,
+            identity: Some(identity),
+            is_map_faulty: Box::new(|| false),
+        })
+    })
 }

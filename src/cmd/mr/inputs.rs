@@ -40,7 +40,6 @@ pub(super) fn list(paths: &[PathBuf], outputs: &[&Path]) -> anyhow::Result<Vec<I
 }
 
 /// Refuses files that commands cannot read as text, and warns of unusual line ends.
-#[allow(dead_code, reason = "`mr run` is about to call it")]
 pub(super) fn check_for_commands(files: &[InputFile]) -> anyhow::Result<()> {
     report_warnings(&input::check_bytes(files)?);
     Ok(())

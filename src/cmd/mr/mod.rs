@@ -1,18 +1,16 @@
 //! `oarlock mr`: MapReduce jobs on this machine, and on others that help.
 //!
-//! - [`count`]: counts words and fields, on all processors.
-//! - [`run`]: jobs of commands; [`index`]: the files that words are in; [`worker`]: helps with a job.
-//! - [`job`]: the course of a job, from its input to its output; [`workspace`]: the folders of both; [`peers`]: a job with
-//!   several coordinators.
+//! - [`count`], [`run`], [`index`] and [`worker`] are the subcommands.
+//! - [`job`] is the course of a job of `run` or `index`, from its input to its output.
+//! - [`inputs`] lists and checks the files; [`temporary`] makes folders that never stay behind.
 
 mod count;
 mod index;
 mod inputs;
 mod job;
-mod peers;
 mod run;
+mod temporary;
 mod worker;
-mod workspace;
 
 use std::io::Write as _;
 
@@ -24,11 +22,11 @@ use super::shared::progress::Stream;
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(subcommand)]
-    what: What,
+    subcommand: MrCommand,
 }
 
 #[derive(Subcommand)]
-enum What {
+enum MrCommand {
     Count(count::Args),
     Run(run::Args),
     Index(index::Args),
@@ -36,18 +34,19 @@ enum What {
 }
 
 pub(crate) fn run(args: Args) -> anyhow::Result<()> {
-    if !matches!(args.what, What::Count(_)) {
+    if !matches!(args.subcommand, MrCommand::Count(_)) {
         start_logging();
     }
-    match args.what {
-        What::Count(args) => count::run(args),
-        What::Run(args) => run::run(&args),
-        What::Index(args) => index::run(&args),
-        What::Worker(args) => worker::run(&args),
+    match args.subcommand {
+        MrCommand::Count(args) => count::run(args),
+        MrCommand::Run(args) => run::run(&args),
+        MrCommand::Index(args) => index::run(&args),
+        MrCommand::Worker(args) => worker::run(&args),
     }
 }
 
-/// What commands say on standard error comes as warnings. That connections of workers end is part of every job.
+/// Shows the warnings of the job, which include the messages of its commands. Other warnings stay
+/// hidden, because the connections of workers end in every job.
 fn start_logging() {
     env_logger::Builder::from_env(env_logger::Env::default().default_filter_or("error,JOB=warn"))
         .format(|out, record| writeln!(out, "{}{}", Stream::Stderr.erase_sequence(), record.args()))

@@ -1,82 +1,86 @@
-//! `oarlock mr worker`: helps with a job of another machine.
+//! `oarlock mr worker`: runs tasks of a job that another machine coordinates.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use crossbeam_channel::{bounded, select};
+use oarlock_mapreduce::engine::input::{Encoding, UnknownEncoding};
 use oarlock_mapreduce::job::rules::End;
 use oarlock_mapreduce::job::{
-    CommandProgram, Description, Files, Index, Program, Recipe, WorkError, WorkerOptions, program,
-    work,
+    CommandProgram, Commands, Files, Index, Program, Recipe, WorkError, WorkerOptions, work,
 };
 
+use super::job::OPEN_FILES;
+use super::temporary::TemporaryFolder;
 use crate::cmd::shared::member::check_address;
 use crate::cmd::shared::process::exit::NoAnswer;
 use crate::cmd::shared::process::{open_files, output, signals};
 use crate::cmd::shared::secret::read_secret;
 
-/// Help with a job that runs on another machine, until it has ended. The job brings its commands along, and this machine fetches
-/// what it needs of the input.
+/// Help with a job that runs on another machine, until the job has ended.
+///
+/// The job sends its commands and scripts, and the parts of the input that this machine lacks.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// The --listen address of the job. Of a job with several coordinators, any of them.
-    #[arg(long, value_name = "HOST:PORT", value_parser = check_address, value_delimiter = ',', required = true)]
+    /// The --listen address of the job. If the job has several coordinators, any of theirs.
+    #[arg(long, value_name = "HOST:PORT", value_parser = check_address)]
+    #[arg(value_delimiter = ',', required = true)]
     join: Vec<String>,
-    /// Run the commands that the job brings along. A program that listens at the address above can then run anything here: use
-    /// --secret-file, or a network of your own.
+    /// Run the commands that the job sends. Any program that listens at the --join address can then
+    /// run anything on this machine, so use --secret-file or a private network.
     #[arg(long)]
     allow_commands: bool,
     /// How many tasks run at the same time [default: the number of processor cores].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     workers: Option<u16>,
-    /// Where other workers fetch the files that are written here [default: the address by which this machine reaches the job, any port].
+    /// Where other workers fetch the files that this one writes
+    /// [default: the address by which this machine reaches the job, any port].
     #[arg(long, value_name = "HOST:PORT", value_parser = check_address)]
     listen: Option<String>,
-    /// Where there is room for the files of the job [default: the system's folder for temporary files].
+    /// A folder with room for the job's files [default: the system's folder for temporary files].
     #[arg(long, value_name = "DIR")]
     folder: Option<PathBuf>,
-    /// A file whose first line is the secret of the job.
+    /// A file whose first line is the job's secret.
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
-    /// Wait so many seconds for a coordinator that does not answer: it may be started again.
+    /// Wait this many seconds for a coordinator that does not answer, as it may be restarted.
     #[arg(long, value_name = "S", default_value_t = 60)]
     patience: u32,
 }
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
-    let requests = signals::stop_requests().context("cannot listen for signals")?;
-    open_files::make_room_for(256);
-    let mut temporary = tempfile::Builder::new();
-    temporary.prefix("oarlock-mr-");
-    let folder = match &args.folder {
-        Some(folder) => temporary.tempdir_in(folder),
-        None => temporary.tempdir(),
-    };
+    let stop_requests = signals::stop_requests().context("cannot listen for signals")?;
+    open_files::make_room_for(OPEN_FILES);
+    let folder = TemporaryFolder::new(args.folder.as_deref());
     let folder = folder.context("there is no room for the files of the job")?;
+
     let files = Files::Served { folder: folder.path().to_owned(), listen: args.listen.clone() };
     let mut options = WorkerOptions::new(String::new(), files);
     options.coordinators.clone_from(&args.join);
     options.secret = args.secret_file.as_deref().map(read_secret).transpose()?;
     options.patience = Duration::from_secs(args.patience.into());
-    if let Some(workers) = args.workers {
-        options.workers = workers.into();
-    }
-    let (ended, end) = bounded(1);
-    let (allows, commands) = (args.allow_commands, folder.path().join("commands"));
+    options.workers = args.workers.map_or(options.workers, usize::from);
+
+    // The workers run on another thread, so that this one can wait for a request to stop.
+    let allows_commands = args.allow_commands;
+    let commands_folder = folder.path().join("commands");
+    let (sender, result) = bounded(1);
     thread::Builder::new().name("job-workers".to_owned()).spawn(move || {
-        let choose = |job: &Description| {
+        let end = work(&options, |job| {
+            let program = program_for(&job.recipe, allows_commands, &commands_folder)?;
             output::remark(format!("helps with {} tasks at a time", options.workers));
-            choose(job, allows, commands)
-        };
+            Ok(program)
+        });
         // Fails if the program is stopping already.
-        let _ = ended.send(work(&options, choose));
+        let _ = sender.send(end);
     })?;
+
     let end = select! {
-        recv(end) -> end => end.context("the workers panicked, as it says above")?,
-        recv(requests) -> _ => bail!("stopped; other workers do the rest"),
+        recv(result) -> end => end.context("the workers panicked, as it says above")?,
+        recv(stop_requests) -> _ => bail!("stopped; other workers do the rest"),
     };
     match end {
         Ok(End::Done { .. }) => {
@@ -89,22 +93,37 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     }
 }
 
-/// The program for what the job asks for.
-fn choose(
-    job: &Description,
+/// The program that `recipe` stands for. Commands get their files in `folder`, and run there.
+fn program_for(
+    recipe: &Recipe,
     allows_commands: bool,
-    folder: PathBuf,
+    folder: &Path,
 ) -> Result<Arc<dyn Program>, WorkError> {
-    match &job.recipe {
-        Recipe::Index => Ok(program(Index)),
-        Recipe::Commands(commands) if allows_commands => {
-            std::fs::create_dir_all(&folder)?;
+    let admit = |commands: &Commands| {
+        if !allows_commands {
+            return Err(WorkError::Refused(format!(
+                "the job runs commands (`{}`): start this worker with --allow-commands if you trust \
+                 the one who started the job",
+                commands.map
+            )));
+        }
+        Ok(std::fs::create_dir_all(folder)?)
+    };
+
+    match recipe {
+        Recipe::Streaming(job) => {
+            admit(&job.commands)?;
+            Ok(Arc::new(CommandProgram::unpack_streaming(job.clone(), folder)?))
+        }
+        Recipe::Commands(commands) => {
+            admit(commands)?;
             Ok(Arc::new(CommandProgram::unpack(commands.clone(), folder)?))
         }
-        Recipe::Commands(commands) => Err(WorkError::Refused(format!(
-            "the job runs commands (`{}`): start this worker with --allow-commands if you trust the one who started the job",
-            commands.map
-        ))),
+        Recipe::IndexOf { encoding } => {
+            let unknown = |error: UnknownEncoding| WorkError::Refused(error.to_string());
+            Ok(Index::program(encoding.parse().map_err(unknown)?))
+        }
+        Recipe::Index => Ok(Index::program(Encoding::default())),
         _ => Err(WorkError::Refused(
             "the job runs a program of its own: start that as a worker".to_owned(),
         )),

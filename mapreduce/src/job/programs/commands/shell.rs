@@ -13,7 +13,7 @@ const OPERATORS: [&str; 18] = [
 ];
 
 /// The tokens that separate the pipelines of a list.
-const SEPARATORS: [&str; 10] = [";", "&", "&&", "||", "\n", "!", "then", "elif", "else", "do"];
+const SEPARATORS: [&str; 9] = [";", "&", "&&", "||", "\n", "then", "elif", "else", "do"];
 
 /// A parsed command.
 #[derive(Debug, Default)]
@@ -31,6 +31,8 @@ pub(super) struct Pipeline {
     pub(super) is_nested: bool,
     /// Whether `||` follows, so that the command expects the pipeline to fail.
     pub(super) has_fallback: bool,
+    /// Whether `!` inverts the pipeline's exit code.
+    pub(super) is_negated: bool,
 }
 
 #[derive(Debug)]
@@ -269,6 +271,7 @@ impl<'a> Parser<'a> {
                 return Some(next);
             }
 
+            let is_negated = self.eat(&["!"]);
             let mut stages = vec![self.stage()?];
             while self.eat(&["|"]) {
                 while self.eat(&["\n"]) {}
@@ -276,7 +279,7 @@ impl<'a> Parser<'a> {
             }
             let has_fallback = self.peek() == Some("||");
             let is_nested = !ends.is_empty();
-            self.script.pipelines.push(Pipeline { stages, is_nested, has_fallback });
+            self.script.pipelines.push(Pipeline { stages, is_nested, has_fallback, is_negated });
         }
     }
 

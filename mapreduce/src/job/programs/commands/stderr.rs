@@ -70,7 +70,8 @@ impl Stderr {
 
         self.messages.push_str(line);
         let excess = self.messages.len().saturating_sub(MESSAGE_BYTES_MAX);
-        let keep_from = (excess..=self.messages.len()).find(|&offset| self.messages.is_char_boundary(offset));
+        let keep_from =
+            (excess..=self.messages.len()).find(|&offset| self.messages.is_char_boundary(offset));
         self.messages.drain(..keep_from.expect("the end is a boundary"));
     }
 

@@ -85,7 +85,9 @@ impl Judge {
         }
 
         let ends_with_grep = match script.top_level().collect::<Vec<_>>()[..] {
-            [only] => only.stages.last().is_some_and(|last| GREPS.contains(&program_of(last))),
+            [only] if !only.is_negated => {
+                only.stages.last().is_some_and(|last| GREPS.contains(&program_of(last)))
+            }
             _ => false,
         };
         (Self { watched, ends_with_grep }, wrapped)
@@ -176,6 +178,7 @@ mod tests {
             ("sh -c 'kill -9 $$' | cat", "137 of its stage"),
             ("sh -c 'echo Traceback >&2; exit 1' | cat", "1 of its stage"),
             ("false && grep a", "exit status: 1"),
+            ("! echo a | grep a", "exit status: 1"),
         ] {
             let status = run(text).expect_err(text);
             assert!(status.contains(expected), "{text}: {status}");

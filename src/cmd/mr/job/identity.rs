@@ -1,0 +1,162 @@
+//! Tells whether the finished tasks of a stopped job are valid for the job that is asked for now.
+//!
+//! A job's identity is stored in its workspace. It depends neither on the program's version nor on
+//! an unspecified hash algorithm, so a job may be stopped by one release and resumed by the next.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::hash::Hasher as _;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use oarlock_mapreduce::engine::input::Split;
+use serde::{Deserialize, Serialize};
+use siphasher::sip::SipHasher13;
+
+/// A file that a command uses is compared by its contents up to this size. A larger file is
+/// compared by its length and the time of its last change.
+const HASHED_BYTES_MAX: u64 = 48 << 20;
+
+/// SipHash-1-3 with a zero key, over bytes that are the same on every machine.
+#[derive(Default)]
+pub(super) struct StableHash(SipHasher13);
+
+impl StableHash {
+    /// The hash of `value` as JSON.
+    fn of(value: &impl Serialize) -> u64 {
+        let mut hash = Self::default();
+        hash.add_bytes(&serde_json::to_vec(value).expect("plain data can be encoded"));
+        hash.finish()
+    }
+
+    pub(super) fn add_bytes(&mut self, bytes: &[u8]) {
+        self.0.write(bytes);
+    }
+
+    pub(super) fn add_number(&mut self, number: u64) {
+        self.add_bytes(&number.to_le_bytes());
+    }
+
+    pub(super) fn add_path(&mut self, path: &Path) {
+        self.add_number(path.as_os_str().len() as u64);
+        self.add_bytes(path.as_os_str().as_bytes());
+    }
+
+    /// Adds a file's length, and the time of its last change.
+    pub(super) fn add_stamp(&mut self, metadata: &fs::Metadata) {
+        self.add_number(metadata.len());
+        self.add_number(metadata.mtime().cast_unsigned());
+        self.add_number(metadata.mtime_nsec().cast_unsigned());
+    }
+
+    pub(super) fn finish(&self) -> u64 {
+        self.0.finish()
+    }
+}
+
+/// Everything that the results of a job's tasks depend on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::cmd::mr) struct Identity {
+    /// The hash of the input files.
+    pub(in crate::cmd::mr) input: u64,
+    /// The hash of the way in which the input is divided into map tasks.
+    pub(in crate::cmd::mr) splits: u64,
+    pub(in crate::cmd::mr) map: Phase,
+    pub(in crate::cmd::mr) reduce: Phase,
+    /// Whether small files share a map process. It is stored because finding it out runs the map
+    /// command.
+    pub(in crate::cmd::mr) shares_processes: bool,
+}
+
+impl Identity {
+    /// A number that differs from job to job, and is not 0.
+    pub(super) fn number(&self) -> u64 {
+        StableHash::of(self).max(1)
+    }
+}
+
+/// The code and the settings of the map phase or the reduce phase.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::cmd::mr) struct Phase {
+    /// The hash of the commands and options.
+    settings: u64,
+    /// The files that the commands use, each with its hash.
+    files: BTreeMap<String, u64>,
+}
+
+impl Phase {
+    pub(in crate::cmd::mr) fn new(
+        settings: &impl Serialize,
+        files: impl IntoIterator<Item = PathBuf>,
+    ) -> Self {
+        let with_hash = |path: PathBuf| Some((path.to_str()?.to_owned(), hash_file(&path)?));
+        let files = files.into_iter().filter_map(with_hash).collect();
+        Self { settings: StableHash::of(settings), files }
+    }
+
+    /// How this phase differs from the one with which a job began, in words for the user.
+    ///
+    /// A file that only exists now is no difference: the job's commands may have written it.
+    pub(in crate::cmd::mr) fn change_since(&self, earlier: &Self) -> Option<String> {
+        if self.settings != earlier.settings {
+            return Some("the commands or options have changed".to_owned());
+        }
+        let mut files = earlier.files.iter();
+        let changed = files.find(|(name, hash)| self.files.get(*name) != Some(hash));
+        changed.map(|(name, _)| format!("{name} has changed"))
+    }
+}
+
+pub(in crate::cmd::mr) fn hash_splits(splits: &[Split]) -> u64 {
+    let mut hash = StableHash::default();
+    for split in splits {
+        hash.add_number(split.pieces.len() as u64);
+        for piece in &split.pieces {
+            hash.add_number(piece.start);
+            hash.add_number(piece.end.unwrap_or(u64::MAX));
+        }
+    }
+    hash.finish()
+}
+
+fn hash_file(path: &Path) -> Option<u64> {
+    let metadata = fs::metadata(path).ok()?;
+    let mut hash = StableHash::default();
+    if metadata.len() <= HASHED_BYTES_MAX {
+        hash.add_bytes(&fs::read(path).ok()?);
+    } else {
+        hash.add_stamp(&metadata);
+    }
+    Some(hash.finish())
+}
+
+/// The job whose files are in a workspace.
+pub(in crate::cmd::mr) enum StoppedJob {
+    None,
+    /// A job that stores its identity as this single number; see `run::numbered`.
+    Numbered(u64),
+    Known(Identity),
+}
+
+impl StoppedJob {
+    /// Parses the identity file of a workspace.
+    pub(super) fn parse(text: &str) -> Self {
+        if let Ok(number) = text.parse() {
+            return Self::Numbered(number);
+        }
+        serde_json::from_str(text).map_or(Self::None, Self::Known)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// If this fails, the jobs that an earlier release has stopped start over.
+    #[test]
+    fn hashes_are_the_same_in_every_release() {
+        // Python's `hash(b'["cat",4]')`, with PYTHONHASHSEED=0, is the same SipHash-1-3.
+        assert_eq!(Phase::new(&("cat", 4), []).settings.cast_signed(), 2_244_393_524_180_201_474);
+    }
+}

@@ -1,0 +1,210 @@
+//! The course of a job of `mr run` or `mr index`, from its input to its output.
+//!
+//! - `args`: the options; `input`: the files, and their division into tasks.
+//! - `workspace`: the job's folder; `identity`: whether a stopped job may resume.
+//! - `start`: starts the coordinator; `peers`: a job with several coordinators.
+//! - `report`: progress and counters.
+//!
+//! The main thread only waits, so that Ctrl-C always stops the job. Every step that may block, on
+//! standard input or standard output for example, runs on another thread.
+
+mod args;
+mod identity;
+mod input;
+mod peers;
+mod report;
+mod start;
+mod workspace;
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, anyhow, ensure};
+use crossbeam_channel::{Receiver, bounded, select};
+use oarlock_mapreduce::job::{JobError, JobState, Output, RunningJob, detailed_bars};
+use oarlock_mapreduce::timeline;
+
+use super::inputs;
+use crate::cmd::shared::process::{open_files, output, signals};
+use crate::cmd::shared::progress::{ProgressReporter, Stream};
+use crate::cmd::shared::secret::read_secret;
+pub(super) use args::JobArgs;
+pub(super) use identity::{Identity, Phase, StoppedJob, hash_splits};
+pub(super) use input::JobInput;
+pub(super) use start::PlannedJob;
+use workspace::Workspace;
+
+/// The open files that a process of a job may need: a reduce task merges this many at a time.
+pub(super) const OPEN_FILES: usize = 256;
+
+/// How often the progress is updated, and a request to stop is looked for.
+const TICK: Duration = Duration::from_millis(100);
+
+/// Runs a job. `plan` gets the input, and the job that the workspace holds, and says what to run.
+pub(super) fn run(
+    args: &JobArgs,
+    plan: impl FnOnce(&JobInput, &StoppedJob) -> anyhow::Result<PlannedJob> + Send + 'static,
+) -> anyhow::Result<()> {
+    ensure!(
+        args.has_local_workers() || args.has_helpers(),
+        "without workers here, others must help: add --listen HOST:PORT"
+    );
+    if let Some(path) = &args.timeline {
+        inputs::check_timeline(path)?;
+    }
+    open_files::make_room_for(OPEN_FILES);
+
+    let stop_requests = signals::stop_requests().context("cannot listen for signals")?;
+    let workspace = Arc::new(Workspace::new(args.output.as_deref(), args.force)?);
+    let course = Course { args, workspace, stop_requests };
+
+    let result = course.run(plan);
+    if !course.workspace.is_resumable() {
+        course.workspace.remove();
+    }
+    result
+}
+
+struct Course<'a> {
+    args: &'a JobArgs,
+    workspace: Arc<Workspace>,
+    stop_requests: Receiver<()>,
+}
+
+impl Course<'_> {
+    fn run(
+        &self,
+        plan: impl FnOnce(&JobInput, &StoppedJob) -> anyhow::Result<PlannedJob> + Send + 'static,
+    ) -> anyhow::Result<()> {
+        let secret = self.args.secret_file.as_deref().map(read_secret).transpose()?;
+
+        let args = self.args.clone();
+        let planned = self.until_stopped(move |workspace| {
+            let outputs =
+                [args.output.as_deref(), args.timeline.as_deref(), Some(workspace.folder())];
+            let outputs: Vec<_> = outputs.into_iter().flatten().collect();
+            let files = inputs::list(&args.files, &outputs)?;
+
+            let input = JobInput::new(files, &workspace.copies(), args.task_bytes)?;
+            plan(&input, &workspace.stopped_job())
+        })??;
+
+        let job = start::start(self.args, &self.workspace, &planned, secret)?;
+        let state = job.progress().clone();
+        let job = self.show_progress(job)?;
+        let end = self.until_stopped(move |_| job.wait())?;
+
+        // A timeline that cannot be written is an error, but does not cost the output.
+
+        let drawn = self
+            .args
+            .timeline
+            .iter()
+            .try_for_each(|path| self.write_timeline(path, &state, &planned));
+
+        match end {
+            Ok(Output::Here(files)) => {
+                self.until_stopped(move |workspace| workspace.publish(&files))??;
+            }
+            Ok(Output::At(address)) => {
+                self.workspace.remove();
+                output::remark(format!("the coordinator at {address} has the output"));
+            }
+            Err(error) => return Err(self.after_failure(error, &state, &planned)),
+        }
+        report::print_counters(&state.counters());
+        drawn
+    }
+
+    /// Runs `step` on another thread, and waits until it returns or the user stops the job.
+    fn until_stopped<T: Send + 'static>(
+        &self,
+        step: impl FnOnce(&Workspace) -> T + Send + 'static,
+    ) -> anyhow::Result<T> {
+        let workspace = Arc::clone(&self.workspace);
+        let (sender, result) = bounded(1);
+        let body = move || {
+            let value = step(&workspace);
+            // The main thread must be the last owner, so that it removes a temporary workspace.
+            drop(workspace);
+            let _ = sender.send(value);
+        };
+        let thread = thread::Builder::new().name("job-step".to_owned());
+        thread.spawn(body).context("no thread can be started")?;
+
+        select! {
+            recv(result) -> value => value.context("the job ended by a panic, as it says above"),
+            recv(self.stop_requests) -> _ => Err(self.stopped()),
+        }
+    }
+
+    /// Shows the job's progress until it has ended. Abandons it if the user stops it.
+    fn show_progress(&self, job: RunningJob) -> anyhow::Result<RunningJob> {
+        let state = job.progress().clone();
+        let progress = ProgressReporter::new(Stream::Stderr);
+        loop {
+            let end = state.wait_for(Some(Instant::now() + TICK), |job| job.end().map(drop));
+            if end.is_some() || state.stopped().is_some() {
+                progress.erase();
+                return Ok(job);
+            }
+            if self.stop_requests.try_recv().is_ok() {
+                progress.erase();
+                job.abandon();
+                return Err(self.stopped());
+            }
+            state.look(|job| {
+                job.map(|job| progress.update(|| report::progress_line(job, &progress)))
+            });
+        }
+    }
+
+    fn stopped(&self) -> anyhow::Error {
+        if self.workspace.is_resumable() {
+            anyhow!("stopped; the same command goes on from here")
+        } else {
+            anyhow!("stopped")
+        }
+    }
+
+    fn write_timeline(
+        &self,
+        path: &Path,
+        state: &JobState,
+        planned: &PlannedJob,
+    ) -> anyhow::Result<()> {
+        let title = format!("oarlock mr, {}", self.args.files[0].display());
+        let page = timeline::page(&title, &detailed_bars(state, &planned.splits));
+        fs::write(path, page).with_context(|| path.display().to_string())
+    }
+
+    /// Keeps the workspace of a failed job if its map tasks can be used again, and says so.
+    fn after_failure(
+        &self,
+        error: JobError,
+        state: &JobState,
+        planned: &PlannedJob,
+    ) -> anyhow::Error {
+        if !matches!(error, JobError::Failed { .. }) {
+            return error.into();
+        }
+        let maps_done = state.look(|job| job.map_or(0, |job| report::count_done(job.maps())));
+        if maps_done == 0 || (planned.is_map_faulty)() || self.args.has_peers() {
+            self.workspace.remove();
+            return error.into();
+        }
+        if !self.workspace.is_resumable() {
+            return anyhow!("{error}\nwith --output, the finished map tasks would have been kept");
+        }
+
+        anyhow!(
+            "{error}\nthe finished map tasks ({maps_done} of {}) are kept in {}: the job resumes when \
+             it is run again, also with another reduce command",
+            planned.splits.len(),
+            self.workspace.folder().display()
+        )
+    }
+}

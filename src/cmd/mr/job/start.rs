@@ -1,0 +1,129 @@
+//! Starts a job in its workspace, and resumes as much of a stopped job as is still valid.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use oarlock_mapreduce::engine::input::Split;
+use oarlock_mapreduce::job::{JobLog, JobOptions, Program, Recipe, Reuse, RunningJob};
+use oarlock_rpc::tcp::Secret;
+
+use super::args::JobArgs;
+use super::identity::{Identity, StoppedJob};
+use super::peers;
+use super::workspace::Workspace;
+use crate::cmd::shared::process::output;
+
+/// A job that is ready to start.
+pub(in crate::cmd::mr) struct PlannedJob {
+    /// The input of each map task.
+    pub(in crate::cmd::mr) splits: Vec<Split>,
+    /// The program for workers on other machines.
+    pub(in crate::cmd::mr) recipe: Recipe,
+    /// The same program for the workers of this process.
+    pub(in crate::cmd::mr) program: Arc<dyn Program>,
+    pub(in crate::cmd::mr) reduces: u32,
+    /// `None` if this is the [numbered](StoppedJob::Numbered) job that the workspace holds.
+    pub(in crate::cmd::mr) identity: Option<Identity>,
+    /// Tells, after a failure, whether the map command must change, so that its results are void.
+    pub(in crate::cmd::mr) is_map_faulty: Box<dyn Fn() -> bool + Send>,
+}
+
+/// Starts `planned`, and listens for workers if `args` say so.
+pub(super) fn start(
+    args: &JobArgs,
+    workspace: &Workspace,
+    planned: &PlannedJob,
+    secret: Option<Secret>,
+) -> anyhow::Result<RunningJob> {
+    let mut identity = planned.identity.clone();
+    let reuse = match &mut identity {
+        Some(identity) => reusable_tasks(identity, workspace),
+        None => Some(Reuse::AllTasks),
+    };
+    // Several coordinators would have to agree on a restart, so they resume only the same job.
+    let reuse = reuse.filter(|&reuse| reuse == Reuse::AllTasks || !args.has_peers());
+    let store_identity = || identity.iter().try_for_each(|it| workspace.store_identity(it));
+    if reuse.is_none() {
+        workspace.clear()?;
+        store_identity()?;
+    }
+
+    let mut options = JobOptions::new(workspace.folder());
+    options.reduces = planned.reduces;
+    options.deadline = Duration::from_secs(args.deadline.into());
+    options.workers = args.workers.unwrap_or(options.workers);
+    options.secret.clone_from(&secret);
+    let splits = planned.splits.clone();
+    let recipe = planned.recipe.clone();
+    let program = Arc::clone(&planned.program);
+
+    if let Some(address) = args.listen.as_ref().filter(|_| args.has_peers()) {
+        let folder = workspace.log().context("several coordinators need --output")?;
+        let (log, listener) = peers::open(address, &args.peers, &folder, secret)?;
+        let mut job = RunningJob::start(log, splits, recipe, program, &options)?;
+        announce(&listener.serve(&mut job)?);
+        return Ok(job);
+    }
+
+    let mut log = JobLog::alone(workspace.log().as_deref())?;
+    // A worker that still waits for an earlier job at this address has that job's scripts. With a
+    // cluster id of its own, this job turns the worker away.
+    log.cluster_id = identity.as_ref().map_or(log.cluster_id, Identity::number);
+
+    let mut job = match reuse {
+        Some(reuse) => {
+            let job = RunningJob::restart(log, splits, recipe, program, &options, reuse)?;
+            // Only now does the log say that the results of the earlier reducer are void.
+            store_identity()?;
+            job
+        }
+        None => RunningJob::start(log, splits, recipe, program, &options)
+            .context("the job cannot start")?,
+    };
+    if let Some(address) = &args.listen {
+        announce(&job.listen(address).with_context(|| format!("cannot listen on {address}"))?);
+    }
+    Ok(job)
+}
+
+fn announce(address: &str) {
+    output::remark(format!("workers can join: oarlock mr worker --join {address}"));
+}
+
+/// Decides which finished tasks in `workspace` are valid for the job with `identity`, and tells
+/// the user. A phase that is reused keeps the identity that it began with.
+fn reusable_tasks(identity: &mut Identity, workspace: &Workspace) -> Option<Reuse> {
+    let stopped = match workspace.stopped_job() {
+        StoppedJob::None => return None,
+        StoppedJob::Numbered(_) => return start_over("the input or the commands have changed"),
+        StoppedJob::Known(stopped) => stopped,
+    };
+
+    if identity.input != stopped.input {
+        return start_over("the input has changed");
+    }
+    if let Some(change) = identity.map.change_since(&stopped.map) {
+        return start_over(&change);
+    }
+    if (identity.splits, identity.shares_processes) != (stopped.splits, stopped.shares_processes) {
+        return start_over("the input is divided differently");
+    }
+    identity.map = stopped.map;
+
+    if let Some(change) = identity.reduce.change_since(&stopped.reduce) {
+        output::remark(format!("resuming the stopped job, but reducing anew: {change}"));
+        return Some(Reuse::MapTasks);
+    }
+    identity.reduce = stopped.reduce;
+    output::remark(format!(
+        "resuming the stopped job; if its commands now give other results, remove {} to start over",
+        workspace.folder().display()
+    ));
+    Some(Reuse::AllTasks)
+}
+
+fn start_over(reason: &str) -> Option<Reuse> {
+    output::remark(format!("the stopped job starts over: {reason}"));
+    None
+}

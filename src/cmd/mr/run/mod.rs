@@ -1,0 +1,260 @@
+//! `oarlock mr run`: a job of shell commands, as Hadoop Streaming runs them.
+//!
+//! - `split` decides which lines one process of the map command reads.
+//! - `numbered` recognises a job that release 0.1.0 has stopped.
+
+mod numbered;
+mod split;
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context as _, anyhow, ensure};
+use oarlock_mapreduce::engine::input::{self, Split};
+use oarlock_mapreduce::job::{
+    CommandProgram, Commands, Failure, FieldRange, KeyFormat, Recipe, Streaming, files_used_by,
+};
+
+use super::inputs;
+use super::job::{self, Identity, JobArgs, JobInput, Phase, PlannedJob, StoppedJob, hash_splits};
+use split::SplitMode;
+
+/// All attached files together may have this many bytes, because they travel in one message.
+const ATTACHED_BYTES_MAX: usize = 48 << 20;
+
+/// Run a map and a reduce command over files.
+///
+/// Each command reads lines and writes lines, `key TAB value`. The reduce command gets the lines of
+/// the map command sorted by key. A command is the path of a program, or anything that a shell
+/// accepts. It must give the same result each time, because a task may run twice.
+///
+/// A command that fails three times on the same input ends the job, and is shown with the line at
+/// which it fails. A pipeline fails if any of its stages does; a `grep` that finds no match does
+/// not fail. Lines `reporter:counter:GROUP,NAME,AMOUNT` on standard error are summed.
+#[derive(Clone, clap::Args)]
+#[command(after_help = "\
+Examples:
+  oarlock mr run --map ./map.py --reduce ./reduce.py logs/ --output counts
+  oarlock mr run --map \"grep -o 'status=[0-9]*'\" --reduce 'uniq -c' access.log.gz
+  oarlock mr run --map ./map.py --reduce ./reduce.py logs/ --listen 10.0.0.1:7400
+                         … and on other machines:  oarlock mr worker --join 10.0.0.1:7400 --allow-commands")]
+pub(crate) struct Args {
+    /// The command that reads the lines of the input on standard input.
+    #[arg(long, value_name = "CMD")]
+    map: String,
+    /// The command that reads the lines of the map command, sorted. All lines with one key go to the
+    /// same process. Without this option, those lines are the output.
+    #[arg(long, value_name = "CMD")]
+    reduce: Option<String>,
+    /// A command that reads the sorted lines of one map task, and writes fewer. The reduce command
+    /// can often do that.
+    #[arg(long, value_name = "CMD")]
+    combine: Option<String>,
+    /// The number of reduce processes, and of output files. With 0 nothing is sorted: the lines of
+    /// the map command are the output, in the order of the input.
+    #[arg(long, value_name = "N", default_value_t = 4)]
+    #[arg(value_parser = clap::value_parser!(u32).range(0..=256))]
+    reducers: u32,
+    /// The character between the fields of the map command's lines [default: a tab].
+    #[arg(long, value_name = "CHAR", value_parser = parse_separator)]
+    key_separator: Option<u8>,
+    /// The key of a line is its first N fields.
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    key_fields: u32,
+    /// Choose a line's reducer by these fields and not by its key. FIELDS is as in `sort -k`: `1,2`
+    /// is the first two fields. May be given several times.
+    #[arg(long, value_name = "FIELDS", allow_hyphen_values = true)]
+    partition_key: Vec<FieldRange>,
+    /// Sort a reducer's lines by these fields before their key. FIELDS is as in `sort -k`: `2,2nr`
+    /// is the second field, numeric and reversed. May be given several times.
+    #[arg(long, value_name = "FIELDS", allow_hyphen_values = true)]
+    sort_key: Vec<FieldRange>,
+    /// The lines that one process of the map command reads.
+    #[arg(long, value_name = "HOW", value_enum, default_value_t = SplitMode::Auto)]
+    split: SplitMode,
+    /// A file that the commands read. Workers on other machines get it, and a stopped job does not
+    /// resume once it has changed. Files that a command names need no --file.
+    #[arg(long = "file", value_name = "FILE")]
+    extra_files: Vec<PathBuf>,
+    #[command(flatten)]
+    job: JobArgs,
+}
+
+fn parse_separator(text: &str) -> Result<u8, &'static str> {
+    match text.as_bytes() {
+        b"\\t" => Ok(b'\t'),
+        &[byte] if byte != b'\n' => Ok(byte),
+        _ => Err("expected one ASCII character, or \\t"),
+    }
+}
+
+pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
+    let here = std::env::current_dir().context("the current directory is gone")?;
+    args.check(&here)?;
+
+    let owned_args = args.clone();
+    job::run(&args.job, move |input, stopped| {
+        inputs::check_for_commands(&input.files)?;
+        match owned_args.resume_numbered(input, stopped, &here)? {
+            Some(planned) => Ok(planned),
+            None => owned_args.plan(input, stopped, &here),
+        }
+    })
+}
+
+impl Args {
+    fn commands(&self) -> Commands {
+        Commands {
+            map: self.map.clone(),
+            reduce: self.reduce.clone(),
+            combine: self.combine.clone(),
+            files: Vec::new(),
+        }
+    }
+
+    fn keys(&self) -> KeyFormat {
+        let mut keys = KeyFormat::default();
+        keys.separator = self.key_separator.unwrap_or(keys.separator);
+        keys.key_fields = self.key_fields;
+        keys.partition_by.clone_from(&self.partition_key);
+        keys.sort_by.clone_from(&self.sort_key);
+        keys
+    }
+
+    /// Checks everything that can be checked without the input.
+    fn check(&self, here: &Path) -> anyhow::Result<()> {
+        let sorts =
+            self.reduce.is_some() || self.combine.is_some() || self.keys() != KeyFormat::default();
+        ensure!(
+            self.reducers > 0 || !sorts,
+            "with --reducers 0 nothing is sorted or reduced: leave out --reduce, --combine and the \
+             options for keys"
+        );
+        for path in &self.extra_files {
+            File::open(path).with_context(|| path.display().to_string())?;
+        }
+
+        let checked = self.commands().check(here, self.job.has_local_workers());
+        checked.map_err(|Failure(reason)| anyhow!(reason))
+    }
+
+    fn plan(
+        &self,
+        input: &JobInput,
+        stopped: &StoppedJob,
+        here: &Path,
+    ) -> anyhow::Result<PlannedJob> {
+        let (map_files, reduce_files) = self.files_of_phases(here);
+        let map_settings = (&self.map, &self.combine, self.reducers, self.keys(), self.split);
+        let map = Phase::new(&map_settings, map_files.iter().cloned());
+        let reduce = Phase::new(&self.reduce, reduce_files);
+
+        let shares_processes = match (self.split, stopped) {
+            (SplitMode::Lines, _) => true,
+            (SplitMode::Auto, StoppedJob::Known(stopped))
+                if stopped.input == input.hash && map.change_since(&stopped.map).is_none() =>
+            {
+                stopped.shares_processes
+            }
+            // The trial runs the map command here. Peers must all come to the same decision.
+            (SplitMode::Auto, _) if self.job.has_local_workers() || self.job.has_peers() => {
+                let program = CommandProgram::streaming(Streaming::new(self.commands()), here);
+                split::may_share_processes(input, &self.map, &map_files, &program)
+            }
+            (SplitMode::Auto | SplitMode::Files | SplitMode::Header, _) => false,
+        };
+        let splits = input.spread(&split::plan(input, self.split)?, !shares_processes);
+
+        let mut streaming = Streaming::new(self.commands());
+        streaming.keys = self.keys();
+        streaming.is_map_only = self.reducers == 0;
+        streaming.shares_processes = shares_processes;
+        if self.split == SplitMode::Header {
+            streaming.headers = split::headers(&splits)?;
+        }
+
+        let program = CommandProgram::streaming(streaming.clone(), here);
+        if self.job.has_helpers() {
+            streaming.commands = self.commands_for_helpers(here)?;
+        }
+        let identity = Identity {
+            input: input.hash,
+            splits: hash_splits(&splits),
+            map,
+            reduce,
+            shares_processes,
+        };
+        Ok(self.planned(splits, Recipe::Streaming(streaming), program, Some(identity)))
+    }
+
+    /// Plans the job as release 0.1.0 does, if that release has begun it. Its finished map tasks
+    /// have their records in the layout of [`Recipe::Commands`].
+    fn resume_numbered(
+        &self,
+        input: &JobInput,
+        stopped: &StoppedJob,
+        here: &Path,
+    ) -> anyhow::Result<Option<PlannedJob>> {
+        let &StoppedJob::Numbered(number) = stopped else { return Ok(None) };
+        if self.keys() != KeyFormat::default() || self.split != SplitMode::Auto {
+            return Ok(None);
+        }
+        let recognised =
+            numbered::recognise(number, self.commands(), &self.extra_files, self.reducers, input);
+        let Some(commands) = recognised else { return Ok(None) };
+
+        let splits = input::plan(&input.files, input.task_bytes())?;
+        let program = CommandProgram::new(self.commands(), here);
+        Ok(Some(self.planned(splits, Recipe::Commands(commands), program, None)))
+    }
+
+    fn planned(
+        &self,
+        splits: Vec<Split>,
+        recipe: Recipe,
+        program: CommandProgram,
+        identity: Option<Identity>,
+    ) -> PlannedJob {
+        let program = Arc::new(program);
+        let commands = Arc::clone(&program);
+        let is_map_faulty = Box::new(move || commands.is_map_faulty());
+        // Without reducers, one reduce task joins the outputs of the map tasks.
+        let reduces = self.reducers.max(1);
+        PlannedJob { splits, recipe, program, reduces, identity, is_map_faulty }
+    }
+
+    /// The files that the map phase uses, and those that the reduce phase uses. A `--file` counts
+    /// for both, unless the reduce command is seen to use it and the others are not.
+    fn files_of_phases(&self, here: &Path) -> (BTreeSet<PathBuf>, BTreeSet<PathBuf>) {
+        let used_by = |command: &String| files_used_by(command, here);
+        let mut map: BTreeSet<_> =
+            self.combine.iter().chain([&self.map]).flat_map(used_by).collect();
+        let mut reduce: BTreeSet<_> = self.reduce.iter().flat_map(used_by).collect();
+
+        for path in &self.extra_files {
+            let path: PathBuf =
+                path.components().filter(|part| *part != Component::CurDir).collect();
+            if reduce.insert(path.clone()) {
+                map.insert(path);
+            }
+        }
+        (map, reduce)
+    }
+
+    /// The commands with the files that workers on other machines need.
+    fn commands_for_helpers(&self, here: &Path) -> anyhow::Result<Commands> {
+        let commands = self.commands().attach_files(here, &self.extra_files)?;
+        let bytes: usize = commands.files.iter().map(|file| file.bytes.len()).sum();
+        ensure!(
+            bytes <= ATTACHED_BYTES_MAX,
+            "the files of the commands have {} MB, and at most {} MB can be sent to other workers: \
+             install them there under /opt or /usr, and name them by their absolute paths",
+            bytes >> 20,
+            ATTACHED_BYTES_MAX >> 20
+        );
+        Ok(commands)
+    }
+}

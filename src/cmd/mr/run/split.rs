@@ -1,0 +1,237 @@
+//! Decides which lines of the input one process of the map command reads.
+//!
+//! Cutting a large file lets all workers share it, and joining small files saves a process for
+//! each. Both change the result of a command that treats a file's first line specially, or that
+//! asks for the file's name. So by default a table is not cut, and small files are joined only
+//! after a trial has shown that the command gives the same lines either way.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::{BufRead as _, Read as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+
+use oarlock_mapreduce::engine::input::{self, Compression, InputFile, Piece, Split};
+use oarlock_mapreduce::job::CommandProgram;
+
+use crate::cmd::mr::job::JobInput;
+use crate::cmd::shared::process::output;
+
+/// With fewer small files than this, a process for each file costs too little to matter.
+const SHARING_FILES_MIN: usize = 200;
+
+/// A file is small up to this length.
+const SMALL_FILE_BYTES: u64 = 64 << 10;
+
+/// The number of files that the trial uses.
+const TRIAL_FILES: usize = 6;
+
+/// The end of the names of the variables that tell a map command which file it reads.
+const FILE_VARIABLE: &str = "map_input_file";
+
+const TABLE_EXTENSIONS: [&str; 4] = ["csv", "tsv", "tab", "psv"];
+const TABLE_DELIMITERS: [char; 4] = [',', '\t', ';', '|'];
+
+/// Whether a file is a table is judged from this many bytes and rows at its start.
+const HEAD_BYTES: u64 = 64 << 10;
+const HEAD_ROWS: usize = 50;
+
+/// A longer text is not taken for the name of a column.
+const COLUMN_NAME_BYTES_MAX: usize = 64;
+
+/// The value of `--split`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Serialize)]
+pub(super) enum SplitMode {
+    /// Cut large files, except for tables with a header; join many small files if a trial shows that
+    /// the map command writes the same lines
+    Auto,
+    /// Any lines: cut large files, and join small ones
+    Lines,
+    /// Exactly one whole file
+    Files,
+    /// Lines of one file, always after that file's first line
+    Header,
+}
+
+/// Divides the input into splits of about equal bytes, and says where a table is concerned.
+pub(super) fn plan(input: &JobInput, mode: SplitMode) -> anyhow::Result<Vec<Split>> {
+    let task_bytes = input.task_bytes();
+    let is_large = |file: &InputFile| {
+        file.packing == Compression::Plain && file.bytes.is_some_and(|bytes| bytes > task_bytes)
+    };
+    let large = input.files.iter().filter(|file| is_large(file));
+
+    let mut whole: BTreeSet<&Path> = match mode {
+        SplitMode::Auto => large.filter(|file| is_table(file)).map(|file| &*file.path).collect(),
+        SplitMode::Files => large.map(|file| &*file.path).collect(),
+        SplitMode::Lines | SplitMode::Header => BTreeSet::new(),
+    };
+    if let (SplitMode::Auto, Some(table)) = (mode, whole.first()) {
+        let table = table.display();
+        let choices = "--split header gives each task the header, --split lines only the first";
+        if input.requested_task_bytes.is_some() {
+            output::remark(format!(
+                "{table} looks like a table, and --task-bytes cuts it: its later tasks get no header; \
+                 {choices}"
+            ));
+            whole.clear();
+        } else {
+            output::remark(format!(
+                "{table} looks like a table, so one task reads all of it; to use all workers, {choices}"
+            ));
+        }
+    }
+
+    let stays_whole = |file: &InputFile| whole.contains(&*file.path);
+    let mut splits = Vec::new();
+    for files in input.files.chunk_by(|file, next| !stays_whole(file) && !stays_whole(next)) {
+        let bytes = if stays_whole(&files[0]) { u64::MAX } else { task_bytes };
+        splits.extend(input::plan(files, bytes)?);
+    }
+    Ok(splits)
+}
+
+/// The path and the first line of each file that `splits` cut.
+pub(super) fn headers(splits: &[Split]) -> anyhow::Result<Vec<(Vec<u8>, Vec<u8>)>> {
+    let pieces = splits.iter().flat_map(|split| &split.pieces);
+    let cut_files: BTreeSet<_> =
+        pieces.filter(|piece| piece.start > 0).map(|it| &it.path).collect();
+
+    let mut headers = Vec::new();
+    for path in cut_files {
+        let mut header = Vec::new();
+        whole_piece(&InputFile::at(path)?).open()?.read_until(b'\n', &mut header)?;
+        headers.push((path.as_os_str().as_bytes().to_vec(), header));
+    }
+    Ok(headers)
+}
+
+fn whole_piece(file: &InputFile) -> Piece {
+    Piece { path: file.path.clone(), start: 0, end: file.bytes, packing: file.packing }
+}
+
+/// The first `bytes` of a file's text.
+fn read_head(file: &InputFile, bytes: u64) -> Option<Vec<u8>> {
+    let mut head = Vec::new();
+    whole_piece(file).open_unbuffered().ok()?.take(bytes).read_to_end(&mut head).ok()?;
+    Some(head)
+}
+
+/// Whether a file has the name of a table, or begins like a table with a header.
+fn is_table(file: &InputFile) -> bool {
+    let extension = file.path.extension().unwrap_or_default();
+    TABLE_EXTENSIONS.iter().any(|known| extension.eq_ignore_ascii_case(known))
+        || read_head(file, HEAD_BYTES)
+            .is_some_and(|head| has_header(&String::from_utf8_lossy(&head)))
+}
+
+/// Whether the first line of `text` names columns: it has at least two names, most rows below have
+/// as many fields, and no name is among the values of its column.
+fn has_header(text: &str) -> bool {
+    let lines: Vec<_> = text.lines().take(HEAD_ROWS).collect();
+    let [first, rows @ ..] = &lines[..] else { return false };
+
+    let is_name = |name: &&str| {
+        let name = name.trim_matches([' ', '"', '#']);
+        name.len() <= COLUMN_NAME_BYTES_MAX
+            && name.starts_with(|c: char| c.is_alphabetic() || c == '_')
+    };
+    TABLE_DELIMITERS.into_iter().any(|delimiter| {
+        let names: Vec<_> = first.split(delimiter).collect();
+        let is_row = |line: &&&str| {
+            let fields = || line.split(delimiter);
+            fields().count() >= names.len()
+                && fields().zip(&names).all(|(field, name)| field != *name)
+        };
+        // Some columns may be named by years, or not at all.
+        let has_names =
+            names.len() >= 2 && names.iter().copied().filter(is_name).count() * 2 >= names.len();
+        has_names
+            && !first.starts_with(['{', '['])
+            && rows.iter().filter(is_row).count() * 10 > rows.len() * 9
+    })
+}
+
+/// Finds out whether many small files may share a process of the map command `map`, which uses the
+/// files `scripts`.
+pub(super) fn may_share_processes(
+    input: &JobInput,
+    map: &str,
+    scripts: &BTreeSet<PathBuf>,
+    program: &CommandProgram,
+) -> bool {
+    let is_small = |file: &&InputFile| matches!(file.bytes, Some(1..=SMALL_FILE_BYTES));
+    let small: Vec<_> = input.files.iter().filter(is_small).collect();
+    if small.len() < SHARING_FILES_MIN {
+        return false;
+    }
+
+    let asks_for_file = |script: &PathBuf| {
+        fs::read_to_string(script).is_ok_and(|source| source.contains(FILE_VARIABLE))
+    };
+    let sample: Vec<_> = small.iter().copied().step_by(small.len().div_ceil(TRIAL_FILES)).collect();
+    let may_share = !map.contains(FILE_VARIABLE)
+        && !scripts.iter().any(asks_for_file)
+        && passes_trial(&sample, program) == Some(true);
+
+    let count = small.len();
+    output::remark(if may_share {
+        format!(
+            "{count} small files share map processes, as a trial on {} of them gave the same lines; \
+             --split files gives each its own",
+            sample.len()
+        )
+    } else {
+        format!(
+            "{count} small files get a map process each, as the result may depend on that; \
+             --split lines is faster if it does not"
+        )
+    });
+    may_share
+}
+
+/// Whether the map command writes the same lines, in any order, for `files` in one process as in a
+/// process for each. `None` if a run fails.
+fn passes_trial(files: &[&InputFile], program: &CommandProgram) -> Option<bool> {
+    let mut joined_input = Vec::new();
+    let mut separately = Vec::new();
+    for file in files {
+        let text = read_head(file, u64::MAX)?;
+        separately.extend(program.try_map(&text, Some(&file.path))?);
+
+        joined_input.extend_from_slice(&text);
+        if text.last().is_some_and(|&last| last != b'\n') {
+            joined_input.push(b'\n');
+        }
+    }
+    let mut together = program.try_map(&joined_input, None)?;
+
+    separately.sort_unstable();
+    together.sort_unstable();
+    // No output proves little: a filter on a table may have dropped the repeated headers by chance.
+    let is_conclusive = !together.is_empty() || !files.iter().any(|file| is_table(file));
+    Some(is_conclusive && separately == together)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_header_is_told_from_logs_prose_and_json() {
+        for text in ["city,size\nOslo,7\nRome,9\n", "country;2020\nNO;5\n", "\"a\"\t\"b\"\nx\ty\n"]
+        {
+            assert!(has_header(text), "{text}");
+        }
+        for text in [
+            "",
+            "one\ntwo\n",
+            "Well, then\nshe said\nand left, at last\n",
+            "2024-01-01,7\n2024-01-02,8\n",
+            "oar\t1\nlock\t1\n",
+            "{\"a\":1,\"b\":2}\n{\"a\":3,\"b\":4}\n",
+        ] {
+            assert!(!has_header(text), "{text}");
+        }
+    }
+}
