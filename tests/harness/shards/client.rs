@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use oarlock_linearizability::{Action, Operation};
 use oarlock_shards::{Clerk, Directory, Error};
 
+use super::client_ends::Line;
 use super::cluster::{Form, ShardCluster};
-use super::line::Line;
-use super::versions::{Call, Seen};
+use super::versioned_history::{Call, Seen};
 
 static CLIENTS_MADE: AtomicUsize = AtomicUsize::new(0);
 

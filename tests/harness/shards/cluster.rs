@@ -19,8 +19,8 @@ use oarlock_shards::{
 };
 use parking_lot::Mutex;
 
-use super::line::Line;
-use super::versions::Versions;
+use super::client_ends::Line;
+use super::versioned_history::Versions;
 use crate::harness::kv_cluster::{KvSetup, PATIENCE};
 use crate::harness::linearizable;
 use crate::harness::report::{Counters, Report};

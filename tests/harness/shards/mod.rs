@@ -2,10 +2,10 @@
 //! what clerks do, and [`versions`] checks a history of versioned puts.
 
 mod client;
+mod client_ends;
 mod cluster;
-mod line;
-mod versions;
+mod versioned_history;
 
 pub(crate) use client::{Client, Puts};
+pub(crate) use client_ends::Line;
 pub(crate) use cluster::{Form, ROOT, ShardCluster};
-pub(crate) use line::Line;
