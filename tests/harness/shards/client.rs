@@ -1,4 +1,5 @@
-//! A clerk whose calls are counted and recorded, and what the suites of 2025 do with it again and again.
+//! A clerk whose calls are counted and recorded, and the patterns of calls that the suites of 2025
+//! share.
 
 use std::iter::Sum;
 use std::sync::Arc;
@@ -9,84 +10,97 @@ use std::time::{Duration, Instant};
 use oarlock_linearizability::{Action, Operation};
 use oarlock_shards::{Clerk, Directory, Error};
 
-use super::client_ends::Line;
-use super::cluster::{Form, ShardCluster};
-use super::versioned_history::{Call, Seen};
+use super::client_ends::ClientEnds;
+use super::cluster::{RootKind, ShardCluster};
+use super::versioned_history::{CallKind, VersionedCall};
 
-static CLIENTS_MADE: AtomicUsize = AtomicUsize::new(0);
+static NEXT_CLIENT_NUMBER: AtomicUsize = AtomicUsize::new(0);
 
+/// A client in a test. Its methods panic on any error that the test does not expect.
 pub(crate) struct Client<'a> {
     cluster: &'a ShardCluster,
     pub(crate) number: usize,
-    /// Its own calls are not recorded.
+    /// Calls that a test makes directly on the clerk are not recorded.
     pub(crate) clerk: Clerk,
-    pub(crate) line: Arc<Line>,
+    pub(crate) ends: Arc<ClientEnds>,
 }
 
-/// How many versioned puts surely took effect, and how many may have.
+/// How many versioned puts certainly took effect, and how many have an unknown result.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Puts {
-    pub(crate) done: u64,
-    pub(crate) maybe: u64,
+pub(crate) struct PutCounts {
+    certain: u64,
+    unknown: u64,
 }
 
-impl Sum for Puts {
+impl Sum for PutCounts {
     fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
-        all.fold(Self::default(), |a, b| Self { done: a.done + b.done, maybe: a.maybe + b.maybe })
+        all.fold(Self::default(), |sum, counts| Self {
+            certain: sum.certain + counts.certain,
+            unknown: sum.unknown + counts.unknown,
+        })
     }
 }
 
 impl<'a> Client<'a> {
     pub(crate) fn new(cluster: &'a ShardCluster) -> Self {
-        let line = cluster.line();
-        let clerk = match cluster.form {
-            Form::Standalone => Clerk::standalone(cluster.root_ends(&line)),
-            Form::Controller => Clerk::new(cluster.controller_clerk(&line), line.connect()),
-            Form::Store => Clerk::new(cluster.controller(&line), line.connect()),
+        let ends = cluster.new_client_ends();
+        let clerk = match cluster.root_kind {
+            RootKind::Standalone => Clerk::standalone(cluster.root_ends(&ends)),
+            RootKind::Controller => Clerk::new(cluster.controller_clerk(&ends), ends.connect()),
+            RootKind::Store => Clerk::new(cluster.stored_controller(&ends), ends.connect()),
         };
-        Self { cluster, number: CLIENTS_MADE.fetch_add(1, Ordering::SeqCst), clerk, line }
+        let number = NEXT_CLIENT_NUMBER.fetch_add(1, Ordering::SeqCst);
+        Self { cluster, number, clerk, ends }
     }
 
-    /// The same client, which believes `directory` instead of the controller.
-    pub(crate) fn believing(self, directory: impl Directory) -> Self {
-        Self { clerk: Clerk::new(directory, self.line.connect()), ..self }
+    /// Makes the client look up owners in `directory`, and not at the controller.
+    pub(crate) fn with_directory(self, directory: impl Directory) -> Self {
+        Self { clerk: Clerk::new(directory, self.ends.connect()), ..self }
     }
 
-    /// The value of `key`; the empty string without one.
+    /// The value of `key`; the empty string if the key does not exist.
     pub(crate) fn get(&mut self, key: &str) -> String {
-        let found = self.get_until(key, self.cluster.deadline());
-        found.unwrap_or_else(|error| panic!("Get({key:?}): {error}"))
+        let result = self.get_until(key, self.cluster.deadline());
+        result.unwrap_or_else(|error| panic!("Get({key:?}): {error}"))
     }
 
+    /// Like [`get`](Self::get), but returns the error if there is no answer by `deadline`.
     pub(crate) fn get_until(&mut self, key: &str, deadline: Instant) -> Result<String, Error> {
-        let called = self.begin();
-        let found = text(self.clerk.get(&self.cluster.tagged(key), deadline)?.unwrap_or_default());
+        let called = self.begin_call();
+        let value = self.clerk.get(&self.cluster.tagged(key), deadline)?;
+
+        let found = into_text(value.unwrap_or_default());
         self.record(key, Action::Get { found: found.clone() }, called);
         Ok(found)
     }
 
     pub(crate) fn put(&mut self, key: &str, value: &str) {
-        let (cluster, called) = (self.cluster, self.begin());
-        let put = self.clerk.put(&cluster.tagged(key), value.as_bytes(), cluster.deadline());
-        put.unwrap_or_else(|error| panic!("Put({key:?}): {error}"));
+        let called = self.begin_call();
+        self.clerk
+            .put(&self.cluster.tagged(key), value.as_bytes(), self.cluster.deadline())
+            .unwrap_or_else(|error| panic!("Put({key:?}): {error}"));
         self.record(key, Action::Put(value.to_owned()), called);
     }
 
     pub(crate) fn append(&mut self, key: &str, value: &str) {
-        let (cluster, called) = (self.cluster, self.begin());
-        let append = self.clerk.append(&cluster.tagged(key), value.as_bytes(), cluster.deadline());
-        append.unwrap_or_else(|error| panic!("Append({key:?}): {error}"));
+        let called = self.begin_call();
+        self.clerk
+            .append(&self.cluster.tagged(key), value.as_bytes(), self.cluster.deadline())
+            .unwrap_or_else(|error| panic!("Append({key:?}): {error}"));
         self.record(key, Action::Append(value.to_owned()), called);
     }
 
-    /// The value and the version of `key`; the empty string and 0 without one.
+    /// The value and the version of `key`; the empty string and 0 if the key does not exist.
     pub(crate) fn get_versioned(&mut self, key: &str) -> (String, u64) {
-        let (cluster, called) = (self.cluster, self.begin());
-        let found = self.clerk.get_versioned(&cluster.tagged(key), cluster.deadline());
-        let found = found.unwrap_or_else(|error| panic!("Get({key:?}): {error}"));
-        let (value, version) =
-            found.map(|(value, version)| (text(value), version)).unwrap_or_default();
-        self.record_versioned(key, Seen::Got, (&value, version), called);
+        let called = self.begin_call();
+        let (value, version) = self
+            .clerk
+            .get_versioned(&self.cluster.tagged(key), self.cluster.deadline())
+            .unwrap_or_else(|error| panic!("Get({key:?}): {error}"))
+            .unwrap_or_default();
+
+        let value = into_text(value);
+        self.record_versioned(key, CallKind::Get, &value, version, called);
         (value, version)
     }
 
@@ -96,21 +110,23 @@ impl<'a> Client<'a> {
         value: &str,
         version: u64,
     ) -> Result<(), Error> {
-        let (cluster, called) = (self.cluster, self.begin());
-        let put = self.clerk.put_versioned(
-            &cluster.tagged(key),
+        let deadline = self.cluster.deadline();
+        let called = self.begin_call();
+        let result = self.clerk.put_versioned(
+            &self.cluster.tagged(key),
             value.as_bytes(),
             version,
-            cluster.deadline(),
+            deadline,
         );
-        let seen = match &put {
-            Ok(()) => Seen::Put,
-            Err(Error::UnknownResult) if Instant::now() < cluster.deadline() => Seen::Maybe,
-            Err(Error::WrongVersion | Error::NoKey) => Seen::Refused,
+
+        let kind = match &result {
+            Ok(()) => CallKind::Put,
+            Err(Error::UnknownResult) if Instant::now() < deadline => CallKind::MaybePut,
+            Err(Error::WrongVersion | Error::NoKey) => CallKind::RefusedPut,
             Err(error) => panic!("Put({key:?}, {version}): {error}"),
         };
-        self.record_versioned(key, seen, (value, version), called);
-        put
+        self.record_versioned(key, kind, value, version, called);
+        result
     }
 
     #[track_caller]
@@ -118,79 +134,88 @@ impl<'a> Client<'a> {
         assert_eq!(self.get_versioned(key), (value.to_owned(), version), "Get({key:?})");
     }
 
-    /// A put with which no other competes, so that it has taken effect even if its reply was lost.
+    /// A put that no other put competes with, so it has taken effect even if its reply was lost.
     #[track_caller]
-    pub(crate) fn put_alone(&mut self, key: &str, value: &str, version: u64) {
-        let put = self.put_versioned(key, value, version);
+    pub(crate) fn put_uncontended(&mut self, key: &str, value: &str, version: u64) {
+        let result = self.put_versioned(key, value, version);
         assert!(
-            matches!(put, Ok(()) | Err(Error::UnknownResult)),
-            "Put({key:?}, {version}): {put:?}"
+            matches!(result, Ok(()) | Err(Error::UnknownResult)),
+            "Put({key:?}, {version}): {result:?}"
         );
     }
 
-    /// Puts at `version`, and at each next one, until a put surely took effect. Returns the version after that.
-    pub(crate) fn put_surely(&mut self, key: &str, value: &str, mut version: u64) -> u64 {
+    /// Puts at `version`, and then at each following version, until a put certainly takes effect.
+    /// Returns the key's new version.
+    pub(crate) fn put_until_certain(&mut self, key: &str, value: &str, mut version: u64) -> u64 {
         while self.put_versioned(key, value, version).is_err() {
             version += 1;
         }
         version + 1
     }
 
-    /// Until `done`: puts one of `keys` at the version that it read last, reads it, and pauses.
-    pub(crate) fn race(&mut self, keys: &[String], pause: Duration, done: &AtomicBool) -> Puts {
-        let (mut puts, mut versions) = (Puts::default(), vec![0; keys.len()]);
+    /// Competes with other clients until `done` is set. Each round puts a random one of `keys` at
+    /// the version that this client read last, reads the key again, and pauses.
+    pub(crate) fn race(
+        &mut self,
+        keys: &[String],
+        pause: Duration,
+        done: &AtomicBool,
+    ) -> PutCounts {
+        let mut counts = PutCounts::default();
+        let mut versions = vec![0; keys.len()];
         while !done.load(Ordering::SeqCst) {
-            let i = self.cluster.random.below(keys.len());
-            let value = format!("client {} at {}", self.number, versions[i]);
-            match self.put_versioned(&keys[i], &value, versions[i]) {
-                Ok(()) => puts.done += 1,
-                Err(Error::UnknownResult) => puts.maybe += 1,
+            let chosen = self.cluster.random.below(keys.len());
+            let key = &keys[chosen];
+            let version = versions[chosen];
+
+            let value = format!("client {} at {version}", self.number);
+            match self.put_versioned(key, &value, version) {
+                Ok(()) => counts.certain += 1,
+                Err(Error::UnknownResult) => counts.unknown += 1,
                 Err(error) => assert_eq!(error, Error::WrongVersion),
             }
-            (_, versions[i]) = self.get_versioned(&keys[i]);
+
+            (_, versions[chosen]) = self.get_versioned(key);
             thread::sleep(pause);
         }
-        puts
+        counts
     }
 
-    /// Checks that the versions of `keys` add up to the puts that took effect.
+    /// Checks that the versions of `keys` add up to the number of puts that took effect.
     #[track_caller]
-    pub(crate) fn check_puts(&mut self, keys: &[String], puts: Puts) {
+    pub(crate) fn check_puts(&mut self, keys: &[String], counts: PutCounts) {
         let sum: u64 = keys.iter().map(|key| self.get_versioned(key).1).sum();
-        assert!(
-            (puts.done..=puts.done + puts.maybe).contains(&sum),
-            "{sum} versions after {puts:?}"
-        );
+        let possible = counts.certain..=counts.certain + counts.unknown;
+        assert!(possible.contains(&sum), "the versions add up to {sum} after {counts:?}");
     }
 
-    fn begin(&self) -> Duration {
+    /// Counts a call, and returns the time at which it begins.
+    fn begin_call(&self) -> Duration {
         self.cluster.operations.fetch_add(1, Ordering::SeqCst);
         self.cluster.began.elapsed()
     }
 
     fn record(&self, key: &str, action: Action, called: Duration) {
-        let (key, returned) = (key.to_owned(), Some(self.cluster.began.elapsed()));
-        self.cluster.history.lock().push(Operation {
-            client: self.number,
-            key,
-            action,
-            called,
-            returned,
-        });
+        let returned = Some(self.cluster.began.elapsed());
+        let key = key.to_owned();
+        let operation = Operation { client: self.number, key, action, called, returned };
+        self.cluster.history.lock().push(operation);
     }
 
     fn record_versioned(
         &self,
         key: &str,
-        seen: Seen,
-        (value, version): (&str, u64),
+        kind: CallKind,
+        value: &str,
+        version: u64,
         called: Duration,
     ) {
-        let (value, returned) = (value.to_owned(), self.cluster.began.elapsed());
-        self.cluster.versions.lock().push(key, Call { seen, value, version, called, returned });
+        let returned = self.cluster.began.elapsed();
+        let call = VersionedCall { kind, value: value.to_owned(), version, called, returned };
+        self.cluster.versioned_history.lock().push(key, call);
     }
 }
 
-fn text(value: Vec<u8>) -> String {
-    String::from_utf8(value).expect("values of the suites are text")
+fn into_text(value: Vec<u8>) -> String {
+    String::from_utf8(value).expect("the suites write only text")
 }

@@ -1,6 +1,8 @@
-//! Several Raft clusters on one network: the *root*, which is the controller or a standalone group, and the groups.
+//! Several Raft clusters on one simulated network: the groups, and the *root*, which is the
+//! controller or a standalone group.
 //!
-//! Server `i` of group `g` is called `10 g + i`, in the network and in traces; the root is group 0.
+//! The root is group 0. Server `i` of group `g` has the number `10 * g + i`, both in the network
+//! and in traces.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -11,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use oarlock_kvserver::{KvOptions, key_slot};
 use oarlock_linearizability::History;
-use oarlock_raft::{Cluster, PeerId, Raft, ReplicatedOptions};
+use oarlock_raft::{Cluster, PeerId, Raft, ReplicatedOptions, StateMachine as _};
 use oarlock_rpc::{End, Service};
 use oarlock_shards::{
     Change, Config, Controller, ControllerClerk, ControllerServer, Group, GroupId, GroupServer,
@@ -19,8 +21,8 @@ use oarlock_shards::{
 };
 use parking_lot::Mutex;
 
-use super::client_ends::Line;
-use super::versioned_history::Versions;
+use super::client_ends::ClientEnds;
+use super::versioned_history::VersionedHistory;
 use crate::harness::kv_cluster::{KvSetup, PATIENCE};
 use crate::harness::linearizable;
 use crate::harness::report::{Counters, Report};
@@ -29,14 +31,42 @@ use crate::harness::servers::{Origin, Peer, Servers};
 pub(crate) const ROOT: u64 = 0;
 const GROUP_SERVERS: usize = 3;
 
-/// What the root is.
+/// The number of shards in the labs of each year.
+const SHARDS_2022: u16 = 10;
+const SHARDS_2025: u16 = 12;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The number of the first server of `group`.
+fn first_server_of(group: u64) -> u64 {
+    10 * group
+}
+
+/// For each of `shards` shards, a hash tag whose slot lies in that shard.
+fn tags_by_shard(shards: u16) -> Vec<String> {
+    let config = Config::new(shards).unwrap();
+    let tag_in = |shard| {
+        let mut tags = (0..1000).map(|number| format!("{{{number}}}"));
+        tags.find(|tag| config.shard_of(key_slot(tag.as_bytes())) == shard).unwrap()
+    };
+    (0..shards).map(tag_in).collect()
+}
+
+/// The 32-bit FNV-1a hash of `key`.
+fn fnv1a(key: &str) -> u32 {
+    const OFFSET_BASIS: u32 = 2_166_136_261;
+    const PRIME: u32 = 16_777_619;
+    key.bytes().fold(OFFSET_BASIS, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(PRIME))
+}
+
+/// The service that the root's servers run.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Form {
-    /// The one group, which has all keys.
+pub(crate) enum RootKind {
+    /// A standalone group, which holds all keys.
     Standalone,
-    /// The replicated controller of 2022, with 10 shards.
+    /// The replicated controller of 2022.
     Controller,
-    /// The store in which the controllers of 2025 keep their state, with 12 shards.
+    /// The store in which the controllers of 2025 keep their state.
     Store,
 }
 
@@ -68,16 +98,18 @@ impl Peer for Server {
     }
 }
 
-/// The cluster of one test; as [`Servers`], its root. Ends with [`ShardCluster::end`].
+/// The cluster of one test. It dereferences to the [`Servers`] of the root. A test must finish with
+/// [`ShardCluster::end`].
 pub(crate) struct ShardCluster {
-    pub(super) form: Form,
+    pub(super) root_kind: RootKind,
     pub(crate) setup: KvSetup,
     pub(super) began: Instant,
-    /// For each shard a tag whose slot is in it.
+    /// For each shard, a hash tag whose slot lies in that shard.
     tags: Vec<String>,
+    /// The number of calls that clients have made.
     pub(super) operations: AtomicU64,
     pub(super) history: Mutex<History>,
-    pub(super) versions: Mutex<Versions>,
+    pub(super) versioned_history: Mutex<VersionedHistory>,
     report: Report,
     groups: Mutex<BTreeMap<u64, Arc<Servers<Server>>>>,
     root: Arc<Servers<Server>>,
@@ -85,21 +117,21 @@ pub(crate) struct ShardCluster {
 
 impl ShardCluster {
     /// Starts the root, with as many servers as `setup` says.
-    pub(crate) fn new(form: Form, setup: KvSetup) -> Self {
+    pub(crate) fn new(root_kind: RootKind, setup: KvSetup) -> Self {
         let root = Arc::new(Servers::new(setup.name, setup.servers, setup.reliable));
-        let config = Config::new(if form == Form::Controller { 10 } else { 12 }).unwrap();
-        let tag = |shard| {
-            let mut tags = (0..1000).map(|number| format!("{{{number}}}"));
-            tags.find(|tag| config.shard_of(key_slot(tag.as_bytes())) == shard).unwrap()
+        let shards = match root_kind {
+            RootKind::Controller => SHARDS_2022,
+            RootKind::Standalone | RootKind::Store => SHARDS_2025,
         };
+
         let cluster = Self {
-            form,
+            root_kind,
             setup,
             began: Instant::now(),
-            tags: (0..config.shards()).map(tag).collect(),
+            tags: tags_by_shard(shards),
             operations: AtomicU64::new(0),
             history: Mutex::default(),
-            versions: Mutex::default(),
+            versioned_history: Mutex::default(),
             report: Report::begin(setup.name, setup.servers, root.seed, Counters::default()),
             groups: Mutex::new([(ROOT, Arc::clone(&root))].into()),
             root,
@@ -108,62 +140,70 @@ impl ShardCluster {
         cluster
     }
 
-    /// The test has passed, if all that its clerks saw is linearizable, and no thread lives on.
+    /// Ends the test. It passes if the history of its clients is linearizable, and if no thread
+    /// outlives the servers.
     #[track_caller]
     pub(crate) fn end(&self) {
-        self.versions.lock().check().unwrap_or_else(|why| panic!("not linearizable: {why}"));
+        if let Err(reason) = self.versioned_history.lock().check() {
+            panic!("not linearizable: {reason}");
+        }
         let undecided = linearizable::check(&self.history.lock(), self.setup.name, self.seed);
-        let (rpcs, ops) = (self.network.total_count(), self.operations.load(Ordering::SeqCst));
+
+        let rpcs = self.network.total_count();
+        let ops = self.operations.load(Ordering::SeqCst);
         self.groups.lock().clear();
         self.root.end();
+
         self.report.kv_passed(Counters { rpcs, ops, ..Counters::default() });
-        if let Some(line) = undecided {
-            println!("{line}");
+        if let Some(notice) = undecided {
+            println!("{notice}");
         }
     }
 
-    /// When clerks give up: shortly before the watchdog bites.
+    /// The deadline of all calls, which is shortly before the watchdog aborts the test.
     pub(crate) fn deadline(&self) -> Instant {
         self.began + PATIENCE
     }
 
-    /// Waits until `look` finds something.
+    /// Polls until `poll` returns a value. `what` names that value in the failure message.
     #[track_caller]
-    pub(crate) fn wait_for<T>(&self, what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+    pub(crate) fn wait_for<T>(&self, what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
         loop {
-            if let Some(found) = look() {
+            if let Some(found) = poll() {
                 return found;
             }
-            assert!(Instant::now() < self.deadline(), "waited in vain for {what}");
-            thread::sleep(Duration::from_millis(20));
+            assert!(Instant::now() < self.deadline(), "timed out waiting for {what}");
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
     /// The shard that the labs give `key`: by its first byte in 2022, by FNV-1a in 2025.
     pub(crate) fn shard_of(&self, key: &str) -> u16 {
-        let fnv = |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(16_777_619);
-        let number = match self.form {
-            Form::Controller => key.bytes().next().map_or(0, u32::from),
-            Form::Standalone | Form::Store => key.bytes().fold(2_166_136_261, fnv),
+        let number = match self.root_kind {
+            RootKind::Controller => key.bytes().next().map_or(0, u32::from),
+            RootKind::Standalone | RootKind::Store => fnv1a(key),
         };
         (number as usize % self.tags.len()) as u16
     }
 
-    /// The key, behind a tag that puts it into the shard that the labs give it.
+    /// `key` prefixed with a hash tag that puts it into the shard that the labs give it.
     pub(super) fn tagged(&self, key: &str) -> Vec<u8> {
         format!("{}{key}", self.tags[usize::from(self.shard_of(key))]).into_bytes()
     }
 
-    /// The servers of `group`; nothing runs at those of a new one.
+    /// The servers of `group`. The first call for a group creates them, without starting them.
     pub(crate) fn group(&self, group: u64) -> Arc<Servers<Server>> {
-        let make = || Arc::new(self.root.beside(10 * group as usize, GROUP_SERVERS));
-        Arc::clone(self.groups.lock().entry(group).or_insert_with(make))
+        let create = || Arc::new(self.root.beside(first_server_of(group) as usize, GROUP_SERVERS));
+        Arc::clone(self.groups.lock().entry(group).or_insert_with(create))
     }
 
     /// The change by which `groups` join.
     pub(crate) fn joining(groups: &[u64]) -> Change {
-        let servers = |group| (10 * group..).take(GROUP_SERVERS).map(|i: u64| i.to_string());
-        Change::Join(groups.iter().map(|&g| (GroupId(g), servers(g).collect())).collect())
+        let servers =
+            |group| (first_server_of(group)..).take(GROUP_SERVERS).map(|number| number.to_string());
+        Change::Join(
+            groups.iter().map(|&group| (GroupId(group), servers(group).collect())).collect(),
+        )
     }
 
     /// The change by which `groups` leave.
@@ -175,46 +215,33 @@ impl ShardCluster {
         (0..self.group(group).n).for_each(|i| self.start_server(group, i));
     }
 
-    pub(crate) fn shut_group(&self, group: u64) {
+    pub(crate) fn crash_group(&self, group: u64) {
         let servers = self.group(group);
         (0..servers.n).for_each(|i| servers.crash1(i));
     }
 
-    /// Starts server `i` of `group` from what it had persisted, and connects it.
+    /// Starts server `i` of `group` from its persisted state, and connects it to the network.
     pub(crate) fn start_server(&self, group: u64, i: usize) {
         let servers = self.group(group);
         servers.start_with(i, |Origin { ends, persister, seed, .. }| {
-            let me = PeerId(10 * group + i as u64);
-            let members = Cluster::of(me, (10 * group..).map(PeerId).zip(ends).collect());
-            let KvOptions { mut raft, snapshot_log_bytes, snapshot_log_bytes_max, .. } =
-                KvOptions::lab(self.setup.maxraftstate);
-            raft.seed = seed;
-            if servers.n == 1 {
-                // A single server has no messages to save by lingering.
-                raft.linger = Duration::ZERO;
-            }
-            let options = ReplicatedOptions {
-                raft,
-                snapshot_log_bytes,
-                snapshot_log_bytes_max,
-                timeout: PATIENCE,
-            };
-            let started = if group == ROOT && self.form == Form::Controller {
-                let machine = Controller::new(self.tags.len() as u16).unwrap();
-                ControllerServer::open(
-                    me,
-                    members,
-                    persister,
-                    machine,
-                    options,
-                    self.line().connect(),
-                )
-                .map(|server| (server.services(), Server::Controller(server)))
+            let me = PeerId(first_server_of(group) + i as u64);
+            let peers = (first_server_of(group)..).map(PeerId).zip(ends).collect();
+            let members = Cluster::of(me, peers);
+
+            let mut options = self.options(servers.n);
+            options.raft.seed = seed;
+
+            let started = if group == ROOT && self.root_kind == RootKind::Controller {
+                let machine = Controller::new(self.shards()).unwrap();
+                let connect = self.new_client_ends().connect();
+                ControllerServer::open(me, members, persister, machine, options, connect)
+                    .map(|server| (server.services(), Server::Controller(server)))
             } else {
-                let make = if group == ROOT { Group::standalone } else { Group::new };
-                GroupServer::open(me, members, persister, make(GroupId(group)), options)
+                let new_group = if group == ROOT { Group::standalone } else { Group::new };
+                GroupServer::open(me, members, persister, new_group(GroupId(group)), options)
                     .map(|server| (server.services(), Server::Group(server)))
             };
+
             let (services, server) =
                 started.unwrap_or_else(|error| panic!("S{me} does not start: {error}"));
             (server, Arc::new(services) as Arc<dyn Service>)
@@ -222,48 +249,63 @@ impl ShardCluster {
         servers.connect(i);
     }
 
-    /// Waits until a server of `group` leads.
-    pub(crate) fn leader(&self, group: u64) -> usize {
-        let servers = self.group(group);
-        let leads = |i| {
-            let (term, leads) = servers.peer(i)?.raft().get_state();
-            leads.then_some((term, i))
-        };
-        self.wait_for("a leader", || (0..servers.n).filter_map(leads).max()).1
+    /// The labs' options for a member of a group of `group_size` servers.
+    fn options(&self, group_size: usize) -> ReplicatedOptions {
+        let KvOptions { mut raft, snapshot_log_bytes, snapshot_log_bytes_max, .. } =
+            KvOptions::lab(self.setup.maxraftstate);
+        if group_size == 1 {
+            // Lingering saves messages to followers, and a single server has none.
+            raft.linger = Duration::ZERO;
+        }
+        ReplicatedOptions { raft, snapshot_log_bytes, snapshot_log_bytes_max, timeout: PATIENCE }
     }
 
-    /// How long a snapshot of `group` would be now, in bytes.
+    fn shards(&self) -> u16 {
+        self.tags.len() as u16
+    }
+
+    /// Waits until a server of `group` leads, and returns its index. Of several servers that
+    /// believe they lead, the one with the highest term counts.
+    pub(crate) fn leader(&self, group: u64) -> usize {
+        let servers = self.group(group);
+        let term_if_leader = |i| {
+            let (term, is_leader) = servers.peer(i)?.raft().get_state();
+            is_leader.then_some((term, i))
+        };
+        let (_term, leader) =
+            self.wait_for("a leader", || (0..servers.n).filter_map(term_if_leader).max());
+        leader
+    }
+
+    /// The size in bytes that a snapshot of `group` would have now.
     pub(crate) fn state_size(&self, group: u64) -> usize {
-        self.wait_for("a leader that reads", || {
-            match self.group(group).peer(self.leader(group))? {
-                Server::Group(server) => server
-                    .replicated()
-                    .read(|state| oarlock_raft::StateMachine::snapshot(state).len())
-                    .ok(),
-                Server::Controller(_) => panic!("the controller is no group"),
-            }
+        self.wait_for("a leader that answers a read", || {
+            let Server::Group(leader) = self.group(group).peer(self.leader(group))? else {
+                panic!("the controller is not a group");
+            };
+            leader.replicated().read(|state| state.snapshot().len()).ok()
         })
     }
 
-    /// A new client's line.
-    pub(crate) fn line(&self) -> Arc<Line> {
-        Line::new(&self.network)
+    /// An empty set of ends for a new client.
+    pub(crate) fn new_client_ends(&self) -> Arc<ClientEnds> {
+        ClientEnds::new(&self.network)
     }
 
-    /// Ends to the root, from a random server on.
-    pub(super) fn root_ends(&self, line: &Line) -> Vec<Arc<dyn End>> {
+    /// Creates an end to each server of the root, beginning with a random one.
+    pub(super) fn root_ends(&self, ends: &ClientEnds) -> Vec<Arc<dyn End>> {
         let first = self.random.below(self.n);
-        (first..first + self.n).map(|i| line.end_to(&(i % self.n).to_string())).collect()
+        (first..first + self.n).map(|i| ends.end_to(&(i % self.n).to_string())).collect()
     }
 
-    /// A clerk of the replicated controller; it works while `line` lives.
-    pub(crate) fn controller_clerk(&self, line: &Line) -> ControllerClerk {
-        ControllerClerk::new(self.root_ends(line))
+    /// A clerk of the replicated controller; it works until `ends` is dropped.
+    pub(crate) fn controller_clerk(&self, ends: &ClientEnds) -> ControllerClerk {
+        ControllerClerk::new(self.root_ends(ends))
     }
 
-    /// A controller of 2025.
-    pub(crate) fn controller(&self, line: &Arc<Line>) -> StoredController {
-        StoredController::new(self.tags.len() as u16, self.root_ends(line), line.connect()).unwrap()
+    /// A controller of 2025, which keeps its state in the root.
+    pub(crate) fn stored_controller(&self, ends: &Arc<ClientEnds>) -> StoredController {
+        StoredController::new(self.shards(), self.root_ends(ends), ends.connect()).unwrap()
     }
 }
 

@@ -1,11 +1,15 @@
-//! Clusters of `oarlock-shards`: [`cluster`] runs the servers, [`line`] connects clients with them, [`client`] records
-//! what clerks do, and [`versions`] checks a history of versioned puts.
+//! The test harness for `oarlock-shards`.
+//!
+//! - [`cluster`] runs the controller and the groups.
+//! - [`client_ends`] connects a client to them, and can cut it off.
+//! - [`client`] records the calls of a clerk.
+//! - [`versioned_history`] checks that the recorded versioned calls are linearizable.
 
 mod client;
 mod client_ends;
 mod cluster;
 mod versioned_history;
 
-pub(crate) use client::{Client, Puts};
-pub(crate) use client_ends::Line;
-pub(crate) use cluster::{Form, ROOT, ShardCluster};
+pub(crate) use client::{Client, PutCounts};
+pub(crate) use client_ends::ClientEnds;
+pub(crate) use cluster::{ROOT, RootKind, ShardCluster};

@@ -1,74 +1,99 @@
-//! Whether a history of versioned puts is linearizable.
+//! Checks whether a history of versioned gets and puts is linearizable.
 //!
-//! Versions give the order of the puts, so there is nothing to search, and the check never runs out of time. Each call
-//! says of some versions how early or how late they can have come into being, and these moments must ascend. A refused
-//! put counts only if its version is known to have existed before the call, as the version of a get has.
+//! The versions already give the order of the puts, so the check needs no search and cannot run out
+//! of time. The calls bound the moment at which each version was created, from below and from
+//! above. The history is linearizable if ascending moments fit within those bounds.
+//!
+//! A refused put gives a bound only if its version is known to have existed before the call, as is
+//! the case for a version that a get has returned.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// The creation time of a version that was never created.
+const NEVER: Duration = Duration::MAX;
+
+/// The kind of a call, with its result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Seen {
-    /// A get found this value and version.
-    Got,
-    /// A put of this value at this version took effect,
+pub(super) enum CallKind {
+    /// A get that returned the call's value and version.
+    Get,
+    /// A put of the call's value at the call's version, which took effect.
     Put,
-    /// may have,
-    Maybe,
-    /// or did not.
-    Refused,
+    /// A put whose result is unknown.
+    MaybePut,
+    /// A put that was refused because the key had another version.
+    RefusedPut,
 }
 
 #[derive(Debug)]
-pub(super) struct Call {
-    pub(super) seen: Seen,
+pub(super) struct VersionedCall {
+    pub(super) kind: CallKind,
     pub(super) value: String,
     pub(super) version: u64,
     pub(super) called: Duration,
     pub(super) returned: Duration,
 }
 
-/// The calls of each key, by the version that they name.
+/// The calls on each key, indexed by the version that they name.
 #[derive(Default)]
-pub(super) struct Versions(BTreeMap<String, Vec<Vec<Call>>>);
+pub(super) struct VersionedHistory(BTreeMap<String, Vec<Vec<VersionedCall>>>);
 
-impl Versions {
-    pub(super) fn push(&mut self, key: &str, call: Call) {
-        let (by_version, version) =
-            (self.0.entry(key.to_owned()).or_default(), call.version as usize);
+impl VersionedHistory {
+    pub(super) fn push(&mut self, key: &str, call: VersionedCall) {
+        let by_version = self.0.entry(key.to_owned()).or_default();
+        let version = call.version as usize;
+
+        // A put may have created the next version, so that one is checked too.
         by_version.resize_with(by_version.len().max(version + 2), Vec::new);
         by_version[version].push(call);
     }
 
+    /// An error names the first key whose history is not linearizable, and the reason.
     pub(super) fn check(&self) -> Result<(), String> {
-        self.0
-            .iter()
-            .try_for_each(|(key, calls)| check(calls).map_err(|why| format!("{key:?}: {why}")))
+        for (key, by_version) in &self.0 {
+            check_key(by_version).map_err(|reason| format!("{key:?}: {reason}"))?;
+        }
+        Ok(())
     }
 }
 
-fn check(by_version: &[Vec<Call>]) -> Result<(), String> {
+fn check_key(by_version: &[Vec<VersionedCall>]) -> Result<(), String> {
+    use CallKind::{Get, MaybePut, Put, RefusedPut};
     let calls =
-        |version: usize, seen| by_version[version].iter().filter(move |call| call.seen == seen);
-    // Between these the version before came into being; `MAX` stands for never.
-    let (mut earliest, mut latest) = (Duration::ZERO, Duration::ZERO);
+        |version: usize, kind| by_version[version].iter().filter(move |call| call.kind == kind);
+
+    // The bounds of the moment at which the version that was checked last was created.
+    let mut earliest = Duration::ZERO;
+    let mut latest = Duration::ZERO;
+
     for version in 1..by_version.len() {
-        let before = version - 1;
-        let sure: Vec<_> = calls(before, Seen::Put).collect();
-        let makers = match sure.len() {
-            0 => calls(before, Seen::Maybe).collect(),
-            1 => sure,
-            _ => return Err(format!("several puts made version {version}: {sure:?}")),
+        let previous = version - 1;
+
+        let successful_puts: Vec<_> = calls(previous, Put).collect();
+        let possible_creators = match successful_puts.len() {
+            0 => calls(previous, MaybePut).collect(),
+            1 => successful_puts,
+            _ => return Err(format!("several puts made version {version}: {successful_puts:?}")),
         };
-        let fits = |put: &&Call| calls(version, Seen::Got).all(|get| get.value == put.value);
-        let made = makers.into_iter().filter(fits).map(|put| put.called).min();
-        let still_old = calls(before, Seen::Got).map(|get| get.called);
-        earliest = still_old.fold(earliest.max(made.unwrap_or(Duration::MAX)), Duration::max);
-        let refused = calls(before, Seen::Refused).filter(|put| put.called > latest);
-        let witnesses = refused.chain(calls(before, Seen::Put)).chain(calls(version, Seen::Got));
-        latest = witnesses.map(|call| call.returned).min().unwrap_or(Duration::MAX);
+
+        // The version was created after a put with the right value began, and after the last get
+        // began that still found the previous version.
+        let first_put_began = possible_creators
+            .into_iter()
+            .filter(|put| calls(version, Get).all(|get| get.value == put.value))
+            .map(|put| put.called)
+            .min();
+        earliest = earliest.max(first_put_began.unwrap_or(NEVER));
+        earliest = calls(previous, Get).map(|get| get.called).fold(earliest, Duration::max);
+
+        // It was created before the first call returned that proves its existence.
+        let refused = calls(previous, RefusedPut).filter(|put| put.called > latest);
+        let witnesses = refused.chain(calls(previous, Put)).chain(calls(version, Get));
+        latest = witnesses.map(|call| call.returned).min().unwrap_or(NEVER);
+
         if earliest > latest {
-            let around = &by_version[before..=version];
+            let around = &by_version[previous..=version];
             return Err(format!("version {version} is seen at {latest:?}, too early: {around:?}"));
         }
     }
@@ -77,27 +102,32 @@ fn check(by_version: &[Vec<Call>]) -> Result<(), String> {
 
 #[test]
 fn wrong_histories_of_versions_are_found() {
-    use Seen::{Got, Maybe, Put, Refused};
-    let holds = |calls: &[(Seen, &str, u64)]| {
-        let mut versions = Versions::default();
-        for (at, &(seen, value, version)) in (1..).zip(calls) {
-            let (value, called) = (value.to_owned(), Duration::from_secs(at));
-            versions.push("k", Call { seen, value, version, called, returned: called });
+    use CallKind::{Get, MaybePut, Put, RefusedPut};
+
+    // The calls happen one after the other, a second apart.
+    let is_valid = |calls: &[(CallKind, &str, u64)]| {
+        let mut history = VersionedHistory::default();
+        for (second, &(kind, value, version)) in (1..).zip(calls) {
+            let value = value.to_owned();
+            let time = Duration::from_secs(second);
+            history.push("k", VersionedCall { kind, value, version, called: time, returned: time });
         }
-        versions.check().is_ok()
+        history.check().is_ok()
     };
-    assert!(holds(&[
-        (Got, "", 0),
+
+    assert!(is_valid(&[
+        (Get, "", 0),
         (Put, "a", 0),
-        (Refused, "b", 0),
-        (Maybe, "c", 1),
-        (Got, "c", 2)
+        (RefusedPut, "b", 0),
+        (MaybePut, "c", 1),
+        (Get, "c", 2)
     ]));
-    assert!(holds(&[(Refused, "a", 1), (Maybe, "a", 0), (Got, "", 0)]));
-    assert!(!holds(&[(Put, "a", 0), (Got, "", 0)]), "a stale read");
-    assert!(!holds(&[(Put, "a", 0), (Put, "b", 0)]), "a lost put");
-    assert!(!holds(&[(Put, "a", 0), (Got, "b", 1)]), "a value that was not put");
-    assert!(!holds(&[(Got, "a", 1), (Put, "a", 0)]), "a value before its put");
-    assert!(!holds(&[(Put, "a", 0), (Got, "a", 2)]), "a put that counts twice");
-    assert!(!holds(&[(Put, "a", 0), (Refused, "b", 1)]), "a refusal without cause");
+    assert!(is_valid(&[(RefusedPut, "a", 1), (MaybePut, "a", 0), (Get, "", 0)]));
+
+    assert!(!is_valid(&[(Put, "a", 0), (Get, "", 0)]), "a stale read");
+    assert!(!is_valid(&[(Put, "a", 0), (Put, "b", 0)]), "a lost put");
+    assert!(!is_valid(&[(Put, "a", 0), (Get, "b", 1)]), "a value that was not put");
+    assert!(!is_valid(&[(Get, "a", 1), (Put, "a", 0)]), "a value before its put");
+    assert!(!is_valid(&[(Put, "a", 0), (Get, "a", 2)]), "a put that took effect twice");
+    assert!(!is_valid(&[(Put, "a", 0), (RefusedPut, "b", 1)]), "a refusal without cause");
 }

@@ -1,4 +1,5 @@
-//! What the tests of 2025 are made of: a store for the controllers, groups that come and go, and sixty keys.
+//! The fixture of the tests of 2025: a store for the controllers, groups that join and leave, and
+//! sixty keys with known values.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use oarlock_shards::{Change, Config, Directory, Error, GroupId, StoredController
 
 use super::checks::served_without;
 use crate::harness::KvSetup;
-use crate::harness::shards::{Client, Form, Line, ShardCluster};
+use crate::harness::shards::{Client, ClientEnds, RootKind, ShardCluster};
 use crate::sleep;
 use crate::versioned::scenario::{keys, race};
 
@@ -18,15 +19,15 @@ use crate::versioned::scenario::{keys, race};
 pub(super) const FIRST: u64 = 1;
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 const KEYS: usize = 60;
-/// So many clients share the work of putting or checking all keys.
-const HANDS: usize = 6;
-const AFTER_CHANGE: Duration = Duration::from_millis(200);
-/// Racing clients pause for so long, or they would keep a core busy for up to a minute.
+/// This many clients share the work of putting or checking all keys.
+const PARALLEL_CLIENTS: usize = 6;
+const PAUSE_AFTER_CHANGE: Duration = Duration::from_millis(200);
+/// Racing clients pause between rounds, or they would keep a core busy for up to a minute.
 const RACE_PAUSE: Duration = Duration::from_millis(20);
 
 pub(super) struct Lab {
     cluster: ShardCluster,
-    /// Keys and values; each has version 1.
+    /// The keys with their values. Every key has version 1.
     data: Vec<(String, String)>,
     next_group: AtomicU64,
 }
@@ -40,24 +41,26 @@ impl Deref for Lab {
 }
 
 impl Lab {
-    /// The first group, with all shards and the keys.
+    /// Starts the store and the first group, and writes the keys.
     pub(super) fn new(name: &'static str, reliable: bool) -> Self {
         Self::with(KvSetup { name, servers: 1, reliable, maxraftstate: None }, 20)
     }
 
+    /// Like [`new`](Self::new), with values of `value_len` bytes.
     pub(super) fn with(setup: KvSetup, value_len: usize) -> Self {
-        let cluster = ShardCluster::new(Form::Store, setup);
+        let cluster = ShardCluster::new(RootKind::Store, setup);
         let data =
             keys(KEYS).into_iter().map(|key| (key, cluster.random.text(value_len))).collect();
         let lab = Self { cluster, data, next_group: AtomicU64::new(FIRST) };
         lab.join_new(1);
-        lab.each_key(|client, key, value| client.put_alone(key, value, 0));
+        lab.each_key(|client, key, value| client.put_uncontended(key, value, 0));
         lab
     }
 
+    /// Calls `act` with each key and its value, from several clients in parallel.
     fn each_key(&self, act: fn(&mut Client<'_>, &str, &str)) {
         thread::scope(|scope| {
-            for share in self.data.chunks(KEYS / HANDS) {
+            for share in self.data.chunks(KEYS / PARALLEL_CLIENTS) {
                 scope.spawn(move || {
                     let mut client = Client::new(self);
                     for (key, value) in share {
@@ -73,26 +76,31 @@ impl Lab {
     }
 
     pub(super) fn check(&self, client: &mut Client<'_>, key: usize) {
-        client.check_versioned(&self.data[key].0, &self.data[key].1, 1);
+        let (key, value) = &self.data[key];
+        client.check_versioned(key, value, 1);
     }
 
-    /// The keys that one of `groups` owns in `config`.
+    /// The indexes of the keys that one of `groups` owns in `config`.
     pub(super) fn keys_of(&self, config: &Config, groups: &[u64]) -> Vec<usize> {
         let owner = |key: usize| config.owner(self.shard_of(&self.data[key].0));
         (0..KEYS).filter(|&key| owner(key).is_some_and(|owner| groups.contains(&owner.0))).collect()
     }
 
-    /// Checks that the keys of `group` are not served while it is down, and all keys afterwards.
+    /// Checks that the keys of `group` are not served while it is down, and that all keys are
+    /// served afterwards.
     pub(super) fn check_shutdown(&self, group: u64) {
-        let own = self.keys_of(&self.query(), &[group]);
+        let owned = self.keys_of(&self.query(), &[group]);
         let served = served_without(self, group, KEYS, |client, key| self.check(client, key));
-        assert!(!own.is_empty(), "group {group} has no key");
-        assert!(!served.iter().any(|key| own.contains(key)), "{served:?} are served, {own:?} down");
+        assert!(!owned.is_empty(), "group {group} has no key");
+        assert!(
+            !served.iter().any(|key| owned.contains(key)),
+            "{served:?} were served, although the owner of {owned:?} was down"
+        );
         self.check_all();
     }
 
     pub(super) fn new_controller(&self) -> StoredController {
-        self.controller(&self.line())
+        self.stored_controller(&self.new_client_ends())
     }
 
     pub(super) fn query(&self) -> Config {
@@ -104,22 +112,27 @@ impl Lab {
     }
 
     /// Waits until a controller has begun a change; returns the configuration that it leads to.
-    pub(super) fn pending(&self) -> Config {
+    pub(super) fn wait_for_change(&self) -> Config {
         let mut observer = self.new_controller();
         self.wait_for("a change", || observer.placement(self.deadline()).unwrap().next)
     }
 
-    /// Starts a group that has not joined.
+    /// Starts a new group, which has not joined yet, and returns its number.
     pub(super) fn new_group(&self) -> u64 {
         let group = self.next_group.fetch_add(1, Ordering::SeqCst);
         self.start_group(group);
         group
     }
 
-    pub(super) fn change(&self, by: &mut StoredController, change: &Change) -> Result<(), Error> {
+    /// Makes `change` through `controller`, and waits for its moves.
+    pub(super) fn change(
+        &self,
+        controller: &mut StoredController,
+        change: &Change,
+    ) -> Result<(), Error> {
         log::debug!(target: "TEST", "{change:?}");
-        let next = by.query(self.deadline())?.changed(change)?;
-        by.change_to(&next, self.deadline())
+        let next = controller.query(self.deadline())?.changed(change)?;
+        controller.change_to(&next, self.deadline())
     }
 
     pub(super) fn join(&self, group: u64) {
@@ -130,46 +143,50 @@ impl Lab {
         self.change(&mut self.new_controller(), &ShardCluster::leaving(&[group])).unwrap();
     }
 
-    /// Starts so many groups, and joins one after the other.
+    /// Starts `count` groups, and lets them join one after the other.
     pub(super) fn join_new(&self, count: usize) -> Vec<u64> {
         let groups: Vec<u64> = (0..count).map(|_| self.new_group()).collect();
         for &group in &groups {
             self.join(group);
-            sleep(AFTER_CHANGE);
+            sleep(PAUSE_AFTER_CHANGE);
         }
         groups
     }
 
-    /// Has one group after the other leave, and shuts it down.
+    /// Lets one of `groups` after the other leave, and shuts it down.
     pub(super) fn retire(&self, groups: &[u64]) {
         for &group in groups {
             self.leave(group);
-            self.shut_group(group);
-            sleep(AFTER_CHANGE);
+            self.crash_group(group);
+            sleep(PAUSE_AFTER_CHANGE);
         }
     }
 
-    /// Has `clients` race on a key in each shard during `meanwhile`, and for `time` at least.
+    /// Runs `meanwhile` while `clients` clients race on one key in each shard. The race lasts at
+    /// least `time`.
     pub(super) fn race_during(&self, clients: usize, time: Duration, meanwhile: impl FnOnce()) {
         let key_in =
             |shard| (0..1000).map(|i| format!("r{i}")).find(|key| self.shard_of(key) == shard);
         let keys: Vec<String> = (0..).map_while(key_in).collect();
+
         let began = Instant::now();
         let puts = race(self, clients, &keys, RACE_PAUSE, |_| {
             meanwhile();
             sleep(time.saturating_sub(began.elapsed()));
         });
+
         Client::new(self).check_puts(&keys, puts);
         self.check_all();
     }
 
-    /// So many times: a controller is cut off in the middle of a change, and another must finish that. With `reconnects`
-    /// the old controller comes back after each round, else after the last.
+    /// In each of `rounds`, cuts a controller off in the middle of a change, and checks that a new
+    /// controller finishes the change. With `reconnects`, each old controller comes back at the end
+    /// of its round; otherwise all come back after the last round.
     pub(super) fn partition_controllers(&self, rounds: usize, reconnects: bool) {
         thread::scope(|scope| {
             let mut cut_off = Vec::new();
             for _ in 0..rounds {
-                cut_off.push(self.supersede(scope, reconnects));
+                cut_off.push(self.supersede_controller(scope, reconnects));
                 if reconnects {
                     cut_off.clear();
                     sleep(Duration::from_millis(100));
@@ -180,51 +197,69 @@ impl Lab {
         self.check_all();
     }
 
-    fn supersede<'a>(&'a self, scope: &'a Scope<'a, '_>, waits_longer: bool) -> Reconnect {
-        let (before, line) = (self.query().num(), Reconnect(self.line()));
-        let (mut old, done) = (self.controller(&line.0), Arc::new(AtomicBool::new(false)));
-        let is_done = Arc::clone(&done);
-        scope.spawn(move || {
-            old.recover(self.deadline()).unwrap();
-            loop {
-                let group = self.new_group();
-                for change in [ShardCluster::joining(&[group]), ShardCluster::leaving(&[group])] {
-                    let changed = self.change(&mut old, &change);
-                    sleep(AFTER_CHANGE);
-                    if is_done.load(Ordering::SeqCst) {
-                        return;
-                    }
-                    changed.unwrap();
-                }
-                self.shut_group(group);
-            }
-        });
+    /// One round of [`partition_controllers`](Self::partition_controllers). The old controller
+    /// stays cut off until the result is dropped.
+    fn supersede_controller<'a>(
+        &'a self,
+        scope: &'a Scope<'a, '_>,
+        waits_longer: bool,
+    ) -> ReconnectOnDrop {
+        let num_before = self.query().num();
+        let old_ends = ReconnectOnDrop(self.new_client_ends());
+        let old = self.stored_controller(&old_ends.0);
+        let done = Arc::new(AtomicBool::new(false));
+        let old_is_done = Arc::clone(&done);
+        scope.spawn(move || self.keep_changing(old, &old_is_done));
+
+        // With the first group down, the old controller gets stuck in a change. Cut it off there.
         sleep(SECOND + Duration::from_millis(self.random.range(0..=399)));
-        self.shut_group(FIRST);
+        self.crash_group(FIRST);
         sleep(SECOND);
-        let pending = self.pending();
+        let pending = self.wait_for_change();
         done.store(true, Ordering::SeqCst);
-        line.0.reach_only(&[]);
+        old_ends.0.reach_only(&[]);
         if waits_longer {
             sleep(SECOND);
         }
+
         self.start_group(FIRST);
         self.new_controller().recover(self.deadline()).unwrap();
-        assert!(pending.num() > before);
+        assert!(pending.num() > num_before);
         assert_eq!(self.query(), pending, "the new controller did not finish the change");
+
+        // Remove the group that the old controller was working on.
         let group = self.next_group.load(Ordering::SeqCst) - 1;
         if self.is_member(group) {
             self.leave(group);
         }
-        self.shut_group(group);
-        line
+        self.crash_group(group);
+        old_ends
+    }
+
+    /// Lets one new group after the other join and leave through `controller`, until `done` is set.
+    fn keep_changing(&self, mut controller: StoredController, done: &AtomicBool) {
+        controller.recover(self.deadline()).unwrap();
+        loop {
+            let group = self.new_group();
+            for change in [ShardCluster::joining(&[group]), ShardCluster::leaving(&[group])] {
+                let result = self.change(&mut controller, &change);
+                sleep(PAUSE_AFTER_CHANGE);
+
+                // The change during which the controller was cut off may fail.
+                if done.load(Ordering::SeqCst) {
+                    return;
+                }
+                result.unwrap();
+            }
+            self.crash_group(group);
+        }
     }
 }
 
-/// Connects a controller again when it is dropped, so that its thread ends.
-struct Reconnect(Arc<Line>);
+/// Reconnects a controller that was cut off, so that its thread can end.
+struct ReconnectOnDrop(Arc<ClientEnds>);
 
-impl Drop for Reconnect {
+impl Drop for ReconnectOnDrop {
     fn drop(&mut self) {
         self.0.reach_all();
     }

@@ -1,5 +1,5 @@
-//! The sharding lab in both forms: with a replicated controller (4A and 4B of 2022), and with a controller that is a
-//! library (5A to 5C of 2025).
+//! The sharding lab in both forms: with a replicated controller (4A and 4B of 2022), and with a
+//! controller that is a library (5A to 5C of 2025).
 
 mod checks;
 mod lab_2022;

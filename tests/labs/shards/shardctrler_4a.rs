@@ -1,4 +1,4 @@
-//! Lab 4A of 2022: the replicated controller. Its groups exist by name only.
+//! Lab 4A of 2022: the replicated controller. No servers run for the groups that join it.
 
 use std::thread;
 
@@ -11,7 +11,8 @@ use crate::harness::shards::{ROOT, ShardCluster};
 
 const MORE_GROUPS: [u64; 5] = [11, 12, 13, 14, 15];
 
-/// Checks that the newest configuration is one of exactly `groups`, with the servers that they joined with.
+/// Checks that the newest configuration has exactly `groups`, each with the servers that it joined
+/// with. Returns that configuration.
 #[track_caller]
 fn check(admin: &mut Admin<'_>, groups: &[u64]) -> Config {
     let config = admin.query(None);
@@ -20,7 +21,8 @@ fn check(admin: &mut Admin<'_>, groups: &[u64]) -> Config {
     config
 }
 
-/// Checks that no shard went from one group that stays to another; returns how many shards moved.
+/// Checks that no shard moved between two groups that are in both configurations. Returns how many
+/// shards moved.
 #[track_caller]
 fn check_minimal(before: &Config, after: &Config) -> usize {
     let stays =
@@ -28,11 +30,13 @@ fn check_minimal(before: &Config, after: &Config) -> usize {
     let owners =
         (0..before.shards()).filter_map(|shard| before.owner(shard).zip(after.owner(shard)));
     let moves: Vec<_> = owners.filter(|(from, to)| from != to).collect();
-    assert!(!moves.iter().any(|&(from, to)| stays(from) && stays(to)), "{before:?} to {after:?}");
+
+    let has_needless_move = moves.iter().any(|&(from, to)| stays(from) && stays(to));
+    assert!(!has_needless_move, "a needless move from {before:?} to {after:?}");
     moves.len()
 }
 
-/// Has a clerk for each of `groups` do `work`, all at once.
+/// Runs `work` for all `groups` in parallel, each with a clerk of its own.
 fn concurrently(cluster: &ShardCluster, groups: &[u64], work: fn(&mut Admin<'_>, u64)) {
     thread::scope(|scope| {
         for &group in groups {
@@ -41,12 +45,15 @@ fn concurrently(cluster: &ShardCluster, groups: &[u64], work: fn(&mut Admin<'_>,
     });
 }
 
-/// `TestBasic`: joins and leaves, old configurations across restarts, moves, concurrent changes, fewest moves.
+/// `TestBasic`: joins and leaves, old configurations across restarts, moves, concurrent changes,
+/// fewest moves.
 #[test]
 fn controller_basic_4a() {
     own_process!();
     let cluster = &controller("(4A): leave, join, historical queries, move", true, None);
     let admin = &mut Admin::new(cluster);
+
+    // Joins and leaves.
     let mut history = vec![check(admin, &[])];
     admin.join(&[1]);
     history.push(check(admin, &[1]));
@@ -56,6 +63,8 @@ fn controller_basic_4a() {
     history.push(check(admin, &[2]));
     admin.leave(&[2]);
     history.push(check(admin, &[]));
+
+    // Old configurations can be queried while any one server is down.
     for server in 0..3 {
         cluster.crash1(server);
         for (num, config) in (0..).zip(&history) {
@@ -65,6 +74,7 @@ fn controller_basic_4a() {
     }
     assert_eq!(admin.query(Some(1000)), history[4], "a number beyond the newest");
 
+    // Each move makes a new configuration.
     admin.join(&[503]);
     admin.join(&[504]);
     let to = |shard| GroupId(if shard < 5 { 504 } else { 503 });
@@ -78,6 +88,7 @@ fn controller_basic_4a() {
     admin.leave(&[503]);
     admin.leave(&[504]);
 
+    // Concurrent changes.
     let groups: Vec<u64> = (100..200).step_by(10).collect();
     concurrently(cluster, &groups, |admin, group| {
         admin.join(&[group + 1000]);
@@ -85,6 +96,8 @@ fn controller_basic_4a() {
         admin.leave(&[group + 1000]);
     });
     let before = check(admin, &groups);
+
+    // Joins and leaves move as few shards as possible.
     for group in MORE_GROUPS {
         admin.join(&[group]);
     }
@@ -97,7 +110,8 @@ fn controller_basic_4a() {
     cluster.end();
 }
 
-/// `TestMulti`: the same with several groups in a call; and a new leader has the same configuration.
+/// `TestMulti`: joins and leaves of several groups in one call. A new leader has the same
+/// configuration as the old one.
 #[test]
 fn controller_multi_4a() {
     own_process!();
@@ -111,12 +125,15 @@ fn controller_multi_4a() {
     check(admin, &[2]);
     admin.leave(&[2]);
 
+    // Concurrent changes.
     let groups: Vec<u64> = (1000..1010).collect();
     concurrently(cluster, &groups, |admin, group| {
         admin.join(&[group, group + 1000, group + 2000]);
         admin.leave(&[group + 1000, group + 2000]);
     });
     let before = check(admin, &groups);
+
+    // Joins and leaves move as few shards as possible.
     admin.join(&MORE_GROUPS);
     let joined = admin.query(None);
     check_minimal(&before, &joined);

@@ -18,18 +18,18 @@ fn sleep_ms(millis: u64) {
     sleep(Duration::from_millis(millis));
 }
 
-/// Joins the first group, and puts so many keys.
+/// Joins group A, and creates `keys` keys whose values have `len` bytes.
 fn begin(cluster: &ShardCluster, keys: usize, len: usize) -> (Admin<'_>, Data<'_>) {
     let mut admin = Admin::new(cluster);
     admin.join(&[A]);
     (admin, Data::put(cluster, keys, len))
 }
 
-/// Waits until all moves are done, verifies once more, and ends the test.
+/// Waits until all moves are done, checks all keys once more, and ends the test.
 fn end(cluster: &ShardCluster, mut admin: Admin<'_>, mut data: Data<'_>) {
     cluster.set_reliable(true);
     admin.settle();
-    data.verify();
+    data.check_all();
     cluster.end();
 }
 
@@ -40,18 +40,20 @@ fn static_shards_4b() {
     let cluster = &cluster("(4B): static shards", true, None);
     Admin::new(cluster).join(&[A]).join(&[B]).settle();
     let mut data = Data::put(cluster, 10, 20);
-    data.verify();
+    data.check_all();
     check_logs(cluster);
+
     let values = &data.values;
     let served = served_without(cluster, B, 10, |client, key| {
         assert_eq!(client.get(&key.to_string()), values[key]);
     });
     assert_eq!(served.len(), 5, "{served:?}");
-    data.verify();
+    data.check_all();
     cluster.end();
 }
 
-/// `TestRejection5A` (2024): a group serves no key of another, whatever a clerk believes.
+/// `TestRejection5A` (2024): a group rejects the keys of another group, even if a clerk with an
+/// outdated configuration asks for them.
 #[test]
 fn rejection_4b() {
     struct Outdated(Config);
@@ -66,15 +68,18 @@ fn rejection_4b() {
     let cluster = &cluster("(4B): rejection by the wrong group", true, None);
     let (mut admin, data) = begin(cluster, 10, 20);
     admin.join(&[B]).settle();
-    let (only_a, values) = (&admin.query(Some(1)), &data.values);
+    let only_a = &admin.query(Some(1));
+    let values = &data.values;
+
     let is_served = |key: usize| {
-        let mut client = Client::new(cluster).believing(Outdated(only_a.clone()));
+        let mut client = Client::new(cluster).with_directory(Outdated(only_a.clone()));
         let found = client.get_until(&key.to_string(), Instant::now() + SILENCE);
         found.map(|found| assert_eq!(found, values[key])).is_ok()
     };
     thread::scope(|scope| {
         let gets: Vec<_> = (0..10).map(|key| scope.spawn(move || is_served(key))).collect();
-        assert_eq!(gets.into_iter().map(|get| u8::from(get.join().unwrap())).sum::<u8>(), 5);
+        let served = gets.into_iter().map(|get| get.join().unwrap()).filter(|&is_served| is_served);
+        assert_eq!(served.count(), 5);
     });
     cluster.end();
 }
@@ -85,15 +90,19 @@ fn join_leave_4b() {
     own_process!();
     let cluster = &cluster("(4B): join then leave", true, None);
     let (mut admin, mut data) = begin(cluster, 10, 5);
-    data.verify();
+    data.check_all();
+
     admin.join(&[B]);
     data.check_and_append();
+
     admin.leave(&[A]);
     data.check_and_append();
+
     admin.settle();
     check_logs(cluster);
-    cluster.shut_group(A);
-    data.verify();
+
+    cluster.crash_group(A);
+    data.check_all();
     cluster.end();
 }
 
@@ -103,16 +112,19 @@ fn snapshot_4b() {
     own_process!();
     let cluster = &cluster("(4B): snapshots, join, and leave", true, Some(1000));
     let (mut admin, mut data) = begin(cluster, 30, 20);
-    data.verify();
+    data.check_all();
+
     admin.join(&[B]).join(&[C]).leave(&[A]);
     data.check_and_append();
+
     admin.leave(&[B]).join(&[A]);
     data.check_and_append();
     sleep_ms(1000);
-    data.verify();
+    data.check_all();
     sleep_ms(1000);
     check_logs(cluster);
-    each_group(|group| cluster.shut_group(group));
+
+    each_group(|group| cluster.crash_group(group));
     each_group(|group| cluster.start_group(group));
     end(cluster, admin, data);
 }
@@ -123,26 +135,31 @@ fn miss_change_4b() {
     own_process!();
     let cluster = &cluster("(4B): servers miss configuration changes", true, Some(1000));
     let (mut admin, mut data) = begin(cluster, 10, 20);
-    data.verify();
+    data.check_all();
+
     admin.join(&[B]);
     each_group(|group| cluster.group(group).crash1(0));
     admin.join(&[C]).leave(&[B]).leave(&[A]);
     data.check_and_append();
+
     admin.join(&[B]);
     data.check_and_append();
+
     admin.settle();
     each_group(|group| cluster.start_server(group, 0));
     data.check_and_append();
+
     sleep_ms(2000);
     each_group(|group| cluster.group(group).crash1(1));
     admin.join(&[A]).leave(&[C]);
     data.check_and_append();
+
     admin.settle();
     each_group(|group| cluster.start_server(group, 1));
     end(cluster, admin, data);
 }
 
-/// `TestConcurrent1`: appends count once, while groups join, leave and crash.
+/// `TestConcurrent1`: each append takes effect once, while groups join, leave and crash.
 #[test]
 fn concurrent1_4b() {
     own_process!();
@@ -155,13 +172,15 @@ fn concurrent1_4b() {
         admin.join(&[C]);
         sleep_ms(500);
         admin.leave(&[A]);
-        cluster.shut_group(A);
+
+        cluster.crash_group(A);
         sleep_ms(100);
-        cluster.shut_group(B);
+        cluster.crash_group(B);
         sleep_ms(100);
-        cluster.shut_group(C);
+        cluster.crash_group(C);
         admin.leave(&[C]);
         sleep_ms(100);
+
         each_group(|group| cluster.start_group(group));
         sleep_ms(100);
         admin.join(&[A]).leave(&[B]);
@@ -172,7 +191,8 @@ fn concurrent1_4b() {
     end(cluster, admin, data);
 }
 
-/// `TestConcurrent2`: the same without snapshots, so that a restart applies all moves again.
+/// `TestConcurrent2`: like `concurrent1_4b`, but without snapshots, so that a restart applies all
+/// moves again.
 #[test]
 fn concurrent2_4b() {
     own_process!();
@@ -187,8 +207,8 @@ fn concurrent2_4b() {
         sleep_ms(3000);
         admin.join(&[B]).leave(&[A]).leave(&[C]);
         sleep_ms(3000);
-        cluster.shut_group(B);
-        cluster.shut_group(C);
+        cluster.crash_group(B);
+        cluster.crash_group(C);
         sleep_ms(1000);
         cluster.start_group(B);
         cluster.start_group(C);
@@ -204,11 +224,12 @@ fn concurrent3_4b() {
     let cluster = &cluster("(4B): concurrent configuration change and restart", true, Some(300));
     let (mut admin, mut data) = begin(cluster, 10, 1);
     data.append_during(Duration::ZERO, || {
-        let (began, pause) = (Instant::now(), || sleep_ms(cluster.random.range(0..=899)));
+        let pause = || sleep_ms(cluster.random.range(0..=899));
+        let began = Instant::now();
         while began.elapsed() < Duration::from_secs(12) {
             admin.join(&[C]).join(&[B]);
             pause();
-            each_group(|group| cluster.shut_group(group));
+            each_group(|group| cluster.crash_group(group));
             each_group(|group| cluster.start_group(group));
             pause();
             admin.leave(&[B]).leave(&[C]);
@@ -228,12 +249,12 @@ fn unreliable1_4b() {
     admin.join(&[B]).join(&[C]).leave(&[A]);
     (0..2).for_each(|_| data.check_and_append());
     admin.join(&[A]).leave(&[B]);
-    (0..2).for_each(|_| data.verify());
+    (0..2).for_each(|_| data.check_all());
     end(cluster, admin, data);
 }
 
-/// The changes of the next two tests.
-fn come_and_go(admin: &mut Admin<'_>) {
+/// Lets groups join and leave for some seconds, and waits for the last moves.
+fn join_and_leave(admin: &mut Admin<'_>) {
     sleep_ms(150);
     for group in [B, C] {
         admin.join(&[group]);
@@ -248,24 +269,25 @@ fn come_and_go(admin: &mut Admin<'_>) {
     admin.settle();
 }
 
-/// `TestUnreliable2`: an append that is repeated at the shard's new group counts once.
+/// `TestUnreliable2`: an append that is retried at the shard's new group takes effect once.
 #[test]
 fn unreliable2_4b() {
     own_process!();
     let cluster = &cluster("(4B): unreliable 2", false, Some(100));
     let (mut admin, mut data) = begin(cluster, 10, 5);
-    data.append_during(Duration::ZERO, || come_and_go(&mut admin));
+    data.append_during(Duration::ZERO, || join_and_leave(&mut admin));
     cluster.end();
 }
 
-/// `TestUnreliable3`: the same with clients that share keys.
+/// `TestUnreliable3`: like `unreliable2_4b`, but the clients share their keys.
 #[test]
 fn unreliable3_4b() {
     own_process!();
     let cluster = &cluster("(4B): unreliable 3", false, Some(100));
     let (mut admin, _) = begin(cluster, 10, 5);
-    let (random, done) = (&cluster.random, &AtomicBool::new(false));
-    let client = || {
+    let random = &cluster.random;
+    let done = &AtomicBool::new(false);
+    let run_client = || {
         let mut client = Client::new(cluster);
         while !done.load(Ordering::SeqCst) {
             let key = &random.below(10).to_string();
@@ -278,8 +300,10 @@ fn unreliable3_4b() {
     };
     thread::scope(|scope| {
         let _stop = StopOnDrop(done);
-        (0..10).for_each(|_| _ = scope.spawn(client));
-        come_and_go(&mut admin);
+        for _ in 0..10 {
+            scope.spawn(run_client);
+        }
+        join_and_leave(&mut admin);
     });
     cluster.end();
 }
@@ -295,6 +319,7 @@ fn challenge1_delete_4b() {
         sleep_ms(millis);
         (0..3).for_each(|key| data.check(key));
     };
+
     check_after(0);
     for _ in 0..2 {
         admin.join(&[B]).leave(&[A]).join(&[C]);
@@ -304,12 +329,13 @@ fn challenge1_delete_4b() {
     }
     admin.join(&[B]).join(&[C]);
     (0..3).for_each(|_| check_after(1000));
+
     let bytes: u64 = ALL.iter().map(|&group| cluster.group(group).total_size()).sum();
     assert!(bytes <= BYTES_MAX, "the groups keep {bytes} bytes, more than {BYTES_MAX}");
     end(cluster, admin, data);
 }
 
-/// Reads, writes and reads those of ten keys that `group` owns in `config`.
+/// Reads, overwrites and reads again each of the keys 0 to 9 that `group` owns in `config`.
 fn use_keys_of(cluster: &ShardCluster, data: &mut Data<'_>, config: &Config, group: u64) {
     let is_owned =
         |key: &usize| config.owner(cluster.shard_of(&key.to_string())) == Some(GroupId(group));
@@ -328,7 +354,7 @@ fn challenge2_unaffected_4b() {
     let (mut admin, mut data) = begin(cluster, 10, 3);
     let config = admin.join(&[B]).settle();
     use_keys_of(cluster, &mut data, &config, B);
-    cluster.shut_group(A);
+    cluster.crash_group(A);
     admin.leave(&[A]);
     sleep_ms(1000);
     use_keys_of(cluster, &mut data, &config, B);
@@ -343,11 +369,12 @@ fn challenge2_partial_4b() {
     let mut admin = Admin::new(cluster);
     let config = admin.join(&ALL).settle();
     let mut data = Data::put(cluster, 10, 1000);
-    cluster.shut_group(A);
+    cluster.crash_group(A);
     admin.leave(&[A, C]);
-    // The old group would serve the keys, too, had they not moved.
+
+    // C serves its keys until they have moved, so only its crash shows that B has got them.
     cluster.wait_for("the shards to leave", || (cluster.state_size(C) < 1000).then_some(()));
-    cluster.shut_group(C);
+    cluster.crash_group(C);
     use_keys_of(cluster, &mut data, &config, C);
     cluster.end();
 }

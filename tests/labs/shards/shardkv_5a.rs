@@ -14,16 +14,20 @@ use crate::harness::{KvSetup, own_process};
 
 const MANY_GROUPS: usize = 8;
 
-/// `TestInitQuery5A`, and `TestBasic` of the configurations: the first one is stored, and the next are balanced.
+/// `TestInitQuery5A`, and `TestBasic` of the configurations: the first configuration is stored, and
+/// the following ones are balanced.
 #[test]
 fn init_query_5a() {
     own_process!();
     let lab = Lab::new("(5A): init and query", true);
-    let (join, leave) = (ShardCluster::joining, ShardCluster::leaving);
+    let join = ShardCluster::joining;
+    let leave = ShardCluster::leaving;
+
     let mut config = lab.query();
     assert_eq!(config, Config::new(12).unwrap().changed(&join(&[FIRST])).unwrap());
     assert_eq!(config.num(), 1);
     check_config(&config, &[FIRST]);
+
     for (change, groups) in [(join(&[2]), &[1, 2][..]), (leave(&[1]), &[2]), (leave(&[2]), &[])] {
         config = config.changed(&change).unwrap();
         check_config(&config, groups);
@@ -55,8 +59,10 @@ fn join_basic_5a() {
     lab.end();
 }
 
-/// `TestDeleteBasic5A`: the old group deletes what has moved. The lab's gets fill the log and so cause new snapshots;
-/// ours do not touch the log, so the test asks for the size of a snapshot.
+/// `TestDeleteBasic5A`: the old group deletes the keys that have moved.
+///
+/// In the lab, gets fill the log and so cause new snapshots. Our gets do not touch the log, so this
+/// test asks for the size that a snapshot would have.
 #[test]
 fn delete_basic_5a() {
     own_process!();
@@ -95,7 +101,7 @@ fn shutdown_5a() {
     let lab = Lab::new("(5A): shutdown", true);
     let joined = lab.join_new(2);
     lab.check_shutdown(joined[0]);
-    (FIRST..=joined[1]).for_each(|group| lab.shut_group(group));
+    (FIRST..=joined[1]).for_each(|group| lab.crash_group(group));
     (FIRST..=joined[1]).for_each(|group| lab.start_group(group));
     lab.check_all();
     lab.end();
@@ -107,9 +113,11 @@ fn progress_shutdown_5a() {
     own_process!();
     let lab = Lab::new("(5A): progress while groups are down", true);
     let joined = lab.join_new(4);
-    joined[..2].iter().for_each(|&group| lab.shut_group(group));
+    joined[..2].iter().for_each(|&group| lab.crash_group(group));
     let keys = lab.keys_of(&lab.query(), &joined[2..]);
-    let (mut client, began) = (Client::new(&lab), Instant::now());
+
+    let mut client = Client::new(&lab);
+    let began = Instant::now();
     for key in keys {
         lab.check(&mut client, key);
     }
@@ -117,16 +125,22 @@ fn progress_shutdown_5a() {
     lab.end();
 }
 
-/// `TestProgressJoin5A`: groups serve the shards that stay while others come and go.
+/// `TestProgressJoin5A`: groups serve the shards that stay while another group keeps joining and
+/// leaving.
 #[test]
 fn progress_join_5a() {
     own_process!();
     let lab = &Lab::new("(5A): progress while a group joins and leaves", true);
     let groups = [lab.join_new(4), vec![FIRST]].concat();
-    let (before, visitor) = (lab.query(), lab.new_group());
+    let before = lab.query();
+    let visitor = lab.new_group();
+
+    // Read the keys that stay at those groups that give other keys to the visitor.
     let after = before.changed(&ShardCluster::joining(&[visitor])).unwrap();
-    let gives = |group: &u64| lab.keys_of(&before, &[*group]) != lab.keys_of(&after, &[*group]);
-    let keys = lab.keys_of(&after, &groups.into_iter().filter(gives).collect::<Vec<_>>());
+    let gives_keys =
+        |group: &u64| lab.keys_of(&before, &[*group]) != lab.keys_of(&after, &[*group]);
+    let keys = lab.keys_of(&after, &groups.into_iter().filter(gives_keys).collect::<Vec<_>>());
+
     let done = &AtomicBool::new(false);
     thread::scope(|scope| {
         let _stop = StopOnDrop(done);
@@ -136,7 +150,10 @@ fn progress_join_5a() {
                 lab.leave(visitor);
             }
         });
-        let (mut client, began, mut gets) = (Client::new(lab), Instant::now(), 0);
+
+        let mut client = Client::new(lab);
+        let began = Instant::now();
+        let mut gets = 0;
         while began.elapsed() < 4 * SECOND {
             lab.check(&mut client, keys[gets % keys.len()]);
             gets += 1;

@@ -1,4 +1,4 @@
-//! Lab 5B of 2025: a change goes on after a group or the controller has failed.
+//! Lab 5B of 2025: a change continues after a group or the controller has failed.
 
 use std::thread;
 
@@ -10,16 +10,20 @@ use crate::harness::own_process;
 /// Checks that `change` waits while `group` is down, and ends soon after it is back.
 fn check_waits_for(lab: &Lab, group: u64, change: impl FnOnce() + Send) {
     let before = lab.query().num();
-    lab.shut_group(group);
-    let (done, is_done) = bounded(1);
+    lab.crash_group(group);
+
+    let (on_done, done) = bounded(1);
     thread::scope(|scope| {
         scope.spawn(|| {
             change();
-            done.send(())
+            on_done.send(())
         });
-        assert!(is_done.recv_timeout(2 * SECOND).is_err(), "done while group {group} is down");
+        assert!(
+            done.recv_timeout(2 * SECOND).is_err(),
+            "the change ended while group {group} is down"
+        );
         lab.start_group(group);
-        is_done.recv_timeout(2 * SECOND).expect("the change did not complete");
+        done.recv_timeout(2 * SECOND).expect("the change did not complete");
     });
     assert_eq!(lab.query().num(), before + 1);
 }

@@ -10,24 +10,31 @@ use crate::harness::own_process;
 use crate::harness::shards::ShardCluster;
 use crate::sleep;
 
-/// `TestPartitionControllerJoin5C`: a controller that was superseded does no harm when it comes back.
+/// `TestPartitionControllerJoin5C`: a controller that was superseded does no harm when it comes
+/// back.
 #[test]
 fn partition_controller_join_5c() {
     own_process!();
     let lab = Lab::new("(5C): partition controller in join", true);
-    let (group, line) = (lab.new_group(), lab.line());
-    lab.shut_group(group);
+    let group = lab.new_group();
+    let old_ends = lab.new_client_ends();
+
+    // The old controller gets stuck in the join of a group that is down, and is cut off.
+    lab.crash_group(group);
     thread::scope(|scope| {
-        let join = || lab.change(&mut lab.controller(&line), &ShardCluster::joining(&[group]));
+        let join =
+            || lab.change(&mut lab.stored_controller(&old_ends), &ShardCluster::joining(&[group]));
         let old = scope.spawn(join);
-        lab.pending();
+        lab.wait_for_change();
         sleep(SECOND);
-        line.reach_only(&[]);
+        old_ends.reach_only(&[]);
         sleep(SECOND);
+
         lab.start_group(group);
         lab.new_controller().recover(lab.deadline()).unwrap();
         assert!(lab.is_member(group), "the new controller did not finish the join");
-        line.reach_all();
+
+        old_ends.reach_all();
         assert_eq!(old.join().unwrap(), Ok(()));
     });
     sleep(SECOND);
@@ -35,35 +42,45 @@ fn partition_controller_join_5c() {
     lab.end();
 }
 
-/// For two seconds four threads make controllers, each of which tries to have a group join and leave.
+/// For two seconds, four threads keep creating controllers that compete with each other.
 fn concurrent_controllers(name: &'static str, reliable: bool) {
+    const THREADS: usize = 4;
+
     let lab = Lab::new(name, reliable);
     let began = Instant::now();
-    let contender = || {
-        while began.elapsed() < 2 * SECOND {
-            let (mut controller, group) = (lab.new_controller(), lab.new_group());
-            controller.recover(lab.deadline()).unwrap();
-            let joined = lab.change(&mut controller, &ShardCluster::joining(&[group]));
-            if joined != Err(Error::UnknownResult) {
-                assert_eq!(
-                    joined,
-                    if lab.is_member(group) { Ok(()) } else { Err(Error::Superseded) }
-                );
-            }
-            while lab.is_member(group) {
-                let left = lab.change(&mut controller, &ShardCluster::leaving(&[group]));
-                assert!(
-                    matches!(left, Ok(()) | Err(Error::Superseded | Error::UnknownResult)),
-                    "{left:?}"
-                );
-            }
-            lab.shut_group(group);
+    thread::scope(|scope| {
+        for _ in 0..THREADS {
+            scope.spawn(|| {
+                while began.elapsed() < 2 * SECOND {
+                    compete_to_join_and_leave(&lab);
+                }
+            });
         }
-    };
-    thread::scope(|scope| (0..4).for_each(|_| _ = scope.spawn(contender)));
-    assert!(lab.query().num() >= 3, "no controller had its way");
+    });
+
+    assert!(lab.query().num() >= 3, "no controller completed a join and a leave");
     lab.check_all();
     lab.end();
+}
+
+/// A new controller tries once to let a new group join. If the group has joined, the controller
+/// retries until the group has left again.
+fn compete_to_join_and_leave(lab: &Lab) {
+    let mut controller = lab.new_controller();
+    let group = lab.new_group();
+    controller.recover(lab.deadline()).unwrap();
+
+    let joined = lab.change(&mut controller, &ShardCluster::joining(&[group]));
+    if joined != Err(Error::UnknownResult) {
+        let expected = if lab.is_member(group) { Ok(()) } else { Err(Error::Superseded) };
+        assert_eq!(joined, expected);
+    }
+
+    while lab.is_member(group) {
+        let left = lab.change(&mut controller, &ShardCluster::leaving(&[group]));
+        assert!(matches!(left, Ok(()) | Err(Error::Superseded | Error::UnknownResult)), "{left:?}");
+    }
+    lab.crash_group(group);
 }
 
 /// Controllers are cut off, superseded and connected again, while `clerks` put for a minute.

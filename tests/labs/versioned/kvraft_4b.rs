@@ -6,7 +6,7 @@ use std::time::Duration;
 use crossbeam_channel::bounded;
 
 use super::scenario::{run, speed};
-use crate::harness::shards::{Client, Form, ROOT, ShardCluster};
+use crate::harness::shards::{Client, ROOT, RootKind, ShardCluster};
 use crate::harness::{KvSetup, own_process};
 use crate::kv_scenario::Scenario;
 use crate::{ELECTION_TIMEOUT, sleep};
@@ -18,38 +18,41 @@ fn speed_4b() {
     speed("(4B): ops complete fast enough", None);
 }
 
-/// `TestOnePartition4B`: a majority serves its clients, a minority none, and calls that wait there end after the healing.
+/// `TestOnePartition4B`: a majority serves its clients, and a minority does not. Calls that wait in
+/// the minority complete once the partition has healed.
 #[test]
 fn one_partition_4b() {
     const COMPLETION_MAX: Duration = Duration::from_secs(3);
     own_process!();
     let name = "(4B): progress in majority, none in minority, completion after heal";
     let setup = KvSetup { name, servers: 5, reliable: false, maxraftstate: None };
-    let cluster = &ShardCluster::new(Form::Standalone, setup);
+    let cluster = &ShardCluster::new(RootKind::Standalone, setup);
     let [mut client, mut putter, mut getter] = [(); 3].map(|()| Client::new(cluster));
-    let version = client.put_surely("1", "13", 0);
+    let version = client.put_until_certain("1", "13", 0);
+
     let (majority, minority) = cluster.sides_around(cluster.leader(ROOT));
     cluster.partition(&majority, &minority);
-    client.line.reach_only(&majority);
-    let waiting = [putter.line.clone(), getter.line.clone()];
-    for line in &waiting {
-        line.reach_only(&minority);
+    client.ends.reach_only(&majority);
+    let waiting = [putter.ends.clone(), getter.ends.clone()];
+    for ends in &waiting {
+        ends.reach_only(&minority);
     }
-    let version = client.put_surely("1", "14", version);
+    let version = client.put_until_certain("1", "14", version);
     client.check_versioned("1", "14", version);
 
-    let ((put_done, put), (get_done, get)) = (bounded(1), bounded(1));
+    let (put_done, put) = bounded(1);
+    let (get_done, get) = bounded(1);
     thread::scope(|scope| {
-        scope.spawn(move || put_done.send(putter.put_surely("1", "15", version)));
+        scope.spawn(move || put_done.send(putter.put_until_certain("1", "15", version)));
         scope.spawn(move || get_done.send(getter.get_versioned("1")));
         sleep(ELECTION_TIMEOUT);
-        assert!(put.is_empty() && get.is_empty(), "a call in the minority is done");
+        assert!(put.is_empty() && get.is_empty(), "a call in the minority has completed");
         client.check_versioned("1", "14", version);
-        let version = client.put_surely("1", "16", version);
+        let version = client.put_until_certain("1", "16", version);
         client.check_versioned("1", "16", version);
 
         cluster.connect_all();
-        waiting.iter().chain([&client.line]).for_each(|line| line.reach_all());
+        waiting.iter().chain([&client.ends]).for_each(|ends| ends.reach_all());
         sleep(ELECTION_TIMEOUT);
         let version = put.recv_timeout(COMPLETION_MAX).expect("the put did not complete");
         get.recv_timeout(COMPLETION_MAX).expect("the get did not complete");

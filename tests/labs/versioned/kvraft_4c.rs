@@ -1,6 +1,6 @@
 //! Lab 4C of 2025: versioned puts on Raft with snapshots, under the faults of 3B.
 
-use super::scenario::{run, speed, three};
+use super::scenario::{run, speed, three_servers};
 use crate::harness::own_process;
 use crate::harness::shards::Client;
 use crate::kv_scenario::{Scenario, check_sizes};
@@ -9,33 +9,34 @@ use crate::{ELECTION_TIMEOUT, sleep};
 /// The size of the Raft state at which a snapshot is due, in bytes.
 const MAXRAFTSTATE: u64 = 1000;
 
-/// `TestSnapshotRPC4C`: a server that was away catches up by a snapshot, and then makes a majority.
+/// `TestSnapshotRPC4C`: a server that was away catches up by a snapshot, and is then needed for a
+/// majority.
 #[test]
 fn snapshot_rpc_4c() {
     own_process!();
-    let cluster = &three("(4C): InstallSnapshot RPC", Some(MAXRAFTSTATE));
+    let cluster = &three_servers("(4C): InstallSnapshot RPC", Some(MAXRAFTSTATE));
     let mut client = Client::new(cluster);
-    client.put_alone("a", "A", 0);
+    client.put_uncontended("a", "A", 0);
     client.check_versioned("a", "A", 1);
 
     cluster.partition(&[0, 1], &[2]);
-    client.line.reach_only(&[0, 1]);
-    (0..50).for_each(|i| client.put_alone(&i.to_string(), &i.to_string(), 0));
+    client.ends.reach_only(&[0, 1]);
+    (0..50).for_each(|i| client.put_uncontended(&i.to_string(), &i.to_string(), 0));
     sleep(ELECTION_TIMEOUT);
-    client.put_alone("b", "B", 0);
+    client.put_uncontended("b", "B", 0);
     check_sizes(cluster, Some(MAXRAFTSTATE));
 
     cluster.partition(&[0, 2], &[1]);
-    client.line.reach_only(&[0, 2]);
-    client.put_alone("c", "C", 0);
-    client.put_alone("d", "D", 0);
+    client.ends.reach_only(&[0, 2]);
+    client.put_uncontended("c", "C", 0);
+    client.put_uncontended("d", "D", 0);
     for (key, value) in [("a", "A"), ("b", "B"), ("1", "1"), ("49", "49")] {
         client.check_versioned(key, value, 1);
     }
 
     cluster.connect_all();
-    client.line.reach_all();
-    client.put_alone("e", "E", 0);
+    client.ends.reach_all();
+    client.put_uncontended("e", "E", 0);
     for (key, value) in [("c", "C"), ("e", "E"), ("1", "1")] {
         client.check_versioned(key, value, 1);
     }
@@ -46,10 +47,10 @@ fn snapshot_rpc_4c() {
 #[test]
 fn snapshot_size_4c() {
     own_process!();
-    let cluster = &three("(4C): snapshot size is reasonable", Some(MAXRAFTSTATE));
+    let cluster = &three_servers("(4C): snapshot size is reasonable", Some(MAXRAFTSTATE));
     let mut client = Client::new(cluster);
     for (version, value) in (0..400).zip(["0", "1"].into_iter().cycle()) {
-        client.put_alone("x", value, version);
+        client.put_uncontended("x", value, version);
         client.check_versioned("x", value, version + 1);
     }
     check_sizes(cluster, Some(MAXRAFTSTATE));

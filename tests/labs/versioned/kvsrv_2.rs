@@ -6,15 +6,16 @@ use std::time::{Duration, Instant};
 use oarlock_shards::{Error, Lock};
 
 use super::scenario::{keys, race};
-use crate::harness::shards::{Client, Form, ROOT, ShardCluster};
+use crate::harness::shards::{Client, ROOT, RootKind, ShardCluster};
 use crate::harness::{KvSetup, own_process};
 use crate::sleep;
 
 const MANY_CLIENTS: usize = 10;
 
+/// Starts a single server, and waits until it leads.
 fn server(name: &'static str, reliable: bool) -> ShardCluster {
     let setup = KvSetup { name, servers: 1, reliable, maxraftstate: None };
-    let cluster = ShardCluster::new(Form::Standalone, setup);
+    let cluster = ShardCluster::new(RootKind::Standalone, setup);
     cluster.leader(ROOT);
     cluster
 }
@@ -45,21 +46,25 @@ fn put_concurrent_reliable_2() {
     cluster.end();
 }
 
-/// `TestMemPutManyClientsReliable`, with the 20,000 clients and 10 bytes for each of 2026: the server keeps nothing of a
-/// client. Its state is measured rather than its heap, which holds Raft's log. The clients share fifty keys rather
-/// than one, so that their puts share syncs.
+/// `TestMemPutManyClientsReliable`, with the 20,000 clients and 10 bytes for each of 2026: the
+/// server keeps no state for a client.
+///
+/// The test measures the state machine and not the heap, which also holds Raft's log. The clients
+/// use fifty keys instead of one, so that their puts can share syncs.
 #[test]
 fn mem_put_many_clients_reliable_2() {
     const KEYS: usize = 50;
     const CLIENTS: usize = 20_000;
     own_process!();
     let cluster = &server("(2): memory use of many put clients", true);
-    let (before, value) = (cluster.state_size(ROOT), &cluster.random.text(1000));
+    let before = cluster.state_size(ROOT);
+    let value = &cluster.random.text(1000);
+
     thread::scope(|scope| {
         for key in keys(KEYS) {
             scope.spawn(move || {
                 for version in 0..(CLIENTS / KEYS) as u64 {
-                    Client::new(cluster).put_alone(&key, value, version);
+                    Client::new(cluster).put_uncontended(&key, value, version);
                 }
             });
         }
@@ -75,8 +80,10 @@ fn unreliable_net_2() {
     own_process!();
     let cluster = &server("(2): one client, unreliable net", false);
     let mut client = Client::new(cluster);
-    let (mut version, mut was_uncertain) = (0, false);
-    // One run in some 40,000 loses no reply in the lab's hundred rounds.
+    let mut version = 0;
+    let mut was_uncertain = false;
+
+    // The lab makes 100 rounds. About one run in 40,000 loses no reply in those, and needs more.
     while version < 100 || (!was_uncertain && version < 300) {
         let mut put = client.put_versioned("k", "first", version);
         let expected = if put.is_ok() { Ok(()) } else { Err(Error::WrongVersion) };
@@ -93,19 +100,21 @@ fn unreliable_net_2() {
     cluster.end();
 }
 
-/// For two seconds each client takes the lock, and marks a key while it holds it. None may find another's mark.
+/// For two seconds each client takes the lock, and marks a key while it holds it. No client may
+/// ever find the mark of another.
 fn contend(name: &'static str, clients: usize, reliable: bool) {
     let cluster = &server(name, reliable);
     let until = Instant::now() + Duration::from_secs(2);
     let contender = || {
-        let (mut client, lock) = (Client::new(cluster), Lock::new(b"l"));
+        let mut client = Client::new(cluster);
+        let lock = Lock::new(b"l");
         while Instant::now() < until {
             lock.acquire(&mut client.clerk, cluster.deadline()).unwrap();
             let (mark, version) = client.get_versioned("l0");
             assert_eq!(mark, "", "two clients hold the lock");
-            client.put_alone("l0", &client.number.to_string(), version);
+            client.put_uncontended("l0", &client.number.to_string(), version);
             sleep(Duration::from_millis(10));
-            client.put_alone("l0", "", version + 1);
+            client.put_uncontended("l0", "", version + 1);
             lock.release(&mut client.clerk, cluster.deadline()).unwrap();
         }
     };
@@ -113,14 +122,17 @@ fn contend(name: &'static str, clients: usize, reliable: bool) {
     cluster.end();
 }
 
-/// `TestReliableBasic` and `TestReliableNested` (2026): locks of different names do not touch each other.
+/// `TestReliableBasic` and `TestReliableNested` (2026): locks of different names are independent.
 #[test]
 fn lock_reliable_nested_2() {
     own_process!();
     let cluster = &server("(2): one client, two locks", true);
-    let (mut client, deadline) = (Client::new(cluster), cluster.deadline());
-    let (a, b) = (Lock::new(b"a"), Lock::new(b"b"));
-    // A capital acquires, a small letter releases.
+    let mut client = Client::new(cluster);
+    let deadline = cluster.deadline();
+    let a = Lock::new(b"a");
+    let b = Lock::new(b"b");
+
+    // A capital letter acquires that lock, and a small letter releases it.
     for step in "AaABbaBAaAba".chars() {
         let lock = if step.eq_ignore_ascii_case(&'a') { &a } else { &b };
         if step.is_uppercase() {
@@ -129,6 +141,8 @@ fn lock_reliable_nested_2() {
             lock.release(&mut client.clerk, deadline).unwrap();
         }
     }
+
+    // Each acquisition and each release has raised the version of the lock's key by one.
     assert_eq!(Lock::new(b"a").acquire(&mut client.clerk, deadline), Ok(9));
     assert_eq!(Lock::new(b"b").acquire(&mut client.clerk, deadline), Ok(5));
     cluster.end();

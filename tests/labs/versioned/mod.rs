@@ -1,5 +1,6 @@
-//! The key-value labs of 2025, whose put names a version: one server and a lock (lab 2), and the same service on Raft
-//! (4B, and 4C with snapshots). The service is one standalone group of `oarlock-shards`.
+//! The key-value labs of 2025, in which a put names the version that it expects: one server and a
+//! lock (lab 2), and the same service on Raft (4B, and 4C with snapshots). The service is one
+//! standalone group of `oarlock-shards`.
 
 mod kvraft_4b;
 mod kvraft_4c;
