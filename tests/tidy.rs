@@ -64,7 +64,10 @@ fn nothing_is_left_for_later() {
     let reminders = ["TO", "FIX", "XX"].map(|half| half.to_owned() + half_of(half));
     let stubs = ["todo", "unimplemented"].map(|name| format!("{name}!("));
     check("no reminders, no stubs", |_, text| {
-        reminders.iter().chain(&stubs).any(|word| text.contains(word.as_str()))
+        // A reminder is a word by itself; the same letters may be part of another word.
+        let mut words = text.split(|c: char| !c.is_alphanumeric());
+        let has_reminder = words.any(|word| reminders.iter().any(|reminder| reminder == word));
+        has_reminder || stubs.iter().any(|stub| text.contains(stub.as_str()))
     });
 }
 
