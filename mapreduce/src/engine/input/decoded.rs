@@ -300,7 +300,8 @@ fn is_utf8(bytes: &[u8]) -> bool {
 }
 
 /// Whether `line`, which is not valid UTF-8, has more bytes in valid characters beyond ASCII than
-/// it has invalid bytes, by a clear margin. A line that was cut off inside a character is like that.
+/// it has invalid bytes, by a clear margin. A line that was cut off inside a character is like
+/// that.
 fn is_damaged_utf8(line: &[u8]) -> bool {
     let mut valid = 0;
     let mut invalid = 0;

@@ -97,9 +97,9 @@ pub(super) fn is_boundary(byte: u8) -> bool {
     byte < b'0' || byte == b';'
 }
 
-/// Whether `sample` has á, à, é or ü of Mac Roman after a letter. Windows has ‡, ˆ, Ž and Ÿ at these
-/// bytes, which do not stand there. The detector does not know Mac Roman, which Excel on a Mac
-/// writes.
+/// Whether `sample` has á, à, é or ü of Mac Roman after a letter. Windows has ‡, ˆ, Ž and Ÿ at
+/// these bytes, which do not stand there. The detector does not know Mac Roman, which Excel on a
+/// Mac writes.
 fn has_mac_letter(sample: &[u8]) -> bool {
     sample.windows(2).any(|pair| {
         matches!(pair, [b'a'..=b'z', 0x87 | 0x88 | 0x8e] | [b'a'..=b'z' | b'A'..=b'Z', 0x9f])

@@ -65,7 +65,8 @@ impl KeyArgs {
     }
 }
 
-/// The steps of a path: of `a.0.b`, of `.a[0].b` as `jq` writes it, or of the JSON pointer `/a/0/b`.
+/// The steps of a path: of `a.0.b`, of `.a[0].b` as `jq` writes it, or of the JSON pointer
+/// `/a/0/b`.
 fn json_path(text: &str) -> Vec<String> {
     if let Some(pointer) = text.strip_prefix('/') {
         return pointer.split('/').map(|name| name.replace("~1", "/").replace("~0", "~")).collect();
@@ -93,7 +94,8 @@ fn json_path(text: &str) -> Vec<String> {
     steps
 }
 
-/// Splits `tags[0][]` into its name and the steps `0` and `[]`. Other brackets are part of the name.
+/// Splits `tags[0][]` into its name and the steps `0` and `[]`. Other brackets are part of the
+/// name.
 fn split_subscripts(mut part: &str) -> (&str, Vec<&str>) {
     let mut subscripts = Vec::new();
     while let Some((name, index)) = part.strip_suffix(']').and_then(|part| part.rsplit_once('[')) {

@@ -1,8 +1,9 @@
 //! Finds words. `mr count` and `mr index` both use this rule.
 //!
-//! A word begins with a letter of any alphabet. It continues with letters, combining marks (accents,
-//! viramas, tone marks), and the invisible characters that stand inside words: the joiners of
-//! Persian and the Indic scripts, and the soft hyphen. Bytes that are not UTF-8 separate words.
+//! A word begins with a letter of any alphabet. It continues with letters, combining marks
+//! (accents, viramas, tone marks), and the invisible characters that stand inside words: the
+//! joiners of Persian and the Indic scripts, and the soft hyphen. Bytes that are not UTF-8 separate
+//! words.
 
 use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory as _};
 

@@ -80,7 +80,8 @@ fn check_refused(keys: Keys, text: impl AsRef<[u8]>, error: &str) {
     assert!(found.contains(error), "{found}");
 }
 
-/// Text of ASCII, of letters and signs that take two to four bytes, and of bytes that are not UTF-8.
+/// Text of ASCII, of letters and signs that take two to four bytes, and of bytes that are not
+/// UTF-8.
 fn random_text(random: &mut fastrand::Rng, bytes: usize) -> Vec<u8> {
     let parts =
         ["a", "b", "Z", " ", " ", "\n", "é", "я", "“", "中", "𝒳", "😀", ".", "'", "a-long-word"];

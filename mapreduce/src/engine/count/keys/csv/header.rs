@@ -205,7 +205,8 @@ impl<'a> Samples<'a> {
 
     /// The reading of a table without a header to go by.
     fn best_sample(&self, number: usize) -> Result<&Sample<'a>, String> {
-        // A few semicolons in a list of values do not make a table, unless a later column is wanted.
+        // A few semicolons in a list of values do not make a table, unless a later column is
+        // wanted.
         let is_plausible = |sample: &&Sample| {
             self.is_delimiter_given || sample.delimiter == b',' || sample.is_regular() || number > 1
         };
