@@ -66,8 +66,11 @@ pub(crate) struct Args {
     join: Option<String>,
     /// Never bootstrap a new cluster: the cluster exists already. If this node's directory is
     /// empty, the node waits for a leader.
-    #[arg(long, alias = "founded")]
+    #[arg(long)]
     no_bootstrap: bool,
+    /// Another name for --no-bootstrap.
+    #[arg(long)]
+    founded: bool,
     /// The cluster's id; by default read from the directory, or derived from the members.
     #[arg(long)]
     cluster_id: Option<u64>,
@@ -311,7 +314,7 @@ fn kv_options(args: &Args, client_addrs: BTreeMap<PeerId, String>) -> KvOptions 
         log::warn!(target: "CLNT", "--lease-reads has no effect: a leader always asks the other nodes before it answers a read");
     }
     KvOptions {
-        raft: Options { may_found: !args.no_bootstrap, ..Options::default() },
+        raft: Options { may_found: !(args.no_bootstrap || args.founded), ..Options::default() },
         client_addrs,
         forward: true,
         snapshot_log_bytes: Some(args.snapshot_log_bytes),

@@ -59,8 +59,11 @@ pub(crate) struct Args {
     #[arg(long)]
     pub(super) ping: bool,
     /// The protocol of the nodes under test.
-    #[arg(long, alias = "speak", value_enum, default_value_t = ProtocolKind::Redis)]
-    pub(super) protocol: ProtocolKind,
+    #[arg(long, value_enum, default_value_t = ProtocolKind::Redis)]
+    protocol: ProtocolKind,
+    /// Another name for --protocol.
+    #[arg(long, value_enum, default_value_t = ProtocolKind::Redis, conflicts_with = "protocol")]
+    speak: ProtocolKind,
     /// The seed for the random choice of keys and of reads or writes.
     #[arg(long, default_value_t = 1)]
     pub(super) seed: u64,
@@ -81,6 +84,13 @@ pub(crate) struct Args {
     /// end.
     #[arg(long)]
     pub(super) keep: bool,
+}
+
+impl Args {
+    /// The protocol that `--protocol` or `--speak` names. At most one of them is given.
+    pub(super) fn protocol(&self) -> ProtocolKind {
+        if matches!(self.speak, ProtocolKind::Redis) { self.protocol } else { self.speak }
+    }
 }
 
 /// The settings of a run, with host names resolved and numbers checked.
@@ -131,14 +141,14 @@ pub(super) fn plan(args: &Args) -> anyhow::Result<Plan> {
         }
     };
     ensure!(
-        !args.ping || args.protocol.supports_ping(),
+        !args.ping || args.protocol().supports_ping(),
         "--ping is available only with --protocol redis or zookeeper"
     );
-    if let Some(bytes) = args.protocol.value_bytes_max() {
+    if let Some(bytes) = args.protocol().value_bytes_max() {
         ensure!(args.value_bytes <= bytes as u64, "--value-bytes: this protocol allows {bytes}");
     }
     ensure!(
-        args.pipeline == 1 || args.protocol.supports_pipelining(),
+        args.pipeline == 1 || args.protocol().supports_pipelining(),
         "--pipeline is available only with --protocol redis"
     );
 
@@ -149,7 +159,7 @@ pub(super) fn plan(args: &Args) -> anyhow::Result<Plan> {
         warmup: seconds("warmup", args.warmup, 0.0)?,
         measured: seconds("seconds", args.seconds, 0.01)?,
         interval,
-        protocol: args.protocol,
+        protocol: args.protocol(),
         keeps: args.keep || args.ping,
     })
 }
