@@ -9,7 +9,7 @@ pub(crate) use crate::commands::spec::Arity::{AtLeast, Exactly};
 pub(crate) use crate::commands::spec::Flag::*;
 pub(crate) use crate::commands::spec::KeyFlag::*;
 pub(crate) use crate::commands::spec::{Category, Group, Keys, ReplySize};
-pub(crate) use crate::database::Database;
+pub(crate) use crate::database::{Database, check_lengths};
 pub(crate) use crate::operation::{Condition, Expiry, Op, OpError};
 pub(crate) use crate::reply::Reply;
 

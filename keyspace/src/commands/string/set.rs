@@ -4,7 +4,6 @@ use std::mem;
 
 use crate::commands::prelude::*;
 use crate::commands::time::TimeForm;
-use crate::database::check_lengths;
 
 pub(crate) static COMMANDS: &[DataCommand] = &[
     DataCommand {
