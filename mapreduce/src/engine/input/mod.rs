@@ -1,7 +1,7 @@
 //! The one way in for all input: from the paths that a user names to the text that a task reads.
 //!
 //! 1. [`list`] finds the files (`listing`).
-//! 2. [`plan`] cuts them into splits of about equal work.
+//! 2. [`plan()`] cuts them into splits of about equal work.
 //! 3. [`Piece::open`] decompresses a piece (`text`, `compression`). Commands and applications read
 //!    these bytes as they are.
 //! 4. For counting and indexing, `decoded` converts the bytes to UTF-8 (`encoding`).

@@ -32,7 +32,8 @@ use crate::cmd::shared::progress::{ProgressReporter, Stream};
 /// encoding, and have the line ends of any system. The result is UTF-8.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Files, folders with all that is in them, or `-` for standard input [default: -]
+    /// Files, folders with all that is in them, or `-` for standard input. Without any, standard
+    /// input is read.
     files: Vec<PathBuf>,
     #[command(flatten)]
     keys: KeyArgs,
