@@ -125,7 +125,7 @@ impl Database<'_> {
         Ok(len)
     }
 
-    /// The keys in order, from `offset` behind the database's first position on. Each comes with
+    /// The keys in order, starting at the database's first position plus `offset`. Each comes with
     /// whether it is alive, which is to say not expired. The caller charges the budget for each key.
     pub(crate) fn keys_from(
         &mut self,

@@ -47,7 +47,7 @@ impl Pattern {
         let pattern = &self.0;
         let mut in_pattern = 0;
         let mut in_text = 0;
-        // The element behind the last `*`, and the end of the text that this `*` covers so far.
+        // The element after the last `*`, and the end of the text that this `*` covers so far.
         let mut last_star: Option<(usize, usize)> = None;
         loop {
             if let Some(Element::Star) = pattern.get(in_pattern) {
@@ -83,7 +83,7 @@ impl Element {
     }
 }
 
-/// Parses a class from the bytes behind its `[`. Returns the class, and the bytes behind its `]`. A
+/// Parses a class from the bytes after its `[`. Returns the class, and the bytes after its `]`. A
 /// class without a `]` ends with the pattern.
 fn parse_class(mut rest: &[u8]) -> (Element, &[u8]) {
     let mut bits = [0; 4];

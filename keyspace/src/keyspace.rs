@@ -185,7 +185,7 @@ impl Keyspace {
 /// What the migration of slots between groups needs. With several groups there is database 0 only.
 impl Keyspace {
     /// The live keys of `slots` with their values, in an order that is the same at every peer. With
-    /// `after`, only the keys behind that one.
+    /// `after`, only the keys after that one.
     pub fn pairs_in_slots<'a>(
         &'a self,
         slots: Range<u16>,

@@ -1,5 +1,5 @@
-//! Promises and completions under every order in which threads may run (`oarlock_sync::model`): a
-//! waiting thread is woken, and every call ends exactly once.
+//! Explores the thread interleavings of promises and completions (`oarlock_sync::model`). A waiting
+//! thread must be woken, and every call must end exactly once.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ fn in_a_second() -> Instant {
     oarlock_sync::now() + Duration::from_secs(1)
 }
 
-/// One waits without limit, for a promise that is kept or broken.
+/// A thread waits without a deadline, while another thread keeps or drops the promise.
 fn kept_or_broken(is_kept: bool) {
     let (promise, awaited) = promise();
     let keeper = thread::spawn(move || if is_kept { promise.keep(7) } else { drop(promise) });
@@ -23,7 +23,7 @@ fn kept_or_broken(is_kept: bool) {
     keeper.join().expect("a keeper");
 }
 
-/// One waits until a deadline, which may come first, and then goes on waiting.
+/// A thread waits for a promise until a deadline. If the deadline comes first, it waits again.
 fn deadline() {
     let (promise, awaited) = promise();
     let keeper = thread::spawn(move || promise.keep(7));
@@ -35,7 +35,7 @@ fn deadline() {
     keeper.join().expect("a keeper");
 }
 
-/// A call that one thread answers while another gives up everything that is under way.
+/// One thread replies to a call while another drops its completion, as a broken connection does.
 fn answered_or_given_up() {
     let (call, done) = Call::pair();
     let slot = Arc::new(Mutex::new(Some(done)));

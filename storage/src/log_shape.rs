@@ -158,8 +158,8 @@ impl LogShape {
         }
     }
 
-    /// Whether a snapshot up to `last_included` drops the whole log, because the log does not hold
-    /// that entry after `batch`. Panics if the snapshot is not newer than the current one.
+    /// Whether a snapshot up to `last_included` drops the whole log. It does if, once `batch` is
+    /// applied, the log lacks that entry. Panics if the snapshot is not newer than the current one.
     pub(crate) fn resets_log(&self, batch: &Batch, last_included: EntryId) -> bool {
         self.check_newer(last_included);
         let appended = batch.entries.iter().find(|entry| entry.id.index == last_included.index);

@@ -225,7 +225,8 @@ mod tests {
         assert_eq!(bytes.position_of(&bytes), Some(0));
         assert_eq!(bytes.position_of(&bytes[13..]), Some(13));
         assert_eq!(bytes.position_of(b"two"), None);
-        // What begins in it and ends behind it, as nothing safe can but a part of something larger.
+        // A slice that begins inside a payload and ends after it. In safe code that needs a payload
+        // that is part of a larger buffer.
         let whole: Arc<dyn SnapshotBytes> = Arc::new(b"one two three".to_vec());
         let two = Payload::part(Arc::clone(&whole), 4, 3);
         assert_eq!(two.position_of(&whole.bytes()[5..7]), Some(1));

@@ -23,7 +23,7 @@ pub struct Args<'a> {
 }
 
 impl<'a> Args<'a> {
-    /// A cursor behind the name of the command, and behind that of its subcommand if it is one.
+    /// A cursor after the name of the command, and after that of its subcommand if it is one.
     pub fn new<H>(spec: &Spec<H>, arguments: &'a [Bytes]) -> Self {
         let names = if spec.is_subcommand() { 2 } else { 1 };
         Self::of(spec.name, &arguments[names..])

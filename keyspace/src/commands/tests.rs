@@ -1,4 +1,5 @@
-//! Rules that hold for every row. A new command is checked by them without a test of its own.
+//! Rules that hold for every row of the command table. They check a new command without a test of
+//! its own.
 
 use super::*;
 use crate::bytes::Bytes;
@@ -7,7 +8,7 @@ use crate::execute::{execute, merge_rule_of};
 use crate::keyspace::Keyspace;
 use crate::operation::{Answer, Op, OpError, Protocol, VALUE_BYTES_MAX};
 
-/// Arguments that commands take, or nearly take.
+/// Valid and almost valid arguments of commands.
 const ARGUMENTS: &str = "k j 0 1 -1 7 99 9223372036854775807 -9223372036854775808 1e4932 1e-4950 \
     .e nan EX PXAT NX GT GET SET INCRBY i64 u63 #3 BIT NOT AND DB IDX COUNT ";
 

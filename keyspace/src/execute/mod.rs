@@ -128,7 +128,7 @@ fn answer_command(
     budget.answer_bytes_left = room_before;
     match budget.charge_answer(encoded.len()) {
         Ok(()) => {}
-        // The write has taken effect, so it must be answered. The operations behind it are refused.
+        // The write has taken effect, so it must be answered. The operations after it are refused.
         Err(_) if may_write => budget.answer_bytes_left = 0,
         Err(too_large) => return Err(too_large),
     }

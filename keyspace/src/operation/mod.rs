@@ -178,7 +178,7 @@ pub enum Op<B = Bytes> {
     IfUnchanged {
         /// The keys.
         watched: Vec<Watched<B>>,
-        /// This many operations behind this one are executed only if this one answers `Ok`.
+        /// This many operations after this one are executed only if this one answers `Ok`.
         ops: u32,
     },
     /// Any Redis command on data: [`Answer::Reply`].

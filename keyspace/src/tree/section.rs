@@ -41,7 +41,7 @@ const HAS_DEADLINE: u8 = 0x80;
 /// The trailer has this many numbers of eight bytes.
 const TRAILER_NUMBERS: usize = 4;
 
-/// Where the length stands in a record, behind the position.
+/// Where the length stands in a record, after the position.
 const LENGTH_FIELD: Range<usize> = 8..12;
 
 /// No record is longer than this.

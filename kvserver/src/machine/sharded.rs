@@ -44,7 +44,7 @@ impl KvMachine {
     }
 
     /// The keys and values of `slots` in database 0, in an order that is the same at every peer. With
-    /// `after`, only the keys behind that one.
+    /// `after`, only the keys after that one.
     pub fn records<'a>(
         &'a self,
         slots: Range<u16>,

@@ -1,7 +1,7 @@
 //! Rejects the rest of a client's pipeline after an error that clients retry.
 //!
 //! After `CLUSTERDOWN` or `TRYAGAIN` a client sends the command again by itself, and some clients send
-//! the whole pipeline again. So the commands behind the failed one get the same error without being
+//! the whole pipeline again. So the commands after the failed one get the same error without being
 //! executed. Otherwise they could be executed twice, and each would wait for a leader as long as the
 //! first one did.
 //!
@@ -16,8 +16,9 @@ use oarlock_keyspace::commands::CommandError;
 /// commands may come from other users of a shared connection.
 const REJECTED_BYTES_MAX: u64 = 8 << 20;
 
-/// A longer pause ends the pipeline. A client that retries pauses for longer than this. A client that
-/// waits for each reply usually does, too, because the error itself takes longer to arrive.
+/// A longer pause between commands ends the pipeline. Clients wait longer than this before they
+/// retry. A client that waits for each reply usually pauses longer too, because the error takes
+/// longer than this to arrive.
 const PAUSE_MAX: Duration = Duration::from_millis(5);
 
 /// Commands that arrive this long after the error never belong to the pipeline.
@@ -44,7 +45,8 @@ impl RejectedPipeline {
         Self { error, end: received, end_max, failed_at: None, last_arrival: None }
     }
 
-    /// Extends the pipeline to `received` bytes, those in the socket's buffer included.
+    /// Extends the pipeline to the offset `received`, which also counts the bytes that are still in
+    /// the socket's buffer.
     pub(super) fn extend(&mut self, received: u64, last_arrival: Instant, now: Instant) {
         self.end = self.end.max(received).min(self.end_max);
         self.failed_at.get_or_insert(now);

@@ -4,7 +4,7 @@ use oarlock_kvserver::resp::Protocol;
 use oarlock_kvserver::{Bytes, Condition, Expiry, Op, VALUE_BYTES_MAX};
 use oarlock_sync::random::SplitMix64;
 
-/// The commands of the logs. Lower-case words behind the name are placeholders, and `a|b` is a choice.
+/// The commands of the logs. Lower-case words after the name are placeholders, and `a|b` is a choice.
 const COMMANDS: &str = "\
     APPEND key value; BITCOUNT key; BITCOUNT key int int BIT|BYTE; BITFIELD key GET type int; \
     BITFIELD key OVERFLOW WRAP|SAT|FAIL SET|INCRBY type int int; BITFIELD_RO key GET type int; \

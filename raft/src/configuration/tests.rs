@@ -81,8 +81,8 @@ fn entry(index: u64, kind: EntryKind, data: &[u8]) -> Entry {
     Entry { id: EntryId::new(index, 3), tag: kind.tag(), data: data.into() }
 }
 
-/// The voters and the retired members of the cluster that begins behind these entries of node 2, in
-/// term 5.
+/// Bootstraps a new cluster from the snapshot and entries of node 2, which is in term 5. Returns
+/// the id of the new configuration entry, its voters, and its retired members.
 fn begun(
     snapshot: Option<&SnapshotMeta>,
     entries: &[Entry],
@@ -112,7 +112,7 @@ fn one_node_goes_on_alone_and_no_former_member_comes_back() {
     ];
     assert_eq!(begun(Some(&snapshot), &log, 9), expected(11, &[2, 4, 5]));
 
-    // Before a first leader wrote the members down, nothing but its own id is known.
+    // The log has no configuration entry yet, so node 2 knows of no member but itself.
     assert_eq!(begun(None, &[entry(1, EntryKind::Command, b"x")], 9), expected(2, &[2]));
     let error = begun(Some(&snapshot), &log, 4).unwrap_err();
     assert!(error.contains("node 4 was a member") && error.contains("6 is free"), "{error}");

@@ -14,7 +14,7 @@ use crate::{Change, PeerId, Replicated, SubmitError, TakeSnapshotError};
 
 pub(super) type DiskOf = fn(&Platter) -> Disk;
 
-/// A peer that leads, its list, and what is on its disk.
+/// Starts a peer and waits until it leads. Returns the peer, its state machine and its disk.
 fn leader(disk: DiskOf) -> (Replicated<List>, List, Platter) {
     let (peer, list, platter) = peer(disk);
     let (_, leader) = peer.wait_for_leader((0, None), far_off());
@@ -45,8 +45,8 @@ pub(super) fn deadline_in(timeout: Duration) -> Instant {
     oarlock_sync::now() + timeout
 }
 
-/// Two callers with two commands each: all are answered, in the order of the log, without waiting
-/// for anything but each other.
+/// Two callers submit two commands each. All commands are answered in log order, and no thread
+/// needs a deadline to wake up.
 pub(super) fn callers(disk: DiskOf) {
     let (peer, list, platter) = leader(disk);
     let prompt = Prompt::begin();
@@ -76,8 +76,8 @@ pub(super) fn callers(disk: DiskOf) {
     assert!(platter.held().closed, "killed, and its disk is in use");
 }
 
-/// Three commands that are submitted in one step, and one caller with two while those are answered:
-/// all are answered, without waiting for anything but each other.
+/// Three commands are submitted in one step, while another caller submits two. All commands are
+/// answered, and no thread needs a deadline to wake up.
 pub(super) fn together(disk: DiskOf) {
     let (peer, list, platter) = leader(disk);
     let prompt = Prompt::begin();
@@ -114,8 +114,8 @@ pub(super) fn together(disk: DiskOf) {
     assert!(platter.held().closed, "killed, and its disk is in use");
 }
 
-/// Commands and a read on their way when the peer is killed, or its disk breaks: every caller is
-/// told, once.
+/// The peer is killed, or its disk breaks, while commands and a read are in flight. Every caller is
+/// answered exactly once.
 pub(super) fn killed(disk: DiskOf) {
     let (peer, list, platter) = peer(disk);
     let notified = Told::default();
@@ -159,8 +159,8 @@ pub(super) fn killed(disk: DiskOf) {
     notified.check();
 }
 
-/// A caller reads the applied state while a command is applied and the peer is
-/// killed: the state is gone before the kill returns.
+/// A caller reads the applied state while a command is applied and the peer is killed. The state
+/// machine is dropped before `kill` returns.
 pub(super) fn looked_at_and_killed() {
     let (peer, list, _) = leader(Disk::slow);
     let notified = Told::default();
@@ -185,8 +185,8 @@ pub(super) fn looked_at_and_killed() {
     notified.check();
 }
 
-/// A snapshot that was asked for, which waits for the disk, behind another write; perhaps the peer
-/// is killed meanwhile.
+/// A caller asks for a snapshot, which waits for the disk to finish another write. With
+/// `with_kill`, the peer is killed meanwhile.
 pub(super) fn snapshot(disk: DiskOf, with_kill: bool) {
     let (peer, _, platter) = leader(disk);
     peer.submit(&Append(1)).expect("it leads");
@@ -214,7 +214,7 @@ pub(super) fn snapshot(disk: DiskOf, with_kill: bool) {
     peer.kill();
 }
 
-/// Two threads kill the same peer: each finds it gone when its call returns.
+/// Two threads kill the same peer. Each call returns only after the peer has closed its disk.
 pub(super) fn killed_twice() {
     let (peer, _, platter) = peer(Disk::slow);
     let other = thread::spawn({
@@ -230,7 +230,7 @@ pub(super) fn killed_twice() {
     other.join().expect("the other");
 }
 
-/// A change of members that cannot be done, when the peer is killed.
+/// The peer is killed during a membership change that cannot complete.
 pub(super) fn change_and_kill() {
     let (peer, _, _) = leader(Disk::slow);
     let change = thread::spawn({
@@ -261,7 +261,7 @@ fn a_kill_tells_every_caller_once() {
 
 #[test]
 fn a_broken_disk_tells_every_caller_once() {
-    // Term and vote, the no-op, the first commands: each may be what fails.
+    // The first three writes fail in turn: term and vote, the no-op, and the first commands.
     for nth in 1..=3 {
         explore(SCHEDULES / 3, move || {
             killed(match nth {

@@ -1,5 +1,5 @@
-//! Scenes with two peers, each calling the other on its own threads, as a prompt network does:
-//! replication threads, completions, elections, a member that leaves.
+//! Scenes with two peers, which call each other directly on their own threads, as if the network
+//! had no delay. They cover replication threads, completions, elections and a member's removal.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -74,7 +74,7 @@ impl Pair {
         self.peers[usize::try_from(leader.0).expect("1 or 2") - 1].clone()
     }
 
-    /// Ends both. The services hold on to their peers, as a network does.
+    /// Kills both peers. The services are dropped first, because they keep their peers alive.
     fn end(self) {
         self.services.lock().expect("no thread panics with it").clear();
         for (peer, platter) in self.peers.iter().zip(&self.platters) {
@@ -176,7 +176,7 @@ pub(super) fn transfers_leadership(with_kill: bool) {
     notified.check();
 }
 
-/// One is killed while the other works on.
+/// One peer is killed while the other keeps running.
 pub(super) fn one_is_killed() {
     let pair = Pair::start(Disk::slow);
     let notified = Told::default();
@@ -202,8 +202,8 @@ pub(super) fn one_is_killed() {
     notified.check();
 }
 
-/// Two callers at a leader that no follower answers any more: their commands are in its log at
-/// once, though they are not answered.
+/// Two callers submit to a leader whose follower no longer replies. Their commands reach the
+/// leader's log at once, although they cannot be committed.
 pub(super) fn cut_off() {
     let pair = Pair::start(Disk::slow);
     let leader = pair.leader();

@@ -10,7 +10,7 @@ use oarlock_sync::model;
 
 use crate::EntryId;
 
-/// What is durable, and whether the peer has let go of it.
+/// The durable state, and whether the peer has closed the disk.
 #[derive(Default)]
 pub(super) struct Held {
     pub(super) last: EntryId,
@@ -20,7 +20,7 @@ pub(super) struct Held {
     writes: usize,
 }
 
-/// The scene's side of a disk.
+/// The handle through which a scene inspects a disk.
 #[derive(Clone, Default)]
 pub(super) struct Platter(Arc<Mutex<Held>>);
 
@@ -30,7 +30,7 @@ impl Platter {
     }
 }
 
-/// The peer's side.
+/// The persister that the peer writes to.
 pub(super) struct Disk {
     memory: MemoryPersister,
     platter: Platter,
@@ -39,7 +39,7 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    /// A disk that takes its time.
+    /// A disk that never fails. Other threads may run during each write.
     pub(super) fn slow(platter: &Platter) -> Self {
         Self::new(platter, 0)
     }

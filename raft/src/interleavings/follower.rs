@@ -39,7 +39,8 @@ fn follower(disk: DiskOf, platter: &Platter) -> Replicated<List> {
         .expect("an empty disk opens")
 }
 
-/// An `AppendEntries` with the entries `from..=to` of term 1; the answer is on disk when it comes.
+/// Sends an `AppendEntries` with the entries `from..=to` of term 1. Checks that the term and the
+/// acknowledged entries are on disk when the reply arrives.
 fn append(
     peer: &Replicated<List>,
     from: Index,
@@ -67,7 +68,7 @@ fn append(
     let service = peer.service();
     let (answered, answer) = promise();
     let done = Completion::new(move |reply| {
-        // The thread that runs this holds no lock of the peer's.
+        // `status` would deadlock if this thread held the peer's lock.
         peer.status();
         tell();
         let _answered = answered;
@@ -95,7 +96,7 @@ fn decode<T: Wire>(bytes: Vec<u8>) -> T {
     codec::decode(reply).expect("a reply")
 }
 
-/// A candidate asks for our vote; the vote is on disk when it is given.
+/// Sends a `RequestVote`. Checks that a granted vote is on disk when the reply arrives.
 fn ask_for_vote(
     peer: &Replicated<List>,
     platter: &Platter,
@@ -117,7 +118,7 @@ fn ask_for_vote(
     let service = peer.service();
     let (answered, answer) = promise();
     let done = Completion::new(move |reply| {
-        // The thread that runs this holds no lock of the peer's.
+        // `status` would deadlock if this thread held the peer's lock.
         peer.status();
         tell();
         let _answered = answered;
@@ -132,8 +133,8 @@ fn ask_for_vote(
     answer
 }
 
-/// Requests on three network threads. Where the peer is not killed, all are answered without
-/// waiting for a time-out.
+/// Three network threads deliver requests. Unless the peer is killed, it answers all of them
+/// without waiting for a time-out.
 pub(super) fn requests(disk: DiskOf, with_kill: bool) {
     let platter = Platter::default();
     let notified = Told::default();
@@ -150,7 +151,8 @@ pub(super) fn requests(disk: DiskOf, with_kill: bool) {
                 append(&peer, 1, 2, &platter, &notified, !with_kill),
                 append(&peer, 3, 3, &platter, &notified, !with_kill),
             ],
-            // The first ones again, which may come before them, or say nothing new.
+            // A duplicate of the first `AppendEntries`, which may arrive before or after the
+            // original.
             _ => vec![append(&peer, 1, 2, &platter, &notified, !with_kill)],
         }));
     }
@@ -173,7 +175,7 @@ pub(super) fn requests(disk: DiskOf, with_kill: bool) {
     notified.check();
 }
 
-/// A caller waits for a leader, and one shows itself; or the peer is killed.
+/// A caller waits for a leader. Either a leader sends entries, or the peer is killed.
 pub(super) fn leader_awaited(with_leader: bool) {
     let platter = Platter::default();
     let notified = Told::default();
@@ -181,8 +183,7 @@ pub(super) fn leader_awaited(with_leader: bool) {
     let prompt = Prompt::begin();
     let waiter = thread::spawn({
         let peer = peer.clone();
-        // A leader that shows itself once is forgotten after a time-out: then the wait ends as
-        // well.
+        // The peer forgets a silent leader after a time-out, so this wait needs a deadline.
         let deadline = deadline_in(TIMEOUT);
         move || peer.wait_for_leader((0, None), deadline)
     });
@@ -208,7 +209,7 @@ pub(super) fn applier_rests() {
     let notified = Told::default();
     let peer = follower(Disk::slow, &platter);
 
-    // Each commits what is before it.
+    // Each message commits the entries of the messages before it.
     for (from, to) in [(1, 2), (3, 4), (5, 5), (6, 6)] {
         append(&peer, from, to, &platter, &notified, true).wait();
     }
@@ -221,8 +222,8 @@ pub(super) fn applier_rests() {
     notified.check();
 }
 
-/// A read waits for an entry that is still to come, which no message says to be committed; or the
-/// peer is killed.
+/// A read waits for an entry that has not arrived yet, and that no message reports as committed.
+/// With `with_kill`, the peer is killed meanwhile.
 pub(super) fn reader_waits(with_kill: bool) {
     let platter = Platter::default();
     let notified = Told::default();

@@ -1,5 +1,5 @@
-//! Scenes with the snapshot thread: a state that is frozen, written while commands go on being
-//! applied, published, and perhaps a kill in between.
+//! Scenes with the snapshot thread. The state is frozen, written while further commands are
+//! applied, and published. The peer may be killed at any point.
 
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,12 +18,12 @@ use crate::{
     StateMachine, SubmitError,
 };
 
-/// A list that is always frozen, and knows how many of its frozen states there are.
+/// A list that takes every snapshot by freezing, and counts its frozen states that are alive.
 struct FrozenList {
     list: List,
     alive: Arc<AtomicUsize>,
     last_frozen: Vec<u8>,
-    /// Whom to tell of the first that is published.
+    /// The promise that is kept when the first snapshot is published.
     notified: Arc<Mutex<Option<Promise<usize>>>>,
 }
 
@@ -82,9 +82,9 @@ impl StateMachine for FrozenList {
     }
 }
 
-/// Two commands, each of which makes a snapshot due: both are answered while states are written,
-/// and one is published without waiting for anything but the disk; or the peer is killed meanwhile,
-/// and nothing of it is left.
+/// Two commands each make a snapshot due. Both are answered while frozen states are written, and a
+/// snapshot is published as soon as the disk allows. With `with_kill`, the peer is killed
+/// meanwhile, and no frozen state may outlive it.
 pub(super) fn frozen(with_kill: bool) {
     let list = List::default();
     let platter = Platter::default();

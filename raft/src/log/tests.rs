@@ -6,7 +6,7 @@ fn entry(index: Index, term: Term) -> Entry {
     Entry { id: EntryId::new(index, term), tag: 0, data: vec![0; 10].into() }
 }
 
-/// Entries 1… with these terms.
+/// A log whose entries have these terms, from index 1 on.
 fn log(terms: &[Term]) -> Log {
     let entries = terms.iter().zip(1..).map(|(&term, index)| entry(index, term)).collect();
     Log::recovered(EntryId::default(), entries)

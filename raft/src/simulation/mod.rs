@@ -116,7 +116,7 @@ struct WaitingChange {
 pub struct PeerOptions {
     /// The options of Raft.
     pub raft: Options,
-    /// Once the log behind the last snapshot has more bytes than this, a new one is taken.
+    /// Once the log after the last snapshot has more bytes than this, a new one is taken.
     pub snapshot_log_bytes: Option<u64>,
     /// The seed for the order in which ready threads run.
     pub order_seed: u64,

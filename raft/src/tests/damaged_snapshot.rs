@@ -13,7 +13,7 @@ use crate::{
     EntryId, Frozen, PeerId, Peers, Replicated, ReplicatedOptions, RestoreError, StateMachine,
 };
 
-/// Why one of these has stopped.
+/// Waits until one of `peers` has stopped, and returns the reason.
 fn reason<'a, M: StateMachine>(peers: impl Fn() -> Vec<&'a Replicated<M>>) -> String {
     let deadline = Instant::now() + Duration::from_secs(10);
     loop {
@@ -34,7 +34,7 @@ fn a_leader_does_not_send_a_damaged_snapshot() {
     cluster.kill(sleeper);
     assert_eq!((0..500).map(|_| cluster.add(1)).max(), Some(501));
 
-    // The leader when the sleeper comes back.
+    // Either of the others may lead when `sleeper` returns, so corrupt the snapshots of both.
     let others: Vec<_> = cluster.peers.keys().copied().collect();
     for id in &others {
         cluster.disks[id].spoil_snapshots();
@@ -52,7 +52,7 @@ fn a_leader_does_not_send_a_damaged_snapshot() {
     cluster.settle();
 }
 
-/// Counts, and finds its state damaged when that is to be written.
+/// A counter whose frozen state reports damage while it is written.
 #[derive(Default)]
 struct Spoilt(Counter);
 

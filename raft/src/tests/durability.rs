@@ -20,16 +20,16 @@ use parking_lot::{Condvar, Mutex};
 use crate::PeerId;
 use crate::tests::{Add, Cluster};
 
-/// Long enough for a wrong answer to arrive; a right one is waited for without a limit of its own.
+/// How long a test waits to see that no answer arrives too early. Expected answers get longer.
 const A_WHILE: Duration = Duration::from_millis(150);
 
 /// What a disk does with a sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Gate {
     Open,
-    /// It takes as long as the gate is closed.
+    /// The sync blocks until the gate opens.
     Closed,
-    /// It fails.
+    /// The sync fails.
     Broken,
 }
 
@@ -41,7 +41,7 @@ pub(crate) struct Gated {
     is_spoilt: Arc<AtomicBool>,
 }
 
-/// What a snapshot holds, which the disk may spoil later.
+/// The content of a snapshot, and whether the disk has corrupted it since it was written.
 struct Content(Vec<u8>, Arc<AtomicBool>);
 
 impl SnapshotBytes for Content {
@@ -64,7 +64,7 @@ impl Gated {
         }
     }
 
-    /// The durable state that a restarted peer finds, behind a gate of its own.
+    /// A copy of the durable state for a restarted peer, with a gate of its own.
     pub(crate) fn restarted(&self) -> Self {
         Self { disk: self.disk.copy(), ..Self::new() }
     }
@@ -74,7 +74,7 @@ impl Gated {
         self.gate.1.notify_all();
     }
 
-    /// Until a restart, its snapshots hold other bytes than were written.
+    /// Makes this disk's snapshots fail their integrity check until the next restart.
     pub(crate) fn spoil_snapshots(&self) {
         self.is_spoilt.store(true, Ordering::SeqCst);
     }
@@ -140,7 +140,7 @@ fn an_answer_waits_for_the_disks_of_a_majority() {
     let leader = cluster.leader();
     let others = followers(&cluster, leader);
 
-    // Every choice of the one disk beside which a second makes a majority.
+    // Each pair of disks is a majority. Open the two gates one after the other.
     for [first, second] in [[leader, others[0]], [others[0], others[1]], [others[1], leader]] {
         cluster.settle();
         let before = cluster.peers[&leader].status().last_index;
@@ -172,7 +172,7 @@ fn a_leader_with_a_slow_follower_disk_goes_on_leading() {
     let (tx, rx) = crossbeam_channel::bounded(1);
     cluster.peers[&leader].submit_with(&Add(1), move |answer| drop(tx.send(answer)));
 
-    // Several election time-outs.
+    // This wait spans several election time-outs.
     assert!(rx.recv_timeout(Duration::from_secs(2)).is_err(), "no majority has it on disk");
     assert_eq!(cluster.peers[&leader].leader(), (term, Some(leader)), "heartbeats were answered");
 
@@ -219,7 +219,7 @@ fn the_first_disk_error_stops_the_peer_and_fails_waiting_callers() {
     assert!(error.may_have_taken_effect() && error.to_string().contains("broken"), "{error}");
     assert!(cluster.peers[&leader].raft().stopped().is_some());
 
-    // The others go on without it.
+    // The other two peers elect a new leader.
     cluster.disks.values().for_each(|disk| disk.set(Gate::Open));
     let rest = cluster.peers[&followers(&cluster, leader)[0]].clone();
     let deadline = std::time::Instant::now() + Duration::from_secs(10);

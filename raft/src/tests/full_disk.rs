@@ -1,5 +1,5 @@
-//! Disks without room, with real threads: who leads, what is refused, and that all of it ends by
-//! itself.
+//! Full disks, with real threads: which peer leads, which requests are refused, and that the
+//! cluster recovers by itself once there is space.
 #![expect(clippy::disallowed_methods, reason = "these tests wait in real time")]
 
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use crate::peer_header::PeerHeader;
 use crate::tests::{Add, Cluster};
 use crate::{EntryId, PeerId, SubmitError};
 
-/// Far beyond what any of this takes.
+/// Far longer than any step of these tests takes.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 #[track_caller]
@@ -38,7 +38,7 @@ fn read(cluster: &Cluster) -> u64 {
     value.expect("it was just read")
 }
 
-/// Submits at every peer until one says that there is no room; adds up the accepted commands.
+/// Submits at every peer until one answers `NoSpace`. Returns how many commands were accepted.
 fn refused(cluster: &Cluster) -> u64 {
     let mut accepted = 0;
     wait_until("a refusal", || {
@@ -56,8 +56,8 @@ fn refused(cluster: &Cluster) -> u64 {
     accepted
 }
 
-/// Neither can take a write, though the dead one never said so. And the leader's next term must be
-/// able to begin.
+/// Neither follower can store a write, although the dead one never reported a full disk. The leader
+/// must also be able to begin its next term.
 #[test]
 fn with_one_peer_gone_and_another_full_writes_are_refused_and_reads_go_on() {
     let mut cluster = Cluster::new(3, None);
@@ -89,7 +89,7 @@ fn when_all_disks_are_full_writes_are_refused_and_reads_go_on() {
         set_all(&cluster, room);
         expected += refused(&cluster);
         assert_eq!(read(&cluster), expected);
-        // Another peer is elected, and serves reads, from the reserve.
+        // The reserved space is enough to elect another leader, which serves reads.
         let leader = cluster.leader();
         cluster.kill(leader);
         assert_eq!(read(&cluster), expected);
@@ -123,7 +123,7 @@ fn a_leader_without_room_steps_down_for_a_peer_with_room() {
         assert_eq!(cluster.add(1), expected);
         let new = cluster.leader();
         assert_ne!(new, leader);
-        // It does not come back to lead as long as it is full.
+        // The old leader is not elected again while its disk is full.
         std::thread::sleep(Duration::from_secs(2));
         assert_ne!(cluster.leader(), leader);
         cluster.disks[&leader].disk.set_room(MemoryRoom::Enough);
@@ -143,7 +143,7 @@ fn a_follower_without_room_gets_nothing_more_and_catches_up_later() {
     cluster.disks[&full].disk.set_room(MemoryRoom::Reserve);
     let has_room = |id: PeerId| cluster.peers[&id].status().has_room;
 
-    // It is looked at with the next write.
+    // The follower notices the full disk at its next write.
     let mut written = 1;
     wait_until("it is noticed", || {
         written = cluster.add(1);
@@ -211,7 +211,7 @@ fn entries_that_wait_for_room_are_not_acknowledged() {
     cluster.settle();
     let leader = cluster.leader();
 
-    // Not noticed before the next write, which so comes too late to be refused.
+    // The peers notice the full disk only at the next write, too late to refuse that command.
     set_all(&cluster, MemoryRoom::NoEntries);
     let (tx, rx) = crossbeam_channel::bounded(1);
     cluster.peers[&leader].submit_with(&Add(1), move |answer| drop(tx.send(answer)));
@@ -250,13 +250,13 @@ fn votes_are_cast_while_entries_wait() {
         cluster.disks[id].disk.set_room(MemoryRoom::Enough);
     }
 
-    // The entry was on both of their logs.
+    // The entry was in both peers' logs, so it has been committed.
     assert_eq!(cluster.add(1), 3);
 }
 
 #[test]
 fn a_full_disk_is_emptied_by_a_snapshot() {
-    // The limit alone would never take one.
+    // The limit on the log's size is too high to cause a snapshot.
     let cluster = Cluster::new(3, Some(1 << 30));
     let last = (0..300).map(|_| cluster.add(1)).max();
     cluster.settle();

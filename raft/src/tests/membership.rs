@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use crate::tests::{Add, Cluster};
 use crate::{Change, ChangeError, ChangeState, Configuration, PeerId};
 
-/// Far beyond what a change takes here.
+/// Far longer than a membership change takes in these tests.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 fn set(ids: &[u64]) -> BTreeSet<PeerId> {
@@ -24,7 +24,7 @@ fn change(cluster: &Cluster, change: &Change) -> Configuration {
         let leader = cluster.leader();
         match cluster.peers[&leader].change_membership(change, PATIENCE) {
             Ok(configuration) => return configuration,
-            // It stepped down, or left, on the way.
+            // The leader stepped down or was removed during the change.
             Err(ChangeError::NotLeader { .. } | ChangeError::Stopped(_)) => {}
             Err(error) => panic!("{change:?}: {error}"),
         }
@@ -67,7 +67,7 @@ fn a_cluster_of_three_grows_to_five_and_shrinks_to_three_others_under_load() {
                 }
             });
         }
-        // Though an assertion fails: the scope waits for its threads.
+        // Stop the threads even if an assertion fails, because the scope waits for them.
         let _over = SetOnDrop(&over);
         let some_more_are_answered = || {
             let before = answered.load(Ordering::SeqCst);
@@ -97,8 +97,7 @@ fn a_cluster_of_three_grows_to_five_and_shrinks_to_three_others_under_load() {
     let counted = cluster.add(0);
     let answered = answered.load(Ordering::SeqCst);
 
-    // A command that was appended by a leader that left meanwhile may count without having been
-    // answered.
+    // A command may be applied without an answer if its leader was removed meanwhile.
     assert!(counted >= answered, "{answered} were answered, {counted} are there");
     cluster.kill(PeerId(5));
     assert_eq!(cluster.add(1), counted + 1, "two of the three new ones are a majority");
@@ -113,7 +112,7 @@ fn a_peer_that_was_removed_stops_and_says_why() {
     let removed = cluster.peers[&gone].raft().stop_signal();
     change(&cluster, &Change::default().removing(gone));
 
-    // It hears of it when it asks for votes.
+    // The peer learns of its removal when it asks for votes.
     assert!(removed.recv_timeout(PATIENCE).is_err(), "nothing is ever sent");
     let why = cluster.peers[&gone].raft().stopped().expect("it stopped");
     assert!(why.to_string().contains("removed"), "{why}");
@@ -164,7 +163,7 @@ fn a_change_that_would_leave_no_majority_is_refused() {
     let deadline = Instant::now() + PATIENCE;
     let without = Change::default().removing(others[1]);
 
-    // Until the silence of the dead one is noticed, nothing is wrong with a vote of it.
+    // The leader counts the dead peer as reachable until it has been silent for a while.
     while cluster.peers[&leader].status().peers.iter().all(|p| p.last_contact.as_millis() < 600) {
         assert!(Instant::now() < deadline, "the dead peer is silent");
         std::thread::yield_now();
@@ -176,7 +175,7 @@ fn a_change_that_would_leave_no_majority_is_refused() {
     let error = cluster.peers[&leader].change_membership(&everyone, PATIENCE);
     assert_eq!(error, Err(ChangeError::NoVoters));
 
-    // The dead one may go.
+    // Removing the dead peer is allowed.
     change(&cluster, &Change::default().removing(others[0]));
     assert_eq!(cluster.add(1), 2);
 }
@@ -195,7 +194,7 @@ fn a_replaced_member_needs_no_more_than_its_successor_and_the_others() {
     cluster.kill(second);
     assert_eq!(cluster.add(1), 2, "the new one and one of the old ones are a majority");
 
-    // All of it survives restarts.
+    // The new configuration survives restarts.
     cluster.kill(PeerId(4));
     cluster.start(PeerId(4));
     cluster.start(second);

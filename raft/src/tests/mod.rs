@@ -53,7 +53,7 @@ impl StateMachine for Counter {
     }
 }
 
-/// Where each peer's service is; none while it is down.
+/// The service of each running peer.
 type Wires = Arc<RwLock<BTreeMap<PeerId, Arc<dyn Service>>>>;
 
 /// Calls the other side's service on the caller's own thread.
@@ -72,7 +72,7 @@ impl End for DirectEnd {
     }
 }
 
-/// Reaches every peer there is, now or later.
+/// Connects to any peer, including those that start later.
 struct Wired {
     wires: Wires,
     cut: Arc<AtomicBool>,
@@ -143,8 +143,8 @@ impl Cluster {
             }),
         };
 
-        // A restart finds all that is durable, and what the old peer still writes does not reach
-        // it.
+        // The new peer gets a copy of the durable state, which later writes of the old peer do not
+        // reach.
         let disk = self.disks[&id].restarted();
         let options = ReplicatedOptions {
             raft: (self.options)(id),
@@ -160,7 +160,8 @@ impl Cluster {
         self.peers.insert(id, peer);
     }
 
-    /// Nothing reaches it any more until what this returns is given to [`listen`](Self::listen).
+    /// Drops all calls to peer `id`, until the returned service is passed to
+    /// [`listen`](Self::listen).
     pub(crate) fn deafen(&self, id: PeerId) -> Arc<dyn Service> {
         self.wires.write().remove(&id).expect("it runs")
     }
@@ -195,7 +196,7 @@ impl Cluster {
         let deadline = Instant::now() + Duration::from_secs(10);
         loop {
             let running = self.peers.values().filter(|peer| peer.raft().stopped().is_none());
-            // A peer leads if it says so itself: others may not have heard of it.
+            // Ask each peer whether it leads, because the others may not know the leader yet.
             let leads = |peer: &&Replicated<Counter>| peer.raft().get_state().1;
             let latest = running.filter(leads).max_by_key(|peer| peer.raft().get_state().0);
             if let Some(peer) = latest {
@@ -224,7 +225,7 @@ impl Drop for Cluster {
     }
 }
 
-/// No peer can be reached the first time.
+/// A connector whose first attempt to connect fails.
 struct Later(Wired, AtomicBool);
 
 impl Connect for Later {
@@ -318,7 +319,7 @@ fn a_peer_that_slept_through_the_log_gets_a_snapshot() {
     let status = cluster.peers[&sleeper].status();
     assert!(status.first_index > 400, "caught up by log, not by snapshot: {status:?}");
 
-    // What it applied last may be in a snapshot of its own that is on its way to the disk.
+    // The last applied entries may be in a snapshot that the follower is still saving.
     let deadline = Instant::now() + Duration::from_secs(10);
     while cluster.disks[&sleeper].raft_state_bytes() >= before + 4000 {
         assert!(Instant::now() < deadline, "its log stays long: {status:?}");
@@ -334,11 +335,12 @@ fn a_leader_that_is_cut_off_serves_no_reads_and_its_commands_have_no_effect() {
     let old = cluster.leader();
     let (other, _) = cluster.peers.iter().find(|(id, _)| **id != old).expect("three peers");
 
-    // Neither its calls nor those to it arrive.
+    // Cut the old leader off in both directions.
     let service = cluster.deafen(old);
     cluster.cuts[&old].store(true, Ordering::SeqCst);
 
-    // More than the log of the new leader ever gets: none must wait for it to grow as long.
+    // The new leader's log never grows this long, so no answer may depend on reaching these
+    // indexes.
     let (tx, rx) = crossbeam_channel::bounded(10);
     for _ in 0..10 {
         let tx = tx.clone();
@@ -392,7 +394,8 @@ fn commands_submitted_together_are_appended_together_and_answered_in_order() {
     let leader = cluster.leader();
     let (tx, rx) = crossbeam_channel::unbounded();
 
-    // Longer than what any thread that comes by sends, so that the replication threads have a part.
+    // More entries than a calling thread sends itself, so that the replication threads send some
+    // too.
     let commands: Vec<Add> = (0..1000).map(|_| Add(1)).collect();
     for _ in 0..5 {
         let tx = tx.clone();

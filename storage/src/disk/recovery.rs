@@ -163,7 +163,7 @@ fn make_durable(
     let state = &log.replay.state;
     if state.generation.0 > 0 {
         // Rewrite the vote slot, which may also be only in the page cache. This comes last, because
-        // a slot must never attest a batch that is not durable.
+        // a slot must never refer to a batch that is not durable.
         let batch = log.hard_state_batch.unwrap_or((0, false));
         vote.write((state.generation, state.hard_state), batch)?;
     }

@@ -35,7 +35,7 @@ const KNOWN_FLAGS: u32 = 63;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {
     pub(crate) snapshot: SnapshotRef,
-    /// Whether the snapshot that was current is damaged, and must not become the fallback.
+    /// Whether the replaced snapshot is damaged. If so, it is not kept as the previous snapshot.
     pub(crate) replaces_damaged: bool,
 }
 
@@ -59,8 +59,8 @@ pub(crate) struct BatchHeader {
     pub(crate) payload_crc: u32,
     /// The chain value before this batch: the header CRC of the batch before it.
     pub(crate) previous_chain: u32,
-    /// How many of the batch's sectors legitimately equal the segment's earlier content, which is
-    /// normally zeros.
+    /// How many of the batch's sectors were written with the bytes that they already had, normally
+    /// zeros. If recovery finds more such sectors, the write was torn.
     pub(crate) unchanged_sectors: u32,
     pub(crate) changes: Changes,
     /// Whether this is a seal and not a batch. A seal ends its segment, and says that the next

@@ -1,5 +1,5 @@
-//! The suite that every persister passes: in memory, on a real directory, and on a simulated disk
-//! that loses its power whenever it is opened anew.
+//! The tests that every persister must pass: in memory, on a real directory, and on a simulated
+//! disk that loses power before each reopening.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::{
 
 /// A place where durable state survives from one persister to the next.
 trait Home {
-    /// Opens it. The persister opened before, if any, is gone.
+    /// Opens a new persister. The previous one, if any, must have been dropped.
     fn open(&mut self) -> Box<dyn Persister>;
 }
 
@@ -61,8 +61,8 @@ fn snapshot(persister: &mut dyn Persister, batch: &Batch, id: (u64, u64), conten
     assert_eq!(&*snapshot.bytes(), content);
 }
 
-/// Opens twice, so that what one opening changes is seen by the next, and returns the state that
-/// was found.
+/// Reopens the persister twice, so that the second recovery sees what the first one changed.
+/// Returns the recovered state and the new persister.
 #[track_caller]
 fn reopened(home: &mut dyn Home, old: Box<dyn Persister>) -> (Recovered, Box<dyn Persister>) {
     let size = old.raft_state_bytes();
@@ -124,7 +124,7 @@ fn a_snapshot_takes_over_the_log_it_covers(home: &mut dyn Home) {
     assert_eq!(found.entries, entries(&[(3, 1), (4, 2)]));
     assert_eq!(found.hard_state.current_term, 2);
 
-    // One that covers everything leaves the log empty, and the next entry goes behind it.
+    // A snapshot that covers all entries leaves the log empty. The next entry follows the snapshot.
     snapshot(&mut *persister, &Batch::default(), (4, 2), &vec![9; 200_000]);
     persister.persist(&append(&[(5, 2)])).unwrap();
     let (found, _) = reopened(home, persister);
@@ -177,13 +177,13 @@ fn the_batch_comes_before_the_snapshot(home: &mut dyn Home) {
     let mut persister = home.open();
     persister.persist(&append(&[(1, 1), (2, 1)])).unwrap();
 
-    // The last included entry is in the batch itself, in place of another one.
+    // The batch itself holds the snapshot's last entry, which replaces an entry of the log.
     let batch = Batch { truncate_from: Some(2), ..append(&[(2, 3), (3, 3)]) };
     snapshot(&mut *persister, &batch, (2, 3), b"s");
     let (found, mut persister) = reopened(home, persister);
     assert_eq!(found.entries, entries(&[(3, 3)]));
 
-    // The batch cuts the last included entry away: another history, so the log goes.
+    // The batch truncates the snapshot's last entry, so the snapshot resets the log.
     let batch = Batch { truncate_from: Some(3), ..Batch::default() };
     snapshot(&mut *persister, &batch, (3, 3), b"t");
     persister.persist(&append(&[(4, 4)])).unwrap();

@@ -1,5 +1,5 @@
-//! Crashes at every operation, with every kind of loss: the acknowledged state comes back, perhaps
-//! with the one step that was under way.
+//! Crashes before every operation, with every kind of data loss. Recovery must find the
+//! acknowledged state, with or without the one step that was in flight.
 
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -14,18 +14,18 @@ use crate::DiskOptions;
 use crate::fs::simulation::{Fault, SimFs};
 use crate::{Batch, Entry, EntryId, Persister};
 
-/// A workload that goes through everything: appends of one and many sectors, rotation, conflict,
-/// votes, both kinds of snapshot, purging, and restarts between them.
+/// A workload with every kind of step: appends of one and of many sectors, rotation, a conflict,
+/// votes, both kinds of snapshot, removal of old files, and restarts.
 fn standard() -> Vec<Step> {
     random_steps(4, 40)
 }
 
-/// The same without restarts, and so long that the log is compacted again and again.
+/// A workload without restarts that is long enough to compact the log many times.
 fn round_and_round() -> Vec<Step> {
     rounds(3, 70)
 }
 
-/// Opens the disk of a crashed machine, checks what is found, and that it is there for good.
+/// Opens the disk of a crashed machine. Checks that the recovered state is allowed and durable.
 #[track_caller]
 fn check(fs: &SimFs, progress: &WorkloadState, context: &str) -> Model {
     let found = match open(fs) {
@@ -35,13 +35,13 @@ fn check(fs: &SimFs, progress: &WorkloadState, context: &str) -> Model {
     assert!(progress.allows(&found), "{context}: found {found:#?}\nof {progress:#?}");
     let unfinished = fs.contents().into_keys().find(|name| name.contains(".tmp"));
     assert_eq!(unfinished, None, "{context}: left over");
-    // Whatever was answered from this state, it must not have been only in memory.
+    // A node may answer from the recovered state, so that state must survive a power cut.
     let later = open(&fs.after_power_cut(|| false)).map(|mut later| Model::of(&later.load()));
     assert_eq!(later.as_ref().ok(), Some(&found), "{context}: lost after opening: {later:?}");
     found
 }
 
-/// What can survive: nothing, everything, all but one, one alone, and random mixtures.
+/// Choices of the unsynced changes that survive: none, all, all but one, only one, and random sets.
 fn losses(fs: &SimFs, random: &mut fastrand::Rng, mixtures: usize) -> Vec<Vec<bool>> {
     let choices = fs.choices();
     if choices <= 6 {
@@ -74,7 +74,8 @@ fn image(fs: &SimFs) -> u64 {
     hasher.finish()
 }
 
-/// Crashes `steps` before each operation and calls `visit` with each disk that this can leave.
+/// Runs `steps` with a crash before each operation in turn. Calls `visit` with each disk state that
+/// the crash can leave.
 fn each_crash(
     steps: &[Step],
     seed: u64,
@@ -187,8 +188,8 @@ fn a_killed_process_vouches_only_for_durable_entries() {
     }
 }
 
-/// Crashes an opening of `crashed` before each of its operations, and calls `visit` with what that
-/// can leave, if the process alone dies and if the power goes.
+/// Opens `crashed` with a crash before each operation in turn. Calls `visit` with the disk states
+/// that a killed process or a power cut can leave.
 fn each_crash_of_opening(
     crashed: &SimFs,
     random: &mut fastrand::Rng,
@@ -286,7 +287,7 @@ fn every_subset_of_the_last_batchs_sectors_starts() {
         let first = append(1, 1, 1);
         persister.persist(&first).unwrap();
         let acked = Model::default().after(&Step::Persist(first));
-        // The write is done, its sync is not.
+        // Crash after the write and before its sync.
         fs.plan(1, Fault::Crash);
         let last = append(acked.last().index + 1, len, fill);
         persister.persist(&last).unwrap_err();

@@ -21,7 +21,7 @@ use reference::{
 
 const GROUNDS: [Ground; 2] = [Ground::Zeros, Ground::Used];
 
-/// Lets two threads share the cases: each is given its number, and does every second one.
+/// Runs `work` on two threads, numbered 0 and 1. Each thread takes every second case.
 fn on_two_threads(work: impl Fn(usize) -> Tally + Sync) -> Tally {
     std::thread::scope(|scope| {
         let work = &work;
@@ -60,7 +60,8 @@ fn flip_bits(ground: Ground) {
     assert!(tally.refused > 300_000 && tally.same > 5_000, "{tally:?}");
 }
 
-/// Sectors of the last batch that are, by right, as they were before are no sign of a cut.
+/// Some sectors of the last batch were written with the bytes that they already had. They must not
+/// make damage look like a torn write.
 #[test]
 fn a_flipped_bit_beside_unchanged_sectors_is_refused() {
     let mut unchanged = 0;
@@ -207,8 +208,9 @@ fn check_swapped(reference: &Reference, a: (&String, usize), b: (&String, usize)
     put(b, a);
     let outcome = reference.check(&contents, &described);
 
-    // A sector of another file that ends with zeros, and is not missed there; or where there were
-    // others, just the earlier bytes.
+    // The last batch may be lost only if the swapped-in sector looks unwritten. In a zero-filled
+    // segment, that is a sector of another file that ends with zeros and whose loss there goes
+    // unnoticed. In a recycled segment, it is a sector that equals the old content.
     let may_lose = |to: (&String, usize), from| {
         let looks_unwritten = match reference.ground {
             Ground::Zeros => sector(from).ends_with(&[0; 8]),
@@ -262,7 +264,7 @@ fn cut_and_exchange(ground: Ground) {
     assert!(tally.refused > 100, "{tally:?}");
 }
 
-/// One damaged copy of a vote, whichever and however, never costs the vote, and the node starts.
+/// With any damage to one of the two copies of a vote, the node starts and still has the vote.
 #[test]
 fn a_vote_outlives_any_damage_to_one_of_its_copies() {
     GROUNDS.into_iter().for_each(damage_a_vote);

@@ -1,4 +1,4 @@
-//! Whose directory it is, and who may open it: on real directories.
+//! Which node owns a directory, and which process may open it. These tests use real directories.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,4 @@
-//! Failing operations: the first error is the last thing the engine does.
+//! Failing operations: after the first error the engine writes nothing more.
 
 use std::io;
 
@@ -65,7 +65,7 @@ fn after_the_first_error_nothing_is_tried_again() {
             };
             failures += 1;
             if matches!(error, StorageError::NoSpace { .. }) {
-                // Nothing was changed, so the same can be done now that there is space.
+                // The failed step changed nothing, so it can be repeated now that there is space.
                 perform(&mut persister, step).unwrap();
                 check_found(&fs, step, &acked.after(step));
                 continue;
@@ -79,7 +79,7 @@ fn after_the_first_error_nothing_is_tried_again() {
 
 /// The engine refuses everything, touches nothing, and a restart finds every acknowledged entry.
 fn check_dead(fs: &SimFs, persister: &mut DiskPersister, step: &Step, acked: &Model) {
-    // Snapshots are written aside, where no promise depends on them: that is no reason to die.
+    // A snapshot is staged in a file that nothing depends on yet, so an error there is not fatal.
     let is_alive =
         matches!(step, Step::Snapshot(..)) && persister.persist(&Batch::default()).is_ok();
     if !is_alive {

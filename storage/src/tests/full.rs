@@ -1,4 +1,5 @@
-//! A disk that is full: noticed before anything depends on it, survived, and left behind by itself.
+//! A full disk: the engine notices it before a write depends on the space, survives it, and
+//! continues by itself once there is space.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,14 +15,14 @@ use crate::fs::simulation::{Fault, SimFs};
 use crate::{Batch, Entry, EntryId, HardState, Persister, SnapshotMeta, StorageError};
 
 const SEGMENT: usize = 64 << 10;
-/// What a directory without a log takes.
+/// The disk space of a directory with an empty log.
 const BASE: usize = SEGMENT + 16384;
 
 fn with_spares() -> DiskOptions {
     DiskOptions { segment_bytes: SEGMENT as u64, prepare_spares: true, ..options() }
 }
 
-/// An empty directory on a disk with room for so many segments.
+/// An empty directory on a disk with room for `segments` more segments.
 fn small_disk(segments: usize) -> (SimFs, DiskPersister) {
     let fs = SimFs::new();
     let persister = open_with(&fs, &with_spares()).unwrap();
@@ -43,7 +44,7 @@ fn meta(index: u64) -> SnapshotMeta {
     SnapshotMeta { last_included: EntryId::new(index, 1), ..SnapshotMeta::default() }
 }
 
-/// Waits for the thread that makes spares.
+/// Waits until `is_so` holds, which gives the spare thread time to work.
 #[track_caller]
 pub(super) fn wait_until(what: &str, is_so: impl Fn() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(10);
@@ -53,7 +54,7 @@ pub(super) fn wait_until(what: &str, is_so: impl Fn() -> bool) {
     }
 }
 
-/// Appends entries of `len` bytes behind `last` as long as there is room; returns the last index.
+/// Appends entries of `len` bytes after `last` as long as there is room; returns the last index.
 fn fill(persister: &mut DiskPersister, mut last: u64, len: usize) -> u64 {
     while persister.has_room() {
         match persister.persist(&append(last + 1, len)) {
@@ -68,7 +69,7 @@ fn fill(persister: &mut DiskPersister, mut last: u64, len: usize) -> u64 {
     last
 }
 
-/// Appends until nothing goes any more, whatever room there should be; returns the last index.
+/// Appends until a write fails for lack of space, ignoring `has_room`; returns the last index.
 fn exhaust(persister: &mut DiskPersister, mut last: u64, len: usize) -> u64 {
     loop {
         match persister.persist(&append(last + 1, len)) {
@@ -189,7 +190,7 @@ fn a_snapshot_that_does_not_fit_leaves_nothing_and_can_be_written_on_later() {
     assert!(matches!(error, StorageError::NoSpace { .. }), "{error}");
     assert!(!fs.contents().keys().any(|name| name.contains("snap")), "its file is gone");
 
-    // In uneven pieces, each tried again until it fits.
+    // Write the snapshot in uneven pieces, and retry each piece until it fits.
     let mut writer = stage.begin(meta(last), &[]).unwrap();
     let mut failures = 0;
     for piece in content.chunks(50_001) {
@@ -218,7 +219,7 @@ fn workloads_on_a_disk_that_fills_up_again_and_again_come_out_right() {
     let mut shortages = 0;
     for seed in 0..60 {
         let fs = SimFs::new();
-        // Whatever is made ahead: with spares, and without.
+        // Every second seed runs without spare segments.
         let options = DiskOptions { prepare_spares: seed % 2 == 0, ..options() };
         let mut persister = open_with(&fs, &options).unwrap();
         let mut model = Model::default();

@@ -1,8 +1,8 @@
-//! Directories that were written once and are kept under `testdata/`, one of each major format:
-//! every later version opens them, and finds their bytes where the documents in `docs/` say.
+//! The reference directories under `testdata/`, one for each major format. Every later version must
+//! open them, and their bytes must be where the documents in `docs/` say.
 //!
-//! `OARLOCK_WRITE_GOLDEN=<dir> cargo test -p oarlock-storage golden` makes the newest again; that
-//! is for a new major format only.
+//! `OARLOCK_WRITE_GOLDEN=<dir> cargo test -p oarlock-storage golden` writes the newest directory
+//! again. Do that only for a new major format.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -51,8 +51,8 @@ fn the_fourth_format_is_opened_and_its_offsets_hold() {
     assert_eq!(found.hard_state, HardState { current_term: 2, voted_for: None });
     assert_eq!(found.entries, [entry(1, 1), entry(2, 1)]);
 
-    // What is copied to a new file as the directory is opened has no gaps; the next batch begins
-    // behind them.
+    // Opening copies the batches into a new file without gaps between them. The next batch begins
+    // after them.
     let name = copy.path().join("wal-00000000000000000001.log");
     let segment = fs::read(name).unwrap();
     assert_eq!((&segment[4096 + 512..][..4], number(&segment, 64, 8)), (&b"OBAT"[..], 2));
@@ -86,7 +86,7 @@ fn the_second_format_is_opened_and_its_offsets_hold() {
     assert_eq!((number(&segment, 12, 2), number(&segment, 48, 8)), (2, 8192));
     assert_eq!(number(&segment, 116, 4) & 16, 16, "it stands on others");
 
-    // A sum for each of 16 sectors, in a sector of their own.
+    // One CRC for each of the 16 sectors. The CRCs have a sector of their own.
     let sums = &segment[4096..4608];
     assert_eq!(number(&segment, 184, 4) as u32, crc32fast::hash(sums));
     assert_eq!(&segment[4608..4612], b"OBAT", "the first batch");
@@ -107,7 +107,7 @@ fn the_second_format_is_opened_and_its_offsets_hold() {
     assert_eq!(*found.entries[found.entries.len() - 2].data, [b'v'; 1500]);
 }
 
-/// A copy that may be opened, which changes it.
+/// A temporary copy of a reference directory, because opening a directory changes it.
 fn copy_of(major: u16) -> tempfile::TempDir {
     let copy = tempfile::tempdir().unwrap();
     for item in fs::read_dir(golden(major)).unwrap() {

@@ -1,5 +1,5 @@
-//! Bytes that no writer made but whose checksums are right, as a faulty tool might leave them: an
-//! error or a state, but never a panic, and never more memory than the files are long.
+//! Invalid bytes with correct checksums, as a faulty tool might leave them. Opening must return an
+//! error or a state. It must never panic, or allocate more memory than the files' length.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -8,8 +8,8 @@ use super::workload::{Model, random_steps, run};
 use crate::Persister;
 use crate::fs::simulation::SimFs;
 
-/// A block that has a checksum of its own: where it begins, how long it is, where its CRC stands,
-/// and from where on that covers it.
+/// A block with its own checksum: its file, offset and length, and the offset of its CRC. That last
+/// offset also determines which bytes the CRC covers.
 struct Block {
     name: String,
     at: usize,
@@ -81,7 +81,7 @@ fn false_fields_with_true_checksums_never_panic() {
         run(&reference, &random_steps(seed, 30));
         let contents = reference.contents();
         for block in blocks(&reference) {
-            // Field by field; what is behind the last one is zero and means nothing.
+            // Change each field in turn. The bytes after the last field are zero and unused.
             for field in (8..block.len.min(192) - 3).step_by(4) {
                 for value in [0, 1, u64::MAX, u64::MAX / 2, random.u64(..), random.u64(..100)] {
                     let mut contents = contents.clone();

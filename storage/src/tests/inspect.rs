@@ -1,4 +1,4 @@
-//! The tools name what is wrong, all of it, in the words of a node that refuses to start; and they
+//! The tools report every defect, with the same message as a node that refuses to start. They
 //! change nothing.
 
 use std::collections::BTreeMap;
@@ -102,7 +102,7 @@ fn every_defect_is_named_not_only_the_first() {
         flip(path, offset + 200);
     }
 
-    // A header, a piece of a snapshot, and a slot.
+    // Also damage a batch header, a chunk of a snapshot, and a vote slot.
     let (path, offset) = place_of(dir.path(), 29);
     flip(&path, offset + 20);
     let snapshot = dir.path().join("snapshot-00000000000000000020-00000000000000000001.snap");
@@ -123,9 +123,8 @@ fn every_defect_is_named_not_only_the_first() {
     assert_eq!((report.content_bytes, report.defects.len()), (Some(70_000), 1));
 }
 
-/// Bits all over the directory, in every file but the lock. Only in the room that is left at the
-/// end of the log a single bit may look like the rest of a write that was cut short; that is told
-/// as well.
+/// Flips bits in every file but the lock. Each flip must be reported as a defect. Only in the
+/// unused space at the end of the log may it be reported as a torn write instead.
 #[test]
 fn no_flipped_bit_escapes() {
     let dir = directory();

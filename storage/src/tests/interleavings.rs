@@ -1,6 +1,6 @@
-//! The thread that makes spare segments, the writer that takes them and a borrower of their space,
-//! under every order in which they may run (`oarlock_sync::model`): each operation of the simulated
-//! disk is a moment at which another may.
+//! Explores the interleavings (`oarlock_sync::model`) of three threads: the one that makes spare
+//! segments, the writer that takes them, and a borrower of their disk space. The scheduler may
+//! switch threads at each operation of the simulated disk.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ fn take(spares: &SegmentPool) {
     assert_eq!(spare.file.read_at(0, FILE_BYTES).expect("it is whole"), zeros, "{}", spare.name);
 }
 
-/// A writer takes what it asked for, one after the other.
+/// The writer asks for spares and takes them one by one.
 fn taken() {
     let (_, mut spares) = spares();
     spares.prepare(2);
@@ -52,7 +52,8 @@ fn taken() {
     drop(spares);
 }
 
-/// The space is lent while spares are made; none of it is used meanwhile, and then they are made.
+/// The space is lent while spares are being made. No spare uses it during the loan, and the spares
+/// are made afterwards.
 fn lent() {
     let (fs, mut spares) = spares();
     let lender = spares.reserved_space();
@@ -64,7 +65,7 @@ fn lent() {
     });
     borrower.join().expect("a borrower");
 
-    // Taken once the loan is over, and the thread has found out.
+    // Give the spare thread time to notice that the loan has ended.
     wait(Duration::from_millis(50));
     if !deadlines_come_early() {
         take(&spares);
@@ -72,7 +73,7 @@ fn lent() {
     }
 }
 
-/// A writer and a borrower at once: both get on, and what the writer gets is whole.
+/// A writer and a borrower run at once. Both finish, and every spare that is taken is complete.
 fn lent_and_taken() {
     let (_, mut spares) = spares();
     let lender = spares.reserved_space();
@@ -98,7 +99,7 @@ fn closed() {
     assert!(used <= 2 * FILE_BYTES, "{used} bytes are left");
 }
 
-/// There is no space for an operation, and then there is.
+/// One operation fails for lack of space. The spare thread must retry by itself.
 fn full(operation: u64) {
     let (fs, mut spares) = spares();
     fs.plan(operation, Fault::Error(std::io::ErrorKind::StorageFull));

@@ -1,5 +1,5 @@
-//! Tests of more than one file, most of them on the simulated disk. Tests of one file stand at its
-//! end.
+//! Tests that span several modules, most of them on the simulated disk. The tests of a single
+//! module are at the end of its file.
 
 mod crash;
 mod damage;
@@ -34,7 +34,7 @@ use crate::fs::simulation::SimFs;
 /// The one directory of a simulated disk.
 pub(crate) const DIR: &str = "dir";
 
-/// Segments so small that a few batches fill one, and no thread.
+/// Options with segments so small that a few batches fill one, and without the spare thread.
 pub(crate) fn options() -> DiskOptions {
     DiskOptions { segment_bytes: 8192, prepare_spares: false, ..DiskOptions::new(1) }
 }
@@ -44,7 +44,7 @@ pub(crate) fn open(fs: &SimFs) -> Result<DiskPersister, StorageError> {
     open_with(fs, &options())
 }
 
-/// The same with other options.
+/// Opens a simulated disk's directory with `options`.
 fn open_with(fs: &SimFs, options: &DiskOptions) -> Result<DiskPersister, StorageError> {
     DiskPersister::open_on(Arc::new(fs.clone()), Path::new(DIR), options)
 }

@@ -14,8 +14,7 @@ fn seeds() -> impl Strategy<Value = Vec<Seed>> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Whatever is done, and however often the process is restarted on the way, the engine holds
-    /// what the model holds.
+    /// After any sequence of steps and restarts, the engine holds the same state as the model.
     #[test]
     fn the_engine_agrees_with_a_vector(seeds in seeds()) {
         let fs = SimFs::new();
@@ -39,7 +38,7 @@ proptest! {
         prop_assert_eq!(Model::of(&after.load()), model);
     }
 
-    /// The same with the power lost at a random moment.
+    /// Runs a random workload, and cuts the power at a random operation.
     #[test]
     fn a_crash_at_any_moment_keeps_every_acknowledged_entry(
         seeds in seeds(), operation in 0_u64..400, losses in proptest::collection::vec(any::<bool>(), 64),

@@ -26,7 +26,7 @@ impl Rounds {
         Self { persister, current }
     }
 
-    /// The next entry, and a snapshot of it that keeps so many parts.
+    /// Appends an entry, and takes a snapshot that builds on `kept` parts of the current one.
     fn next(&mut self, kept: usize) {
         let index = self.current.as_ref().map_or(0, |s| s.meta.last_included.index) + 1;
         let entry = Entry { id: EntryId::new(index, 1), tag: 0, data: vec![7; 100].into() };
@@ -57,7 +57,7 @@ fn a_file_stays_as_long_as_a_snapshot_builds_on_it() {
         (0, &[1][..]),
         (1, &[1, 2]),
         (2, &[1, 2, 3]),
-        // The one before needs those in between.
+        // The previous snapshot still needs the files 2 and 3.
         (1, &[1, 2, 3, 4]),
         (2, &[1, 4, 5]),
         (0, &[1, 4, 5, 6]),
@@ -91,7 +91,7 @@ fn damage_to_a_part_of_the_current_snapshot_alone_is_survived() {
     let mut rounds = Rounds::begin(dir.path());
     assert_eq!(*rounds.current.as_ref().unwrap().bytes(), *b"1 2 ");
 
-    // The next one goes on from what stood in, and takes the place of the damaged one.
+    // The next snapshot builds on the fallback snapshot, and replaces the damaged one.
     let entry = rounds.persister.shape.last().index;
     assert_eq!(entry, 3, "the log has the rest");
     let below = rounds.current.take().unwrap();
@@ -163,7 +163,7 @@ fn a_snapshot_that_cannot_be_read_keeps_every_older_file() {
     assert_eq!(files(dir.path()), [3, 4], "the others are not needed any more");
 }
 
-/// Changes a byte of the file for entry `index` where it lies, also for those that have mapped it.
+/// Changes a byte of the file for entry `index` in place, so that existing maps see the change.
 fn spoil(dir: &Path, index: u64, at: u64) {
     let path = dir.join(snapshot::name(EntryId::new(index, 1)));
     let mut permissions = fs::metadata(&path).unwrap().permissions();

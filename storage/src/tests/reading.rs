@@ -1,4 +1,4 @@
-//! Segments read by several threads come out as if one had read them.
+//! Reading segments with several threads gives the same result as reading them with one.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ fn long_log() -> (SimFs, Vec<u64>) {
 /// Number, entries and end of a segment.
 type Found = (u64, Vec<Entry>, u64);
 
-/// What a reader with so many threads finds.
+/// Reads the segments `numbers` with `threads` threads.
 fn read(
     fs: &SimFs,
     numbers: &[u64],

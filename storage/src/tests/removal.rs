@@ -1,4 +1,4 @@
-//! Old segments and snapshots are removed, and the space they took is there for the next.
+//! Old segments and snapshots are removed, and their space is free for new ones.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ impl Rounds {
         }
     }
 
-    /// A snapshot of this, behind enough entries for a new segment.
+    /// Appends enough entries for a new segment, and then saves a snapshot with `content`.
     fn snapshot(&mut self, content: &[u8]) -> Snapshot {
         self.append(16);
         let last_included = EntryId::new(self.last, 1);

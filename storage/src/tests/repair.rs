@@ -1,4 +1,5 @@
-//! What a repair saves, what it says, and what it never touches.
+//! The state that a repair salvages, the losses that it reports, and the files that it leaves
+//! alone.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +14,8 @@ fn opened(dir: &Path, node_id: u64) -> Recovered {
     DiskPersister::open(dir, DiskOptions { node_id, ..options() }).unwrap().load()
 }
 
-/// A damaged directory in a parent of its own, so that what is beside it can be seen.
+/// A directory with entry `index` damaged. It has a parent of its own, so that a test sees the
+/// directories that a repair creates beside it.
 fn damaged(index: u64) -> (tempfile::TempDir, std::path::PathBuf) {
     let parent = tempfile::tempdir().unwrap();
     let made = directory();
@@ -82,7 +84,8 @@ fn a_directory_that_need_not_or_must_not_be_repaired_is_left_alone() {
     assert!(error.to_string().contains("start a new node"), "{error}");
 }
 
-/// A leader may have sent it just before the end, in place of a log that was never committed.
+/// A leader may have sent the snapshot just before the node stopped, to replace entries that were
+/// never committed.
 #[test]
 fn entries_that_do_not_continue_the_snapshot_are_not_saved() {
     let (_parent, dir) = damaged(39);

@@ -1,6 +1,6 @@
-//! A repair that is interrupted: at every operation, by the end of the process or of the power, and
-//! then once more while it is repeated. The damaged directory is never lost, and the repair can be
-//! had again, or is complete.
+//! Interrupts a repair at every operation, by a kill or a power cut, and then interrupts the second
+//! attempt too. The damaged directory is never lost, and the repair either is complete or can be
+//! run again.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -58,7 +58,7 @@ fn repair(tree: &Tree) -> Result<Repaired, StorageError> {
     repair_on(&(Arc::new(tree.clone()) as Arc<dyn Fs>), &Path::new(ROOT).join(DIR), &options)
 }
 
-/// Whether the repaired directory is in its place, with all that could be saved.
+/// Whether the repaired directory is in place, with everything that could be salvaged.
 fn is_repaired(tree: &Tree) -> bool {
     let options = DiskOptions { node_id: NEW_NODE, ..options() };
     let dir = Path::new(ROOT).join(DIR);
@@ -73,8 +73,9 @@ fn is_repaired(tree: &Tree) -> bool {
     true
 }
 
-/// Checks what a crash has left: the evidence under one of its two names, as it was; and a complete
-/// directory in its place, or a repair that can be had. Returns whether it was complete.
+/// Checks the state after a crash. The damaged directory must be unchanged, under one of its two
+/// names. Either the repaired directory is complete, or a second repair succeeds. Returns whether
+/// the repaired directory was complete.
 #[track_caller]
 fn check(tree: &Tree, before: &Contents, context: &str) -> bool {
     let anchor = tree.contents(DIR).as_ref() == Some(before);
@@ -97,8 +98,8 @@ fn check(tree: &Tree, before: &Contents, context: &str) -> bool {
     was_complete
 }
 
-/// Interrupts a repair of what `fresh` gives before each operation, and calls `visit` with what
-/// that can leave. Returns how many operations there were.
+/// Repairs a tree from `fresh`, with a crash before each operation in turn. Calls `visit` with each
+/// state that the crash can leave. Returns the number of operations.
 fn each_crash(fresh: impl Fn() -> Tree, seed: u64, mut visit: impl FnMut(&Tree, u64)) -> u64 {
     let mut random = fastrand::Rng::with_seed(seed);
     for operation in 0.. {

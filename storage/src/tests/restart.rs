@@ -62,7 +62,7 @@ fn only_temporary_files_are_removed_in_the_background() {
     }
 
     let mut persister = open_with(&fs, &DiskOptions { prepare_spares: true, ..options() }).unwrap();
-    // Those that are made now may have the same names.
+    // New spare segments may get the same names as the leftover files.
     (1..40).for_each(|index| persister.persist(&append(index, 1000)).unwrap());
     drop(persister);
     let names: Vec<String> = fs.contents().into_keys().collect();
@@ -100,7 +100,7 @@ fn the_previous_snapshot_stands_in_for_a_damaged_one() {
             "cut" => contents.get_mut(newer).unwrap().truncate(4100),
             "flipped" => contents.get_mut(newer).unwrap()[4097] ^= 4,
             "older" => _ = contents.insert(newer.clone(), contents[older].clone()),
-            // Good in itself, of the same entry and length, but not the one that was saved.
+            // A valid snapshot with the same last entry and length, but not the saved one.
             _ => _ = contents.insert(newer.clone(), snapshot_of_20(b"AT 20")),
         }
         let fs = SimFs::holding(&contents);
@@ -108,7 +108,7 @@ fn the_previous_snapshot_stands_in_for_a_damaged_one() {
         let found = persister.load();
         assert_eq!(&*found.snapshot.unwrap().bytes(), b"at 10", "{damage}");
         assert_eq!(found.entries.len(), 20, "{damage}");
-        // The next ones take over, whichever was lost.
+        // Later snapshots become current, whichever kind of damage it was.
         for index in [15, 22] {
             snapshot(&mut persister, index);
             let copy = fs.after_power_cut(|| false);
@@ -156,7 +156,7 @@ fn an_installed_snapshot_has_no_fallback() {
     );
 }
 
-/// The last thing in the log is a vote, and its batch is lost: the second copy has it.
+/// The last batch holds only a vote. If that batch is lost, the `VOTE` file still has the vote.
 #[test]
 fn a_vote_survives_the_loss_of_either_copy() {
     let fs = SimFs::new();
@@ -192,7 +192,7 @@ fn a_vote_survives_the_loss_of_either_copy() {
     check("VOTE", &|bytes| bytes.truncate(100));
 }
 
-/// An entry that was acknowledged together with a vote cannot be rebuilt, and is missed.
+/// An entry in the same batch as a vote cannot be rebuilt, but the `VOTE` file reveals its loss.
 #[test]
 fn the_second_copy_is_a_witness_for_the_end_of_the_log() {
     let fs = SimFs::new();
@@ -218,7 +218,7 @@ fn damage_to_born_batches_is_never_taken_for_a_torn_write() {
     persister.persist(&append(2, 10)).unwrap();
     drop(persister);
 
-    // Copied into a new file, synced as a whole: no write to it can have been cut short.
+    // Opening copies the batches into a new file and syncs it, so none of them can be a torn write.
     drop(open(&fs).unwrap());
     let name = "wal-00000000000000000001.log";
     for range in [4096..4608, 4608..5120] {

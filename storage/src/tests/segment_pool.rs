@@ -40,16 +40,16 @@ fn files(fs: &SimFs) -> Arc<Files> {
 
 #[test]
 fn a_spare_without_space_comes_when_there_is_some() {
-    // Creation, write, sync.
+    // The file's creation, its write and its sync fail in turn.
     for operation in 0..3 {
         let fs = SimFs::new();
         let mut spares = SegmentPool::new(files(&fs), 8192);
         fs.plan(operation, Fault::Error(std::io::ErrorKind::StorageFull));
         spares.prepare(1);
-        // `None` as a rule; but the thread may have tried again already.
+        // Usually `None`, but the thread may already have retried.
         let early = spares.take();
         assert!(fs.has_failed(), "operation {operation}");
-        // There is space again, and it is found without being asked.
+        // There is space again, and the thread notices that by itself.
         wait_until("a spare", || !spares.is_short());
         let spare = early.or_else(|| spares.take()).unwrap();
         assert_eq!(spare.file.read_at(0, 8192).unwrap(), [0; 8192]);

@@ -1,4 +1,4 @@
-//! The simulated disk forgets what it should, and only that.
+//! The simulated disk may lose unsynced changes, and loses nothing else.
 
 use std::io;
 use std::path::Path;

@@ -14,7 +14,7 @@ use crate::inspect::{repair, verify};
 use crate::{Batch, Entry, EntryId, HardState, Persister, Recovered, StorageError};
 
 const LAST: u64 = 60;
-/// The last entries of the two snapshots that are there.
+/// The last indexes of the directory's two snapshots.
 const PREVIOUS: u64 = 10;
 const CURRENT: u64 = 45;
 
@@ -40,7 +40,7 @@ fn directory() -> SimFs {
     fs
 }
 
-/// The numbers of the segments that stand by, and of the others.
+/// The numbers of the standby segments, and those of the other segments.
 fn segments(fs: &SimFs) -> (Vec<u64>, Vec<u64>) {
     let files = Files::new(Arc::new(fs.clone()), Path::new(DIR));
     let identity = Identity { cluster_id: 0, node_id: 1 };
@@ -51,7 +51,7 @@ fn segments(fs: &SimFs) -> (Vec<u64>, Vec<u64>) {
     (log.standby.iter().map(|segment| segment.number).collect(), others)
 }
 
-/// `fs`, with a byte of segment `number` changed, `offset` behind the beginning of its batches.
+/// A copy of `fs` with one byte of segment `number` changed, `offset` bytes after the head.
 fn damaged(fs: &SimFs, number: u64, offset: usize) -> SimFs {
     let mut contents = fs.contents();
     contents.get_mut(&segment::name(number)).unwrap()[4096 + offset] ^= 1;
@@ -80,7 +80,7 @@ fn damage_to_standby_segments_is_found_when_they_are_needed() {
     for (number, offset) in standby.iter().flat_map(|number| [(*number, 8), (*number, 600)]) {
         let fs = damaged(&fs, number, offset);
         assert_current(&open(&fs).unwrap().load());
-        // Opening has changed nothing about that.
+        // Opening has left the damage in place.
         let error = open(&without_current(&fs)).err().expect("two things are damaged");
         let StorageError::Damaged { path, .. } = &error else { panic!("{error}") };
         assert!(path.ends_with(segment::name(number)), "{number}: {error}");
@@ -91,7 +91,7 @@ fn damage_to_standby_segments_is_found_when_they_are_needed() {
     }
 }
 
-/// A directory with `node` in it, where the tools find what is on `fs`.
+/// A real directory whose subdirectory `node` holds the files of `fs`, for the tools to read.
 fn written(fs: &SimFs) -> tempfile::TempDir {
     let above = tempfile::tempdir().unwrap();
     let dir = above.path().join("node");
@@ -102,7 +102,7 @@ fn written(fs: &SimFs) -> tempfile::TempDir {
     above
 }
 
-/// Two batches and the seal at the end of a segment are gone, so that nothing in it tells.
+/// Zeroes the last two batches and the seal of a segment, so that the segment alone looks intact.
 fn cut_short(fs: &SimFs, number: u64) -> SimFs {
     let mut contents = fs.contents();
     let content = contents.get_mut(&segment::name(number)).unwrap();
@@ -123,7 +123,7 @@ fn verify_reads_standby_segments() {
     }
 }
 
-/// Damage to a segment that is not needed costs nothing when there is more.
+/// A damaged standby segment causes no further loss when a later segment is damaged too.
 #[test]
 fn a_repair_saves_what_follows_the_snapshot() {
     let fs = directory();

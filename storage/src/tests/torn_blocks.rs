@@ -18,9 +18,8 @@ fn long_segments() -> DiskOptions {
     DiskOptions { segment_bytes: 32 << 10, ..options() }
 }
 
-/// Checks that all which was acknowledged is there. Returns whether the directory is opened: where
-/// the batch that was being written holds bytes that were never written, that is refused, as other
-/// damage is.
+/// Checks that all acknowledged data is still there. Returns whether the directory opens. If the
+/// batch in flight holds bytes that were never written, the directory is refused as damaged.
 #[track_caller]
 fn check(fs: &SimFs, progress: &WorkloadState, context: &str) -> bool {
     match open_with(fs, &long_segments()) {
@@ -97,7 +96,7 @@ fn a_directory_that_moves_to_a_disk_with_longer_sectors_loses_nothing() {
         if !old.has_failed() {
             break;
         }
-        // Those around the change from one segment to the next, and some others.
+        // Try every crash around the rotation to the next segment, and a sample of the others.
         let killed = old.after_kill();
         let segments = killed.contents().keys().filter(|name| name.starts_with("wal-")).count();
         if segments < 2 && !operation.is_multiple_of(50) {

@@ -1,5 +1,5 @@
-//! Several simulated directories beside each other, whose own names can be lost as well; with one
-//! count of operations over all of them.
+//! Several simulated directories under one parent. A power cut can also undo the renaming of a
+//! directory. All directories share one count of operations.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -53,17 +53,18 @@ impl Tree {
         self.0.lock().is_down
     }
 
-    /// What a new process finds if only the old one died.
+    /// The state that a new process finds after the old process was killed.
     pub(super) fn after_kill(&self) -> Self {
         let state = self.0.lock();
         let names = state.names.iter().map(|(name, dir)| (name.clone(), dir.after_kill()));
         let names: BTreeMap<_, _> = names.collect();
-        // Writes that were not durable still are not; but the power is not cut twice here.
+        // Unsynced writes stay unsynced. The names count as durable, because no second power cut
+        // follows.
         let durable_names = names.clone();
         Self(Arc::new(Mutex::new(State { names, durable_names, ..State::default() })))
     }
 
-    /// What is found after a loss of power. Of everything unsynced, what `survives` says survives.
+    /// The state after a power cut. `survives` decides for each unsynced change whether it is kept.
     pub(super) fn after_power_cut(&self, survives: &mut impl FnMut() -> bool) -> Self {
         let state = self.0.lock();
         let mut names = state.durable_names.clone();

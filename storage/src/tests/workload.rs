@@ -13,7 +13,7 @@ use crate::{
 #[derive(Clone, Debug)]
 pub(super) enum Step {
     Persist(Batch),
-    /// With so many parts of the current snapshot below what is written.
+    /// The last field is the number of parts of the current snapshot that the new one builds on.
     Snapshot(Batch, EntryId, Vec<u8>, usize),
     Restart,
 }
@@ -22,7 +22,7 @@ pub(super) enum Step {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Model {
     pub(super) hard_state: HardState,
-    /// With the content of each part.
+    /// The snapshot's metadata, and the content of each of its parts.
     pub(super) snapshot: Option<(SnapshotMeta, Vec<Vec<u8>>)>,
     pub(super) entries: Vec<Entry>,
 }
@@ -47,7 +47,7 @@ impl Model {
         }
     }
 
-    /// The state after `step`, by the contract's own words.
+    /// The state after `step`, as the contract of `Persister` defines it.
     pub(super) fn after(&self, step: &Step) -> Self {
         let mut next = self.clone();
         let (Step::Persist(batch) | Step::Snapshot(batch, ..)) = step else { return next };
@@ -72,8 +72,8 @@ impl Model {
     }
 }
 
-/// Three small numbers from which a step that fits any model is made: so a list of them can be
-/// shortened and still makes sense.
+/// Three small numbers that yield a valid step in any state. A list of seeds thus stays valid when
+/// it is shrunk.
 pub(super) type Seed = (u8, u8, u8);
 
 /// The step that `seed` stands for in state `model`.
@@ -95,7 +95,7 @@ pub(super) fn step(model: &Model, (kind, a, b): Seed) -> Step {
             Step::Snapshot(batch, id, content(a, b), b as usize % (parts.min(4) + 1))
         }
         14 => {
-            // Another history, as a snapshot from a leader is.
+            // A snapshot that conflicts with the log, as one from a leader may.
             let base = model.base();
             let id = EntryId::new(base.index + 1 + u64::from(a % 8), model.last().term + 1);
             Step::Snapshot(
@@ -118,7 +118,7 @@ fn voted(model: &Model, a: u8, b: u8) -> HardState {
     HardState { current_term: current_term + 1 + u64::from(a % 3), voted_for }
 }
 
-/// One to three entries behind `last`, of all sizes, some of them zeros.
+/// One to three entries after `last`, of various sizes. Some hold only zeros.
 fn appended(last: EntryId, a: u8, b: u8) -> Vec<Entry> {
     let sizes = [0, 5, 250, 340, 700, 1500];
     (1..=1 + u64::from(a % 3))
@@ -173,8 +173,8 @@ pub(super) fn random_steps(seed: u64, count: usize) -> Vec<Step> {
     steps(&seeds)
 }
 
-/// `count` random steps of a log that goes round: snapshots again and again, and no restart, so
-/// that segments are used again.
+/// `count` random steps with frequent snapshots and no restart, so that segments keep being
+/// replaced.
 pub(super) fn rounds(seed: u64, count: usize) -> Vec<Step> {
     const KINDS: [u8; 10] = [0, 0, 0, 0, 0, 6, 8, 9, 12, 12];
     let mut random = fastrand::Rng::with_seed(seed);
@@ -188,7 +188,7 @@ pub(super) fn perform(persister: &mut DiskPersister, step: &Step) -> Result<(), 
     match step {
         Step::Persist(batch) => persister.persist(batch),
         Step::Snapshot(batch, last_included, content, below) => {
-            // What is in them is not looked at.
+            // Only the ids of the parts matter here, not their content.
             let part = |id: &EntryId| Part::new(*id, Arc::new(Vec::new()));
             let current = persister.state.current.map(|current| current.last_included);
             let files = current.and_then(|current| persister.files_of[&current].clone());
@@ -202,17 +202,17 @@ pub(super) fn perform(persister: &mut DiskPersister, step: &Step) -> Result<(), 
     }
 }
 
-/// How far a workload came.
+/// How far a workload got before it ended or failed.
 #[derive(Clone, Debug, Default)]
 pub(super) struct WorkloadState {
     /// The state that was acknowledged.
     pub(super) acked: Model,
-    /// What it would be with the step that did not return.
+    /// The state if the failed step took effect.
     pub(super) in_flight: Option<Model>,
 }
 
 impl WorkloadState {
-    /// Whether a crash may leave `found`: the acknowledged state, or the one that was on its way.
+    /// Whether a crash may leave `found`: the acknowledged state, with or without the failed step.
     pub(super) fn allows(&self, found: &Model) -> bool {
         *found == self.acked || self.in_flight.as_ref() == Some(found)
     }
@@ -223,7 +223,7 @@ pub(super) fn run(fs: &SimFs, steps: &[Step]) -> WorkloadState {
     run_with(fs, &options(), steps, &Model::default())
 }
 
-/// The same with other options, on a disk that holds `acked` already.
+/// Like `run`, with `options`, on a disk that already holds `acked`.
 pub(super) fn run_with(
     fs: &SimFs,
     options: &DiskOptions,

@@ -1,4 +1,4 @@
-//! The exploration itself, on scenes so small that everything is known of them.
+//! Tests of the explorer itself, on scenes so small that all their outcomes are known.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ const SCHEDULES: usize = 400;
 
 type Flag = Arc<(Mutex<bool>, Condvar)>;
 
-/// One sets a flag and tells; another waits for it.
+/// One thread sets a flag and notifies, while another thread waits for the flag.
 fn flag() {
     let flag = Flag::default();
     let setter = thread::spawn({

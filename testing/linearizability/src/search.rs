@@ -253,7 +253,7 @@ impl<'a> Search<'a> {
     }
 
     /// The list position and the operation after `place`, if the next event is a call. Operations
-    /// behind a return cannot be next.
+    /// after a return cannot be next.
     fn call_after(&self, place: usize) -> Option<(usize, usize)> {
         let next = self.next[place];
         match self.problem.events.get(next - 1) {

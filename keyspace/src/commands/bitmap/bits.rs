@@ -212,7 +212,7 @@ fn byte_masks(bits: Range<usize>) -> impl Iterator<Item = (usize, u8)> {
     })
 }
 
-/// The bit at `offset`. Bits behind the end of the value are 0.
+/// The bit at `offset`. Bits after the end of the value are 0.
 pub(super) fn bit_at(value: &[u8], offset: usize) -> bool {
     value.get(offset / 8).is_some_and(|byte| byte & mask_of(offset) != 0)
 }

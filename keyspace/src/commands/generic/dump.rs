@@ -135,7 +135,7 @@ fn decode_string(encoded: &[u8]) -> Option<Vec<u8>> {
     Some(number.to_string().into())
 }
 
-/// Splits `bytes` into a length of 6, 14 or 32 bits, and the bytes behind it.
+/// Splits `bytes` into a length of 6, 14 or 32 bits, and the bytes after it.
 fn split_length(bytes: &[u8]) -> Option<(usize, &[u8])> {
     match *bytes {
         [len @ ..LENGTH_14_BITS, ref rest @ ..] => Some((len.into(), rest)),

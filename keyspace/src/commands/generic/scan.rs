@@ -1,4 +1,5 @@
-//! The commands that go through the keys of a database, in the order of their positions (`key`).
+//! `SCAN`, `KEYS` and `RANDOMKEY`, which iterate over the keys of a database. Keys are ordered by
+//! their position, which the module `key` defines.
 
 use std::mem;
 
@@ -54,8 +55,8 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
     },
 ];
 
-/// A cursor is a key's position without the bits of the database, and without this many of its lowest
-/// bits. That leaves 53 bits, because some clients keep a cursor in a floating-point number.
+/// A cursor is a key's position without the database's bits, shifted right by this many bits. Some
+/// clients keep a cursor in a floating-point number, so a cursor has only 53 bits.
 const CURSOR_SHIFT: u32 = 5;
 
 /// Every cursor is below this number.
@@ -114,7 +115,7 @@ fn parse_scan(mut args: Args<'_>) -> CommandResult<Scan> {
                 _ => return Err(CommandError::Syntax),
             },
             b"TYPE" if value.eq_ignore_ascii_case(b"string") => {}
-            // No key has another type. The scan starts behind the last key, so it ends at once.
+            // No key has another type. The scan starts after the last key, so it ends at once.
             b"TYPE" => {
                 scan.cursor = u64::MAX;
                 scan.pattern = Some(Bytes::from(b"[]"));
@@ -145,8 +146,8 @@ pub(crate) fn matching_keys(
 
 /// Looks at `count` keys from `cursor` on, and returns those that match `pattern`.
 ///
-/// A cursor cannot point between keys that share it. So the page also takes all further keys that
-/// have the cursor of its last key.
+/// Several keys can have the same cursor, and the next page cannot start among them. So the page
+/// also takes all further keys that have the same cursor as its last key.
 pub(crate) fn read_page(
     data: &mut Database<'_>,
     cursor: u64,
@@ -191,7 +192,7 @@ fn randomkey(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     let seed = [data.clock.unix_micros(), data.index, data.budget.keys_scanned as u64];
     let random = hash(seed.map(u64::to_le_bytes).as_flattened());
 
-    // Collect the keys behind a random position, and wrap around if they are too few.
+    // Collect the keys after a random position, and wrap around if they are too few.
     let mut candidates = Vec::new();
     for offset in [random >> SPACE_BITS, 0] {
         let (mut keys, budget) = data.keys_from(offset);

@@ -33,7 +33,7 @@ const MANTISSA_BITS: u32 = 64;
 const EXPONENT_MASK: u16 = 0x7fff;
 const EXPONENT_BIAS: i32 = 16_383;
 
-/// The mantissa has this many bits behind the binary point.
+/// The mantissa has this many bits after the binary point.
 const FRACTION_BITS: i32 = 63;
 
 /// `INCRBYFLOAT key increment`
@@ -66,7 +66,7 @@ fn digit_count(text: &[u8]) -> usize {
     TEXT_BYTES_MAX.min(text.len() + usize::from(exponent.unsigned_abs()))
 }
 
-/// The number behind the `e`: 0 if there is no `e`, and `None` if the number is malformed or huge.
+/// The number after the `e`: 0 if there is no `e`, and `None` if the number is malformed or huge.
 fn decimal_exponent(text: &str) -> Option<i16> {
     text.split_once(['e', 'E']).map_or(Some(0), |(_, exponent)| exponent.parse().ok())
 }

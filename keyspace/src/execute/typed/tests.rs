@@ -1,4 +1,4 @@
-//! Every operation against a table of cases, and the scan's promise under change.
+//! Every operation against a table of cases, and the guarantees of a scan while keys change.
 
 use std::sync::Arc;
 

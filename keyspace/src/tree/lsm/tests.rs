@@ -1,10 +1,10 @@
-//! The tree against a plain map, over many random histories of operations, expiries, flushes,
-//! undone writes, freezes, snapshots that are published or fail, and restores; some of it while
-//! writes are not counted.
+//! Compares the tree with a plain map over many random histories: operations, expiries, flushes,
+//! undone writes, freezes, published and failed snapshots, and restores. Some steps run while the
+//! tree does not count writes.
 //!
-//! Goal: no answer depends on the table that a key is in. Method: the same operations on
-//! [`LsmTree`] and on a `BTreeMap`; after each step some answers are compared, and every frozen
-//! state is written at some later time and must be what the map was when it was frozen.
+//! Goal: no answer depends on the table that a key is in. Method: run the same operations on
+//! [`LsmTree`] and on a `BTreeMap`, and compare some answers after each step. Every frozen state is
+//! written later, and must equal the map at the time of the freeze.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -39,7 +39,7 @@ struct Freezing {
     head: Vec<u8>,
     /// The state, written as a whole.
     whole: Vec<u8>,
-    /// Its content.
+    /// The model at the time of the freeze.
     model: Model,
 }
 
@@ -51,7 +51,7 @@ struct World {
     freezing: Option<Freezing>,
     /// The last snapshot.
     current: Option<Snapshot>,
-    /// The most sections so far.
+    /// The largest number of sections so far.
     most_sections: usize,
 }
 

@@ -24,7 +24,7 @@ pub(crate) enum Handler {
     Data(&'static DataCommand),
     /// It calls the function. Inside `MULTI` the call waits for `EXEC`.
     Local(LocalHandler),
-    /// Like `Local`, and inside `MULTI` the command also chooses the database of the commands behind it.
+    /// Like `Local`, and inside `MULTI` the command also chooses the database of the commands after it.
     Select(LocalHandler),
     /// It calls the function at once, even inside `MULTI`.
     Unqueued(LocalHandler),

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use crate::message::*;
 use crate::types::{EntryId, PeerId};
 
-/// Decodes, and writes again what could be decoded.
+/// If `bytes` decode to a message, checks that the message encodes to the same bytes.
 fn check<T: Wire + Debug>(bytes: &[u8]) {
     if let Ok(message) = codec::decode::<T>(bytes) {
         let again = codec::encode(&message).expect("a message that was read can be written");
@@ -26,7 +26,7 @@ fn check_all(bytes: &[u8]) {
     check::<InstallSnapshotReply>(bytes);
     check::<AppendEntriesArgs>(bytes);
     if let Ok(args) = codec::decode::<AppendEntriesArgs>(bytes) {
-        // Indexes and terms of all sizes, and entries that do not follow each other.
+        // This must not panic, whatever the indexes and terms are, and even if entries have gaps.
         args.is_well_formed();
     }
 }
@@ -57,7 +57,7 @@ proptest! {
         bytes in proptest::collection::vec(any::<u8>(), 0..120),
     ) {
         check_all(&bytes);
-        // With the schema that is known.
+        // Again with a valid schema byte in front, so that decoding gets past it.
         check_all(&[&[1], &bytes[..]].concat());
     }
 
@@ -71,7 +71,7 @@ proptest! {
     ) {
         let mut bytes = codec::encode(&args).expect("it is small");
         check_all(&bytes[..cut.index(bytes.len())]);
-        // A length, an index or a term becomes any number.
+        // Overwrite a length, an index or a term with an arbitrary number.
         let at = at.index(bytes.len());
         let width = width.min(bytes.len() - at);
         bytes[at..at + width].copy_from_slice(&number.to_le_bytes()[..width]);

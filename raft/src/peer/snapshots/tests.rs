@@ -7,7 +7,7 @@ use crate::replicated::state_machine::Frozen;
 use crate::rules::SnapshotReason;
 use oarlock_storage::{Batch, MemoryPersister, Persister};
 
-/// A state that is written like this, with a flush behind its first bytes.
+/// A frozen state and its length hint. It calls `flush` after its first 1000 bytes.
 struct Flushed(Vec<u8>, Option<u64>);
 
 impl Frozen for Flushed {
@@ -23,8 +23,8 @@ impl Frozen for Flushed {
     }
 }
 
-/// Writes so many bytes as long as `goes_on`, and checks them: after how many bytes that was asked,
-/// and whether they were all written.
+/// Writes a state of `len` bytes for as long as `goes_on` allows, and checks the bytes. Returns the
+/// byte counts at which `goes_on` was asked, and whether the whole state was written.
 fn written(len: usize, hint: Option<u64>, goes_on: impl Fn(u64) -> bool) -> (Vec<u64>, bool) {
     let mut persister = MemoryPersister::new();
     persister.load();
@@ -60,7 +60,7 @@ fn a_large_state_is_written_in_bursts() {
     assert_eq!(asked.len(), 3, "{asked:?}");
     let lens = asked.windows(2).map(|pair| pair[1] - pair[0]);
     assert!(lens.into_iter().all(|len| len.abs_diff(BURST_BYTES_MAX) <= PIECE_BYTES as u64));
-    // The smaller it is, the smaller they are.
+    // A smaller state is written in smaller bursts.
     let (asked, _) = written(len, Some(len as u64), |_| true);
     assert_eq!(asked.len(), len / PIECE_BYTES - 1, "{asked:?}");
     assert_eq!(written(PIECE_BYTES, Some(7), |_| true), (Vec::new(), true));

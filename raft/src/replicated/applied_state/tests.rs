@@ -45,8 +45,8 @@ fn entries(commands: &[Add]) -> Vec<Entry> {
     std::iter::zip(ids, commands).map(entry).collect()
 }
 
-/// A machine that has applied commands 1 and 2 of term 1, and the answers to a caller that waits
-/// for 1 to 5.
+/// A state machine that has applied commands 1 and 2 of term 1, and the channel that receives the
+/// answers to commands 1 to 5.
 fn expecting_five() -> (AppliedState<Counter>, Receiver<(usize, Answer<Counter>)>) {
     let mut served = AppliedState::new(Counter::default());
     let (tell, notified) = channel();
@@ -101,8 +101,8 @@ fn a_snapshot_ends_the_commands_it_covers_and_the_rest_stay_pending() {
     assert_eq!(notified.iter().collect::<Vec<_>>(), [(14, Ok(()))]);
 }
 
-/// A caller waits for an entry far up in the log of an earlier leadership, and for one further down
-/// in a later one.
+/// Callers wait for entries at high indexes from an earlier term, and for an entry at a lower index
+/// from a later term.
 #[test]
 fn a_command_that_a_snapshot_may_cover_is_not_reported_as_superseded() {
     let (mut served, notified) = expecting_five();
@@ -157,7 +157,7 @@ fn a_machine_is_told_when_the_replay_ends() {
     assert_eq!(whole.machine.0, Some(false));
     whole.apply_all(new).unwrap();
 
-    // The next leader's log has something else in the place of the second, and no third.
+    // The next leader's log has a different second entry, and no third.
     let mut cut = start();
     cut.apply_all(&found[..1]).unwrap();
     let mut other = found[1].clone();

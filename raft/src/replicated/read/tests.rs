@@ -23,8 +23,8 @@ fn a_panic_in_a_read_goes_to_its_caller() {
     peer.kill();
 }
 
-/// Three peers and their leader, which are so patient that a busy machine elects no other leader
-/// meanwhile.
+/// Three peers and their leader's id. The election time-outs are long, so that the leader stays
+/// even on a busy machine.
 fn steady_cluster() -> (Cluster, PeerId) {
     let options = |_| Options {
         election_timeout: Duration::from_secs(1)..=Duration::from_millis(1500),

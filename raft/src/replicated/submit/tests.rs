@@ -1,4 +1,4 @@
-//! Commands that are submitted together, when not all of them are taken.
+//! Commands that are submitted together, of which the leader accepts only some.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::{
 
 type Answers<T> = Receiver<(usize, Result<T, SubmitError>)>;
 
-/// These are submitted together.
+/// Submits `commands` together, and returns the channel that receives their answers.
 fn submit_all<M: StateMachine>(
     peer: &Replicated<M>,
     commands: &[M::Command],
@@ -74,7 +74,7 @@ fn commands_around_one_that_is_too_large_keep_their_places() {
         std::thread::yield_now();
     }
 
-    // Together they are longer than any of them may be, and one that is too long is the last.
+    // The size limit holds for each command, not for their sum. The last command is too large.
     let commands = [40, 40, 200, 1, 200, 40, 200].map(|len| Text("x".repeat(len)));
     let answers = submit_all(&peer, &commands);
     for expected in [2, 4, 6] {
@@ -108,7 +108,7 @@ fn as_many_commands_are_taken_as_there_is_room_for() {
     let (first_refused, answer) = next(&answers);
     assert_eq!(answer, Err(SubmitError::Busy));
 
-    // Of 22 bytes each nine are 198; the tenth passes the limit, and the next finds it passed.
+    // Nine entries of 22 bytes take 198. The tenth crosses the limit, and the eleventh is refused.
     assert_eq!(first_refused, 10);
     for nth in first_refused + 1..50 {
         assert_eq!(next(&answers), (nth, Err(SubmitError::Busy)));

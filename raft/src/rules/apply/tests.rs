@@ -42,7 +42,7 @@ fn come(rules: &mut Rules, count: Index, now: Instant) -> bool {
     rules.take_wake().committed
 }
 
-/// The applier, which has done everything up to `applied`, takes so many.
+/// Asserts that the applier takes `count` entries after it has applied everything up to `applied`.
 #[track_caller]
 fn takes(rules: &mut Rules, applied: Index, count: usize, now: Instant) {
     let due = rules.apply_due(applied, now);
@@ -50,7 +50,8 @@ fn takes(rules: &mut Rules, applied: Index, count: usize, now: Instant) {
     assert_eq!(entries.len(), count);
 }
 
-/// The applier, which has done everything up to `applied`, sleeps until this moment.
+/// Asserts that the applier has no work after `applied`. Returns when it wakes up by itself, or
+/// `None` if it must be woken.
 #[track_caller]
 fn sleeps(rules: &mut Rules, applied: Index, now: Instant) -> Option<Instant> {
     match rules.apply_due(applied, now) {

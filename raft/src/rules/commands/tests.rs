@@ -63,7 +63,7 @@ fn committed_entries_count_against_the_limit_until_applied() {
     drop(rules.apply_due(applied + 1, now));
     assert!(!rules.is_overloaded());
 
-    // Whatever a snapshot covers is applied, whether or not the applier has said so.
+    // Entries that a snapshot covers count as applied, even before the applier reports them.
     let covered = rules.log.last();
     rules.applied.discount_up_to(covered.index, &rules.log);
     rules.log.compact(covered);

@@ -1,4 +1,4 @@
-//! Votes, and leaders that hang up.
+//! Votes, and leaders whose connection closes.
 
 use oarlock_storage::Recovered;
 

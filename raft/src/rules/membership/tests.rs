@@ -38,7 +38,7 @@ fn leader() -> (Rules, Instant) {
     (rules, now)
 }
 
-/// `peer` has everything, and says so.
+/// Makes `peer` acknowledge the leader's whole log.
 fn acknowledge(rules: &mut Rules, peer: u64, now: Instant) {
     let peer = PeerId(peer);
     let sent: SentAppend = match rules.replication_due(peer, now) {
@@ -60,8 +60,8 @@ fn configuration_at(index: Index, term: Term, configuration: &Configuration) -> 
     Entry { id: EntryId::new(index, term), tag: EntryKind::Configuration.tag(), data }
 }
 
-/// The flaw of 2015 in one-step changes, which this rule closes: between two leaders that each
-/// begin a change the other has not heard of, majorities need not overlap.
+/// This rule fixes the flaw in single-server changes that was published in 2015. If two leaders
+/// each begin a change that the other has not seen, their majorities need not overlap.
 #[test]
 fn a_leader_begins_no_change_before_it_has_committed_something_of_its_term() {
     let (mut rules, now) = leader();
@@ -80,8 +80,8 @@ fn a_leader_begins_no_change_before_it_has_committed_something_of_its_term() {
     assert!(matches!(error, ChangeError::InProgress { .. }), "{error}");
 }
 
-/// Node 4 has been gone for days, node 3 is to leave: with both gone, 1 and 4 would be left to
-/// commit that.
+/// Node 4 has been down for days. If nodes 2 and 3 were removed, only nodes 1 and 4 would be left
+/// to commit the change.
 #[test]
 fn a_new_leader_counts_only_voters_that_have_replied() {
     let (mut rules, mut now) = leader();

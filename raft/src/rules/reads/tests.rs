@@ -7,7 +7,7 @@ use crate::types::PeerId;
 
 const OTHER: PeerId = PeerId(1);
 
-/// The first entry of `rules` is on its disk and that of `OTHER`, committed, and applied.
+/// Stores the leader's first entry on its own disk and on `OTHER`, then commits and applies it.
 fn commit(rules: &mut Rules, now: Instant) {
     write(rules, now);
     let sent = send(rules, OTHER, now).expect("there is something to send");

@@ -1,4 +1,4 @@
-//! Snapshots, rule by rule: stated times, no thread.
+//! The rules for snapshots, one by one. The tests pass in the time, and use no threads.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ fn entry(index: Index, term: u64) -> Entry {
     Entry { id: EntryId::new(index, term), tag: EntryKind::Command.tag(), data }
 }
 
-/// One of so many voters, whose log has ten entries of the first term.
+/// S0 in a cluster of `voters` voters, with ten entries of term 1 in its log.
 fn started(voters: u64) -> (Rules, Instant) {
     let now = crate::peer::Shared::now();
     let entries = (1..=10).map(|index| entry(index, 1)).collect();
@@ -52,7 +52,7 @@ fn a_failed_incremental_snapshot_is_retried_as_a_full_one() {
         assert!(rules.begin_snapshot(10, LOG_IS_LONG, now).is_none(), "not at once");
     }
 
-    // One that the log does not begin behind: a newer one is on its way to the disk.
+    // The log does not begin at this snapshot, because a newer one is still being saved.
     let meta = SnapshotMeta { last_included: EntryId::new(5, 1), ..SnapshotMeta::default() };
     rules.snapshots.current = Some(Snapshot::new(meta, Arc::new(Vec::new())));
     rules.snapshots.own = OwnSnapshot::default();

@@ -1,4 +1,4 @@
-//! Calls that go well: what is asked is answered, in any order, from any thread, once.
+//! Successful calls: each request is answered once, in any order and from any thread.
 
 use super::*;
 use crate::Call;
@@ -38,8 +38,8 @@ fn calls_of_too_long_a_name_or_an_unknown_method_fail_at_once() {
     assert_eq!(end.call(ECHO, vec![2]).wait(), Some(vec![2]), "the connection lives");
 }
 
-/// Ten thousand calls in flight on one connection, started by four threads and all held at the
-/// server until the last has come, each get their own reply.
+/// Four threads start ten thousand calls on one connection, and the server holds them until the
+/// last has arrived. Each call gets its own reply.
 #[test]
 fn ten_thousand_calls_share_a_connection() {
     const CALLS: u64 = 10_000;
@@ -123,7 +123,7 @@ fn a_completion_may_start_the_next_call() {
     assert_eq!(call.wait(), Some(vec![]));
 }
 
-/// A service that calls a second server from within its handler, and answers when that answers.
+/// A handler calls a second server, and replies when that server has replied.
 #[test]
 fn a_handler_may_start_calls_of_its_own() {
     struct Forward(TcpEnd);
@@ -156,7 +156,7 @@ fn a_client_needs_no_identity() {
     assert_eq!(patient(insisting).call(ECHO, vec![2]).wait(), Some(vec![2]));
 }
 
-/// Another listener peeks at the first byte and hands the connection over.
+/// Another listener peeks at the first byte, and passes the connection to the server.
 #[test]
 fn a_stream_that_was_accepted_elsewhere_is_served() {
     let service: Arc<dyn Service> = Arc::new(TestService::default());
@@ -170,7 +170,7 @@ fn a_stream_that_was_accepted_elsewhere_is_served() {
     assert_eq!(stream.peek(&mut first).unwrap(), 1);
     assert_eq!(first[0], crate::tcp::FIRST_BYTE);
 
-    // As an event loop would hand it over.
+    // An event loop would pass a non-blocking stream.
     stream.set_nonblocking(true).unwrap();
     server.serve_stream(stream);
     assert_eq!(call.wait(), Some(vec![3]));

@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use super::*;
 use crate::Call;
 
-/// A listener that shakes hands with one connection and leaves the rest to the test.
+/// Accepts one connection and completes its handshake. Returns the stream for the test to use.
 fn shake_hands(listener: &TcpListener) -> TcpStream {
     let (mut stream, _) = listener.accept().unwrap();
     stream.read_exact(&mut [0; 36]).unwrap();
@@ -39,7 +39,8 @@ fn a_peer_that_stays_away_is_dialled_often() {
     for _ in 0..25 {
         listener.accept().unwrap();
     }
-    // They are due within 2.3 s. With pauses that grow to a second they would take 12 at the least.
+    // The 25 dials are due within 2.3 s. With pauses of up to a second they would take at least 12
+    // s.
     assert!(started.elapsed() < Duration::from_secs(8), "{:?}", started.elapsed());
 }
 
@@ -59,12 +60,12 @@ fn a_call_whose_time_is_up_gets_nothing_and_its_late_reply_is_ignored() {
         slot.reply(vec![3]);
     }
 
-    // A third call, behind the late replies: they have been read by now.
+    // Once a third call succeeds, the late replies before it have been read.
     eventually("a quick call succeeds", || end.call(ECHO, vec![4]).wait() == Some(vec![4]));
     assert_eq!(*outcomes.0.lock(), [None]);
 }
 
-/// Calls time out while a dial is under way, too: the remote accepts and then says nothing.
+/// A call also times out during a dial. Here the remote accepts the connection and sends nothing.
 #[test]
 fn a_call_that_waits_for_a_dial_times_out() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -98,7 +99,7 @@ fn a_break_ends_all_calls_in_flight_and_the_end_connects_again() {
     assert!(started.elapsed() < PATIENCE, "at once, not by time-out");
     assert_eq!(end.call(ECHO, vec![1]).wait(), None);
 
-    // Answers after the end are dropped silently.
+    // Replies on a closed connection are dropped silently.
     for (_, slot) in kept {
         slot.reply(vec![1]);
     }
@@ -119,8 +120,8 @@ fn a_break_ends_all_calls_in_flight_and_the_end_connects_again() {
     assert_eq!(outcomes.count(), 100, "each completion ran once");
 }
 
-/// The remote shakes hands and then never reads again: `start` does not wait, memory is bounded,
-/// and what does not fit fails at once.
+/// The remote completes the handshake and never reads again. `start` does not block, memory stays
+/// bounded, and calls that do not fit in the queue fail at once.
 #[test]
 fn a_remote_that_does_not_read_does_not_block_its_callers() {
     const LEN: usize = 1 << 20;
@@ -145,8 +146,8 @@ fn a_remote_that_does_not_read_does_not_block_its_callers() {
     drop(stuck);
 }
 
-/// A client that asks and asks and does not read its replies: the server takes no more requests of
-/// it, serves others, and the client gets everything once it does read.
+/// A client keeps sending requests and reads no replies. The server stops reading from that client
+/// and serves the others. The client gets every reply once it reads.
 #[test]
 fn a_client_that_does_not_read_its_replies_is_made_to_wait() {
     const LEN: usize = 256 << 10;
@@ -182,8 +183,8 @@ fn a_client_that_does_not_read_its_replies_is_made_to_wait() {
     asking.join().unwrap();
 }
 
-/// Replies that come later than they can be taken in are dropped past the limit, and the caller is
-/// told so when it reads on.
+/// The server drops late replies that exceed its limit of unsent bytes. When the caller reads
+/// again, it learns that these calls got no reply.
 #[test]
 fn replies_past_the_limit_are_dropped_and_the_caller_is_told() {
     const LEN: usize = 8 << 20;
@@ -221,7 +222,7 @@ fn replies_past_the_limit_are_dropped_and_the_caller_is_told() {
     assert!(replies >= 1 && told >= 1, "{replies} replies, {told} no-replies");
 }
 
-/// An answer of nonsense from the server breaks the connection, and the calls on it end.
+/// Invalid bytes from the server break the connection, and end the calls on it.
 #[test]
 fn garbage_from_the_server_ends_the_calls() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -234,7 +235,7 @@ fn garbage_from_the_server_ends_the_calls() {
     }
 }
 
-/// A handler that panics costs its connection, and nothing else.
+/// A handler that panics closes its own connection, and no other.
 #[test]
 fn a_handler_that_panics_closes_its_connection_alone() {
     struct Panics(TestService);

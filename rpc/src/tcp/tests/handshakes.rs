@@ -1,5 +1,5 @@
-//! Unauthenticated connections: a dialer that is not meant to connect is refused with a reason in
-//! the log of both sides, and costs the listener nothing.
+//! Handshakes without a secret. A dialer that must not connect is refused, both sides log the
+//! reason, and the listener keeps serving.
 
 use std::io::{ErrorKind, Read, Write};
 
@@ -16,7 +16,7 @@ fn hello(versions: [u16; 2], words: [u64; 3], role: u8) -> Vec<u8> {
     bytes
 }
 
-/// Says `bytes`, and returns the answer up to the end of the connection.
+/// Sends `bytes`. Returns the local address, and all that the listener sends until it closes.
 fn say(fixture: &Fixture, bytes: &[u8]) -> (SocketAddr, Vec<u8>) {
     let mut stream = fixture.stream();
     let local = stream.local_addr().unwrap();
@@ -78,7 +78,7 @@ fn garbage_is_refused_without_an_answer() {
         let fixture = Fixture::new();
         let mut stream = fixture.stream();
         let remote = stream.local_addr().unwrap();
-        // The listener may close before it was told everything.
+        // The listener may close before all bytes are sent.
         let _ = stream.write_all(garbage);
         assert_eq!(read_to_close(&mut stream), b"");
         wait_for_log(log::Level::Warn, &remote.to_string(), "expected the magic [a7, 4f, 41, 52]");
@@ -108,7 +108,7 @@ fn a_role_that_is_not_served_is_refused() {
     assert_eq!(client.call(ECHO, vec![1]).wait(), Some(vec![1]));
 }
 
-/// The dialer's side: its calls fail, and its log names the reason once, not once a retry.
+/// The calls of a refused dialer fail. It logs the reason once, not at every retry.
 #[test]
 fn a_dialer_that_is_refused_logs_the_reason_once() {
     keep_log();
@@ -191,7 +191,7 @@ fn there_is_a_limit_to_connections() {
     eventually("there is room again", || fixture.end().call(ECHO, vec![2]).wait() == Some(vec![2]));
 }
 
-/// After a good handshake: lengths, checksums, kinds and directions that no honest peer sends.
+/// After a good handshake, sends frames with an invalid length, checksum, kind or direction.
 #[test]
 fn a_frame_that_makes_no_sense_closes_the_connection() {
     keep_log();

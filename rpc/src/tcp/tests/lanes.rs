@@ -1,10 +1,11 @@
-//! Two lanes: the bulk one is dialled when it is used, and never makes the urgent one wait.
+//! The two lanes of an end. The bulk lane is dialled on first use, and never delays the urgent
+//! lane.
 
 use std::sync::atomic::AtomicBool;
 
 use super::*;
 
-/// Takes its time over each bulk message, as a disk would.
+/// Blocks on each bulk message, as a slow disk would, until the test sets the flag.
 struct SlowReader(AtomicBool);
 
 impl Service for SlowReader {
@@ -20,7 +21,7 @@ impl Service for SlowReader {
     }
 }
 
-/// 64 MiB are on their way to a reader that is stuck over the first of them: heartbeats pass.
+/// Heartbeats get through while 64 MiB wait for a handler that is stuck on the first message.
 #[test]
 fn heartbeats_pass_while_a_large_transfer_is_stuck() {
     let service = Arc::new(SlowReader(AtomicBool::new(false)));

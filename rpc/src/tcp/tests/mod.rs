@@ -1,4 +1,5 @@
-//! The network as its users meet it, over real sockets. One file a theme; what they share is here.
+//! Tests of the public API over real sockets. Each file has one topic, and the shared helpers are
+//! here.
 
 mod calls;
 mod faults;
@@ -18,16 +19,16 @@ use super::{EndOptions, Identity, Secret, ServerOptions, TcpEnd, TcpServer};
 use crate::{Completion, End, Method, ReplySlot, Service, UnknownMethod};
 
 const CLUSTER: u64 = 7;
-/// How long a test waits for what should come at once: the machine may be busy.
+/// How long a test waits for something that should happen at once. The machine may be busy.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 const ECHO: Method = Method::urgent("Test.Echo");
 const BULK_ECHO: Method = Method::bulk("Test.Echo");
-/// Its reply slot is kept for the test to answer.
+/// The service keeps the reply slot of this method, so that the test can reply later.
 const KEEP: Method = Method::urgent("Test.Keep");
 const UNKNOWN: Method = Method::urgent("Test.Unknown");
 
-/// Node ids that no other test in this process has: threads are named after them.
+/// A node id that no other test in this process uses. Thread names contain the id.
 fn fresh_id() -> u64 {
     static NEXT: AtomicU64 = AtomicU64::new(1000);
     NEXT.fetch_add(1, Ordering::Relaxed)
@@ -37,7 +38,7 @@ fn node(node_id: u64) -> Identity {
     Identity { cluster_id: CLUSTER, node_id }
 }
 
-/// Echoes, and keeps the slots it is told to keep.
+/// A service that echoes `Test.Echo` calls, and keeps the reply slots of `Test.Keep` calls.
 #[derive(Default)]
 struct TestService {
     kept: Mutex<Vec<(Vec<u8>, ReplySlot)>>,
@@ -100,7 +101,7 @@ impl Fixture {
         patient(self.peer_options())
     }
 
-    /// A bare connection, to say anything on.
+    /// A raw connection to the server, without a handshake.
     fn stream(&self) -> TcpStream {
         let stream = TcpStream::connect(self.addr()).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -108,7 +109,7 @@ impl Fixture {
     }
 }
 
-/// An end whose calls do not time out because the machine is busy.
+/// An end with time-outs so long that a busy machine does not reach them.
 fn patient(mut options: EndOptions) -> TcpEnd {
     options.call_timeout = PATIENCE;
     options.connect_timeout = PATIENCE;
@@ -144,20 +145,20 @@ impl Outcomes {
     }
 }
 
-/// How many threads of this process have a name that begins so.
+/// How many threads of this process have a name that begins with `prefix`.
 ///
 /// A thread has its parent's name until it runs, and is listed for a moment after it was joined:
 /// ask [`eventually`].
 #[cfg(target_os = "linux")]
 fn threads_named(prefix: &str) -> usize {
     let names = std::fs::read_dir("/proc/self/task").unwrap().filter_map(|task| {
-        // A thread may end between the listing and the look.
+        // A thread may end after the listing and before its name is read.
         std::fs::read_to_string(task.ok()?.path().join("comm")).ok()
     });
     names.filter(|name| name.starts_with(prefix)).count()
 }
 
-/// Keeps what this process logs, so that tests can ask for it.
+/// Records the log lines of this process, so that tests can search them.
 struct LogKeeper(Mutex<Vec<(log::Level, String)>>);
 
 static LOG: LogKeeper = LogKeeper(Mutex::new(Vec::new()));
@@ -175,7 +176,7 @@ impl log::Log for LogKeeper {
 }
 
 fn keep_log() {
-    // Another test may have done it already.
+    // Another test may have set the logger already.
     let _ = log::set_logger(&LOG);
     log::set_max_level(log::LevelFilter::Debug);
 }

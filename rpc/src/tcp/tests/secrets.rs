@@ -1,5 +1,5 @@
-//! Servers and ends with a secret: they understand each other if they have the same. A third side
-//! that records or repeats their bytes does not.
+//! Servers and ends with a secret connect only if both have the same secret. A third party can
+//! neither read their bytes nor replay them.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -43,7 +43,7 @@ fn a_dialer_without_the_secret_is_refused_and_both_logs_say_why() {
         (None, Some(secret('b')), 8, "expected no secret, found one"),
     ];
 
-    // A client's own mistake is another.
+    // A client that dials a server for peers only is refused for that reason, not for the secret.
     let fixture = Fixture::with(|options| ServerOptions {
         secret: Some(secret('a')),
         client_service: None,
@@ -79,16 +79,17 @@ fn another_cluster_is_refused_with_a_reason_under_encryption() {
     wait_for_log(log::Level::Warn, &fixture.addr().to_string(), "found cluster 98");
 }
 
-/// Says `bytes` and no more, and hears the listener out.
+/// Sends `bytes`, closes the sending side, and reads until the listener closes.
 fn say(fixture: &Fixture, bytes: &[u8]) {
     let mut stream = fixture.stream();
     stream.write_all(bytes).unwrap();
-    // It may have been closed already.
+    // The listener may have closed the connection already.
     _ = stream.shutdown(std::net::Shutdown::Write);
     _ = stream.read_to_end(&mut Vec::new());
 }
 
-/// Passes a connection on, and returns all that the dialer said; `change` may change it.
+/// Proxies one connection to `to`, and returns all bytes that the dialer sent. `change` may alter
+/// them on the way.
 fn tap(to: SocketAddr, listener: &TcpListener, change: impl Fn(&mut [u8], usize)) -> Vec<u8> {
     let (mut near, _) = listener.accept().unwrap();
     let mut far = TcpStream::connect(to).unwrap();
@@ -198,7 +199,7 @@ fn connections_without_a_hello_do_not_push_out_one_with_the_secret() {
     std::thread::scope(|scope| {
         scope.spawn(|| {
             tap(to, &listener, |_, at| {
-                // The hello is there; now the proof comes, a little later than these.
+                // The hello has arrived. Hold the proof back until the silent connections are open.
                 let mut silent = silent.lock();
                 if at > 0 && silent.is_empty() {
                     silent.extend((0..SILENT).map(|_| fixture.stream()));
@@ -213,7 +214,7 @@ fn connections_without_a_hello_do_not_push_out_one_with_the_secret() {
     });
 }
 
-/// A dialer's first words with each of their bytes changed, and cut off anywhere.
+/// Sends a dialer's first message with each byte changed in turn, and cut off at each length.
 #[test]
 fn a_senseless_hello_harms_no_other_connection() {
     let fixture = server_with(secret('a'));

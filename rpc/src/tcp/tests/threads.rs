@@ -20,7 +20,8 @@ fn dropping_an_end_ends_its_calls() {
     assert!(outcomes.all_none());
 }
 
-/// A completion owns the last reference to the end it runs on: the drop joins all but itself.
+/// A completion drops the last reference to its own end. The drop joins every thread except the one
+/// that runs the completion.
 #[test]
 fn the_last_owner_may_be_a_completion() {
     let fixture = Fixture::new();
@@ -37,7 +38,7 @@ fn the_last_owner_may_be_a_completion() {
     assert_eq!(call.wait(), Some(vec![5]));
 }
 
-/// The same on the timer's thread.
+/// A timed-out completion drops the last reference to its end, on the timer thread.
 #[test]
 fn the_last_owner_may_be_a_completion_whose_time_is_up() {
     let fixture = Fixture::new();
@@ -56,7 +57,7 @@ fn the_last_owner_may_be_a_completion_whose_time_is_up() {
     assert_eq!(call.wait(), Some(vec![1]));
 }
 
-/// A handler shuts its own server down: it joins all but itself.
+/// A handler shuts its own server down, which joins every thread except the handler's.
 #[test]
 fn a_handler_may_shut_its_server_down() {
     struct Suicidal(Mutex<Option<TcpServer>>);
@@ -109,7 +110,7 @@ fn a_server_that_is_stopped_closes_the_streams_it_is_given() {
     assert_eq!(stream.read(&mut [0]).unwrap(), 0);
 }
 
-/// Connections come and go, with calls in flight on both sides; then nothing is left.
+/// Connections open and close with calls in flight. Afterwards no thread of either side remains.
 #[cfg(target_os = "linux")]
 #[test]
 fn no_thread_is_left_behind() {
@@ -141,7 +142,7 @@ fn no_thread_is_left_behind() {
     eventually("the server's threads are gone", || threads_named(&names[1]) == 0);
 }
 
-/// A listener whose queue of connections is full answers no dial: the drop interrupts the dial.
+/// A listener with a full backlog answers no dial. Dropping the end must interrupt the dial.
 #[cfg(target_os = "linux")]
 #[test]
 fn a_drop_interrupts_a_dial() {

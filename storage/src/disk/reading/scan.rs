@@ -5,7 +5,7 @@
 //! - A segment is filled with zeros before it is used.
 //! - A batch is written only after the previous one is synced.
 //! - No two batches share a sector.
-//! - A batch's header says how many of its sectors are legitimately all zeros.
+//! - A batch's header says how many of its sectors were written as all zeros.
 //!
 //! So a crash can only leave zeros in the *last* batch: in any of its sectors, or from some byte to
 //! its end. Anything else is damage.

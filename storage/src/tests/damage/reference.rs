@@ -14,7 +14,7 @@ pub(super) type Contents = BTreeMap<String, Vec<u8>>;
 
 pub(super) const SECTOR: usize = 512;
 
-/// A directory with several segments, two snapshots and a vote, and what it holds.
+/// A directory with several segments, two snapshots and a vote, and the state that it holds.
 pub(super) struct Reference {
     pub(super) ground: Ground,
     pub(super) contents: Contents,
@@ -25,7 +25,7 @@ pub(super) struct Reference {
     pub(super) last_batch: (String, Range<usize>, Model),
 }
 
-/// Segments long enough for several batches of several sectors each.
+/// Opens `fs` with segments that hold several batches of several sectors each.
 fn open(fs: &SimFs) -> Result<DiskPersister, StorageError> {
     open_with(fs, &DiskOptions { segment_bytes: 16384, ..options() })
 }
@@ -44,9 +44,9 @@ pub(super) fn vote(term: u64) -> Batch {
     Batch { hard_state, ..Batch::default() }
 }
 
-/// Where the log of term 1 was found to be another one than the leader's.
+/// The index from which the entries of term 1 conflict with the leader's log.
 const CONFLICT: u64 = 20;
-/// The last entry before the batch that is to be the last.
+/// The last index before the final batch.
 const LAST: u64 = 31;
 
 /// The content of the segment files before they were written.
@@ -66,8 +66,8 @@ impl Ground {
     }
 }
 
-/// What the directory went through: entries of one sector and of several, some of them zeros, a few
-/// of them in one batch, votes, snapshots, and a conflict.
+/// The directory's history: entries of one sector and of several, entries of zeros, batches of
+/// several entries, votes, snapshots, and a conflict.
 fn steps() -> Vec<Step> {
     let snapshot = |index: u64| {
         let id = EntryId::new(index - 1, if index <= CONFLICT { 1 } else { 2 });
@@ -104,7 +104,7 @@ fn steps() -> Vec<Step> {
     steps
 }
 
-/// The batch that follows the others.
+/// A final batch that appends one entry of `len` bytes.
 pub(super) fn next(len: usize, fill: u8) -> Batch {
     append(LAST + 1, len, fill)
 }
@@ -141,17 +141,17 @@ pub(super) fn reference(ground: Ground, last: Batch) -> Reference {
     Reference { ground, expected: last_batch.2.after(&last), earlier, last_batch, contents }
 }
 
-/// What became of a damaged directory.
+/// The result of opening a damaged directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// Opened, with every value as it was, though perhaps from the previous snapshot on.
+    /// Opened with the same state, though perhaps from the previous snapshot and the log after it.
     Same,
     Refused,
     /// Opened, without the last batch.
     WithoutLast,
 }
 
-/// How often each outcome came.
+/// How often each verdict occurred.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     pub(super) same: u64,
@@ -168,7 +168,7 @@ impl Tally {
         }
     }
 
-    /// Both together.
+    /// The sum of two tallies.
     pub(super) fn and(self, other: Self) -> Self {
         Self {
             same: self.same + other.same,
@@ -177,7 +177,7 @@ impl Tally {
         }
     }
 
-    /// Prints it, to be read with `--nocapture`.
+    /// Prints the counts. Run the test with `--nocapture` to see them.
     pub(super) fn tell(&self, ground: Ground, what: &str) {
         let Self { same, refused, without_last } = self;
         let all = same + refused + without_last;
@@ -188,7 +188,8 @@ impl Tally {
 }
 
 impl Reference {
-    /// Opens `contents`: it must be refused, with the place and unchanged, or hold what it held.
+    /// Opens `contents`. Recovery must either find the expected state, or leave the directory
+    /// unchanged and refuse it with an error that locates the damage.
     #[track_caller]
     pub(super) fn check(&self, contents: &Contents, context: &dyn Fn() -> String) -> Verdict {
         let fs = SimFs::holding(contents);
@@ -197,7 +198,7 @@ impl Reference {
         outcome
     }
 
-    /// The same of a disk; if it is refused, there was no attempt to change anything on it.
+    /// Like `check`, for a simulated disk. After a refusal, no write may even have been attempted.
     #[track_caller]
     pub(super) fn check_disk(&self, fs: &SimFs, context: &dyn Fn() -> String) -> Verdict {
         let before = fs.operations();
@@ -235,13 +236,13 @@ impl Reference {
         self.check(&contents, context)
     }
 
-    /// What `sector` of `name` was before the last batch.
+    /// The content of `sector` in the file `name` before the last batch was written.
     pub(super) fn before_last(&self, name: &str, sector: usize) -> &[u8] {
         let content = &self.earlier.last().expect("there were steps")[name];
         &content[range(content, sector)]
     }
 
-    /// Whether damage of `sector` of `name` may cost the last batch.
+    /// Whether damage to `sector` in the file `name` may lose the last batch.
     pub(super) fn may_lose_last(&self, name: &str, sector: usize) -> bool {
         name == self.last_batch.0 && self.last_batch.1.contains(&(sector * SECTOR))
     }
@@ -255,7 +256,7 @@ impl Reference {
     }
 }
 
-/// Whether a refusal says where: the file; of damage the offset too; and of the log which entries.
+/// Whether `error` names the file, for damage also the offset, and for a segment also the entries.
 fn names_the_place(error: &StorageError) -> bool {
     let text = error.to_string();
     let has_index =
@@ -269,7 +270,8 @@ fn names_the_place(error: &StorageError) -> bool {
     }
 }
 
-/// The same state; if an older snapshot stands in, then with the entries from there on.
+/// Asserts that `found` is the expected state. If recovery fell back to an older snapshot, the log
+/// must hold all entries after that snapshot.
 #[track_caller]
 fn assert_same(found: &Model, expected: &Model, context: &dyn Fn() -> String) {
     if found == expected {
@@ -282,7 +284,7 @@ fn assert_same(found: &Model, expected: &Model, context: &dyn Fn() -> String) {
     assert_eq!(found.entries.first().map(|entry| entry.id.index), Some(found.base().index + 1));
 }
 
-/// The bytes of `sector`, as far as the file has them.
+/// The byte range of `sector`, cut off at the end of the file.
 pub(super) fn range(content: &[u8], sector: usize) -> Range<usize> {
     sector * SECTOR..content.len().min((sector + 1) * SECTOR)
 }

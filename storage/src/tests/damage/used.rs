@@ -4,7 +4,7 @@ use super::reference::{Contents, SECTOR};
 use crate::disk::reading::scan::{End, Scan};
 use crate::format::{BatchHeader, HEAD_BYTES, SegmentHead, encode_sums};
 
-/// The same directory, with every segment in such a file.
+/// A copy of the directory in which every segment is a recycled one.
 pub(super) fn in_used_files(contents: &Contents) -> Contents {
     let mut chain = None;
     let moved = contents.iter().map(|(name, content)| {
@@ -15,13 +15,14 @@ pub(super) fn in_used_files(contents: &Contents) -> Contents {
     moved.collect()
 }
 
-/// `chain` is the chain value at the end of the segment before, and then at the end of this one.
+/// Rewrites one segment as a recycled one. `chain` holds the chain value at the end of the previous
+/// segment, and is advanced to the end of this one.
 fn in_used_file(content: &[u8], chain: &mut Option<u32>) -> Vec<u8> {
     let head = SegmentHead::decode(&content[..HEAD_BYTES]).unwrap();
     let file_bytes = content.len() + HEAD_BYTES;
 
-    // Each sector held one byte again and again: some just what will be written there, and some
-    // zeros.
+    // Each old sector repeats one byte. Some sectors are zeros, and some equal the bytes that will
+    // be written over them.
     let mut bytes: Vec<u8> = (0..file_bytes).map(|at| (at / SECTOR % 4) as u8).collect();
     let (sums, crc) = encode_sums(&bytes);
     let mut previous_chain = chain.unwrap_or(head.previous_chain);

@@ -52,7 +52,7 @@ fn play(cut: &[(u64, u64)], seed: u64, warm_up: Duration) {
 
     scene.run_until(cut_at + RECOVERS_WITHIN);
     let has_committed_in_time = scene.commit_index() > committed_before;
-    // A leader that was found must also stay.
+    // Run on, to check that the elected leader stays in office.
     scene.run_for(ELECTION_TIMEOUT * 3);
 
     if has_majority(cut) {

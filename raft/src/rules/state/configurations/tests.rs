@@ -6,7 +6,7 @@ fn of(voters: u64) -> Configuration {
     Configuration::of_voters((1..=voters).map(PeerId))
 }
 
-/// Nothing stored, and configurations of 2 and 3 voters at 2 and 5.
+/// No stored configuration, and two in the log: two voters at index 2, and three at index 5.
 fn two_in_log() -> Configurations {
     let mut configurations = Configurations::new(None, of(1));
     for (index, voters) in [(2, 2), (5, 3)] {

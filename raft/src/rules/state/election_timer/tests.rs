@@ -17,8 +17,8 @@ fn drawn(timer: &mut ElectionTimer, options: &Options, now: Instant) -> (Duratio
     drawn.fold((Duration::MAX, Duration::ZERO), |(min, max), t| (min.min(t), max.max(t)))
 }
 
-/// Nodes that were all killed are back without waiting for a leader that is not there, and the
-/// leader that is elected then has as long to show itself as any other.
+/// After all nodes were killed there is no leader to wait for, so the first time-out is short. A
+/// peer that has voted gives the candidate a full time-out.
 #[test]
 fn a_peer_that_has_just_started_waits_for_a_heartbeat_or_two() {
     let (mut timer, options, now) = timer();

@@ -8,7 +8,7 @@ fn a_lone_command_goes_at_once() {
     let start = Instant::now();
     let mut gather = GroupCommit::new(Duration::ZERO, start);
     let mut now = start;
-    // However quick it is.
+    // A single caller never waits, however quickly it sends its next command.
     for index in 1..4 {
         now += Duration::from_micros(50);
         assert!(gather.arrived(1, now), "the log writer is told");
@@ -17,12 +17,13 @@ fn a_lone_command_goes_at_once() {
     }
 }
 
-/// A disk whose writes take so long; three callers shared the last one. And the moment it began.
+/// A group commit whose writes take `write_takes`, and whose last write was shared by three
+/// callers. Also returns the time at which that write began.
 fn three_came(write_takes: Duration) -> (GroupCommit, Instant) {
     #[expect(clippy::disallowed_methods, reason = "an origin for stated times")]
     let start = Instant::now();
     let mut gather = GroupCommit::new(Duration::ZERO, start);
-    // It takes a few to believe that a disk has changed.
+    // The estimate of the write time needs many writes to settle.
     (0..50).for_each(|_| {
         gather.writing_since = Some(start);
         gather.write_ends(start + write_takes);

@@ -30,7 +30,7 @@ fn entries(after: EntryId, count: u64, bytes: usize) -> Vec<Entry> {
         .collect()
 }
 
-/// Sends as many messages of `bytes` as may be under way, and returns them.
+/// Sends messages of `bytes` until the window is full, and returns them.
 fn fill(follower: &mut Progress, bytes: usize, at: &LeaderView) -> Vec<SentAppend> {
     let mut sent = Vec::new();
     while !follower.is_window_full(at) {
@@ -59,7 +59,7 @@ fn the_window_is_bounded_in_messages_and_in_bytes() {
         assert_eq!((follower.in_flight, follower.in_flight_bytes), (0, 0));
     }
 
-    // Messages that were under way before a loss count no more.
+    // After a loss, the earlier messages no longer count as in flight.
     let sent = fill(&mut follower, 500, &at);
     follower.on_lost(&sent[0], Duration::ZERO, &at);
     assert_eq!((follower.in_flight, follower.in_flight_bytes), (0, 0));
@@ -78,7 +78,7 @@ fn no_old_snapshot_is_kept_for_a_follower_that_is_gone() {
     let base = EntryId::new(50, 1);
     let mut after = |seconds| {
         let now = began.now + Duration::from_secs(seconds);
-        // Whatever it is sent, heartbeats go on.
+        // Heartbeats continue during the transfer.
         follower.last_sent = now;
         follower.next_message(&LeaderView { now, base, ..began })
     };
@@ -87,7 +87,7 @@ fn no_old_snapshot_is_kept_for_a_follower_that_is_gone() {
     assert_eq!(after(10), Due::Now(NextMessage::BeginSnapshot));
 }
 
-/// Over a slow link a piece is sent again before it is answered, and then there are two answers.
+/// On a slow link a chunk is resent before its reply arrives, so the leader gets two replies.
 #[test]
 fn two_replies_to_a_chunk_do_not_send_the_next_twice() {
     #[expect(clippy::disallowed_methods, reason = "an origin for stated times")]
@@ -132,7 +132,7 @@ fn over_a_slow_link_a_probe_carries_its_entries_once() {
         follower.on_lost(&question, Duration::ZERO, &at);
     }
 
-    // If they are known to be lost, they go once more.
+    // Once the first probe is known to be lost, its entries are sent again.
     follower.on_lost(&first, Duration::ZERO, &at);
     at.now += at.heartbeat_interval;
     assert_eq!(wanted(&mut follower, &at), NextMessage::Append { probe: true });
