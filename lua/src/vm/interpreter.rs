@@ -67,8 +67,8 @@ impl Vm {
         self.enter(image, STEPS_MAX, 0, None, |lua| action(lua).map(|()| lua.shared.heap.image()))
     }
 
-    /// Restores `image` and runs `action` with a budget of `steps`. `source_bytes` is the length of
-    /// the source of the script in `image`.
+    /// Restores `image` and runs `action` with a budget of `steps`. If `image` holds a script,
+    /// `source_bytes` is the length of its source.
     pub(crate) fn enter<T>(
         &mut self,
         image: &Image,
