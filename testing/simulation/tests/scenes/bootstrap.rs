@@ -114,12 +114,7 @@ fn interrupt_bootstrap(scene: &mut Scene, first_leader: PeerId) {
     let (leader, _) = elect_and_write(scene, CATCHES_UP_WITHIN, None);
     for id in scene.ids() {
         assert_eq!(scene.peer(id).last(), scene.peer(leader).last(), "S{id}");
-        match scene.peer(id).health_issue() {
-            // A known flaw: the returning leader may send one request of its own, unfinished
-            // bootstrap before it gives that up. The receiver reports it, and never clears the report.
-            Some(HealthIssue::FoundedApart { from, .. }) if from == first_leader => {}
-            issue => assert_eq!(issue, None, "S{id}"),
-        }
+        assert_eq!(scene.peer(id).health_issue(), None, "S{id}");
     }
 }
 
