@@ -1,6 +1,7 @@
-//! Two minutes of chaos on real processes: a fixed row of seeds of the campaign that
-//! `cargo run --release -p oarlock-chaos -- --minutes 60` runs for as long as one likes; in network
-//! namespaces where this machine has them, and a shorter one on proxies everywhere.
+//! Two minutes of chaos on real processes. The tests run a fixed list of seeds from the campaign
+//! that `cargo run --release -p oarlock-chaos -- --minutes 60` runs for any length of time. They
+//! use network namespaces where the machine has them; a shorter test uses proxies, and runs
+//! everywhere.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -29,7 +30,8 @@ fn slots_move_during_chaos() {
     run("chaos-with-groups", Network::Proxies { why }, Duration::ZERO, true);
 }
 
-/// After 8 s without a network, connections that are still open would be tried again 5 s later.
+/// After an outage of 8 s, TCP would wait another 5 s before it retransmits on the connections that
+/// are still open.
 #[test]
 #[ignore = "needs network namespaces"]
 fn a_mended_network_is_used_at_once_and_not_when_tcp_tries_again() {
@@ -43,7 +45,7 @@ fn a_mended_network_is_used_at_once_and_not_when_tcp_tries_again() {
     });
 }
 
-/// Runs the rest of a test where `choose` says, and that may be another process.
+/// Runs the rest of a test on the network that `choose` picks, which may require another process.
 fn on_network(wanted: NetworkChoice, test: &str, run: impl FnOnce(Network)) {
     match choose(wanted).expect("this machine has that network") {
         Start::Here(network) => run(network),

@@ -41,7 +41,7 @@ fn sources() -> Vec<(PathBuf, String)> {
     found
 }
 
-/// Fails with the names of all files of which `is_wrong` says so.
+/// Fails with the names of all files for which `is_wrong` returns `true`.
 #[track_caller]
 fn check(rule: &str, is_wrong: impl Fn(&Path, &str) -> bool) {
     let wrong: Vec<_> =

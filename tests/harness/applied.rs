@@ -1,8 +1,9 @@
-//! Every message on every apply channel, checked as it comes: each server gets every index once
-//! and in order, and no two servers get different commands at one index.
+//! Checks every message on every apply channel as it arrives: each server gets every index once and
+//! in order, and no two servers get different commands at one index.
 //!
-//! What a server applied before a crash stays on record, and what it applies again is compared
-//! with it. The first violation is remembered, and fails the test at its next question.
+//! The commands that a server applied before a crash stay on record, and the commands that it
+//! applies after the restart are compared with them. The first violation is remembered, and fails
+//! the test when the test next asks for the applied commands.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,7 @@ struct State {
 #[derive(Default)]
 struct Record {
     commands: BTreeMap<u64, Command>,
-    /// By the present incarnation.
+    /// The last index that the server has applied since its latest start.
     last_applied: u64,
 }
 
@@ -34,7 +35,7 @@ impl Applied {
         Self { state: Mutex::new(State { servers, max_index: 0, violation: None }) }
     }
 
-    /// A server starts again: from the snapshot that it persisted, if there is one.
+    /// Records that a server restarts, from the snapshot that it persisted if there is one.
     pub(crate) fn restart(&self, server: usize, snapshot: Option<&[u8]>) {
         let mut state = self.state.lock();
         state.servers[server].last_applied = 0;
@@ -43,18 +44,18 @@ impl Applied {
         }
     }
 
-    /// A command came.
+    /// Records a command from the apply channel of `server`.
     pub(crate) fn command(&self, server: usize, index: u64, bytes: &[u8]) {
         self.state.lock().apply(server, index, bytes);
     }
 
-    /// A snapshot of everything up to `last_included` came.
+    /// Records a snapshot from the apply channel of `server`. It covers the log up to
+    /// `last_included`.
     pub(crate) fn snapshot(&self, server: usize, last_included: u64, bytes: &[u8]) {
         self.state.lock().restore(server, Some(last_included), bytes);
     }
 
-    /// What a service puts into a snapshot of everything up to `index`: the index, and the
-    /// commands up to there.
+    /// Encodes the service's snapshot at `index`: the index, and the commands up to it.
     pub(crate) fn encode_snapshot(&self, server: usize, index: u64) -> Vec<u8> {
         let state = self.state.lock();
         let commands = state.servers[server].commands.range(..=index);
@@ -68,7 +69,7 @@ impl Applied {
         bytes
     }
 
-    /// How many servers have applied something at `index`, and what.
+    /// How many servers have applied a command at `index`, and that command.
     #[track_caller]
     pub(crate) fn n_committed(&self, index: u64) -> (usize, Option<Command>) {
         let state = self.state.lock();
@@ -90,7 +91,7 @@ impl Applied {
         self.state.lock().max_index
     }
 
-    /// What went wrong first, if anything did.
+    /// The first violation, if there was one.
     pub(crate) fn violation(&self) -> Option<String> {
         self.state.lock().violation.clone()
     }

@@ -1,4 +1,4 @@
-//! The commands of the Raft suites, integers and strings, and their bytes.
+//! The commands of the Raft suites (integers and strings), and their encoding.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ pub(crate) enum Command {
 }
 
 impl Command {
-    /// A kind byte; then 8 bytes little-endian, or UTF-8.
+    /// Encodes the command: a kind byte, then 8 bytes little-endian or UTF-8.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let (kind, content): (u8, &[u8]) = match self {
             Self::Number(number) => (NUMBER, &number.to_le_bytes()),
@@ -22,7 +22,7 @@ impl Command {
         [&[kind], content].concat()
     }
 
-    /// The command in `bytes`, if they are one.
+    /// Decodes a command; `None` if `bytes` hold no command.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let (&kind, content) = bytes.split_first()?;
         match kind {
@@ -32,7 +32,7 @@ impl Command {
         }
     }
 
-    /// Its number, if it is one.
+    /// The command's value, if the command is an integer.
     pub(crate) fn number(&self) -> Option<i64> {
         match self {
             Self::Number(number) => Some(*number),

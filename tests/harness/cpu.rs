@@ -1,22 +1,23 @@
-//! What a test costs the processor.
+//! Measures the processor time of a test.
 
 use std::fs;
 use std::time::Duration;
 
-/// Linux counts in hundredths of a second here, whatever its kernel's own clock.
+/// The unit of the times in `/proc/self/stat`, whatever the kernel's own tick is.
 const TICK: Duration = Duration::from_millis(10);
-/// In `/proc/self/stat`, counted from the state, which follows the name: user and system time.
+/// The positions of user time and system time in `/proc/self/stat`, counted from the state field,
+/// which follows the process name.
 const UTIME: usize = 11;
 const STIME: usize = 12;
 
-/// The processor time of this process so far, all threads together, those that have ended included;
-/// `None` where there is no Linux to tell.
+/// The processor time of this process so far, summed over all threads, including those that have
+/// ended. `None` on systems other than Linux.
 pub(crate) fn time() -> Option<Duration> {
     parse(&fs::read_to_string("/proc/self/stat").ok()?)
 }
 
 fn parse(stat: &str) -> Option<Duration> {
-    // The name stands in brackets, and may hold anything.
+    // The process name is in parentheses, and may contain any character.
     let (_, fields) = stat.rsplit_once(')')?;
     let fields: Vec<&str> = fields.split_whitespace().collect();
     let ticks = |field: usize| fields.get(field)?.parse::<u32>().ok();

@@ -1,12 +1,15 @@
-//! What a server keeps across a crash, in memory or on disk (`OARLOCK_PERSISTER=memory` or `disk`).
+//! The state that a server keeps across a crash, in memory or on disk (`OARLOCK_PERSISTER=memory`
+//! or `disk`).
 //!
-//! The labs crash a server in this order: cut it off the network, copy what it has persisted, kill
-//! it; the successor starts from the copy, so whatever the old instance writes after the copy is
-//! lost, and nothing it has acknowledged can be missing. A directory cannot be copied while a peer
-//! writes in it. So here the order is: cut it off the network, [`Durable::cut`], kill it, open the
-//! same medium again. From the cut on every write of the old instance fails without touching the
-//! medium, which loses the same writes that a copy at that moment would; and before a disk is opened
-//! again, whatever had not been synced by the cut is taken back, as if the machine had lost power.
+//! The labs crash a server in three steps: disconnect it, copy its persisted state, and kill it.
+//! The new instance starts from the copy. So the old instance's later writes are lost, and nothing
+//! that it has acknowledged can be missing.
+//!
+//! A directory cannot be copied while a peer writes in it. So this harness disconnects the server,
+//! calls [`Durable::cut`], kills the server, and reopens the same medium. After the cut, every
+//! write of the old instance fails without touching the medium, which loses the same writes as a
+//! copy would. Before a disk is reopened, all writes that were not synced before the cut are
+//! undone, as if the machine had lost power.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -28,20 +31,20 @@ const SLOW: Duration = Duration::from_millis(20);
 pub(crate) struct Durable {
     server: usize,
     medium: Medium,
-    /// Of the present incarnation, or the last.
+    /// The line of the running incarnation, or of the last one if the server is down.
     line: Arc<Line>,
 }
 
 enum Medium {
     Memory(MemoryPersister),
-    /// Removed with the cluster.
+    /// A directory, which is removed when the cluster ends.
     Disk {
         dir: TempDir,
         power: Option<PowerCut>,
     },
 }
 
-/// What connects a server's incarnation to its medium.
+/// Connects one incarnation of a server to its medium. A crash cuts the line.
 #[derive(Default)]
 struct Line {
     cut: AtomicBool,
@@ -50,7 +53,7 @@ struct Line {
 }
 
 impl Durable {
-    /// An empty one for `server`, on the medium that the environment asks for.
+    /// An empty state for `server`, on the medium that `OARLOCK_PERSISTER` names.
     pub(crate) fn new(server: usize) -> Self {
         let choice = std::env::var(VARIABLE);
         let medium = match choice.as_deref() {
@@ -64,8 +67,8 @@ impl Durable {
         Self { server, medium, line: Arc::default() }
     }
 
-    /// Opens what is there, for a new incarnation; the old one must be dead. Also returns the
-    /// snapshot found, which a service loads before it starts its Raft.
+    /// Opens the persisted state for a new incarnation; the old one must be dead. Also returns the
+    /// persisted snapshot, which a service loads before it starts its Raft.
     pub(crate) fn open(&mut self) -> (Box<dyn Persister>, Option<Snapshot>) {
         let mut inner: Box<dyn Persister> = match &mut self.medium {
             Medium::Memory(memory) => {
@@ -97,7 +100,7 @@ impl Durable {
         )
     }
 
-    /// The crash: what the present incarnation writes from here on is lost.
+    /// Simulates the crash: all later writes of the running incarnation are lost.
     pub(crate) fn cut(&self) {
         self.line.cut.store(true, Ordering::SeqCst);
         if let Medium::Disk { power: Some(power), .. } = &self.medium {
@@ -105,8 +108,8 @@ impl Durable {
         }
     }
 
-    /// The size of the persisted logical state without the snapshot, in bytes; that of a crashed
-    /// server is what it left.
+    /// The size of the persisted logical state without the snapshot, in bytes. For a crashed
+    /// server, it is the size at the crash.
     pub(crate) fn raft_state_bytes(&self) -> u64 {
         self.line.raft_state_bytes.load(Ordering::SeqCst)
     }
@@ -135,7 +138,7 @@ impl Line {
     }
 }
 
-/// A persister whose line can be cut, and whose sizes can be asked while another owns it.
+/// A persister whose line can be cut. The harness can read its sizes while a peer owns it.
 struct Severable {
     inner: Box<dyn Persister>,
     recovered: Option<Recovered>,
@@ -144,7 +147,7 @@ struct Severable {
 }
 
 impl Severable {
-    /// A test that fails because the disk was slow should say so.
+    /// Traces a slow write, so that a test that fails because of a slow disk shows the cause.
     fn note_time(&self, began: Instant) {
         let took = began.elapsed();
         if took >= SLOW {

@@ -15,11 +15,11 @@ use super::linearizable;
 use super::report::{Counters, Report};
 use super::servers::{Origin, Peer, Servers};
 
-/// The labs' clerks try for ever. Ours give up shortly before the watchdog bites, so that a test
-/// whose servers do not answer fails with a word on what it asked.
+/// The labs' clerks retry for ever. Ours give up shortly before the watchdog aborts the test, so
+/// that the failure message names the call that got no answer.
 pub(super) const PATIENCE: Duration = Duration::from_secs(100);
 
-/// What a test asks for.
+/// The settings of a test's cluster.
 #[derive(Clone, Copy)]
 pub(crate) struct KvSetup {
     pub(crate) name: &'static str,
@@ -36,7 +36,8 @@ pub(crate) struct KvCluster {
     maxraftstate: Option<u64>,
     operations: AtomicU64,
     history: Mutex<History>,
-    /// What is to be said of a check that ran out of time, once the test has passed.
+    /// The note about a linearizability check that ran out of time. It is printed when the test has
+    /// passed.
     undecided: Mutex<Option<String>>,
     ends_made: AtomicU64,
     part: Mutex<Report>,
@@ -71,7 +72,7 @@ impl KvCluster {
         *part = Report::begin(name, self.n, self.seed, self.counters());
     }
 
-    /// The test has passed, if what it leaves is in order: no thread that lives on.
+    /// Ends the test. It passes if no thread outlives the servers.
     pub(crate) fn end(self) {
         let counters = self.counters();
         self.servers.end();
@@ -125,7 +126,7 @@ impl KvCluster {
         }
     }
 
-    /// Checks that everything the clerks did can have happened one call at a time.
+    /// Checks that the history of the clerks' calls is linearizable.
     #[track_caller]
     pub(crate) fn check_linearizable(&self) {
         let undecided = linearizable::check(&self.history.lock(), self.name, self.seed);
@@ -171,18 +172,19 @@ impl Peer for KvServer {
 pub(crate) struct KvClient<'a> {
     cluster: &'a KvCluster,
     client: usize,
-    /// Of its ends, by server.
+    /// The names of the clerk's ends, indexed by server.
     names: Vec<String>,
     clerk: Clerk,
 }
 
 impl KvClient<'_> {
-    /// The names of its ends, to [connect](KvCluster::connect_client) it while it is at work.
+    /// The names of the clerk's ends, with which a test can [connect](KvCluster::connect_client)
+    /// the clerk during a call.
     pub(crate) fn ends(&self) -> Vec<String> {
         self.names.clone()
     }
 
-    /// The value of `key`; the empty string without one.
+    /// The value of `key`; the empty string if the key does not exist.
     pub(crate) fn get(&mut self, key: &str) -> String {
         let called = self.cluster.began.elapsed();
         let found = self.clerk.get_until(key.as_bytes(), self.deadline());

@@ -1,5 +1,5 @@
-//! The linearizability check at the end of a test: how long it may take, what a failure shows, and
-//! what is said when time runs out.
+//! The linearizability check at the end of a test: its time limit, and its output after a failure
+//! or a time-out.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use oarlock_linearizability::{History, Undecided, Verdict, check as decide, picture};
 
-/// Holds how long a history may be checked, all keys together, in seconds,
+/// The variable that sets the time limit of a check, in seconds for all keys together.
 const SECONDS_VARIABLE: &str = "OARLOCK_CHECK_SECONDS";
-/// unless it is as long as in the labs.
+/// The default time limit, which is that of the labs.
 const SECONDS: f64 = 1.0;
-/// If it is `1`, a check that runs out of time fails the test.
+/// If this variable is `1`, a check that runs out of time fails the test.
 const STRICT_VARIABLE: &str = "OARLOCK_CHECK_STRICT";
 
-/// Fails, and leaves a picture, if `history` is not linearizable. Returns the line to be printed if
-/// time ran out.
+/// Fails, and draws a picture, if `history` is not linearizable. Returns a line to print if the
+/// check ran out of time.
 #[track_caller]
 pub(crate) fn check(history: &History, test: &str, seed: u64) -> Option<String> {
     let seconds = seconds();
@@ -45,7 +45,8 @@ fn seconds() -> f64 {
     seconds.unwrap_or_else(|| panic!("{SECONDS_VARIABLE}={text}: not a number of seconds"))
 }
 
-/// Of a fixed form, so that it can be counted.
+/// The line about a check that ran out of time. Its form is fixed, so that such lines can be
+/// counted.
 fn undecided_line(history: &History, undecided: &[Undecided], seconds: f64) -> String {
     let keys: Vec<String> = undecided.iter().map(ToString::to_string).collect();
     format!(
@@ -55,7 +56,7 @@ fn undecided_line(history: &History, undecided: &[Undecided], seconds: f64) -> S
     )
 }
 
-/// Writes the picture of `history` to a file of the test's and returns its path.
+/// Writes the picture of `history` to a file of this test, and returns the file's path.
 fn draw(history: &History, verdict: &Verdict, test: &str, seed: u64) -> PathBuf {
     let plain = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
     let name: String = test.trim_start_matches('(').chars().map(plain).collect();

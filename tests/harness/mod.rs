@@ -1,17 +1,18 @@
-//! What the lab suites stand on: clusters over a simulated network, with crashes, restarts and
-//! checks, in the words of the labs.
+//! The harness of the lab suites: clusters on a simulated network, with crashes, restarts and
+//! checks. Its methods have the same names as in the labs.
 //!
-//! - [`lab_raft`]: the Raft under test, as a trait: ours, or a student's.
-//! - [`servers`]: peers that start, crash, connect and disconnect, and [`durable`]: what they keep
+//! - [`lab_raft`] is the trait of the Raft under test, which is ours or a student's.
+//! - [`servers`] starts, crashes, connects and disconnects peers. [`durable`] keeps their state
 //!   across a crash, in memory or on disk.
-//! - [`raft_cluster`]: Raft peers, with [`applied`]: every message on every apply channel, compared
-//!   with every other; [`raft_checks`]: what the tests ask of them (`one`, `n_committed`, …).
-//! - [`kv_cluster`]: key-value servers and their clerks, and [`linearizable`]: whether what the
-//!   clerks saw can have happened one call at a time.
-//! - [`rsm_cluster`]: counters, replicated through the interface that most people want.
-//! - [`shards`]: groups with a controller of either form, or one group with versioned puts.
-//! - [`own_process`], [`seed`], [`watchdog`], [`threads`], [`trace`], [`report`], [`cpu`]: a process
-//!   for each test, which can be repeated, cannot hang, leaks no thread, and tells what it did and cost.
+//! - [`raft_cluster`] runs Raft peers, and [`applied`] compares the messages on their apply
+//!   channels. [`raft_checks`] has the checks that the tests call (`one`, `n_committed`, …).
+//! - [`kv_cluster`] runs key-value servers and their clerks, and [`linearizable`] checks the
+//!   history of the clerks' calls.
+//! - [`rsm_cluster`] runs counters that are replicated through the `StateMachine` interface.
+//! - [`shards`] runs groups with a controller of either form, or one group with versioned puts.
+//! - [`own_process`] gives each test a process, and [`seed`] repeats its random choices.
+//!   [`watchdog`] ends a test that hangs, and [`threads`] finds leaked threads. [`trace`],
+//!   [`report`] and [`cpu`] print what the test did and what it cost.
 
 mod applied;
 mod command;

@@ -9,23 +9,23 @@ use std::process::Command;
 
 use parking_lot::RwLock;
 
-/// The arguments of a test process that runs exactly what it names, one test after another. The
-/// program's `oarlock lab run` uses them, too.
+/// The arguments that make a test binary run exactly the named tests, one after another.
+/// `oarlock lab run` uses them too.
 const EXACTLY: [&str; 2] = ["--exact", "--test-threads=1"];
 
-/// Held by every test that runs, and by one alone that measures latency.
+/// Every running test holds this lock: exclusively if it measures latency, and otherwise shared.
 static MACHINE: RwLock<()> = RwLock::new(());
 
 /// Whether other tests may run at the same time.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Company {
     Welcome,
-    /// The test measures latency.
+    /// The test measures latency, so it must run alone.
     Disturbs,
 }
 
-/// Runs the rest of the test in a process of its own: the first line of every lab test. With `alone` no other
-/// lab test runs meanwhile.
+/// Runs the rest of the test in a process of its own. This is the first line of every lab test.
+/// With `alone`, no other lab test runs meanwhile.
 macro_rules! own_process {
     () => {
         own_process!(@ Welcome)
@@ -49,7 +49,8 @@ pub(crate) fn is_own_process() -> bool {
     EXACTLY.iter().all(|wanted| env::args().any(|arg| arg == *wanted))
 }
 
-/// Starts this program again for the test in which the function `here` is, and fails if that fails.
+/// Starts this test binary again for the test that contains the function `here`. Fails if that
+/// process fails.
 pub(crate) fn run_again(here: &str, company: Company) {
     // A test that waits to be alone does not keep others from starting: it runs when they are done.
     let _turns = match company {

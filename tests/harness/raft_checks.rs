@@ -1,4 +1,4 @@
-//! What the Raft suites ask of a cluster, in the labs' words and with the labs' patience.
+//! The checks that the Raft suites make on a cluster, with the labs' names and time limits.
 
 use std::time::{Duration, Instant};
 use std::{iter, thread};
@@ -8,43 +8,44 @@ use oarlock_raft::{Index, Term};
 use super::command::Command;
 use super::raft_cluster::RaftCluster;
 
-/// How often `check_one_leader` looks,
+/// How many times `check_one_leader` polls.
 const LEADER_ROUNDS: usize = 10;
-/// and the least and the most it sleeps before each look.
+/// The shortest and the longest sleep of `check_one_leader` before each poll.
 const LEADER_ROUND_MS: (u64, u64) = (450, 549);
 
-/// How long `one` tries,
+/// How long `one` tries in all.
 const ONE_MAX: Duration = Duration::from_secs(10);
-/// how long it waits for one try to be committed,
+/// How long `one` waits for a single try to be committed.
 const ONE_TRY_MAX: Duration = Duration::from_secs(2);
-/// how often it looks,
+/// The time between two polls of `one`.
 const ONE_POLL: Duration = Duration::from_millis(20);
-/// and how long it sleeps when no server takes the command.
+/// How long `one` sleeps when no server accepts the command.
 const ONE_PAUSE: Duration = Duration::from_millis(50);
 
-/// How often `wait` looks,
+/// How many times `wait` polls.
 const WAIT_POLLS: usize = 30;
-/// how long it sleeps at first, then twice as long each time,
+/// The first sleep of `wait`. Each later sleep is twice as long as the one before.
 const WAIT_FIRST: Duration = Duration::from_millis(10);
-/// until it sleeps this long or longer.
+/// The sleeps of `wait` stop doubling once they are at least this long.
 const WAIT_ENOUGH: Duration = Duration::from_secs(1);
 
-/// Whether [`RaftCluster::one`] gives the command again when it is not committed in time.
+/// Whether [`RaftCluster::one`] submits the command again when it is not committed in time.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Retry {
     Yes,
     No,
 }
 
-/// How long `wait` sleeps after each look.
+/// How long `wait` sleeps after each poll.
 pub(super) fn wait_pauses() -> impl Iterator<Item = Duration> {
     let longer = |pause: &Duration| Some(if *pause < WAIT_ENOUGH { *pause * 2 } else { *pause });
     iter::successors(Some(WAIT_FIRST), longer).take(WAIT_POLLS)
 }
 
 impl RaftCluster {
-    /// Waits for one leader among the connected servers, for about 5 s, and returns it. Two of the
-    /// same term fail the test; of several terms the highest counts.
+    /// Waits for about 5 s for one leader among the connected servers, and returns it. Two leaders
+    /// in the same term fail the test. Among leaders of different terms, the one with the highest
+    /// term counts.
     #[track_caller]
     pub(crate) fn check_one_leader(&self) -> usize {
         for _ in 0..LEADER_ROUNDS {
@@ -78,16 +79,17 @@ impl RaftCluster {
         assert!(leaders.is_empty(), "expected no leader, found {leaders:?}");
     }
 
-    /// How many servers have applied something at `index`, and what.
+    /// How many servers have applied a command at `index`, and that command.
     #[track_caller]
     pub(crate) fn n_committed(&self, index: Index) -> (usize, Option<Command>) {
         self.applied.n_committed(index)
     }
 
-    /// Has `command` committed and applied by at least `expected` servers, within 10 s; returns
-    /// its index. It tries any server that is connected, for it may be the leader. With
-    /// [`Retry::Yes`] the command may be committed more than once; with [`Retry::No`] the first
-    /// leader that takes it must get it committed within 2 s.
+    /// Gets `command` committed and applied by at least `expected` servers within 10 s, and returns
+    /// its index. Tries every connected server, since any of them may be the leader.
+    ///
+    /// With [`Retry::Yes`] the command may be committed more than once. With [`Retry::No`] the
+    /// first leader that accepts it must commit it within 2 s.
     #[track_caller]
     pub(crate) fn one(&self, command: impl Into<Command>, expected: usize, retry: Retry) -> Index {
         let command = command.into();
@@ -149,7 +151,7 @@ impl RaftCluster {
         (0..self.n).any(|i| self.get_state(i).is_some_and(|(current, _)| current > term))
     }
 
-    /// Who of the connected servers claims to lead, with the term first.
+    /// The connected servers that claim to lead, as pairs of term and server.
     fn leaders(&self) -> Vec<(Term, usize)> {
         let states = self.connected_states();
         states.filter_map(|(i, term, leads)| leads.then_some((term, i))).collect()

@@ -19,7 +19,7 @@ use super::traced_end::TracedEnd;
 /// A service takes a snapshot after it has applied index 9, 19, 29, ….
 const SNAPSHOT_INTERVAL: u64 = 10;
 
-/// What a test asks for.
+/// The settings of a test's cluster.
 #[derive(Clone, Copy)]
 pub(crate) struct Setup {
     name: &'static str,
@@ -29,7 +29,7 @@ pub(crate) struct Setup {
 }
 
 impl Setup {
-    /// Of so many servers, on a reliable network, without snapshots.
+    /// A cluster of `servers` servers, on a reliable network, without snapshots.
     pub(crate) const fn new(name: &'static str, servers: usize) -> Self {
         Self { name, servers, reliable: true, snapshots: false }
     }
@@ -72,8 +72,8 @@ impl RaftCluster {
         cluster
     }
 
-    /// The test has passed, if what it leaves is in order: no violation on an apply channel, no
-    /// thread that lives on.
+    /// Ends the test. It passes if no apply channel had a violation, and if no thread outlives the
+    /// servers.
     pub(crate) fn end(self) {
         let counters = self.counters();
         self.servers.end();
@@ -83,8 +83,8 @@ impl RaftCluster {
         self.report.raft_passed(counters);
     }
 
-    /// Starts server `i`, after crashing what runs there: with new client ends, and what its
-    /// predecessor had persisted. It is not connected yet.
+    /// Starts server `i` from its persisted state, with new client ends. A peer that still runs
+    /// there is crashed first. The new peer is not connected yet.
     pub(crate) fn start1(&self, i: usize) {
         self.servers.start_with(i, |Origin { ends, persister, snapshot, seed }| {
             let snapshot = snapshot.filter(|_| self.snapshots);
@@ -110,7 +110,7 @@ impl RaftCluster {
         }
     }
 
-    /// Gives a command to the peer at server `i`; `None` if the server is down or refuses, being no
+    /// Submits a command to the peer at server `i`; `None` if the server is down or is not the
     /// leader.
     pub(crate) fn start(&self, i: usize, command: impl Into<Command>) -> Option<Start> {
         let raft = self.peer(i)?.raft;
@@ -127,7 +127,7 @@ impl RaftCluster {
         self.network.total_bytes()
     }
 
-    /// The thread that reads server `i`'s apply channel until the peer drops its end.
+    /// Starts the thread that reads server `i`'s apply channel until the peer drops its end.
     fn spawn_reader(
         &self,
         i: usize,

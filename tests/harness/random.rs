@@ -30,7 +30,7 @@ impl Random {
         self.range(0..=count as u64 - 1) as usize
     }
 
-    /// True so many times in a hundred.
+    /// Returns `true` with a probability of `percent` in 100.
     pub(crate) fn percent(&self, percent: u64) -> bool {
         self.range(0..=99) < percent
     }

@@ -1,5 +1,5 @@
-//! What is printed of a test: its name and seed when it begins, and the labs' line of figures when
-//! it has passed, with the processor time of the process at its end.
+//! Prints the report of a test: its name and seed when it begins, and the labs' line of figures
+//! when it has passed. That line ends with the processor time of the process.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ pub(crate) struct Counters {
     pub(crate) bytes: u64,
     /// The highest index that any server applied.
     pub(crate) max_index: u64,
-    /// Calls of clerks.
+    /// The number of calls that clerks have made.
     pub(crate) ops: u64,
 }
 

@@ -1,4 +1,4 @@
-//! A cluster of replicated counters, on the interface that most people want: `StateMachine` and
+//! A cluster of replicated counters, built on the high-level interface: `StateMachine` and
 //! `submit`.
 
 use std::ops::Deref;
@@ -19,20 +19,20 @@ use super::raft_checks::wait_pauses;
 use super::report::{Counters, Report};
 use super::servers::{Origin, Peer, Servers};
 
-/// How long one `submit` waits: beyond every bound of the tests, so that none of them passes because
-/// a call gave up.
+/// How long one `submit` waits. This exceeds every time limit of the tests, so that no test passes
+/// because a call timed out.
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long [`RsmCluster::try_submit`] tries,
+/// How long [`RsmCluster::try_submit`] tries.
 const TRY_MAX: Duration = Duration::from_secs(10);
-/// and how long it sleeps when it has asked every server.
+/// How long `try_submit` sleeps after it has asked every server.
 const TRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// What the tests submit. The answer is the count afterwards.
+/// The operations that the tests submit. The answer is the count after the operation.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) enum Op {
-    /// Counts one up.
+    /// Increments the count.
     Inc,
-    /// Must never be executed: it stands for what no majority has agreed on.
+    /// Must never be executed: the tests submit it only where no majority can commit it.
     Dec,
     /// Changes nothing.
     Null,
@@ -45,7 +45,7 @@ impl Wire for Op {
 /// The state machine of server `server`.
 struct Counter {
     server: usize,
-    /// Shared with the test, which looks at each server's own.
+    /// Shared with the test, which checks the count of each server.
     count: Arc<AtomicU64>,
 }
 
@@ -75,7 +75,7 @@ impl StateMachine for Counter {
 /// The cluster of one test. Ends with [`RsmCluster::end`].
 pub(crate) struct RsmCluster {
     maxraftstate: Option<u64>,
-    /// Who answered last.
+    /// The server that answered last.
     last_leader: AtomicUsize,
     operations: AtomicU64,
     report: Report,
@@ -98,8 +98,7 @@ impl RsmCluster {
         cluster
     }
 
-    /// The test has passed, if what it leaves is in order: no `Dec` was executed, no thread lives
-    /// on.
+    /// Ends the test. It passes if no `Dec` was executed, and if no thread outlives the servers.
     pub(crate) fn end(self) {
         let rpcs = self.network.total_count();
         let ops = self.operations.load(Ordering::SeqCst);
@@ -118,7 +117,7 @@ impl RsmCluster {
         (0..self.n).for_each(|i| self.crash1(i));
     }
 
-    /// Who executed the last operation that was answered.
+    /// The server that answered the last operation.
     pub(crate) fn last_leader(&self) -> usize {
         self.last_leader.load(Ordering::SeqCst)
     }
@@ -130,7 +129,7 @@ impl RsmCluster {
     }
 
     /// Submits `op` to one connected server after the other, the last leader first, until it is
-    /// answered or 10 s have gone. An operation whose fate is not known is submitted again.
+    /// answered or 10 s have passed. An operation with an unknown result is submitted again.
     pub(crate) fn try_submit(&self, op: Op) -> Option<u64> {
         let began = Instant::now();
         while began.elapsed() < TRY_MAX {
@@ -151,7 +150,7 @@ impl RsmCluster {
         None
     }
 
-    /// Counts one up; returns the new count.
+    /// Increments the count, and returns the new count.
     #[track_caller]
     pub(crate) fn inc(&self) -> u64 {
         self.try_submit(Op::Inc).expect("Inc: no answer in 10 s")
@@ -212,7 +211,7 @@ pub(crate) struct RsmPeer {
 
 impl Peer for RsmPeer {
     fn kill(&self) {
-        // A panic of the state machine's fails the test.
+        // If the state machine has panicked, this fails the test.
         self.replicated.raft().kill();
     }
 

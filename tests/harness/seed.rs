@@ -1,12 +1,14 @@
-//! The one number a test's chances follow from: the network's, the election time-outs', its own.
+//! The seed of all random choices in a test: those of the network, of the election time-outs, and
+//! of the test itself.
 //!
-//! Threads still run as they like, so a seed repeats the draws of a test, not its course.
+//! The seed does not control how threads are scheduled. So it repeats a test's random numbers, but
+//! not the order of its events.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 
 use oarlock_sync::random::mix;
 
-/// Holds the seed to use instead of a fresh one.
+/// The variable that sets the seed. Without it, each test draws a fresh seed.
 pub(crate) const VARIABLE: &str = "OARLOCK_SEED";
 
 /// The seed of the test that begins.

@@ -1,8 +1,8 @@
-//! The servers of a cluster over a simulated network: started, crashed, connected, disconnected.
+//! Starts, crashes, connects and disconnects the servers of a cluster on a simulated network.
 //!
-//! A *server* is a place in the cluster, 0 to n - 1; what runs there is its *peer*, and each start
-//! makes a new one, with client ends of its own, so that a dead peer can never speak again. The
-//! names of the methods are the labs'.
+//! A *server* is a position in the cluster, from 0 to n - 1. The instance that runs there is its
+//! *peer*. Each start creates a new peer with new client ends, so that a dead peer can never send
+//! again. The methods have the same names as in the labs.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,12 +18,12 @@ use super::random::Random;
 use super::watchdog::Watchdog;
 use super::{is_own_process, seed, threads, trace};
 
-/// What runs at a server. Cloning makes another handle.
+/// The instance that runs at a server. A clone is another handle to the same instance.
 pub(crate) trait Peer: Clone + Send + Sync + 'static {
-    /// Stops it, and waits for its threads.
+    /// Stops the peer, and waits for its threads.
     fn kill(&self);
 
-    /// Where it stands: printed when a test hangs.
+    /// Describes the peer's state. The text is printed when a test hangs.
     fn describe(&self) -> String;
 }
 
@@ -31,18 +31,18 @@ pub(crate) trait Peer: Clone + Send + Sync + 'static {
 pub(crate) struct Origin {
     /// The ends to all servers, its own included.
     pub(crate) ends: Vec<Arc<dyn End>>,
-    /// What its predecessor had persisted.
+    /// The state that the server's previous peer persisted.
     pub(crate) persister: Box<dyn Persister>,
-    /// The snapshot in there.
+    /// The snapshot in `persister`.
     pub(crate) snapshot: Option<Snapshot>,
-    /// Where its random choices follow from.
+    /// The seed of the peer's random choices.
     pub(crate) seed: u64,
 }
 
-/// The servers of one test, which has the process for itself.
+/// The servers of one test. No other test runs in the same process.
 pub(crate) struct Servers<P: Peer> {
     pub(super) n: usize,
-    /// The network knows server `i` as this plus `i`.
+    /// The number of server 0 in the network. Server `i` has the number `first + i`.
     first: usize,
     /// The source of the test's random choices.
     pub(crate) random: Random,
@@ -50,7 +50,8 @@ pub(crate) struct Servers<P: Peer> {
     pub(super) seed: u64,
     places: Arc<Mutex<Vec<Place<P>>>>,
     ended: AtomicBool,
-    // Dropped last: the other fields' ends are watched, too. Only the test's first servers have it, and end the network.
+    // Dropped last, so that the watchdog also notices a hang while the other fields are dropped.
+    // Only a test's first `Servers` has a watchdog, and only that one shuts the network down.
     watchdog: Option<Watchdog>,
 }
 
@@ -84,7 +85,7 @@ impl<P: Peer> Servers<P> {
         servers
     }
 
-    /// `n` servers of another cluster on the same network, which knows them as `first` and so on.
+    /// `n` servers of another cluster on the same network, where they are numbered from `first`.
     pub(super) fn beside(&self, first: usize, n: usize) -> Self {
         Self::on(self.network.clone(), self.seed, first, n)
     }
@@ -104,8 +105,8 @@ impl<P: Peer> Servers<P> {
         }
     }
 
-    /// Starts a peer at server `i`, after crashing what runs there: with new client ends, and what
-    /// its predecessor had persisted. It is not connected yet.
+    /// Starts a peer at server `i` from the persisted state, with new client ends. A peer that
+    /// still runs there is crashed first. The new peer is not connected yet.
     pub(super) fn start_with(&self, i: usize, make: impl FnOnce(Origin) -> (P, Arc<dyn Service>)) {
         self.crash1(i);
         let name = self.first + i;
@@ -172,8 +173,8 @@ impl<P: Peer> Servers<P> {
         self.connect_each(0..self.n);
     }
 
-    /// Connects servers within `p1` and within `p2`, and cuts the two off from each other. Clerks
-    /// are not concerned.
+    /// Connects servers within `p1` and within `p2`, and cuts the two sides off from each other.
+    /// Clerks are not affected.
     pub(crate) fn partition(&self, p1: &[usize], p2: &[usize]) {
         log::debug!(target: "TEST", "partition({p1:?}, {p2:?})");
         for (side, other_side) in [(p1, p2), (p2, p1)] {
@@ -248,7 +249,7 @@ impl<P: Peer> Servers<P> {
         self.places.lock().iter().map(|place| place.durable.snapshot_bytes()).max().unwrap_or(0)
     }
 
-    /// All that the servers have persisted, Raft states and snapshots, in bytes.
+    /// The total size of the servers' persisted Raft states and snapshots, in bytes.
     pub(crate) fn total_size(&self) -> u64 {
         let size = |durable: &Durable| durable.raft_state_bytes() + durable.snapshot_bytes();
         self.places.lock().iter().map(|place| size(&place.durable)).sum()
@@ -259,7 +260,7 @@ impl<P: Peer> Servers<P> {
         self.places.lock()[i].running.as_ref().map(|running| running.peer.clone())
     }
 
-    /// Crashes everything, and checks that nothing lives on.
+    /// Crashes all servers, and checks that no thread outlives them.
     pub(super) fn end(&self) {
         self.stop();
         threads::check_none_left();

@@ -1,11 +1,11 @@
-//! The check that nothing lives on: after a test there is no thread of a peer or of the network.
+//! Checks that no thread of a peer or of the network outlives a test.
 
 use std::fs;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How the threads of what a test runs are named, apart from those of key-value servers, which are
-/// `kv` and a number. Linux keeps 15 bytes of a thread's name.
+/// The prefixes of the names of the threads that a test starts. The threads of key-value servers
+/// are not listed: they are named `kv` and a number. Linux keeps 15 bytes of a thread's name.
 const PREFIXES: [&str; 4] = ["raft-", "labrpc-", "oarlock-", "apply-"];
 /// A joined thread may still be listed for a moment, while the kernel takes it down.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -30,7 +30,7 @@ fn running() -> Vec<String> {
     let Ok(tasks) = fs::read_dir("/proc/self/task") else { return Vec::new() };
     tasks
         .flatten()
-        // A thread may end between being listed and being asked.
+        // A thread may end after it is listed and before its name is read.
         .filter_map(|task| fs::read_to_string(task.path().join("comm")).ok())
         .map(|name| name.trim_end().to_owned())
         .filter(|name| is_of_a_test(name))

@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 
 const VARIABLE: &str = "OARLOCK_TRACE";
 const ALL: &str = "all";
-/// The lines that are remembered.
+/// How many of the latest lines are remembered.
 const RECENT_MAX: usize = 20_000;
 
 static TRACER: OnceLock<Tracer> = OnceLock::new();
@@ -31,13 +31,13 @@ struct Tracer {
     course: Mutex<Course>,
 }
 
-/// The course of the present test.
+/// The trace of the running test.
 struct Course {
     began: Instant,
     recent: VecDeque<String>,
 }
 
-/// A test begins: its time is 0 now.
+/// Begins the trace of a test, whose time starts at 0 now.
 pub(crate) fn begin() {
     let course = || Course { began: Instant::now(), recent: VecDeque::new() };
     let tracer = TRACER.get_or_init(|| Tracer {
@@ -45,7 +45,7 @@ pub(crate) fn begin() {
         course: Mutex::new(course()),
     });
     *tracer.course.lock() = course();
-    // Refused from the second test on: the logger is there.
+    // This fails from the second test on, because the logger is already set.
     if log::set_logger(tracer).is_ok() {
         log::set_max_level(LevelFilter::Debug);
     }

@@ -1,5 +1,5 @@
-//! A client end that writes down each call and how it ended: when a test fails for want of time,
-//! this tells whether the network, the receiver or the sender took it.
+//! A client end that traces each call and its outcome. When a test times out, the trace shows
+//! whether the network, the receiver or the sender used up the time.
 
 use std::sync::Arc;
 use std::time::Instant;

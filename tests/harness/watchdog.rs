@@ -1,5 +1,5 @@
-//! No test hangs: one that takes longer than the labs allow ends the process, and says where every
-//! peer stands.
+//! Ends the process when a test takes longer than the labs allow, and prints the state of every
+//! peer.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -12,10 +12,11 @@ use super::{seed, trace};
 
 /// The labs' limit for one test, from the construction of its cluster.
 const TEST_MAX: Duration = Duration::from_secs(120);
-/// A peer whose lock is stuck cannot tell where it stands.
+/// How long the watchdog waits for a peer to describe its state. A peer whose lock is stuck never
+/// answers.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 
-/// Ends the process unless it is dropped in time.
+/// Ends the process, unless the watchdog is dropped in time.
 pub(crate) struct Watchdog {
     called_off: Option<Sender<()>>,
     thread: Option<JoinHandle<()>>,
@@ -69,10 +70,10 @@ fn abort(
         let answer = answer.unwrap_or_else(|_| format!("no answer in {ANSWER_MAX:?}"));
         lines.push(format!("S{peer}: {answer}"));
     }
-    // What the test printed when it began may be lost with the process, too.
+    // Repeat the seed: the line that the test printed at its start may be lost with the process.
     let variable = seed::VARIABLE;
     lines.push(format!("{name}: aborted by the watchdog after {TEST_MAX:?} ({variable}={seed})\n"));
-    // Past the capture of libtest, which would be lost with the process.
+    // Bypass the output capture of libtest, whose buffer would be lost with the process.
     drop(io::stderr().write_all(lines.join("\n").as_bytes()));
     std::process::abort()
 }

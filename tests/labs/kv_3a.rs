@@ -18,9 +18,9 @@ const ONE_KEY_SERVERS: usize = 3;
 const ONE_KEY_CLIENTS: usize = 5;
 const ONE_KEY_APPENDS: usize = 10;
 
-/// How long nothing may come of a call to a minority,
+/// How long a call to a minority must stay unanswered.
 const NO_PROGRESS: Duration = Duration::from_secs(1);
-/// and how long it may take once there is a majority again.
+/// How long that call may take once there is a majority again.
 const COMPLETION_MAX: Duration = Duration::from_secs(3);
 
 /// `TestBasic3A`
@@ -110,8 +110,8 @@ fn one_partition_3a() {
     let mut clerk = cluster.make_client(0, 0..FIVE);
     clerk.put("1", "13");
     let (p1, p2) = cluster.make_partition();
-    // The store knows this client before the cut. Else the put itself would not be sent before the end of it, and no
-    // log of the minority would have it.
+    // The client opens its session before the partition. Otherwise its put would not be sent until
+    // the partition ends, and would reach no log of the minority.
     let mut putter = cluster.make_client(2, p2.clone());
     putter.put("1", "13");
     cluster.partition(&p1, &p2);

@@ -4,11 +4,11 @@ use crate::harness::{KvCluster, KvSetup, own_process};
 use crate::kv_scenario::{Scenario, speed};
 use crate::{ELECTION_TIMEOUT, sleep};
 
-/// The size of the Raft state at which a snapshot is due, in bytes,
+/// The size of the Raft state at which a snapshot is due, in bytes.
 const MAXRAFTSTATE: u64 = 1000;
-/// and the size it must never be found beyond.
+/// The size that the Raft state must never exceed.
 const RAFT_STATE_BYTES_MAX: u64 = 8 * MAXRAFTSTATE;
-/// The most a snapshot of next to nothing may have.
+/// The largest allowed snapshot of an almost empty store.
 const SNAPSHOT_BYTES_MAX: u64 = 500;
 
 const SERVERS: usize = 3;

@@ -1,5 +1,5 @@
-//! What most key-value tests are: clients that call, write down what they did, and are checked,
-//! while the network and the servers do their worst.
+//! The scenario of most key-value tests: clients make calls and record them, while the network and
+//! the servers fail. The recorded calls are then checked.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -9,16 +9,16 @@ use crate::harness::{KvClient, KvCluster, KvSetup, Peer, Servers};
 use crate::{ELECTION_TIMEOUT, StopOnDrop, sleep};
 
 const ITERATIONS: usize = 3;
-/// How long the clients call in each,
+/// How long the clients make calls in each iteration.
 const CALLING: Duration = Duration::from_secs(5);
-/// after the partitions have begun, if there are any.
+/// How long the clients run before the partitions begin.
 const BEFORE_PARTITIONS: Duration = Duration::from_secs(1);
 /// A partition lasts an election time-out, and up to this much longer.
 const PARTITION_MS_MORE_MAX: u64 = 199;
 
-/// Of a hundred calls, so many append,
+/// The percentage of calls that append.
 const APPEND_PERCENT: u64 = 50;
-/// and with random keys, so many of the others put.
+/// With random keys, the percentage of the other calls that put.
 const PUT_PERCENT: u64 = 10;
 
 /// The Raft state may be this many times as large as the size at which a snapshot is due.
@@ -26,7 +26,7 @@ const RAFT_STATE_FACTOR: u64 = 8;
 
 const SPEED_SERVERS: usize = 3;
 pub(crate) const SPEED_CALLS: usize = 1000;
-/// Three calls in the time of a heartbeat.
+/// The longest average time of a call: a third of a heartbeat interval.
 pub(crate) const SPEED_CALL_MAX: Duration = Duration::from_micros(100_000 / 3);
 
 /// A generic test.
@@ -44,7 +44,7 @@ pub(crate) struct Scenario {
 }
 
 impl Scenario {
-    /// Clients and servers of which none fails, on a reliable network, without snapshots.
+    /// A scenario without failures, on a reliable network, without snapshots.
     pub(crate) const fn new(name: &'static str, clients: usize, servers: usize) -> Self {
         Self {
             name,
@@ -73,7 +73,7 @@ impl Scenario {
         Self { partitions: true, ..self }
     }
 
-    /// Servers take snapshots when their Raft state has so many bytes.
+    /// Servers take snapshots when their Raft state has `maxraftstate` bytes.
     pub(crate) const fn snapshots_at(self, maxraftstate: u64) -> Self {
         Self { maxraftstate: Some(maxraftstate), ..self }
     }
@@ -134,7 +134,7 @@ impl Scenario {
         let random = &cluster.random;
         let mut clerk = cluster.make_client(client, 0..self.servers);
         let own_key = client.to_string();
-        // What the own key holds, if no other client uses it.
+        // The value of this client's own key, if no other client uses that key.
         let mut expected = String::new();
         if !self.random_keys {
             clerk.put(&own_key, &expected);
@@ -160,7 +160,8 @@ impl Scenario {
     }
 }
 
-/// Checks that logs are short if there may be snapshots, and that there are none if not.
+/// Checks that the logs are short if snapshots are on, and that there is no snapshot if they are
+/// off.
 pub(crate) fn check_sizes(cluster: &Servers<impl Peer>, maxraftstate: Option<u64>) {
     if let Some(maxraftstate) = maxraftstate {
         let (bytes, bytes_max) = (cluster.log_size(), RAFT_STATE_FACTOR * maxraftstate);
@@ -189,13 +190,13 @@ fn restart_all(cluster: &KvCluster, servers: usize) {
     cluster.connect_all();
 }
 
-/// One thousand calls, one after the other, must not take longer than three to a heartbeat: a
-/// server may not sit on a command until the next one is due.
+/// Checks that a thousand calls in sequence run at three or more per heartbeat interval: a server
+/// must not hold a command back until the next heartbeat.
 pub(crate) fn speed(name: &'static str, maxraftstate: Option<u64>) {
     let servers = SPEED_SERVERS;
     let cluster = KvCluster::new(KvSetup { name, servers, reliable: true, maxraftstate });
     let mut clerk = cluster.make_client(0, 0..servers);
-    // Once it is answered there is a leader.
+    // Once this call is answered, there is a leader.
     clerk.get("x");
     let began = Instant::now();
     for i in 0..SPEED_CALLS {
@@ -209,13 +210,13 @@ pub(crate) fn speed(name: &'static str, maxraftstate: Option<u64>) {
     cluster.end();
 }
 
-/// What a client's write number `write` writes.
+/// The text of write number `write` of `client`.
 pub(crate) fn token(client: usize, write: usize) -> String {
     format!("x {client} {write} y")
 }
 
-/// Checks that `value` is made of nothing but the appends of these clients: all of each, each once,
-/// in order.
+/// Checks that `value` consists of exactly the appends of these clients: each append once, and each
+/// client's in order.
 #[track_caller]
 pub(crate) fn check_appends(value: &str, clients: &[(usize, usize)]) {
     let mut next = vec![0; clients.iter().map(|&(client, _)| client + 1).max().unwrap_or(0)];

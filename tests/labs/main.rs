@@ -35,14 +35,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-/// The time the labs give an election: most of their pauses are made of it.
+/// The time that the labs allow for an election. Most of their pauses are multiples of it.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn sleep(pause: Duration) {
     thread::sleep(pause);
 }
 
-/// Sends the clients home if the test fails before it does: a scope waits for its threads.
+/// Stops the clients if the test panics, because a thread scope waits for its threads.
 struct StopOnDrop<'a>(&'a AtomicBool);
 
 impl Drop for StopOnDrop<'_> {

@@ -1,4 +1,5 @@
-//! Lab 1, MapReduce: the seven checks of `test-mr.sh` (2022), and those that the Go tests of 2026 do otherwise.
+//! Lab 1, MapReduce: the seven checks of `test-mr.sh` (2022), and the variants in the Go tests of
+//! 2026.
 
 use std::thread;
 use std::time::Duration;
@@ -6,11 +7,11 @@ use std::time::Duration;
 use crate::harness::own_process;
 use crate::mapreduce::{Check, wait_for_first};
 
-/// As in the labs from 2023 on.
+/// The time limit of a check, as in the labs from 2023 on.
 const LIMIT: Duration = Duration::from_secs(45);
 const CRASH_LIMIT: Duration = Duration::from_secs(120);
 
-/// Runs the check with so many workers until all processes have ended.
+/// Runs the check with `workers` workers until all processes have ended.
 fn run(check: &Check, workers: usize) {
     let coordinator = check.coordinator();
     let workers: Vec<_> = (0..workers).map(|_| check.worker()).collect();
@@ -83,7 +84,8 @@ fn job_count_1() {
 
 /// `job count test`
 ///
-/// Goal: the same where two of four workers begin when the second has ended, and find nothing to do.
+/// Goal: like `job_count_1`, but two of four workers start only after the second has ended, and
+/// find nothing to do.
 #[test]
 fn job_count_2022_1() {
     own_process!();
@@ -129,7 +131,8 @@ fn early_exit_2022_1() {
 
 /// `crash test` (a second later), `TestCrashWorker` (at once)
 ///
-/// Goal: the output is right though workers die and dawdle all the time. Each is replaced after `pause`.
+/// Goal: the output is right although workers keep crashing and stalling. Each crashed worker is
+/// replaced after `pause`.
 fn crash_worker(pause: Duration) {
     let check = Check::begin("crash", CRASH_LIMIT);
     let mut coordinator = check.coordinator();

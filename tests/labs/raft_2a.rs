@@ -7,7 +7,7 @@ use crate::rafts::cluster;
 use crate::{ELECTION_TIMEOUT, sleep};
 
 const SERVERS: usize = 3;
-/// For followers to learn of the election.
+/// The time for followers to learn of the election.
 const SETTLE: Duration = Duration::from_millis(50);
 const QUIET: Duration = ELECTION_TIMEOUT.saturating_mul(2);
 

@@ -1,4 +1,4 @@
-//! Lab 2B: commands are agreed on, by a majority and by it alone.
+//! Lab 2B: a command is committed if a majority agrees on it, and only then.
 
 use std::thread;
 use std::time::Duration;
@@ -10,22 +10,22 @@ use crate::{ELECTION_TIMEOUT, sleep};
 const SERVERS: usize = 3;
 const MAJORITY: usize = 2;
 
-/// In a cluster of five.
+/// The size of the larger clusters.
 const FIVE: usize = 5;
 const FIVE_MAJORITY: usize = 3;
 
 const QUIET: Duration = ELECTION_TIMEOUT.saturating_mul(2);
 
-/// Tests that need a term without an election in it try this often,
+/// How many times a test tries to get through a term without an election.
 const ATTEMPTS: usize = 5;
-/// this far apart.
+/// The pause between those attempts.
 const ATTEMPT_PAUSE: Duration = Duration::from_secs(3);
 
 const AGREEMENTS: [i64; 3] = [100, 200, 300];
 
 const LARGE_COMMANDS: u64 = 10;
 const LARGE_BYTES: usize = 5000;
-/// What the messages may weigh beyond the commands themselves.
+/// How many bytes the messages may have besides the commands themselves.
 const OVERHEAD_BYTES_MAX: u64 = 50_000;
 
 const CONCURRENT_STARTS: i64 = 5;
@@ -57,7 +57,7 @@ fn basic_agree_2b() {
 /// `TestRPCBytes2B`
 ///
 /// Goal: each command is sent to each peer just once.
-/// Method: agree on large commands, and weigh the messages.
+/// Method: agree on large commands, and count the bytes of the messages.
 #[test]
 fn rpc_bytes_2b() {
     own_process!();
@@ -79,7 +79,7 @@ fn rpc_bytes_2b() {
 
 /// `TestFollowerFailure2B` (2023)
 ///
-/// Goal: agreement goes on while a majority is connected, and stops with it.
+/// Goal: agreement goes on while a majority is connected, and stops without one.
 /// Method: disconnect one follower, then the other too.
 #[test]
 fn follower_failure_2b() {
@@ -156,7 +156,7 @@ fn fail_agree_2b() {
 
 /// `TestFailNoAgree2B`
 ///
-/// Goal: nothing is agreed on by a minority, and it goes on once there is a majority again.
+/// Goal: a minority commits nothing, and agreement resumes once there is a majority again.
 /// Method: disconnect three of five, and connect them again.
 #[test]
 fn fail_no_agree_2b() {
@@ -173,7 +173,7 @@ fn fail_no_agree_2b() {
     assert_eq!(count, 0, "committed without a majority");
 
     cluster.connect_each(followers);
-    // The majority may have elected one of its own, which has not seen 20.
+    // The majority may have elected its own leader, which has not seen command 20.
     let second = cluster.check_one_leader();
     let start = cluster.start(second, 30).expect("the leader refuses a command");
     assert!((2..=3).contains(&start.index), "index {}", start.index);
@@ -183,9 +183,9 @@ fn fail_no_agree_2b() {
 
 /// `TestConcurrentStarts2B`
 ///
-/// Goal: commands that are given at the same time all find their place.
-/// Method: five threads give the leader a command each; if no server's term changes, all five must be
-/// committed. If it does, try again.
+/// Goal: commands that are submitted at the same time are all committed.
+/// Method: five threads give the leader a command each; if no server's term changes, all five must
+/// be committed. If a term changes, try again.
 #[test]
 fn concurrent_starts_2b() {
     own_process!();
@@ -226,7 +226,7 @@ fn start_concurrently(cluster: &RaftCluster) -> Option<()> {
 
 /// `TestRejoin2B`
 ///
-/// Goal: a leader that was cut off gives up what only it has.
+/// Goal: a leader that was cut off discards the entries that no other server has.
 /// Method: give it commands while it is disconnected, agree on others, and connect it again when
 /// its successor is disconnected.
 #[test]
@@ -276,7 +276,8 @@ fn backup_2b() {
     give_a_burst(&cluster, first);
     cluster.disconnect_each(ours);
 
-    // The others agree, and then one of them leads two into the same.
+    // The other three commit commands. Then their leader, left with one follower, also gets
+    // commands that cannot be committed.
     cluster.connect_each(theirs);
     agree_on_a_burst();
     let second = cluster.check_one_leader();
@@ -284,7 +285,7 @@ fn backup_2b() {
     cluster.disconnect(other);
     give_a_burst(&cluster, second);
 
-    // The first leader and its follower come back, with the one that can teach them.
+    // The first leader and its follower come back, with the server that has the committed commands.
     cluster.disconnect_each(0..FIVE);
     cluster.connect_each(ours);
     cluster.connect(other);
@@ -304,8 +305,8 @@ fn give_a_burst(cluster: &RaftCluster, leader: usize) {
 
 /// `TestCount2B`
 ///
-/// Goal: messages are not too many: for an election, for commands, for doing nothing.
-/// Method: count them. A change of term spoils the count: then try again.
+/// Goal: an election, a series of commands and an idle period each take a bounded number of RPCs.
+/// Method: count the RPCs. If the term changes meanwhile, try again.
 #[test]
 fn count_2b() {
     own_process!();

@@ -16,20 +16,20 @@ const FIVE_MAJORITY: usize = 3;
 
 const PERSIST_ROUNDS: usize = 5;
 
-/// Figure 8: crashes at random moments of an agreement, so often,
+/// The iterations of the Figure 8 tests. In each, a leader may fail in the middle of an agreement.
 const FIGURE_8_ITERATIONS: usize = 1000;
-/// mostly soon after a command is given,
+/// The usual pause between a command and the failure.
 const SHORT_PAUSE_MS: RangeInclusive<u64> = 0..=12;
-/// and so many times in a hundred
+/// The percentage of iterations that take the long pause.
 const LONG_PAUSE_PERCENT: u64 = 10;
-/// after there was time to commit it.
+/// The long pause, which leaves time to commit the command.
 const LONG_PAUSE_MS: RangeInclusive<u64> = 0..=499;
 
-/// On the unreliable network, replies are held back from this iteration on,
+/// On the unreliable network, replies are held back from this iteration on.
 const REORDERING_FROM: usize = 200;
-/// the leader is disconnected so many times in a hundred,
+/// On the unreliable network, the percentage of iterations that disconnect the leader.
 const CUT_OFF_PERCENT: u64 = 50;
-/// and commands are below this.
+/// On the unreliable network, commands are below this number.
 const SMALL_NUMBERS: i64 = 10_000;
 
 const UNRELIABLE_ROUNDS: i64 = 49;
@@ -41,16 +41,16 @@ const CHURN_START_PERCENT: u64 = 50;
 const CHURN_CRASH_PERCENT: u64 = 20;
 const CHURN_PAUSE: Duration = Duration::from_millis(700);
 const CHURN_CLIENTS: u64 = 3;
-/// A client looks whether its command is committed, with these pauses in between.
+/// The pauses between a client's checks of whether its command is committed.
 const CHURN_LOOKS_MS: [u64; 5] = [10, 20, 50, 100, 200];
-/// A client that finds no leader pauses this long, and
+/// How long the first client pauses when it finds no leader.
 const CHURN_NO_LEADER_MS: u64 = 79;
-/// this much longer for each client before it.
+/// Each further client pauses this much longer than the one before it.
 const CHURN_NO_LEADER_STEP_MS: u64 = 17;
 
 /// `TestPersist12C`
 ///
-/// Goal: the log survives the crash of everybody, of the leader, of a follower.
+/// Goal: the log survives the crash of all servers, of the leader, and of a follower.
 /// Method: restart them and agree on one more command each time.
 #[test]
 fn persist1_2c() {
@@ -75,7 +75,7 @@ fn persist1_2c() {
     cluster.one(14, MAJORITY, Retry::Yes);
     cluster.start1(second);
     cluster.connect(second);
-    // It must have caught up before the next one goes.
+    // The restarted server must catch up before the next server goes down.
     cluster.wait(4, SERVERS, None);
 
     let third = (cluster.check_one_leader() + 1) % SERVERS;
@@ -155,8 +155,8 @@ fn persist3_2c() {
 
 /// `TestFigure82C`
 ///
-/// Goal: an entry of an earlier term is not committed for being at a majority (the paper's Figure
-/// 8, section 5.4.2).
+/// Goal: an entry of an earlier term is not committed just because a majority has it (the paper's
+/// Figure 8, section 5.4.2).
 /// Method: crash each leader soon after it got a command, mostly before it can commit it, and let
 /// another server come back when fewer than three are up.
 #[test]
@@ -322,7 +322,7 @@ fn churn(setup: Setup) {
     cluster.end();
 }
 
-/// Returns what it saw committed.
+/// Returns the commands that this client saw committed.
 fn churn_client(cluster: &RaftCluster, client: u64, stop: &AtomicBool) -> Vec<i64> {
     let mut seen = Vec::new();
     while !stop.load(Ordering::SeqCst) {
@@ -332,7 +332,7 @@ fn churn_client(cluster: &RaftCluster, client: u64, stop: &AtomicBool) -> Vec<i6
             sleep(Duration::from_millis(CHURN_NO_LEADER_MS + CHURN_NO_LEADER_STEP_MS * client));
             continue;
         };
-        // It may never be committed, if the leader fails: then this gives up.
+        // If the leader fails, the command may never be committed, and the client gives up on it.
         for look_ms in CHURN_LOOKS_MS {
             if let (1.., Some(command)) = cluster.n_committed(start.index) {
                 if command.number().expect("only numbers are given") == number {

@@ -1,4 +1,4 @@
-//! Lab 2D: the log is compacted, and who needs what is gone gets a snapshot.
+//! Lab 2D: the log is compacted, and a follower that needs discarded entries gets a snapshot.
 
 use std::ops::RangeInclusive;
 
@@ -118,7 +118,7 @@ fn take_snapshots(name: &'static str, away: Away, reliable: bool) {
             leader = cluster.check_one_leader();
         }
     }
-    // Who persists nothing has a short log, too.
+    // A peer that persists nothing would also have a short log.
     assert!(cluster.snapshot_size() > 0, "no server has persisted a snapshot");
     cluster.end();
 }

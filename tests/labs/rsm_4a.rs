@@ -1,5 +1,5 @@
-//! Lab 4A of the 2025 edition: a state machine on Raft that is submitted to. Three servers, a
-//! reliable network, and a counter.
+//! Lab 4A of the 2025 edition: clients submit operations to a state machine on Raft. The tests use
+//! three servers, a reliable network, and a counter.
 
 use std::time::{Duration, Instant};
 use std::{iter, thread};
@@ -16,26 +16,26 @@ const MAJORITY: usize = 2;
 const BASIC_INCS: u64 = 10;
 const CONCURRENT_INCS: u64 = 50;
 const REPLAYED_INCS: u64 = 100;
-/// How many submit at once to servers that are cut off or shut down.
+/// How many threads submit at once to servers that are cut off or shut down.
 const SUBMITS: usize = 100;
 
-/// For them to have submitted before the majority goes on,
+/// The time for those threads to submit before the majority goes on.
 const SUBMITTED: Duration = Duration::from_millis(10);
-/// or before the servers are shut down.
+/// The time for those threads to submit before the servers are shut down.
 const UNDER_WAY: Duration = Duration::from_millis(20);
-/// How long commands submitted to a minority must have no effect,
+/// How long commands that were submitted to a minority must have no effect.
 const NO_PROGRESS: Duration = Duration::from_secs(1);
-/// and how soon it must be answered once there is a majority again.
+/// How soon those commands must be answered once there is a majority again.
 const ANSWERED_MAX: Duration = Duration::from_secs(1);
-/// All servers are down for so long; and nothing happens for so long after the replay.
+/// How long all servers stay down, and how long the test idles after the replay.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Once all servers are down, everybody who submits has given up after so long: the 10 s for which
-/// they try, and one more.
+/// Once all servers are down, every submitting thread gives up within this time: the 10 s for which
+/// it tries, and one more.
 const GIVEN_UP_MAX: Duration = Duration::from_secs(11);
 
-/// The size of the Raft state at which a snapshot is due, in bytes,
+/// The size of the Raft state at which a snapshot is due, in bytes.
 const MAXRAFTSTATE: u64 = 1000;
-/// and the size it must never be found beyond.
+/// The size that the Raft state must never exceed.
 const RAFT_STATE_BYTES_MAX: u64 = 2 * MAXRAFTSTATE;
 const SNAPSHOT_INCS: u64 = 100;
 
@@ -56,7 +56,7 @@ fn basic_4a() {
 
 /// `TestConcurrent4A` (2025)
 ///
-/// Goal: each of many who submit at once gets an answer, and each operation is executed once.
+/// Goal: every concurrent caller gets an answer, and each operation is executed once.
 /// Method: count from many threads, and look at every server's count.
 #[test]
 fn concurrent_4a() {
@@ -91,8 +91,8 @@ fn leader_failure_4a() {
 
 /// `TestLeaderPartition4A` (2025)
 ///
-/// Goal: a leader that is cut off answers none of its callers; when it is back it tells them
-/// all that nothing came of it, though the log never again grows as far as theirs had.
+/// Goal: a leader that is cut off answers none of its callers. Once reconnected, it tells them all
+/// that their operations had no effect, even though the log never grows to those indexes again.
 /// Method: submit many operations to it that must not be executed, and one to the majority.
 #[test]
 fn leader_partition_4a() {
@@ -215,14 +215,14 @@ fn count_and_restart(cluster: &RsmCluster) {
     cluster.check_counter(REPLAYED_INCS + 1, SERVERS);
 }
 
-/// Shuts all servers down while many submit; all of them must give up in time.
+/// Shuts all servers down while many threads submit. All the threads must give up in time.
 fn shut_down_under_way(cluster: &RsmCluster) {
     let (gone, others) = unbounded::<()>();
     thread::scope(|scope| {
         for _ in 0..SUBMITS {
             let gone = gone.clone();
             scope.spawn(move || {
-                // Again and again, so that the shutdown finds them all at it.
+                // Submit in a loop, so that every thread is in a call when the servers shut down.
                 while cluster.try_submit(Op::Null).is_some() {}
                 drop(gone);
             });
@@ -234,7 +234,7 @@ fn shut_down_under_way(cluster: &RsmCluster) {
     });
 }
 
-/// Waits until everybody who holds the other end is gone.
+/// Waits until all threads have dropped their senders of `others`.
 fn all_gone(others: &Receiver<()>, patience: Duration) -> bool {
     others.recv_timeout(patience).is_err_and(|error| error.is_disconnected())
 }

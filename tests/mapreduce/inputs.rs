@@ -1,4 +1,4 @@
-//! The files that people have, given to `oarlock mr count` and `oarlock mr index`.
+//! Everyday kinds of input files, given to `oarlock mr count` and `oarlock mr index`.
 
 use std::fs::{self, File};
 use std::path::Path;

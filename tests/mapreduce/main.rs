@@ -1,6 +1,6 @@
-//! `oarlock mr` as its users meet it, as processes on files of theirs.
+//! `oarlock mr` as its users run it: as processes, on real files.
 //!
-//! - `program`: starts it; `folder`: input and scripts for jobs (no tests).
+//! - `program`: starts the program; `folder`: input and scripts for jobs (no tests).
 //! - `count`: `oarlock mr count`.
 //! - `inputs`: encodings, skipped files and outputs among the input, for `count` and `index`.
 //! - `commands`: jobs of commands on one machine, and what goes wrong with them.

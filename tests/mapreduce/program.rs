@@ -11,13 +11,13 @@ pub(crate) fn mr(folder: &Path, args: &[&str]) -> Command {
     command
 }
 
-/// Runs it, which must succeed, and gives back what it prints.
+/// Runs the program, which must succeed, and returns its output.
 #[track_caller]
 pub(crate) fn printed(folder: &Path, args: &[&str]) -> String {
     text_of(mr(folder, args).output().expect("the program starts"))
 }
 
-/// Runs it with `input` as standard input; see [`printed`].
+/// Like [`printed`], with `input` as standard input.
 #[track_caller]
 pub(crate) fn printed_of(input: &[u8], folder: &Path, args: &[&str]) -> String {
     let mut command = mr(folder, args);
@@ -34,7 +34,7 @@ fn text_of(output: Output) -> String {
     String::from_utf8(output.stdout).expect("text")
 }
 
-/// Runs it, which must fail with exit code 1 and print no result, and gives back the error.
+/// Runs the program, which must fail with exit code 1 and print no result. Returns the error.
 #[track_caller]
 pub(crate) fn refused(folder: &Path, args: &[&str]) -> String {
     let output = mr(folder, args).output().expect("the program starts");

@@ -1,4 +1,5 @@
-//! What a program does with its nodes besides commands and reads: members, leadership, snapshots, and looking at them.
+//! The calls on a node besides commands and reads: membership changes, leadership, snapshots and
+//! status.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -30,7 +31,7 @@ fn any_node_changes_who_the_members_are() {
     let options = ReplicatedOptions { timeout: LONG, ..ReplicatedOptions::default() };
     cluster.nodes.insert(fourth, Node::start(&site, Account::default(), options).unwrap());
 
-    // A follower asks for it, and later for its own removal and for the leader's.
+    // A follower requests the change, and later its own removal and the leader's.
     let asked = &cluster.nodes[&others[0]];
     let adds = Change::default().adding(fourth, address);
     assert!(asked.change_membership(&adds, LONG).unwrap().is_voter(fourth));

@@ -18,7 +18,7 @@ use oarlock::{
 
 const LONG: Duration = Duration::from_secs(20);
 
-/// Takes so much out of the account, or puts it in.
+/// A deposit into the account, a withdrawal from it, or a note.
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
 enum Change {
     Put(u64),
@@ -33,7 +33,7 @@ struct Account(u64);
 
 impl StateMachine for Account {
     type Command = Change;
-    /// What it holds then; or, if that is too little, what it holds.
+    /// The new balance, or as an error the unchanged balance if it is too low.
     type Output = Result<u64, u64>;
 
     fn apply(&mut self, _id: EntryId, change: Change) -> Result<u64, u64> {
@@ -86,7 +86,7 @@ impl<M: StateMachine<Output: Wire> + Default> Cluster<M> {
         self.leader()
     }
 
-    /// Who leads now, and who does not.
+    /// The current leader, and the other nodes.
     fn leader(&self) -> (PeerId, Vec<PeerId>) {
         let node = self.nodes.values().next().expect("a node runs");
         let (_, leader) = node.wait_for_leader((0, None), Instant::now() + LONG);
@@ -142,7 +142,8 @@ fn commands_and_reads_wait_for_the_next_leader() {
         drop(cluster.nodes.remove(&leader));
         for id in &others {
             held += 1;
-            // A node that has noticed that its leader is gone sends it nothing, so the command's fate is known.
+            // A node that has noticed the loss of its leader does not forward the command, so the
+            // command's result is known.
             let deadline = Instant::now() + LONG;
             while cluster.nodes[id].raft().end_to(leader).is_some_and(|end| end.is_connected()) {
                 assert!(Instant::now() < deadline, "it never notices");

@@ -1,5 +1,5 @@
-//! What a program that embeds Oarlock may do wrong: no call, type or size stops a cluster for good, and errors say
-//! what became of a command.
+//! Mistakes of a program that embeds Oarlock: no call, type or size stops a cluster for good, and
+//! each error says whether the command took effect.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -19,7 +19,7 @@ use super::{Cluster, LONG};
 #[derive(Default, serde::Serialize, serde::Deserialize)]
 struct Texts {
     texts: Vec<String>,
-    /// Serde writes this only if it is there, and looks for it when it reads.
+    /// Serde omits this field if it is `None`, but expects it when it decodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     title: Option<String>,
 }
@@ -29,17 +29,17 @@ impl Wire for Texts {}
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 enum Edit {
     Add(String),
-    /// Adds so many bytes.
+    /// Adds a text of this many bytes.
     Fill(usize),
     Get(usize),
     SetTitle(Option<String>),
     Panic,
-    /// What serde writes of this cannot be read.
+    /// Serde's encoding of this variant cannot be decoded.
     Styled {
         #[serde(skip_serializing_if = "Option::is_none")]
         colour: Option<String>,
     },
-    /// This says itself what it is, which its encoded form does not.
+    /// This type needs a self-describing format, which the codec is not.
     Any(serde_json::Value),
 }
 
@@ -71,7 +71,7 @@ impl StateMachine for Texts {
     }
 }
 
-/// The same, written down while commands go on being applied.
+/// `Texts` whose snapshot is written while further commands are applied.
 #[derive(Default)]
 struct Frozenly(Texts);
 
@@ -105,12 +105,12 @@ impl StateMachine for Frozenly {
     }
 }
 
-/// A node alone, which takes a snapshot after every few entries.
+/// A single node, which takes a snapshot after every few entries.
 fn alone<M: StateMachine<Output: Wire>>(dir: &Path, machine: M) -> Result<Node<M>, StartError> {
     start(dir, machine, Some(200))
 }
 
-/// A node alone, which takes a snapshot when its log is so long, if ever.
+/// A single node, which takes a snapshot when its log reaches the given size, if one is given.
 fn start<M: StateMachine<Output: Wire>>(
     dir: &Path,
     machine: M,
@@ -175,7 +175,7 @@ fn a_command_that_could_not_be_read_again_is_refused_at_every_node() {
 
 #[test]
 fn a_state_may_be_larger_than_any_message() {
-    // More than a message of its type may have, and more than any message.
+    // One size exceeds the message limit of the state's type, and the other that of any message.
     for len in [3 << 20, 65 << 20] {
         let dir = tempfile::tempdir().unwrap();
         let node = alone(dir.path(), Texts::default()).unwrap();
@@ -200,7 +200,7 @@ fn a_state_that_could_not_be_restored_does_not_replace_the_log() {
         drop(node);
         let node = alone(dir.path(), M::default()).unwrap();
         assert_eq!(node.read(move |machine| texts(machine).texts.len()), Ok(20));
-        // With a title, it can be read.
+        // With a title, the state can be decoded.
         node.submit(&Edit::SetTitle(Some("title".to_owned()))).unwrap();
         wait("no snapshot", || {
             node.submit(&Edit::Add("z".repeat(50))).unwrap();
@@ -279,7 +279,7 @@ fn a_leader_that_removes_itself_hears_that_it_is_done() {
         let configuration = cluster.nodes[&leader].change_membership(&change, LONG).unwrap();
         assert!(configuration.voters().iter().eq(&others), "{configuration}");
         assert!(configuration.is_retired(leader));
-        // What is sent to the leader that leaves may stay without an answer.
+        // A command that is forwarded to the removed leader may get no answer.
         let other = &cluster.nodes[&others[0]];
         wait("no other leader", || other.leader().1.is_some_and(|now| now != leader));
         other.submit(&Edit::Add("a".to_owned())).unwrap();

@@ -77,7 +77,8 @@ fn bytes_of(word: &str) -> Vec<u8> {
     bytes
 }
 
-/// Holds the dialogue in the file `path` with the `nth` node of `cluster`; or writes its answers down.
+/// Replays the dialogue in the file `path` against the `nth` node of `cluster`, or records the
+/// node's answers.
 #[track_caller]
 pub(crate) fn hold(path: &Path, cluster: &Cluster, nth: u16) {
     let text =

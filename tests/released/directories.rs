@@ -60,7 +60,8 @@ fn a_directory_that_is_lost_before_the_first_start_is_replaced() {
     assert!(dir.join("node-4").exists(), "no new node");
 }
 
-/// Two of three are lost: no empty cluster is founded beside the directory that is there.
+/// Two of three directories are lost: the two nodes do not bootstrap an empty cluster beside the
+/// remaining directory.
 #[test]
 fn nodes_without_directories_found_no_cluster_beside_a_released_one() {
     let dir = tempfile::tempdir().expect("a temporary directory");

@@ -8,17 +8,17 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::ports::{PORTS, reserve};
 
-/// Far beyond what anything here takes.
+/// A time limit far longer than any step of these tests takes.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Three nodes; killed with this value.
+/// Three nodes. Dropping this value kills them.
 pub(crate) struct Cluster {
     child: Child,
     /// Where the first node's clients connect; the others' ports follow.
     pub(crate) first_port: u16,
 }
 
-/// The first of three free ports side by side.
+/// The first of three consecutive free ports.
 pub(crate) fn three_ports() -> u16 {
     let any = std::iter::repeat_with(|| fastrand::u16(PORTS));
     let mut free = any.filter(|first| (*first..first + 3).all(reserve));
@@ -55,7 +55,7 @@ impl Cluster {
         info.is_ok_and(|info| info.contains("cluster_has_leader:1"))
     }
 
-    /// Stops it by SIGTERM; it must end well.
+    /// Stops the cluster with SIGTERM. It must exit with success.
     pub(crate) fn stop(mut self) {
         kill_process(Pid::from_child(&self.child), Signal::TERM).expect("it runs");
         assert!(self.child.wait().expect("it is ours").success(), "it does not stop well");

@@ -1,5 +1,6 @@
-//! Addresses as people type them: usual spellings work, and what cannot work is refused with the right form. A node that
-//! is said to be where it is not is refused too, so that a cluster finds itself after every restart.
+//! Addresses as users type them: the usual spellings work, and an impossible address is refused
+//! with a message that shows the right form. An address at which the node does not listen is
+//! refused too, so that the nodes find each other after every restart.
 
 use std::net::TcpStream;
 use std::process::Stdio;
@@ -8,7 +9,8 @@ use redis::Commands as _;
 
 use crate::processes::{Nodes, free_ports, oarlock, run, run_err, wait_for};
 
-/// `serve` for node 1, alone, with `more`; `%` in an argument stands for a port for clients, `#` for one for peers.
+/// The arguments of `serve` for a single node 1, followed by `more`. In an argument, `%` stands for
+/// a client port and `#` for a peer port.
 fn serve(dir: &std::path::Path, ports: &[u16], more: &[&str]) -> Vec<String> {
     let dir = dir.join("node").display().to_string();
     let args = ["serve", "--id", "1", "--dir", &dir].into_iter().chain(more.iter().copied());
@@ -104,7 +106,7 @@ fn a_member_is_not_moved_to_where_it_does_not_answer() {
         let error = run_err(&["member", "move", &wrong, "--addr", &addr, "--timeout", "0"]);
         assert!(error.contains(named), "{wrong}: {error}");
     }
-    // Where nodes are started by the list of members in their directories, they still find each other.
+    // Nodes that start from the member list in their directories still find each other.
     (1..=3).for_each(|id| nodes.kill(id));
     nodes.all_join();
     (1..=3).for_each(|id| nodes.start_node(id));

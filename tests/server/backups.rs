@@ -1,4 +1,4 @@
-//! A backup is made while clients write, and becomes a store, as docs/operations.md tells it.
+//! A backup is made while clients write, and is restored, as `docs/operations.md` describes.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};

@@ -52,7 +52,8 @@ fn a_cluster_is_measured_and_every_answer_checked() {
     let slowly = ["--rate", "50", "--clients", "8", "--pauses", &pauses];
     let open = json(&run_ok(&args(&addrs, &slowly)));
     let answered = open["set"]["count"].as_u64().expect("a number");
-    // In 1.1 s at 50 a second: those that were asked for in the warm-up and answered later count.
+    // The run lasts 1.1 s at 50 requests a second. A request of the warm-up counts if its answer
+    // arrives after the warm-up.
     assert!((1..=56).contains(&answered), "no more than were asked for: {open}");
     let text = std::fs::read_to_string(&pauses).expect("it was written");
     let noted = text.lines().skip(1).filter_map(|line| line.rsplit_once(',')?.1.parse().ok());
@@ -69,16 +70,16 @@ fn a_cluster_is_measured_and_every_answer_checked() {
     assert_eq!(keys(), 1);
 }
 
-/// Where a store listens that takes every write, and has none of them.
+/// The address of a store that acknowledges every write, and keeps none.
 fn forgetful_store() -> [String; 1] {
     store_that_hangs_up_after(usize::MAX)
 }
 
-/// The same, on whose connections so many writes are answered.
+/// The address of a forgetful store that closes each connection after `writes` writes.
 fn store_that_hangs_up_after(writes: usize) -> [String; 1] {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let addrs = [listener.local_addr().expect("bound").to_string()];
-    // Its threads end with their connections.
+    // Each thread of the store ends with its connection.
     std::thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
             std::thread::spawn(move || -> std::io::Result<()> {
@@ -124,24 +125,24 @@ fn a_client_that_has_lost_its_connection_goes_on() {
 #[test]
 fn what_is_done_before_the_first_request_is_no_pause() {
     let addr = &forgetful_store()[0];
-    // To make room for so many keys takes longer than is measured.
+    // Allocating for this many keys takes longer than the measurement itself.
     let times = ["bench", "--json", "--seconds", "0.01", "--warmup", "0", "--keys", "3000000"];
     let found = json(&run_ok(&[&times[..], &["--clients", "1", "--addr", addr]].concat()));
     let pause = found["pause_ms"].as_f64().expect("a number");
     assert!(pause <= 10.0, "a pause that is longer than the measurement: {found}");
 }
 
-/// What a small ZooKeeper has.
+/// The state of a mock ZooKeeper.
 #[derive(Default)]
 struct Znodes {
     values: Mutex<HashMap<Vec<u8>, Vec<u8>>>,
     sessions_closed: AtomicUsize,
-    /// Whether a request was left until another one came.
+    /// Whether the mock has held back a request until another request arrived.
     has_forgotten: AtomicBool,
 }
 
 impl Znodes {
-    /// Answers one session, to its end or the connection's.
+    /// Serves one session, until the session or the connection ends.
     fn serve(&self, mut stream: TcpStream) -> std::io::Result<()> {
         let opened = [&[0; 4][..], &[0, 0, 0x75, 0x30], &[1; 8], &16_u32.to_be_bytes(), &[0; 17]];
         read(&mut stream)?;
@@ -167,7 +168,7 @@ impl Znodes {
         }
     }
 
-    /// What a request comes to: how it went, and what follows.
+    /// Executes a request, and returns the error code and the body of the reply.
     fn execute<'a>(
         &self,
         kind: i32,
@@ -224,8 +225,8 @@ fn field<'a>(fields: &mut &'a [u8]) -> &'a [u8] {
     field
 }
 
-/// Against a store that creates by one request and changes by another, keeps its sessions until they are
-/// closed, and forgets a request until it is reminded.
+/// The mock has separate requests to create and to change a znode, keeps its sessions until they
+/// are closed, and holds back a request until another one arrives.
 #[test]
 fn znodes_are_there_before_puts_are_measured_and_sessions_are_closed() {
     const CLIENTS: usize = 3;
@@ -234,7 +235,7 @@ fn znodes_are_there_before_puts_are_measured_and_sessions_are_closed() {
     let znodes = Arc::new(Znodes::default());
     let shared = Arc::clone(&znodes);
     let server = std::thread::spawn(move || {
-        // As many as clients, and in the end as many again.
+        // One session for each client, in each of the two runs.
         let sessions = listener.incoming().take(2 * CLIENTS).map(|stream| {
             let (stream, znodes) = (stream.expect("a connection"), Arc::clone(&shared));
             std::thread::spawn(move || znodes.serve(stream))
@@ -244,7 +245,7 @@ fn znodes_are_there_before_puts_are_measured_and_sessions_are_closed() {
             session.join().expect("it knows all requests").expect("the client closes it");
         }
     });
-    // Few puts of many keys: those that are measured do not create them all.
+    // There are few puts and many keys, so the measured puts alone would not create all keys.
     let flags = ["--protocol", "zookeeper", "--clients", "3", "--keys", "50", "--rate", "20"];
     let puts = json(&run_ok(&args(&addrs, &[&flags[..], &["--keep"]].concat())));
     assert_eq!((&puts["wrong"], &puts["errors"]), (&0.into(), &0.into()), "{puts}");
@@ -265,7 +266,7 @@ fn what_cannot_be_measured_is_said() {
     let no_node = ["127.0.0.1:1".to_owned()];
     let error = run_err(&args(&no_node, &[]));
     assert!(error.contains("cannot connect to 127.0.0.1:1"), "{error}");
-    // Of several, the one that does not answer.
+    // With several addresses, the error names the one that does not answer.
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let listening = listener.local_addr().expect("bound").to_string();
     let error = run_err(&args(&[listening, no_node[0].clone()], &["--clients", "2"]));

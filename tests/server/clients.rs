@@ -1,4 +1,4 @@
-//! What clients see, at any node.
+//! Clients get the same answers at any node.
 
 use redis::Commands as _;
 

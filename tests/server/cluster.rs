@@ -1,4 +1,4 @@
-//! `oarlock cluster`, from its first line to its last.
+//! `oarlock cluster`, from its start to its shutdown.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
@@ -12,7 +12,7 @@ use crate::directories::{contents, flip_bit_of};
 use crate::ports::{PORTS, reserve};
 use crate::processes::{oarlock, run, run_err, run_ok, wait_for};
 
-/// The first of three ports that lie side by side, as `oarlock cluster` wants them.
+/// The first of three consecutive ports, which `oarlock cluster` needs.
 fn three_ports() -> u16 {
     let any = std::iter::repeat_with(|| fastrand::u16(PORTS));
     let mut free = any.filter(|first| (*first..first + 3).all(reserve));
@@ -31,7 +31,7 @@ impl Running {
     }
 }
 
-/// Starts a cluster and waits until it has introduced itself.
+/// Starts a cluster, and waits until it has printed its introduction.
 fn start(dir: &Path, clients: u16, peers: u16) -> Running {
     start_with(dir, clients, peers, &[])
 }
@@ -64,7 +64,7 @@ fn connect(clients: u16, id: u16) -> redis::Connection {
 /// A test that fails leaves nothing behind: the nodes end with the process that started them.
 impl Drop for Running {
     fn drop(&mut self) {
-        // It may have ended.
+        // The process may have ended already.
         let _ = self.child.kill();
     }
 }

@@ -1,4 +1,5 @@
-//! `kill -9` of one and of all: every acknowledged write is there, and writes go on.
+//! After `kill -9` of one node or of all nodes, every acknowledged write is there, and writes go
+//! on.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -7,8 +8,8 @@ use redis::Commands as _;
 
 use crate::processes::{Nodes, PATIENCE, wait_for};
 
-/// Writes `key-0`, `key-1`, … at whichever node answers, until told to stop; counts the acknowledged
-/// writes. A write without an acknowledgement is made again: it is the same write.
+/// Writes `key-0`, `key-1`, … at whichever node answers, until `stop` is set, and counts the
+/// acknowledged writes. A write that is not acknowledged is repeated unchanged.
 fn write_until(stop: &AtomicBool, acknowledged: &AtomicU64, addresses: &[String]) -> Duration {
     let clients: Vec<_> = addresses
         .iter()
@@ -118,7 +119,8 @@ fn every_acknowledged_write_survives_the_kill_of_all() {
         let addresses = [1, 2, 3].map(|id| nodes.client_addr(id));
         std::thread::scope(|scope| {
             scope.spawn(|| {
-                // Once all are dead its last write finds no node; only answered writes count.
+                // Once all nodes are dead, the writer's last write fails. Only acknowledged writes
+                // count.
                 let run = || write_until(&stop, &acknowledged, &addresses);
                 drop(std::panic::catch_unwind(std::panic::AssertUnwindSafe(run)));
             });

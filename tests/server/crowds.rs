@@ -12,14 +12,15 @@ use crate::processes::{Nodes, wait_for};
 const IDLE: usize = 5000;
 const BUSY: usize = 64;
 const INCREMENTS: usize = 20;
-/// What this process has open besides.
+/// The file descriptors that this process needs besides those of the clients.
 const OWN: usize = 200;
-/// Connections to the other nodes have threads, and come and go.
+/// A margin for the threads of connections between nodes, which open and close during the test.
 const OWN_THREADS_MAX: u64 = 16;
-/// An idle client may cost a node so much: a socket's handle, and a place in two tables.
+/// The most memory that an idle client may cost a node: a socket's handle, and an entry in each of
+/// two tables.
 const KIB_EACH_MAX: u64 = 4;
 
-/// How many of the idle ones this process may have open.
+/// How many idle clients the limit on open files allows this process.
 fn idle_possible() -> usize {
     let limit = getrlimit(Resource::Nofile);
     let wanted = (IDLE + BUSY + OWN) as u64;

@@ -1,4 +1,4 @@
-//! What the program says of a directory whose node is down, damaged or not.
+//! The program's reports on the directory of a node that is down, whether damaged or intact.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -43,7 +43,7 @@ fn damage(dir: &Path, index: u64) -> PathBuf {
     flip_bit_of(dir, format!("entry {index} entry {index} ").as_bytes())
 }
 
-/// Flips a bit of `words`, wherever they are first in the files of `dir`; returns the file.
+/// Flips a bit in the first occurrence of `words` in the files of `dir`; returns the file.
 pub(crate) fn flip_bit_of(dir: &Path, words: &[u8]) -> PathBuf {
     for (path, mut bytes) in contents(dir) {
         if let Some(at) = bytes.windows(words.len()).position(|window| window == words) {

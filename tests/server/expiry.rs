@@ -50,7 +50,7 @@ fn clerk(nodes: &Nodes) -> Clerk {
     Clerk::new((1..=3).map(|id| Arc::new(end(id)) as Arc<dyn End>).collect())
 }
 
-/// A key whose time ends between two moments.
+/// A key that must expire between two known moments.
 struct Expiring {
     key: String,
     earliest: Instant,
@@ -59,7 +59,7 @@ struct Expiring {
     is_gone: bool,
 }
 
-/// Sets keys and watches them go.
+/// Sets keys with a time to live, and checks when they expire.
 fn watch_keys(mut clerk: Clerk, mut random: fastrand::Rng, is_over: impl Fn() -> bool) {
     let (mut keys, mut count, mut latest) = (Vec::<Expiring>::new(), 0, Duration::ZERO);
     while !is_over() || keys.iter().any(|key| !key.is_gone) {

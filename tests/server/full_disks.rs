@@ -24,14 +24,14 @@ const SEGMENT_BYTES: u64 = 1 << 20;
 const VALUE_BYTES: usize = 16 << 10;
 const WRITERS: u64 = 4;
 const KEYS_EACH: u64 = 16;
-/// More than the disks hold, so that logs must have been compacted on the way.
+/// More than the disks hold, so that these writes succeed only if the logs are compacted.
 const WRITTEN_FIRST_MIB: u64 = 100;
-/// No write for so long means that the disks are full.
+/// If no write succeeds for this long, the disks are full.
 const FULL_AFTER: Duration = Duration::from_millis(1500);
 /// How soon writes must resume once there is space.
 const RESUMES_WITHIN: Duration = Duration::from_secs(5);
 
-/// Three small file systems in a mount namespace, which ends with this value.
+/// Three small file systems in a mount namespace, which ends when this value is dropped.
 struct SmallDisks {
     holder: Child,
     enter: Vec<String>,
@@ -82,7 +82,7 @@ impl SmallDisks {
         root.join(inside.strip_prefix("/").expect("an absolute path"))
     }
 
-    /// Runs the program under test inside.
+    /// Runs the program under test inside the namespace.
     fn run(&self, args: &[&str]) -> Output {
         let mut command = Command::new(&self.enter[0]);
         command.args(&self.enter[1..]).arg(env!("CARGO_BIN_EXE_oarlock")).args(args);
@@ -97,7 +97,7 @@ impl Drop for SmallDisks {
     }
 }
 
-/// What the writers have seen.
+/// The results of the writers.
 #[derive(Default)]
 struct Seen {
     stop: AtomicBool,
@@ -123,8 +123,8 @@ fn value(number: u64) -> Vec<u8> {
     value
 }
 
-/// Overwrites a few keys again and again. A write that failed is not made again: what counts is
-/// any acknowledged write.
+/// Overwrites a few keys again and again. A failed write is not repeated, because only the
+/// acknowledged writes are checked.
 fn write(nodes: &Nodes, writer: u64, seen: &Seen) {
     let mut connection = nodes.redis(1 + writer as usize % 3);
     for number in 1.. {
@@ -140,7 +140,7 @@ fn write(nodes: &Nodes, writer: u64, seen: &Seen) {
             Err(error) => {
                 match error.code() {
                     Some("MISCONF") => _ = seen.refused.fetch_add(1, Ordering::SeqCst),
-                    // One that was under way when the disks filled up, or a leader that gave way.
+                    // The write was in flight when the disks filled up, or the leader stepped down.
                     Some("UNKNOWNRESULT" | "CLUSTERDOWN") => {}
                     _ => panic!("write {number} of writer {writer}: {error}"),
                 }
@@ -150,7 +150,7 @@ fn write(nodes: &Nodes, writer: u64, seen: &Seen) {
     }
 }
 
-/// Every key, at node `id`, has the value that was acknowledged last, or a later one.
+/// Checks that at node `id` every key has its last acknowledged value, or a later one.
 fn assert_nothing_is_lost(nodes: &Nodes, id: usize, seen: &Seen) {
     let last = seen.last.lock().expect("no writer panics").clone();
     let mut connection = nodes.redis(id);
@@ -161,7 +161,7 @@ fn assert_nothing_is_lost(nodes: &Nodes, id: usize, seen: &Seen) {
     }
 }
 
-/// Takes what free space there is, and what comes free, until no write succeeds any more.
+/// Fills the free space, and any space that becomes free, until no write succeeds any more.
 fn fill_up(disks: &SmallDisks, nodes: &Nodes, seen: &Seen) {
     let mut fillers = [1, 2, 3].map(|id| {
         let path = disks.path(&nodes.dir_of(id).join("filler.tmp"));

@@ -1,4 +1,5 @@
-//! Whatever comes in on a node's two ports, the node lives, keeps its memory, and goes on serving.
+//! Whatever bytes arrive on a node's two ports, the node survives, keeps its memory use bounded,
+//! and goes on serving.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -11,13 +12,14 @@ use redis::Commands as _;
 
 use crate::processes::{Nodes, wait_for};
 
-/// A fixed row of inputs; which node and which port they go to follows from the same numbers.
+/// Fixes the sequence of inputs, and the node and port that each input goes to.
 const SEED: u64 = 1;
 const INPUTS: usize = 2000;
-/// An idle node has about 10 MiB; one length believed without a bound would be gigabytes.
+/// An idle node uses about 10 MiB. A node that trusted one length field without a bound would
+/// allocate gigabytes.
 const RESIDENT_KIB_MAX: u64 = 300 << 10;
 
-/// What a dialer says first, as a real one says it.
+/// The first message that a real dialer sends.
 fn hello(options: impl FnOnce(String) -> EndOptions) -> Vec<u8> {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -33,7 +35,8 @@ fn hello(options: impl FnOnce(String) -> EndOptions) -> Vec<u8> {
     bytes
 }
 
-/// A frame as the nodes exchange them, its checksum right: length, CRC, kind, call, method, payload.
+/// A frame of the protocol between nodes, with a correct checksum: length, CRC, kind, call, method,
+/// payload.
 fn frame(rng: &mut fastrand::Rng) -> Vec<u8> {
     const METHODS: [&str; 7] = [
         "Raft.RequestVote",
@@ -96,7 +99,7 @@ fn input(rng: &mut fastrand::Rng, hellos: &[Vec<u8>]) -> Vec<u8> {
             bytes
         }
     };
-    // Often one byte is another, or the end is missing.
+    // Often one byte is changed, or the end is cut off.
     if rng.u8(..3) == 0 {
         let at = rng.usize(..bytes.len());
         bytes[at] = rng.u8(..);
@@ -131,7 +134,7 @@ fn garbage_on_both_ports_does_no_harm() {
         let stream = TcpStream::connect(&address);
         let mut stream =
             stream.unwrap_or_else(|error| panic!("input {number}, node {id}: {error}"));
-        // A node that has heard enough hangs up in the middle.
+        // The node may close the connection before all bytes are written.
         drop(stream.write_all(&bytes));
         if rng.u8(..20) == 0 {
             stream.set_read_timeout(Some(Duration::from_millis(50))).unwrap();

@@ -1,16 +1,19 @@
-//! Errors of the system, injected into one of three nodes at every n-th call of each kind that
-//! touches its log: the shipped program under `strace`.
+//! Runs one of three nodes under `strace`, which injects an error at every n-th system call of each
+//! kind that touches the node's log.
 //!
-//! Goal: after the first failed write or sync the node writes and acknowledges nothing more and ends
-//! with a message, or the failure was none (a call that is made again, a spare segment that is not
-//! needed yet); it never hangs; the cluster goes on; and the directory opens afterwards. Method: two
-//! nodes run throughout, the third is started again and again on its own directory, each time with
-//! another injection. A plain run takes a slice; `OARLOCK_INJECT_CALLS=20` takes every kind of call
-//! with every error at each of the first 20 calls. The test needs `strace`, so it runs only with
-//! `--ignored`; the engine's own tests inject every error at every operation of the simulated disk.
+//! Goal: after the first failed write or sync, the node writes and acknowledges nothing more, and
+//! exits with a message. The exception is a harmless failure: of a call that is retried, or on a
+//! spare segment that is not needed yet. The node never hangs, the cluster goes on, and the
+//! directory opens afterwards.
 //!
-//! `strace` counts the calls of each thread by itself, and it fakes a result instead of making the
-//! call: so a write cut short is one that wrote nothing (result 0).
+//! Method: two nodes run throughout. The third is restarted again and again on its own directory,
+//! each time with another injection. A default run tries a sample of the injections;
+//! `OARLOCK_INJECT_CALLS=20` tries every kind of call with every error at each of the first 20
+//! calls. The test needs `strace`, so it runs only with `--ignored`. The storage engine's own tests
+//! inject every error at every operation of the simulated disk.
+//!
+//! `strace` counts the calls of each thread separately, and fakes a result without making the call.
+//! So a short write is one that wrote nothing (result 0).
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -21,24 +24,24 @@ use redis::Commands as _;
 
 use crate::processes::{Nodes, Start, run_ok, wait_for};
 
-/// The node that meets the errors.
+/// The node into which the errors are injected.
 const VICTIM: usize = 3;
 const VALUE_BYTES: usize = 1000;
-/// How many writes each injection goes along with: several segments full.
+/// The number of writes during each injection, enough to fill several segments.
 const WRITES: u64 = 200;
 /// A node that has failed ends well within this time.
 const ENDS_WITHIN: Duration = Duration::from_secs(5);
 
-/// A kind of call and what it is made to return.
+/// A kind of system call, and the result that `strace` fakes for it.
 #[derive(Clone, Copy)]
 struct Injection {
     call: &'static str,
     outcome: &'static str,
-    /// The first call of a thread that it concerns.
+    /// The number of the first affected call in each thread.
     when: u64,
 }
 
-/// The calls that the log is written by, and what each may return.
+/// The system calls that write the log, each with the results that can be injected.
 const KINDS: [(&str, &[&str]); 6] = [
     ("fdatasync", &["error=EIO", "error=ENOSPC", "error=EINTR"]),
     ("pwrite64", &["error=EIO", "error=ENOSPC", "error=EINTR", "retval=0"]),
@@ -48,7 +51,7 @@ const KINDS: [(&str, &[&str]); 6] = [
     ("ftruncate", &["error=EIO", "error=EINTR"]),
 ];
 
-/// What a plain run takes.
+/// The injections of a default run.
 const SLICE: [(&str, &str, u64); 14] = [
     ("fdatasync", "error=EIO", 2),
     ("fdatasync", "error=EIO", 9),
@@ -78,7 +81,7 @@ fn injections() -> Vec<Injection> {
         .collect()
 }
 
-/// The files of a log, as `strace` has to be told of them: by name.
+/// The paths of a log's files, each of which `strace` must be given by name.
 fn files(dir: &Path) -> Vec<String> {
     let mut names: Vec<String> =
         ["LOCK", "IDENTITY", "IDENTITY.tmp", "VOTE", "VOTE.tmp"].map(str::to_owned).to_vec();
@@ -96,7 +99,7 @@ fn files(dir: &Path) -> Vec<String> {
     paths.map(|path| path.display().to_string()).collect()
 }
 
-/// The command line that injects.
+/// The `strace` command line that makes `injection`.
 fn strace(injection: Injection, trace: &Path, dir: &Path) -> Vec<String> {
     let Injection { call, outcome, when } = injection;
     let traced = format!("trace=fdatasync,pwrite64,{call}");
@@ -122,7 +125,7 @@ fn write(nodes: &Nodes, from: u64, count: u64) {
     }
 }
 
-/// How far the others believe the victim's log to be durable.
+/// The index up to which the other nodes believe the victim's log to be durable.
 fn acknowledged(nodes: &Nodes) -> u64 {
     let status = wait_for("a status", || nodes.status(1));
     let members = status["members"].as_array().expect("members").clone();
@@ -131,8 +134,8 @@ fn acknowledged(nodes: &Nodes) -> u64 {
     of_victim.filter_map(|member| member["match_index"].as_u64()).max().unwrap_or(0)
 }
 
-/// After the first injected failure of a write or a sync of the log itself (no spare: that is not
-/// part of it yet), nothing of the log is written or synced.
+/// Checks that the log is neither written nor synced after the first injected failure of a write or
+/// a sync of it. A spare segment does not count, because it is not part of the log yet.
 fn assert_nothing_follows(trace: &[String], what: &str) {
     let is_of_log = |line: &&String| line.contains("/wal-") || line.contains("/VOTE");
     let mut lines = trace.iter().filter(is_of_log);
@@ -146,8 +149,8 @@ fn assert_nothing_follows(trace: &[String], what: &str) {
     assert!(later.is_empty(), "{what}: after {failed}\n{later:#?}");
 }
 
-/// The calls of a trace in the order in which they began: those that others came between are in two
-/// parts, and the second does not say what it is about.
+/// The calls of a trace, in the order in which they began. `strace` prints a call in two parts if
+/// another thread's call comes between, and the second part names no file; so the parts are joined.
 fn calls(trace: &str) -> Vec<String> {
     let mut calls: Vec<String> = Vec::new();
     let mut begun: HashMap<&str, usize> = HashMap::new();
@@ -167,7 +170,7 @@ fn calls(trace: &str) -> Vec<String> {
     calls
 }
 
-/// The last entry of a directory that verifies.
+/// The index of the last entry in a directory, which must pass verification.
 fn last_index(dir: &Path) -> u64 {
     let text = run_ok(&["log", "dump", &dir.display().to_string(), "--json"]);
     let records = text.lines().map(|line| serde_json::from_str(line).expect("JSON"));
@@ -185,7 +188,7 @@ enum Fate {
     WentOn,
 }
 
-/// One injection into the victim, from its start to its end.
+/// Runs the victim with one injection, from the node's start to its end.
 fn inject(nodes: &mut Nodes, injection: Injection, written: &mut u64) -> Fate {
     let Injection { call, outcome, when } = injection;
     let what = format!("{call}:{outcome}:when={when}");
@@ -194,7 +197,7 @@ fn inject(nodes: &mut Nodes, injection: Injection, written: &mut u64) -> Fate {
     let log = nodes.log_of(VICTIM);
     std::fs::write(&log, "").expect("its log is ours");
     nodes.start_node_through(VICTIM, &strace(injection, &trace, &dir));
-    // It takes part from the first write on, unless it never gets there.
+    // Wait until the victim serves or has exited, so that it takes part from the first write on.
     let said = || std::fs::read_to_string(&log).expect("its log is there");
     wait_for("the victim, or its end", || {
         (said().contains("serves clients") || nodes.ended(VICTIM).is_some()).then_some(())
@@ -222,7 +225,7 @@ fn inject(nodes: &mut Nodes, injection: Injection, written: &mut u64) -> Fate {
         );
         if said.contains("serves clients") { Fate::Ended } else { Fate::DidNotStart }
     } else {
-        // Then it must be well: it answers.
+        // The victim still runs, so it must answer.
         let mut connection = nodes.redis(VICTIM);
         let answer: Option<Vec<u8>> = wait_for("an answer of it", || connection.get("key-0").ok());
         assert!(answer.is_some(), "{what}: it has lost a key");

@@ -1,4 +1,5 @@
-//! `oarlock lab run`, on a script that acts like the suites' test binary: it passes, fails, hangs.
+//! `oarlock lab run`, on a script that acts like the suites' test binary, with tests that pass,
+//! fail and hang.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,7 +9,7 @@ use tempfile::TempDir;
 
 use crate::processes::{oarlock, wait_for};
 
-/// What the script and the runner write, each in a folder of its own.
+/// The files that the script and the runner write, each in a folder of its own.
 struct Playground {
     dir: TempDir,
 }
@@ -49,7 +50,7 @@ impl Playground {
         names
     }
 
-    /// Whether the process of the test that hangs is gone, and its temporary files with it.
+    /// Checks that the process of the hanging test is gone, and its temporary files too.
     #[track_caller]
     fn check_nothing_is_left(&self) {
         let pid = fs::read_to_string(self.path("fake/hanging")).unwrap();
@@ -73,7 +74,7 @@ fn check_has(text: &str, pieces: &[&str]) {
     }
 }
 
-/// The line of a test in the table, its columns apart by one blank.
+/// The line of a test in the table, with one space between its columns.
 #[track_caller]
 fn line_of(text: &str, name: &str) -> String {
     let line = text.lines().find(|line| line.starts_with(&format!("{name} ")));

@@ -7,7 +7,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::processes::{free_ports, oarlock, wait_for};
 
-/// More than a pipe holds, and than may wait to be written.
+/// These writes log more lines than fit into the pipe and the logger's queue.
 const WRITES: usize = 10_000;
 
 #[test]

@@ -1,4 +1,5 @@
-//! Nodes that come back without the directory they had, or with an older one, neither vote nor count, and say so.
+//! A node that restarts without its directory, or with an older copy of it, neither votes nor
+//! counts towards a majority, and reports that.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -7,7 +8,7 @@ use redis::Commands as _;
 
 use crate::processes::{Nodes, Start, oarlock, run_ok, wait_for};
 
-/// What node `id` says of itself, if it says that something keeps it from taking part.
+/// The health issue that keeps node `id` from taking part, if the node reports one.
 fn trouble(nodes: &Nodes, id: usize) -> Option<String> {
     let status = nodes.status(id)?;
     let members = status["members"].as_array()?;
@@ -15,7 +16,7 @@ fn trouble(nodes: &Nodes, id: usize) -> Option<String> {
     own["status"]["trouble"].as_str().map(str::to_owned)
 }
 
-/// Three nodes that all have the log, and the leader's number.
+/// Bootstraps three nodes and waits until all have the log. Also returns the leader's id.
 fn founded() -> (Nodes, usize) {
     let nodes = Nodes::start();
     let _: () = nodes.redis(1).set("key", "value").expect("a cluster that works");
@@ -40,7 +41,7 @@ fn a_node_without_its_directory_says_so_and_is_replaced_as_it_says() {
     nodes.kill(lost);
     fs::remove_dir_all(nodes.dir_of(lost)).expect("its directory");
     nodes.start_node(lost);
-    // Until the leader reaches it, it only knows that there is a cluster.
+    // Until the leader reaches the node, the node only knows that a cluster exists.
     let advice = format!("oarlock member replace {lost} 4=");
     wait_for("what to do", || trouble(&nodes, lost).filter(|said| said.contains(&advice)));
     let log = fs::read_to_string(nodes.log_of(leader)).expect("the leader's log");
@@ -100,7 +101,8 @@ fn a_node_that_is_set_back_to_an_older_copy_notices() {
     assert!(said.contains("has lost what it had on disk"), "{said}");
 }
 
-/// Node 3 was first started without its `--peer` arguments, and has founded a cluster of its own.
+/// Node 3 was first started without its `--peer` arguments, and has bootstrapped a cluster of its
+/// own.
 #[test]
 fn nodes_with_another_list_found_no_cluster_beside_the_one_that_is_there() {
     let mut nodes = Nodes::start_in(
@@ -109,7 +111,7 @@ fn nodes_with_another_list_found_no_cluster_beside_the_one_that_is_there() {
     );
     for id in 1..=3 {
         nodes.kill(id);
-        // It may not have had the time to make it.
+        // The node may not have created its directory yet.
         drop(fs::remove_dir_all(nodes.dir_of(id)));
     }
     let (dir, client, peer) = (nodes.dir_of(3), nodes.client_addr(3), nodes.peer_addr(3));

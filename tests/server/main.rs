@@ -1,26 +1,26 @@
-//! The program as its users meet it: real processes, real Redis clients, real crashes.
+//! The program as its users run it: real processes, real Redis clients, real crashes.
 //!
 //! - `processes`: starting, killing and asking nodes; `ports`: where they listen (no tests).
 //! - `clients`: what Redis clients and the program's own commands see, at any node.
-//! - `scripts`: values, exit codes, pipes and signals, as shell scripts meet them.
+//! - `scripts`: values, exit codes, pipes and signals, as shell scripts use them.
 //! - `addresses`: usual and wrong spellings, names with several addresses, nodes that move.
-//! - `crashes`: `kill -9` of one and of all, with a writer that counts acknowledged writes.
+//! - `crashes`: `kill -9` of one node or all, with a writer that counts acknowledged writes.
 //! - `expiry`: keys and locks that expire while leaders are killed and clocks are wrong.
 //! - `crowds`: thousands of clients at once.
-//! - `members`: a broken node is replaced by a new one; what must not come back does not.
+//! - `members`: a broken node is replaced by a new one; a removed node cannot come back.
 //! - `full_disks`: file systems of 64 MiB that fill up under load, and are freed again.
 //! - `injected_errors`: failing system calls, at every n-th call of each kind.
 //! - `mistakes`: wrong flags, taken ports, foreign and damaged directories.
 //! - `directories`: what the tools say of a directory whose node is down.
-//! - `cluster`: `oarlock cluster`, from its first line to its last.
+//! - `cluster`: `oarlock cluster`, from its start to its shutdown.
 //! - `backups`: `oarlock backup`, of a store that is written to.
 //! - `bench`: `oarlock bench`, on a cluster, and on a store that forgets.
-//! - `garbage`: whatever comes in on a node's ports.
+//! - `garbage`: arbitrary bytes on a node's ports.
 //! - `groups`: several groups, and slots that move between them.
-//! - `lost_directories`: nodes that come back without what they had.
+//! - `lost_directories`: nodes that restart without their data.
 //! - `locks`: `oarlock lock`, and locks that Redis clients make of scripts.
 //! - `logs`: a standard error that is not read.
-//! - `lab`: `oarlock lab run`, on a test binary that is none.
+//! - `lab`: `oarlock lab run`, on a script that acts like a test binary.
 
 mod addresses;
 mod backups;

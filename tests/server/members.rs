@@ -1,5 +1,5 @@
-//! A broken node is replaced by a new one, by the commands of docs/operations.md; and a node that
-//! must not come back is turned away.
+//! A new node replaces a broken one, by the commands of `docs/operations.md`. A node that must not
+//! come back is refused.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -84,11 +84,11 @@ fn a_broken_node_is_replaced_by_a_new_one_and_nothing_acknowledged_is_lost() {
     assert_eq!(list.lines().count(), 4, "{list}");
     assert_eq!(list.matches("voter").count(), 3, "{list}");
     assert!(list.contains(&nodes.client_addr(four)), "{list}");
-    // Again: it is done already.
+    // Repeating the command succeeds: the change is done already.
     let again = ["member", "replace", "2", &nodes.member(four), "--addr", &nodes.client_addr(1)];
     assert!(run_ok(&again).contains("{1,3,4}"));
 
-    // The new one carries its share: without node 1, it and node 3 are a majority.
+    // The new node counts: without node 1, it and node 3 are a majority.
     nodes.kill(1);
     let mut connection = nodes.redis(four);
     wait_for("writes go on", || connection.set::<_, _, ()>("after", "1").ok());
@@ -98,12 +98,13 @@ fn a_broken_node_is_replaced_by_a_new_one_and_nothing_acknowledged_is_lost() {
             assert_eq!(found, value, "{what}-{number}");
         }
     }
-    // The same command line starts it again, without any other node.
+    // The new node restarts with the same command line, although the node that it joined through is
+    // down.
     nodes.kill(four);
     nodes.start_node(four);
     let mut connection = nodes.redis(four);
     wait_for("writes go on", || connection.set::<_, _, ()>("after", "2").ok());
-    // So does the one of a founder, which names node 2 still.
+    // Node 1 also restarts with its bootstrap command line, which still names node 2.
     nodes.start_node(1);
     let mut connection = nodes.redis(1);
     let after: String = wait_for("reads go on", || connection.get("after").ok());
@@ -139,7 +140,7 @@ fn a_node_that_has_moved_is_found_by_all_also_after_they_were_started_again() {
     }
     let list = members(&nodes.client_addr(2));
     assert!(list.contains(&nodes.peer_addr(3)) && list.contains(&nodes.client_addr(3)), "{list}");
-    // Node 1 is told by its command line where node 3 was, and the two are a majority only together.
+    // Node 1's command line has the old address of node 3, and a majority needs both nodes.
     nodes.kill(2);
     nodes.kill(1);
     nodes.start_node(1);
@@ -147,7 +148,7 @@ fn a_node_that_has_moved_is_found_by_all_also_after_they_were_started_again() {
     wait_for("writes go on", || connection.set::<_, _, ()>("k", "2").ok());
 }
 
-/// As docs/operations.md tells it.
+/// Follows the procedure in `docs/operations.md`.
 #[test]
 fn one_node_of_a_lost_cluster_begins_another_with_all_that_it_had() {
     let mut nodes = Nodes::start();
@@ -176,7 +177,7 @@ fn one_node_of_a_lost_cluster_begins_another_with_all_that_it_had() {
     for number in 0..50 {
         assert_eq!(connection.get::<_, u32>(number).unwrap(), number);
     }
-    // Others join it; an old one, which has its directory still, does not.
+    // A new node can join the new cluster. An old node, which still has its directory, cannot.
     nodes.join_by(four);
     let (five, addr) = (nodes.start_joining(), nodes.client_addr(four));
     let said = run_ok(&["member", "add", &nodes.member(five), "--addr", &addr]);
@@ -188,7 +189,8 @@ fn one_node_of_a_lost_cluster_begins_another_with_all_that_it_had() {
     assert_eq!(after, "1");
 }
 
-/// As docs/oarlock.service does it: so a disk that is not mounted makes no new node under an old number.
+/// `docs/oarlock.service` starts nodes this way, so that an unmounted disk does not lead to a new
+/// node with an old id.
 #[test]
 fn founders_that_are_started_by_join_later_go_on_but_not_without_their_directories() {
     let mut nodes = Nodes::start();
@@ -225,7 +227,7 @@ fn what_must_not_come_back_is_turned_away() {
     assert!(error.contains("must not come back") && error.contains("replace 3 4="), "{error}");
     assert!(!empty.exists(), "nothing was made");
 
-    // Nor by way of one that waits to join itself, and knows no members.
+    // Nor can a node join through one that is itself waiting to join, and knows no members.
     let waiting = nodes.start_joining();
     let by_waiting = nodes.client_addr(waiting);
     let error = wait_for("it answers", || {
@@ -237,8 +239,8 @@ fn what_must_not_come_back_is_turned_away() {
     assert!(error.contains("is no voter of a cluster yet") && !empty.exists(), "{error}");
     nodes.kill(waiting);
 
-    // A member that was removed hears of it and ends; it ends again if it is started again, with its
-    // directory or without.
+    // A removed member exits when it learns of its removal. It exits again if it is restarted, with
+    // or without its directory.
     let unknown = run_err(&["member", "remove", "9", "--addr", &addr]);
     assert!(unknown.contains("node 9 is no member; the members are 1, 2, 3"), "{unknown}");
     run_ok(&["member", "remove", "3", "--addr", &addr]);
@@ -254,11 +256,12 @@ fn what_must_not_come_back_is_turned_away() {
     let error = run_err(&["member", "add", "3=127.0.0.1:1", "--addr", &addr]);
     assert!(error.contains("never used again"), "{error}");
 
-    // A voter that is said to be somewhere else.
+    // An existing voter cannot be added at another address.
     let error = run_err(&["member", "add", "2=127.0.0.1:1", "--addr", &addr]);
     assert!(error.contains("is a member already, at 127.0.0.1:"), "{error}");
 
-    // A new member that is not there; and one that would leave no majority.
+    // A new member that does not answer is refused, and so is a change that would leave no
+    // majority.
     let wrong = ["member", "add", "4=127.0.0.1:1", "--addr", &addr, "--timeout", "2"];
     let error = run_err(&wrong);
     assert!(error.contains("peer 4 has not answered") && error.contains("nothing was"), "{error}");

@@ -1,4 +1,4 @@
-//! Everything a person can get wrong has one clear message, and changes nothing.
+//! Each mistake of a user gets one clear message, and changes nothing.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
@@ -136,7 +136,7 @@ fn clients_without_the_password_neither_read_nor_write() {
     wait_for("a leader", || redis::Commands::set::<_, _, ()>(&mut connection, "k", "v").ok());
     let error = connect("").and_then(|mut c| redis::Commands::get::<_, String>(&mut c, "k"));
     assert!(error.unwrap_err().to_string().contains("NOAUTH"));
-    // A program on the same machine can do everything by the other protocol.
+    // A program on the same machine needs no password if it uses Oarlock's own protocol.
     let addr = nodes.client_addr(2);
     assert_eq!(crate::processes::run_ok(&["get", "k", "--addr", &addr]).trim(), "v");
 }

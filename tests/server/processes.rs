@@ -1,4 +1,4 @@
-//! Nodes as processes: started, killed, asked.
+//! Starts, kills and queries nodes that run as processes.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -8,7 +8,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 pub(crate) use crate::ports::free_ports;
 
-/// Far beyond what anything here takes, on any machine.
+/// A time limit far longer than any step of these tests takes, on any machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
@@ -32,14 +32,14 @@ pub(crate) fn run_ok(args: &[&str]) -> String {
     String::from_utf8(output.stdout).expect("text")
 }
 
-/// Runs the program, which must fail, and returns what it says about it.
+/// Runs the program, which must fail, and returns its error output.
 pub(crate) fn run_err(args: &[&str]) -> String {
     let output = run(args);
     assert!(!output.status.success(), "{args:?} should fail");
     String::from_utf8(output.stderr).expect("text")
 }
 
-/// Asks again and again until the answer is there.
+/// Polls until `look` returns a value.
 #[track_caller]
 pub(crate) fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + PATIENCE;
@@ -55,24 +55,24 @@ pub(crate) fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T 
 /// How nodes are started.
 #[derive(Default)]
 pub(crate) struct Start {
-    /// For each node, what its command line stands behind: a program that runs it.
+    /// For each node, a wrapper command that runs the node's command line; empty for none.
     pub(crate) through: [Vec<String>; 3],
-    /// Further arguments of all.
+    /// Further arguments for all three nodes.
     pub(crate) args: Vec<String>,
 }
 
-/// Three nodes of one cluster, and those that join it, each in its own process; killed with this
-/// value.
+/// The three initial nodes of a cluster, and the nodes that join it, each in its own process.
+/// Dropping this value kills them.
 pub(crate) struct Nodes {
     dir: tempfile::TempDir,
     start: Start,
     clients: Vec<u16>,
     peers: Vec<u16>,
-    /// Where the founders were at first: what each is told of the others.
+    /// The peer ports of the initial nodes at bootstrap, which their `--peer` arguments name.
     founded: Vec<u16>,
-    /// Founders that are started as if they joined.
+    /// The initial nodes that are started with `--join`.
     joining: Vec<usize>,
-    /// The node whose address others join by.
+    /// The node whose address is given to `--join`.
     joined: usize,
     children: Vec<Option<Child>>,
 }
@@ -122,31 +122,32 @@ impl Nodes {
         args
     }
 
-    /// From now on founders are started with these arguments too.
+    /// From now on the initial nodes are started with these arguments too.
     pub(crate) fn add_args(&mut self, args: &[&str]) {
         self.start.args.extend(args.iter().map(|&arg| arg.to_owned()));
     }
 
-    /// From now on nodes join by way of this one, and not of node 1.
+    /// From now on nodes join through node `id`, and not through node 1.
     pub(crate) fn join_by(&mut self, id: usize) {
         self.joined = id;
     }
 
-    /// Node `id`, which is down, is started at other addresses from now on. The others do not know.
+    /// Gives node `id`, which is down, new addresses for its next start. The other nodes are not
+    /// told.
     pub(crate) fn relocate(&mut self, id: usize) {
         let ports = free_ports(2);
         self.clients[id - 1] = ports[0];
         self.peers[id - 1] = ports[1];
     }
 
-    /// A new node, which joins the cluster that node 1 is of; returns its number.
+    /// Starts a new node with `--join`, and returns its id.
     pub(crate) fn start_joining(&mut self) -> usize {
         let id = self.new_place();
         self.start_node(id);
         id
     }
 
-    /// The number of a new node, which has its addresses and is not started yet.
+    /// Reserves addresses for a new node without starting it, and returns its id.
     pub(crate) fn new_place(&mut self) -> usize {
         let ports = free_ports(2);
         self.clients.push(ports[0]);
@@ -155,17 +156,17 @@ impl Nodes {
         self.children.len()
     }
 
-    /// From now on the founders are started by `--join`, too.
+    /// From now on the initial nodes are started with `--join` too.
     pub(crate) fn all_join(&mut self) {
         self.joining = vec![1, 2, 3];
     }
 
-    /// Node `id` as a command says where it is.
+    /// The id and addresses of node `id`, in the form that `oarlock member` takes.
     pub(crate) fn member(&self, id: usize) -> String {
         format!("{id}=127.0.0.1:{}/{}", self.peers[id - 1], self.client_addr(id))
     }
 
-    /// Waits until node `id` has ended by itself; what it wrote.
+    /// Waits until node `id` has exited by itself, and returns its log.
     pub(crate) fn last_words(&mut self, id: usize) -> String {
         let child = &mut self.children[id - 1];
         wait_for("it ends by itself", || child.as_mut()?.try_wait().expect("it is ours"));
@@ -178,12 +179,12 @@ impl Nodes {
         self.start_node_through(id, &through);
     }
 
-    /// Starts node `id` by way of another program; none if `through` is empty.
+    /// Starts node `id` under the wrapper command `through`, or directly if `through` is empty.
     pub(crate) fn start_node_through(&mut self, id: usize, through: &[String]) {
         let log = std::fs::OpenOptions::new().create(true).append(true).open(self.log_of(id));
         let log = log.expect("a log file");
         let mut own = oarlock(self.serve_args(id));
-        // A program in between cannot pass a signal on in time; the end of its input it can.
+        // A wrapper cannot pass a signal on in time, but it does pass on the end of its input.
         own.arg("--stop-with-stdin");
         let mut command = match through.split_first() {
             None => own,
@@ -197,7 +198,7 @@ impl Nodes {
         self.children[id - 1] = Some(child);
     }
 
-    /// How node `id` ended, if it has, by itself.
+    /// The exit status of node `id`, if it has exited by itself.
     pub(crate) fn ended(&mut self, id: usize) -> Option<std::process::ExitStatus> {
         let child = self.children[id - 1].as_mut().expect("it was started");
         child.try_wait().expect("it is ours")
@@ -227,7 +228,7 @@ impl Nodes {
     /// Sends node `id` a SIGTERM, and waits for its end.
     pub(crate) fn terminate(&mut self, id: usize) {
         let mut child = self.children[id - 1].take().expect("it runs");
-        // Or waiting for it would close its input, which stops it too.
+        // Keep the node's input open: `wait` would close it, and that also stops the node.
         let _input = child.stdin.take();
         kill_process(Pid::from_child(&child), Signal::TERM).expect("it is ours");
         assert!(child.wait().expect("it is ours").success());
@@ -255,7 +256,7 @@ impl Nodes {
         self.system_status(id, "Threads:")
     }
 
-    /// A number that the system knows of node `id`.
+    /// The number in the field `name` of the operating system's status of node `id`.
     fn system_status(&self, id: usize, name: &str) -> u64 {
         let child = self.children[id - 1].as_ref().expect("it runs");
         let status = std::fs::read_to_string(format!("/proc/{}/status", child.id()));
@@ -278,7 +279,7 @@ impl Nodes {
         output.status.success().then(|| serde_json::from_slice(&output.stdout).expect("JSON"))
     }
 
-    /// The number of the node that leads, by the account of any that runs.
+    /// The id of the leader, according to any running node.
     pub(crate) fn leader(&self) -> usize {
         wait_for("a leader", || {
             let all = 1..=self.children.len();

@@ -1,4 +1,4 @@
-//! The program's commands as shell scripts meet them: values, exit codes, pipes and signals.
+//! The program's commands as shell scripts use them: values, exit codes, pipes and signals.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};

@@ -1,4 +1,5 @@
-//! The stages of a call in stated time. The tests play the delivery thread and the handlers.
+//! Tests the stages of a call in simulated time. The tests play the roles of the delivery thread
+//! and the handlers.
 
 use std::sync::Arc;
 
@@ -20,8 +21,8 @@ impl Service for Silent {
 
 /// One enabled end that is connected to one server. Both are named `"a"`.
 ///
-/// Times are milliseconds since the start. A change of the topology first runs time up to its
-/// moment.
+/// Times are milliseconds since the start. A method that changes the topology first advances the
+/// time to the moment of the change.
 struct Sim {
     state: State,
     calls: Calls,
@@ -295,8 +296,9 @@ fn fault_settings_do_not_touch_calls_on_their_way() {
     probe.assert_replied();
 }
 
-/// 81 % succeed, 10 % are never executed, 9 % are executed and reported failed; the failures are
-/// fast. Arguments count for all, replies for the delivered, requests for the executed.
+/// Of all calls, 81 % succeed, 10 % are never executed, and 9 % are executed but reported as
+/// failed. The failures are fast. The byte count includes the arguments of all calls, but only the
+/// delivered replies. The server counts only the executed requests.
 #[test]
 fn an_unreliable_network_loses_a_tenth_each_way_and_counts_as_it_should() {
     const CALLS: u64 = 10_000;
@@ -326,7 +328,7 @@ fn an_unreliable_network_loses_a_tenth_each_way_and_counts_as_it_should() {
     assert_eq!(sim.state.total_bytes, 7 * CALLS + REPLY.len() as u64 * succeeded);
 }
 
-/// A call on an unreliable network whose request takes at least 5 ms to arrive, and does.
+/// A call on an unreliable network whose request is not lost, and takes at least 5 ms to arrive.
 fn travelling() -> (Sim, Probe) {
     (0..100)
         .find_map(|seed| {
@@ -369,7 +371,7 @@ fn a_request_cut_and_mended_on_its_way_is_answered() {
     drop(probe.outcome());
 }
 
-/// A call whose reply has been held back since 10 ms.
+/// A call whose handler answered at 10 ms, and whose reply the network holds back.
 fn held() -> (Sim, Probe) {
     (0..100)
         .find_map(|seed| {

@@ -1,5 +1,5 @@
-//! What follows from the network's rules, in real time. The same rules are tested case by case,
-//! with stated time, beside the code.
+//! Tests the effects of the network's rules in real time. Unit tests check the same rules case by
+//! case, in simulated time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -119,8 +119,8 @@ impl StoredController {
         }
     }
 
-    /// Works on the change that is under way in `begun`, if there is one. Returns when this
-    /// controller or another has settled it.
+    /// Carries out the unfinished change in `begun`, if there is one. Returns when this controller
+    /// or another has settled the change.
     fn finish_change(&mut self, begun: &StoredPlacement, deadline: Instant) -> Result<(), Error> {
         let mut stored = begun.clone();
         while let Some(next) = stored.placement.next.clone()

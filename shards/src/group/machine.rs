@@ -74,7 +74,7 @@ impl Group {
     }
 
     /// The group's keys and values. During a move, these include keys that the group does not
-    /// serve yet, or has handed over and not deleted yet.
+    /// serve yet, or has moved to another group and not deleted yet.
     pub fn store(&self) -> &KvMachine {
         &self.store
     }

@@ -43,8 +43,8 @@ pub(super) struct GroupShardState {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct GroupState {
     pub(super) ownership: Ownership,
-    /// The sessions of clerks. A node's router needs none: it retries at one group, under a session
-    /// of that group's store, until it has an answer.
+    /// The sessions of clerks. A node's router needs no session here: it retries at the same group
+    /// until it has an answer, and a session of that group's store deduplicates the retries.
     sessions: Sessions,
     /// The fencing number of a log entry is the entry's index plus this offset.
     pub(super) index_offset: u64,
@@ -190,8 +190,8 @@ impl GroupState {
     }
 }
 
-/// Passes the operations whose slots are `owned` to `execute`. Returns an answer for each of `ops`,
-/// which is `NotRouted` for the other operations.
+/// Passes the operations whose slots are `owned` to `execute`, and returns an answer for each of
+/// `ops`. An operation on any other slot is answered with `NotRouted`.
 fn execute_owned(
     owned: &SlotSet,
     ops: Vec<(u16, Op)>,
@@ -214,14 +214,14 @@ fn execute_owned(
     Answers(slots.into_iter().map(answer_for).collect())
 }
 
-/// Cuts off a page of `SCAN`, which began in `slot`, at the end of the owned range around that
-/// slot. If the page reached that end, its cursor points to the next slot, whose owner continues
+/// Limits a page of `SCAN` to the owned range that contains `slot`, where the page began. If the
+/// page reached the end of that range, its cursor points to the next slot, whose owner continues
 /// the scan.
 fn clip_scan_page(owned: &SlotSet, slot: u16, cursor: u64, mut keys: Vec<Bytes>) -> Answer {
     let end = owned.ranges().find(|slots| slots.contains(&slot)).map_or(SLOTS, |slots| slots.end);
     keys.retain(|key| key_slot(key) < end);
 
-    // Cursor 0 means that a scan is finished, so it also follows the last slot.
+    // Cursor 0 means that a scan is finished, so after the last slot the cursor wraps to 0.
     let is_within_range = (1..u64::from(end) * CURSORS_PER_SLOT).contains(&cursor);
     let cursor = if is_within_range { cursor } else { u64::from(end % SLOTS) * CURSORS_PER_SLOT };
     Answer::Page { cursor, keys }

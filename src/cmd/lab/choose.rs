@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use anyhow::bail;
 
-/// A part of the labs, such as 2C. Lab 1 is one part, without a letter, and so is lab 2 of 2025.
+/// A part of the labs, such as 2C. Lab 1, and lab 2 of 2025, are each one part without a letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Part {
     lab: u8,

@@ -1,4 +1,5 @@
-//! The applications of lab 1's checks. Some look at the processes beside them, some sleep, and one ends its process.
+//! The applications of lab 1's checks. Some count the workers that run in parallel, some sleep, and
+//! one crashes its process.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +9,7 @@ use std::time::Duration;
 
 use super::LabApplication;
 
-/// What the plug-ins of the course are called here.
+/// The course's plug-ins, with their names.
 pub(super) const APPLICATIONS: [LabApplication; 8] = [
     LabApplication { name: "wc", map: words, reduce: count },
     LabApplication { name: "indexer", map: index, reduce: list },
@@ -59,7 +60,8 @@ fn join(_: &str, mut values: Vec<String>) -> String {
     values.join(" ")
 }
 
-/// Counts the processes that are in the same phase now: each shows itself by a file for a second.
+/// Counts the processes that are in the same phase now. Each process announces itself with a file
+/// that it keeps for a second.
 fn count_beside(phase: &str) -> usize {
     let prefix = format!("mr-worker-{phase}-");
     let own = format!("{prefix}{}", process::id());
@@ -130,7 +132,7 @@ fn lengths(file: &str, content: &str) -> Vec<(String, String)> {
     ]
 }
 
-/// Ends the process in a third of all cases, and sleeps in another.
+/// Ends the process in a third of all calls, and sleeps in another third.
 fn crash() {
     match fastrand::u32(0..1000) {
         0..330 => process::exit(1),

@@ -17,25 +17,25 @@ const COORDINATOR: &str = "coordinator";
 
 /// As in the labs.
 const REDUCES: usize = 10;
-/// Where the processes of a check meet.
+/// The path at which the workers find the coordinator.
 const SOCKET: &str = "mr-socket";
-/// How often processes are looked at.
+/// The time between two polls of a process.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// A check under way.
 pub(crate) struct Check {
-    /// Its name, for the processes that it starts.
+    /// The name of the test, which the check passes to the processes that it starts.
     test: String,
     folder: tempfile::TempDir,
     files: Vec<String>,
     application: &'static LabApplication,
-    /// No process runs longer.
+    /// All processes must have ended by this time.
     deadline: Instant,
 }
 
 impl Check {
-    /// Begins the check of `application`, which may take `limit`. In a process that the check has started, this plays its part, and
-    /// does not return.
+    /// Begins the check of `application`, with the time limit `limit`. In a process that the check
+    /// has started, this function runs the coordinator or the worker, and does not return.
     pub(crate) fn begin(application: &str, limit: Duration) -> Self {
         if let Ok(role) = env::var(ROLE) {
             play(&role);
@@ -56,7 +56,7 @@ impl Check {
         Process { child: child.expect("the program starts again"), deadline: self.deadline }
     }
 
-    /// Starts the coordinator, and waits until workers can come.
+    /// Starts the coordinator, and waits until workers can connect.
     pub(crate) fn coordinator(&self) -> Process {
         let mut coordinator = self.start(COORDINATOR);
         while !self.is_listening() {
@@ -108,7 +108,7 @@ fn named(name: &str) -> &'static LabApplication {
     APPLICATIONS.iter().find(|a| a.name == name).unwrap_or_else(|| panic!("no application {name}"))
 }
 
-/// What a process that a check has started does.
+/// Runs the coordinator or a worker, in a process that a check has started.
 fn play(role: &str) {
     let socket = Path::new(SOCKET);
     if role != COORDINATOR {
@@ -123,7 +123,7 @@ fn play(role: &str) {
     chosen().coordinate(socket, &files, REDUCES);
 }
 
-/// The lines that one process makes.
+/// The output lines of a sequential run of `application`.
 fn sequential(folder: &Path, files: &[String], application: &LabApplication) -> Vec<String> {
     let mut values: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for file in files {
@@ -141,14 +141,14 @@ fn sequential(folder: &Path, files: &[String], application: &LabApplication) -> 
     lines
 }
 
-/// A process of a check. Dropped, it is killed.
+/// A process of a check. Dropping this value kills the process.
 pub(crate) struct Process {
     child: Child,
     deadline: Instant,
 }
 
 impl Process {
-    /// Whether it has ended, and how. Fails if it should have long ago.
+    /// The exit status, if the process has ended. Fails if the process runs past its deadline.
     pub(crate) fn ended(&mut self) -> Option<ExitStatus> {
         let status = self.child.try_wait().expect("it is a child of this process");
         assert!(
@@ -171,7 +171,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended.
+        // The process may have ended already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

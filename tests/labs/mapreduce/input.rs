@@ -1,4 +1,4 @@
-//! Eight texts of the sizes that the course's have, made anew for each check, the same each time.
+//! Generates eight texts with the sizes of the course's texts. Every check gets the same texts.
 
 use std::fs;
 use std::path::Path;

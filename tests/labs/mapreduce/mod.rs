@@ -1,7 +1,8 @@
-//! What the checks of lab 1 test, as a trait, and the course's applications.
+//! The trait through which the checks of lab 1 test a MapReduce, and the course's applications.
 //!
-//! Every coordinator and every worker is a process of its own. To put yours under the checks, implement [`LabMapReduce`]
-//! beside [`ours`], add it to [`IMPLEMENTATIONS`], and set `OARLOCK_MAPREDUCE` to its name.
+//! Every coordinator and every worker is a process of its own. To test your own MapReduce,
+//! implement [`LabMapReduce`] beside [`ours`], add it to [`IMPLEMENTATIONS`], and set
+//! `OARLOCK_MAPREDUCE` to its name.
 
 mod applications;
 mod check;
@@ -12,11 +13,12 @@ use std::path::Path;
 
 pub(crate) use check::{Check, wait_for_first};
 
-/// The two programs of lab 1. They run in the folder of the input files and write `mr-out-Y` there, a `key value` line for each
-/// key.
+/// The two programs of lab 1. They run in the folder of the input files and write `mr-out-Y` there,
+/// with a `key value` line for each key.
 pub(crate) trait LabMapReduce: Sync {
-    /// `mrcoordinator`: returns when the job of these files, a map task each, is done. It listens at `socket`, or
-    /// leaves its address there; workers begin when that path exists.
+    /// `mrcoordinator`: runs a job with one map task for each of `files`, and returns when the job
+    /// is done. The coordinator listens at `socket`, or writes its address to that path. The
+    /// workers start once the path exists.
     fn coordinate(&self, socket: &Path, files: &[String], n_reduce: usize);
 
     /// `mrworker`: does tasks until the job is done.
@@ -27,9 +29,9 @@ pub(crate) trait LabMapReduce: Sync {
 #[derive(Clone, Copy)]
 pub(crate) struct LabApplication {
     pub(crate) name: &'static str,
-    /// Of a file's name and its content.
+    /// The map function, which takes a file's name and its content.
     pub(crate) map: fn(&str, &str) -> Vec<(String, String)>,
-    /// Of a key and all its values.
+    /// The reduce function, which takes a key and all its values.
     pub(crate) reduce: fn(&str, Vec<String>) -> String,
 }
 

@@ -13,7 +13,7 @@ use oarlock_mapreduce::job::{
 
 use super::{LabApplication, LabMapReduce};
 
-/// A worker whose coordinator is gone waits for another so long.
+/// How long a worker whose coordinator is gone waits for another one.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 pub(super) struct Ours;
@@ -49,7 +49,7 @@ impl LabMapReduce for Ours {
     }
 
     fn work(&self, socket: &Path, application: LabApplication) {
-        // Without it, the job is done.
+        // The coordinator removes this file when the job is done.
         let Ok(address) = fs::read_to_string(socket) else { return };
         let files = Files::Shared(".".into());
         let options =

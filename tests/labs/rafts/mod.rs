@@ -12,14 +12,14 @@ use std::env;
 
 use crate::harness::{Make, RaftCluster, Setup, make};
 
-/// Names the Raft under test.
+/// The variable that names the Raft under test.
 const VARIABLE: &str = "OARLOCK_RAFT";
-/// The one that is tested unless another is asked for.
+/// The Raft that is tested by default.
 const OARLOCK: &str = "oarlock";
-/// The one that must fail.
+/// The Raft that is wrong on purpose, and must fail some suites.
 const TOY: &str = "toy";
 
-/// Each with its name.
+/// The implementations, each with its name.
 const RAFTS: &[(&str, Make)] = &[
     (OARLOCK, make::<oarlock_raft::Raft>),
     (TOY, make::<toy::Toy>),

@@ -1,4 +1,4 @@
-//! Oarlock's Raft, as the suites ask for it.
+//! Adapts Oarlock's Raft to the interface of the suites.
 
 use std::sync::Arc;
 

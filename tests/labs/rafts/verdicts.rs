@@ -1,10 +1,10 @@
-//! Whether the suites tell a Raft from something like it: they are run on the [toy](super::toy),
-//! each verdict in a process of its own, and must find what is missing and nothing else.
+//! Checks that the suites detect a wrong Raft. They run on the [toy](super::toy), in a separate
+//! process for each verdict, and must find the toy's defects and nothing else.
 
 use std::env;
 use std::process::{Command, Output};
 
-/// What the toy can do: elect leaders, and replicate.
+/// Tests that the toy passes: it elects leaders, and replicates.
 const PASSED: [&str; 4] = [
     "raft_2a::initial_election_2a",
     "raft_2a::re_election_2a",
@@ -12,8 +12,8 @@ const PASSED: [&str; 4] = [
     "raft_2b::fail_agree_2b",
 ];
 
-/// What it cannot, and what the suites say of it: servers that have forgotten the log agree on
-/// something else at an index that was committed; and nothing is ever persisted.
+/// Tests that the toy fails, each with its expected message. Servers that have forgotten the log
+/// agree on another command at a committed index, and nothing is ever persisted.
 const FAILED: [(&str, &str); 4] = [
     ("raft_2c::persist1_2c", "at index 1 S"),
     ("raft_2d::snapshot_basic_2d", "no server has persisted a snapshot"),

@@ -308,7 +308,7 @@ fn unreliable3_4b() {
     cluster.end();
 }
 
-/// `TestChallenge1Delete`: a group deletes the shards that it has handed over.
+/// `TestChallenge1Delete`: a group deletes the shards that have moved to another group.
 #[test]
 fn challenge1_delete_4b() {
     const BYTES_MAX: u64 = 117_000;

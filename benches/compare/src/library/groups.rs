@@ -14,10 +14,10 @@ use crate::table::say;
 
 /// The numbers of groups that are compared with one group.
 const COUNTS: [usize; 2] = [2, 4];
-/// The numbers of callers of each group.
+/// The numbers of callers per group that are measured.
 const CALLERS: [u64; 3] = [1, 4, 16];
 
-/// Commands a second of one group, and of several at once.
+/// Returns a table of the commands per second of one group, and of several groups that run at once.
 pub fn groups(plan: Plan, parent: &Path) -> String {
     let mut text = String::new();
     say(&mut text, &machine());
@@ -48,7 +48,8 @@ pub fn groups(plan: Plan, parent: &Path) -> String {
     text
 }
 
-/// Commands a second of all groups of each side, for each round.
+/// Runs the sides in turn; a side is a set of groups that run at once. Returns each side's total
+/// commands per second in each round.
 fn take_turns(plan: Plan, callers: u64, sides: &mut [Vec<Contender>]) -> Vec<Vec<f64>> {
     let mut rates = vec![Vec::new(); sides.len()];
     // The first round warms up.

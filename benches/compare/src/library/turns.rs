@@ -82,7 +82,7 @@ impl Contender {
     }
 }
 
-/// Commands a second of each contender, for each round.
+/// Returns each contender's commands per second in each round.
 pub fn run(plan: Plan, load: Load, contenders: &mut [Contender]) -> Vec<Vec<f64>> {
     let mut rates = vec![Vec::new(); contenders.len()];
     // The first round warms up.

@@ -13,7 +13,7 @@ use super::table::{Key, Sorted};
 use crate::engine::input::Warning;
 use crate::engine::runs::{FileCursor, Merge, Records, RunReader, read_number, write_number};
 
-/// Of a run in memory, every so many keys one is sampled to choose the bounds of the ranges.
+/// To choose the bounds of the ranges, one in this many keys of a run in memory is sampled.
 const KEYS_PER_SAMPLE: usize = 512;
 
 /// A range spans at most this many samples for each run. That keeps a range's result small, and

@@ -13,7 +13,7 @@ const WINDOW_BYTES_MAX: u64 = 2 << 30;
 /// A block decompresses to this size at most.
 const BLOCK_BYTES_MAX: usize = 128 << 10;
 
-/// While the window fills, free memory is checked after each so many blocks (16 MiB).
+/// While the window fills, free memory is checked once per this many blocks (16 MiB).
 const BLOCKS_PER_MEMORY_CHECK: usize = 128;
 
 /// A reader of the decompressed frames. Sound data that it cannot read give an error of the kind

@@ -42,7 +42,7 @@ pub enum AttemptState {
     Done,
     /// The user's code failed.
     Failed,
-    /// Its worker is gone, or its own files are, or the files that it needed to read.
+    /// Its worker is gone, or its output files or input files are lost.
     Lost,
     /// It ended after another attempt had finished the task.
     Late,
@@ -105,7 +105,7 @@ impl Task {
         self.attempts_in(AttemptState::Failed).count()
     }
 
-    /// How long the attempt took that finished the task.
+    /// The duration of the attempt that finished the task.
     pub(super) fn duration(&self) -> Option<Millis> {
         let (_, attempt) = self.attempts_in(AttemptState::Done).next()?;
         Some(attempt.ended?.saturating_sub(attempt.began))
@@ -150,8 +150,8 @@ impl Task {
         }
     }
 
-    /// Marks all attempts as lost, except for the one that finished the task if `keeps_result` is
-    /// set. The attempts keep their numbers, which name their files.
+    /// Marks all attempts as lost. With `keeps_result`, the attempt that finished the task stays
+    /// done. The attempts keep their numbers, which name their files.
     pub(super) fn forget_attempts(&mut self, now: Millis, keeps_result: bool) {
         for attempt in &mut self.attempts {
             if !(keeps_result && attempt.outcome == AttemptState::Done) {

@@ -49,7 +49,7 @@ impl LabRaft for Toy {
         apply_ch: Sender<ApplyMsg>,
         seed: u64,
     ) -> Self {
-        // What a predecessor knew is lost, and so will be what this one learns.
+        // The toy neither loads the state of its predecessor nor persists its own.
         drop(persister);
         let n = ends.len();
         let state = Mutex::new(State::new(me, n, seed));
@@ -109,7 +109,7 @@ impl Toy {
 }
 
 impl Shared {
-    /// Changes the state, and wakes everybody.
+    /// Changes the state, and wakes all threads of the peer.
     fn step<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let result = change(&mut self.state.lock());
         self.changed.notify_all();
@@ -129,7 +129,8 @@ impl Shared {
         None
     }
 
-    /// Calls `peer`, and returns at once; a reply, if one comes, is handed in with the arguments.
+    /// Calls `peer`, and returns at once. If a reply arrives, it is passed to the state together
+    /// with the call's arguments.
     fn call<A: Wire + Send + 'static, R: Wire>(
         self: &Arc<Self>,
         peer: usize,
@@ -157,7 +158,7 @@ fn ticker(shared: &Arc<Shared>) {
     }
 }
 
-/// Sends `peer` what it should know, whenever this peer leads.
+/// Sends entries and heartbeats to `peer`, whenever this peer leads.
 fn sender(shared: &Arc<Shared>, peer: usize) {
     while let Some(args) = shared.take(|state| state.append_due(peer)) {
         shared.call(peer, APPEND_ENTRIES, args, move |state, args, reply| {
@@ -166,7 +167,7 @@ fn sender(shared: &Arc<Shared>, peer: usize) {
     }
 }
 
-/// Delivers what is committed, in order.
+/// Delivers the committed entries, in order.
 fn applier(shared: &Arc<Shared>, apply_ch: &Sender<ApplyMsg>) {
     let mut last_applied = 0;
     while let Some(entries) = shared.take(|state| state.apply_due(last_applied)) {

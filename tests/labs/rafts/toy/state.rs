@@ -15,7 +15,7 @@ const HEARTBEAT: Duration = Duration::from_millis(100);
 /// seconds that the labs give them.
 const ELECTION_TIMEOUT_MS: (u64, u64) = (600, 1200);
 
-/// Work for a thread; without any, the time to look again, if there is one.
+/// Work for a thread. The error means that there is none, and may hold the time to look again.
 pub(super) type Due<T> = Result<T, Option<Instant>>;
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -63,7 +63,7 @@ impl Wire for AppendEntriesArgs {
     const MAX_BYTES: usize = 16 << 20;
 }
 
-/// The state of a peer. Only who holds the lock gets at it.
+/// The state of a peer. A thread must hold the lock to use it.
 pub(super) struct State {
     me: usize,
     random: Random,
@@ -75,7 +75,7 @@ pub(super) struct State {
     pub(super) commit_index: Index,
     pub(super) role: Role,
     election_deadline: Instant,
-    /// What a leader knows of each peer; at its own place, nothing of use.
+    /// The leader's progress record for each peer. The leader's own record is unused.
     peers: Vec<Progress>,
 }
 
@@ -90,10 +90,10 @@ pub(super) enum Role {
 struct Progress {
     next_index: Index,
     match_index: Index,
-    /// The commit index it was told last.
+    /// The commit index that was last sent to the peer.
     told_commit: Index,
-    /// Whether it has answered since the last message to it. If not, the heartbeat brings the next
-    /// try: before that, the same entries would only travel twice.
+    /// Whether the peer has answered the last message to it. If not, the leader waits for the next
+    /// heartbeat, because an earlier retry would only send the same entries twice.
     answered: bool,
     heartbeat_at: Instant,
 }
@@ -137,7 +137,7 @@ impl State {
         leads
     }
 
-    /// The entries behind `last_applied` that may be applied.
+    /// The entries after `last_applied` that may be applied.
     pub(super) fn apply_due(&self, last_applied: Index) -> Due<Vec<LogEntry>> {
         let entries = &self.log[last_applied as usize + 1..=self.commit_index as usize];
         if entries.is_empty() { Err(None) } else { Ok(entries.to_vec()) }
@@ -206,7 +206,7 @@ impl State {
         self.peers.fill(progress);
     }
 
-    /// Follows, in `term` or in the present one if that is as late.
+    /// Becomes a follower, in `term` or in the current term, whichever is later.
     fn follow(&mut self, term: Term) {
         if term > self.current_term {
             self.current_term = term;
@@ -267,7 +267,7 @@ impl State {
         }
         let last_new = (prev + args.entries.len()) as Index;
         for (index, entry) in (prev + 1..).zip(args.entries) {
-            // What agrees stays: the message may be late, and the log may have grown since.
+            // Matching entries stay: the message may be late, and the log may have grown since.
             if self.log.get(index).is_none_or(|ours| ours.term != entry.term) {
                 self.log.truncate(index);
                 self.log.push(entry);
@@ -277,7 +277,8 @@ impl State {
         AppendEntriesReply { term: self.current_term, success: true, try_from: last_new + 1 }
     }
 
-    /// Where a leader whose log differs at `prev` should go on: a whole term back, not one entry.
+    /// The index at which a leader whose log differs at `prev` should retry: a whole term back, not
+    /// one entry.
     fn first_to_try(&self, prev: usize) -> Index {
         let Some(differs) = self.log.get(prev) else { return self.last_index() + 1 };
         let of_that_term = self.log[..prev].iter().rev().take_while(|e| e.term == differs.term);
@@ -311,7 +312,8 @@ impl State {
         }
     }
 
-    /// Commits what a majority has, if it is of this term (section 5.4.2).
+    /// Commits the entries that a majority has, if the last of them is of this term (section
+    /// 5.4.2).
     fn advance_commit(&mut self) {
         let mut reached: Vec<Index> = self.peers.iter().map(|peer| peer.match_index).collect();
         reached[self.me] = self.last_index();

@@ -116,7 +116,7 @@ impl Checker<'_> {
     }
 }
 
-/// Who starts a program file. Only the shell can run a script that has no `#!` line.
+/// How a program file is started. Only the shell can run a script that has no `#!` line.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Started {
     Directly,

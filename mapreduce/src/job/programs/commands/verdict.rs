@@ -118,12 +118,12 @@ impl Judge {
         Err(CommandFailure { status, messages, hint })
     }
 
-    /// The last watched stage whose exit code means that lines may have been lost, and that code.
+    /// The last watched stage that may have lost lines, judging by its exit code, with that code.
     fn failed_stage(&self, stderr: &Stderr) -> Option<(&WatchedStage, i32)> {
         let is_quiet = stderr.messages.is_empty();
         let is_harmless = |stage: &WatchedStage, code| match code {
             CODE_SIGPIPE => true,
-            // A script that dies of an exception also ends with 1, but it says why.
+            // A script that dies of an exception also ends with 1, but it prints a message.
             CODE_ONE => is_quiet || GREPS.contains(&stage.program.as_str()),
             CODE_XARGS => is_quiet && stage.program == "xargs",
             _ => false,
