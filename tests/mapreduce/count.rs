@@ -67,7 +67,9 @@ fn a_result_in_a_file_is_whole_and_replaces_another_only_by_force() {
     let bad = ["count", "a", "bad", "--json", ".", "--output", "result", "--force"];
     refused(folder.path(), &bad);
     assert_eq!(read(), "a\t1\n");
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).expect("it is ours");
     printed(folder.path(), &["count", "a", "a", "--output", "result", "--force"]);
+    assert_eq!(mode("result") & 0o777, 0o600);
     assert_eq!(read(), "a\t2\n");
     printed(folder.path(), &["count", "a", "--output", "."]);
     assert_eq!(fs::read(folder.path().join("mr-out-0")).expect("the result"), b"a\t1\n");

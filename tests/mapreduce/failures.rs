@@ -73,6 +73,46 @@ fn finished_map_tasks_survive_a_failing_reducer_but_not_a_change_of_their_script
 }
 
 #[test]
+fn finished_map_tasks_are_not_reused_once_a_pattern_or_a_variable_gives_something_else() {
+    for (map, changed_file, expected) in [
+        ("cat lists/*.txt", "lists/a.txt", "b\n"),
+        ("cat lists/*.txt", "lists/new.txt", "a\nb\n"),
+        ("for f in lists/*.txt; do cat $f; done", "lists/a.txt", "b\n"),
+        ("cat \"$LISTS\"/a.txt", "lists/a.txt", "b\n"),
+        ("grep -fpat", "pat", "b\n"),
+        ("echo $TAG", "unused", "new\n"),
+        ("cat lists/*.txt", "unused", "a\n"),
+    ] {
+        let folder = Folder::new();
+        folder.write("in", "a\nb\n");
+        folder.write("lists/a.txt", "a\n");
+        folder.write("pat", "a\n");
+        let run = |reduce, tag| {
+            let job =
+                ["run", "--map", map, "--reduce", reduce, "--reducers", "1", "in", "-o", "out"];
+            let output = folder.command(&job).env("TAG", tag).env("LISTS", "lists").output();
+            String::from_utf8(output.unwrap().stderr).unwrap()
+        };
+
+        assert!(run("exit 3", "old").contains("are kept"), "{map}");
+        folder.write(changed_file, "b\n");
+        let remarks = run("cat", "new");
+        assert_eq!(folder.parts("out"), expected, "{map}: {remarks}");
+        let is_reused = expected == "a\n";
+        assert_eq!(remarks.contains("remove .out.job to start over"), is_reused, "{remarks}");
+    }
+}
+
+#[test]
+fn an_empty_command_is_refused() {
+    let folder = folder();
+    for commands in [["--map", "", "--reduce", "cat"], ["--map", "cat", "--reduce", " "]] {
+        let error = refused(folder.path(), &[&["run", "in"], &commands[..]].concat());
+        assert!(error.contains("it is empty"), "{error}");
+    }
+}
+
+#[test]
 fn sigterm_stops_a_job_whose_standard_input_is_still_open() {
     let folder = Folder::new();
     let mut command = folder.command(&["run", "--map", "cat", "-", "--output", "out"]);

@@ -84,6 +84,12 @@ fn the_output_is_never_read_as_input() {
 
     let error = refused(folder.path(), &["count", "in/a", "-o", "in/a", "--force"]);
     assert!(error.contains("in/a is both input and output"), "{error}");
+
+    let mut command = mr(folder.path(), &["count", "-o", "in/result", "--force"]);
+    let output =
+        command.stdin(File::open(&result).expect("the result")).output().expect("it starts");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("in/result is both input and output"));
+    assert_eq!(read(), "apple\t1\napple\t1\n");
 }
 
 #[test]

@@ -74,19 +74,49 @@ fn no_row_of_a_large_table_is_lost_with_its_header() {
 }
 
 #[test]
-fn many_small_files_share_processes_only_if_the_result_is_the_same() {
+fn many_small_files_share_processes_only_if_that_is_known_to_be_right_or_asked_for() {
     let folder = Folder::new();
     for number in 0..200 {
-        folder.write(&format!("in/{number}"), "head\nrow");
+        folder
+            .write(&format!("in/{number}"), if number == 77 { "head\nERROR" } else { "head\nrow" });
     }
+    let job = |map| ["run", "--map", map, "--reduce", "uniq -c", "--reducers", "1", "in"];
+    let words = |text: String| text.split_whitespace().collect::<Vec<_>>().join(" ");
 
-    let shared =
-        ["run", "--map", "echo >>starts; cat", "--reduce", "uniq -c", "--reducers", "1", "in"];
-    let counts = folder.output(&shared);
-    assert_eq!(counts.split_whitespace().collect::<Vec<_>>(), ["200", "head", "200", "row"]);
+    assert_eq!(words(folder.output(&job("cat"))), "1 ERROR 200 head 199 row");
+    assert_eq!(folder.remarks(&[&job("cat")[..], &["--timeline", "who.html"]].concat()), "");
+    assert!(!folder.read("who.html").contains("map 1:"), "one task reads all files");
+
+    let numbered = folder.run(&job("grep -n ERROR"));
+    assert_eq!(words(String::from_utf8(numbered.stdout).unwrap()), "1 2:ERROR");
+    assert!(String::from_utf8_lossy(&numbered.stderr).contains("--split lines"));
+
+    folder.output(&[&job("echo >>starts; cat")[..], &["--split", "lines"]].concat());
     assert!(folder.read("starts").len() < 10);
 
-    assert_eq!(folder.output(&["run", "--map", "tail -n +2", "--reduce", "wc -l", "in"]), "200\n");
+    assert_eq!(folder.remarks(&job("grep row")), "");
+    folder.write("in/0", &format!("{}\0\n", "head\n".repeat(5000)));
+    assert_eq!(words(folder.output(&job("grep row"))), "198 row");
+}
+
+#[test]
+fn options_for_keys_that_cannot_work_draw_a_warning() {
+    let folder = Folder::new();
+    folder.write("in", "a,1,x\nb,2,y\n");
+    let remarks = |options: &str| {
+        let job = ["run", "--map", "cat", "--reduce", "cat", "in"];
+        folder.remarks(&job.into_iter().chain(options.split(' ')).collect::<Vec<_>>())
+    };
+
+    for options in ["--key-fields 2", "--partition-key 1,1"] {
+        assert!(remarks(options).contains("--key-separator"), "{options}");
+    }
+    assert!(remarks("--key-separator , --sort-key 2,2n").contains("--sort-key 1,1 first"));
+    for options in
+        ["--key-fields 2", "--partition-key 2,2 --sort-key 2,2", "--sort-key 1,1r --sort-key 3"]
+    {
+        assert_eq!(remarks(&format!("--key-separator , {options}")), "");
+    }
 }
 
 #[test]

@@ -38,7 +38,7 @@ pub use message::{Description, Recipe};
 pub use programs::{
     Application, Attached, CommandProgram, Commands, Emit, Failure, FieldRange, Index, Input,
     KeyFormat, Mapped, Part, Program, Records, Streaming, TakeRecord, Values, files_used_by,
-    program,
+    program, surroundings_of,
 };
 pub use running::{JobError, JobOptions, Output, Reuse, RunningJob};
 pub use state::JobState;

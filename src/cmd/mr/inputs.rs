@@ -100,15 +100,19 @@ fn refuse_named_outputs(paths: &[PathBuf], outputs: &[&Path]) -> anyhow::Result<
         return Ok(());
     }
 
+    // This link leads to the file that standard input is redirected from, if there is one.
+    let stdin = Path::new("/dev/stdin");
     for path in paths {
+        let path = if path == Path::new(input::STANDARD_INPUT) { stdin } else { path };
         let Ok(canonical) = path.canonicalize() else { continue };
         let is_stdout = stdout.as_ref().is_some_and(|stdout| {
             fs::metadata(path).is_ok_and(|it| it.dev() == stdout.dev() && it.ino() == stdout.ino())
         });
+        let shown = if path == stdin { &canonical } else { path };
         ensure!(
             !is_stdout && !outputs.iter().any(|output| canonical.starts_with(output)),
             "{} is both input and output; leave it out of the input, or write somewhere else",
-            path.display()
+            shown.display()
         );
     }
     Ok(())

@@ -40,7 +40,6 @@ pub fn plan(files: &[InputFile], split_bytes: u64) -> Result<Vec<Split>, Error> 
 #[derive(Clone, Copy, Debug)]
 pub struct Planner {
     split_bytes: u64,
-    file_weight: u64,
     /// The encoding, if the tasks decode their input.
     encoding: Option<Encoding>,
 }
@@ -48,14 +47,7 @@ pub struct Planner {
 impl Planner {
     /// Aims at `split_bytes` of text in each split.
     pub fn new(split_bytes: u64) -> Self {
-        Self { split_bytes: split_bytes.max(1), file_weight: 0, encoding: None }
-    }
-
-    /// Counts each file as at least `bytes` long. A task that starts a process for each file pays
-    /// for the file as well as for its bytes, so many small files should make many tasks.
-    #[must_use]
-    pub fn file_weight(self, bytes: u64) -> Self {
-        Self { file_weight: bytes, ..self }
+        Self { split_bytes: split_bytes.max(1), encoding: None }
     }
 
     /// Plans for tasks that decode their input. A file that does not begin as UTF-8 is not cut, so
@@ -73,7 +65,7 @@ impl Planner {
 
         for file in files {
             for piece in cut(file, self.split_bytes, || self.may_cut(file))? {
-                let weight = piece.work().max(self.file_weight);
+                let weight = piece.work();
                 let is_full = split_weight.saturating_add(weight) > self.split_bytes;
                 if is_full && !split.pieces.is_empty() {
                     splits.push(std::mem::take(&mut split));

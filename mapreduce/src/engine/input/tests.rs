@@ -219,11 +219,10 @@ fn links_are_followed_once_and_skipped_names_are_recorded() {
 
 /// A plan that summed up its split for each file would take minutes here.
 #[test]
-fn many_small_files_are_planned_in_linear_time_and_spread_by_their_weight() {
+fn many_small_files_are_planned_in_linear_time() {
     let file = InputFile { path: "f".into(), bytes: Some(5), packing: Compression::Plain };
     let files = vec![file; 200_000];
     assert_eq!(plan(&files, 1 << 20).unwrap().len(), 1);
-    assert_eq!(Planner::new(1 << 20).file_weight(1 << 10).plan(&files).unwrap().len(), 196);
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod program;
 pub use application::{Application, Emit, Input, Values, program};
 pub use commands::{
     Attached, CommandProgram, Commands, FieldRange, KeyFormat, Streaming, files_used_by,
+    surroundings_of,
 };
 pub use index::Index;
 pub use program::{Failure, Mapped, Part, Program, Records, TakeRecord};

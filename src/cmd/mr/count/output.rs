@@ -1,6 +1,6 @@
 //! Writes the result to standard output, or to a file that appears only when it is whole.
 
-use std::fs::Permissions;
+use std::fs::{Metadata, Permissions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -61,6 +61,9 @@ impl Output {
             .permissions(Permissions::from_mode(NEW_FILE_MODE))
             .tempfile_in(folder_of(path))
             .with_context(failed)?;
+        if let Some(replaced) = path.metadata().ok().filter(Metadata::is_file) {
+            file.as_file().set_permissions(replaced.permissions()).with_context(failed)?;
+        }
         write(file.as_file_mut()).with_context(failed)?;
 
         let renamed =

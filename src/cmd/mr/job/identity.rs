@@ -64,8 +64,7 @@ pub(in crate::cmd::mr) struct Identity {
     pub(in crate::cmd::mr) splits: u64,
     pub(in crate::cmd::mr) map: Phase,
     pub(in crate::cmd::mr) reduce: Phase,
-    /// Whether small files share a map process. It is stored because finding it out runs the map
-    /// command.
+    /// Whether small files share a map process.
     pub(in crate::cmd::mr) shares_processes: bool,
 }
 
@@ -83,6 +82,9 @@ pub(in crate::cmd::mr) struct Phase {
     settings: u64,
     /// The files that the commands use, each with its hash.
     files: BTreeMap<String, u64>,
+    /// The variables and the patterns in the commands, each with the hash of its value.
+    #[serde(default)]
+    surroundings: BTreeMap<String, u64>,
 }
 
 impl Phase {
@@ -92,19 +94,33 @@ impl Phase {
     ) -> Self {
         let with_hash = |path: PathBuf| Some((path.to_str()?.to_owned(), hash_file(&path)?));
         let files = files.into_iter().filter_map(with_hash).collect();
-        Self { settings: StableHash::of(settings), files }
+        Self { settings: StableHash::of(settings), files, surroundings: BTreeMap::new() }
+    }
+
+    /// Adds the `values` of the commands' variables and patterns, each with its description.
+    pub(in crate::cmd::mr) fn with_surroundings(
+        mut self,
+        values: impl Iterator<Item = (String, Vec<u8>)>,
+    ) -> Self {
+        self.surroundings.extend(values.map(|(name, value)| (name, StableHash::of(&value))));
+        self
     }
 
     /// How this phase differs from the one with which a job began, in words for the user.
     ///
-    /// A file that only exists now is no difference: the job's commands may have written it.
+    /// A file that only exists now is no difference, unless a pattern matches it: the job's
+    /// commands may have written it.
     pub(in crate::cmd::mr) fn change_since(&self, earlier: &Self) -> Option<String> {
         if self.settings != earlier.settings {
             return Some("the commands or options have changed".to_owned());
         }
-        let mut files = earlier.files.iter();
-        let changed = files.find(|(name, hash)| self.files.get(*name) != Some(hash));
-        changed.map(|(name, _)| format!("{name} has changed"))
+
+        let mut values = earlier.surroundings.keys().chain(self.surroundings.keys());
+        let value =
+            values.find(|&name| self.surroundings.get(name) != earlier.surroundings.get(name));
+        let file =
+            earlier.files.keys().find(|&name| self.files.get(name) != earlier.files.get(name));
+        value.or(file).map(|name| format!("{name} has changed"))
     }
 }
 

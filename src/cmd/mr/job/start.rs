@@ -37,9 +37,11 @@ pub(super) fn start(
     secret: Option<Secret>,
 ) -> anyhow::Result<RunningJob> {
     let mut identity = planned.identity.clone();
-    let reuse = match &mut identity {
-        Some(identity) => reusable_tasks(identity, workspace),
-        None => Some(Reuse::AllTasks),
+    let reuse = if let Some(identity) = &mut identity {
+        reusable_tasks(identity, workspace)
+    } else {
+        announce_reuse("resuming the stopped job", workspace);
+        Some(Reuse::AllTasks)
     };
     // Several coordinators would have to agree on a restart, so they resume only the same job.
     let reuse = reuse.filter(|&reuse| reuse == Reuse::AllTasks || !args.has_peers());
@@ -112,15 +114,24 @@ fn reusable_tasks(identity: &mut Identity, workspace: &Workspace) -> Option<Reus
     identity.map = stopped.map;
 
     if let Some(change) = identity.reduce.change_since(&stopped.reduce) {
-        output::remark(format!("resuming the stopped job, but reducing anew: {change}"));
+        announce_reuse(
+            &format!("resuming the stopped job, but reducing anew: {change}"),
+            workspace,
+        );
         return Some(Reuse::MapTasks);
     }
     identity.reduce = stopped.reduce;
+    announce_reuse("resuming the stopped job", workspace);
+    Some(Reuse::AllTasks)
+}
+
+/// Says `news`, and how to start over: a command may depend on more than the job can see.
+fn announce_reuse(news: &str, workspace: &Workspace) {
     output::remark(format!(
-        "resuming the stopped job; if its commands now give other results, remove {} to start over",
+        "{news}; finished tasks are reused, so if they would now give other results, remove {} to \
+         start over",
         workspace.folder().display()
     ));
-    Some(Reuse::AllTasks)
 }
 
 fn start_over(reason: &str) -> Option<Reuse> {

@@ -15,10 +15,12 @@ use anyhow::{Context as _, anyhow, ensure};
 use oarlock_mapreduce::engine::input::{self, Split};
 use oarlock_mapreduce::job::{
     CommandProgram, Commands, Failure, FieldRange, KeyFormat, Recipe, Streaming, files_used_by,
+    surroundings_of,
 };
 
 use super::inputs;
 use super::job::{self, Identity, JobArgs, JobInput, Phase, PlannedJob, StoppedJob, hash_splits};
+use crate::cmd::shared::process::output;
 use split::SplitMode;
 
 /// All attached files together may have this many bytes, because they travel in one message.
@@ -94,13 +96,20 @@ fn parse_separator(text: &str) -> Result<u8, &'static str> {
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let here = std::env::current_dir().context("the current directory is gone")?;
     args.check(&here)?;
+    if args.reduce.is_some() && !args.keys().sorts_groups_together() {
+        output::remark(format!(
+            "--sort-key does not begin with the fields of the key, so a reducer may not get the lines \
+             of one key together; if it needs that, give --sort-key 1,{} first",
+            args.key_fields
+        ));
+    }
 
     let owned_args = args.clone();
     job::run(&args.job, move |input, stopped| {
         inputs::check_for_commands(&input.files)?;
         match owned_args.resume_numbered(input, stopped, &here)? {
             Some(planned) => Ok(planned),
-            None => owned_args.plan(input, stopped, &here),
+            None => owned_args.plan(input, &here),
         }
     })
 }
@@ -141,30 +150,19 @@ impl Args {
         checked.map_err(|Failure(reason)| anyhow!(reason))
     }
 
-    fn plan(
-        &self,
-        input: &JobInput,
-        stopped: &StoppedJob,
-        here: &Path,
-    ) -> anyhow::Result<PlannedJob> {
+    fn plan(&self, input: &JobInput, here: &Path) -> anyhow::Result<PlannedJob> {
         let (map_files, reduce_files) = self.files_of_phases(here);
+        let surroundings = |command: &String| surroundings_of(command, here);
         let map_settings = (&self.map, &self.combine, self.reducers, self.keys(), self.split);
-        let map = Phase::new(&map_settings, map_files.iter().cloned());
-        let reduce = Phase::new(&self.reduce, reduce_files);
+        let map = Phase::new(&map_settings, map_files)
+            .with_surroundings(self.combine.iter().chain([&self.map]).flat_map(surroundings));
+        let reduce = Phase::new(&self.reduce, reduce_files)
+            .with_surroundings(self.reduce.iter().flat_map(surroundings));
 
-        let shares_processes = match (self.split, stopped) {
-            (SplitMode::Lines, _) => true,
-            (SplitMode::Auto, StoppedJob::Known(stopped))
-                if stopped.input == input.hash && map.change_since(&stopped.map).is_none() =>
-            {
-                stopped.shares_processes
-            }
-            // The trial runs the map command here. Peers must all come to the same decision.
-            (SplitMode::Auto, _) if self.job.has_local_workers() || self.job.has_peers() => {
-                let program = CommandProgram::streaming(Streaming::new(self.commands()), here);
-                split::may_share_processes(input, &self.map, &map_files, &program)
-            }
-            (SplitMode::Auto | SplitMode::Files | SplitMode::Header, _) => false,
+        let shares_processes = match self.split {
+            SplitMode::Lines => true,
+            SplitMode::Auto => split::may_share_processes(input, &self.commands(), here),
+            SplitMode::Files | SplitMode::Header => false,
         };
         let splits = input.spread(&split::plan(input, self.split)?, !shares_processes);
 

@@ -3,16 +3,15 @@
 //! Cutting a large file lets all workers share it, and joining small files saves a process for
 //! each. Both change the result of a command that treats a file's first line specially, or that
 //! asks for the file's name. So by default a table is not cut, and small files are joined only
-//! after a trial has shown that the command gives the same lines either way.
+//! for a command that is known to treat each line by itself.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::io::{BufRead as _, Read as _};
 use std::os::unix::ffi::OsStrExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use oarlock_mapreduce::engine::input::{self, Compression, InputFile, Piece, Split};
-use oarlock_mapreduce::job::CommandProgram;
+use oarlock_mapreduce::job::Commands;
 
 use crate::cmd::mr::job::JobInput;
 use crate::cmd::shared::process::output;
@@ -22,12 +21,6 @@ const SHARING_FILES_MIN: usize = 200;
 
 /// A file is small up to this length.
 const SMALL_FILE_BYTES: u64 = 64 << 10;
-
-/// The number of files that the trial uses.
-const TRIAL_FILES: usize = 6;
-
-/// The end of the names of the variables that tell a map command which file it reads.
-const FILE_VARIABLE: &str = "map_input_file";
 
 const TABLE_EXTENSIONS: [&str; 4] = ["csv", "tsv", "tab", "psv"];
 const TABLE_DELIMITERS: [char; 4] = [',', '\t', ';', '|'];
@@ -42,8 +35,8 @@ const COLUMN_NAME_BYTES_MAX: usize = 64;
 /// The value of `--split`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Serialize)]
 pub(super) enum SplitMode {
-    /// Cut large files, except for tables with a header; join many small files if a trial shows that
-    /// the map command writes the same lines
+    /// Cut large files, except for tables with a header; join many small files if the map command
+    /// is a plain pipeline of cat, cut, grep and tr
     Auto,
     /// Any lines: cut large files, and join small ones
     Lines,
@@ -152,65 +145,41 @@ fn has_header(text: &str) -> bool {
     })
 }
 
-/// Finds out whether many small files may share a process of the map command `map`, which uses the
-/// files `scripts`.
-pub(super) fn may_share_processes(
-    input: &JobInput,
-    map: &str,
-    scripts: &BTreeSet<PathBuf>,
-    program: &CommandProgram,
-) -> bool {
+/// Whether the input has many small files, and they may share processes of the map command, which
+/// runs in `here`. If they may not, tells the user how to ask for it.
+pub(super) fn may_share_processes(input: &JobInput, commands: &Commands, here: &Path) -> bool {
     let is_small = |file: &&InputFile| matches!(file.bytes, Some(1..=SMALL_FILE_BYTES));
-    let small: Vec<_> = input.files.iter().filter(is_small).collect();
-    if small.len() < SHARING_FILES_MIN {
+    let count = input.files.iter().filter(is_small).count();
+    if count < SHARING_FILES_MIN {
         return false;
     }
 
-    let asks_for_file = |script: &PathBuf| {
-        fs::read_to_string(script).is_ok_and(|source| source.contains(FILE_VARIABLE))
+    // A zero byte makes `grep` drop the rest of its input, which would include the later files.
+    let is_safe_for_grep = |file: &InputFile| {
+        file.bytes <= Some(SMALL_FILE_BYTES) && has_zero_byte(file) == Some(false)
     };
-    let sample: Vec<_> = small.iter().copied().step_by(small.len().div_ceil(TRIAL_FILES)).collect();
-    let may_share = !map.contains(FILE_VARIABLE)
-        && !scripts.iter().any(asks_for_file)
-        && passes_trial(&sample, program) == Some(true);
-
-    let count = small.len();
-    output::remark(if may_share {
-        format!(
-            "{count} small files share map processes, as a trial on {} of them gave the same lines; \
-             --split files gives each its own",
-            sample.len()
-        )
-    } else {
-        format!(
-            "{count} small files get a map process each, as the result may depend on that; \
-             --split lines is faster if it does not"
-        )
-    });
+    let may_share = commands.maps_each_line_alone(here)
+        && (!commands.map.contains("grep") || input.files.iter().all(is_safe_for_grep));
+    if !may_share {
+        output::remark(format!(
+            "{count} small files get a map process each; if the map command treats each line by \
+             itself, --split lines is faster"
+        ));
+    }
     may_share
 }
 
-/// Whether the map command writes the same lines, in any order, for `files` in one process as in a
-/// process for each. `None` if a run fails.
-fn passes_trial(files: &[&InputFile], program: &CommandProgram) -> Option<bool> {
-    let mut joined_input = Vec::new();
-    let mut separately = Vec::new();
-    for file in files {
-        let text = read_head(file, u64::MAX)?;
-        separately.extend(program.try_map(&text, Some(&file.path))?);
-
-        joined_input.extend_from_slice(&text);
-        if text.last().is_some_and(|&last| last != b'\n') {
-            joined_input.push(b'\n');
+/// Whether the text of `file` has a zero byte. `None` if it cannot be read.
+fn has_zero_byte(file: &InputFile) -> Option<bool> {
+    let mut text = whole_piece(file).open().ok()?;
+    loop {
+        let bytes = text.fill_buf().ok()?;
+        if bytes.is_empty() || bytes.contains(&0) {
+            return Some(!bytes.is_empty());
         }
+        let length = bytes.len();
+        text.consume(length);
     }
-    let mut together = program.try_map(&joined_input, None)?;
-
-    separately.sort_unstable();
-    together.sort_unstable();
-    // No output proves little: a filter on a table may have dropped the repeated headers by chance.
-    let is_conclusive = !together.is_empty() || !files.iter().any(|file| is_table(file));
-    Some(is_conclusive && separately == together)
 }
 
 #[cfg(test)]

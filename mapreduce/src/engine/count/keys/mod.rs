@@ -175,7 +175,7 @@ impl Keys {
                 fields::find(block.text(), *number, *delimiter, spans);
             }
             Self::Csv { .. } => suspect = csv::find(block, spans),
-            Self::Json { path } => json::find(block, path, spans)?,
+            Self::Json { path } => suspect = json::find(block, path, spans)?,
         }
         Ok(Found { span_numbers: spans.len(), suspect })
     }

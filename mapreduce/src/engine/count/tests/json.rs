@@ -73,3 +73,9 @@ fn broken_json_is_refused_with_its_line() {
     check_refused(json("a"), "[\n{\n\"a\":1,\n\"b\":x\n}]", "line 4: it is not JSON");
     check_refused(json("a"), "// today\n{\"a\":1}\n", "line 1: it is not JSON");
 }
+
+#[test]
+fn a_value_in_place_of_an_array_draws_a_warning() {
+    let text = "{\"t\":[\"a\"]}\n{\"t\":null}\n{\"t\":\"a\"}\n";
+    check_warned(json("t.[]"), text, "a\t1 null\t2", "line 3: the path has `[]`");
+}

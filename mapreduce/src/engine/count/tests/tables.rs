@@ -154,3 +154,15 @@ fn doubtful_tables_are_counted_with_a_warning() {
     check(csv("city"), "name,city\nEve,Oslo,\nBob,Oslo,,\r\n", "Oslo\t2");
     check(csv("city"), "\n\n", "");
 }
+
+#[test]
+fn a_quote_that_swallows_rows_draws_a_warning() {
+    // The padding moves the second quote across the border between two vectors.
+    for padding in (0..70).map(|length| "x".repeat(length)) {
+        for note in ["\"small", "\"small\""] {
+            let table = format!("id,note,city\n1,\"big{padding},Oslo\n2,x,Rome\n3,{note},Oslo\n");
+            check_warned(csv("city"), &table, "Oslo\t1", "line 2: a quoted field begins here");
+        }
+    }
+    check(csv("city"), "city,note\r\nOslo,\"a\"\"\nb\"\r\nOslo,\"c\"d\r\n", "Oslo\t2");
+}

@@ -51,6 +51,9 @@ struct Checker<'a> {
 
 impl Checker<'_> {
     fn check(&self, text: &str) -> Result<(), String> {
+        if text.trim().is_empty() {
+            return Err("it is empty; a variable in it may not be set".to_owned());
+        }
         let path = self.folder.join(text);
         if path.is_file() {
             return self.check_file(&path, Started::Directly);

@@ -10,6 +10,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Component, Path, PathBuf};
 
 use super::definition::{Attached, Commands};
+use super::expansions::expanded_files;
 use super::shell::{Script, Word, quote};
 
 /// Each machine has its own files in these folders.
@@ -115,7 +116,8 @@ impl Attachments<'_> {
 }
 
 /// Returns the files that `command` is likely to read when it runs in `folder`: the files that it
-/// names, and, in turn, the files and modules that those scripts mention.
+/// names, also by a pattern or a variable, and, in turn, the files and modules that those scripts
+/// mention.
 ///
 /// A file whose name a script computes is not found.
 pub fn files_used_by(command: &str, folder: &Path) -> BTreeSet<PathBuf> {
@@ -123,6 +125,7 @@ pub fn files_used_by(command: &str, folder: &Path) -> BTreeSet<PathBuf> {
     for word in words_of(command) {
         pending.extend(files_named_by(&word, command, folder).into_iter().map(PathBuf::from));
     }
+    pending.extend(expanded_files(command, folder));
     let written = mentions(command).into_iter().filter(|mention| mention.is_written);
     let written: Vec<_> = written.map(|mention| Path::new(mention.text)).collect();
 
@@ -149,13 +152,14 @@ fn words_of(command: &str) -> Vec<Word> {
     Script::parse(command).map_or_else(whole, |script| script.words)
 }
 
-/// The existing files that `word` names: as a whole, after an `=`, or inside a longer text, as in
-/// `sh -c './m.sh | cat'` and `$(cat words.txt)`.
+/// The existing files that `word` names: as a whole, after an `=`, joined to a short option, or
+/// inside a longer text, as in `sh -c './m.sh | cat'` and `$(cat words.txt)`.
 fn files_named_by(word: &Word, command: &str, folder: &Path) -> BTreeSet<String> {
     let is_file = |name: &&str| folder.join(name).is_file();
     let literal = word.literal.as_deref();
     let option_value = literal.and_then(|literal| Some(literal.split_once('=')?.1));
-    if let Some(name) = literal.into_iter().chain(option_value).find(is_file) {
+    let joined_values = literal.into_iter().flat_map(short_option_values);
+    if let Some(name) = literal.into_iter().chain(option_value).chain(joined_values).find(is_file) {
         return BTreeSet::from([name.to_owned()]);
     }
 
@@ -163,6 +167,14 @@ fn files_named_by(word: &Word, command: &str, folder: &Path) -> BTreeSet<String>
     let inner = inner.filter(|mention| !mention.is_written && !mention.follows_variable);
     let paths = inner.map(|mention| mention.text).filter(|text| text.contains(['.', '/']));
     paths.filter(is_file).map(str::to_owned).collect()
+}
+
+/// The texts that may be the value of a short option in `word`: for `-vfa.txt`, those are `fa.txt`,
+/// `a.txt` and `.txt`.
+fn short_option_values(word: &str) -> impl Iterator<Item = &str> {
+    let options = word.strip_prefix('-').unwrap_or_default();
+    let letters = options.bytes().take_while(u8::is_ascii_alphabetic).count();
+    (1..=letters).map(move |start| &options[start..])
 }
 
 /// The paths that the mentions in `source`, which is the text of `script`, may stand for.
@@ -317,6 +329,7 @@ mod tests {
             (r"./my\ map.sh", "./my map.sh"),
             ("my map.sh", "my map.sh"),
             ("grep --file=m.sh", "m.sh"),
+            ("grep -vfkey", "key"),
             ("cat <m.sh", "m.sh"),
             ("sh -c './m.sh|cat'", "./m.sh"),
             ("awk '{ print key }' \"$(cat m.sh)\"", "m.sh"),

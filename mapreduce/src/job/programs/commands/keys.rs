@@ -87,6 +87,30 @@ fn end_of_field(line: &[u8], separator: u8, number: u32) -> usize {
 }
 
 impl KeyFormat {
+    /// Whether the order of `sort_by` keeps together the lines that have the same key, or those
+    /// that have the same partition fields. Most reducers rely on that.
+    pub fn sorts_groups_together(&self) -> bool {
+        let last_of = |range: &FieldRange| range.last.unwrap_or(u32::MAX);
+        let begins_with = |first: u32, last: u32| {
+            let inside = |range: &&FieldRange| (first..=last).contains(&range.first);
+            let leading: Vec<_> = self.sort_by.iter().take_while(inside).collect();
+            let widths = leading.iter().map(|range| last_of(range).min(last) - range.first + 1);
+            leading.len() == self.sort_by.len()
+                || widths.fold(0, u32::saturating_add) > last - first
+        };
+
+        let partition = self.partition_by.first();
+        begins_with(1, self.key_fields.max(1))
+            || partition.is_some_and(|range| begins_with(range.first, last_of(range)))
+    }
+
+    /// Whether these settings make sense only for lines of several fields.
+    pub(super) fn needs_separator(&self) -> bool {
+        self.key_fields > 1
+            || !self.partition_by.is_empty()
+            || self.sort_by.iter().any(|range| range.first > 1)
+    }
+
     fn key<'a>(&self, line: &'a [u8]) -> &'a [u8] {
         &line[..end_of_field(line, self.separator, self.key_fields)]
     }

@@ -13,14 +13,18 @@
 //! | `shell` | parses a command into pipelines and words |
 //! | `check` | finds commands that cannot run, before the job begins |
 //! | `files` | finds the files that commands use |
+//! | `expansions` | finds the values of the variables and patterns in a command |
+//! | `linewise` | recognises map commands that treat each line by itself |
 
 mod blame;
 mod check;
 mod definition;
+mod expansions;
 mod feed;
 mod files;
 mod keys;
 mod launch;
+mod linewise;
 mod process_groups;
 mod program;
 mod shell;
@@ -28,6 +32,7 @@ mod stderr;
 mod verdict;
 
 pub use definition::{Attached, Commands, Streaming};
+pub use expansions::surroundings_of;
 pub use files::files_used_by;
 pub use keys::{FieldRange, KeyFormat};
 pub use program::CommandProgram;

@@ -86,20 +86,6 @@ impl CommandProgram {
         Ok(Self::new(commands, folder))
     }
 
-    /// Runs the map command on `input`, outside of any task, and returns its lines. `file` is the
-    /// file that the input comes from, if there is exactly one. `None` if the command fails.
-    pub fn try_map(&self, input: &[u8], file: Option<&Path>) -> Option<Vec<Vec<u8>>> {
-        let mut lines = Vec::new();
-        let take = |output: &mut dyn Read| {
-            for_each_line(output, |line| {
-                lines.push(line.to_vec());
-                Ok(())
-            })
-        };
-        self.map.run(&self.groups, file, &mut |to| to.write_all(input), take).ok()?;
-        Some(lines)
-    }
-
     /// Whether the map command was found to fail reproducibly. Then the command or its input must
     /// change, and the job's finished map tasks are of no further use.
     pub fn is_map_faulty(&self) -> bool {
@@ -116,12 +102,14 @@ impl CommandProgram {
         let input = MapInput::new(&self.job, parts);
         let mut scratch = Vec::new();
         let mut sample = BlankKeySample::default();
+        let mut has_separator = false;
         let take = |output: &mut dyn Read| {
             for_each_line(output, |line| {
                 if self.job.is_map_only {
                     return out.add_in_input_order(line);
                 }
                 sample.add(line);
+                has_separator = has_separator || line.contains(&self.job.keys.separator);
                 let (key, value) = self.layout.record(&self.job.keys, line, &mut scratch);
                 out.add(self.job.keys.hash(line), key, value)
             })
@@ -132,7 +120,13 @@ impl CommandProgram {
             Err(error) if parts[0].is_last_try => return Err(self.blame_map(&input, error)),
             Err(error) => return Err(describe(&self.map, error, &input.name())),
         }
-        if sample.is_suspicious() && out.partitions > 1 && self.reducer_needs_keys() {
+        if sample.lines > 0 && !has_separator && self.job.keys.needs_separator() {
+            summary.warn(&format!(
+                "no line of a map process has the separator {:?}, so the options for keys see each \
+                 whole line as one field: --key-separator names another character",
+                char::from(self.job.keys.separator)
+            ));
+        } else if sample.is_suspicious() && out.partitions > 1 && self.reducer_needs_keys() {
             summary.warn(
                 "the lines of the map command have a blank but no tab, so each whole line is a key, \
                  and lines with the same first word may reach different reducers: write a tab after \

@@ -11,13 +11,15 @@ mod split;
 pub use self::header::Column;
 pub(super) use self::header::find_table;
 pub(super) use self::split::replace_lone_returns;
-use self::split::{FieldEnds, each_field, unquoted};
+use self::split::{FieldEnds, each_field, has_swallowed_rows, unquoted};
 use super::lines::{self, without_return};
 use crate::engine::count::block::{Block, CsvLayout, Flaw};
 use crate::engine::simd;
 
 const WIDE_ROW: &str = "this row has more fields than the first row of the table, so its columns \
                         may be shifted; a value that contains the delimiter needs quotes";
+const SWALLOWED_ROWS: &str = "a quoted field begins here, spans lines and has text after its closing \
+                              quote; if a quote is missing, the rows inside it were not counted";
 const SHORT_ROW: &str = "this row ends before the column; such rows were counted as the empty key";
 
 /// Where the last whole row of `text` ends.
@@ -43,7 +45,7 @@ pub(super) fn last_end(text: &[u8], layout: CsvLayout) -> Option<usize> {
 }
 
 /// Appends the span of the counted column in each row of `block`. Returns the first row that is
-/// wider than the header, or too short to have the column.
+/// wider than the header, too short to have the column, or seems to lack a closing quote.
 ///
 /// Blank lines are no rows. Nor are lines of delimiters alone, which is how spreadsheets save an
 /// empty row.
@@ -56,10 +58,13 @@ pub(super) fn find(block: &mut Block, spans: &mut Vec<u32>) -> Option<Flaw> {
     let mut ends = FieldEnds::new(layout.delimiter, on_field);
     simd::scan(text, &mut ends);
 
-    if ends.has_stray_quote {
+    if ends.has_stray_quote || ends.may_have_swallowed_rows() {
         spans.clear();
         picker = ColumnPicker::new(text, layout, spans);
         each_field(text, layout.delimiter, layout.is_padded, |start, end, ends_row| {
+            if has_swallowed_rows(&text[start..end]) {
+                picker.odd_row.get_or_insert((start, SWALLOWED_ROWS));
+            }
             picker.on_field(start, end, ends_row);
             true
         });
@@ -81,7 +86,7 @@ struct ColumnPicker<'a> {
     /// The column of the next field.
     column: usize,
     spans: &'a mut Vec<u32>,
-    /// The offset of the first row that is too wide or too short, and the warning about it.
+    /// The offset of the first row that may have been misread, and the warning about it.
     odd_row: Option<(usize, &'static str)>,
 }
 

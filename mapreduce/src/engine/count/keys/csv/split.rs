@@ -99,6 +99,21 @@ pub(super) fn unquoted(field: &[u8]) -> Vec<u8> {
     text
 }
 
+/// Whether `field` spans lines and has text after its closing quote. Then its opening quote was
+/// probably never closed, and the opening quote of a later row was taken for the closing one.
+pub(super) fn has_swallowed_rows(field: &[u8]) -> bool {
+    let [b'"', inner @ ..] = field.trim_ascii() else { return false };
+    if memchr::memchr(b'\n', inner).is_none() {
+        return false;
+    }
+
+    let mut position = Position::Quoted;
+    inner.iter().any(|&byte| {
+        position = position.after(byte, false);
+        position == Position::Unquoted
+    })
+}
+
 /// Calls `on_field` for each field as [`each_field`] does, but looks at 64 bytes at a time.
 pub(super) struct FieldEnds<F> {
     delimiter: u8,
@@ -112,6 +127,12 @@ pub(super) struct FieldEnds<F> {
     allows_quote: u64,
     /// Whether a quote was found inside an unquoted field. All results are void then.
     pub(super) has_stray_quote: bool,
+    /// 1 if the previous byte was a closing quote.
+    after_closing_quote: u64,
+    /// Not 0 if a line feed was quoted.
+    quoted_line_feeds: u64,
+    /// Whether a closing quote was followed by something else than the end of its field.
+    has_text_after_quote: bool,
 }
 
 impl<F> FieldEnds<F> {
@@ -124,7 +145,15 @@ impl<F> FieldEnds<F> {
             quoted: 0,
             allows_quote: 1,
             has_stray_quote: false,
+            after_closing_quote: 0,
+            quoted_line_feeds: 0,
+            has_text_after_quote: false,
         }
+    }
+
+    /// Whether the text may have a field for which [`has_swallowed_rows`] holds.
+    pub(super) fn may_have_swallowed_rows(&self) -> bool {
+        self.quoted_line_feeds != 0 && self.has_text_after_quote
     }
 }
 
@@ -136,10 +165,17 @@ impl<F: FnMut(usize, usize, bool)> Scan for FieldEnds<F> {
         let mut ends = line_feeds | V::equal(bytes, self.delimiter);
         let allow_quote = ends | quotes;
 
-        if quotes | self.quoted != 0 {
+        if quotes | self.quoted | self.after_closing_quote != 0 {
             let inside = prefix_parity(quotes) ^ self.quoted;
             let opening_quotes = quotes & inside;
             self.has_stray_quote |= opening_quotes & !(allow_quote << 1 | self.allows_quote) != 0;
+
+            let closing_quotes = quotes & !inside;
+            let after_quotes = (closing_quotes << 1 | self.after_closing_quote) & !allow_quote;
+            self.has_text_after_quote |= after_quotes & !V::equal(bytes, b'\r') != 0;
+            self.after_closing_quote = closing_quotes >> 63;
+            self.quoted_line_feeds |= line_feeds & inside;
+
             ends &= !inside;
             self.quoted = 0_u64.wrapping_sub(inside >> 63);
         }

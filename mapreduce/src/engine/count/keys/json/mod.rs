@@ -19,12 +19,21 @@ use crate::engine::count::block::{Block, Flaw, JsonFraming};
 /// The key of a record that lacks the value.
 const NULL: &str = "null";
 
-/// Appends the span of the value at `path` in each record of `block`.
-pub(super) fn find(block: &mut Block, path: &[String], spans: &mut Vec<u32>) -> Result<(), Flaw> {
+const NO_ARRAY: &str = "the path has `[]` where this record has no array; such values were counted \
+                        as `null`";
+
+/// Appends the span of the value at `path` in each record of `block`. Returns the first record that
+/// has another value where the path expects an array.
+pub(super) fn find(
+    block: &mut Block,
+    path: &[String],
+    spans: &mut Vec<u32>,
+) -> Result<Option<Flaw>, Flaw> {
     let text = block.text();
     let framing = block.layout.json;
     // The keys that differ from their text, each with the index of its span.
     let mut rewritten = Vec::new();
+    let mut suspect = None;
 
     for record in Records::new(text, framing) {
         let mut add = |value: Option<&RawValue>| {
@@ -40,13 +49,16 @@ pub(super) fn find(block: &mut Block, path: &[String], spans: &mut Vec<u32>) -> 
         };
         let value = serde_json::from_slice(&text[record.clone()]);
         let followed = value.and_then(|value| path::follow(value, path, &mut add));
-        followed.map_err(|error| flaw(text, record.start, &error))?;
+        let lacks_array = followed.map_err(|error| flaw(text, record.start, &error))?;
+        if lacks_array {
+            suspect.get_or_insert_with(|| Flaw { at: record.start, why: NO_ARRAY.to_owned() });
+        }
     }
 
     for (index, key) in rewritten {
         spans[index..index + 2].copy_from_slice(&block.add(key.as_bytes()));
     }
-    Ok(())
+    Ok(suspect)
 }
 
 /// Whether a record of `block` has a value at `path`, even if that value is `null`.

@@ -14,12 +14,13 @@ pub const EACH_ELEMENT: &str = "[]";
 const ARRAY_DEPTH_MAX: usize = 128;
 
 /// Calls `on_value` for each value at `path` in `record`, and with `None` for each place where the
-/// path leads nowhere.
+/// path leads nowhere. Returns whether [`EACH_ELEMENT`] met a value that is neither an array nor
+/// `null`.
 pub(super) fn follow<'a>(
     record: &'a RawValue,
     path: &[String],
     on_value: &mut impl FnMut(Option<&'a RawValue>) -> serde_json::Result<()>,
-) -> serde_json::Result<()> {
+) -> serde_json::Result<bool> {
     follow_at_depth(record, path, 0, on_value)
 }
 
@@ -28,7 +29,7 @@ fn follow_at_depth<'a>(
     mut path: &[String],
     array_depth: usize,
     on_value: &mut impl FnMut(Option<&'a RawValue>) -> serde_json::Result<()>,
-) -> serde_json::Result<()> {
+) -> serde_json::Result<bool> {
     if array_depth > ARRAY_DEPTH_MAX {
         return Err(serde_json::Error::custom("arrays are nested too deeply"));
     }
@@ -41,8 +42,8 @@ fn follow_at_depth<'a>(
                 let elements: Vec<&RawValue> = serde_json::from_str(text)?;
                 let Ok(index) = step.parse::<usize>() else {
                     let path = if step == EACH_ELEMENT { rest } else { path };
-                    return elements.into_iter().try_for_each(|element| {
-                        follow_at_depth(element, path, array_depth + 1, on_value)
+                    return elements.into_iter().try_fold(false, |lacks_array, element| {
+                        Ok(lacks_array | follow_at_depth(element, path, array_depth + 1, on_value)?)
                     });
                 };
                 elements.get(index).copied()
@@ -50,11 +51,13 @@ fn follow_at_depth<'a>(
             _ => None,
         };
 
-        let Some(inner) = inner else { return on_value(None) };
+        let Some(inner) = inner else {
+            return on_value(None).map(|()| step == EACH_ELEMENT && text != "null");
+        };
         value = inner;
         path = rest;
     }
-    on_value(Some(value))
+    on_value(Some(value)).map(|()| false)
 }
 
 /// Finds the member of an object that has this name. Of several, the last one counts.

@@ -1,0 +1,78 @@
+//! Finds the variables and the patterns of file names in a command, and their present values.
+//!
+//! The same text is a different command once these values change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::env;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::shell::Script;
+
+const WILDCARDS: [char; 3] = ['*', '?', '['];
+
+/// Returns the values that `command` takes from its surroundings when it runs in `folder`: those of
+/// the environment variables that it names, and the names of the files that its patterns match.
+/// Each value has a description for the user as its key.
+pub fn surroundings_of(command: &str, folder: &Path) -> BTreeMap<String, Vec<u8>> {
+    let mut values = BTreeMap::new();
+
+    // A name counts without a `$` too, as in awk's `ENVIRON["TAG"]`. Shells set `_` as they please.
+    let names = command.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    for name in names.filter(|name| !["", "_"].contains(name)) {
+        if let Some(value) = env::var_os(name) {
+            values.insert(format!("${name}"), value.into_encoded_bytes());
+        }
+    }
+
+    for pattern in expandable_words(command).iter().filter(|word| word.contains(WILDCARDS)) {
+        let files = expand(pattern, folder);
+        let names: Vec<_> = files.iter().map(|file| file.as_os_str().as_bytes()).collect();
+        values.insert(format!("the list of the files {pattern}"), names.join(&0));
+    }
+    values
+}
+
+/// The existing files that `command` names by a pattern, a variable or `~`.
+pub(super) fn expanded_files(command: &str, folder: &Path) -> BTreeSet<PathBuf> {
+    expandable_words(command).iter().flat_map(|word| expand(word, folder)).collect()
+}
+
+/// The words of `command` that the shell may expand to names of files. None of them runs a program.
+fn expandable_words(command: &str) -> BTreeSet<String> {
+    let words = Script::parse(command).unwrap_or_default().words;
+    let expanded = words.into_iter().filter(|word| word.literal.is_none());
+    let texts = expanded.map(|word| &command[word.span]);
+    let mut found: BTreeSet<_> =
+        texts.filter(|text| !text.contains(['(', '`'])).map(str::to_owned).collect();
+
+    // The parser does not look into `for … in`, `$(…)` and `sh -c '…'`. There, only a text that
+    // looks like a path counts, so that a `*` in an awk program does not stand for all files.
+    let is_path_character = |c: char| c.is_alphanumeric() || "._-/+*?[]~${}".contains(c);
+    let unquoted = command.replace('"', "");
+    let mut offset = 0;
+    for piece in unquoted.split_inclusive(|c| !is_path_character(c)) {
+        let text = piece.trim_end_matches(|c| !is_path_character(c));
+        let is_written = unquoted[..offset].trim_end().ends_with('>');
+        offset += piece.len();
+
+        let is_path = text.contains(['.', '/']) && text.contains(char::is_alphanumeric);
+        let is_expanded = text.contains(WILDCARDS) || text.contains(['$', '~']);
+        if is_path && is_expanded && !is_written {
+            found.insert(text.to_owned());
+        }
+    }
+    found
+}
+
+/// The existing files that the shell expands `word` to.
+fn expand(word: &str, folder: &Path) -> BTreeSet<PathBuf> {
+    let mut shell = Command::new("/bin/sh");
+    shell.arg("-c").arg(format!(r"printf '%s\0' {word}")).current_dir(folder);
+    let output = shell.output().map(|output| output.stdout).unwrap_or_default();
+
+    let names = output.split(|&byte| byte == 0).map(|name| PathBuf::from(OsStr::from_bytes(name)));
+    names.filter(|name| folder.join(name).is_file()).collect()
+}
