@@ -17,7 +17,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         keys: Keys::FIRST,
         key_flags: &[Ro, Access],
         reply_size: ReplySize::Value,
-        // The typed operation is faster: see "Typed operations" in docs/performance.md.
+        // Pipelined, the typed operation is 1.19 times as fast (docs/performance.md).
         to_operation: Some(get_as_operation),
         handler: get,
         ..DEFAULTS
