@@ -10,6 +10,7 @@ use crate::bytes::{Bytes, LogEntry};
 use crate::clock::Clock;
 use crate::key::{Key, KeyRef, Value, space_begin};
 use crate::keyspace::Keyspace;
+use crate::level::{Level, Rules};
 use crate::operation::{Expiry, KEY_BYTES_MAX, OpError, VALUE_BYTES_MAX};
 
 /// The access of one request to the keys and values.
@@ -60,6 +61,17 @@ impl<'a> Database<'a> {
 
     pub(crate) fn keyspace(&self) -> &Keyspace {
         self.access.keyspace()
+    }
+
+    /// The level by which the request is executed.
+    pub(crate) fn level(&self) -> Level {
+        self.keyspace().level()
+    }
+
+    /// The prices, limits and behaviours of that level.
+    #[allow(dead_code, reason = "not every build reads a rule")]
+    pub(crate) fn rules(&self) -> &'static Rules {
+        self.level().rules()
     }
 
     pub(crate) fn keyspace_mut(&mut self) -> &mut Keyspace {

@@ -12,6 +12,7 @@ use std::ops::Range;
 use crate::bytes::Bytes;
 use crate::clock::{Clock, Timing};
 use crate::key::{DEADLINES, Key, KeyRef, Record, Value, deadline_of, slot_begin, space_begin};
+use crate::level::Level;
 use crate::tree::lsm::LsmTree;
 use crate::tree::totals::Totals;
 use crate::watches::Watches;
@@ -35,6 +36,7 @@ pub struct Keyspace {
     pub clock: Clock,
     /// The keyspace's place among several groups.
     pub sharding: Sharding,
+    level: Level,
     pub(crate) watches: Watches,
     /// With several groups: the keys of database 0 that were written or swept since the last
     /// [`take_written_keys`](Self::take_written_keys).
@@ -54,6 +56,21 @@ impl Keyspace {
     /// A keyspace that has no records, but the totals of `records`: for the head of their section.
     pub fn with_totals_of<'a>(records: impl Iterator<Item = Record<'a>>) -> Self {
         Self { tree: LsmTree::new(Vec::new(), Totals::of(records)), ..Self::default() }
+    }
+
+    /// The level by which entries are executed.
+    pub fn level(&self) -> Level {
+        self.level
+    }
+
+    /// Raises the level to `level`, unless it is that high already.
+    ///
+    /// # Panics
+    ///
+    /// If this build does not [know](Level::check_known) the level.
+    pub fn raise_level(&mut self, level: Level) {
+        assert!(level <= Level::HIGHEST, "this build does not know level {level}");
+        self.level = self.level.max(level);
     }
 
     /// The value of `key`, unless it has expired.

@@ -10,7 +10,7 @@
 //!   writes and reads it.
 //! - [`Database`] is one database as a request sees it, within that request's budget.
 //! - [`commands`] has the Redis commands, by data type. Their [`reply`] is encoded here, too.
-//! - [`execute`] runs the operations ([`Op`]) of one request.
+//! - [`execute`] runs the operations ([`Op`]) of one request, by the rules of the keyspace's [`Level`].
 //!
 //! ```
 //! use oarlock_keyspace::{Answer, Database, Keyspace, Op, Protocol, execute};
@@ -36,6 +36,7 @@ mod execute;
 pub mod glob;
 pub mod key;
 mod keyspace;
+mod level;
 mod operation;
 pub mod reply;
 pub mod snapshot;
@@ -49,6 +50,7 @@ pub use database::Database;
 pub use execute::{Unsupported, check_supported, execute, keys_of, merge_rule_of, scope_of};
 pub use key::{DATABASES, SLOTS, key_slot};
 pub use keyspace::{Keyspace, Sharding};
+pub use level::{Level, Rules, UnknownLevel};
 pub use operation::{
     ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Answers, Condition, Expiry, KEY_BYTES_MAX, Op,
     OpError, PATTERN_BYTES_MAX, Protocol, VALUE_BYTES_MAX, Watched,

@@ -4,7 +4,7 @@
 //! since the section before it. Keys and values are never copied out of a section, but read in place.
 //!
 //! ```text
-//!      bytes of the service, at least one: its version and its sessions
+//!      bytes of the service, at least one: its version, the level and its sessions
 //! var  the clock: term, microseconds, the leader's offset, the Unix offset
 //! var  number of spaces with records; for each: space, records, bytes of keys and values
 //! var  number of watches so far, number of marks; for each: position, first and last watch
@@ -21,6 +21,7 @@ use crate::clock::Clock;
 use crate::encoding::{Input, put_varint};
 use crate::key::{Record, SPACES, space_begin};
 use crate::keyspace::Keyspace;
+use crate::level::Level;
 use crate::tree::compaction::SECTIONS_MAX;
 use crate::tree::lsm::LsmTree;
 use crate::tree::section::Section;
@@ -47,10 +48,14 @@ impl Keyspace {
         self.watches.write(out);
     }
 
-    /// The keyspace whose records are in `sections`, and whose head comes next in `head`.
+    /// The keyspace of `level` whose records are in `sections`, and whose head comes next in `head`.
     ///
     /// It reads no record. An error says what is wrong with the head.
-    pub fn open(sections: Vec<Vec<Section>>, head: &mut Input<'_>) -> Result<Self, String> {
+    pub fn open(
+        level: Level,
+        sections: Vec<Vec<Section>>,
+        head: &mut Input<'_>,
+    ) -> Result<Self, String> {
         let clock = Clock {
             term: head.varint("term")?,
             micros: head.varint("time")?.cast_signed().max(0),
@@ -66,7 +71,9 @@ impl Keyspace {
         }
 
         let watches = Watches::read(head)?;
-        Ok(Self::new(LsmTree::new(sections, totals), clock, watches))
+        let mut keyspace = Self::new(LsmTree::new(sections, totals), clock, watches);
+        keyspace.raise_level(level);
+        Ok(keyspace)
     }
 
     /// Every record in order, for a snapshot of one section.
@@ -121,9 +128,9 @@ pub(crate) mod tests {
     use super::*;
     use crate::tree::section;
 
-    /// The head of a section: one byte for the service, and the keyspace's share.
+    /// The head of a section: the level as the service's only byte, and the keyspace's share.
     pub(crate) fn head_of(keyspace: &Keyspace) -> Vec<u8> {
-        let mut head = vec![0];
+        let mut head = vec![keyspace.level().number() as u8];
         keyspace.write_head(&mut head);
         head
     }
@@ -155,7 +162,8 @@ pub(crate) mod tests {
             section.check(nth == 0).unwrap();
         }
         let last = sections.iter().flatten().last().unwrap().clone();
-        let keyspace = Keyspace::open(sections, &mut Input(&last.head()[1..])).unwrap();
+        let level = Level::new(last.head()[0].into());
+        let keyspace = Keyspace::open(level, sections, &mut Input(&last.head()[1..])).unwrap();
         keyspace.check_totals().unwrap();
         keyspace
     }

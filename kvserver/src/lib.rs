@@ -29,8 +29,9 @@ pub use error::{ClerkError, ExecuteError};
 pub use machine::{ApplyResult, FrozenKv, Gauges, KeyCounts, KvMachine, Outcome};
 pub use oarlock_keyspace::clock::{Stamp, Timing};
 pub use oarlock_keyspace::{
-    ANSWER_BYTES_MAX, Answer, Answers, Bytes, Condition, DATABASES, Expiry, KEY_BYTES_MAX, Op,
-    OpError, PATTERN_BYTES_MAX, SLOTS, VALUE_BYTES_MAX, Watched, key_slot, keys_of,
+    ANSWER_BYTES_MAX, Answer, Answers, Bytes, Condition, DATABASES, Expiry, KEY_BYTES_MAX, Level,
+    Op, OpError, PATTERN_BYTES_MAX, SLOTS, UnknownLevel, VALUE_BYTES_MAX, Watched, key_slot,
+    keys_of,
 };
 pub use server::{KvOptions, KvServer};
 pub use service::clerk::Clerk;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use oarlock_keyspace::Level;
 use oarlock_raft::{Cluster, OpenError, Options, PeerId, Peers, Replicated, ReplicatedOptions};
 use oarlock_rpc::{Router, Service};
 use oarlock_storage::Persister;
@@ -131,6 +132,7 @@ impl KvServer {
 
         let gauges = machine.gauges();
         let key_counts = Arc::clone(&machine.key_counts);
+        let level = Arc::clone(&machine.published_level);
         let timekeeper = Timekeeper::new();
         machine.on_timing({
             let timekeeper = Arc::clone(&timekeeper);
@@ -152,6 +154,7 @@ impl KvServer {
             end_to: Box::new(move |member| raft.end_to(member)),
             gauges,
             key_counts,
+            level,
             timekeeper,
             client_addrs: Mutex::new(options.client_addrs),
         };
@@ -197,6 +200,11 @@ impl KvServer {
     /// The replicated state machine, which also gives access to the Raft peer.
     pub fn replicated(&self) -> &Replicated<KvMachine> {
         &self.inner.node.replicated
+    }
+
+    /// The level of this node's state. The leader's is at least as high.
+    pub fn level(&self) -> Level {
+        self.inner.node.level.get()
     }
 
     /// The current status of this node.

@@ -6,6 +6,7 @@
 use crate::bytes::Bytes;
 use crate::commands::error::CommandError;
 use crate::commands::routing::{Routing, Scope};
+use crate::level::Level;
 use crate::operation::{Op, OpError};
 
 /// A command's position in its [`Table`](crate::commands::table::Table).
@@ -24,6 +25,8 @@ pub struct Spec<H> {
     pub summary: &'static str,
     /// The first version of Redis that had the command.
     pub since: &'static str,
+    /// The first level that has the command. At lower levels it is unknown, also to scripts.
+    pub level: Level,
     /// The chapter of Redis's manual that the command belongs to.
     pub group: Group,
     /// How many arguments the command takes.
@@ -223,6 +226,7 @@ impl<H> Spec<H> {
             name: "",
             summary: "",
             since: "",
+            level: Level::ONE,
             group: Group::Generic,
             arity: Arity::Exactly(1),
             flags: &[],
@@ -244,6 +248,7 @@ impl<H> Spec<H> {
             name: self.name,
             summary: self.summary,
             since: self.since,
+            level: self.level,
             group: self.group,
             arity: self.arity,
             flags: self.flags,

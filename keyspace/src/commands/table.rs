@@ -3,6 +3,7 @@
 use crate::bytes::Bytes;
 use crate::commands::error::{CommandError, QUOTED_BYTES_MAX, quoted};
 use crate::commands::spec::{CommandId, Spec};
+use crate::level::Level;
 
 /// The rows of some commands. They are sorted by name, so the subcommands of a command follow it.
 pub struct Table<H> {
@@ -41,6 +42,11 @@ impl<H> Table<H> {
         Some(&self.rows[position])
     }
 
+    /// Like [`find`](Self::find), among the commands that `level` has.
+    pub fn find_at(&self, level: Level, name: &[u8]) -> Option<&Spec<H>> {
+        self.find(name).filter(|row| row.level <= level)
+    }
+
     /// The rows of a command's subcommands.
     pub fn subcommands(&self, command: &Spec<H>) -> &[Spec<H>] {
         let is_subcommand = |row: &&Spec<H>| {
@@ -52,10 +58,15 @@ impl<H> Table<H> {
 
     /// The row of the command or subcommand that `arguments` begin with.
     pub fn resolve(&self, arguments: &[Bytes]) -> Result<&Spec<H>, CommandError> {
+        self.resolve_at(Level::HIGHEST, arguments)
+    }
+
+    /// Like [`resolve`](Self::resolve). A command of a level above `level` is unknown.
+    pub fn resolve_at(&self, level: Level, arguments: &[Bytes]) -> Result<&Spec<H>, CommandError> {
         let Some((name, rest)) = arguments.split_first() else {
             return Err(CommandError::new("a command needs a name"));
         };
-        let Some(command) = self.find(name).filter(|row| !row.is_subcommand()) else {
+        let Some(command) = self.find_at(level, name).filter(|row| !row.is_subcommand()) else {
             return Err(unknown_command(name, rest));
         };
 
@@ -66,7 +77,7 @@ impl<H> Table<H> {
         let prefix_len = command.name.len() + "|".len();
         let is_wanted =
             |row: &&Spec<H>| row.name.as_bytes()[prefix_len..].eq_ignore_ascii_case(wanted);
-        subcommands.iter().find(is_wanted).ok_or_else(|| {
+        subcommands.iter().find(is_wanted).filter(|row| row.level <= level).ok_or_else(|| {
             let command = command.name.to_uppercase();
             let wanted = quoted(wanted);
             CommandError::new(format!("unknown subcommand '{wanted}'. Try {command} HELP."))

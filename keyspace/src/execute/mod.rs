@@ -13,20 +13,31 @@ use crate::bytes::Bytes;
 use crate::commands::{Arguments, CommandError, CommandResult, Context, DATA_COMMANDS};
 use crate::database::Database;
 use crate::key::DATABASES;
+use crate::level::UnknownLevel;
 use crate::operation::{Answer, Answers, Op, OpError, Protocol};
 use crate::reply::Reply;
 
-/// An entry of the log has a command that this build cannot execute.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this build lacks the feature `scripts`")]
+/// Why this build cannot execute an entry of the log.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub struct Unsupported;
+pub enum Unsupported {
+    /// The entry has a script.
+    #[error("this build lacks the feature `scripts`")]
+    Scripts,
+    /// The entry raises the level too high.
+    #[error(transparent)]
+    Level(#[from] UnknownLevel),
+}
 
 /// Checks that this build executes `ops` as every other build does.
 ///
 /// If the check fails for an entry of the log, the peer must stop. To answer with an error instead
 /// would let its state differ from that of the other peers.
 pub fn check_supported<B: AsRef<[u8]>>(ops: &[Op<B>]) -> Result<(), Unsupported> {
+    if let [Op::RaiseLevel { level, release }] = ops {
+        level.check_known(release.as_ref())?;
+    }
+
     // A build with every feature saves the search for each command.
     if cfg!(feature = "scripts") {
         return Ok(());
@@ -37,7 +48,7 @@ pub fn check_supported<B: AsRef<[u8]>>(ops: &[Op<B>]) -> Result<(), Unsupported>
             && let Some(command) = words.first().and_then(|name| DATA_COMMANDS.find(name.as_ref()))
             && !command.is_supported()
         {
-            return Err(Unsupported);
+            return Err(Unsupported::Scripts);
         }
     }
     Ok(())
@@ -136,7 +147,7 @@ fn answer_command(
 }
 
 fn run_command(context: &mut Context<'_>, arguments: &[Bytes], may_write: bool) -> CommandResult {
-    let command = context.commands.resolve(arguments)?;
+    let command = context.commands.resolve_at(context.data.level(), arguments)?;
     if command.writes() && !may_write {
         let name = command.name;
         return Err(CommandError::new(format!("'{name}' may write, but was sent as a read")));

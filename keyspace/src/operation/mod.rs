@@ -21,6 +21,7 @@ pub use limits::{
 
 use crate::bytes::Bytes;
 use crate::clock::Stamp;
+use crate::level::Level;
 
 /// One operation on the store. An operation that names no database is on database 0.
 ///
@@ -198,6 +199,14 @@ pub enum Op<B = Bytes> {
     /// A call to one of several groups, as the only operation of its request.
     #[doc(hidden)]
     Sharded { writes: bool, call: B },
+    /// Raises the level of the store, as the only operation of a request without a session. Only the
+    /// leader makes such a request. A build that does not know the level stops at the entry.
+    RaiseLevel {
+        /// The new level.
+        level: Level,
+        /// Its [first release](Level::first_release).
+        release: B,
+    },
 }
 
 /// When a key expires. A time that has come deletes the key.

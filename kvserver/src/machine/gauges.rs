@@ -1,11 +1,11 @@
 //! The numbers that the state machine publishes for `INFO` and `oarlock status`.
 
 use std::array;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
-use oarlock_keyspace::DATABASES;
 use oarlock_keyspace::key::{DEADLINES, SCRIPTS};
 use oarlock_keyspace::tree::totals::Totals;
+use oarlock_keyspace::{DATABASES, Level};
 
 /// Numbers about the state, which other threads can read without asking the state machine.
 ///
@@ -30,6 +30,20 @@ impl Gauges {
 
     pub(super) fn set_sessions(&self, count: usize) {
         self.sessions.store(count as u64, Ordering::Relaxed);
+    }
+}
+
+/// The level of this peer's state. It never falls, and the leader's level is at least as high.
+#[derive(Debug, Default)]
+pub(crate) struct PublishedLevel(AtomicU32);
+
+impl PublishedLevel {
+    pub(crate) fn get(&self) -> Level {
+        Level::new(self.0.load(Ordering::Acquire))
+    }
+
+    pub(super) fn set(&self, level: Level) {
+        self.0.store(level.number(), Ordering::Release);
     }
 }
 

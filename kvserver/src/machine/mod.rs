@@ -15,7 +15,9 @@ use oarlock_keyspace::clock::{Stamp, Timing};
 use oarlock_keyspace::tree::OlderTables;
 use oarlock_keyspace::tree::compaction::{Policy, parts_kept};
 use oarlock_keyspace::tree::section::Section;
-use oarlock_keyspace::{Answers, Database, Keyspace, LogEntry, Op, check_supported, execute};
+use oarlock_keyspace::{
+    Answers, Database, Keyspace, Level, LogEntry, Op, check_supported, execute,
+};
 use oarlock_raft::{
     EntryId, Frozen, Part, RestoreError, Room, Snapshot, SnapshotMeta, StateMachine,
 };
@@ -23,6 +25,7 @@ use oarlock_rpc::codec::{self, CodecError};
 use oarlock_storage::Payload;
 use parking_lot::Mutex;
 
+pub(crate) use gauges::PublishedLevel;
 pub use gauges::{Gauges, KeyCounts};
 
 use crate::service::messages::Request;
@@ -72,6 +75,8 @@ pub struct KvMachine {
     has_frozen: bool,
     gauges: Arc<Gauges>,
     pub(crate) key_counts: Arc<Mutex<KeyCounts>>,
+    /// The level, for threads that must not wait for the applier.
+    pub(crate) published_level: Arc<PublishedLevel>,
     timing_observer: Option<TimingObserver>,
 }
 
@@ -94,8 +99,15 @@ impl KvMachine {
             has_frozen: false,
             gauges: Arc::default(),
             key_counts: Arc::default(),
+            published_level: Arc::default(),
             timing_observer: None,
         }
+    }
+
+    /// The level by which the next entry is executed. An empty store is at [`Level::ONE`] until it
+    /// applies a [`Request::raise_level`].
+    pub fn level(&self) -> Level {
+        self.keyspace.level()
     }
 
     /// The state's time, for a [`NodeClock`](crate::NodeClock).
@@ -148,6 +160,12 @@ impl KvMachine {
         let seq = request.number();
         let behind = request.behind();
         let Request { client, acked_below, mut ops, .. } = request;
+
+        if let (0, [Op::RaiseLevel { level, .. }]) = (seq, &*ops) {
+            self.keyspace.raise_level(*level);
+            self.publish();
+            return Ok(Vec::new().into());
+        }
 
         if let Some(Op::Stamp(stamp)) = ops.pop_if(|op| matches!(op, Op::Stamp(_))) {
             self.advance_clock(&stamp, ops.len())?;
@@ -280,6 +298,7 @@ impl KvMachine {
             self.key_counts.lock().set_data(totals);
             self.gauges.set_data(totals);
         }
+        self.published_level.set(self.level());
         self.gauges.set_sessions(self.sessions.len());
     }
 }
@@ -288,7 +307,7 @@ impl KvMachine {
 fn decode_request(entry: &[u8]) -> Result<Request<&serde_bytes::Bytes>, CodecError> {
     let request: Request<_> = codec::decode_as::<Request, _>(entry)?;
     check_supported(&request.ops).map_err(|unsupported| CodecError::Malformed {
-        type_name: "a script",
+        type_name: "a request",
         reason: unsupported.to_string(),
     })?;
     Ok(request)

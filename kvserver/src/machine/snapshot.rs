@@ -5,7 +5,9 @@
 //! service's share of each section's head:
 //!
 //! ```text
-//! u8   version, 5
+//! u8   version: 5 at level 1, and 6 from level 2 on
+//! u32  only in version 6: the level
+//! u32  only in version 6: length, the first release that knows the level
 //!      the sessions (`sessions::encoding`), with encoded `Answers`
 //!      the keyspace's head: clock, totals and watches
 //! u32  length, the snapshot extension
@@ -23,14 +25,22 @@ use std::sync::Arc;
 use oarlock_keyspace::encoding::{Input, length};
 use oarlock_keyspace::key::{Record, Value};
 use oarlock_keyspace::tree::section::{self, Section};
-use oarlock_keyspace::{Answers, Keyspace, snapshot};
+use oarlock_keyspace::{Answers, Keyspace, Level, snapshot};
 use oarlock_raft::{Part, Snapshot};
 
 use super::version_4;
 use crate::sessions::encoding;
 use crate::sessions::table::{Limits, SessionTable, Sessions};
 
-const VERSION: u8 = 5;
+/// The version of level 1, which does not say its level.
+const VERSION_WITHOUT_LEVEL: u8 = 5;
+
+/// The version of all higher levels. A build reads the level of such a state even if it cannot read
+/// the rest, and so it can name the release that does.
+const VERSION: u8 = 6;
+
+/// The longest name of a release.
+const RELEASE_BYTES_MAX: usize = 64;
 
 /// The content of a snapshot.
 pub(super) struct State {
@@ -43,6 +53,8 @@ pub(super) struct State {
 /// The head of a section: all of a state except its records.
 #[derive(Debug)]
 pub(super) struct Head {
+    /// The version and the level, already encoded.
+    before_sessions: Vec<u8>,
     horizon: u64,
     sessions: Sessions<Answers>,
     /// The keyspace's head and the extension, already encoded.
@@ -59,7 +71,12 @@ impl Head {
         keyspace.write_head(&mut behind_sessions);
         behind_sessions.extend(length(extension.len()));
         behind_sessions.extend(extension);
-        Self { horizon: sessions.horizon(), sessions: sessions.sessions().clone(), behind_sessions }
+        Self {
+            before_sessions: encode_level(keyspace.level()),
+            horizon: sessions.horizon(),
+            sessions: sessions.sessions().clone(),
+            behind_sessions,
+        }
     }
 
     /// Writes a section with this head and with `records`, which are in order.
@@ -69,11 +86,11 @@ impl Head {
         cleared_spaces: u64,
         records: impl Iterator<Item = Record<'a>>,
     ) -> io::Result<()> {
-        out.write_all(&[VERSION])?;
+        out.write_all(&self.before_sessions)?;
         let sessions_len = encoding::write(out, self.horizon, &self.sessions)?;
         out.write_all(&self.behind_sessions)?;
 
-        let head_len = size_of_val(&VERSION) + sessions_len + self.behind_sessions.len();
+        let head_len = self.before_sessions.len() + sessions_len + self.behind_sessions.len();
         section::write(out, head_len, cleared_spaces, records)
     }
 
@@ -115,10 +132,14 @@ pub(super) fn decode(content: &Snapshot, limits: Limits) -> Result<State, String
 
 /// The sections of each part, oldest first.
 fn sections_of(content: &Snapshot, limits: Limits) -> Result<Vec<Vec<Section>>, String> {
-    match Input(&content.parts()[0]).array("the version")? {
-        [VERSION] => snapshot::sections_of(content),
+    let mut first = Input(&content.parts()[0]);
+    match Input(first.0).array("the version")? {
+        [VERSION_WITHOUT_LEVEL | VERSION] => {
+            read_level(&mut first)?;
+            snapshot::sections_of(content)
+        }
         [version_4::VERSION] => Ok(vec![vec![migrate(content, limits)?]]),
-        [other] => Err(format!("snapshot version {other}, but this build reads 4 and 5")),
+        [other] => Err(format!("snapshot version {other}, but this build reads 4 to 6")),
     }
 }
 
@@ -139,20 +160,48 @@ fn migrate(content: &Snapshot, limits: Limits) -> Result<Section, String> {
 fn read_state(sections: Vec<Vec<Section>>, limits: Limits) -> Result<State, String> {
     let last = sections.iter().flatten().last().ok_or("there is no section")?.clone();
     let mut head = Input(last.head());
-    let [version] = head.array("the version")?;
+    let level = read_level(&mut head)?;
     let sessions = encoding::read(&mut head, limits)?;
 
     let behind_sessions = head.0;
-    let keyspace = Keyspace::open(sections, &mut head)?;
+    let keyspace = Keyspace::open(level, sections, &mut head)?;
     let extension = head.bytes("the extension", usize::MAX)?.to_vec();
 
     // Encoding the head again finds numbers that are out of range or out of order, and bytes that
     // are left over.
-    let encoded_again = Head::new(&sessions, &keyspace, &extension).behind_sessions;
-    if version != VERSION || encoded_again != behind_sessions {
-        return Err(format!("the head of a section of version {version} is malformed"));
+    let again = Head::new(&sessions, &keyspace, &extension);
+    if !last.head().starts_with(&again.before_sessions) || again.behind_sessions != behind_sessions
+    {
+        return Err(format!("the head of a section of level {level} is malformed"));
     }
     Ok(State { sessions, keyspace, extension })
+}
+
+/// The first bytes of a section of `level`.
+fn encode_level(level: Level) -> Vec<u8> {
+    let version = level.rules().state_version;
+    let mut bytes = vec![version];
+    if version != VERSION_WITHOUT_LEVEL {
+        let release = level.first_release().expect("a state has a level that this build knows");
+        bytes.extend(level.number().to_le_bytes());
+        bytes.extend(length(release.len()));
+        bytes.extend(release.as_bytes());
+    }
+    bytes
+}
+
+/// Reads what [`encode_level`] wrote. Fails if this build does not know the level.
+fn read_level(head: &mut Input<'_>) -> Result<Level, String> {
+    match head.array("the version")? {
+        [VERSION_WITHOUT_LEVEL] => Ok(Level::ONE),
+        [VERSION] => {
+            let level = Level::new(head.u32("the level")?);
+            let release = head.bytes("the release", RELEASE_BYTES_MAX)?;
+            level.check_known(release).map_err(|unknown| unknown.to_string())?;
+            Ok(level)
+        }
+        [other] => Err(format!("a section of version {other} is malformed")),
+    }
 }
 
 #[cfg(test)]

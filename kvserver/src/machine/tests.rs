@@ -216,3 +216,36 @@ fn only_a_build_with_scripts_applies_an_entry_with_a_script() {
     assert_eq!(KvMachine::check_encoded(&entry).is_ok(), cfg!(feature = "scripts"));
     assert_eq!(KvMachine::default().apply_entry_at(1, &entry).is_ok(), cfg!(feature = "scripts"));
 }
+
+#[test]
+fn the_level_only_rises_and_chooses_the_version_of_snapshots() {
+    let mut machine = KvMachine::default();
+    machine.apply_at(1, append(1, 1, "a")).unwrap();
+    assert_eq!((machine.level(), machine.to_bytes()[0]), (Level::ONE, 5));
+
+    machine.apply_at(2, Request::raise_level(Level::TWO)).unwrap();
+    machine.apply_at(3, Request::raise_level(Level::ONE)).unwrap();
+    assert_eq!((machine.level(), machine.to_bytes()[0]), (Level::TWO, 6));
+
+    let mut restored = KvMachine::default();
+    restored.replace_by(&machine.to_bytes()).unwrap();
+    assert_eq!((restored.level(), restored.published_level.get()), (Level::TWO, Level::TWO));
+    assert_eq!(value(&restored), b"a");
+}
+
+#[test]
+fn an_entry_or_snapshot_of_an_unknown_level_names_the_release_that_it_needs() {
+    let ops = vec![Op::RaiseLevel { level: Level::new(77), release: "9.1.0".into() }];
+    let entry = codec::encode(&Request { ops, ..Request::raise_level(Level::TWO) }).unwrap();
+    let mut machine = KvMachine::default();
+    let of_entry = machine.apply_entry_at(1, &entry.into()).unwrap_err().to_string();
+
+    // A later level may lay out the rest of its snapshots in any way.
+    let snapshot = [&[6, 77, 0, 0, 0, 5, 0, 0, 0][..], b"9.1.0", b"the rest"].concat();
+    let of_snapshot = machine.replace_by(&snapshot).unwrap_err();
+
+    for message in [of_entry, of_snapshot] {
+        assert!(message.contains("level 77") && message.contains("Oarlock 9.1.0"), "{message}");
+    }
+    assert_eq!(machine.level(), Level::ONE);
+}

@@ -255,6 +255,7 @@ pub(crate) fn client_with_ends(
         replicated: node.replicated.clone(),
         gauges: Arc::clone(&node.gauges),
         key_counts: Arc::default(),
+        level: Arc::default(),
         timekeeper: Arc::clone(&node.timekeeper),
         client_addrs: Mutex::default(),
     });

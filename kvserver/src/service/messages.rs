@@ -2,7 +2,7 @@
 //! log, from a clerk to a server, and from a follower to the leader.
 
 use oarlock_keyspace::clock::Stamp;
-use oarlock_keyspace::{Answers, Bytes, Op};
+use oarlock_keyspace::{Answers, Bytes, Level, Op};
 use oarlock_raft::{EntryId, PeerId, Vouch};
 use oarlock_rpc::Method;
 use oarlock_rpc::codec::Wire;
@@ -89,6 +89,19 @@ impl<B> Request<B> {
         });
         assert!(distance >> (u64::BITS - NUMBER_BITS) == 0, "{distance} numbers apart");
         self.seq = distance << NUMBER_BITS | number;
+    }
+}
+
+impl Request {
+    /// An entry that only raises the level of the store. It has no session.
+    ///
+    /// # Panics
+    ///
+    /// If this build does not know `level`.
+    pub fn raise_level(level: Level) -> Self {
+        let release = level.first_release().expect("a leader raises to a level that it knows");
+        let ops = vec![Op::RaiseLevel { level, release: release.into() }];
+        Self { client: NO_CLIENT, seq: 0, acked_below: 0, ops }
     }
 }
 

@@ -11,7 +11,7 @@ use oarlock_rpc::codec;
 use oarlock_rpc::{Completion, End};
 use parking_lot::Mutex;
 
-use crate::machine::{ApplyResult, Gauges, KeyCounts, KvMachine};
+use crate::machine::{ApplyResult, Gauges, KeyCounts, KvMachine, PublishedLevel};
 use crate::service::messages::{KvCall, KvReply};
 use crate::service::timekeeper::Timekeeper;
 use crate::sessions::table::Refused;
@@ -35,9 +35,10 @@ pub(crate) struct Node {
     pub(crate) me: PeerId,
     pub(crate) replicated: Replicated<KvMachine>,
     pub(crate) end_to: EndTo,
-    /// The state machine publishes these two, so that they can be read without waiting for it.
+    /// The state machine publishes these three, so that they can be read without waiting for it.
     pub(crate) gauges: Arc<Gauges>,
     pub(crate) key_counts: Arc<Mutex<KeyCounts>>,
+    pub(crate) level: Arc<PublishedLevel>,
     pub(crate) timekeeper: Arc<Timekeeper>,
     /// The `host:port` at which each member serves clients, as far as this node has been told.
     pub(crate) client_addrs: Mutex<BTreeMap<PeerId, String>>,

@@ -34,7 +34,8 @@ impl lua::Host for Host<'_, '_> {
         let budget_before = self.context.data.budget.clone();
         let written_before = self.written_bytes();
 
-        let (result, base_steps) = match self.context.commands.resolve(&arguments) {
+        let level = self.context.data.level();
+        let (result, base_steps) = match self.context.commands.resolve_at(level, &arguments) {
             Ok(command) => (self.run_data_command(command, &arguments), command.script_steps),
             Err(_) => (self.run_connection_command(&arguments), 0),
         };
@@ -57,7 +58,9 @@ impl lua::Host for Host<'_, '_> {
     }
 
     fn knows(&self, name: &[u8]) -> bool {
-        self.context.commands.find(name).or(CONNECTION_COMMANDS.find(name)).is_some()
+        let level = self.context.data.level();
+        let on_data = self.context.commands.find_at(level, name);
+        on_data.or(CONNECTION_COMMANDS.find_at(level, name)).is_some()
     }
 }
 
@@ -90,7 +93,8 @@ impl Host<'_, '_> {
     }
 
     fn run_connection_command(&mut self, arguments: &[Bytes]) -> CommandResult {
-        let Some(command) = CONNECTION_COMMANDS.find(&arguments[0]) else {
+        let Some(command) = CONNECTION_COMMANDS.find_at(self.context.data.level(), &arguments[0])
+        else {
             return Err(CommandError::new("Unknown Redis command called from script"));
         };
         if !command.accepts(arguments.len()) {

@@ -73,7 +73,7 @@ proptest! {
         mut bytes in proptest::collection::vec(any::<u8>(), 0..200),
     ) {
         if let Some(first) = bytes.first_mut() {
-            *first = VERSION - *first % 2;
+            *first = VERSION_WITHOUT_LEVEL - *first % 2;
         }
         drop(decoded(&bytes));
         let content = Snapshot::new(SnapshotMeta::default(), Arc::new(bytes));
@@ -97,7 +97,7 @@ fn equal_states_have_equal_bytes() {
 #[test]
 fn error_names_an_unknown_snapshot_version() {
     let Err(reason) = decoded(&[9]) else { panic!("accepted") };
-    assert_eq!(reason, "snapshot version 9, but this build reads 4 and 5");
+    assert_eq!(reason, "snapshot version 9, but this build reads 4 to 6");
 }
 
 /// Bytes of a snapshot without sessions and index: `keys`, each with an empty value.
@@ -118,7 +118,7 @@ fn snapshot_with_a_repeated_key_is_refused() {
 #[test]
 fn snapshot_with_a_repeated_or_unborn_client_is_refused() {
     let of_sessions = |sessions: &[[u64; 4]]| {
-        let mut bytes = vec![VERSION];
+        let mut bytes = vec![VERSION_WITHOUT_LEVEL];
         bytes.extend([0; 8]);
         bytes.extend((sessions.len() as u64).to_le_bytes());
         for numbers in sessions {

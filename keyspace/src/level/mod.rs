@@ -1,0 +1,94 @@
+//! Levels: an entry of the log does what it did when it was answered.
+//!
+//! Every peer executes the commands in the log, and executes them again after a restart. So a build
+//! with a new command, another price or another wording would replay an old log to another state,
+//! and would disagree with older peers.
+//!
+//! To prevent that, the replicated state has a *level*, which chooses the commands (by the field
+//! `level` of their rows), the [`Rules`] and the format of snapshots. A state begins at level 1. The
+//! leader raises the level by an entry, [`Op::RaiseLevel`](crate::Op::RaiseLevel), once all members
+//! know the higher one. A level never changes after its release.
+
+mod one;
+mod rules;
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+pub use rules::Rules;
+
+/// The level of a replicated state: the version of what its entries do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Level(u32);
+
+impl Level {
+    /// The level of release 0.1.0, and of every state that has not been raised.
+    pub const ONE: Self = Self(1);
+
+    /// The level of release 0.2.0.
+    pub const TWO: Self = Self(2);
+
+    /// The highest level that this build knows.
+    pub const HIGHEST: Self = Self::TWO;
+
+    /// The level with this number, which this build may not know. Numbers begin at 1.
+    pub const fn new(number: u32) -> Self {
+        Self(if number == 0 { 1 } else { number })
+    }
+
+    /// The level's number.
+    pub const fn number(self) -> u32 {
+        self.0
+    }
+
+    /// The first release that knows this level; `None` if this build does not know it.
+    ///
+    /// Entries and snapshots carry this text, so that an older build can name the release it needs.
+    pub fn first_release(self) -> Option<&'static str> {
+        match self {
+            Self::ONE => Some("0.1.0"),
+            Self::TWO => Some("0.2.0"),
+            _ => None,
+        }
+    }
+
+    /// Fails if this build does not know the level. `release` is the text that came with it.
+    pub fn check_known(self, release: &[u8]) -> Result<(), UnknownLevel> {
+        if self.first_release().is_some() {
+            return Ok(());
+        }
+        Err(UnknownLevel { level: self, release: release.escape_ascii().to_string() })
+    }
+
+    /// The rules by which entries are executed at this level.
+    pub fn rules(self) -> &'static Rules {
+        if self == Self::ONE { &one::RULES } else { &rules::RULES }
+    }
+}
+
+impl Default for Level {
+    fn default() -> Self {
+        Self::ONE
+    }
+}
+
+impl fmt::Display for Level {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// An entry or a snapshot is of a level that this build does not know.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the data is of level {level}, and this build knows levels up to {}; run Oarlock {release} or later",
+    Level::HIGHEST
+)]
+#[non_exhaustive]
+pub struct UnknownLevel {
+    /// The level of the entry or snapshot.
+    pub level: Level,
+    /// The first release that knows the level.
+    pub release: String,
+}
