@@ -3,6 +3,7 @@
 //! Commands read and write keys through these methods only. The methods keep the limits on keys and
 //! values, and charge the request's budget for the values that they copy.
 
+use std::collections::BTreeSet;
 use std::mem;
 
 use crate::budget::Budget;
@@ -12,6 +13,7 @@ use crate::key::{Key, KeyRef, Value, space_begin};
 use crate::keyspace::Keyspace;
 use crate::level::{Level, Rules};
 use crate::operation::{Expiry, KEY_BYTES_MAX, OpError, VALUE_BYTES_MAX};
+use crate::tree::lsm::Savepoint;
 
 /// The access of one request to the keys and values.
 pub struct Database<'a> {
@@ -29,6 +31,9 @@ pub struct Database<'a> {
     /// this one's, and no expired key may come back.
     pub(crate) clock: Clock,
     pub(crate) budget: Budget,
+    /// The keys whose values this request has changed in place since its latest savepoint. The next
+    /// such change needs no copy, at any peer.
+    edited: BTreeSet<Key>,
 }
 
 enum Access<'a> {
@@ -49,14 +54,30 @@ impl<'a> Database<'a> {
     /// Database 0, for a read outside the log at the time of `clock`. A write through it panics.
     pub fn reading(keyspace: &'a Keyspace, clock: Clock) -> Self {
         let access = Access::Read(keyspace);
-        Self { access, entry: None, db: 0, index: 0, clock, budget: Budget::default() }
+        Self {
+            access,
+            entry: None,
+            db: 0,
+            index: 0,
+            clock,
+            budget: Budget::default(),
+            edited: BTreeSet::new(),
+        }
     }
 
     /// Database 0, for the entry at `index` of the log.
     pub fn writing(keyspace: &'a mut Keyspace, index: u64, entry: LogEntry<'a>) -> Self {
         let clock = keyspace.clock;
         let access = Access::Write(keyspace);
-        Self { access, entry, db: 0, index, clock, budget: Budget::default() }
+        Self {
+            access,
+            entry,
+            db: 0,
+            index,
+            clock,
+            budget: Budget::default(),
+            edited: BTreeSet::new(),
+        }
     }
 
     pub(crate) fn keyspace(&self) -> &Keyspace {
@@ -217,7 +238,7 @@ impl Database<'_> {
         let Value { bytes: old_bytes, deadline, .. } = old.unwrap_or_default();
         self.budget.charge_work(len_min.saturating_sub(old_bytes.len()))?;
 
-        let mut bytes = if exists { self.keyspace_mut().tree.take_bytes(&key) } else { Vec::new() };
+        let mut bytes = if exists { self.take_bytes(&key) } else { Vec::new() };
         bytes.resize(bytes.len().max(len_min), 0);
         let result = change(&mut bytes);
         self.write(key, bytes.into(), deadline);
@@ -236,7 +257,7 @@ impl Database<'_> {
         let bytes = if old_bytes.is_empty() {
             Bytes::in_entry(suffix, self.entry)
         } else {
-            let mut bytes = self.keyspace_mut().tree.take_bytes(&key);
+            let mut bytes = self.take_bytes(&key);
             bytes.extend_from_slice(suffix);
             bytes.into()
         };
@@ -260,6 +281,12 @@ impl Database<'_> {
         self.keyspace_mut().clear(db);
     }
 
+    /// The bytes of the value of `key`, for a caller that changes them and writes the key next.
+    fn take_bytes(&mut self, key: &Key) -> Vec<u8> {
+        let is_rewritten = !self.edited.insert(key.clone());
+        self.keyspace_mut().tree.take_bytes(key, is_rewritten)
+    }
+
     fn write(&mut self, key: Key, bytes: Bytes, deadline: Option<u64>) {
         // A snapshot of version 4 does not say which entry changed a key, and each peer may have taken
         // its snapshot at another index. All such snapshots end before the first stamp. So a write
@@ -267,6 +294,32 @@ impl Database<'_> {
         let is_before_first_stamp = self.clock.term == 0;
         let changed = if is_before_first_stamp { 0 } else { self.index };
         self.keyspace_mut().write(key, Some(Value { bytes, deadline, changed }));
+    }
+}
+
+/// Writes that take effect together or not at all.
+#[cfg_attr(not(feature = "scripts"), allow(dead_code, reason = "only scripts are rolled back"))]
+impl Database<'_> {
+    /// Begins a savepoint, for [`commit`](Self::commit) or [`roll_back`](Self::roll_back). A read needs
+    /// none.
+    pub(crate) fn begin(&mut self) -> Option<Savepoint> {
+        self.edited.clear();
+        Some(self.writable()?.tree.begin())
+    }
+
+    /// Keeps the writes since `savepoint`.
+    pub(crate) fn commit(&mut self, savepoint: Option<Savepoint>) {
+        if let Some(savepoint) = savepoint {
+            self.keyspace_mut().tree.commit(savepoint);
+        }
+    }
+
+    /// Undoes the writes since `savepoint`.
+    pub(crate) fn roll_back(&mut self, savepoint: Option<Savepoint>) {
+        self.edited.clear();
+        if let Some(savepoint) = savepoint {
+            self.keyspace_mut().tree.roll_back(savepoint);
+        }
     }
 }
 

@@ -40,17 +40,25 @@ pub struct LsmTree {
     is_counting_off: bool,
     /// Large spaces that were cleared, and are freed with the next snapshot.
     garbage: Vec<Space>,
-    /// Present between [`begin`](Self::begin) and the commit or roll-back.
+    /// Present while there is a [`Savepoint`].
     undo_log: Option<UndoLog>,
 }
 
-/// What is needed to roll back the writes since [`LsmTree::begin`].
-#[derive(Clone, Debug)]
+/// A state of the tree to which it can be rolled back. Savepoints nest: each is committed or rolled
+/// back before the one that was begun before it.
+#[must_use = "a savepoint is committed or rolled back"]
+pub(crate) struct Savepoint {
+    /// The length of the undo log at this point; `None` for the outermost savepoint.
+    undo_len: Option<usize>,
+    totals: Totals,
+    is_counting_off: bool,
+}
+
+/// What is needed to roll back the writes since the outermost [`Savepoint`].
+#[derive(Clone, Debug, Default)]
 struct UndoLog {
     /// Oldest first.
     replaced: Vec<Replaced>,
-    totals: Totals,
-    is_counting_off: bool,
     /// The sum of the lengths of the written keys and values.
     written_bytes: usize,
 }
@@ -115,9 +123,10 @@ impl LsmTree {
     /// The bytes of the value of `key`, for a caller that writes the key next.
     ///
     /// The bytes are moved out of the memtable if they are there and no roll-back can need them.
-    /// Otherwise they are copied.
-    pub(crate) fn take_bytes(&mut self, key: &Key) -> Vec<u8> {
-        if self.undo_log.is_none()
+    /// Otherwise they are copied. `is_rewritten` promises that the key was written since the latest
+    /// savepoint, so that the undo log has its earlier value already.
+    pub(crate) fn take_bytes(&mut self, key: &Key, is_rewritten: bool) -> Vec<u8> {
+        if (self.undo_log.is_none() || is_rewritten)
             && let Some(bytes) = self.memtable[key.space()].take_bytes(key)
         {
             if !self.is_counting_off {
@@ -286,24 +295,23 @@ impl LsmTree {
 #[cfg_attr(not(feature = "scripts"), allow(dead_code, reason = "only scripts are rolled back"))]
 impl LsmTree {
     /// Notes from now on what each write replaces.
-    pub(crate) fn begin(&mut self) {
-        self.undo_log = Some(UndoLog {
-            replaced: Vec::new(),
-            totals: self.totals.clone(),
-            is_counting_off: self.is_counting_off,
-            written_bytes: 0,
-        });
+    pub(crate) fn begin(&mut self) -> Savepoint {
+        let undo_len = self.undo_log.as_ref().map(|undo_log| undo_log.replaced.len());
+        self.undo_log.get_or_insert_default();
+        Savepoint { undo_len, totals: self.totals.clone(), is_counting_off: self.is_counting_off }
     }
 
-    /// The sum of the lengths of the keys and values written since [`begin`](Self::begin). It is the
+    /// The sum of the lengths of the keys and values written since the outermost savepoint. It is the
     /// same at every peer.
     pub(crate) fn bytes_written_since_begin(&self) -> usize {
         self.undo_log.as_ref().map_or(0, |undo_log| undo_log.written_bytes)
     }
 
-    /// Keeps the writes since [`begin`](Self::begin).
-    pub(crate) fn commit(&mut self) {
-        let Some(undo_log) = self.undo_log.take() else { return };
+    /// Keeps the writes since `savepoint`. An earlier savepoint can still undo them.
+    pub(crate) fn commit(&mut self, savepoint: Savepoint) {
+        let Some(undo_log) = self.undo_log.take_if(|_| savepoint.undo_len.is_none()) else {
+            return;
+        };
         for replaced in undo_log.replaced {
             if let Replaced::Space(_, old) = replaced {
                 self.free(old);
@@ -311,12 +319,17 @@ impl LsmTree {
         }
     }
 
-    /// Undoes the writes since [`begin`](Self::begin).
-    pub(crate) fn roll_back(&mut self) {
-        let Some(undo_log) = self.undo_log.take() else { return };
-        self.totals = undo_log.totals;
-        self.is_counting_off = undo_log.is_counting_off;
-        for replaced in undo_log.replaced.into_iter().rev() {
+    /// Undoes the writes since `savepoint`.
+    pub(crate) fn roll_back(&mut self, savepoint: Savepoint) {
+        let undo_log = self.undo_log.as_mut().expect("a savepoint has an undo log");
+        let undone = undo_log.replaced.split_off(savepoint.undo_len.unwrap_or(0));
+        if savepoint.undo_len.is_none() {
+            self.undo_log = None;
+        }
+
+        self.totals = savepoint.totals;
+        self.is_counting_off = savepoint.is_counting_off;
+        for replaced in undone.into_iter().rev() {
             match replaced {
                 Replaced::Key(key, Some(old)) => drop(self.memtable[key.space()].put(key, old)),
                 Replaced::Key(key, None) => drop(self.memtable[key.space()].remove(&key)),

@@ -120,14 +120,11 @@ fn run(
         return Err(CommandError::new(message));
     }
 
-    if let Some(keyspace) = context.data.writable() {
-        keyspace.tree.begin();
-    }
+    let savepoint = context.data.begin();
     let result = run_and_encode(context, script, input, access);
-    match context.data.writable() {
-        Some(keyspace) if result.is_ok() => keyspace.tree.commit(),
-        Some(keyspace) => keyspace.tree.roll_back(),
-        None => {}
+    match result {
+        Ok(_) => context.data.commit(savepoint),
+        Err(_) => context.data.roll_back(savepoint),
     }
     result
 }

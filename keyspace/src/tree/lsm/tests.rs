@@ -198,14 +198,17 @@ impl World {
     }
 
     /// Applies several operations in a transaction, which is committed or rolled back at random.
+    /// Some of them are transactions themselves.
     fn attempt(&mut self) {
         let before = self.model.clone();
-        self.data.tree.begin();
-        (0..8).for_each(|_| self.operate());
+        let savepoint = self.data.tree.begin();
+        for _ in 0..8 {
+            if self.random.u32(..16) == 0 { self.attempt() } else { self.operate() }
+        }
         if self.random.bool() {
-            self.data.tree.commit();
+            self.data.tree.commit(savepoint);
         } else {
-            self.data.tree.roll_back();
+            self.data.tree.roll_back(savepoint);
             self.model = before;
         }
     }
