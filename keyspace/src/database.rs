@@ -10,10 +10,9 @@ use crate::budget::Budget;
 use crate::bytes::{Bytes, LogEntry};
 use crate::clock::Clock;
 use crate::key::{Key, KeyRef, Value, space_begin};
-use crate::keyspace::Keyspace;
+use crate::keyspace::{Keyspace, Savepoint};
 use crate::level::{Level, Rules};
 use crate::operation::{Expiry, KEY_BYTES_MAX, OpError, VALUE_BYTES_MAX};
-use crate::tree::lsm::Savepoint;
 
 /// The access of one request to the keys and values.
 pub struct Database<'a> {
@@ -53,31 +52,17 @@ impl Access<'_> {
 impl<'a> Database<'a> {
     /// Database 0, for a read outside the log at the time of `clock`. A write through it panics.
     pub fn reading(keyspace: &'a Keyspace, clock: Clock) -> Self {
+        let budget = Budget::shared(keyspace.level().rules());
         let access = Access::Read(keyspace);
-        Self {
-            access,
-            entry: None,
-            db: 0,
-            index: 0,
-            clock,
-            budget: Budget::default(),
-            edited: BTreeSet::new(),
-        }
+        Self { access, entry: None, db: 0, index: 0, clock, budget, edited: BTreeSet::new() }
     }
 
     /// Database 0, for the entry at `index` of the log.
     pub fn writing(keyspace: &'a mut Keyspace, index: u64, entry: LogEntry<'a>) -> Self {
         let clock = keyspace.clock;
+        let budget = Budget::shared(keyspace.level().rules());
         let access = Access::Write(keyspace);
-        Self {
-            access,
-            entry,
-            db: 0,
-            index,
-            clock,
-            budget: Budget::default(),
-            edited: BTreeSet::new(),
-        }
+        Self { access, entry, db: 0, index, clock, budget, edited: BTreeSet::new() }
     }
 
     pub(crate) fn keyspace(&self) -> &Keyspace {
@@ -90,7 +75,6 @@ impl<'a> Database<'a> {
     }
 
     /// The prices, limits and behaviours of that level.
-    #[allow(dead_code, reason = "not every build reads a rule")]
     pub(crate) fn rules(&self) -> &'static Rules {
         self.level().rules()
     }
@@ -298,27 +282,26 @@ impl Database<'_> {
 }
 
 /// Writes that take effect together or not at all.
-#[cfg_attr(not(feature = "scripts"), allow(dead_code, reason = "only scripts are rolled back"))]
 impl Database<'_> {
     /// Begins a savepoint, for [`commit`](Self::commit) or [`roll_back`](Self::roll_back). A read needs
     /// none.
     pub(crate) fn begin(&mut self) -> Option<Savepoint> {
         self.edited.clear();
-        Some(self.writable()?.tree.begin())
+        Some(self.writable()?.begin())
     }
 
     /// Keeps the writes since `savepoint`.
     pub(crate) fn commit(&mut self, savepoint: Option<Savepoint>) {
         if let Some(savepoint) = savepoint {
-            self.keyspace_mut().tree.commit(savepoint);
+            self.keyspace_mut().commit(savepoint);
         }
     }
 
     /// Undoes the writes since `savepoint`.
     pub(crate) fn roll_back(&mut self, savepoint: Option<Savepoint>) {
-        self.edited.clear();
         if let Some(savepoint) = savepoint {
-            self.keyspace_mut().tree.roll_back(savepoint);
+            self.edited.clear();
+            self.keyspace_mut().roll_back(savepoint);
         }
     }
 }

@@ -13,9 +13,9 @@ use crate::bytes::Bytes;
 use crate::clock::{Clock, Timing};
 use crate::key::{DEADLINES, Key, KeyRef, Record, Value, deadline_of, slot_begin, space_begin};
 use crate::level::Level;
-use crate::tree::lsm::LsmTree;
+use crate::tree::lsm::{self, LsmTree};
 use crate::tree::totals::Totals;
-use crate::watches::Watches;
+use crate::watches::{self, Watches};
 
 /// What a keyspace must know if it belongs to one of several groups.
 #[derive(Clone, Copy, Debug, Default)]
@@ -46,6 +46,13 @@ pub struct Keyspace {
     /// For each database, a position that none of its deadline records lies before. It only shortens
     /// the search, so it may differ between peers.
     first_deadline_position: [u64; DEADLINES as usize],
+}
+
+/// A state of the keyspace to which it can be rolled back, within one entry of the log.
+#[must_use = "a savepoint is committed or rolled back"]
+pub(crate) struct Savepoint {
+    tree: lsm::Savepoint,
+    watches: watches::Savepoint,
 }
 
 impl Keyspace {
@@ -114,6 +121,28 @@ impl Keyspace {
     pub(crate) fn clear(&mut self, db: u8) {
         self.tree.clear(db);
         self.tree.clear(DEADLINES + db);
+    }
+}
+
+/// Writes that can be rolled back. Savepoints nest.
+impl Keyspace {
+    pub(crate) fn begin(&mut self) -> Savepoint {
+        Savepoint { tree: self.tree.begin(), watches: self.watches.begin() }
+    }
+
+    /// Keeps the writes since `savepoint`.
+    pub(crate) fn commit(&mut self, savepoint: Savepoint) {
+        self.tree.commit(savepoint.tree);
+        self.watches.commit(savepoint.watches);
+    }
+
+    /// Undoes the writes since `savepoint`.
+    pub(crate) fn roll_back(&mut self, savepoint: Savepoint) {
+        self.tree.roll_back(savepoint.tree);
+        if self.level.rules().rolls_back_watches {
+            self.watches.restore_marks(savepoint.watches);
+        }
+        self.watches.commit(savepoint.watches);
     }
 }
 

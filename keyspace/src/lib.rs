@@ -52,6 +52,6 @@ pub use key::{DATABASES, SLOTS, key_slot};
 pub use keyspace::{Keyspace, Sharding};
 pub use level::{Level, Rules, UnknownLevel};
 pub use operation::{
-    ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Answers, Condition, Expiry, KEY_BYTES_MAX, Op,
-    OpError, PATTERN_BYTES_MAX, Protocol, VALUE_BYTES_MAX, Watched,
+    ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Answers, Batch, Condition, Expiry, KEY_BYTES_MAX,
+    Op, OpError, PATTERN_BYTES_MAX, Protocol, VALUE_BYTES_MAX, Watched,
 };

@@ -22,7 +22,13 @@ pub(crate) struct Watches {
     marks: BTreeMap<u64, Mark>,
     /// The number of the latest watch. Watches are numbered from 1.
     count: u64,
+    /// While there is a savepoint: the marks that writes have removed since the outermost one.
+    removed: Option<Vec<(u64, Mark)>>,
 }
+
+/// How many marks had been removed at a savepoint; `None` for the outermost savepoint.
+#[derive(Clone, Copy)]
+pub(crate) struct Savepoint(Option<usize>);
 
 /// The numbers of the first and of the last watch of a key since it was written.
 #[derive(Clone, Copy, Debug)]
@@ -50,7 +56,31 @@ impl Watches {
 
     /// Notes a write to the key at `position`.
     pub(crate) fn remove(&mut self, position: u64) {
-        self.marks.remove(&position);
+        if let Some(mark) = self.marks.remove(&position)
+            && let Some(removed) = &mut self.removed
+        {
+            removed.push((position, mark));
+        }
+    }
+
+    /// Notes from now on the marks that writes remove.
+    pub(crate) fn begin(&mut self) -> Savepoint {
+        let savepoint = Savepoint(self.removed.as_ref().map(Vec::len));
+        self.removed.get_or_insert_default();
+        savepoint
+    }
+
+    /// Restores the marks that were removed since `savepoint`, because the writes are rolled back.
+    pub(crate) fn restore_marks(&mut self, savepoint: Savepoint) {
+        let removed = self.removed.get_or_insert_default();
+        self.marks.extend(removed.drain(savepoint.0.unwrap_or(0)..).rev());
+    }
+
+    /// Ends a savepoint.
+    pub(crate) fn commit(&mut self, savepoint: Savepoint) {
+        if savepoint.0.is_none() {
+            self.removed = None;
+        }
     }
 
     /// Removes the marks at `positions`, and numbers further watches from `first` at least.
@@ -73,7 +103,7 @@ impl Watches {
     /// Reads what [`write`](Self::write) wrote.
     pub(crate) fn read(input: &mut Input<'_>) -> Result<Self, String> {
         let mut next = || input.varint("watch");
-        let mut watches = Self { marks: BTreeMap::new(), count: next()? };
+        let mut watches = Self { count: next()?, ..Self::default() };
         for _ in 0..next()? {
             let position = next()?;
             watches.marks.insert(position, Mark { first: next()?, last: next()? });

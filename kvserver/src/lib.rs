@@ -29,8 +29,8 @@ pub use error::{ClerkError, ExecuteError};
 pub use machine::{ApplyResult, FrozenKv, Gauges, KeyCounts, KvMachine, Outcome};
 pub use oarlock_keyspace::clock::{Stamp, Timing};
 pub use oarlock_keyspace::{
-    ANSWER_BYTES_MAX, Answer, Answers, Bytes, Condition, DATABASES, Expiry, KEY_BYTES_MAX, Level,
-    Op, OpError, PATTERN_BYTES_MAX, SLOTS, UnknownLevel, VALUE_BYTES_MAX, Watched, key_slot,
+    ANSWER_BYTES_MAX, Answer, Answers, Batch, Bytes, Condition, DATABASES, Expiry, KEY_BYTES_MAX,
+    Level, Op, OpError, PATTERN_BYTES_MAX, SLOTS, UnknownLevel, VALUE_BYTES_MAX, Watched, key_slot,
     keys_of,
 };
 pub use server::{KvOptions, KvServer};
@@ -46,7 +46,7 @@ pub use status::{MemberRole, MemberStatus, NodeRole, NodeStatus};
 /// What `oarlock-shards` needs to make a server one of several groups.
 #[doc(hidden)]
 pub mod sharding {
-    pub use crate::machine::sharded::ShardState;
+    pub use crate::machine::sharded::{ShardCall, ShardState};
     pub use oarlock_keyspace::commands::{Merge, Scope};
     pub use oarlock_keyspace::{CURSORS_PER_SLOT, Sharding, merge_rule_of, scope_of};
 }

@@ -156,6 +156,7 @@ impl KvServer {
             key_counts,
             level,
             timekeeper,
+            turns: Mutex::default(),
             client_addrs: Mutex::new(options.client_addrs),
         };
         Self::start(Arc::new(node), options.request_timeout, options.forward)

@@ -39,9 +39,6 @@ pub struct Context<'a> {
     pub(crate) commands: &'static Table<Handler>,
     /// The version of the protocol that the client speaks.
     pub(crate) protocol: Protocol,
-    /// The steps that the scripts of this request have taken so far.
-    #[cfg(feature = "scripts")]
-    pub(crate) script_steps: u64,
 }
 
 impl Context<'_> {

@@ -1,20 +1,22 @@
 //! Executes the operations of one request, in order.
 //!
 //! An operation is a Redis command with its arguments, or one of the library's `typed` operations.
-//! Both end in the functions of [`commands`](crate::commands). `scope` tells a router which keys and
-//! groups an operation needs.
+//! Both end in the functions of [`commands`](crate::commands). `batch` keeps apart the clients that
+//! share a request. `scope` tells a router which keys and groups an operation needs.
 
+mod batch;
 mod scope;
 mod typed;
 
 pub use scope::{keys_of, merge_rule_of, scope_of};
 
+use crate::budget::Budget;
 use crate::bytes::Bytes;
 use crate::commands::{Arguments, CommandError, CommandResult, Context, DATA_COMMANDS};
 use crate::database::Database;
 use crate::key::DATABASES;
 use crate::level::UnknownLevel;
-use crate::operation::{Answer, Answers, Op, OpError, Protocol};
+use crate::operation::{Answer, Answers, Batch, Op, OpError, Protocol};
 use crate::reply::Reply;
 
 /// Why this build cannot execute an entry of the log.
@@ -54,7 +56,7 @@ pub fn check_supported<B: AsRef<[u8]>>(ops: &[Op<B>]) -> Result<(), Unsupported>
     Ok(())
 }
 
-/// Executes the operations of one request, and returns one answer for each.
+/// Executes the operations of one request, and returns one answer for each, except for a [`Batch`].
 ///
 /// # Panics
 ///
@@ -67,30 +69,44 @@ pub fn execute<B: AsRef<[u8]>>(data: Database<'_>, ops: &[Op<B>]) -> Answers {
         panic!("entry {}: {unsupported}", data.index);
     }
 
-    let mut context = Context {
-        data,
-        commands: &DATA_COMMANDS,
-        protocol: Protocol::Resp2,
-        #[cfg(feature = "scripts")]
-        script_steps: 0,
-    };
+    let mut context = Context { data, commands: &DATA_COMMANDS, protocol: Protocol::Resp2 };
+    if let (ops, Some(batch)) = Batch::split(ops) {
+        return batch::execute(&mut context, ops, batch).into();
+    }
 
+    let mut answers = Vec::with_capacity(ops.len());
+    execute_in_order(&mut context, ops, |answer, _| {
+        answers.push(answer);
+        true
+    });
+    answers.into()
+}
+
+/// Executes `ops`, and passes each answer to `take` for as long as that returns true.
+fn execute_in_order<B: AsRef<[u8]>>(
+    context: &mut Context<'_>,
+    ops: &[Op<B>],
+    mut take: impl FnMut(Answer, &Budget) -> bool,
+) {
     // How many of the next operations belong to a transaction whose watched keys have changed.
     let mut to_skip = 0;
-    let answer_to = |op: &Op<B>| {
-        if to_skip > 0 {
+    for op in ops {
+        let answer = if to_skip > 0 {
             to_skip -= 1;
-            return Answer::Nil;
+            Answer::Nil
+        } else {
+            let answer = execute_one(context, op).unwrap_or_else(Answer::Error);
+            if let Op::IfUnchanged { ops: dependent, .. } = op
+                && answer != Answer::Ok
+            {
+                to_skip = *dependent;
+            }
+            answer
+        };
+        if !take(answer, &context.data.budget) {
+            return;
         }
-        let answer = execute_one(&mut context, op).unwrap_or_else(Answer::Error);
-        if let Op::IfUnchanged { ops: dependent, .. } = op
-            && answer != Answer::Ok
-        {
-            to_skip = *dependent;
-        }
-        answer
-    };
-    Answers(ops.iter().map(answer_to).collect())
+    }
 }
 
 fn execute_one<B: AsRef<[u8]>>(context: &mut Context<'_>, op: &Op<B>) -> Result<Answer, OpError> {

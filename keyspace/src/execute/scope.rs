@@ -34,6 +34,7 @@ pub fn keys_of(op: &Op) -> Vec<&[u8]> {
         | Op::Keys { .. }
         | Op::Index
         | Op::Stamp(_)
+        | Op::Batch(_)
         | Op::RaiseLevel { .. }
         | Op::Sharded { .. } => Vec::new(),
     }

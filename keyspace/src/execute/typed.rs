@@ -75,8 +75,8 @@ fn execute_without_command<B: AsRef<[u8]>>(
             };
             if watched.iter().all(is_unchanged) { Answer::Ok } else { Answer::Nil }
         }
-        // The state machine takes the leader's own operations out of the request. These are a client's.
-        Op::Stamp(_) | Op::RaiseLevel { .. } => Answer::Nil,
+        // The state machine acts on these only in their proper places, and takes them out there.
+        Op::Stamp(_) | Op::RaiseLevel { .. } | Op::Batch(_) => Answer::Nil,
         _ => unreachable!("the caller executes all other operations"),
     })
 }

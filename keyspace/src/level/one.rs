@@ -5,4 +5,5 @@
 
 use super::rules::Rules;
 
-pub(super) const RULES: Rules = Rules { state_version: 5 };
+pub(super) const RULES: Rules =
+    Rules { state_version: 5, work_bytes_max: 256 << 20, rolls_back_watches: false };

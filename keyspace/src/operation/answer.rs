@@ -42,6 +42,11 @@ impl Answer {
         value.map_or(Self::Nil, |value| Self::Bytes(value.into()))
     }
 
+    /// Whether the operation was [postponed](OpError::is_postponement).
+    pub fn is_postponed(&self) -> bool {
+        matches!(self, Self::Error(error) if error.is_postponement())
+    }
+
     /// About how much memory this answer takes, in bytes.
     ///
     /// This number decides which answers the sessions remember. So it must be the same at every peer,

@@ -3,7 +3,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::operation::limits::{ANSWER_BYTES_MAX, KEY_BYTES_MAX, PATTERN_BYTES_MAX};
+use crate::operation::limits::{
+    ANSWER_BYTES_MAX, KEY_BYTES_MAX, PATTERN_BYTES_MAX, UNIT_WORK_BYTES_MAX,
+};
 
 /// Why an operation had no effect. It displays as Redis's message, without the code in front.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -43,9 +45,29 @@ pub enum OpError {
     /// do not see this error.
     #[error("the request has not reached the group that owns its keys")]
     NotRouted,
+    /// Other operations have used up the time or the room of the [`Batch`](crate::Batch). The front end
+    /// sends the operation again, so clients do not see this error.
+    #[error("the batch was full")]
+    Deferred,
+    /// The operation is too long for a batch that [takes no turn](crate::Batch::takes_turn). The front
+    /// end sends it again in one that does, so clients do not see this error.
+    #[error("the command needs a turn of its own")]
+    NeedsTurn,
+    /// The operations of a transaction together exceed the limits of one command. None had an effect.
+    #[error(
+        "the transaction as a whole exceeds the steps of one script, {} MiB of values worked on, or {} MiB of replies; nothing was done. Split it up",
+        UNIT_WORK_BYTES_MAX >> 20,
+        ANSWER_BYTES_MAX >> 20
+    )]
+    TransactionTooLarge,
 }
 
 impl OpError {
+    /// Whether the operation was only postponed, and is to be sent again.
+    pub fn is_postponement(self) -> bool {
+        matches!(self, Self::Deferred | Self::NeedsTurn)
+    }
+
     /// The first word of the error in the Redis protocol.
     pub(crate) fn code(self) -> &'static str {
         if self == Self::CrossSlot { "CROSSSLOT" } else { "ERR" }

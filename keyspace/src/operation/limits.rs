@@ -14,6 +14,10 @@ pub const PATTERN_BYTES_MAX: usize = 1024;
 /// exceed the limit has no effect, and answers [`AnswerTooLarge`](crate::OpError::AnswerTooLarge).
 pub const ANSWER_BYTES_MAX: usize = 48 << 20;
 
+/// The most bytes of values that one command or transaction may copy, create or compute on. This bounds
+/// the memory that one entry of the log can take.
+pub(crate) const UNIT_WORK_BYTES_MAX: usize = 128 << 20;
+
 /// An answer, and each item in an answer, counts this many bytes more than it holds, because even an
 /// empty one takes memory.
 pub const ANSWER_ITEM_BYTES: usize = 16;

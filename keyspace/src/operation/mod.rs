@@ -6,6 +6,7 @@
 //! operation, so decoding one never recurses.
 
 mod answer;
+mod batch;
 mod error;
 mod limits;
 
@@ -14,7 +15,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub use answer::{Answer, Answers};
+pub use batch::Batch;
 pub use error::OpError;
+pub(crate) use limits::UNIT_WORK_BYTES_MAX;
 pub use limits::{
     ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, KEY_BYTES_MAX, PATTERN_BYTES_MAX, VALUE_BYTES_MAX,
 };
@@ -207,6 +210,8 @@ pub enum Op<B = Bytes> {
         /// Its [first release](Level::first_release).
         release: B,
     },
+    /// As the last operation of a request, marks the others as the commands of independent clients.
+    Batch(Batch),
 }
 
 /// When a key expires. A time that has come deletes the key.
@@ -297,7 +302,15 @@ impl<B> Op<B> {
                 | Self::IfUnchanged { .. }
                 | Self::Command { writes: false, .. }
                 | Self::Sharded { writes: false, .. }
+                | Self::Batch(_)
         )
+    }
+
+    /// Whether a [`Batch`] may postpone this operation, even if it executes the client's earlier ones.
+    /// A put costs no more than its own bytes, so the front end need not keep a copy to send again.
+    #[doc(hidden)]
+    pub fn can_be_postponed(&self) -> bool {
+        !matches!(self, Self::Put { .. })
     }
 
     /// Whether the leader must add a stamp to this operation's request, even if no key has a deadline.

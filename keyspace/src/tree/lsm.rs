@@ -292,7 +292,6 @@ impl LsmTree {
 }
 
 /// Writes that can be rolled back, within one entry of the log.
-#[cfg_attr(not(feature = "scripts"), allow(dead_code, reason = "only scripts are rolled back"))]
 impl LsmTree {
     /// Notes from now on what each write replaces.
     pub(crate) fn begin(&mut self) -> Savepoint {
@@ -303,6 +302,7 @@ impl LsmTree {
 
     /// The sum of the lengths of the keys and values written since the outermost savepoint. It is the
     /// same at every peer.
+    #[cfg_attr(not(feature = "scripts"), allow(dead_code, reason = "only scripts pay for bytes"))]
     pub(crate) fn bytes_written_since_begin(&self) -> usize {
         self.undo_log.as_ref().map_or(0, |undo_log| undo_log.written_bytes)
     }

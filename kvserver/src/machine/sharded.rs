@@ -11,18 +11,40 @@ use std::panic::{RefUnwindSafe, UnwindSafe};
 use oarlock_keyspace::clock::Clock;
 use oarlock_keyspace::key::Key;
 use oarlock_keyspace::{
-    Answer, Answers, Bytes, DATABASES, Database, Op, OpError, Sharding, execute,
+    Answer, Answers, Batch, Bytes, DATABASES, Database, Op, OpError, Sharding, execute,
 };
 
 use super::{KvMachine, snapshot};
 
+/// The content of an [`Op::Sharded`].
+#[derive(Clone, Copy, Debug)]
+pub struct ShardCall<'a> {
+    /// The encoded command for the shard state.
+    pub command: &'a [u8],
+    /// Describes the operations within the command, if they are those of independent clients.
+    pub batch: Option<&'a Batch>,
+}
+
+impl<'a> ShardCall<'a> {
+    /// The call that `ops` make, if they are addressed to a shard state.
+    fn of<B: AsRef<[u8]>>(ops: &'a [Op<B>]) -> Option<Self> {
+        let ([Op::Sharded { call, .. }], batch) = Batch::split(ops) else { return None };
+        Some(Self { command: call.as_ref(), batch })
+    }
+}
+
 /// The part of a group's replicated state that knows which slots the group owns.
 pub trait ShardState: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
     /// Applies the `call` of an [`Op::Sharded`] in the entry at `index`.
-    fn apply(&mut self, store: &mut KvMachine, index: u64, call: &[u8]) -> Answer;
+    fn apply(&mut self, store: &mut KvMachine, index: u64, call: ShardCall<'_>) -> Answer;
 
     /// Answers a `call` that only reads. The function `read` executes operations on the store.
-    fn read(&self, store: &KvMachine, read: &dyn Fn(&[Op]) -> Answers, call: &[u8]) -> Answer;
+    fn read(
+        &self,
+        store: &KvMachine,
+        read: &dyn Fn(&[Op]) -> Answers,
+        call: ShardCall<'_>,
+    ) -> Answer;
 
     /// Is told the keys that were written, or removed after they had expired.
     fn note(&mut self, keys: &[Bytes]);
@@ -126,11 +148,11 @@ impl KvMachine {
         index: u64,
         ops: &[Op<B>],
     ) -> Option<Answers> {
-        let [Op::Sharded { call, .. }] = ops else { return self.refuse_unrouted(index, ops) };
+        let Some(call) = ShardCall::of(ops) else { return self.refuse_unrouted(index, ops) };
 
         // The shard state leaves the machine for the call, so that it can borrow the machine.
         let mut shard_state = self.shard_state.take()?;
-        let answer = shard_state.apply(self, index, call.as_ref());
+        let answer = shard_state.apply(self, index, call);
         self.set_shard_state(shard_state);
 
         self.report_written_keys();
@@ -140,10 +162,8 @@ impl KvMachine {
     /// Answers reads at the time of `clock`, through the shard state if they are addressed to it.
     pub(super) fn read_at_time(&self, ops: &[Op], clock: Clock) -> Answers {
         let read = |ops: &[Op]| execute(Database::reading(&self.keyspace, clock), ops);
-        match (ops, &self.shard_state) {
-            ([Op::Sharded { call, .. }], Some(shard_state)) => {
-                vec![shard_state.read(self, &read, call)].into()
-            }
+        match (ShardCall::of(ops), &self.shard_state) {
+            (Some(call), Some(shard_state)) => vec![shard_state.read(self, &read, call)].into(),
             _ => self.refuse_unrouted(0, ops).unwrap_or_else(|| read(ops)),
         }
     }

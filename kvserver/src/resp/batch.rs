@@ -14,11 +14,10 @@
 pub(super) mod closed_loop;
 
 use std::collections::VecDeque;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::{ANSWER_BYTES_MAX, Answers, Op};
+use oarlock_keyspace::{ANSWER_BYTES_MAX, Answers, Batch, Op};
 use oarlock_sync::stages;
 
 use self::closed_loop::Forecast;
@@ -42,6 +41,9 @@ const GATHER_MAX: Duration = Duration::from_millis(1);
 
 /// A new request reserves memory for at most this many commands: not all waiting commands may fit.
 const RESERVED_COMMANDS_MAX: usize = 64;
+
+/// The operations that the store adds to a request: the batch, and the leader's stamp.
+const NOTES_MAX: usize = 2;
 
 /// With this many requests of one kind in flight, no more are sent, however long commands wait.
 const IN_FLIGHT_MAX: usize = 256;
@@ -100,8 +102,7 @@ impl Batches {
     /// Sends all requests that are due to the store.
     pub(super) fn submit(&mut self, now: Instant) {
         for kind in [RequestKind::Writes, RequestKind::Reads] {
-            while let Some((ops, parts)) = self.queues[kind as usize].pop_due_request(now) {
-                let transactions = transaction_ranges(&parts);
+            while let Some((ops, batch, parts)) = self.queues[kind as usize].pop_due_request(now) {
                 let delivery = Delivery {
                     events: Arc::clone(&self.events),
                     kind,
@@ -110,7 +111,7 @@ impl Batches {
                     result: Err(ExecuteError::Stopped),
                 };
                 let done = Box::new(move |result| delivery.deliver(result));
-                self.store.execute_batch(ops, transactions, done);
+                self.store.execute_shared(ops, batch, done);
             }
         }
     }
@@ -119,19 +120,6 @@ impl Batches {
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.queues.iter().filter_map(CommandQueue::deadline).min()
     }
-}
-
-/// The range of each transaction among the operations of a request.
-fn transaction_ranges(parts: &[BatchPart]) -> Vec<Range<usize>> {
-    let mut ranges = Vec::new();
-    let mut start = 0;
-    for part in parts {
-        if part.is_transaction {
-            ranges.push(start..start + part.ops);
-        }
-        start += part.ops;
-    }
-    ranges
 }
 
 /// The waiting commands of one [`RequestKind`].
@@ -174,9 +162,9 @@ impl CommandQueue {
         }
     }
 
-    /// If a request is due, fills it with the oldest commands. Returns its operations, and the
-    /// connections that they belong to.
-    fn pop_due_request(&mut self, now: Instant) -> Option<(Vec<Op>, Vec<BatchPart>)> {
+    /// If a request is due, fills it with the oldest commands. Returns its operations, and which
+    /// of them belong together: once for the store, and once for the event loop.
+    fn pop_due_request(&mut self, now: Instant) -> Option<(Vec<Op>, Batch, Vec<BatchPart>)> {
         if self.deadline()? > now {
             return None;
         }
@@ -189,7 +177,9 @@ impl CommandQueue {
         self.in_flight += 1;
 
         let reserved = self.waiting.len().min(RESERVED_COMMANDS_MAX);
-        let mut ops = Vec::with_capacity(reserved);
+        let mut batch = Batch::default();
+        batch.takes_turn = sharing == Sharing::Turn;
+        let mut ops = Vec::with_capacity(reserved + NOTES_MAX);
         let mut parts = Vec::with_capacity(reserved);
         let mut bytes = 0;
         let mut answer_bytes_max = 0_usize;
@@ -200,7 +190,8 @@ impl CommandQueue {
             // Reads whose answers turn out not to fit are sent again. Writes cannot be.
             let answers_fit = sharing == Sharing::Reads || answer_bytes_max <= ANSWER_BYTES_MAX;
             let commands_fit = ops.len() + request.ops.len() <= COMMANDS_MAX && bytes <= BYTES_MAX;
-            let may_share = sharing != Sharing::None && request.sharing == sharing;
+            let may_share =
+                matches!(sharing, Sharing::Reads | Sharing::Writes) && request.sharing == sharing;
             let may_join = parts.is_empty() || (may_share && commands_fit && answers_fit);
             if !may_join {
                 break;
@@ -208,15 +199,15 @@ impl CommandQueue {
 
             let Some(waiting) = self.waiting.pop_front() else { break };
             self.bytes -= waiting.request.bytes;
+            batch.push(waiting.request.ops.len(), waiting.request.is_transaction);
             parts.push(BatchPart {
                 token: waiting.token,
                 ops: waiting.request.ops.len(),
-                is_transaction: waiting.request.is_transaction,
                 next_is_expected: waiting.next_is_expected,
             });
             ops.extend(waiting.request.ops);
         }
-        Some((ops, parts))
+        Some((ops, batch, parts))
     }
 }
 

@@ -3,9 +3,13 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use oarlock_keyspace::{Answers, Batch};
+use oarlock_rpc::promise;
+
 use super::conversation::{Conversation, Next};
-use super::pipeline::StoreRequest;
+use super::pipeline::{Sharing, StoreRequest};
 use super::server_state::FrontEnd;
+use crate::error::ExecuteError;
 
 /// What to do after [`Connection::advance`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +27,7 @@ pub enum Flow {
 pub struct Connection {
     front: Arc<FrontEnd>,
     conversation: Conversation,
-    /// The reads whose answers did not fit into the last request. They go to the store again after
+    /// The commands that the last request had no room or time for. They go to the store again after
     /// the caller has sent the replies so far.
     again: Option<StoreRequest>,
 }
@@ -66,11 +70,23 @@ impl Connection {
             };
 
             let began = Instant::now();
-            let result = self.front.store.execute(request.ops.into_vec());
+            let result = self.execute(request);
             self.again = self.conversation.answer(result.as_deref(), began.elapsed(), out);
             if self.again.is_some() {
                 return Flow::More;
             }
         }
+    }
+
+    /// Sends `request` to the store as a batch of its own, and waits for the answers.
+    fn execute(&self, request: StoreRequest) -> Result<Answers, ExecuteError> {
+        let mut batch = Batch::default();
+        batch.takes_turn = request.sharing == Sharing::Turn;
+        batch.push(request.ops.len(), request.is_transaction);
+
+        let (promise, awaited) = promise();
+        let done = Box::new(move |result| promise.keep(result));
+        self.front.store.execute_shared(request.ops.into_vec(), batch, done);
+        awaited.wait().unwrap_or(Err(ExecuteError::Stopped))
     }
 }

@@ -83,7 +83,7 @@ pub(super) struct ClientSocket {
     /// When the protocol detection, the write time-out or the lingering ends.
     pub(super) deadline: Option<Instant>,
     pub(super) closed_loop: ClosedLoopDetector,
-    /// The reads whose answers did not fit into the last request. They go to the store again once
+    /// The commands that the last request had no room or time for. They go to the store again once
     /// the client has taken the replies so far.
     pub(super) retry: Option<StoreRequest>,
     /// Whether the connection yielded to others while it still had commands to execute.
@@ -164,8 +164,8 @@ impl ClientSocket {
         Some(conversation.advance(now, &mut self.out.bytes))
     }
 
-    /// Turns the store's answers into replies. Returns the reads that must go to the store again,
-    /// because their answers did not fit.
+    /// Turns the store's answers into replies. Returns the commands that must go to the store
+    /// again, because the request had no room or time for them.
     pub(super) fn answer(
         &mut self,
         result: Result<&[Answer], &ExecuteError>,

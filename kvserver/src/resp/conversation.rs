@@ -7,6 +7,8 @@
 //! Commands are executed and answered in order. So a client has at most one request in flight, and the
 //! commands that arrive meanwhile go with its next request.
 
+mod in_flight;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -15,13 +17,14 @@ use oarlock_keyspace::commands::{Args, Arguments, CommandError, CommandResult, F
 use oarlock_keyspace::reply::{Reply, Writer};
 use oarlock_keyspace::{Answer, OpError};
 
+use self::in_flight::{InFlight, Sent, TransactionCopy};
 use super::commands::context::{ClientState, Command, Context, Handler, Mute};
 use super::commands::table::COMMANDS;
 use super::commands::transactions::{self, SentTransaction, TransactionStep};
 use super::parse::{ParseLimits, Parsed, Parser, TooLarge, memory_bytes};
-use super::pipeline::{Pipeline, SentPipeline, StoreRequest};
+use super::pipeline::{Pipeline, Sharing, StoreRequest};
 use super::rejection::RejectedPipeline;
-use super::server_state::{Client, FrontEnd, error_reply, is_retried_by_clients};
+use super::server_state::{Client, FrontEnd, is_retried_by_clients};
 use crate::error::ExecuteError;
 use crate::service::messages::REQUEST_BYTES_MAX;
 
@@ -57,12 +60,6 @@ enum Input {
     Failed(&'static Command, CommandError),
     /// Bytes that are no command, or a command that this client may not give.
     Rejected { command: Option<&'static Command>, error: CommandError, closes: bool },
-}
-
-/// The commands that the request in flight was sent for.
-enum InFlight {
-    Pipeline(SentPipeline),
-    Transaction { sent: SentTransaction, is_muted: bool },
 }
 
 /// One client's conversation.
@@ -164,28 +161,39 @@ impl Conversation {
         took: Duration,
         out: &mut Vec<u8>,
     ) -> Option<StoreRequest> {
-        let in_flight = self.in_flight.take().expect("the store answers only requests in flight");
-        if let Err(error) = result
-            && is_retried_by_clients(error)
-        {
-            self.rejected = Some(RejectedPipeline::new(error_reply(error), self.parser.fed()));
-        }
+        let InFlight { sent, takes_turn } =
+            self.in_flight.take().expect("the store answers only requests in flight");
+        let result = result.map_err(|error| {
+            let reply = in_flight::error_reply(error, takes_turn);
+            if is_retried_by_clients(error) {
+                self.rejected = Some(RejectedPipeline::new(reply.clone(), self.parser.fed()));
+            }
+            reply
+        });
 
         let mut writer = Writer { out, protocol: self.state.protocol };
-        match (in_flight, result.map_err(error_reply)) {
-            (InFlight::Pipeline(sent), Ok(answers)) => {
+        match (sent, result) {
+            (Sent::Pipeline(sent), Ok(answers)) => {
                 let (request, sent) = sent.answer(answers, took, &self.front.stats, &mut writer)?;
-                self.in_flight = Some(InFlight::Pipeline(sent));
-                return Some(request);
+                return Some(self.send(request, Sent::Pipeline(sent)));
             }
-            (InFlight::Pipeline(sent), Err(error)) => {
+            (Sent::Pipeline(sent), Err(error)) => {
                 sent.fail(&error, took, &self.front.stats, &mut writer);
             }
-            (InFlight::Transaction { sent, is_muted }, result) => {
+            (Sent::Transaction(copy), Ok([first, ..])) if first.is_postponed() => {
+                return Some(self.send(copy.request_after(first), Sent::Transaction(copy)));
+            }
+            (Sent::Transaction(TransactionCopy { sent, is_muted, .. }), result) => {
                 self.reply_to_transaction(sent, is_muted, result, took, out);
             }
         }
         None
+    }
+
+    /// Notes that `request` is in flight for the commands that were `sent`, and returns it.
+    fn send(&mut self, request: StoreRequest, sent: Sent) -> StoreRequest {
+        self.in_flight = Some(InFlight { sent, takes_turn: request.sharing == Sharing::Turn });
+        request
     }
 
     fn take_turn(&mut self, out: &mut Vec<u8>) -> Next {
@@ -311,8 +319,7 @@ impl Conversation {
             sent.fail(error, Duration::ZERO, &self.front.stats, &mut writer);
             return None;
         }
-        self.in_flight = Some(InFlight::Pipeline(sent));
-        Some(request)
+        Some(self.send(request, Sent::Pipeline(sent)))
     }
 
     /// The error for the command that begins at `offset`, if it belongs to a rejected pipeline.
@@ -395,8 +402,8 @@ impl Conversation {
         let is_muted = self.state.mute.take();
         let result = match (request, self.rejection_at(self.parser.begun())) {
             (Some(request), None) => {
-                self.in_flight = Some(InFlight::Transaction { sent, is_muted });
-                return Some(request);
+                let copy = TransactionCopy { sent, is_muted, request: request.clone() };
+                return Some(self.send(request, Sent::Transaction(copy)));
             }
             (Some(_), Some(error)) => Err(error.clone()),
             (None, _) => Ok(&[][..]),

@@ -45,7 +45,6 @@ pub(super) struct BatchPart {
     pub(super) token: u64,
     /// The number of operations.
     pub(super) ops: usize,
-    pub(super) is_transaction: bool,
     /// Whether the client is expected to send its next command right after the reply.
     pub(super) next_is_expected: bool,
 }

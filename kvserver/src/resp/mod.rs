@@ -71,7 +71,7 @@ use crate::error::ExecuteError;
 use crate::machine::KeyCounts;
 use crate::service::client::LocalClient;
 use crate::status::NodeStatus;
-use oarlock_keyspace::{Answers, Op};
+use oarlock_keyspace::{Answers, Batch, Op};
 
 /// The store, as the front end uses it.
 ///
@@ -91,6 +91,13 @@ pub trait Store: Send + Sync + 'static {
     fn execute_batch(&self, ops: Vec<Op>, transactions: Vec<Range<usize>>, done: Done) {
         drop(transactions);
         self.execute_with(ops, done);
+    }
+
+    /// Like [`execute_batch`](Self::execute_batch), with a [`Batch`] that tells the clients apart. The
+    /// front end calls this method, and sends an operation again if its answer says that it
+    /// [is postponed](crate::Answer::is_postponed). By default no operation is.
+    fn execute_shared(&self, ops: Vec<Op>, batch: Batch, done: Done) {
+        self.execute_batch(ops, batch.transactions().collect(), done);
     }
 
     /// The ranges of slots in ascending order, each with the node that leads it, or `None` if the
@@ -128,6 +135,10 @@ pub trait Store: Send + Sync + 'static {
 impl Store for LocalClient {
     fn execute_with(&self, ops: Vec<Op>, done: Done) {
         LocalClient::execute_with(self, ops, done);
+    }
+
+    fn execute_shared(&self, ops: Vec<Op>, batch: Batch, done: Done) {
+        LocalClient::execute_shared(self, ops, batch, done);
     }
 
     fn status(&self) -> NodeStatus {

@@ -1,10 +1,12 @@
 //! One client's pipeline: the commands on data that arrived together become one request to the store.
 //!
-//! The commands are executed and answered in order, and each fails alone. The limit on the size of a
-//! request's answers is hidden from the client in two ways. A request that writes takes only as many
-//! commands as are sure to fit. A request that only reads takes all, and is sent again from the first
-//! command whose answer did not fit.
+//! The commands are executed and answered in order, and each fails alone. The limits of a request are
+//! hidden from the client: commands that the store has postponed are sent again.
+//!
+//! A store at level 1 postpones nothing. So a request that writes also takes only as many commands as
+//! are sure to fit, and a request that only reads is sent again from the first answer that did not fit.
 
+use std::borrow::Cow;
 use std::mem;
 use std::time::Duration;
 
@@ -28,7 +30,7 @@ pub(super) const BYTES_MAX: usize = 1 << 20;
 const READS_WORTH_A_REQUEST: usize = 8;
 
 /// One client's operations, to be executed together and in order.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct StoreRequest {
     pub(super) ops: Ops,
     /// About how many bytes the operations have.
@@ -49,6 +51,19 @@ pub(super) enum Sharing {
     Writes,
     /// With no others.
     None,
+    /// With no others, in a batch that may work for long.
+    Turn,
+}
+
+impl Sharing {
+    /// How to send operations again whose first one has got `answer`. Their first request had `self`.
+    pub(super) fn after(self, answer: &Answer) -> Self {
+        match answer {
+            Answer::Error(OpError::NeedsTurn) => Self::Turn,
+            Answer::Error(OpError::Deferred) => self,
+            _ => Self::None,
+        }
+    }
 }
 
 /// Commands that are parsed, but not yet sent to the store.
@@ -114,25 +129,30 @@ impl Pipeline {
             return None;
         }
 
-        let reads = if writes { Ops::new() } else { ops.clone() };
+        let copies = ops.iter().skip_while(|op| !op.can_be_postponed()).cloned().collect();
         let sharing = if writes { Sharing::Writes } else { Sharing::Reads };
         let request = StoreRequest { ops, bytes, answer_bytes_max, sharing, is_transaction: false };
-        Some((request, SentPipeline { reads, commands, is_unshared: false }))
+        let again = StoreRequest { ops: copies, ..request };
+        Some((request, SentPipeline { commands, again, early: Vec::new(), is_unshared: false }))
     }
 }
 
 /// Commands that the store is executing.
 #[derive(Debug)]
 pub(super) struct SentPipeline {
-    /// A copy of the operations if all are reads, since these may have to be sent again. Otherwise empty.
-    reads: Ops,
+    /// The commands that the client has no reply for.
     commands: Commands,
+    /// The first request, with a copy of the last commands' operations: all that may be sent again.
+    again: StoreRequest,
+    /// For each command, the answer that it got in an earlier request. Empty unless there is one: with
+    /// several groups, one group may execute a command while another postpones an earlier one.
+    early: Vec<Option<Answer>>,
     /// Whether the request holds no other client's operations.
     is_unshared: bool,
 }
 
 impl SentPipeline {
-    /// Writes the same error as the reply to every command.
+    /// Writes the same error as the reply to every command that has not been executed.
     pub(super) fn fail(
         self,
         error: &CommandError,
@@ -140,7 +160,11 @@ impl SentPipeline {
         stats: &Stats,
         writer: &mut Writer<'_>,
     ) {
-        for command in &self.commands {
+        for (nth, command) in self.commands.iter().enumerate() {
+            if let Some(Some(answer)) = self.early.get(nth) {
+                command.reply(answer, took, stats, writer);
+                continue;
+            }
             stats.count_call(command.id, took, Some(error.code()));
             if !command.is_muted {
                 writer.error(error);
@@ -148,7 +172,7 @@ impl SentPipeline {
         }
     }
 
-    /// Writes the replies. If the answers to some reads did not fit, returns a request for these.
+    /// Writes the replies. If some commands must be sent again, returns a request for these.
     pub(super) fn answer(
         mut self,
         answers: &[Answer],
@@ -156,26 +180,26 @@ impl SentPipeline {
         stats: &Stats,
         writer: &mut Writer<'_>,
     ) -> Option<(StoreRequest, Self)> {
-        let final_count = self.count_final(answers);
-        for (answer, command) in answers.iter().zip(self.commands.drain(..final_count)) {
-            stats.count_call(command.id, took, error_code_of(answer));
-            if !command.is_muted {
-                writer.answer(answer);
-            }
-        }
-        if self.commands.is_empty() {
-            return None;
+        let answers = with_early(answers, mem::take(&mut self.early));
+        let (finals, rest) = answers.split_at(self.count_final(&answers));
+        for (answer, command) in finals.iter().zip(self.commands.drain(..finals.len())) {
+            command.reply(answer, took, stats, writer);
         }
 
-        let reads: Ops = self.reads.drain(final_count..).collect();
-        let request = StoreRequest {
-            ops: reads.clone(),
-            bytes: 0,
-            answer_bytes_max: 0,
-            sharing: Sharing::None,
-            is_transaction: false,
-        };
-        Some((request, Self { reads, commands: self.commands, is_unshared: true }))
+        let sharing = self.again.sharing.after(rest.first()?);
+        self.is_unshared = matches!(sharing, Sharing::None | Sharing::Turn);
+        let answered_copies = self.again.ops.len() - rest.len();
+        self.again.ops.drain(..answered_copies);
+
+        // All later reads are sent again, so that none sees an older state than an earlier one.
+        let only_reads = self.again.sharing == Sharing::Reads;
+        let is_repeated = |answer: &Answer| only_reads || answer.is_postponed();
+        self.early =
+            rest.iter().map(|answer| (!is_repeated(answer)).then(|| answer.clone())).collect();
+
+        let repeated = self.again.ops.iter().zip(rest).filter(|(_, answer)| is_repeated(answer));
+        let ops = repeated.map(|(op, _)| op.clone()).collect();
+        Some((StoreRequest { ops, sharing, ..self.again }, self))
     }
 
     /// How many of the answers are final.
@@ -183,14 +207,34 @@ impl SentPipeline {
     /// A read that did not fit may fit in a request with fewer operations in front of it. Only the
     /// first read of an unshared request has had all the room there is.
     fn count_final(&self, answers: &[Answer]) -> usize {
-        if self.reads.is_empty() {
-            return answers.len();
-        }
-        let had_all_room = usize::from(self.is_unshared);
-        let did_not_fit = |answer: &Answer| *answer == Answer::Error(OpError::AnswerTooLarge);
-        let first_to_resend = answers[had_all_room..].iter().position(did_not_fit);
-        first_to_resend.map_or(answers.len(), |position| had_all_room + position)
+        let may_fit_later = |nth: usize, answer: &Answer| {
+            let had_all_room = self.is_unshared && nth == 0;
+            let did_not_fit = *answer == Answer::Error(OpError::AnswerTooLarge);
+            self.again.sharing == Sharing::Reads && did_not_fit && !had_all_room
+        };
+        let is_final = |(nth, answer): &(usize, &Answer)| {
+            !answer.is_postponed() && !may_fit_later(*nth, answer)
+        };
+        answers.iter().enumerate().take_while(is_final).count()
     }
+}
+
+impl AwaitedCommand {
+    fn reply(self, answer: &Answer, took: Duration, stats: &Stats, writer: &mut Writer<'_>) {
+        stats.count_call(self.id, took, error_code_of(answer));
+        if !self.is_muted {
+            writer.answer(answer);
+        }
+    }
+}
+
+/// One answer for each command: its `early` one, or else the next of `answers`.
+fn with_early(answers: &[Answer], early: Vec<Option<Answer>>) -> Cow<'_, [Answer]> {
+    if early.is_empty() {
+        return answers.into();
+    }
+    let mut answers = answers.iter().cloned();
+    early.into_iter().filter_map(|early| early.or_else(|| answers.next())).collect()
 }
 
 /// The code under which `INFO` counts an answer, if the answer is an error.

@@ -256,6 +256,7 @@ pub(crate) fn client_with_ends(
         gauges: Arc::clone(&node.gauges),
         key_counts: Arc::default(),
         level: Arc::default(),
+        turns: Mutex::default(),
         timekeeper: Arc::clone(&node.timekeeper),
         client_addrs: Mutex::default(),
     });

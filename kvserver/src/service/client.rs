@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::{Answers, Op};
+use oarlock_keyspace::{Answers, Batch, Op};
 use oarlock_rpc::promise;
 use parking_lot::Mutex;
 
@@ -87,6 +87,21 @@ impl LocalClient {
         done: impl FnOnce(Result<Answers, ExecuteError>) + Send + 'static,
     ) {
         self.shared.execute(ops, Box::new(done));
+    }
+
+    /// Like [`execute_with`](Self::execute_with), for the commands of independent clients, which `batch`
+    /// tells apart. From level 2 on, an answer may say that its operation
+    /// [is postponed](crate::Answer::is_postponed); the caller then sends it again.
+    pub fn execute_shared(
+        &self,
+        mut ops: Vec<Op>,
+        batch: Batch,
+        done: impl FnOnce(Result<Answers, ExecuteError>) + Send + 'static,
+    ) {
+        if self.shared.node.level.get() >= Batch::LEVEL {
+            ops.push(Op::Batch(batch));
+        }
+        self.execute_with(ops, done);
     }
 
     /// A queue whose requests are executed one at a time, in the order of their arrival.

@@ -2,7 +2,7 @@
 //! log, from a clerk to a server, and from a follower to the leader.
 
 use oarlock_keyspace::clock::Stamp;
-use oarlock_keyspace::{Answers, Bytes, Level, Op};
+use oarlock_keyspace::{Answers, Batch, Bytes, Level, Op};
 use oarlock_raft::{EntryId, PeerId, Vouch};
 use oarlock_rpc::Method;
 use oarlock_rpc::codec::Wire;
@@ -137,6 +137,11 @@ impl KvCall {
     /// Whether the call can bypass the log: it only reads, and has no sequence number.
     pub fn is_read(&self) -> bool {
         self.request.seq == 0 && self.request.ops.iter().all(Op::is_read)
+    }
+
+    /// Whether the leader must admit the call only when it is [its turn](Batch::takes_turn).
+    pub(crate) fn takes_turn(&self) -> bool {
+        Batch::split(&self.request.ops).1.is_some_and(|batch| batch.takes_turn)
     }
 
     /// The method by which to send the call. A read whose answer may be long uses the bulk

@@ -18,3 +18,4 @@ pub(crate) mod messages;
 pub(crate) mod node;
 mod pending;
 pub(crate) mod timekeeper;
+pub(crate) mod turns;

@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
+use std::time::Instant;
 
-use oarlock_keyspace::Op;
 use oarlock_keyspace::clock::Stamp;
+use oarlock_keyspace::{Batch, Op};
 use oarlock_raft::{PeerId, ReadError, Replicated, SubmitError};
 use oarlock_rpc::codec;
 use oarlock_rpc::{Completion, End};
@@ -14,6 +15,7 @@ use parking_lot::Mutex;
 use crate::machine::{ApplyResult, Gauges, KeyCounts, KvMachine, PublishedLevel};
 use crate::service::messages::{KvCall, KvReply};
 use crate::service::timekeeper::Timekeeper;
+use crate::service::turns::{Arrival, Handover, Turns};
 use crate::sessions::table::Refused;
 use crate::status::NodeStatus;
 
@@ -30,6 +32,9 @@ pub(crate) enum Route {
 /// Finds the end of the connection to a member.
 pub(crate) type EndTo = Box<dyn Fn(PeerId) -> Option<Arc<dyn End>> + Send + Sync>;
 
+/// A call that waits for its turn, and the callback for its reply.
+pub(crate) type QueuedCall = (Arc<KvCall>, Box<dyn FnOnce(KvReply) + Send>);
+
 /// The local peer of the replicated store, and the state that its service needs.
 pub(crate) struct Node {
     pub(crate) me: PeerId,
@@ -40,6 +45,8 @@ pub(crate) struct Node {
     pub(crate) key_counts: Arc<Mutex<KeyCounts>>,
     pub(crate) level: Arc<PublishedLevel>,
     pub(crate) timekeeper: Arc<Timekeeper>,
+    /// No other lock is taken under this one.
+    pub(crate) turns: Mutex<Turns<QueuedCall>>,
     /// The `host:port` at which each member serves clients, as far as this node has been told.
     pub(crate) client_addrs: Mutex<BTreeMap<PeerId, String>>,
 }
@@ -59,10 +66,63 @@ impl Node {
     ///
     /// For a read, the caller must keep a reference to `call`. Dropping it cancels the read.
     pub(crate) fn execute_here(
-        &self,
+        self: &Arc<Self>,
         mut call: Arc<KvCall>,
         done: impl FnOnce(KvReply) + Send + 'static,
     ) {
+        // A member of a lower level could not read an entry that has a batch.
+        let is_batch = |op: &Op| matches!(op, Op::Batch(_));
+        if self.level.get() < Batch::LEVEL
+            && !call.is_read()
+            && call.request.ops.iter().any(is_batch)
+        {
+            Arc::make_mut(&mut call).request.ops.retain(|op| !is_batch(op));
+        }
+        if !call.takes_turn() {
+            return self.submit(call, done);
+        }
+
+        let arrival = self.turns.lock().arrive((call, Box::new(done)), Instant::now());
+        match arrival {
+            Arrival::Begins(queued) => self.take_turn(queued),
+            Arrival::Waits => {}
+            Arrival::Refused((_, done)) => done(KvReply::Busy),
+        }
+    }
+
+    /// Executes a call that has the turn, and then passes the turn on.
+    fn take_turn(self: &Arc<Self>, (call, done): QueuedCall) {
+        let node = Arc::downgrade(self);
+        self.submit(call, move |reply| {
+            done(reply);
+            let Some(strong) = node.upgrade() else { return };
+
+            // A read is served after all entries that are committed by now, and after all earlier
+            // reads. So each request that has waited for this turn is served before the next turn.
+            strong.replicated.read_with(move |machine| {
+                if let Some(node) = node.upgrade() {
+                    node.pass_turn(machine.map(drop));
+                }
+            });
+        });
+    }
+
+    /// Begins the next turn. If this peer has lost its `leadership`, sends all waiting calls away.
+    fn pass_turn(self: &Arc<Self>, leadership: Result<(), ReadError>) {
+        if let Err(error) = leadership {
+            let waiting = self.turns.lock().abandon();
+            return waiting.into_iter().for_each(|(_, done)| done(error.clone().into()));
+        }
+
+        let Handover { next, refused } = self.turns.lock().end(Instant::now());
+        refused.into_iter().for_each(|(_, done)| done(KvReply::Busy));
+        if let Some(queued) = next {
+            self.take_turn(queued);
+        }
+    }
+
+    /// Serves `call` as a read, or appends it to the log.
+    fn submit(&self, mut call: Arc<KvCall>, done: impl FnOnce(KvReply) + Send + 'static) {
         let is_read = call.is_read();
         let ops = &call.request.ops;
         let needs_time =

@@ -7,11 +7,12 @@
 #![cfg(feature = "scripts")]
 
 mod generator;
+mod independence;
 
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use oarlock_kvserver::sharding::{ShardState, Sharding, scope_of};
+use oarlock_kvserver::sharding::{ShardCall, ShardState, Sharding, scope_of};
 use oarlock_kvserver::{Answer, Answers, Bytes, KvMachine, NodeClock, Now, Op, Request, keys_of};
 use oarlock_sync::random::SplitMix64;
 
@@ -68,11 +69,11 @@ fn show(answer: &Answer) -> String {
 struct OneOfSeveral;
 
 impl ShardState for OneOfSeveral {
-    fn apply(&mut self, _: &mut KvMachine, _: u64, _: &[u8]) -> Answer {
+    fn apply(&mut self, _: &mut KvMachine, _: u64, _: ShardCall<'_>) -> Answer {
         Answer::Nil
     }
 
-    fn read(&self, _: &KvMachine, _: &dyn Fn(&[Op]) -> Answers, _: &[u8]) -> Answer {
+    fn read(&self, _: &KvMachine, _: &dyn Fn(&[Op]) -> Answers, _: ShardCall<'_>) -> Answer {
         Answer::Nil
     }
 

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use oarlock_kvserver::{Answer, ExecuteError, KV_REQUEST, KvCall, KvReply, OpError, Request};
 use oarlock_rpc::{ReplySlot, Service, UnknownMethod, codec};
 
-use super::router::Router;
+use super::router::{Atomicity, Router};
 use crate::sessions::Numbering;
 
 /// A longer reply cannot be a rejection, so it is passed on without being decoded.
@@ -61,7 +61,7 @@ fn index_of_rejection(reply: &[u8]) -> Option<u64> {
 /// clerk.
 fn route(router: &Router, request: Request, index: u64, slot: ReplySlot) {
     let request_id = Numbering::new(request.client.nonce).next(index);
-    let transaction = 0..request.ops.len();
+    let atomicity = Atomicity::whole(&request.ops);
 
     let done = move |result| {
         let reply = match result {
@@ -75,5 +75,5 @@ fn route(router: &Router, request: Request, index: u64, slot: ReplySlot) {
         };
         slot.complete(codec::encode(&reply).ok());
     };
-    router.route(request.ops, &[transaction], Some(request_id), Box::new(done));
+    router.route(request.ops, atomicity, Some(request_id), Box::new(done));
 }

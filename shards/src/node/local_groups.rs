@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use oarlock_kvserver::{Answer, Answers, ExecuteError, KvServer, LocalClient, Op};
+use oarlock_kvserver::{Answer, Answers, Batch, ExecuteError, KvServer, LocalClient, Op};
 use oarlock_raft::{Configuration, PeerId};
 use oarlock_rpc::{Router, codec};
 use parking_lot::RwLock;
@@ -96,11 +96,26 @@ impl LocalGroups {
         command: &ShardCommand,
         done: impl FnOnce(Result<ShardOutput, ExecuteError>) + Send + 'static,
     ) {
+        self.call_shared(group, command, None, done);
+    }
+
+    /// Like [`call`](Self::call). A `batch` tells apart the clients whose operations are in `command`.
+    pub(super) fn call_shared(
+        &self,
+        group: GroupId,
+        command: &ShardCommand,
+        batch: Option<Batch>,
+        done: impl FnOnce(Result<ShardOutput, ExecuteError>) + Send + 'static,
+    ) {
         let Some(server) = self.server(group) else { return done(Err(ExecuteError::Stopped)) };
         let Ok(bytes) = codec::encode(command) else { return done(Err(ExecuteError::TooLarge)) };
 
         let op = Op::Sharded { writes: !command.is_read(), call: bytes.into() };
-        server.client().execute_with(vec![op], |answers| done(answers.and_then(decode_output)));
+        let done = |answers: Result<Answers, _>| done(answers.and_then(decode_output));
+        match batch {
+            Some(batch) => server.client().execute_shared(vec![op], batch, done),
+            None => server.client().execute_with(vec![op], done),
+        }
     }
 }
 

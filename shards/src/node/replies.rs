@@ -10,6 +10,11 @@ use crate::slots::{SLOTS, SlotSet};
 ///
 /// Returns `None` if the groups must be asked again, because a slot was moving between them.
 pub(super) fn merge(op: &Op, scope: Scope, mut answers: Vec<(SlotSet, Answer)>) -> Option<Answer> {
+    // Every broadcast may be repeated, so it does no harm that other groups have executed it.
+    if let Some((_, postponed)) = answers.iter().find(|(_, answer)| answer.is_postponed()) {
+        return Some(postponed.clone());
+    }
+
     let is_refused = answers.iter().any(|(_, answer)| *answer == Answer::Error(OpError::NotRouted));
     if is_refused || (scope == Scope::AllKeys && !cover_each_slot_once(&answers)) {
         return None;

@@ -4,12 +4,14 @@
 //! on the same slot keep their order, and a transaction becomes a single log entry.
 //!
 //! If a group answers that it does not own a slot, the operation is sent again in the next round.
-//! Nothing else is ever sent again, so each operation takes effect once.
+//! Nothing else is ever sent again, so each operation takes effect once. If a group postpones an
+//! operation of a batch, the client's later operations are postponed too, unless they have been sent.
 //!
 //! A *broadcast*, such as `DBSIZE`, goes to all groups. It gets a round of its own, after the
 //! operations before it have been answered.
 
 use std::collections::BTreeMap;
+use std::iter;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,7 +19,9 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, Sender, at, never, select};
 use oarlock_kvserver::resp::{Done, Store};
 use oarlock_kvserver::sharding::{Scope, scope_of};
-use oarlock_kvserver::{Answer, ExecuteError, KeyCounts, NodeStatus, Op, OpError, Request};
+use oarlock_kvserver::{
+    Answer, Answers, Batch, ExecuteError, KeyCounts, NodeStatus, Op, OpError, Request,
+};
 use oarlock_raft::PeerId;
 use oarlock_rpc::codec;
 use parking_lot::Mutex;
@@ -48,6 +52,21 @@ pub(super) struct Router {
     pub(super) next_rounds: Sender<NextRound>,
 }
 
+/// Which operations of a request belong together.
+pub(super) enum Atomicity {
+    /// Each of these ranges is a transaction. No operation may be postponed.
+    Transactions(Vec<Range<usize>>),
+    /// The operations are those of independent clients.
+    Batch(Batch),
+}
+
+impl Atomicity {
+    /// All of `ops` are one transaction.
+    pub(super) fn whole(ops: &[Op]) -> Self {
+        Self::Transactions(iter::once(0..ops.len()).collect())
+    }
+}
+
 /// A request that needs another round, and the time at which to start that round.
 pub(super) struct NextRound {
     due: Instant,
@@ -57,6 +76,8 @@ pub(super) struct NextRound {
 /// A request whose caller has no result yet. Dropping it sends the result.
 struct PendingRequest {
     ops: Vec<PendingOp>,
+    /// Set for the commands of the front end.
+    batch: Option<Batch>,
     /// Set for the request of a clerk.
     id: Option<RequestId>,
     /// The groups' answers to the broadcast of the current round, with the slots that each covers.
@@ -89,6 +110,7 @@ struct GroupCall {
     command: ShardCommand,
     /// The position within the request of each operation in `command`.
     positions: Vec<usize>,
+    batch: Option<Batch>,
 }
 
 /// A round in flight. Each of its calls holds a reference, and the last to finish ends the round by
@@ -101,21 +123,26 @@ struct Round {
 }
 
 impl Router {
-    /// Executes `ops` at their groups, and passes the answers to `done`. Each range in
-    /// `transactions` is either executed atomically or refused as a whole.
+    /// Executes `ops` at their groups, and passes the answers to `done`. Each transaction is
+    /// either executed atomically or refused as a whole.
     pub(super) fn route(
         &self,
         ops: Vec<Op>,
-        transactions: &[Range<usize>],
+        atomicity: Atomicity,
         id: Option<RequestId>,
         done: Done,
     ) {
-        let scopes = scopes_of(&ops, transactions);
+        let (transactions, batch) = match atomicity {
+            Atomicity::Transactions(transactions) => (transactions, None),
+            Atomicity::Batch(batch) => (batch.transactions().collect(), Some(batch)),
+        };
+        let scopes = scopes_of(&ops, &transactions);
         let is_moving = self.groups.view.get().is_moving();
         let ops = ops.into_iter().zip(scopes);
 
         self.start_round(PendingRequest {
             ops: ops.map(|(op, scope)| PendingOp::new(op, scope, is_moving)).collect(),
+            batch,
             id,
             broadcast_answers: Vec::new(),
             error: None,
@@ -123,6 +150,29 @@ impl Router {
             misses: Misses::default(),
             done: Some(done),
         });
+    }
+
+    /// The callback for a request that goes to the first group without routing, as it may while there
+    /// is only one group.
+    ///
+    /// If a second group was added that this node did not know of yet, the first group's client hands
+    /// the request back. The callback then routes it.
+    fn route_if_handed_back(
+        &self,
+        atomicity: Atomicity,
+        done: Done,
+    ) -> impl FnOnce(Result<Answers, ExecuteError>) + use<> {
+        let router = self.clone();
+        move |result| match result.as_deref() {
+            Ok([Answer::Error(OpError::NotRouted), Answer::Bytes(request)]) => {
+                let Ok(Request { mut ops, .. }) = codec::decode(request) else {
+                    return done(Err(ExecuteError::TooLarge));
+                };
+                ops.pop_if(|op| matches!(op, Op::Batch(_)));
+                router.route(ops, atomicity, None, done);
+            }
+            _ => done(result),
+        }
     }
 
     /// Sends the next unanswered operations of `request`. Ends the request if there are none.
@@ -141,9 +191,10 @@ impl Router {
             positions: first..last.unwrap_or(first) + 1,
             next_rounds: self.next_rounds.clone(),
         });
-        for GroupCall { group, command, positions } in calls {
+        for GroupCall { group, command, positions, batch } in calls {
             let round = Arc::clone(&round);
-            self.groups.call(group, &command, move |result| round.record(&positions, result));
+            let record = move |result| round.record(&positions, result);
+            self.groups.call_shared(group, &command, batch, record);
         }
     }
 
@@ -223,19 +274,34 @@ impl PendingRequest {
             .into_iter()
             .map(|(group, (positions, ops))| {
                 let command = ShardCommand::Ops { ops, request_id: self.id };
-                GroupCall { group, command, positions }
+                self.call(group, command, positions)
             })
             .collect()
     }
 
     /// The calls that send the operation at `position` to every group.
     fn broadcast_calls(&self, position: usize, view: &View) -> Vec<GroupCall> {
-        let call_to = |group| GroupCall {
-            group,
-            command: ShardCommand::Broadcast(self.ops[position].op.clone()),
-            positions: vec![position],
+        let call_to = |group| {
+            let command = ShardCommand::Broadcast(self.ops[position].op.clone());
+            self.call(group, command, vec![position])
         };
         view.groups().into_iter().map(call_to).collect()
+    }
+
+    fn call(&self, group: GroupId, command: ShardCommand, positions: Vec<usize>) -> GroupCall {
+        let batch = self.batch.as_ref().map(|batch| batch.select(&positions));
+        GroupCall { group, command, positions, batch }
+    }
+
+    /// Postpones the unanswered operations that follow a postponed one of the same client.
+    fn postpone_later_operations(&mut self) {
+        for (positions, _) in self.batch.iter().flat_map(Batch::parts) {
+            let is_postponed =
+                |op: &PendingOp| op.answer.as_ref().is_some_and(Answer::is_postponed);
+            for later in self.ops[positions].iter_mut().skip_while(|op| !is_postponed(op)) {
+                later.answer.get_or_insert(Answer::Error(OpError::Deferred));
+            }
+        }
     }
 
     /// Records one group's result for the operations at `positions`.
@@ -245,7 +311,7 @@ impl PendingRequest {
                 for (&position, answer) in positions.iter().zip(answers.iter()) {
                     if *answer != Answer::Error(OpError::NotRouted) {
                         let pending = &mut self.ops[position];
-                        self.may_have_written |= !pending.op.is_read();
+                        self.may_have_written |= !pending.op.is_read() && !answer.is_postponed();
                         pending.answer = Some(answer.clone());
                     }
                 }
@@ -277,6 +343,7 @@ impl PendingRequest {
             broadcast.answer =
                 merge(&broadcast.op, broadcast.scope, std::mem::take(&mut self.broadcast_answers));
         }
+        self.postpone_later_operations();
         if are_answered(&self.ops) {
             return None;
         }
@@ -342,23 +409,19 @@ impl Store for Router {
     }
 
     fn execute_batch(&self, ops: Vec<Op>, transactions: Vec<Range<usize>>, done: Done) {
+        let atomicity = Atomicity::Transactions(transactions);
         if self.groups.view.is_sharded() {
-            return self.route(ops, &transactions, None, done);
+            return self.route(ops, atomicity, None, done);
         }
+        self.groups.first_client.execute_with(ops, self.route_if_handed_back(atomicity, done));
+    }
 
-        // With a single group, the request needs no routing.
-        let router = self.clone();
-        self.groups.first_client.execute_with(ops, move |result| match result.as_deref() {
-            // A second group was added, but this node had not applied that yet. The first group's
-            // client has handed the request back, so that it can be routed.
-            Ok([Answer::Error(OpError::NotRouted), Answer::Bytes(request)]) => {
-                match codec::decode::<Request>(request) {
-                    Ok(request) => router.route(request.ops, &transactions, None, done),
-                    Err(_) => done(Err(ExecuteError::TooLarge)),
-                }
-            }
-            _ => done(result),
-        });
+    fn execute_shared(&self, ops: Vec<Op>, batch: Batch, done: Done) {
+        if self.groups.view.is_sharded() {
+            return self.route(ops, Atomicity::Batch(batch), None, done);
+        }
+        let done = self.route_if_handed_back(Atomicity::Batch(batch.clone()), done);
+        self.groups.first_client.execute_shared(ops, batch, done);
     }
 
     /// The status of the first group, with the keys and bytes of all groups.

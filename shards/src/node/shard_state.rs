@@ -8,10 +8,13 @@
 //! - **Watches.** A transaction fails if the slot of a watched key has moved.
 //! - **Fencing numbers.** The new owner's numbers continue above those of the old owner.
 
+use std::iter;
 use std::sync::Arc;
 
-use oarlock_kvserver::sharding::{CURSORS_PER_SLOT, Scope, ShardState, Sharding, scope_of};
-use oarlock_kvserver::{Answer, Answers, Bytes, KvMachine, Op, OpError, key_slot};
+use oarlock_kvserver::sharding::{
+    CURSORS_PER_SLOT, Scope, ShardCall, ShardState, Sharding, scope_of,
+};
+use oarlock_kvserver::{Answer, Answers, Batch, Bytes, KvMachine, Op, OpError, key_slot};
 use oarlock_rpc::codec::{self, Wire};
 use serde::{Deserialize, Serialize};
 
@@ -85,10 +88,18 @@ impl GroupState {
     }
 
     /// Applies the command in the log entry at `index`.
-    fn apply(&mut self, store: &mut KvMachine, index: u64, command: ShardCommand) -> ShardOutput {
+    fn apply(
+        &mut self,
+        store: &mut KvMachine,
+        index: u64,
+        command: ShardCommand,
+        batch: Option<&Batch>,
+    ) -> ShardOutput {
         match command {
-            ShardCommand::Ops { ops, request_id } => self.apply_ops(store, index, ops, request_id),
-            ShardCommand::Broadcast(op) => self.apply_broadcast(store, index, op),
+            ShardCommand::Ops { ops, request_id } => {
+                self.apply_ops(store, index, ops, batch, request_id)
+            }
+            ShardCommand::Broadcast(op) => self.apply_broadcast(store, index, op, batch),
             ShardCommand::Step(slot_move, step) => {
                 ShardOutput::Progress(self.apply_step(store, index, &slot_move, step))
             }
@@ -115,11 +126,12 @@ impl GroupState {
         store: &mut KvMachine,
         index: u64,
         ops: Vec<(u16, Op)>,
+        batch: Option<&Batch>,
         request_id: Option<RequestId>,
     ) -> ShardOutput {
         let owned = &self.ownership.owned;
         let first_slot = ops.first().map(|(slot, _)| *slot);
-        let execute = || execute_owned(owned, ops, |ops| store.execute_at(index, ops));
+        let execute = || execute_owned(owned, ops, batch, |ops| store.execute_at(index, ops));
 
         // Only the owner of the slot records a clerk's request in its session. Elsewhere the
         // request is not executed, and the router will send it again with the same id.
@@ -132,14 +144,20 @@ impl GroupState {
         answers.map_or(ShardOutput::Failed(Error::UnknownResult), ShardOutput::Answers)
     }
 
-    fn apply_broadcast(&self, store: &mut KvMachine, index: u64, op: Op) -> ShardOutput {
+    fn apply_broadcast(
+        &self,
+        store: &mut KvMachine,
+        index: u64,
+        op: Op,
+        batch: Option<&Batch>,
+    ) -> ShardOutput {
         // During a move, a flush would miss the keys that are on their way to the other group.
         if scope_of(&op) == Ok(Scope::AllKeys) && self.ownership.moving().next().is_some() {
             let answer = Answer::Error(OpError::NotRouted);
             return ShardOutput::Broadcast { owned: SlotSet::default(), answer };
         }
 
-        let answer = store.execute_at(index, &[op])[0].clone();
+        let answer = store.execute_at(index, &alone(op, batch))[0].clone();
         ShardOutput::Broadcast { owned: self.ownership.owned.clone(), answer }
     }
 
@@ -195,11 +213,17 @@ impl GroupState {
 fn execute_owned(
     owned: &SlotSet,
     ops: Vec<(u16, Op)>,
+    batch: Option<&Batch>,
     execute: impl FnOnce(&[Op]) -> Answers,
 ) -> Answers {
     let slots: Vec<u16> = ops.iter().map(|(slot, _)| *slot).collect();
-    let owned_ops: Vec<Op> =
+    let mut owned_ops: Vec<Op> =
         ops.into_iter().filter(|(slot, _)| owned.contains(*slot)).map(|(_, op)| op).collect();
+    if let Some(batch) = batch {
+        let positions: Vec<usize> =
+            (0..slots.len()).filter(|at| owned.contains(slots[*at])).collect();
+        owned_ops.push(Op::Batch(batch.select(&positions)));
+    }
 
     let owned_answers = execute(&owned_ops);
     let mut owned_answers = owned_answers.iter().cloned();
@@ -212,6 +236,11 @@ fn execute_owned(
         }
     };
     Answers(slots.into_iter().map(answer_for).collect())
+}
+
+/// The request for a single operation.
+fn alone(op: Op, batch: Option<&Batch>) -> Vec<Op> {
+    iter::once(op).chain(batch.cloned().map(Op::Batch)).collect()
 }
 
 /// Limits a page of `SCAN` to the owned range that contains `slot`, where the page began. If the
@@ -269,28 +298,35 @@ impl GroupShardState {
 }
 
 impl ShardState for GroupShardState {
-    fn apply(&mut self, store: &mut KvMachine, index: u64, command: &[u8]) -> Answer {
-        let Ok(command) = codec::decode(command) else { return Answer::Nil };
+    fn apply(&mut self, store: &mut KvMachine, index: u64, call: ShardCall<'_>) -> Answer {
+        let Ok(command) = codec::decode(call.command) else { return Answer::Nil };
         let is_from_client =
             matches!(command, ShardCommand::Ops { .. } | ShardCommand::Broadcast(_));
 
-        let output = self.state.apply(store, index, command);
+        let output = self.state.apply(store, index, command, call.batch);
         if !is_from_client {
             self.publish();
         }
         encode_output(&output)
     }
 
-    fn read(&self, store: &KvMachine, read: &dyn Fn(&[Op]) -> Answers, command: &[u8]) -> Answer {
-        let Some(command) = codec::decode(command).ok().filter(ShardCommand::is_read) else {
+    fn read(
+        &self,
+        store: &KvMachine,
+        read: &dyn Fn(&[Op]) -> Answers,
+        call: ShardCall<'_>,
+    ) -> Answer {
+        let Some(command) = codec::decode(call.command).ok().filter(ShardCommand::is_read) else {
             return Answer::Nil;
         };
 
         let owned = &self.state.ownership.owned;
         let output = match command {
-            ShardCommand::Ops { ops, .. } => ShardOutput::Answers(execute_owned(owned, ops, read)),
+            ShardCommand::Ops { ops, .. } => {
+                ShardOutput::Answers(execute_owned(owned, ops, call.batch, read))
+            }
             ShardCommand::Broadcast(op) => {
-                let mut answer = read(std::slice::from_ref(&op))[0].clone();
+                let mut answer = read(&alone(op.clone(), call.batch))[0].clone();
                 self.state.hide_foreign_keys(store, &op, &mut answer);
                 ShardOutput::Broadcast { owned: owned.clone(), answer }
             }

@@ -189,7 +189,8 @@ pub(crate) fn read_page(
 fn randomkey(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     // Every peer must choose the same key, so the random number comes from the replicated state.
     let data = &mut context.data;
-    let seed = [data.clock.unix_micros(), data.index, data.budget.keys_scanned as u64];
+    let seed =
+        [data.clock.unix_micros(), data.index, data.budget.seed(data.budget.keys_scanned as u64)];
     let random = hash(seed.map(u64::to_le_bytes).as_flattened());
 
     // Collect the keys after a random position, and wrap around if they are too few.

@@ -1,23 +1,16 @@
-//! Compiles and runs one script within the limits of its request, and rolls it back if it exceeds one.
+//! Compiles and runs one script within its budget, and rolls it back if it exceeds one.
 
 use oarlock_lua::{self as lua, STEPS_MAX, Script};
 
 use super::cache::{self, Origin};
 use super::host::Host;
 use super::replies;
-use crate::budget::Budget;
+use crate::budget::{Allowance, Budget};
 use crate::commands::context::SCRIPT_REPLY_BYTES;
 use crate::commands::prelude::*;
 use crate::commands::routing::Scope;
 use crate::key::hash;
 use crate::operation::ANSWER_BYTES_MAX;
-
-/// The steps that all scripts of one request may take together.
-const REQUEST_STEPS_MAX: u64 = 4 * STEPS_MAX;
-
-/// Each script gets this many steps even if the request has none left. So the short scripts of other
-/// clients do not fail behind endless ones.
-const STEPS_MIN: u64 = 10_000;
 
 /// Whether the command that runs a script may write.
 #[derive(Clone, Copy, PartialEq)]
@@ -52,7 +45,9 @@ pub(super) fn from_hash(
     let Some(source) = cache::get(&context.data, hash) else {
         return Err(CommandError::with_code("NOSCRIPT", "No matching script. Please use EVAL."));
     };
-    check_steps_to_compile(context, source)?;
+    if lacks_steps_to_compile(context, source) {
+        return Err(out_of_steps(context));
+    }
     let script = Script::new(source).map_err(compile_error)?;
     run(context, &script, input, access)
 }
@@ -60,7 +55,7 @@ pub(super) fn from_hash(
 /// Checks that `source` compiles, charges the steps for that, and returns the script's hash.
 pub(super) fn check_and_hash(context: &mut Context<'_>, source: &[u8]) -> CommandResult<String> {
     let script = compile(context, source)?;
-    context.script_steps += Script::compile_steps(source);
+    context.data.budget.script_steps += Script::compile_steps(source);
     Ok(script.hash().to_owned())
 }
 
@@ -77,7 +72,8 @@ fn parse_input<'a>(
     };
 
     // The steps so far give each script of one request a seed of its own.
-    let seed = [context.data.index, context.data.clock.unix_micros(), context.script_steps];
+    let Database { index, clock, budget, .. } = &context.data;
+    let seed = [*index, clock.unix_micros(), budget.seed(budget.script_steps)];
     let seed = hash(seed.map(u64::to_le_bytes).as_flattened());
     let mut input = lua::Call::new(keys, arguments, seed);
     input.steps = steps_left(context);
@@ -86,26 +82,25 @@ fn parse_input<'a>(
 
 /// The most steps that the next script of the request may take.
 fn steps_left(context: &Context<'_>) -> u64 {
-    REQUEST_STEPS_MAX.saturating_sub(context.script_steps).clamp(STEPS_MIN, STEPS_MAX)
+    context.data.budget.steps_left(STEPS_MAX)
 }
 
 /// Compiles `source`. A failure is charged here; a script that runs is charged with its run.
 fn compile(context: &mut Context<'_>, source: &[u8]) -> CommandResult<Script> {
-    check_steps_to_compile(context, source)?;
+    if lacks_steps_to_compile(context, source) {
+        return Err(out_of_steps(context));
+    }
     Script::new(source).map_err(|line| {
-        context.script_steps += Script::compile_steps(source).min(STEPS_MAX);
+        context.data.budget.script_steps += Script::compile_steps(source).min(STEPS_MAX);
         compile_error(line)
     })
 }
 
-/// Fails if earlier scripts of the request have left too few steps to compile `source`.
-fn check_steps_to_compile(context: &Context<'_>, source: &[u8]) -> CommandResult<()> {
+/// Whether the budget has too few steps left to compile `source`.
+fn lacks_steps_to_compile(context: &Context<'_>, source: &[u8]) -> bool {
     let left = steps_left(context);
     // The length is a lower bound of the steps, and is known without reading the source.
-    if left < STEPS_MAX && (left < source.len() as u64 || left < Script::compile_steps(source)) {
-        return Err(out_of_steps());
-    }
-    Ok(())
+    left < STEPS_MAX && (left < source.len() as u64 || left < Script::compile_steps(source))
 }
 
 fn run(
@@ -115,7 +110,7 @@ fn run(
     access: Access,
 ) -> CommandResult {
     if access == Access::ReadOnly && script.declares_writes() == Some(true) {
-        context.script_steps += script.steps();
+        context.data.budget.script_steps += script.steps();
         let message = "Can not execute a script with write flag using *_ro command.";
         return Err(CommandError::new(message));
     }
@@ -145,7 +140,9 @@ fn run_and_encode(
     let mut host = Host { context, may_write, declared_scope, is_over_budget: false };
     let finished = script.run(input, &mut host);
     let is_over_budget = host.is_over_budget;
-    context.script_steps += finished.steps;
+    context.data.budget.script_steps += finished.steps;
+
+    context.data.budget.is_out_of_steps |= finished.reply == Err(lua::Exceeded::Steps);
 
     match finished.reply {
         Ok(reply) => {
@@ -154,7 +151,7 @@ fn run_and_encode(
             Ok(Reply::Encoded(encoded))
         }
         Err(_) if is_over_budget => Err(OpError::AnswerTooLarge.into()),
-        Err(lua::Exceeded::Steps) if !has_all_steps => Err(out_of_steps()),
+        Err(lua::Exceeded::Steps) if !has_all_steps => Err(out_of_steps(context)),
         Err(limit) => Err(CommandError::new(format!(
             "{limit}; nothing was done. Do less in one call. script: {}",
             script.hash()
@@ -165,9 +162,11 @@ fn run_and_encode(
 /// Fails if the request has no room for a script's reply of `len` bytes.
 ///
 /// The front end has reserved [`SCRIPT_REPLY_BYTES`] for each script. Longer replies may fill only half
-/// of the request's room, so that the other half is left for the commands of other clients.
+/// of a shared budget's room, so that the other half is left for the other operations.
 fn check_room_for_reply(context: &Context<'_>, len: usize) -> CommandResult<()> {
-    let left_for_others = if len > SCRIPT_REPLY_BYTES { ANSWER_BYTES_MAX / 2 } else { 0 };
+    let is_shared = context.data.budget.allowance == Allowance::Shared;
+    let left_for_others =
+        if is_shared && len > SCRIPT_REPLY_BYTES { ANSWER_BYTES_MAX / 2 } else { 0 };
     let needed = left_for_others + len;
     if context.data.budget.has_room_for_answer(needed) {
         return Ok(());
@@ -175,14 +174,16 @@ fn check_room_for_reply(context: &Context<'_>, len: usize) -> CommandResult<()> 
 
     // A read needs no `TRYAGAIN`: after `AnswerTooLarge` the front end sends it again by itself.
     let is_write = context.data.index > 0;
-    if is_write && Budget::default().has_room_for_answer(needed) {
+    if is_shared && is_write && Budget::shared(context.data.rules()).has_room_for_answer(needed) {
         let message = "other replies of the same batch took too much room; nothing was done";
         return Err(CommandError::with_code("TRYAGAIN", message));
     }
     Err(OpError::AnswerTooLarge.into())
 }
 
-fn out_of_steps() -> CommandError {
+/// The error for a script that had less than its full steps. A batch postpones the script instead.
+fn out_of_steps(context: &mut Context<'_>) -> CommandError {
+    context.data.budget.is_out_of_steps = true;
     let message = "other scripts of the same batch took too many steps; nothing was done";
     CommandError::with_code("TRYAGAIN", message)
 }

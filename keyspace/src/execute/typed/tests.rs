@@ -29,7 +29,7 @@ fn db(data: &mut Keyspace) -> Database<'_> {
 }
 
 fn with_room_for(answer_bytes_left: usize) -> Budget {
-    Budget { answer_bytes_left, ..Budget::default() }
+    budget_with(|budget| budget.answer_bytes_left = answer_bytes_left)
 }
 
 fn within(data: &mut Keyspace, op: &Op, budget: &mut Budget) -> Answer {
@@ -49,7 +49,7 @@ fn store(pairs: &[(&str, &str)]) -> Keyspace {
 }
 
 fn run(data: &mut Keyspace, op: Op) -> Answer {
-    let answer = within(data, &op, &mut Budget::default());
+    let answer = within(data, &op, &mut whole_budget());
     let sum: usize =
         data.tree.iter_from(0).map(|r| r.key.bytes.len() + r.value.unwrap().bytes.len()).sum();
     assert_eq!(data.tree.totals()[0].bytes, sum as u64, "the running sum of bytes");
@@ -62,6 +62,16 @@ fn check(op: Op, answer: Answer, key: &str, after: Option<&str>) {
     let mut data = store(&[("a", "1"), ("n", "10"), ("t", "text")]);
     assert_eq!(run(&mut data, op.clone()), answer, "{op:?}");
     assert_eq!(db(&mut data).get(key.as_bytes()), after.map(str::as_bytes), "{key} after {op:?}");
+}
+
+fn whole_budget() -> Budget {
+    Budget::shared(crate::Level::ONE.rules())
+}
+
+fn budget_with(change: impl FnOnce(&mut Budget)) -> Budget {
+    let mut budget = whole_budget();
+    change(&mut budget);
+    budget
 }
 
 #[test]
@@ -169,7 +179,7 @@ fn request_may_scan_only_a_limited_number_of_keys() {
     let mut data = store(&[("a", "1"), ("b", "2")]);
     let keys = Op::Keys { pattern: b("x*") };
     let scan = Op::Scan { cursor: 0, count: 10, pattern: None };
-    let budget = &mut Budget { keys_scanned: SCAN_BEGIN_KEYS_MAX - 3, ..Budget::default() };
+    let budget = &mut budget_with(|budget| budget.keys_scanned = SCAN_BEGIN_KEYS_MAX - 3);
     assert_eq!(within(&mut data, &keys, budget), Answer::List(Vec::new()));
     assert!(
         matches!(within(&mut data, &scan, budget), Answer::Page { .. }),
@@ -186,15 +196,15 @@ fn long_patterns_use_up_the_budget_sooner() {
     let long = "a".repeat(KEY_BYTES_MAX);
     let mut data = store(&[(&long, "")]);
     let keys = |pattern: &str| Op::Keys { pattern: b(pattern) };
-    let budget = &mut Budget::default();
+    let budget = &mut whole_budget();
     assert_eq!(
         within(&mut data, &keys(&format!("*{}b", "a".repeat(1000))), budget),
         Answer::List(Vec::new())
     );
     assert!(budget.keys_scanned > KEY_BYTES_MAX, "{}", budget.keys_scanned);
-    let budget = &mut Budget { keys_scanned: SCAN_BEGIN_KEYS_MAX - 1, ..Budget::default() };
+    let budget = &mut budget_with(|budget| budget.keys_scanned = SCAN_BEGIN_KEYS_MAX - 1);
     assert!(matches!(within(&mut data, &keys("a*"), budget), Answer::List(_)));
-    let mut budget = Budget { keys_scanned: SCAN_KEYS_MAX, ..Budget::default() };
+    let mut budget = budget_with(|budget| budget.keys_scanned = SCAN_KEYS_MAX);
     assert_eq!(budget.charge_scanned_key(None, b"a"), Err(OpError::AnswerTooLarge));
 }
 
@@ -288,7 +298,7 @@ fn no_answer_exceeds_the_bound_of_its_operation() {
 fn a_value_stays_in_its_entry_and_an_answer_is_a_copy() {
     let entry = Arc::new(Payload::from(vec![7; 100_000]));
     let mut data = Keyspace::default();
-    let budget = &mut Budget::default();
+    let budget = &mut whole_budget();
     let put = Op::Put { key: &b"k"[..], value: &entry[..] };
     assert_eq!(execute(&mut Database::writing(&mut data, 1, Some(&entry)), &put), Ok(Answer::Ok));
     assert!(entry.position_of(db(&mut data).get(b"k").unwrap()).is_some());

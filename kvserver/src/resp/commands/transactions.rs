@@ -230,13 +230,17 @@ pub(crate) fn queue(
 /// the error for the client. A rejected `EXEC` also ends the transaction.
 pub(crate) fn abort(state: &mut ClientState, error: CommandError, is_exec: bool) -> CommandError {
     if is_exec && end_transaction(state).is_some() {
-        let message = format!("Transaction discarded because of: {}", error.message());
-        return CommandError::with_code("EXECABORT", message);
+        return discarded(&error.message());
     }
     if let Some(transaction) = &mut state.transaction {
         transaction.is_aborted = true;
     }
     error
+}
+
+/// The error for an `EXEC` that executes nothing.
+fn discarded(reason: &str) -> CommandError {
+    CommandError::with_code("EXECABORT", format!("Transaction discarded because of: {reason}"))
 }
 
 /// Ends the client's transaction, if it has one. The client then watches no key any more.
@@ -253,10 +257,13 @@ impl SentTransaction {
         context: &mut Context<'_>,
         writer: &mut Writer<'_>,
     ) {
-        // A store of several groups refuses a transaction as a whole, with one of these errors.
+        // The store refuses a transaction as a whole with one of these errors.
         let result = result.and_then(|answers| match answers.first() {
             Some(Answer::Error(error @ (OpError::CrossSlot | OpError::NeedsOneGroup))) => {
                 Err((*error).into())
+            }
+            Some(Answer::Error(error @ OpError::TransactionTooLarge)) => {
+                Err(discarded(&error.to_string()))
             }
             _ => Ok(answers),
         });

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use oarlock_keyspace::{Answer, OpError};
 use proptest::prelude::*;
 
 use super::*;
@@ -98,4 +99,85 @@ proptest! {
             commands.iter().map(|(command, _)| one_by_one.send_lines(command)).collect();
         prop_assert_eq!(String::from_utf8(pipeline.out).unwrap(), replies);
     }
+}
+
+/// A store that gives prepared answers, and notes what it was asked.
+#[derive(Default)]
+struct PreparedStore {
+    results: Mutex<VecDeque<Result<Vec<Answer>, ExecuteError>>>,
+    /// For each request: its keys, and whether it took a turn.
+    asked: Mutex<Vec<(String, bool)>>,
+}
+
+impl Store for PreparedStore {
+    fn execute_with(&self, _: Vec<Op>, _: Done) {
+        unreachable!("the front end sends batches");
+    }
+
+    fn execute_shared(&self, ops: Vec<Op>, batch: Batch, done: Done) {
+        let keys = ops.iter().flat_map(crate::keys_of).flatten().map(|byte| char::from(*byte));
+        self.asked.lock().push((keys.collect(), batch.takes_turn));
+        done(self.results.lock().pop_front().unwrap().map(Into::into));
+    }
+
+    fn status(&self) -> NodeStatus {
+        TestStore::default().status()
+    }
+}
+
+/// Sends `lines` to a store with these `results`. Returns the replies, and what the store was asked.
+fn converse<const N: usize>(
+    lines: &str,
+    results: [Result<Vec<Answer>, ExecuteError>; N],
+) -> (String, Vec<(String, bool)>) {
+    let store =
+        Arc::new(PreparedStore { results: Mutex::new(results.into()), ..Default::default() });
+    let front = FrontEnd::new(Arc::clone(&store) as Arc<dyn Store>, RespOptions::default());
+    let mut connection = front.connect().unwrap();
+    connection.feed(lines.as_bytes());
+
+    let mut out = Vec::new();
+    while connection.advance(&mut out) == Flow::More {}
+    (String::from_utf8(out).unwrap(), std::mem::take(&mut store.asked.lock()))
+}
+
+const DEFERRED: Answer = Answer::Error(OpError::Deferred);
+const NEEDS_TURN: Answer = Answer::Error(OpError::NeedsTurn);
+
+#[test]
+fn only_postponed_commands_are_sent_again_and_replies_keep_their_order() {
+    use Answer::Integer;
+    let (replies, asked) = converse(
+        "SET a 1\r\nINCR b\r\nINCR c\r\nSET d 1\r\n",
+        [
+            Ok(vec![Answer::Ok, NEEDS_TURN, Integer(3), DEFERRED]),
+            Ok(vec![Integer(2), DEFERRED]),
+            Ok(vec![Answer::Ok]),
+        ],
+    );
+    assert_eq!(replies, "+OK\r\n:2\r\n:3\r\n+OK\r\n");
+    assert_eq!(asked, [("abcd".into(), false), ("bd".into(), true), ("d".into(), false)]);
+}
+
+#[test]
+fn a_refused_turn_fails_the_rest_of_the_pipeline_but_no_executed_command() {
+    let (replies, asked) = converse(
+        "INCR a\r\nINCR b\r\nINCR c\r\nPING\r\nINCR d\r\n",
+        [Ok(vec![NEEDS_TURN, Answer::Integer(2), DEFERRED]), Err(ExecuteError::Busy)],
+    );
+    let codes: Vec<_> = replies.lines().map(|line| line.split(' ').next().unwrap()).collect();
+    assert_eq!(codes, ["-TRYAGAIN", ":2", "-TRYAGAIN", "+PONG", "-TRYAGAIN"]);
+    assert!(replies.contains("long script"), "{replies}");
+    assert_eq!(asked.len(), 2);
+}
+
+#[test]
+fn a_postponed_transaction_is_sent_again_whole_and_a_too_large_one_is_aborted() {
+    let too_large = Answer::Error(OpError::TransactionTooLarge);
+    let (replies, asked) = converse(
+        "MULTI\r\nINCR a\r\nINCR b\r\nEXEC\r\n",
+        [Ok(vec![DEFERRED; 2]), Ok(vec![NEEDS_TURN, DEFERRED]), Ok(vec![too_large; 2])],
+    );
+    assert!(replies.lines().last().unwrap().starts_with("-EXECABORT"), "{replies}");
+    assert_eq!(asked, [("ab".into(), false), ("ab".into(), false), ("ab".into(), true)]);
 }

@@ -1,14 +1,14 @@
-//! Reads at followers, on whole nodes and the simulated network.
+//! Reads at followers, and turns at the leader, on whole nodes and the simulated network.
 
 use std::sync::mpsc;
 use std::time::Duration;
 
-use oarlock_keyspace::Answer;
+use oarlock_keyspace::{Answer, Batch, Level, Op};
 use oarlock_rpc::{Completion, codec};
 
 use crate::KvServer;
 use crate::server::tests::{Cluster, append, disturbed_client, get, steady, text};
-use crate::service::messages::{KV_REQUEST, KvCall, KvReply};
+use crate::service::messages::{KV_REQUEST, KvCall, KvReply, Request};
 
 const LONG: Duration = Duration::from_secs(10);
 
@@ -55,4 +55,29 @@ fn read_at_any_node_sees_each_write_that_any_node_has_answered() {
             assert_eq!(text(&client.execute(get("k")).unwrap()[0]), expected);
         }
     }
+}
+
+#[test]
+fn an_ordinary_request_overtakes_requests_that_wait_for_a_turn() {
+    let cluster = steady_cluster();
+    let leader = &cluster.servers[cluster.leader()];
+    leader.replicated().submit(&Request::raise_level(Level::HIGHEST)).unwrap().unwrap();
+
+    // The applier stands still until all requests have arrived, as it does during a long script.
+    let (release, released) = mpsc::channel::<()>();
+    leader.replicated().read_with(move |_| _ = released.recv());
+
+    let (sender, executed) = mpsc::channel();
+    for (name, takes_turn) in [('a', true), ('b', true), ('c', true), ('p', false)] {
+        let mut batch = Batch::default();
+        batch.takes_turn = takes_turn;
+        batch.push(1, false);
+        let sender = sender.clone();
+        let done = move |result: Result<_, _>| sender.send((name, result.is_ok())).unwrap();
+        leader.client().execute_shared(vec![Op::Index], batch, done);
+    }
+    drop(release);
+
+    let order: Vec<_> = (0..4).map(|_| executed.recv_timeout(LONG).unwrap()).collect();
+    assert_eq!(order, [('a', true), ('p', true), ('b', true), ('c', true)]);
 }

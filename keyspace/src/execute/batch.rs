@@ -1,0 +1,123 @@
+//! Executes a [`Batch`] so that no client's result depends on the other clients in it.
+//!
+//! A *unit* is one command, or one transaction. Each unit gets a budget of its own, whose size is its
+//! [`Allowance`]. A unit that exceeds its budget has no effect. That is an error for the client only if
+//! the unit had the full allowance. Otherwise the unit is postponed, together with the client's later
+//! commands, and the front end sends them again.
+//!
+//! So an ordinary batch takes little time and memory, whatever its clients ask for. Only a batch that
+//! [takes a turn](Batch::takes_turn) may work for long, and the leader admits one of those at a time.
+
+use std::iter::repeat_n;
+
+use super::execute_in_order;
+use crate::budget::{Allowance, Budget, Spent};
+use crate::commands::Context;
+use crate::operation::{Answer, Batch, Op, OpError};
+
+/// Executes `ops`, and returns one answer for each.
+pub(super) fn execute<B: AsRef<[u8]>>(
+    context: &mut Context<'_>,
+    ops: &[Op<B>],
+    batch: &Batch,
+) -> Vec<Answer> {
+    let answers = Vec::with_capacity(ops.len());
+    let mut run =
+        BatchRun { context, takes_turn: batch.takes_turn, spent: Spent::default(), answers };
+
+    let mut rest = ops;
+    for (positions, is_transaction) in batch.parts() {
+        let Some((part, later)) = rest.split_at_checked(positions.len()) else { break };
+        run.execute_part(part, is_transaction);
+        rest = later;
+    }
+    // Operations that the batch does not describe must stay atomic.
+    run.execute_part(rest, true);
+    run.answers
+}
+
+/// A batch that is being executed.
+struct BatchRun<'a, 'b> {
+    context: &'a mut Context<'b>,
+    takes_turn: bool,
+    /// The sum over all units so far, including those that were postponed.
+    spent: Spent,
+    answers: Vec<Answer>,
+}
+
+impl BatchRun<'_, '_> {
+    /// Executes one client's operations, up to the first unit that is postponed.
+    fn execute_part<B: AsRef<[u8]>>(&mut self, part: &[Op<B>], is_transaction: bool) {
+        let end = self.answers.len() + part.len();
+        let unit_len = if is_transaction { part.len().max(1) } else { 1 };
+
+        for unit in part.chunks(unit_len) {
+            if let Err(postponed) = self.execute_unit(unit) {
+                self.answers.push(Answer::Error(postponed));
+                self.answers.resize(end, Answer::Error(OpError::Deferred));
+                return;
+            }
+        }
+    }
+
+    /// Executes a unit and appends its answers, or says why the unit is postponed.
+    fn execute_unit<B: AsRef<[u8]>>(&mut self, unit: &[Op<B>]) -> Result<(), OpError> {
+        let allowance = self.allowance_for(unit);
+        let first = self.answers.len();
+        let data = &mut self.context.data;
+        data.budget = Budget::of_unit(allowance, data.rules(), first);
+
+        // A single command charges its budget before it writes, and a script has its own savepoint.
+        let is_transaction = unit.len() > 1;
+        let savepoint = if is_transaction { data.begin() } else { None };
+        let is_within_budget = self.execute_within_budget(unit);
+
+        let data = &mut self.context.data;
+        self.spent.add(&data.budget);
+        if is_within_budget {
+            data.commit(savepoint);
+            return Ok(());
+        }
+        data.roll_back(savepoint);
+
+        // Only with the full allowance is the unit's error its final answer.
+        if allowance == Allowance::Full && !is_transaction {
+            return Ok(());
+        }
+        self.answers.truncate(first);
+        match allowance {
+            Allowance::Trial => Err(OpError::NeedsTurn),
+            Allowance::Minimal => Err(OpError::Deferred),
+            Allowance::Full | Allowance::Shared => {
+                let error = Answer::Error(OpError::TransactionTooLarge);
+                self.answers.extend(repeat_n(error, unit.len()));
+                Ok(())
+            }
+        }
+    }
+
+    /// Appends the unit's answers, up to the first operation that exceeds the budget. Returns whether
+    /// none did.
+    fn execute_within_budget<B: AsRef<[u8]>>(&mut self, unit: &[Op<B>]) -> bool {
+        let mut is_within_budget = true;
+        execute_in_order(self.context, unit, |answer, budget| {
+            is_within_budget =
+                answer != Answer::Error(OpError::AnswerTooLarge) && !budget.is_out_of_steps;
+            self.answers.push(answer);
+            is_within_budget
+        });
+        is_within_budget
+    }
+
+    fn allowance_for<B>(&self, unit: &[Op<B>]) -> Allowance {
+        match unit {
+            [op] if !op.can_be_postponed() => Allowance::Full,
+            _ if self.spent.ends_batch() => Allowance::Minimal,
+            _ if self.takes_turn => Allowance::Full,
+            _ => Allowance::Trial,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

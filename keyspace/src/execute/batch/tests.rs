@@ -1,0 +1,194 @@
+//! Batches of several clients, executed on a keyspace of the highest level.
+
+use crate::operation::OpError::{Deferred, NeedsTurn, TransactionTooLarge};
+use crate::{Answer, Batch, Database, Keyspace, Level, Op, OpError, Protocol, Watched, execute};
+
+/// A keyspace, and the index of its last entry.
+struct Store(Keyspace, u64);
+
+/// One client's commands, and whether they are a transaction.
+type Part = (Vec<Op>, bool);
+
+fn command(words: &[&str]) -> Op {
+    let words = words.iter().map(|word| (*word).into()).collect();
+    Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words }
+}
+
+fn pipeline(commands: &[&[&str]]) -> Part {
+    (commands.iter().map(|words| command(words)).collect(), false)
+}
+
+fn transaction(commands: &[&[&str]]) -> Part {
+    (pipeline(commands).0, true)
+}
+
+fn reply(encoded: &str) -> Answer {
+    Answer::Reply(encoded.into())
+}
+
+fn errors<const N: usize>(errors: [OpError; N]) -> [Answer; N] {
+    errors.map(Answer::Error)
+}
+
+/// Commands that each make a new value of 4 MB.
+fn large_writes(count: usize) -> Vec<Op> {
+    (0..count).map(|nth| command(&["setrange", &format!("k{nth}"), "4000000", "x"])).collect()
+}
+
+impl Store {
+    fn new() -> Self {
+        let mut keyspace = Keyspace::default();
+        keyspace.raise_level(Level::HIGHEST);
+        Self(keyspace, 0)
+    }
+
+    fn batch(&mut self, takes_turn: bool, parts: &[Part]) -> Vec<Answer> {
+        let mut batch = Batch::default();
+        batch.takes_turn = takes_turn;
+        let mut ops = Vec::new();
+        for (part, is_transaction) in parts {
+            batch.push(part.len(), *is_transaction);
+            ops.extend(part.iter().cloned());
+        }
+        ops.push(Op::Batch(batch));
+
+        self.1 += 1;
+        execute(Database::writing(&mut self.0, self.1, None), &ops).to_vec()
+    }
+
+    fn call(&mut self, words: &[&str]) -> Answer {
+        self.batch(true, &[pipeline(&[words])]).remove(0)
+    }
+}
+
+#[test]
+fn a_full_batch_defers_large_commands_and_serves_small_ones_of_other_clients() {
+    let mut store = Store::new();
+    let mut greedy = large_writes(10);
+    greedy.push(command(&["incr", "behind"]));
+    let parts = [(greedy, false), pipeline(&[&["incr", "other"]])];
+
+    let answers = store.batch(false, &parts);
+    let done = answers.iter().take_while(|answer| **answer == reply(":4000001\r\n")).count();
+    assert!((1..=5).contains(&done), "{done} values of 4 MB in one entry");
+    assert!(answers[done..11].iter().all(|answer| *answer == Answer::Error(Deferred)));
+    assert_eq!(answers[11], reply(":1\r\n"));
+    assert_eq!(store.call(&["dbsize"]), reply(&format!(":{}\r\n", done + 1)));
+}
+
+#[test]
+fn a_large_transaction_needs_a_turn_and_a_too_large_one_is_rolled_back() {
+    let mut store = Store::new();
+    let answers = store.batch(false, &[(large_writes(10), true)]);
+    assert_eq!(answers[..2], errors([NeedsTurn, Deferred]));
+    assert_eq!(store.call(&["dbsize"]), reply(":0\r\n"));
+
+    let answers = store.batch(true, &[(large_writes(40), true)]);
+    assert_eq!(answers, errors([TransactionTooLarge; 40]));
+    assert_eq!(store.call(&["dbsize"]), reply(":0\r\n"));
+
+    let answers = store.batch(true, &[(large_writes(10), true)]);
+    assert!(answers.iter().all(|answer| *answer == reply(":4000001\r\n")));
+}
+
+#[test]
+fn a_postponed_transaction_leaves_its_watch_intact() {
+    let mut store = Store::new();
+    let watch = vec![Op::Watch { db: 0, key: "w".into() }];
+    let [Answer::Integer(token)] = store.batch(false, &[(watch, true)])[..] else { panic!() };
+
+    let watched = vec![Watched { db: 0, key: "w".into(), token }];
+    let mut ops = vec![Op::IfUnchanged { watched, ops: 11 }, command(&["incr", "w"])];
+    ops.extend(large_writes(10));
+    let parts = [(ops, true)];
+    assert_eq!(store.batch(false, &parts)[0], Answer::Error(NeedsTurn));
+    assert_eq!(store.batch(true, &parts)[..2], [Answer::Ok, reply(":1\r\n")]);
+    assert_eq!(store.batch(true, &parts)[..2], [Answer::Nil, Answer::Nil]);
+}
+
+#[test]
+fn a_rollback_restores_a_value_that_was_changed_in_place_several_times() {
+    let mut store = Store::new();
+    store.call(&["set", "text", "longer than a value that is kept inline"]);
+    let mut ops = transaction(&[&["append", "text", "1"], &["append", "text", "2"]]).0;
+    ops.extend(large_writes(10));
+
+    store.batch(false, &[pipeline(&[&["append", "text", "!"]]), (ops, true)]);
+    assert_eq!(
+        store.call(&["get", "text"]),
+        reply("$40\r\nlonger than a value that is kept inline!\r\n")
+    );
+}
+
+#[test]
+fn random_commands_of_one_batch_draw_differently() {
+    let mut store = Store::new();
+    for nth in 0..100 {
+        store.call(&["set", &nth.to_string(), ""]);
+    }
+    let mut answers = store.batch(false, &[pipeline(&[&["randomkey"][..]; 10])]);
+    answers.dedup();
+    assert!(answers.len() > 1);
+}
+
+#[test]
+fn selecting_operations_keeps_them_with_their_clients() {
+    let mut batch = Batch::default();
+    [(2, false), (1, false), (3, true)].into_iter().for_each(|(ops, is)| batch.push(ops, is));
+    let parts: Vec<_> = batch.select(&[1, 3, 4, 5]).parts().collect();
+    assert_eq!(parts, [(0..1, false), (1..4, true)]);
+}
+
+#[cfg(feature = "scripts")]
+mod scripts {
+    use super::*;
+
+    /// Takes longer than a trial, and increments `n`.
+    const LONG: &[&str] =
+        &["eval", "redis.call('incr', 'n') for i = 1, 400000 do end return 7", "0"];
+    const SHORT: &[&str] = &["eval", "return 1", "0"];
+
+    /// Exceeds the limit of steps by prices alone, so that the test stays quick.
+    const ENDLESS: &[&str] = &["eval", "while true do redis.call('incrbyfloat', 'f', 1) end", "0"];
+
+    #[test]
+    fn a_long_script_needs_a_turn_and_holds_back_only_its_own_pipeline() {
+        let mut store = Store::new();
+        let parts = [pipeline(&[SHORT, LONG, &["incr", "behind"]]), pipeline(&[SHORT])];
+        let [needs_turn, deferred] = errors([NeedsTurn, Deferred]);
+        let one = reply(":1\r\n");
+        assert_eq!(store.batch(false, &parts), [one.clone(), needs_turn, deferred, one]);
+        assert_eq!(store.call(&["dbsize"]), reply(":0\r\n"));
+
+        assert_eq!(store.call(LONG), reply(":7\r\n"));
+        assert_eq!(store.call(&["get", "n"]), reply("$1\r\n1\r\n"));
+    }
+
+    #[test]
+    fn a_batch_tries_only_a_few_long_scripts() {
+        let answers = Store::new().batch(false, &vec![pipeline(&[LONG]); 100]);
+        let tried = answers.iter().filter(|answer| **answer == Answer::Error(NeedsTurn)).count();
+        assert!((1..=12).contains(&tried), "{tried} scripts were tried");
+        assert!(answers[tried..].iter().all(|answer| *answer == Answer::Error(Deferred)));
+    }
+
+    #[test]
+    fn a_turn_runs_one_endless_script_and_a_transaction_has_the_steps_of_one() {
+        let mut store = Store::new();
+        let answers = store.batch(true, &[pipeline(&[ENDLESS, ENDLESS])]);
+        let Answer::Reply(error) = &answers[0] else { panic!("{answers:?}") };
+        assert!(error.starts_with(b"-ERR the script exceeded"), "{error:?}");
+        assert_eq!(answers[1], Answer::Error(Deferred));
+
+        let answers = store.batch(true, &[transaction(&[LONG, ENDLESS])]);
+        assert_eq!(answers, errors([TransactionTooLarge; 2]));
+        assert_eq!(store.call(&["dbsize"]), reply(":0\r\n"));
+    }
+
+    #[test]
+    fn scripts_of_one_batch_draw_different_random_numbers() {
+        let random = pipeline(&[&["eval", "return math.random(1000000000)", "0"]]);
+        let answers = Store::new().batch(false, &[random.clone(), random]);
+        assert_ne!(answers[0], answers[1]);
+    }
+}
