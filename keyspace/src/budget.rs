@@ -7,34 +7,18 @@
 //! In a [`Batch`](crate::Batch) each command or transaction has a budget of its own. The operations of
 //! any other request share one.
 
-use crate::glob::Pattern;
 use crate::level::Rules;
+use crate::level::prices::{Cost, Work};
 use crate::operation::{ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, OpError};
-
-/// Once a budget has paid for scanning this many keys, no further scan may begin.
-pub(crate) const SCAN_BEGIN_KEYS_MAX: usize = 1 << 20;
-
-/// A scan that has begun fails once its budget has paid for this many keys.
-pub(crate) const SCAN_KEYS_MAX: usize = 16 * SCAN_BEGIN_KEYS_MAX;
-
-/// This many comparisons of a pattern take about as long as scanning one key.
-const COMPARISONS_PER_KEY: usize = 512;
-
-/// Work on this many bytes takes about as long as scanning one key.
-const WORK_BYTES_PER_KEY: usize = 64;
-
-/// Work on up to this many bytes is never refused. At level 1 clients share a budget, and another client
-/// may have used it up.
-const FREE_WORK_BYTES: usize = 4096;
 
 /// The steps of a trial: 5 ms.
 const TRIAL_STEPS: u64 = 250_000;
 
-/// The bytes that a trial may work on. That is enough for one command on the largest values.
-const TRIAL_WORK_BYTES: usize = 16 << 20;
+/// The work of a trial's commands. That is enough to read or to change one of the largest values.
+const TRIAL_WORK: Cost = Cost { steps: 500_000, bytes: 16 << 20 };
 
-/// The keys that a trial may scan.
-const TRIAL_KEYS: usize = 50_000;
+/// The work of a unit in a batch that has ended.
+const MINIMAL_WORK: Cost = Cost { steps: 500, bytes: 4096 };
 
 /// The room for the answers of a unit in a batch that has ended.
 const MINIMAL_ANSWER_BYTES: usize = 4096;
@@ -42,11 +26,8 @@ const MINIMAL_ANSWER_BYTES: usize = 4096;
 /// A batch ends after this many steps: 50 ms.
 const BATCH_STEPS: u64 = 10 * TRIAL_STEPS;
 
-/// A batch also ends after work on this many bytes,
+/// A batch also ends once it has taken this much memory,
 const BATCH_WORK_BYTES: usize = 16 << 20;
-
-/// or after this many keys were scanned,
-const BATCH_KEYS: usize = 10 * TRIAL_KEYS;
 
 /// or after answers of this many bytes. With the last unit's they stay within the size of a message.
 const BATCH_ANSWER_BYTES: usize = 8 << 20;
@@ -77,17 +58,15 @@ pub(crate) struct Budget {
     pub(crate) allowance: Allowance,
     /// How many more bytes the answers may have.
     pub(crate) answer_bytes_left: usize,
-    /// How many keys were scanned. Other work counts as the keys that would take as long.
-    pub(crate) keys_scanned: usize,
-    /// On how many more bytes the operations may work.
-    pub(crate) work_bytes_left: usize,
+    /// The cost of the commands' work so far, also of those that scripts have called.
+    pub(crate) spent: Cost,
     /// The steps that scripts have taken.
     pub(crate) script_steps: u64,
     /// Whether a script has ended, or could not begin, for want of steps.
     pub(crate) is_out_of_steps: bool,
     answer_bytes_max: usize,
-    keys_scanned_max: usize,
-    work_bytes_max: usize,
+    work_max: Cost,
+    rules: &'static Rules,
     /// The position of the unit in its request.
     position: usize,
 }
@@ -97,16 +76,15 @@ pub(crate) struct Budget {
 pub(crate) struct Spent {
     steps: u64,
     work_bytes: usize,
-    keys_scanned: usize,
     answer_bytes: usize,
 }
 
 impl Spent {
     /// Adds the charges to one unit's budget.
     pub(crate) fn add(&mut self, budget: &Budget) {
-        self.steps += budget.script_steps;
-        self.work_bytes += budget.work_bytes_max - budget.work_bytes_left;
-        self.keys_scanned += budget.keys_scanned;
+        // The steps of a script include those of its commands.
+        self.steps += budget.script_steps.max(budget.spent.steps as u64);
+        self.work_bytes += budget.spent.bytes;
         self.answer_bytes += budget.answer_bytes_max - budget.answer_bytes_left;
     }
 
@@ -114,36 +92,32 @@ impl Spent {
     pub(crate) fn ends_batch(&self) -> bool {
         self.steps >= BATCH_STEPS
             || self.work_bytes >= BATCH_WORK_BYTES
-            || self.keys_scanned >= BATCH_KEYS
             || self.answer_bytes >= BATCH_ANSWER_BYTES
     }
 }
 
 impl Budget {
     /// The budget that all operations of a request share.
-    pub(crate) fn shared(rules: &Rules) -> Self {
+    pub(crate) fn shared(rules: &'static Rules) -> Self {
         Self::of_unit(Allowance::Shared, rules, 0)
     }
 
     /// The budget of the unit whose first operation is at `position` in its request.
-    pub(crate) fn of_unit(allowance: Allowance, rules: &Rules, position: usize) -> Self {
-        let (answer_bytes_max, work_bytes_max, keys_scanned_max) = match allowance {
-            Allowance::Shared | Allowance::Full => {
-                (ANSWER_BYTES_MAX, rules.work_bytes_max, SCAN_KEYS_MAX)
-            }
-            Allowance::Trial => (ANSWER_BYTES_MAX, TRIAL_WORK_BYTES, TRIAL_KEYS),
-            Allowance::Minimal => (MINIMAL_ANSWER_BYTES, FREE_WORK_BYTES, 0),
+    pub(crate) fn of_unit(allowance: Allowance, rules: &'static Rules, position: usize) -> Self {
+        let (answer_bytes_max, work_max) = match allowance {
+            Allowance::Shared | Allowance::Full => (ANSWER_BYTES_MAX, rules.work_max),
+            Allowance::Trial => (ANSWER_BYTES_MAX, TRIAL_WORK),
+            Allowance::Minimal => (MINIMAL_ANSWER_BYTES, MINIMAL_WORK),
         };
         Self {
             allowance,
             answer_bytes_left: answer_bytes_max,
-            keys_scanned: 0,
-            work_bytes_left: work_bytes_max,
+            spent: Cost::default(),
             script_steps: 0,
             is_out_of_steps: false,
             answer_bytes_max,
-            keys_scanned_max,
-            work_bytes_max,
+            work_max,
+            rules,
             position,
         }
     }
@@ -184,39 +158,77 @@ impl Budget {
         Ok(())
     }
 
+    /// Charges the room and the time for copying `len` bytes of a value into a reply.
+    pub(crate) fn charge_reply(&mut self, len: usize) -> Result<(), OpError> {
+        self.charge_answer(len)?;
+        self.charge(Work::Reply { len })
+    }
+
     /// Whether [`charge_answer`](Self::charge_answer) would succeed.
     pub(crate) fn has_room_for_answer(&self, len: usize) -> bool {
         len.saturating_add(ANSWER_ITEM_BYTES) <= self.answer_bytes_left
     }
 
-    /// Charges for copying, creating or computing on this many bytes. A command calls this before the
-    /// work if it can be much larger than the command itself.
-    pub(crate) fn charge_work(&mut self, bytes: usize) -> Result<(), OpError> {
-        if bytes > FREE_WORK_BYTES {
-            let left = self.work_bytes_left.checked_sub(bytes);
-            self.work_bytes_left = left.ok_or(OpError::AnswerTooLarge)?;
-        }
-        self.keys_scanned += bytes / WORK_BYTES_PER_KEY;
+    /// Charges for `work`, or fails if that would exceed a limit. A command calls this before any
+    /// work that can be much larger than the command itself, and before its first write.
+    pub(crate) fn charge(&mut self, work: Work) -> Result<(), OpError> {
+        let spent = self.spent_with(work);
+        self.check(spent)?;
+        self.spent = spent;
         Ok(())
+    }
+
+    /// Charges for `work` even if that exceeds a limit, so that the next [`charge`](Self::charge)
+    /// fails. It is for writes: a command must not stop between two of them.
+    pub(crate) fn count(&mut self, work: Work) {
+        self.spent = self.spent_with(work);
+    }
+
+    /// Fails if [counted](Self::count) work has exceeded a limit.
+    #[cfg_attr(
+        not(feature = "scripts"),
+        allow(dead_code, reason = "only scripts loop over writes")
+    )]
+    pub(crate) fn check_spent(&self) -> Result<(), OpError> {
+        self.check(self.spent)
     }
 
     /// Fails if the request may begin no further scan.
     pub(crate) fn check_scan_allowed(&self) -> Result<(), OpError> {
-        if self.keys_scanned < SCAN_BEGIN_KEYS_MAX { Ok(()) } else { Err(OpError::AnswerTooLarge) }
+        if self.spent.steps >= self.rules.scan_begin_steps_max {
+            return Err(self.exceeded(OpError::TooManySteps));
+        }
+        Ok(())
     }
 
-    /// Charges for scanning `key`, and for matching it against `pattern`.
-    pub(crate) fn charge_scanned_key(
-        &mut self,
-        pattern: Option<&Pattern>,
-        key: &[u8],
-    ) -> Result<(), OpError> {
-        let comparisons = pattern.map_or(0, |pattern| pattern.comparisons_max(key));
-        self.keys_scanned += 1 + comparisons / COMPARISONS_PER_KEY;
-        if self.keys_scanned > self.keys_scanned_max {
-            Err(OpError::AnswerTooLarge)
-        } else {
-            Ok(())
+    /// Charges for one key that a scan has looked at.
+    pub(crate) fn charge_scanned_key(&mut self, work: Work) -> Result<(), OpError> {
+        self.count(work);
+        if self.spent.steps > self.work_max.steps.min(self.rules.scan_steps_max) {
+            return Err(self.exceeded(OpError::TooManySteps));
         }
+        Ok(())
+    }
+
+    fn spent_with(&self, work: Work) -> Cost {
+        let cost = (self.rules.cost_of)(work);
+        Cost {
+            steps: self.spent.steps.saturating_add(cost.steps),
+            bytes: self.spent.bytes.saturating_add(cost.bytes),
+        }
+    }
+
+    fn check(&self, spent: Cost) -> Result<(), OpError> {
+        if spent.bytes > self.work_max.bytes {
+            return Err(self.exceeded(OpError::TooManyBytes));
+        }
+        if spent.steps > self.work_max.steps {
+            return Err(self.exceeded(OpError::TooManySteps));
+        }
+        Ok(())
+    }
+
+    fn exceeded(&self, error: OpError) -> OpError {
+        if self.rules.names_exceeded_work { error } else { OpError::AnswerTooLarge }
     }
 }

@@ -1,7 +1,7 @@
 //! One database as a request sees it: at one point of the log, and without the keys that have expired.
 //!
 //! Commands read and write keys through these methods only. The methods keep the limits on keys and
-//! values, and charge the request's budget for the values that they copy.
+//! values, and charge the request's budget for the values that they copy and write.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -11,8 +11,12 @@ use crate::bytes::{Bytes, LogEntry};
 use crate::clock::Clock;
 use crate::key::{Key, KeyRef, Value, space_begin};
 use crate::keyspace::{Keyspace, Savepoint};
+use crate::level::prices::Work;
 use crate::level::{Level, Rules};
 use crate::operation::{Expiry, KEY_BYTES_MAX, OpError, VALUE_BYTES_MAX};
+
+/// A value that grows gets this fraction of its length as spare room, for the next `APPEND`.
+const SPARE_ROOM_DIVISOR: usize = 8;
 
 /// The access of one request to the keys and values.
 pub struct Database<'a> {
@@ -124,22 +128,15 @@ impl Database<'_> {
     /// A copy of the value of `key` for a reply. Fails if the request's answers have no room for it.
     pub(crate) fn get_for_reply(&mut self, key: &[u8]) -> Result<Option<Bytes>, OpError> {
         let value = self.access.keyspace().get(&self.key(key)).map(|value| value.bytes);
-        self.budget.charge_answer(value.map_or(0, <[u8]>::len))?;
+        self.budget.charge_reply(value.map_or(0, <[u8]>::len))?;
         Ok(value.map(Bytes::from))
     }
 
     /// A copy of the value of `key`, to be written again. The copy is charged as work.
     pub(crate) fn get_for_rewrite(&mut self, key: &[u8]) -> Result<Option<Value>, OpError> {
         let Some(value) = self.access.keyspace().get(&self.key(key)) else { return Ok(None) };
-        self.budget.charge_work(value.bytes.len())?;
+        self.budget.charge(Work::Duplicate { len: value.bytes.len() })?;
         Ok(Some(value.to_owned_value()))
-    }
-
-    /// Charges the work of reading through the whole value of `key`, and returns its length.
-    pub(crate) fn charge_for_reading(&mut self, key: &[u8]) -> Result<usize, OpError> {
-        let len = self.get_or_empty(key).len();
-        self.budget.charge_work(len)?;
-        Ok(len)
     }
 
     /// The keys in order, starting at the database's first position plus `offset`. Each comes with
@@ -157,11 +154,10 @@ impl Database<'_> {
 
     /// How many keys there are. As in Redis, expired keys count until they are removed.
     pub(crate) fn key_count(&mut self) -> u64 {
-        // Keep a running count, so that later calls do not count all new writes again.
-        if let Some(keyspace) = self.writable() {
-            keyspace.tree.set_counting(true);
+        match &mut self.access {
+            Access::Read(keyspace) => keyspace.tree.totals()[self.db].records,
+            Access::Write(keyspace) => keyspace.totals()[self.db].records,
         }
-        self.keyspace().tree.totals()[self.db].records
     }
 
     /// The deadline that `key` would have with `expiry`.
@@ -185,6 +181,7 @@ impl Database<'_> {
         deadline: Option<u64>,
     ) -> Result<(), OpError> {
         check_lengths(key, value.len())?;
+        self.budget.count(Work::Write { len: key.len() + value.len() });
         self.write(self.key(key), Bytes::in_entry(value, self.entry), deadline);
         Ok(())
     }
@@ -192,8 +189,7 @@ impl Database<'_> {
     /// Sets the value and the expiry of `key`. A time that has come already deletes the key instead.
     pub(crate) fn set(&mut self, key: &[u8], value: &[u8], expiry: Expiry) -> Result<(), OpError> {
         let deadline = self.deadline_for(key, expiry);
-        let is_due = deadline.is_some_and(|deadline| deadline <= self.clock.millis());
-        if is_due && expiry != Expiry::Keep {
+        if self.is_due(expiry, deadline) {
             self.remove(key);
             return Ok(());
         }
@@ -202,8 +198,17 @@ impl Database<'_> {
 
     /// Gives `key` another expiry. Returns whether the key existed.
     pub(crate) fn expire(&mut self, key: &[u8], expiry: Expiry) -> Result<bool, OpError> {
-        let Some(value) = self.get_for_rewrite(key)? else { return Ok(false) };
-        self.set(key, &value.bytes, expiry)?;
+        let Some(len) = self.get(key).map(<[u8]>::len) else { return Ok(false) };
+        let deadline = self.deadline_for(key, expiry);
+        if self.is_due(expiry, deadline) {
+            self.budget.charge(Work::Expire { len, copied: 0 })?;
+            return Ok(self.remove(key));
+        }
+
+        let key = self.key(key);
+        self.budget.charge(Work::Expire { len, copied: self.bytes_to_copy(&key, len) })?;
+        let bytes = self.take_bytes(&key, len);
+        self.write_edited(key, bytes, 0, deadline);
         Ok(true)
     }
 
@@ -220,12 +225,14 @@ impl Database<'_> {
         let old = self.access.keyspace().get(&key);
         let exists = old.is_some();
         let Value { bytes: old_bytes, deadline, .. } = old.unwrap_or_default();
-        self.budget.charge_work(len_min.saturating_sub(old_bytes.len()))?;
+        let len = old_bytes.len().max(len_min);
+        let copied = self.bytes_to_copy(&key, old_bytes.len());
+        self.budget.charge(Work::Edit { copied, padded: len - old_bytes.len() })?;
 
-        let mut bytes = if exists { self.take_bytes(&key) } else { Vec::new() };
-        bytes.resize(bytes.len().max(len_min), 0);
+        let mut bytes = if exists { self.take_bytes(&key, len) } else { Vec::new() };
+        bytes.resize(len, 0);
         let result = change(&mut bytes);
-        self.write(key, bytes.into(), deadline);
+        self.write_edited(key, bytes, 0, deadline);
         Ok(result)
     }
 
@@ -233,19 +240,18 @@ impl Database<'_> {
     /// and an existing one keeps its deadline.
     pub(crate) fn append(&mut self, key: &[u8], suffix: &[u8]) -> Result<usize, OpError> {
         let key = self.key(key);
-        let Value { bytes: old_bytes, deadline, .. } =
-            self.keyspace().get(&key).unwrap_or_default();
-        let len = old_bytes.len() + suffix.len();
+        let old = self.keyspace().get(&key).unwrap_or_default();
+        let (old_len, deadline) = (old.bytes.len(), old.deadline);
+        let len = old_len + suffix.len();
         check_lengths(key.bytes(), len)?;
+        if old_len == 0 {
+            return self.put(key.bytes(), suffix, deadline).map(|()| len);
+        }
 
-        let bytes = if old_bytes.is_empty() {
-            Bytes::in_entry(suffix, self.entry)
-        } else {
-            let mut bytes = self.take_bytes(&key);
-            bytes.extend_from_slice(suffix);
-            bytes.into()
-        };
-        self.write(key, bytes, deadline);
+        self.budget.charge(Work::Edit { copied: self.bytes_to_copy(&key, old_len), padded: 0 })?;
+        let mut bytes = self.take_bytes(&key, len);
+        bytes.extend_from_slice(suffix);
+        self.write_edited(key, bytes, suffix.len(), deadline);
         Ok(len)
     }
 
@@ -254,6 +260,7 @@ impl Database<'_> {
         let key = self.key(key);
         let exists = self.keyspace().get(&key).is_some();
         if exists {
+            self.budget.count(Work::Write { len: key.bytes().len() });
             self.keyspace_mut().write(key, None);
         }
         exists
@@ -262,13 +269,38 @@ impl Database<'_> {
     /// Deletes all keys of the selected database.
     pub(crate) fn clear(&mut self) {
         let db = self.db;
+        self.budget.count(Work::Flush);
         self.keyspace_mut().clear(db);
     }
 
-    /// The bytes of the value of `key`, for a caller that changes them and writes the key next.
-    fn take_bytes(&mut self, key: &Key) -> Vec<u8> {
-        let is_rewritten = !self.edited.insert(key.clone());
-        self.keyspace_mut().tree.take_bytes(key, is_rewritten)
+    /// Whether `expiry`, which gives a key this deadline, deletes the key at once.
+    fn is_due(&self, expiry: Expiry, deadline: Option<u64>) -> bool {
+        expiry != Expiry::Keep && deadline.is_some_and(|deadline| deadline <= self.clock.millis())
+    }
+
+    /// How much of the `len` bytes of the value of `key` any peer may have to copy to change them.
+    fn bytes_to_copy(&self, key: &Key, len: usize) -> usize {
+        if self.edited.contains(key) { 0 } else { len }
+    }
+
+    /// The bytes of the value of `key`, with room for `len`. The caller
+    /// [writes them back](Self::write_edited) next.
+    fn take_bytes(&mut self, key: &Key, len: usize) -> Vec<u8> {
+        let is_rewritten = self.edited.contains(key);
+        let mut bytes = self.keyspace_mut().tree.take_bytes(key, is_rewritten);
+
+        // A vector would double by itself, and so take much more memory than was charged.
+        if len > bytes.capacity() {
+            bytes.reserve_exact(len - bytes.len() + bytes.len() / SPARE_ROOM_DIVISOR);
+        }
+        bytes
+    }
+
+    /// Stores a value that was changed in place, and to which `appended` bytes were added.
+    fn write_edited(&mut self, key: Key, bytes: Vec<u8>, appended: usize, deadline: Option<u64>) {
+        self.budget.count(Work::Write { len: key.bytes().len() + appended });
+        self.edited.insert(key.clone());
+        self.write(key, bytes.into(), deadline);
     }
 
     fn write(&mut self, key: Key, bytes: Bytes, deadline: Option<u64>) {

@@ -44,19 +44,28 @@ impl Pattern {
 
     /// Whether `text` matches as a whole.
     pub fn matches(&self, text: &[u8]) -> bool {
+        self.compare(text).0
+    }
+
+    /// Whether `text` matches as a whole, and how many comparisons it took to find out.
+    pub(crate) fn compare(&self, text: &[u8]) -> (bool, usize) {
         let pattern = &self.0;
+        let mut comparisons = 0;
         let mut in_pattern = 0;
         let mut in_text = 0;
         // The element after the last `*`, and the end of the text that this `*` covers so far.
         let mut last_star: Option<(usize, usize)> = None;
         loop {
+            comparisons += 1;
             if let Some(Element::Star) = pattern.get(in_pattern) {
                 in_pattern += 1;
                 last_star = Some((in_pattern, in_text));
                 continue;
             }
 
-            let Some(&byte) = text.get(in_text) else { return in_pattern == pattern.len() };
+            let Some(&byte) = text.get(in_text) else {
+                return (in_pattern == pattern.len(), comparisons);
+            };
             if pattern.get(in_pattern).is_some_and(|element| element.matches(byte)) {
                 in_pattern += 1;
                 in_text += 1;
@@ -66,7 +75,7 @@ impl Pattern {
                 in_pattern = *behind_star;
                 in_text = *covered_end;
             } else {
-                return false;
+                return (false, comparisons);
             }
         }
     }

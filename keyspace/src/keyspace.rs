@@ -117,6 +117,12 @@ impl Keyspace {
         }
     }
 
+    /// The exact totals. From now on the tree keeps counting, so that the next call takes no time.
+    pub(crate) fn totals(&mut self) -> &Totals {
+        self.tree.set_counting(true);
+        self.tree.counted()
+    }
+
     /// Deletes all keys of a database. That takes the same short time however many they are.
     pub(crate) fn clear(&mut self, db: u8) {
         self.tree.clear(db);

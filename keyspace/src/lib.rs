@@ -44,6 +44,7 @@ pub mod tree;
 mod watches;
 
 pub use bytes::{Bytes, LogEntry};
+pub use commands::generic::dump::DUMP_OVERHEAD_BYTES;
 pub use commands::generic::scan::CURSORS_PER_SLOT;
 pub use commands::parse_integer;
 pub use database::Database;

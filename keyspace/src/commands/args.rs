@@ -99,6 +99,11 @@ pub fn database(argument: &[u8]) -> Result<u8, CommandError> {
 /// Parses a decimal number of 64 bits in the one form that Redis accepts: no `+`, no spaces, no
 /// leading zeros, no `-0`.
 pub fn parse_integer(text: &[u8]) -> Option<i64> {
+    // A long value must be refused without reading it, since no price pays for that.
+    if text.len() > "-9223372036854775808".len() {
+        return None;
+    }
+
     let digits = text.strip_prefix(b"-").unwrap_or(text);
     let is_negative = digits.len() < text.len();
     let is_canonical = match digits {

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
+use crate::level::Rules;
 use crate::operation::OpError;
 
 /// An error message quotes at most this many bytes of a client's arguments.
@@ -36,6 +37,14 @@ impl CommandError {
     /// An error with a code of its own, such as `NOSCRIPT`.
     pub fn with_code(code: &'static str, message: impl Into<Cow<'static, str>>) -> Self {
         Self::Other { code: code.into(), message: message.into() }
+    }
+
+    /// The error as the state machine words it under `rules`.
+    pub(crate) fn worded_by(self, rules: &Rules) -> Self {
+        match (self, rules.value_too_long) {
+            (Self::Store(OpError::ValueTooLong), Some(message)) => Self::new(message),
+            (error, _) => error,
+        }
     }
 
     /// The first word of the error's line.

@@ -10,9 +10,6 @@ pub(crate) use crate::commands::spec::Flag::*;
 pub(crate) use crate::commands::spec::KeyFlag::*;
 pub(crate) use crate::commands::spec::{Category, Group, Keys, ReplySize};
 pub(crate) use crate::database::{Database, check_lengths};
+pub(crate) use crate::level::prices::Work;
 pub(crate) use crate::operation::{Condition, Expiry, Op, OpError};
 pub(crate) use crate::reply::Reply;
-
-/// The [`script_steps`](DataCommand::script_steps) of a command that merges all tables of the store,
-/// or that computes with long numbers.
-pub(crate) const SLOW_COMMAND_STEPS: usize = 2000;

@@ -39,7 +39,6 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         flags: &[Write],
         categories: &[Category::Keyspace, Category::Dangerous],
         routing: Routing::AllKeys(Merge::First),
-        script_steps: SLOW_COMMAND_STEPS,
         handler: flushall,
         ..DEFAULTS
     },
@@ -52,7 +51,6 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         flags: &[Write, Fast],
         categories: &[Category::Keyspace, Category::Dangerous],
         routing: Routing::OneGroupOnly,
-        script_steps: SLOW_COMMAND_STEPS,
         handler: swapdb,
         ..DEFAULTS
     },
@@ -71,9 +69,6 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
 /// `SWAPDB` moves every key while all other commands wait, so it refuses larger databases.
 const SWAP_KEYS_MAX: u64 = 10_000;
 const SWAP_BYTES_MAX: u64 = 32 << 20;
-
-/// Moving a key takes about as long as copying this many bytes.
-const SWAP_WORK_BYTES_PER_KEY: u64 = 1024;
 
 /// `DBSIZE`
 fn dbsize(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
@@ -97,7 +92,7 @@ fn flushdb(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 fn flushall(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     check_flush_mode(args)?;
     for db in 0..DATABASES {
-        context.data.keyspace_mut().clear(db);
+        context.data.in_database(db, Database::clear);
     }
     Ok(Reply::ok())
 }
@@ -123,7 +118,7 @@ fn swapdb(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     }
 
     let data = &mut context.data;
-    let totals = data.keyspace().tree.totals();
+    let totals = data.keyspace_mut().totals();
     let keys = totals[first].records + totals[second].records;
     let bytes = totals[first].bytes + totals[second].bytes;
     if keys > SWAP_KEYS_MAX || bytes > SWAP_BYTES_MAX {
@@ -131,7 +126,8 @@ fn swapdb(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
             "SWAPDB takes at most {SWAP_KEYS_MAX} keys of {SWAP_BYTES_MAX} bytes; use SCAN and MOVE"
         )));
     }
-    data.budget.charge_work((bytes + SWAP_WORK_BYTES_PER_KEY * keys) as usize)?;
+    data.budget.charge(Work::BeginScan { pattern_len: 0 })?;
+    data.budget.charge(Work::Swap { keys: keys as usize, len: bytes as usize })?;
 
     let from_first = data.in_database(first, take_all);
     let from_second = data.in_database(second, take_all);

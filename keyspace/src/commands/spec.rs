@@ -43,8 +43,6 @@ pub struct Spec<H> {
     pub routing: Routing,
     /// How large the reply can be.
     pub reply_size: ReplySize,
-    /// The steps that a script pays for a call, on top of those for the bytes and keys that it touches.
-    pub script_steps: usize,
     /// Lets the front end send a typed [`Op`] in place of the arguments. The typed operations are
     /// closed to new commands, and each row that sets this field says why it does.
     pub to_operation: Option<ToOperation>,
@@ -235,7 +233,6 @@ impl<H> Spec<H> {
             key_flags: &[],
             routing: Routing::ByKeys,
             reply_size: ReplySize::Short,
-            script_steps: 0,
             to_operation: None,
             handler,
             id: 0,
@@ -257,7 +254,6 @@ impl<H> Spec<H> {
             key_flags: self.key_flags,
             routing: self.routing,
             reply_size: self.reply_size,
-            script_steps: self.script_steps,
             to_operation: self.to_operation,
             handler,
             id: self.id,

@@ -101,8 +101,8 @@ impl BatchRun<'_, '_> {
     fn execute_within_budget<B: AsRef<[u8]>>(&mut self, unit: &[Op<B>]) -> bool {
         let mut is_within_budget = true;
         execute_in_order(self.context, unit, |answer, budget| {
-            is_within_budget =
-                answer != Answer::Error(OpError::AnswerTooLarge) && !budget.is_out_of_steps;
+            let is_over_budget = matches!(answer, Answer::Error(error) if error.is_over_budget());
+            is_within_budget = !is_over_budget && !budget.is_out_of_steps;
             self.answers.push(answer);
             is_within_budget
         });

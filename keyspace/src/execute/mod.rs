@@ -143,10 +143,10 @@ fn answer_command(
             return Ok(Answer::Reply(encoded.into()));
         }
         Ok(reply) => reply,
-        // This error stays typed, so that the front end can send a read again if the answers of
-        // other operations left no room for it.
-        Err(CommandError::Store(OpError::AnswerTooLarge)) => return Err(OpError::AnswerTooLarge),
-        Err(error) => error.into(),
+        // These errors stay typed, so that a batch can postpone the command, and the front end can
+        // send a read again if the answers of other operations left no room for it.
+        Err(CommandError::Store(error)) if error.is_over_budget() => return Err(error),
+        Err(error) => error.worded_by(context.data.rules()).into(),
     };
     let encoded = reply.encode(context.protocol);
 

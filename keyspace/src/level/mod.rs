@@ -10,6 +10,7 @@
 //! know the higher one. A level never changes after its release.
 
 mod one;
+pub(crate) mod prices;
 mod rules;
 
 use std::fmt;

@@ -3,7 +3,8 @@
 //! Code reads a field here instead of comparing levels. To change what an entry does, add a field,
 //! and give each released level its old value in that level's file.
 
-use crate::operation::UNIT_WORK_BYTES_MAX;
+use super::prices::{self, Call, Cost, Work};
+use crate::operation::{UNIT_WORK_BYTES_MAX, UNIT_WORK_STEPS_MAX};
 
 /// The prices, limits and behaviours of one [`Level`](super::Level).
 #[derive(Debug)]
@@ -11,12 +12,38 @@ use crate::operation::UNIT_WORK_BYTES_MAX;
 pub struct Rules {
     /// The version of the key-value state that snapshots are written in.
     pub state_version: u8,
-    /// The most bytes of values that a request, or a unit of a batch, may work on.
-    pub(crate) work_bytes_max: usize,
+    /// The price of a command's work.
+    pub(crate) cost_of: fn(Work) -> Cost,
+    /// The steps that a script pays for the work of one command.
+    #[cfg_attr(not(feature = "scripts"), expect(dead_code, reason = "this build runs no script"))]
+    pub(crate) steps_of: fn(Call) -> usize,
+    /// The most work that a request, or a unit of a batch, may do.
+    pub(crate) work_max: Cost,
+    /// A scan fails beyond this many steps of one budget.
+    pub(crate) scan_steps_max: usize,
+    /// From this many steps of one budget on, no further scan may begin.
+    pub(crate) scan_begin_steps_max: usize,
     /// Whether a rollback also restores the marks of watched keys.
     pub(crate) rolls_back_watches: bool,
+    /// Whether too much work has errors of its own. Otherwise it gets that of too large an answer.
+    pub(crate) names_exceeded_work: bool,
+    /// Whether the error for an unknown command within a script names the command.
+    #[cfg_attr(not(feature = "scripts"), expect(dead_code, reason = "this build runs no script"))]
+    pub(crate) names_unknown_command: bool,
+    /// The message for a value that is too long, if it is not that of the `OpError`.
+    pub(crate) value_too_long: Option<&'static str>,
 }
 
 /// The rules of the highest level.
-pub(super) const RULES: Rules =
-    Rules { state_version: 6, work_bytes_max: UNIT_WORK_BYTES_MAX, rolls_back_watches: true };
+pub(super) const RULES: Rules = Rules {
+    state_version: 6,
+    cost_of: prices::cost_of,
+    steps_of: prices::steps_of,
+    work_max: Cost { steps: UNIT_WORK_STEPS_MAX, bytes: UNIT_WORK_BYTES_MAX },
+    scan_steps_max: UNIT_WORK_STEPS_MAX,
+    scan_begin_steps_max: UNIT_WORK_STEPS_MAX,
+    rolls_back_watches: true,
+    names_exceeded_work: true,
+    names_unknown_command: true,
+    value_too_long: None,
+};

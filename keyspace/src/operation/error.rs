@@ -4,7 +4,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::operation::limits::{
-    ANSWER_BYTES_MAX, KEY_BYTES_MAX, PATTERN_BYTES_MAX, UNIT_WORK_BYTES_MAX,
+    ANSWER_BYTES_MAX, KEY_BYTES_MAX, PATTERN_BYTES_MAX, UNIT_WORK_BYTES_MAX, UNIT_WORK_STEPS_MAX,
+    VALUE_BYTES_MAX,
 };
 
 /// Why an operation had no effect. It displays as Redis's message, without the code in front.
@@ -20,11 +21,11 @@ pub enum OpError {
     /// The key would be longer than [`KEY_BYTES_MAX`].
     #[error("key exceeds maximum allowed size ({KEY_BYTES_MAX} bytes)")]
     KeyTooLong,
-    /// The value would be longer than [`VALUE_BYTES_MAX`](crate::VALUE_BYTES_MAX).
-    #[error("string exceeds maximum allowed size (proto-max-bulk-len)")]
+    /// The value would be longer than [`VALUE_BYTES_MAX`].
+    #[error("string exceeds maximum allowed size (proto-max-bulk-len) of {VALUE_BYTES_MAX} bytes")]
     ValueTooLong,
-    /// The answers would be larger than [`ANSWER_BYTES_MAX`], or the request would scan too many keys
-    /// or work on too many bytes.
+    /// The answers would be larger than [`ANSWER_BYTES_MAX`]. At level 1 this is also the error for
+    /// too much work.
     #[error(
         "the reply would exceed {ANSWER_BYTES_MAX} bytes, or too many keys are gone through; ask for less at a time"
     )]
@@ -55,17 +56,32 @@ pub enum OpError {
     NeedsTurn,
     /// The operations of a transaction together exceed the limits of one command. None had an effect.
     #[error(
-        "the transaction as a whole exceeds the steps of one script, {} MiB of values worked on, or {} MiB of replies; nothing was done. Split it up",
+        "the transaction as a whole exceeds the steps of one script or command, {} MiB written or copied, or {} MiB of replies; nothing was done. Split it up",
         UNIT_WORK_BYTES_MAX >> 20,
         ANSWER_BYTES_MAX >> 20
     )]
     TransactionTooLarge,
+    /// The command or script would write or copy too much.
+    #[error(
+        "one script or transaction may write or copy {UNIT_WORK_BYTES_MAX} bytes; nothing was done. Split it up"
+    )]
+    TooManyBytes,
+    /// The command would take too long.
+    #[error(
+        "one command may take {UNIT_WORK_STEPS_MAX} steps of work; nothing was done. Name fewer keys, or use SCAN"
+    )]
+    TooManySteps,
 }
 
 impl OpError {
     /// Whether the operation was only postponed, and is to be sent again.
     pub fn is_postponement(self) -> bool {
         matches!(self, Self::Deferred | Self::NeedsTurn)
+    }
+
+    /// Whether the operation has exceeded a limit of its budget.
+    pub(crate) fn is_over_budget(self) -> bool {
+        matches!(self, Self::AnswerTooLarge | Self::TooManyBytes | Self::TooManySteps)
     }
 
     /// The first word of the error in the Redis protocol.

@@ -14,9 +14,12 @@ pub const PATTERN_BYTES_MAX: usize = 1024;
 /// exceed the limit has no effect, and answers [`AnswerTooLarge`](crate::OpError::AnswerTooLarge).
 pub const ANSWER_BYTES_MAX: usize = 48 << 20;
 
-/// The most bytes of values that one command or transaction may copy, create or compute on. This bounds
+/// The most bytes of values that one command or transaction may write or copy. This bounds
 /// the memory that one entry of the log can take.
 pub(crate) const UNIT_WORK_BYTES_MAX: usize = 128 << 20;
+
+/// The most time that one command or transaction may take, in steps of about 20 ns.
+pub(crate) const UNIT_WORK_STEPS_MAX: usize = 100_000_000;
 
 /// An answer, and each item in an answer, counts this many bytes more than it holds, because even an
 /// empty one takes memory.

@@ -17,10 +17,10 @@ use serde::{Deserialize, Serialize};
 pub use answer::{Answer, Answers};
 pub use batch::Batch;
 pub use error::OpError;
-pub(crate) use limits::UNIT_WORK_BYTES_MAX;
 pub use limits::{
     ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, KEY_BYTES_MAX, PATTERN_BYTES_MAX, VALUE_BYTES_MAX,
 };
+pub(crate) use limits::{UNIT_WORK_BYTES_MAX, UNIT_WORK_STEPS_MAX};
 
 use crate::bytes::Bytes;
 use crate::clock::Stamp;

@@ -10,7 +10,7 @@ mod inline;
 
 use std::ops::Range;
 
-use oarlock_keyspace::VALUE_BYTES_MAX;
+use oarlock_keyspace::{DUMP_OVERHEAD_BYTES, VALUE_BYTES_MAX};
 
 use crate::service::messages::REQUEST_BYTES_MAX;
 use oarlock_keyspace::commands::Arguments;
@@ -137,6 +137,17 @@ struct PartialCommand {
     next_len: Option<usize>,
     /// The size on the wire of all arguments whose headers have been parsed.
     bytes: usize,
+}
+
+impl PartialCommand {
+    /// By how much the next argument may exceed the limit. Only the payload of `RESTORE` may, so that
+    /// it can hold the longest value.
+    fn extra_bytes_allowed(&self) -> usize {
+        match &*self.arguments {
+            [name, _key, _time] if name.eq_ignore_ascii_case(b"RESTORE") => DUMP_OVERHEAD_BYTES,
+            _ => 0,
+        }
+    }
 }
 
 /// The result of parsing the next argument of an array.
@@ -338,7 +349,7 @@ impl Parser {
             len
         } else {
             let Some(len) = self.take_bulk_header()? else { return Ok(ArgumentStatus::NeedsInput) };
-            if len > self.limits.word_bytes_max {
+            if len > self.limits.word_bytes_max + partial.extra_bytes_allowed() {
                 return Ok(ArgumentStatus::TooLarge { limit: TooLarge::Argument, len });
             }
             // The framing counts too, since even an empty argument takes memory.

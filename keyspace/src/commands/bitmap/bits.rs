@@ -105,9 +105,11 @@ fn bitcount(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         _ => return Err(CommandError::Syntax),
     };
 
-    context.data.charge_for_reading(key)?;
-    let value = if is_empty_range { &[] } else { context.data.get_or_empty(key) };
-    let bits = parse_bit_range(args.rest(), value.len())?;
+    let value_len = context.data.get_or_empty(key).len();
+    let bits = parse_bit_range(args.rest(), if is_empty_range { 0 } else { value_len });
+    let bits = charge_search(&mut context.data, value_len, bits)?;
+
+    let value = context.data.get_or_empty(key);
     let ones = byte_masks(bits).map(|(index, mask)| (value[index] & mask).count_ones());
     Ok(Reply::integer(ones.sum::<u32>()))
 }
@@ -122,8 +124,9 @@ fn bitpos(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         1 => true,
         _ => return Err(CommandError::new("The bit argument must be 1 or 0.")),
     };
-    let len = context.data.charge_for_reading(key)?;
-    let bits = parse_bit_range(args.rest(), len)?;
+    let value_len = context.data.get_or_empty(key).len();
+    let bits = parse_bit_range(args.rest(), value_len);
+    let bits = charge_search(&mut context.data, value_len, bits)?;
 
     // A missing key counts as an endless string of zeros.
     let Some(value) = context.data.get(key) else {
@@ -162,7 +165,7 @@ fn bitop(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     // The result is as long as the longest source. Shorter sources are padded with zeros.
     let data = &mut context.data;
     let len = sources.iter().map(|key| data.get_or_empty(key).len()).max().unwrap_or(0);
-    data.budget.charge_work(len.saturating_mul(sources.len()))?;
+    data.budget.charge(Work::CombineBits { len: len.saturating_mul(sources.len()) })?;
     let mut result = vec![initial; len];
     for key in sources {
         let padded = data.get_or_empty(key).iter().chain(iter::repeat(&0));
@@ -201,6 +204,17 @@ fn parse_bit_range(arguments: &[Bytes], len: usize) -> CommandResult<Range<usize
 
     let units = clamp_range(first, last, 8 * len / unit_bits);
     Ok(units.start * unit_bits..units.end * unit_bits)
+}
+
+/// Charges for searching `bits` of a value, and returns them. Level 1 charges for a malformed range too.
+fn charge_search(
+    data: &mut Database<'_>,
+    value_len: usize,
+    bits: CommandResult<Range<usize>>,
+) -> CommandResult<Range<usize>> {
+    let range_len = bits.as_ref().map_or(0, |bits| bits.len() / 8);
+    data.budget.charge(Work::SearchBits { value_len, range_len })?;
+    bits
 }
 
 /// The index of each byte that overlaps `bits`, with a mask of the overlapping bits.

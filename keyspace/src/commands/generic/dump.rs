@@ -7,7 +7,7 @@
 //! u64  CRC-64 of all bytes before it
 //! ```
 
-use crc::{CRC_64_REDIS, Crc};
+use crc::{CRC_64_REDIS, Crc, Table};
 
 use crate::commands::prelude::*;
 use crate::commands::time::TimeForm;
@@ -55,15 +55,22 @@ const INTEGER_16_BITS: u8 = 0xc1;
 const INTEGER_32_BITS: u8 = 0xc2;
 const COMPRESSED: u8 = 0xc3;
 
-static CRC: Crc<u64> = Crc::<u64>::new(&CRC_64_REDIS);
+/// Three bytes of LZF can stand for 264.
+const LZF_EXPANSION_MAX: usize = 88;
+
+/// The payload of `DUMP` is this much longer than its value.
+pub const DUMP_OVERHEAD_BYTES: usize = 16;
+
+static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
 /// `DUMP key`
 fn dump(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let key = args.take()?;
     let Some(value) = context.data.get_for_reply(key)? else { return Ok(Reply::Null) };
-    context.data.budget.charge_work(value.len())?;
+    context.data.budget.charge(Work::Dump { len: value.len() })?;
 
-    let mut payload = vec![TYPE_STRING, LENGTH_32_BITS];
+    let mut payload = Vec::with_capacity(value.len() + DUMP_OVERHEAD_BYTES);
+    payload.extend([TYPE_STRING, LENGTH_32_BITS]);
     payload.extend((value.len() as u32).to_be_bytes());
     payload.extend_from_slice(&value);
     payload.extend(RDB_VERSION.to_le_bytes());
@@ -96,11 +103,19 @@ fn restore(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         0 => Expiry::Never,
         time => time_form.expiry(time, args.command())?,
     };
+    context.data.budget.charge(Work::Decode { len_max: decoded_len_max(payload) })?;
     let value = decode_payload(payload)?;
 
-    context.data.budget.charge_work(value.len())?;
+    context.data.budget.charge(Work::Restore { len: value.len() })?;
     context.data.set(key, &value, expiry)?;
     Ok(Reply::ok())
+}
+
+/// The most bytes that decoding `payload` goes through, whether it succeeds or not.
+fn decoded_len_max(payload: &[u8]) -> usize {
+    let is_compressed = payload.get(1) == Some(&COMPRESSED);
+    let expanded = if is_compressed { payload.len() * LZF_EXPANSION_MAX } else { 0 };
+    payload.len() + expanded.min(VALUE_BYTES_MAX)
 }
 
 fn decode_payload(payload: &[u8]) -> CommandResult<Vec<u8>> {

@@ -18,7 +18,6 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         flags: &[ReadOnly],
         routing: Routing::AllKeysAsOperation,
         reply_size: ReplySize::Unbounded,
-        script_steps: SLOW_COMMAND_STEPS,
         // With several groups the router reads the cursor to find the next group.
         to_operation: Some(scan_as_operation),
         handler: scan,
@@ -34,7 +33,6 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         categories: &[Category::Dangerous],
         routing: Routing::AllKeysAsOperation,
         reply_size: ReplySize::Unbounded,
-        script_steps: SLOW_COMMAND_STEPS,
         // With several groups the router concatenates their lists.
         to_operation: Some(keys_as_operation),
         handler: keys,
@@ -49,7 +47,6 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         flags: &[ReadOnly],
         routing: Routing::AllKeys(Merge::FirstNotNull),
         reply_size: ReplySize::Value,
-        script_steps: SLOW_COMMAND_STEPS,
         handler: randomkey,
         ..DEFAULTS
     },
@@ -73,6 +70,9 @@ const COUNT_MAX: i64 = 100_000;
 /// `RANDOMKEY` chooses among this many neighbouring keys, so that the uneven gaps between positions
 /// hardly favour any key.
 const RANDOM_CANDIDATES: usize = 16;
+
+/// The seed of `RANDOMKEY` changes with every so many steps of work, and so with each call.
+const SEED_STEPS: usize = 10;
 
 /// The arguments of `SCAN`.
 struct Scan {
@@ -158,8 +158,9 @@ pub(crate) fn read_page(
     if pattern.is_some_and(|pattern| pattern.len() > PATTERN_BYTES_MAX) {
         return Err(OpError::PatternTooLong);
     }
-    let pattern = pattern.map(Pattern::new);
     data.budget.check_scan_allowed()?;
+    data.budget.charge(Work::BeginScan { pattern_len: pattern.map_or(0, <[u8]>::len) })?;
+    let pattern = pattern.map(Pattern::new);
 
     let mut page = Page { cursor: 0, keys: Vec::new() };
     if cursor >= CURSOR_END {
@@ -176,31 +177,40 @@ pub(crate) fn read_page(
         }
         last_cursor = Some(key_cursor);
 
-        budget.charge_scanned_key(pattern.as_ref(), key.bytes)?;
-        if is_alive && pattern.as_ref().is_none_or(|pattern| pattern.matches(key.bytes)) {
-            budget.charge_answer(key.bytes.len())?;
+        let (is_match, work) = match_key(pattern.as_ref(), key.bytes);
+        budget.charge_scanned_key(work)?;
+        if is_alive && is_match {
+            budget.charge_reply(key.bytes.len())?;
             page.keys.push(key.bytes.into());
         }
     }
     Ok(page)
 }
 
+/// Whether `key` matches `pattern`, and the work of scanning it. Without a pattern every key matches.
+fn match_key(pattern: Option<&Pattern>, key: &[u8]) -> (bool, Work) {
+    let (is_match, comparisons) = pattern.map_or((true, 0), |pattern| pattern.compare(key));
+    let comparisons_max = pattern.map_or(0, |pattern| pattern.comparisons_max(key));
+    (is_match, Work::ScanKey { len: key.len(), comparisons, comparisons_max })
+}
+
 /// `RANDOMKEY`
 fn randomkey(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     // Every peer must choose the same key, so the random number comes from the replicated state.
     let data = &mut context.data;
-    let seed =
-        [data.clock.unix_micros(), data.index, data.budget.seed(data.budget.keys_scanned as u64)];
+    let work_so_far = (data.budget.spent.steps / SEED_STEPS) as u64;
+    let seed = [data.clock.unix_micros(), data.index, data.budget.seed(work_so_far)];
     let random = hash(seed.map(u64::to_le_bytes).as_flattened());
 
     // Collect the keys after a random position, and wrap around if they are too few.
     let mut candidates = Vec::new();
     for offset in [random >> SPACE_BITS, 0] {
+        data.budget.charge(Work::BeginScan { pattern_len: 0 })?;
         let (mut keys, budget) = data.keys_from(offset);
         while candidates.len() < RANDOM_CANDIDATES
             && let Some((key, is_alive)) = keys.next()
         {
-            budget.charge_scanned_key(None, key.bytes)?;
+            budget.charge_scanned_key(match_key(None, key.bytes).1)?;
             if is_alive {
                 candidates.push(Reply::bulk(key.bytes));
             }

@@ -1,21 +1,14 @@
-//! Executes the commands that a script calls with `redis.call`, and prices them in steps.
-//!
-//! A price depends only on numbers that are the same at every peer. The prices are part of the log's
-//! format, because they decide whether a script exceeds its limit.
+//! Executes the commands that a script calls with `redis.call`, and tells their price in steps.
 
 use oarlock_lua as lua;
 
 use super::connection::{CONNECTION_COMMANDS, not_allowed, wrong_arity};
 use super::replies;
 use crate::commands::args::Arguments;
+use crate::commands::error::quoted;
 use crate::commands::prelude::*;
 use crate::commands::routing::Scope;
-
-/// The store keeps every version of a value until the script ends, to be able to roll it back. So
-/// this price also limits that memory, to 120 MB.
-const WRITTEN_BYTES_PER_STEP: usize = 4;
-const READ_BYTES_PER_STEP: usize = 16;
-const STEPS_PER_SCANNED_KEY: usize = 10;
+use crate::level::prices::Call;
 
 /// The store as one running script sees it.
 pub(super) struct Host<'a, 'b> {
@@ -23,9 +16,8 @@ pub(super) struct Host<'a, 'b> {
     pub(super) may_write: bool,
     /// With several groups, the scope of the keys that the script declares. It may touch no other slot.
     pub(super) declared_scope: Option<Scope>,
-    /// Whether the last command exceeded the request's budget. That ends the script and rolls it back:
-    /// the commands of other clients may be the cause, so the script must not stay half done.
-    pub(super) is_over_budget: bool,
+    /// The limit of the budget that the last command exceeded. That ends the script and rolls it back.
+    pub(super) exceeded: Option<OpError>,
 }
 
 impl lua::Host for Host<'_, '_> {
@@ -35,26 +27,30 @@ impl lua::Host for Host<'_, '_> {
         let written_before = self.written_bytes();
 
         let level = self.context.data.level();
-        let (result, base_steps) = match self.context.commands.resolve_at(level, &arguments) {
-            Ok(command) => (self.run_data_command(command, &arguments), command.script_steps),
-            Err(_) => (self.run_connection_command(&arguments), 0),
+        let (result, command) = match self.context.commands.resolve_at(level, &arguments) {
+            Ok(command) => (self.run_data_command(command, &arguments), command.name),
+            Err(_) => (self.run_connection_command(&arguments), ""),
         };
 
         let written_bytes = self.written_bytes() - written_before;
         let budget = &mut self.context.data.budget;
-        let read_bytes = budget_before.answer_bytes_left - budget.answer_bytes_left;
-        let scanned_keys = budget.keys_scanned - budget_before.keys_scanned;
-        let steps = base_steps
-            + written_bytes / WRITTEN_BYTES_PER_STEP
-            + read_bytes / READ_BYTES_PER_STEP
-            + scanned_keys * STEPS_PER_SCANNED_KEY;
+        let steps = (level.rules().steps_of)(Call {
+            command,
+            steps: budget.spent.steps - budget_before.spent.steps,
+            written_bytes,
+            answer_bytes: budget_before.answer_bytes_left - budget.answer_bytes_left,
+        });
 
         // The reply goes to the script, so it takes no room among the request's answers.
         budget.answer_bytes_left = budget_before.answer_bytes_left;
 
-        self.is_over_budget = result == Err(OpError::AnswerTooLarge.into());
-        let steps = if self.is_over_budget { u64::MAX } else { steps as u64 };
-        (replies::for_script(result.unwrap_or_else(Reply::from)), steps)
+        self.exceeded = match result {
+            Err(CommandError::Store(error)) if error.is_over_budget() => Some(error),
+            _ => budget.check_spent().err(),
+        };
+        let steps = if self.exceeded.is_some() { u64::MAX } else { steps as u64 };
+        let reply = result.unwrap_or_else(|error| error.worded_by(level.rules()).into());
+        (replies::for_script(reply), steps)
     }
 
     fn knows(&self, name: &[u8]) -> bool {
@@ -95,11 +91,25 @@ impl Host<'_, '_> {
     fn run_connection_command(&mut self, arguments: &[Bytes]) -> CommandResult {
         let Some(command) = CONNECTION_COMMANDS.find_at(self.context.data.level(), &arguments[0])
         else {
-            return Err(CommandError::new("Unknown Redis command called from script"));
+            return Err(self.unknown_command(arguments));
         };
         if !command.accepts(arguments.len()) {
             return Err(wrong_arity());
         }
         self.context.run(command, arguments)
+    }
+
+    /// The error for an unknown command or subcommand. It begins with Redis's text.
+    fn unknown_command(&self, arguments: &[Bytes]) -> CommandError {
+        const MESSAGE: &str = "Unknown Redis command called from script";
+        if !self.context.data.rules().names_unknown_command {
+            return CommandError::new(MESSAGE);
+        }
+
+        let level = self.context.data.level();
+        let has_subcommand = self.context.commands.find_at(level, &arguments[0]).is_some();
+        let names = arguments.iter().take(1 + usize::from(has_subcommand));
+        let names: Vec<_> = names.map(|name| quoted(name)).collect();
+        CommandError::new(format!("{MESSAGE}: '{}'", names.join(" ")))
     }
 }

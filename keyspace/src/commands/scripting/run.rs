@@ -137,20 +137,21 @@ fn run_and_encode(
     let is_sharded = context.data.keyspace().sharding.is_on;
     let declared_scope = is_sharded.then(|| Scope::of_keys(input.keys).unwrap_or(Scope::Any));
 
-    let mut host = Host { context, may_write, declared_scope, is_over_budget: false };
+    let mut host = Host { context, may_write, declared_scope, exceeded: None };
     let finished = script.run(input, &mut host);
-    let is_over_budget = host.is_over_budget;
+    let exceeded = host.exceeded;
     context.data.budget.script_steps += finished.steps;
-
     context.data.budget.is_out_of_steps |= finished.reply == Err(lua::Exceeded::Steps);
 
+    if let Some(error) = exceeded {
+        return Err(error.into());
+    }
     match finished.reply {
         Ok(reply) => {
             let encoded = replies::from_script(reply).encode(context.protocol);
             check_room_for_reply(context, encoded.len())?;
             Ok(Reply::Encoded(encoded))
         }
-        Err(_) if is_over_budget => Err(OpError::AnswerTooLarge.into()),
         Err(lua::Exceeded::Steps) if !has_all_steps => Err(out_of_steps(context)),
         Err(limit) => Err(CommandError::new(format!(
             "{limit}; nothing was done. Do less in one call. script: {}",

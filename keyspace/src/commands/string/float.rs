@@ -16,7 +16,6 @@ pub(crate) static COMMANDS: &[DataCommand] = &[DataCommand {
     keys: Keys::FIRST,
     key_flags: &[Rw, Access, Update],
     reply_size: ReplySize::Value,
-    script_steps: SLOW_COMMAND_STEPS,
     handler: incrbyfloat,
     ..DEFAULTS
 }];
@@ -41,9 +40,8 @@ fn incrbyfloat(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let key = args.take()?;
     let increment = args.take()?;
 
-    // Parsing and printing take time in the square of the number of digits.
     let digits = digit_count(context.data.get_or_empty(key)) + digit_count(increment);
-    context.data.budget.charge_work(digits * digits / 8)?;
+    context.data.budget.charge(Work::AddFloats { digits })?;
 
     let number = context.data.get(key).map_or(Some(Number::ZERO), parse);
     let (Some(number), Some(increment)) = (number, parse(increment)) else {

@@ -42,15 +42,18 @@ fn lcs(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let options = parse_options(args)?;
 
     let data = &mut context.data;
-    let rows = data.charge_for_reading(first_key)? + 1;
-    let columns = data.charge_for_reading(second_key)? + 1;
-    let cells = rows.saturating_mul(columns);
+    let mut cells: usize = 1;
+    for key in [first_key, second_key] {
+        let len = data.get_or_empty(key).len();
+        data.budget.charge(Work::Compare { len })?;
+        cells = cells.saturating_mul(len + 1);
+    }
     if cells > CELLS_MAX {
         return Err(CommandError::new(format!(
             "String too long for LCS: the product of the lengths exceeds {CELLS_MAX}"
         )));
     }
-    data.budget.charge_work(cells)?;
+    data.budget.charge(Work::CompareAll { cells })?;
 
     let first = data.get_or_empty(first_key);
     let matches = longest_common_subsequence(first, data.get_or_empty(second_key));

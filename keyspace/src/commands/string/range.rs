@@ -105,7 +105,7 @@ fn getrange(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 
     let len = if is_reversed(first, last) { 0 } else { context.data.get_or_empty(key).len() };
     let range = clamp_range(first, last, len);
-    context.data.budget.charge_answer(range.len())?;
+    context.data.budget.charge_reply(range.len())?;
     Ok(Reply::bulk(&context.data.get_or_empty(key)[range]))
 }
 

@@ -149,7 +149,8 @@ mod scripts {
     const SHORT: &[&str] = &["eval", "return 1", "0"];
 
     /// Exceeds the limit of steps by prices alone, so that the test stays quick.
-    const ENDLESS: &[&str] = &["eval", "while true do redis.call('incrbyfloat', 'f', 1) end", "0"];
+    const ENDLESS: &[&str] =
+        &["eval", "local s = ('x'):rep(1e6) while true do tonumber(s) end", "0"];
 
     #[test]
     fn a_long_script_needs_a_turn_and_holds_back_only_its_own_pipeline() {

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use oarlock_storage::Payload;
 
 use super::*;
-use crate::budget::{Budget, SCAN_BEGIN_KEYS_MAX, SCAN_KEYS_MAX};
+use crate::budget::Budget;
 use crate::bytes::Bytes;
 use crate::key::KeyRef;
 use crate::key::tests::TWINS;
 use crate::keyspace::Keyspace;
+use crate::level::prices::Work;
 use crate::operation::{ANSWER_ITEM_BYTES, Condition, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 fn b(text: &str) -> Bytes {
@@ -72,6 +73,13 @@ fn budget_with(change: impl FnOnce(&mut Budget)) -> Budget {
     let mut budget = whole_budget();
     change(&mut budget);
     budget
+}
+
+/// At level 1 a request may begin a scan until it has scanned this many keys.
+const SCAN_BEGIN_KEYS_MAX: usize = 1 << 20;
+
+fn after_scanning(keys: usize) -> Budget {
+    budget_with(|budget| budget.spent.steps = 10 * keys)
 }
 
 #[test]
@@ -179,7 +187,7 @@ fn request_may_scan_only_a_limited_number_of_keys() {
     let mut data = store(&[("a", "1"), ("b", "2")]);
     let keys = Op::Keys { pattern: b("x*") };
     let scan = Op::Scan { cursor: 0, count: 10, pattern: None };
-    let budget = &mut budget_with(|budget| budget.keys_scanned = SCAN_BEGIN_KEYS_MAX - 3);
+    let budget = &mut after_scanning(SCAN_BEGIN_KEYS_MAX - 3);
     assert_eq!(within(&mut data, &keys, budget), Answer::List(Vec::new()));
     assert!(
         matches!(within(&mut data, &scan, budget), Answer::Page { .. }),
@@ -201,11 +209,12 @@ fn long_patterns_use_up_the_budget_sooner() {
         within(&mut data, &keys(&format!("*{}b", "a".repeat(1000))), budget),
         Answer::List(Vec::new())
     );
-    assert!(budget.keys_scanned > KEY_BYTES_MAX, "{}", budget.keys_scanned);
-    let budget = &mut budget_with(|budget| budget.keys_scanned = SCAN_BEGIN_KEYS_MAX - 1);
+    assert!(budget.spent.steps > 10 * KEY_BYTES_MAX, "{:?}", budget.spent);
+    let budget = &mut after_scanning(SCAN_BEGIN_KEYS_MAX - 1);
     assert!(matches!(within(&mut data, &keys("a*"), budget), Answer::List(_)));
-    let mut budget = budget_with(|budget| budget.keys_scanned = SCAN_KEYS_MAX);
-    assert_eq!(budget.charge_scanned_key(None, b"a"), Err(OpError::AnswerTooLarge));
+    let mut budget = after_scanning(16 * SCAN_BEGIN_KEYS_MAX);
+    let work = Work::ScanKey { len: 1, comparisons: 0, comparisons_max: 0 };
+    assert_eq!(budget.charge_scanned_key(work), Err(OpError::AnswerTooLarge));
 }
 
 #[test]

@@ -428,8 +428,9 @@ fn a_command_that_is_too_large_fails_alone_and_the_pipeline_goes_on() {
     let too_long = crate::VALUE_BYTES_MAX + 1;
 
     let set = format!("*3\r\n$3\r\nSET\r\n{}", value(too_long));
-    let error = "-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n";
-    exchange(&mut stream, &format!("INCR n\r\n{set}INCR n\r\n"), &format!(":1\r\n{error}:2\r\n"));
+    let limit =
+        "-ERR string exceeds maximum allowed size (proto-max-bulk-len) of 4194304 bytes\r\n";
+    exchange(&mut stream, &format!("INCR n\r\n{set}INCR n\r\n"), &format!(":1\r\n{limit}:2\r\n"));
 
     let mset = format!("*7\r\n$4\r\nMSET\r\n{}", value(too_long - 1).repeat(3));
     let error = "-ERR the command exceeds 8388608 bytes; split it up\r\n";
@@ -437,11 +438,7 @@ fn a_command_that_is_too_large_fails_alone_and_the_pipeline_goes_on() {
 
     let aborted = "-EXECABORT Transaction discarded because of previous errors.\r\n";
     stream.write_all(format!("MULTI\r\nINCR n\r\n{set}EXEC\r\nGET n\r\n").as_bytes()).unwrap();
-    exchange(
-        &mut stream,
-        "",
-        "+OK\r\n+QUEUED\r\n-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n",
-    );
+    exchange(&mut stream, "", &format!("+OK\r\n+QUEUED\r\n{limit}"));
     expect_replies(&mut stream, &format!("{aborted}$1\r\n3\r\n"));
 }
 

@@ -1,0 +1,136 @@
+//! The price of each kind of work that a command does.
+//!
+//! A price decides whether a command or a script exceeds its limit. So it depends only on numbers
+//! that are the same at every peer, and never on the table in which a peer has a key.
+//!
+//! Work that is bounded by the length of the command itself, such as the search for each of its
+//! keys, has no price here. A request has a limited length, and a script pays for each argument.
+//! `cargo bench -p oarlock-keyspace --features scripts` compares the prices with the true costs.
+
+/// Some work of a command. All lengths are in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Work {
+    /// Storing or deleting one key, with `len` new bytes of key and value.
+    Write { len: usize },
+    /// Copying bytes of a value for a reply.
+    Reply { len: usize },
+    /// Copying a value, to write it under another name.
+    Duplicate { len: usize },
+    /// Changing a value in place, for which it may have to be copied, and padded with zeros.
+    Edit { copied: usize, padded: usize },
+    /// Changing the expiry of a value of `len` bytes, for which it may have to be copied.
+    Expire { len: usize, copied: usize },
+    /// Counting or finding bits in a range of a value.
+    SearchBits { value_len: usize, range_len: usize },
+    /// Combining this many bytes of all sources in `BITOP`.
+    CombineBits { len: usize },
+    /// Going once through one of the two values of `LCS`.
+    Compare { len: usize },
+    /// Filling the table of `LCS`.
+    CompareAll { cells: usize },
+    /// Adding two floating-point numbers that have this many digits together.
+    AddFloats { digits: usize },
+    /// Making the payload of `DUMP` from a value, with its checksum.
+    Dump { len: usize },
+    /// Decoding a payload of `RESTORE` that may hold a value of up to this length.
+    Decode { len_max: usize },
+    /// Taking the value out of a payload that has been decoded.
+    Restore { len: usize },
+    /// Finding the first key of a scan in every table, and parsing the scan's pattern.
+    BeginScan { pattern_len: usize },
+    /// Scanning one key. To match it took `comparisons`, and could have taken `comparisons_max`.
+    ScanKey { len: usize, comparisons: usize, comparisons_max: usize },
+    /// Deleting all keys of a database.
+    Flush,
+    /// Taking all keys out of two databases.
+    Swap { keys: usize, len: usize },
+}
+
+/// What some work takes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Cost {
+    /// The time, in steps of about 20 ns.
+    pub(crate) steps: usize,
+    /// The memory that stays taken until the next snapshot.
+    pub(crate) bytes: usize,
+}
+
+/// What one `redis.call` of a script has done.
+#[derive(Clone, Copy, Debug)]
+#[cfg_attr(not(feature = "scripts"), expect(dead_code, reason = "this build runs no script"))]
+pub(crate) struct Call {
+    /// The name in the command's row; empty if it is no command on data.
+    pub(crate) command: &'static str,
+    /// The steps of its [`Work`].
+    pub(crate) steps: usize,
+    /// The whole length of the keys and values that it has written or changed.
+    pub(crate) written_bytes: usize,
+    /// How much of the room for answers it has taken.
+    pub(crate) answer_bytes: usize,
+}
+
+/// One step pays for so many bytes of each kind of loop.
+const COPIED_BYTES_PER_STEP: usize = 24;
+const SEARCHED_BYTES_PER_STEP: usize = 12;
+const COMBINED_BYTES_PER_STEP: usize = 10;
+const CHECKSUMMED_BYTES_PER_STEP: usize = 5;
+const DECODED_BYTES_PER_STEP: usize = 8;
+
+const LCS_CELLS_PER_STEP: usize = 8;
+const COMPARISONS_PER_STEP: usize = 8;
+
+/// A write may change three records: that of the key, and those of its old and its new deadline.
+const WRITE_STEPS: usize = 50;
+
+/// The memory of these records, besides the key and the value.
+const RECORD_BYTES: usize = 128;
+
+const BEGIN_SCAN_STEPS: usize = 100;
+const SCAN_KEY_STEPS: usize = 5;
+const FLUSH_STEPS: usize = 10;
+const FLOAT_STEPS: usize = 200;
+
+/// Parsing and printing take time in the square of the number of digits.
+const SQUARED_DIGITS_PER_STEP: usize = 64;
+
+/// A range in a class, such as `[a-z]`, sets the bits of up to 256 bytes.
+const STEPS_PER_PATTERN_BYTE: usize = 5;
+
+/// A script pays a fixed price for each call, which includes this much work.
+const PREPAID_STEPS: usize = 80;
+
+/// The prices of the highest level.
+pub(super) fn cost_of(work: Work) -> Cost {
+    let time = |steps| Cost { steps, bytes: 0 };
+    let memory = |bytes| Cost { steps: bytes / COPIED_BYTES_PER_STEP, bytes };
+    match work {
+        Work::Write { len } => {
+            Cost { steps: WRITE_STEPS + len / COPIED_BYTES_PER_STEP, bytes: RECORD_BYTES + len }
+        }
+        Work::Edit { copied, padded } => memory(copied + padded),
+        Work::Expire { copied, .. } => memory(copied),
+        Work::Reply { len } | Work::Duplicate { len } | Work::Compare { len } => {
+            time(len / COPIED_BYTES_PER_STEP)
+        }
+        Work::SearchBits { range_len, .. } => time(range_len / SEARCHED_BYTES_PER_STEP),
+        Work::CombineBits { len } => time(len / COMBINED_BYTES_PER_STEP),
+        Work::CompareAll { cells } => time(cells / LCS_CELLS_PER_STEP),
+        Work::AddFloats { digits } => time(FLOAT_STEPS + digits * digits / SQUARED_DIGITS_PER_STEP),
+        Work::Dump { len } => time(len / CHECKSUMMED_BYTES_PER_STEP),
+        Work::Decode { len_max } => time(len_max / DECODED_BYTES_PER_STEP),
+        Work::Restore { .. } => Cost::default(),
+        Work::BeginScan { pattern_len } => {
+            time(BEGIN_SCAN_STEPS + pattern_len * STEPS_PER_PATTERN_BYTE)
+        }
+        Work::ScanKey { len, comparisons, .. } => {
+            time(SCAN_KEY_STEPS + len / COPIED_BYTES_PER_STEP + comparisons / COMPARISONS_PER_STEP)
+        }
+        Work::Flush => time(FLUSH_STEPS),
+        Work::Swap { keys, len } => time(keys * WRITE_STEPS + len / COPIED_BYTES_PER_STEP),
+    }
+}
+
+/// The steps that a script pays for a call, besides those for the call itself and its arguments.
+pub(super) fn steps_of(call: Call) -> usize {
+    call.steps.saturating_sub(PREPAID_STEPS)
+}
