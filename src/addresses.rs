@@ -7,16 +7,23 @@ use oarlock_raft::PeerId;
 use oarlock_rpc::tcp::{Address, NotAnAddress};
 
 /// Returns `members` with every address normalised, or an error that names an unusable address.
-/// Only the member of a cluster of one may have port 0, which lets the system choose.
+/// Only a node that is alone in `members` may have a wildcard host, or port 0, which lets the system
+/// choose.
 ///
 /// Several members may share one client address, such as that of a load balancer.
 pub(crate) fn checked(
     members: &BTreeMap<PeerId, String>,
 ) -> Result<BTreeMap<PeerId, String>, String> {
     let parse = |text: &str| -> Result<Address, NotAnAddress> {
-        let address: Address = text.parse()?;
-        if members.len() > 1 || address.port() != 0 {
+        let address = Address::parse_or_expand(text, |warning| log::warn!("{warning}"))?;
+        if members.len() > 1 {
             address.check_for_others()?;
+        } else if address.is_unspecified() {
+            log::warn!(
+                "other machines cannot connect to {address}. Before you add a node, give this one \
+                 the address by which they reach it, with --listen-host 0.0.0.0 if need be, and \
+                 record that address with `oarlock member move`"
+            );
         }
         Ok(address)
     };
@@ -72,7 +79,7 @@ mod tests {
     fn addresses_are_normalised() {
         let usual = ["a:7101/a:7001", "[::1]:7101"].map(str::to_owned).to_vec();
         assert_eq!(of(&["A:07101/a:7001", "[0::1]:7101"]), Ok(usual));
-        assert_eq!(of(&["127.0.0.1:0"]), Ok(vec!["127.0.0.1:0".to_owned()]));
+        assert_eq!(of(&["127.1:0"]), Ok(vec!["127.0.0.1:0".to_owned()]));
     }
 
     #[test]
@@ -89,7 +96,7 @@ mod tests {
             let error = of(&members).unwrap_err();
             assert!(error.contains(named), "{members:?}: {error}");
         }
-        assert!(of(&["0.0.0.0:1"]).is_err(), "others may be added later");
+        assert!(of(&["0.0.0.0:1"]).is_ok(), "no other node has to find it");
         assert!(of(&["b:1/balancer:7001", "c:1/balancer:7001"]).is_ok());
     }
 }

@@ -50,8 +50,8 @@ fn addresses_that_cannot_work_are_refused_with_the_right_form_and_nothing_is_mad
     let (dir, ports) = (tempfile::tempdir().unwrap(), free_ports(2));
     let usual = ["--client-addr", "127.0.0.1:%"];
     for (args, named) in [
-        (&["--peer-addr", "0.0.0.0:#"][..], "--listen-host 0.0.0.0"),
-        (&["--peer-addr", "[::]:#"], "--listen-host 0.0.0.0"),
+        (&["--peer-addr", "0.0.0.0:#", "--peer", "2=b:1"][..], "--listen-host 0.0.0.0"),
+        (&["--peer-addr", "[::]:#", "--peer", "2=b:1"], "--listen-host 0.0.0.0"),
         (&["--peer-addr", "::1:#"], "needs brackets"),
         (&["--peer-addr", "localhost"], "such as localhost:7001"),
         (&["--peer-addr", "a:1", "--listen-host", "0.0.0.0:#"], "without a port"),
@@ -86,6 +86,23 @@ fn a_node_on_all_addresses_is_found_at_the_one_in_the_list() {
         node.kill().unwrap();
         node.wait().unwrap();
     }
+}
+
+#[test]
+fn a_short_address_and_the_wildcard_of_a_single_node_work_with_a_warning() {
+    let (dir, ports) = (tempfile::tempdir().unwrap(), free_ports(2));
+    let args =
+        ["--client-addr", "127.0.0.1:%", "--peer-addr", "0.0.0.0:#", "--listen-host", "127.0.0.1"];
+    let mut node = oarlock(serve(dir.path(), &ports, &args));
+    let node = node.arg("--stop-with-stdin").stdin(Stdio::piped()).stderr(Stdio::piped());
+    let node = node.spawn().unwrap();
+
+    let put = run(&["put", "k", "v", "--addr", &format!("127.1:{}", ports[0])]);
+    let warning = String::from_utf8(put.stderr).unwrap();
+    assert!(put.status.success() && warning.contains("is read as 127.0.0.1:"), "{warning}");
+
+    let log = String::from_utf8(node.wait_with_output().unwrap().stderr).unwrap();
+    assert!(log.contains("other machines cannot connect to 0.0.0.0:"), "{log}");
 }
 
 #[test]

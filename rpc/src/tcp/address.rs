@@ -18,6 +18,18 @@ pub struct Address {
 pub struct NotAnAddress(String);
 
 impl Address {
+    /// Like [`str::parse`], and also reads an IPv4 address in the short form that the system knows,
+    /// such as `127.1:7001`. That may be a typing mistake, so `warn` gets a sentence about it.
+    pub fn parse_or_expand(text: &str, warn: impl FnOnce(String)) -> Result<Self, NotAnAddress> {
+        let text = text.trim();
+        let short = text.rsplit_once(':').and_then(|(host, port)| Some((expand_ipv4(host)?, port)));
+        let Some((ip, port)) = short else { return text.parse() };
+
+        let address: Self = format!("{ip}:{port}").parse()?;
+        warn(format!("{text} is read as {address}; write all four numbers"));
+        Ok(address)
+    }
+
     /// The host: a name, an IPv4 address, or an IPv6 address without brackets.
     pub fn host(&self) -> &str {
         &self.host
@@ -93,6 +105,20 @@ impl FromStr for Address {
         let port = port.ok_or_else(|| wrong("a port is a number up to 65535, as in HOST:PORT"))?;
         Ok(Self { host, port })
     }
+}
+
+/// Reads `0`, or two or three decimal numbers of which the last fills the remaining bytes, as
+/// `inet_aton` does. Any other single number is more likely a port in the wrong place.
+fn expand_ipv4(host: &str) -> Option<Ipv4Addr> {
+    let decimal = |part: &str| part.parse().ok().filter(|number: &u32| number.to_string() == part);
+    let numbers: Vec<u32> = host.split('.').map(decimal).collect::<Option<_>>()?;
+    let bits = match numbers[..] {
+        [0] => 0,
+        [a @ ..=0xff, rest @ ..=0xff_ffff] => a << 24 | rest,
+        [a @ ..=0xff, b @ ..=0xff, rest @ ..=0xffff] => a << 24 | b << 16 | rest,
+        _ => return None,
+    };
+    Some(Ipv4Addr::from_bits(bits))
 }
 
 /// Reads the part before the port, or a host that stands alone; an IPv6 address has brackets.
@@ -204,6 +230,24 @@ mod tests {
         ] {
             let error = typed.parse::<Address>().expect_err(typed).to_string();
             assert!(error.contains(form), "{typed}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_short_ipv4_address_is_expanded_with_a_warning() {
+        for (typed, read) in
+            [("127.1:1", "127.0.0.1:1"), ("10.1.258:1", "10.1.1.2:1"), ("0:1", "0.0.0.0:1")]
+        {
+            let mut warning = String::new();
+            let address = Address::parse_or_expand(typed, |text| warning = text).unwrap();
+            assert_eq!(address.to_string(), read);
+            assert!(warning.contains(read), "{warning}");
+        }
+
+        let read = |typed| Address::parse_or_expand(typed, |warning| panic!("{warning}"));
+        assert!(read("127.0.0.1:1").is_ok());
+        for typed in ["7001:7001", "10.010:1", "256.1:1", "1.1.65536:1", "127.1:x", "127.1"] {
+            assert!(read(typed).is_err(), "{typed}");
         }
     }
 

@@ -2,6 +2,7 @@
 //! the command that resolves the difference.
 
 use oarlock_raft::{Configuration, PeerId};
+use oarlock_rpc::tcp::Address;
 
 use super::list::MemberList;
 use crate::cmd::shared::member::Member;
@@ -23,7 +24,8 @@ pub(crate) fn hints(me: u64, list: &MemberList, configuration: &Configuration) -
 
     let recorded = address(me);
     let peer_addr = recorded.split('/').next().unwrap_or_default();
-    if !peer_addr.is_empty() && peer_addr != own.peer_addr {
+    let is_wildcard = own.peer_addr.parse().is_ok_and(|own: Address| own.is_unspecified());
+    if !peer_addr.is_empty() && peer_addr != own.peer_addr && !is_wildcard {
         hints.push(format!(
             "this node listens at {}, and the cluster knows it at {peer_addr}; if it has moved, tell the others: {} member \
              move {own} --addr {at}",

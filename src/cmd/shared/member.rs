@@ -5,6 +5,8 @@ use std::str::FromStr;
 
 use oarlock_rpc::tcp::{Address, NotAnAddress, parse_lone_host};
 
+use super::process::output::remark;
+
 /// One member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Member {
@@ -67,7 +69,12 @@ impl FromStr for Member {
 
 /// Parses and normalises a `host:port`.
 pub(crate) fn check_address(text: &str) -> Result<String, String> {
-    text.parse().map(|address: Address| address.to_string()).map_err(|error| error.to_string())
+    parse_address(text).map(|address| address.to_string())
+}
+
+fn parse_address(text: &str) -> Result<Address, String> {
+    Address::parse_or_expand(text, |warning| remark(format_args!("warning: {warning}")))
+        .map_err(|error| error.to_string())
 }
 
 /// Parses a host without a port.
@@ -77,7 +84,7 @@ pub(crate) fn check_host(text: &str) -> Result<String, NotAnAddress> {
 
 /// Parses a `host:port` that other machines can connect to, so neither a wildcard host nor port 0.
 pub(crate) fn address_for_others(text: &str) -> Result<String, String> {
-    let address: Address = text.parse().map_err(|error: NotAnAddress| error.to_string())?;
+    let address = parse_address(text)?;
     address.check_for_others().map_err(|error| error.to_string())?;
     Ok(address.to_string())
 }
