@@ -33,10 +33,12 @@ pub use oarlock_keyspace::{
     Level, Op, OpError, PATTERN_BYTES_MAX, SLOTS, UnknownLevel, VALUE_BYTES_MAX, Watched, key_slot,
     keys_of,
 };
-pub use server::{KvOptions, KvServer};
+pub use server::{KvExtras, KvOptions, KvServer};
 pub use service::clerk::Clerk;
 pub use service::client::LocalClient;
 pub use service::clock::{ClockReport, NodeClock, Now};
+pub use service::level::report::{LevelQuestion, LevelReport};
+pub use service::level::round::LevelRound;
 pub use service::lock::Lock;
 pub use service::messages::{KV_REQUEST, KV_STATUS, KvCall, KvReply, REQUEST_BYTES_MAX, Request};
 pub use sessions::once::{Number, Numbered, Numbers, Once};

@@ -16,6 +16,8 @@ use crate::machine::KvMachine;
 use crate::machine::sharded::ShardState;
 use crate::service::client::LocalClient;
 use crate::service::handler::KvService;
+use crate::service::level::keeper::{LevelKeeper, LevelSource};
+use crate::service::level::report::LevelReport;
 use crate::service::messages::Request;
 use crate::service::node::Node;
 use crate::service::timekeeper::Timekeeper;
@@ -75,6 +77,33 @@ impl KvOptions {
     }
 }
 
+/// Further options of a node, for [`KvServer::open_with`].
+#[derive(Default)]
+#[non_exhaustive]
+pub struct KvExtras {
+    /// The node agrees to no higher level than this, so that all nodes can go back to a build that
+    /// knows only this level. A hold never lowers the level of a store. Default: none.
+    pub hold_level: Option<Level>,
+    /// The state that makes the store one of several groups.
+    #[doc(hidden)]
+    pub shard_state: Option<Box<dyn ShardState>>,
+    /// This node's member of the cluster's first group, whose level the store follows.
+    #[doc(hidden)]
+    pub first_group: Option<KvServer>,
+}
+
+impl KvExtras {
+    fn level_source(&self) -> LevelSource {
+        match &self.first_group {
+            None => LevelSource::Offers { hold: self.hold_level },
+            Some(first) => LevelSource::FirstGroup {
+                level: Arc::clone(&first.inner.node.level),
+                raft: first.replicated().raft().clone(),
+            },
+        }
+    }
+}
+
 /// A handle to a running node. Dropping the last handle kills the node.
 #[derive(Clone)]
 pub struct KvServer {
@@ -85,7 +114,7 @@ struct Inner {
     node: Arc<Node>,
     service: Arc<KvService>,
     client: Arc<LocalClient>,
-    /// The leader watcher and the clock thread.
+    /// The leader watcher, the clock thread and the level thread.
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -113,7 +142,7 @@ impl KvServer {
         persister: Box<dyn Persister>,
         options: KvOptions,
     ) -> Result<Self, OpenError> {
-        Self::open_behind(None, me, cluster, persister, options)
+        Self::open_with(me, cluster, persister, options, KvExtras::default())
     }
 
     /// Like [`open_in`](Self::open_in), for a group that may be one of several.
@@ -125,8 +154,21 @@ impl KvServer {
         persister: Box<dyn Persister>,
         options: KvOptions,
     ) -> Result<Self, OpenError> {
+        let extras = KvExtras { shard_state, ..KvExtras::default() };
+        Self::open_with(me, cluster, persister, options, extras)
+    }
+
+    /// Like [`open_in`](Self::open_in), with further options.
+    pub fn open_with(
+        me: PeerId,
+        cluster: Cluster,
+        persister: Box<dyn Persister>,
+        options: KvOptions,
+        extras: KvExtras,
+    ) -> Result<Self, OpenError> {
         let mut machine = KvMachine::new(options.limits);
-        if let Some(shard_state) = shard_state {
+        let level_keeper = LevelKeeper::new(extras.level_source(), &machine);
+        if let Some(shard_state) = extras.shard_state {
             machine.set_shard_state(shard_state);
         }
 
@@ -155,6 +197,7 @@ impl KvServer {
             gauges,
             key_counts,
             level,
+            level_keeper,
             timekeeper,
             turns: Mutex::default(),
             client_addrs: Mutex::new(options.client_addrs),
@@ -165,17 +208,25 @@ impl KvServer {
     /// Starts the client, the service and the threads of `node`.
     fn start(node: Arc<Node>, request_timeout: Duration, forward: bool) -> Result<Self, OpenError> {
         let me = node.me;
+        let was_empty = node.replicated.status().last_index == 0;
         let client = LocalClient::start(Arc::clone(&node), request_timeout)?;
         let builder = thread::Builder::new().name(format!("kv{me}-watch"));
         let leader_watcher = builder.spawn(client.leader_watcher())?;
 
-        // If the clock thread cannot be started, dropping `inner` stops the other threads.
+        // If a further thread cannot be started, dropping `inner` stops the others.
         let inner = Inner {
             node: Arc::clone(&node),
             service: Arc::new(KvService { node: Arc::clone(&node), forward }),
             client: Arc::new(client),
             threads: Mutex::new(vec![leader_watcher]),
         };
+        let builder = thread::Builder::new().name(format!("kv{me}-level"));
+        let level_thread = builder.spawn({
+            let node = Arc::clone(&node);
+            move || node.keep_level(was_empty)
+        })?;
+        inner.threads.lock().push(level_thread);
+
         let builder = thread::Builder::new().name(format!("kv{me}-clock"));
         let clock =
             builder.spawn(move || node.timekeeper.run(me, &node.replicated, Request::tick))?;
@@ -206,6 +257,18 @@ impl KvServer {
     /// The level of this node's state. The leader's is at least as high.
     pub fn level(&self) -> Level {
         self.inner.node.level.get()
+    }
+
+    /// This node's version and levels.
+    pub fn level_report(&self) -> LevelReport {
+        self.inner.node.level_keeper.report()
+    }
+
+    /// The level that a new member must [offer](LevelReport::offer): that of this node's state, or
+    /// the one to which this node is raising the store. [`LevelQuestion`](crate::LevelQuestion) asks a
+    /// node for its offer.
+    pub fn required_level(&self) -> Level {
+        self.inner.node.level_keeper.required()
     }
 
     /// The current status of this node.

@@ -57,6 +57,7 @@ pub fn scope_of(op: &Op) -> Result<Scope, OpError> {
             Ok(Scope::Slot(slot as u16))
         }
         Op::Watch { db: 1.., .. } | Op::Sharded { .. } => Err(OpError::NeedsOneGroup),
+        Op::RaiseLevel { .. } => Err(OpError::LeaderOnly),
         _ => Scope::of_keys(keys_of(op)),
     }
 }

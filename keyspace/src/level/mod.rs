@@ -93,3 +93,10 @@ pub struct UnknownLevel {
     /// The first release that knows the level.
     pub release: String,
 }
+
+impl UnknownLevel {
+    /// Whether `message` includes the text of this error. A peer that stops keeps only a text.
+    pub fn is_reported_in(message: &str) -> bool {
+        message.contains(", and this build knows levels up to ")
+    }
+}

@@ -71,6 +71,9 @@ pub enum OpError {
         "one command may take {UNIT_WORK_STEPS_MAX} steps of work; nothing was done. Name fewer keys, or use SCAN"
     )]
     TooManySteps,
+    /// The request has an [`Op::RaiseLevel`](crate::Op::RaiseLevel), so none of it was executed.
+    #[error("only the leader raises the level, once all nodes agree; see `oarlock status`")]
+    LeaderOnly,
 }
 
 impl OpError {

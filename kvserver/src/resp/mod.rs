@@ -70,8 +70,9 @@ pub use crate::error::Done;
 use crate::error::ExecuteError;
 use crate::machine::KeyCounts;
 use crate::service::client::LocalClient;
+use crate::service::level::report::LevelReport;
 use crate::status::NodeStatus;
-use oarlock_keyspace::{Answers, Batch, Op};
+use oarlock_keyspace::{Answers, Batch, Level, Op};
 
 /// The store, as the front end uses it.
 ///
@@ -130,6 +131,21 @@ pub trait Store: Send + Sync + 'static {
         counts.keys[0] = self.status().keys;
         counts
     }
+
+    /// This node's version and levels, if the store knows them. Must not block.
+    fn level_report(&self) -> Option<LevelReport> {
+        None
+    }
+
+    /// Fails if the store is known to stay below the level `needed`. The error is a sentence that
+    /// names the nodes that are behind. Must not block.
+    ///
+    /// A node's own state may lag, so success does not promise the level: the state machine has the
+    /// last word. By default the check succeeds.
+    fn check_level(&self, needed: Level) -> Result<(), String> {
+        let _ = needed;
+        Ok(())
+    }
 }
 
 impl Store for LocalClient {
@@ -147,5 +163,13 @@ impl Store for LocalClient {
 
     fn key_counts(&self) -> KeyCounts {
         LocalClient::key_counts(self)
+    }
+
+    fn level_report(&self) -> Option<LevelReport> {
+        Some(LocalClient::level_report(self))
+    }
+
+    fn check_level(&self, needed: Level) -> Result<(), String> {
+        LocalClient::check_level(self, needed)
     }
 }

@@ -257,6 +257,7 @@ pub(crate) fn client_with_ends(
         key_counts: Arc::default(),
         level: Arc::default(),
         turns: Mutex::default(),
+        level_keeper: Arc::clone(&node.level_keeper),
         timekeeper: Arc::clone(&node.timekeeper),
         client_addrs: Mutex::default(),
     });

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::{Answers, Batch, Op};
+use oarlock_keyspace::{Answers, Batch, Level, Op};
 use oarlock_rpc::promise;
 use parking_lot::Mutex;
 
@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use crate::deprecated::RequestLine;
 use crate::error::{Done, ExecuteError};
 use crate::machine::KeyCounts;
+use crate::service::level::report::LevelReport;
 use crate::service::node::{Node, Route};
 use crate::service::pending::{
     Attempt, DueRequest, PendingId, PendingRequest, PendingRequests, RETRY_PAUSE,
@@ -120,6 +121,16 @@ impl LocalClient {
     /// The current number of keys on this node.
     pub fn key_counts(&self) -> KeyCounts {
         self.shared.node.key_counts.lock().clone()
+    }
+
+    /// This node's version and levels.
+    pub fn level_report(&self) -> LevelReport {
+        self.shared.node.level_keeper.report()
+    }
+
+    /// See [`Store::check_level`](crate::resp::Store::check_level).
+    pub fn check_level(&self, needed: Level) -> Result<(), String> {
+        self.shared.node.level_keeper.check(needed)
     }
 
     /// Fails all pending requests, and rejects further ones. A second call does nothing.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::{ReplySlot, Service, UnknownMethod};
 
+use crate::service::level::report::KV_LEVEL;
 use crate::service::messages::{KV_CLOCK, KV_REQUEST, KV_STATUS, KvCall};
 use crate::service::node::{Node, Route};
 
@@ -29,6 +30,8 @@ impl Service for KvService {
             answer(reply, &self.node.status());
         } else if method == KV_CLOCK.name {
             answer(reply, &self.node.timekeeper.report());
+        } else if method == KV_LEVEL.name {
+            answer(reply, &self.node.level_keeper.report());
         } else {
             return Err(UnknownMethod(method.to_owned()));
         }

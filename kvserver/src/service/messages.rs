@@ -1,6 +1,8 @@
 //! The requests and replies of the key-value service. A request is encoded in the same way in the
 //! log, from a clerk to a server, and from a follower to the leader.
 
+use std::sync::Arc;
+
 use oarlock_keyspace::clock::Stamp;
 use oarlock_keyspace::{Answers, Batch, Bytes, Level, Op};
 use oarlock_raft::{EntryId, PeerId, Vouch};
@@ -166,6 +168,9 @@ fn may_have_long_answer(op: &Op) -> bool {
 impl Wire for KvCall {
     const MAX_BYTES: usize = REQUEST_BYTES_MAX + CALL_OVERHEAD_BYTES;
 }
+
+/// A call that waits at the leader, and the callback for its reply.
+pub(crate) type QueuedCall = (Arc<KvCall>, Box<dyn FnOnce(KvReply) + Send>);
 
 /// The reply of a server to a [`KvCall`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `messages` | requests and replies, in the log and on the wire |
 //! | `clock`, `timekeeper` | the node's time, with which the leader stamps requests |
+//! | `level` | how the members agree on the level of the store |
 //! | `node` | submits a request to the local peer, or sends it to the leader |
 //! | `pending`, `client` | the client inside a node, which the Redis front end uses |
 //! | `handler` | serves the calls of clerks and of other nodes |
@@ -13,6 +14,7 @@ pub(crate) mod clerk;
 pub(crate) mod client;
 pub(crate) mod clock;
 pub(crate) mod handler;
+pub(crate) mod level;
 pub(crate) mod lock;
 pub(crate) mod messages;
 pub(crate) mod node;

@@ -6,14 +6,15 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use oarlock_keyspace::clock::Stamp;
-use oarlock_keyspace::{Batch, Op};
+use oarlock_keyspace::{Answer, Batch, Op, OpError};
 use oarlock_raft::{PeerId, ReadError, Replicated, SubmitError};
 use oarlock_rpc::codec;
 use oarlock_rpc::{Completion, End};
 use parking_lot::Mutex;
 
 use crate::machine::{ApplyResult, Gauges, KeyCounts, KvMachine, PublishedLevel};
-use crate::service::messages::{KvCall, KvReply};
+use crate::service::level::keeper::LevelKeeper;
+use crate::service::messages::{KvCall, KvReply, QueuedCall};
 use crate::service::timekeeper::Timekeeper;
 use crate::service::turns::{Arrival, Handover, Turns};
 use crate::sessions::table::Refused;
@@ -32,9 +33,6 @@ pub(crate) enum Route {
 /// Finds the end of the connection to a member.
 pub(crate) type EndTo = Box<dyn Fn(PeerId) -> Option<Arc<dyn End>> + Send + Sync>;
 
-/// A call that waits for its turn, and the callback for its reply.
-pub(crate) type QueuedCall = (Arc<KvCall>, Box<dyn FnOnce(KvReply) + Send>);
-
 /// The local peer of the replicated store, and the state that its service needs.
 pub(crate) struct Node {
     pub(crate) me: PeerId,
@@ -44,6 +42,7 @@ pub(crate) struct Node {
     pub(crate) gauges: Arc<Gauges>,
     pub(crate) key_counts: Arc<Mutex<KeyCounts>>,
     pub(crate) level: Arc<PublishedLevel>,
+    pub(crate) level_keeper: Arc<LevelKeeper>,
     pub(crate) timekeeper: Arc<Timekeeper>,
     /// No other lock is taken under this one.
     pub(crate) turns: Mutex<Turns<QueuedCall>>,
@@ -66,6 +65,36 @@ impl Node {
     ///
     /// For a read, the caller must keep a reference to `call`. Dropping it cancels the read.
     pub(crate) fn execute_here(
+        self: &Arc<Self>,
+        call: Arc<KvCall>,
+        done: impl FnOnce(KvReply) + Send + 'static,
+    ) {
+        let ops = &call.request.ops;
+        if ops.iter().any(|op| matches!(op, Op::RaiseLevel { .. })) {
+            let answers = vec![Answer::Error(OpError::LeaderOnly); ops.len()];
+            return done(KvReply::Answers(answers.into()));
+        }
+
+        if !self.level_keeper.delays_requests() {
+            return self.execute_now(call, done);
+        }
+        let (_, leader) = self.replicated.leader();
+        if leader != Some(self.me) {
+            return done(KvReply::NotLeader { leader });
+        }
+        if let Some((call, done)) = self.level_keeper.delay((call, Box::new(done))) {
+            self.execute_now(call, done);
+        }
+    }
+
+    /// The body of the level thread: see [`LevelKeeper::run`].
+    pub(crate) fn keep_level(self: &Arc<Self>, was_empty: bool) {
+        let resume = |(call, done): QueuedCall| self.execute_here(call, done);
+        self.level_keeper.run(self.me, was_empty, &self.replicated, resume);
+    }
+
+    /// Like [`execute_here`](Self::execute_here), for a call that need not wait for the level.
+    fn execute_now(
         self: &Arc<Self>,
         mut call: Arc<KvCall>,
         done: impl FnOnce(KvReply) + Send + 'static,

@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use oarlock_kvserver::KvMachine;
+use oarlock_kvserver::{KvMachine, Request};
 use oarlock_raft::{Entry, EntryKind, Index, Snapshot, SnapshotMeta, StateMachine as _};
 
 use super::shard_state::{GroupShardState, GroupState};
@@ -104,6 +104,11 @@ impl Replayed {
     /// Merges the keys of the `others` into this group, which must be the first group.
     pub fn merge(mut self, mut others: Vec<Self>) -> Merged {
         let plan = MergePlan::new(&self, &others);
+
+        // Keys go only to a group of their level, and this copy of the first group may lag.
+        if let Some(level) = others.iter().map(|other| other.store.level()).max() {
+            _ = self.store.apply_at(self.index(), Request::raise_level(level));
+        }
 
         // The merged group's fencing numbers must continue above those of every group.
         let fencing_number =

@@ -20,7 +20,8 @@ use crossbeam_channel::{Receiver, Sender, at, never, select};
 use oarlock_kvserver::resp::{Done, Store};
 use oarlock_kvserver::sharding::{Scope, scope_of};
 use oarlock_kvserver::{
-    Answer, Answers, Batch, ExecuteError, KeyCounts, NodeStatus, Op, OpError, Request,
+    Answer, Answers, Batch, ExecuteError, KeyCounts, Level, LevelReport, NodeStatus, Op, OpError,
+    Request,
 };
 use oarlock_raft::PeerId;
 use oarlock_rpc::codec;
@@ -445,6 +446,15 @@ impl Store for Router {
             counts.expired += other.expired;
         }
         counts
+    }
+
+    fn level_report(&self) -> Option<LevelReport> {
+        Some(self.groups.first.level_report())
+    }
+
+    fn check_level(&self, needed: Level) -> Result<(), String> {
+        self.groups.first_client.check_level(needed)?;
+        self.groups.other_servers().iter().try_for_each(|other| other.client().check_level(needed))
     }
 
     fn slot_leaders(&self) -> Option<Vec<(Slots, PeerId)>> {

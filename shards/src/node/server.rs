@@ -1,5 +1,6 @@
 //! A node with all its groups: starts and stops them, and provides the node's RPC services.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use std::thread::{self, JoinHandle};
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use oarlock_kvserver::resp::Store;
-use oarlock_kvserver::{KvOptions, KvServer};
+use oarlock_kvserver::{KvExtras, KvOptions, KvServer, Level};
 use oarlock_raft::{Cluster, OpenError, PeerId};
 use oarlock_storage::{DiskOptions, Persister};
 use parking_lot::Mutex;
@@ -50,15 +51,27 @@ impl ShardedNode {
         dir: &Path,
         disk: DiskOptions,
     ) -> Result<Self, OpenError> {
+        Self::open_with(cluster, persister, options, dir, disk, KvExtras::default())
+    }
+
+    /// Like [`open`](Self::open), with further options for the first group. The other groups follow
+    /// the level of the first.
+    pub fn open_with(
+        cluster: Cluster,
+        persister: Box<dyn Persister>,
+        options: KvOptions,
+        dir: &Path,
+        disk: DiskOptions,
+        mut extras: KvExtras,
+    ) -> Result<Self, OpenError> {
         let me = PeerId(disk.node_id);
         let (wake_supervisor, wakeups) = bounded(1);
         let view = SharedView::new(wake_supervisor);
 
         let links = Links::new(cluster.connect);
         let cluster = Cluster { initial: cluster.initial, connect: links.clone() };
-        let shard_state = GroupShardState::new(FIRST, Arc::clone(&view));
-        let first =
-            KvServer::open_behind(Some(shard_state), me, cluster, persister, options.clone())?;
+        extras.shard_state = Some(GroupShardState::new(FIRST, Arc::clone(&view)));
+        let first = KvServer::open_with(me, cluster, persister, options.clone(), extras)?;
         let groups = Arc::new(LocalGroups::new(me, first, view));
 
         let (round_sender, next_rounds) = unbounded();
@@ -103,6 +116,12 @@ impl ShardedNode {
     /// This node's member of `group`, if it is running.
     pub fn member_of(&self, group: GroupId) -> Option<KvServer> {
         self.groups.server(group)
+    }
+
+    /// The level of each group that runs on this node.
+    pub fn levels(&self) -> BTreeMap<GroupId, Level> {
+        let level_of = |group| Some((group, self.groups.server(group)?.level()));
+        self.groups.view.get().groups().into_iter().filter_map(level_of).collect()
     }
 
     /// All groups as one store, for the Redis front end.

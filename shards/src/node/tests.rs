@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use oarlock_kvserver::{
-    Answer, Answers, ClientId, Condition, Expiry, KvMachine, NodeClock, Now, Op, OpError, Request,
-    key_slot,
+    Answer, Answers, ClientId, Condition, Expiry, KvMachine, Level, NodeClock, Now, Op, OpError,
+    Request, key_slot,
 };
 use oarlock_raft::{Entry, EntryId, EntryKind};
 use oarlock_rpc::codec;
@@ -257,6 +257,23 @@ fn value_after_merge(merged: &Merged, deleted_key: &str) -> char {
         assert!(store.value(deleted_key.as_bytes()).is_none(), "the deleted key came back");
     }
     value
+}
+
+#[test]
+fn a_merge_has_the_highest_level_of_any_group() {
+    let mut groups = TwoGroups::new();
+    groups.add_second_group(|_| {});
+    let TwoGroups { first, mut second, index, .. } = groups;
+    second.log.push(Entry {
+        id: EntryId::new(index + 1, 1),
+        tag: EntryKind::Command.tag(),
+        data: codec::encode(&Request::raise_level(Level::TWO)).unwrap().into(),
+    });
+
+    let merged = first.replay(first.log.len()).merge(vec![second.replay(second.log.len())]);
+    let mut store = new_machine(FIRST);
+    store.replace_by_snapshot(&merged.snapshot).unwrap();
+    assert_eq!(store.level(), Level::TWO);
 }
 
 #[test]

@@ -185,8 +185,8 @@ fn cluster_section(_: &Context<'_>, status: &NodeStatus) -> Fields {
     }
 }
 
-fn raft_section(_: &Context<'_>, status: &NodeStatus) -> Fields {
-    fields! {
+fn raft_section(context: &Context<'_>, status: &NodeStatus) -> Fields {
+    let mut fields = fields! {
         "raft_id": format_args!("n{}", status.id),
         "raft_role": status.role,
         "raft_term": status.term,
@@ -199,7 +199,24 @@ fn raft_section(_: &Context<'_>, status: &NodeStatus) -> Fields {
         "raft_state_bytes": status.raft_state_bytes,
         "raft_disk": status.disk(),
         "raft_sessions": status.sessions,
+    };
+    fields.extend(level_fields(context));
+    fields
+}
+
+/// The level of the store, and what keeps it below the highest level of this build.
+fn level_fields(context: &Context<'_>) -> Fields {
+    let store = &context.front.store;
+    let Some(report) = store.level_report() else { return Fields::new() };
+    let mut fields = fields! {
+        "raft_level": report.level,
+        "raft_highest_level": report.highest,
+        "raft_hold_level": report.hold.map_or_else(|| "none".to_owned(), |hold| hold.to_string()),
+    };
+    if let Err(why) = store.check_level(report.highest) {
+        fields.extend(fields! { "raft_level_note": why });
     }
+    fields
 }
 
 fn keyspace_section(context: &Context<'_>, _: &NodeStatus) -> Fields {

@@ -16,7 +16,7 @@ use std::thread::{self, Scope, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, after, never, select};
-use oarlock_kvserver::{KvOptions, KvServer};
+use oarlock_kvserver::{KvExtras, KvOptions, KvServer};
 use oarlock_raft::{Cluster, Configuration, Stopped};
 use oarlock_storage::{DiskOptions, DiskPersister};
 
@@ -167,8 +167,10 @@ impl Supervisor {
         options.raft.heartbeat_interval = HEARTBEAT_INTERVAL;
         options.raft.election_timeout = ELECTION_TIMEOUT;
 
-        let shard_state = GroupShardState::new(group, Arc::clone(&self.groups.view));
-        Ok(KvServer::open_behind(Some(shard_state), me, cluster, Box::new(persister), options)?)
+        let mut extras = KvExtras::default();
+        extras.shard_state = Some(GroupShardState::new(group, Arc::clone(&self.groups.view)));
+        extras.first_group = Some(self.groups.first.clone());
+        Ok(KvServer::open_with(me, cluster, Box::new(persister), options, extras)?)
     }
 
     /// Stops and deletes the groups that left the cluster at least [`REMOVAL_DELAY`] ago.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crossbeam_channel::Receiver;
+use oarlock_kvserver::Level;
 use oarlock_rpc::{Completion, End, Method, codec, promise};
 
 use crate::config::GroupId;
@@ -49,10 +50,22 @@ struct LocalEnd {
     group: GroupId,
 }
 
+impl LocalEnd {
+    /// Whether `group` can take the keys of any group. No group is above the level of the first, and
+    /// the others rise to that level by themselves.
+    fn has_level_of_first(&self, group: GroupId) -> bool {
+        let level = self.groups.server(group).map_or(Level::ONE, |server| server.level());
+        level >= self.groups.first.level()
+    }
+}
+
 impl End for LocalEnd {
     fn start(&self, _: Method, args: Vec<u8>, done: Completion) {
         // Wherever `done` is dropped unused, the migrator sees a call without a reply, and retries.
         let Ok(Command::Step(slot_move, step)) = codec::decode(&args) else { return };
+        if !self.has_level_of_first(slot_move.to) {
+            return;
+        }
 
         self.groups.call(self.group, &ShardCommand::Step(slot_move, step), |result| {
             if let Ok(ShardOutput::Progress(progress)) = result {

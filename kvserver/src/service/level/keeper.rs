@@ -1,0 +1,285 @@
+//! The level thread. While its group is below the highest level, it asks the members for their
+//! offers. At the leader it raises the level; at every node it keeps the answers for error messages.
+//!
+//! A new store must execute its very first request at the highest level. So a leader delays requests
+//! until it has tried to raise the level, and the level thread then resumes them.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use oarlock_keyspace::Level;
+use oarlock_raft::{PeerId, Raft, Replicated, Term};
+use parking_lot::Mutex;
+
+use super::report::{LevelQuestion, LevelReport};
+use super::round::LevelRound;
+use crate::machine::{Gauges, KvMachine, PublishedLevel};
+use crate::service::messages::{QueuedCall, Request};
+
+/// The time between two rounds. A node does not announce that it has been upgraded: the others ask.
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+/// The same time in a group that follows the first group. Its rounds send no messages.
+const FOLLOWING_INTERVAL: Duration = Duration::from_millis(250);
+/// The same time while requests wait for the level.
+const RETRY_INTERVAL: Duration = Duration::from_millis(30);
+
+/// How long the thread waits for the members' answers, and for its own peer's applier.
+const WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// The leader of an unused store delays requests for this many rounds, since answers can be lost.
+const DELAYING_ROUNDS_MAX: u32 = 3;
+
+/// Each member's report, or `None` for a member that has not answered.
+type Reports = BTreeMap<PeerId, Option<LevelReport>>;
+
+/// What decides the level of a group.
+pub(crate) enum LevelSource {
+    /// The offers of its members. This node offers no more than `hold`.
+    Offers { hold: Option<Level> },
+    /// The level of the cluster's first group, which all members of that group have agreed to. So a
+    /// group can be added while a node is down, and none gets ahead of a node that is about to join it.
+    FirstGroup { level: Arc<PublishedLevel>, raft: Raft },
+}
+
+/// The state that the level thread shares with the threads that handle requests.
+pub(crate) struct LevelKeeper {
+    source: LevelSource,
+    level: Arc<PublishedLevel>,
+    gauges: Arc<Gauges>,
+    /// No other lock is taken under this one.
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The answers of the last round; `None` until a round has ended.
+    reports: Option<Reports>,
+    /// How many rounds this node has ended as the leader.
+    rounds_led: u32,
+    /// The level that this node has appended in its last round, and that may not be applied yet.
+    proposed: Level,
+    delayed: Vec<QueuedCall>,
+    /// Whether the level thread has resumed requests for the last time.
+    has_ended: bool,
+}
+
+impl LevelKeeper {
+    pub(crate) fn new(source: LevelSource, machine: &KvMachine) -> Arc<Self> {
+        let level = Arc::clone(&machine.published_level);
+        Arc::new(Self { source, level, gauges: machine.gauges(), state: Mutex::default() })
+    }
+
+    /// This node's report.
+    pub(crate) fn report(&self) -> LevelReport {
+        let hold = match self.source {
+            LevelSource::Offers { hold } => hold,
+            LevelSource::FirstGroup { .. } => None,
+        };
+        LevelReport::new(hold, self.level.get())
+    }
+
+    /// The level that a new member must offer.
+    pub(crate) fn required(&self) -> Level {
+        let proposed = self.state.lock().proposed;
+        proposed.max(self.level.get())
+    }
+
+    /// Whether a leader must delay requests, because the level may be about to rise.
+    pub(crate) fn delays_requests(&self) -> bool {
+        self.level.get() < self.ceiling() && self.is_undecided(&self.state.lock())
+    }
+
+    /// Keeps `request` for the level thread to resume, or gives it back if it need not wait any more.
+    pub(crate) fn delay(&self, request: QueuedCall) -> Option<QueuedCall> {
+        let mut state = self.state.lock();
+        if self.level.get() >= self.ceiling() || !self.is_undecided(&state) {
+            return Some(request);
+        }
+        state.delayed.push(request);
+        None
+    }
+
+    fn is_undecided(&self, state: &State) -> bool {
+        let is_new_store = self.is_unused() && state.rounds_led < DELAYING_ROUNDS_MAX;
+        !state.has_ended && (state.reports.is_none() || is_new_store)
+    }
+
+    /// See [`Store::check_level`](crate::resp::Store::check_level).
+    pub(crate) fn check(&self, needed: Level) -> Result<(), String> {
+        let level = self.level.get();
+        if level >= needed {
+            return Ok(());
+        }
+
+        let obstacles = match self.source {
+            LevelSource::Offers { .. } => self.obstacles(needed),
+            LevelSource::FirstGroup { .. } if self.is_unused() => None,
+            LevelSource::FirstGroup { .. } => {
+                Some("a group has yet to rise (try again)".to_owned())
+            }
+        };
+        obstacles.map_or(Ok(()), |obstacles| {
+            Err(format!("the cluster is at level {level}, not yet at {needed}: {obstacles}"))
+        })
+    }
+
+    /// The members that keep the level below `needed`, according to the last round.
+    fn obstacles(&self, needed: Level) -> Option<String> {
+        let state = self.state.lock();
+        let reports = state.reports.as_ref()?;
+
+        // This node may not have applied an entry that the others have.
+        if reports.values().flatten().any(|report| report.level >= needed) {
+            return None;
+        }
+
+        // A new cluster does not wait for a member that has not been started.
+        let counted = reports.iter().filter(|(_, report)| report.is_some() || !self.is_unused());
+        LevelReport::obstacles(needed, counted.map(|(id, report)| (*id, report.as_ref())))
+    }
+
+    /// The highest level to which this node would raise its group now.
+    fn ceiling(&self) -> Level {
+        match &self.source {
+            LevelSource::Offers { hold } => hold.unwrap_or(Level::HIGHEST).min(Level::HIGHEST),
+            LevelSource::FirstGroup { level, .. } => level.get(),
+        }
+    }
+
+    /// Whether the store has never executed a client's write.
+    fn is_unused(&self) -> bool {
+        self.gauges.sessions.load(Ordering::Relaxed) == 0
+    }
+
+    /// The body of the level thread of the node `me`, whose log `was_empty` at its start. Returns
+    /// when the state has reached the highest level, or the peer has stopped. `resume` executes a
+    /// request that was delayed.
+    pub(crate) fn run(
+        &self,
+        me: PeerId,
+        was_empty: bool,
+        replicated: &Replicated<KvMachine>,
+        resume: impl Fn(QueuedCall),
+    ) {
+        let resume_all = || {
+            let delayed = mem::take(&mut self.state.lock().delayed);
+            delayed.into_iter().for_each(&resume);
+        };
+
+        let mut known = (0, None);
+        let mut first_leader = None;
+        while self.level.get() < Level::HIGHEST && replicated.raft().stopped().is_none() {
+            let is_delaying = known.1 == Some(me) && self.delays_requests();
+            if !is_delaying {
+                resume_all();
+            }
+
+            let interval = match self.source {
+                _ if is_delaying => RETRY_INTERVAL,
+                LevelSource::Offers { .. } => ROUND_INTERVAL,
+                LevelSource::FirstGroup { .. } => FOLLOWING_INTERVAL,
+            };
+            let (term, leader) = replicated.wait_for_leader(known, Instant::now() + interval);
+            let leads = leader == Some(me);
+
+            // A new leader's log may hold a raise that it has not applied yet. If the read fails, the
+            // raise may be repeated, which changes nothing.
+            if leads && (term, leader) != known {
+                _ = replicated.read_until(|_| (), Instant::now() + WAIT_MAX);
+            }
+            known = (term, leader);
+            first_leader = first_leader.or(leader);
+
+            if self.level.get() >= Level::HIGHEST {
+                break;
+            }
+            if leads {
+                self.lead_round(me, term, was_empty && first_leader == Some(me), replicated);
+            } else if leader.is_some() {
+                let reports = self.ask_members(me, replicated.raft());
+                self.state.lock().reports = Some(reports);
+            }
+        }
+
+        self.state.lock().has_ended = true;
+        resume_all();
+    }
+
+    /// Runs a round as the leader of `term`, and raises the level if the round decides so.
+    /// `is_founder` tells whether this process has bootstrapped the group.
+    fn lead_round(
+        &self,
+        me: PeerId,
+        term: Term,
+        is_founder: bool,
+        replicated: &Replicated<KvMachine>,
+    ) {
+        let began = Instant::now();
+        let mut round = LevelRound::begin(term, Duration::ZERO);
+        let reports = self.ask_members(me, replicated.raft());
+        let status = replicated.status();
+
+        match &self.source {
+            LevelSource::Offers { .. } => {
+                for (&member, report) in &reports {
+                    let is_unseen = || {
+                        status.peers.iter().any(|peer| peer.id == member && peer.match_index == 0)
+                    };
+                    match report {
+                        Some(report) => round.hear(member, report.offer()),
+                        None if is_founder && self.is_unused() && is_unseen() => {
+                            round.excuse(member);
+                        }
+                        None => {}
+                    }
+                }
+            }
+            LevelSource::FirstGroup { level, raft } => {
+                // The level is read first: a member that joined later has been checked against it.
+                let agreed = level.get();
+                for member in raft.configuration().members() {
+                    round.hear(member, agreed);
+                }
+            }
+        }
+
+        let leads_in = (status.leader == Some(me)).then_some(status.term);
+        let raise =
+            round.decide(leads_in, &status.configuration, self.level.get(), began.elapsed());
+        self.state.lock().proposed = raise.unwrap_or(Level::ONE);
+        if let Some(level) = raise {
+            let deadline = Instant::now() + WAIT_MAX;
+            match replicated.submit_until(&Request::raise_level(level), deadline) {
+                Ok(_) => log::info!(target: "CONF", "S{me} has raised its group to level {level}"),
+                Err(error) => log::debug!(target: "CLNT", "S{me} raises to level {level}: {error}"),
+            }
+        }
+
+        let mut state = self.state.lock();
+        state.reports = Some(reports);
+        state.rounds_led = state.rounds_led.saturating_add(1);
+    }
+
+    /// Asks all members at once, and waits for their answers.
+    fn ask_members(&self, me: PeerId, raft: &Raft) -> Reports {
+        if matches!(self.source, LevelSource::FirstGroup { .. }) {
+            return Reports::new();
+        }
+
+        let deadline = Instant::now() + WAIT_MAX;
+        let ends = raft.ends().into_iter().filter(|(member, _)| *member != me);
+        let mut questions: BTreeMap<PeerId, LevelQuestion> =
+            ends.map(|(member, end)| (member, LevelQuestion::ask(&*end))).collect();
+
+        let mut report_of = |member| {
+            if member == me {
+                return Some(self.report());
+            }
+            questions.remove(&member)?.wait_until(deadline)
+        };
+        raft.configuration().members().into_iter().map(|id| (id, report_of(id))).collect()
+    }
+}
