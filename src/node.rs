@@ -2,6 +2,7 @@
 
 mod anywhere;
 mod leading;
+mod level;
 mod members;
 mod once;
 
@@ -18,6 +19,7 @@ use oarlock_rpc::tcp::TcpServer;
 
 use crate::site::{Site, SiteOptions, StartError};
 use leading::LeaderService;
+use level::StatedLevel;
 
 /// One running node. Whether or not it is the leader, it takes commands ([`submit`](Self::submit))
 /// and reads ([`read`](Self::read)).
@@ -38,6 +40,7 @@ pub struct Node<M: StateMachine> {
     timeout: Duration,
     /// Hands out the sequence numbers by which `submit_once` deduplicates commands.
     numbers: Numbers,
+    level: Arc<StatedLevel>,
 }
 
 impl<M: StateMachine<Output: Wire>> Node<M> {
@@ -64,11 +67,13 @@ impl<M: StateMachine<Output: Wire>> Node<M> {
         let replicated =
             Replicated::open_in(site.id, cluster, Box::new(persister), machine, options)?;
 
+        let level = Arc::new(StatedLevel::default());
         let service = Router::new()
             .with("Raft", replicated.service())
+            .with("Level", Arc::clone(&level) as _)
             .with("Machine", Arc::new(LeaderService(replicated.clone())));
         let server = listener.serve(Arc::new(service))?;
-        Ok(Self { id: site.id, replicated, server, timeout, numbers: Numbers::default() })
+        Ok(Self { id: site.id, replicated, server, timeout, numbers: Numbers::default(), level })
     }
 }
 

@@ -118,6 +118,21 @@ fn every_node_takes_commands_and_reads_see_them_at_every_other() {
 }
 
 #[test]
+fn the_lowest_level_is_that_of_the_oldest_member_and_one_while_a_member_is_down() {
+    let mut cluster = Cluster::<Account>::start();
+    let (leader, followers) = cluster.settled();
+    cluster.nodes[&leader].set_level(4);
+    cluster.nodes[&followers[0]].set_level(3);
+    assert_eq!(cluster.nodes[&leader].lowest_level(), Ok(1));
+
+    cluster.nodes[&followers[1]].set_level(5);
+    assert_eq!(cluster.nodes[&leader].lowest_level(), Ok(3));
+
+    cluster.nodes.remove(&followers[1]);
+    assert_eq!(cluster.nodes[&followers[0]].lowest_level(), Ok(1));
+}
+
+#[test]
 fn errors_are_the_same_at_every_node() {
     let cluster = Cluster::<Account>::start();
     for node in cluster.nodes.values() {
