@@ -72,7 +72,7 @@ impl Change {
     }
 
     /// Checks that this change is valid in `configuration`.
-    pub(crate) fn check(&self, configuration: &Configuration) -> Result<(), ChangeError> {
+    pub fn check(&self, configuration: &Configuration) -> Result<(), ChangeError> {
         if let Some(&id) = self.add.keys().find(|peer| self.remove.contains(peer)) {
             return Err(ChangeError::AddedAndRemoved { id });
         }

@@ -42,6 +42,10 @@ pub(crate) struct Args {
     /// The peer port of node 1. The further nodes take the following ports.
     #[arg(long, default_value_t = 7101)]
     peer_port: u16,
+    /// Keep the cluster from rising above this level, so that an earlier version can run it again:
+    /// 1 is the level of 0.1.0.
+    #[arg(long, value_name = "LEVEL", value_parser = clap::value_parser!(u32).range(1..))]
+    hold_level: Option<u32>,
 }
 
 /// How long the nodes may take to elect their first leader.
@@ -58,7 +62,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     lost_directories::replace(&args.dir, &mut file, &first_address)?;
 
     let members = members(args, &file.ids())?;
-    let mut cluster = Cluster::default();
+    let mut cluster = Cluster { hold_level: args.hold_level, ..Cluster::default() };
     for member in members.iter().filter(|member| !file.joins(member.id)) {
         cluster.start_node(&args.dir, member, &members, &file)?;
     }
@@ -115,6 +119,8 @@ struct Cluster {
     ends: BTreeMap<u64, TcpEnd>,
     /// The id and the term of the leader that was seen last.
     leader: Option<(u64, u64)>,
+    /// The `--hold-level` of every node.
+    hold_level: Option<u32>,
 }
 
 impl Cluster {
@@ -126,7 +132,7 @@ impl Cluster {
         members: &[Member],
         file: &ClusterFile,
     ) -> anyhow::Result<()> {
-        let node = NodeProcess::start(dir, member, members, file)?;
+        let node = NodeProcess::start(dir, member, members, file, self.hold_level)?;
         // Insist on the identity: a node of another cluster may hold the port, and ours has then
         // ended.
         let identity = Identity { cluster_id: file.cluster_id, node_id: member.id };

@@ -8,7 +8,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::{anyhow, bail};
 use oarlock::storage::inspect::{self, Record, Repaired, Salvage};
 use oarlock::storage::{Identity, StorageError};
-use oarlock_raft::{PeerId, first_of_new_cluster};
+use oarlock_kvserver::{Level, Op, Request};
+use oarlock_raft::{EntryKind, PeerId, first_of_new_cluster};
+use oarlock_rpc::codec;
 use oarlock_shards::node::{FIRST, Replayed, group_dirs};
 
 use super::backup;
@@ -114,15 +116,9 @@ fn verify(dir: &Path) -> anyhow::Result<()> {
 fn dump(dir: &Path, json: bool) -> anyhow::Result<()> {
     let mut out = BufWriter::new(stdout().lock());
     let mut written = Ok(());
-    inspect::dump(dir, &mut |record: &Record| {
+    inspect::dump_with_data(dir, &mut |record, data| {
         if written.is_ok() {
-            written = if json {
-                output::json(record)
-                    .map_err(std::io::Error::from)
-                    .and_then(|json| writeln!(out, "{json}"))
-            } else {
-                writeln!(out, "{record}")
-            };
+            written = write_record(&mut out, record, raised_level(record, data), json);
         }
     })?;
 
@@ -130,6 +126,39 @@ fn dump(dir: &Path, json: bool) -> anyhow::Result<()> {
         // The pipe's reader has ended, as `head` does.
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
         result => Ok(result?),
+    }
+}
+
+/// The level to which `record` raises its group, if it is such an entry.
+fn raised_level(record: &Record, data: &[u8]) -> Option<Level> {
+    if !matches!(record, Record::Entry { tag, .. } if *tag == EntryKind::Command.tag()) {
+        return None;
+    }
+    match codec::decode::<Request>(data).ok()? {
+        Request { seq: 0, ops, .. } if ops.len() == 1 => match ops[0] {
+            Op::RaiseLevel { level, .. } => Some(level),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+fn write_record(
+    out: &mut impl Write,
+    record: &Record,
+    raised_level: Option<Level>,
+    json: bool,
+) -> std::io::Result<()> {
+    if json {
+        let mut json = output::json(record)?;
+        if let Some(level) = raised_level {
+            json["raises_level_to"] = level.number().into();
+        }
+        return writeln!(out, "{json}");
+    }
+    match raised_level {
+        Some(level) => writeln!(out, "{record}: raises the level to {level}"),
+        None => writeln!(out, "{record}"),
     }
 }
 

@@ -11,7 +11,7 @@ use anyhow::{Context as _, bail};
 use crossbeam_channel::{Receiver, bounded, never, select, tick};
 use oarlock::{Site, SiteOptions};
 use oarlock_kvserver::resp::{FrontEnd, OtherProtocol, RespListener, RespOptions};
-use oarlock_kvserver::{KvOptions, KvServer};
+use oarlock_kvserver::{KvExtras, KvOptions, KvServer, Level};
 use oarlock_raft::{LeadershipTransferError, Options, PeerId, Stopped};
 use oarlock_rpc::Router;
 use oarlock_rpc::tcp::{FIRST_BYTE, Identity, Secret, ServerOptions, TcpServer};
@@ -46,8 +46,8 @@ pub(crate) struct Args {
     /// machine, and cluster-aware clients are told only its port.
     #[arg(long, value_name = "HOST:PORT", value_parser = check_address)]
     client_addr: String,
-    /// The address for the other nodes, as they have it in --peer. It cannot be 0.0.0.0: see
-    /// --listen-host.
+    /// The address for the other nodes, as they have it in --peer. They cannot connect to 0.0.0.0:
+    /// see --listen-host.
     #[arg(long, value_name = "HOST:PORT", value_parser = check_address)]
     peer_addr: String,
     /// Listen on this host, with the ports above, if the machine does not have the hosts above
@@ -99,6 +99,10 @@ pub(crate) struct Args {
     /// Give all nodes the same secret or none, and stop all of them before you change it.
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
+    /// Keep the cluster from rising above this level, so that its nodes can go back to an earlier
+    /// version: 1 is the level of 0.1.0. The cluster rises once no node has this flag.
+    #[arg(long, value_name = "LEVEL", value_parser = clap::value_parser!(u32).range(1..))]
+    hold_level: Option<u32>,
     /// Stop when standard input closes, which happens when the parent process ends.
     #[arg(long, hide = true)]
     stop_with_stdin: bool,
@@ -142,8 +146,10 @@ pub(crate) fn run(args: Args) -> anyhow::Result<()> {
         segment_bytes: args.segment_bytes,
         ..DiskOptions::new(args.id)
     };
+    let extras = kv_extras(&args);
     let groups =
-        Arc::new(ShardedNode::open(cluster, Box::new(persister), options, &args.dir, disk)?);
+        ShardedNode::open_with(cluster, Box::new(persister), options, &args.dir, disk, extras)?;
+    let groups = Arc::new(groups);
     let kv = groups.first();
 
     let node =
@@ -320,6 +326,12 @@ fn kv_options(args: &Args, client_addrs: BTreeMap<PeerId, String>) -> KvOptions 
         snapshot_log_bytes: Some(args.snapshot_log_bytes),
         ..KvOptions::default()
     }
+}
+
+fn kv_extras(args: &Args) -> KvExtras {
+    let mut extras = KvExtras::default();
+    extras.hold_level = args.hold_level.map(Level::new);
+    extras
 }
 
 /// Writes the times at which each write passed each stage to the file named by `OARLOCK_STAGES`.

@@ -1,16 +1,20 @@
 //! `oarlock status`: prints a table with one row for each node.
 
+mod levels;
+
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use oarlock_rpc::tcp::{EndOptions, TcpEnd};
 
+use self::levels::Levels;
 use super::shared::member::check_address;
 use super::shared::node_messages::{ClusterStatus, MemberReport, ask_status, no_answer};
 use super::shared::process::output::{json, say, write};
 use super::shared::process::table::aligned;
 
-/// Show every node of a cluster: its role, its term, and its position in the log.
+/// Show every node of a cluster: its role, its term, its position in the log, its version and its
+/// level.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// The client address of any node.
@@ -28,36 +32,67 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let mut options = EndOptions::client(&args.addr);
     options.call_timeout = STATUS_TIMEOUT;
     let end = TcpEnd::connect(options)?;
+    let asked_for_levels = levels::ask(&end);
     let cluster =
         ask_status(&end, Instant::now() + STATUS_TIMEOUT).with_context(|| no_answer(&args.addr))?;
+    let levels = Levels::collect(&cluster, asked_for_levels);
 
     if args.json {
-        Ok(say(format_args!("{:#}", json(&cluster)?))?)
+        let mut json = json(&cluster)?;
+        levels.add_to(&mut json);
+        Ok(say(format_args!("{json:#}"))?)
     } else {
-        write(table(&cluster).as_bytes())?;
+        write(table(&cluster, &levels).as_bytes())?;
         for status in cluster.members.iter().filter_map(|member| member.status.as_ref()) {
             if let Some(health_issue) = &status.trouble {
                 say(format_args!("\n{health_issue}"))?;
             }
         }
+        for note in levels.notes() {
+            say(format_args!("\n{note}"))?;
+        }
         Ok(())
     }
 }
 
-fn table(cluster: &ClusterStatus) -> String {
-    let rows: Vec<_> = cluster.members.iter().map(row).collect();
-    let head =
-        ["node", "role", "term", "commit", "applied", "last", "disk", "reachable", "address"];
+fn table(cluster: &ClusterStatus, levels: &Levels) -> String {
+    let rows: Vec<_> = cluster.members.iter().map(|member| row(member, levels)).collect();
+    let head = [
+        "node",
+        "role",
+        "term",
+        "commit",
+        "applied",
+        "last",
+        "disk",
+        "reachable",
+        "address",
+        "version",
+        "level",
+    ];
     aligned(head, &rows)
 }
 
-fn row(member: &MemberReport) -> [String; 9] {
+fn row(member: &MemberReport, levels: &Levels) -> [String; 11] {
     let unknown = || "-".to_owned();
     let address = member.client_addr.clone().unwrap_or_else(unknown);
     let id = member.id.to_string();
+    let [version, level] = levels.cells(member.id).unwrap_or_else(|| [unknown(), unknown()]);
     let Some(status) = &member.status else {
         let [role, term, commit, applied, last, disk] = std::array::from_fn(|_| unknown());
-        return [id, role, term, commit, applied, last, disk, "no".to_owned(), address];
+        return [
+            id,
+            role,
+            term,
+            commit,
+            applied,
+            last,
+            disk,
+            "no".to_owned(),
+            address,
+            version,
+            level,
+        ];
     };
     [
         id,
@@ -69,6 +104,8 @@ fn row(member: &MemberReport) -> [String; 9] {
         status.disk().to_owned(),
         "yes".to_owned(),
         address,
+        version,
+        level,
     ]
 }
 
@@ -111,13 +148,12 @@ mod tests {
             member(2),
         ];
         let expected = "\
-node  role    term  commit  applied  last  disk  reachable  address
-1     leader  7     12      11       13    full  yes        127.0.0.1:7001
-2     -       -     -       -        -     -     no         -
+node  role    term  commit  applied  last  disk  reachable  address         version  level
+1     leader  7     12      11       13    full  yes        127.0.0.1:7001  0.1.0    1
+2     -       -     -       -        -     -     no         -               -        -
 ";
-        assert_eq!(
-            table(&ClusterStatus { asked: 1, cluster_id: 7, members, retired: Vec::new() }),
-            expected
-        );
+        let cluster = ClusterStatus { asked: 1, cluster_id: 7, members, retired: Vec::new() };
+        let none_told = crate::cmd::shared::node_messages::ClusterLevels::default();
+        assert_eq!(table(&cluster, &Levels::new(&cluster, none_told)), expected);
     }
 }

@@ -17,6 +17,7 @@
 //! - `bench`: `oarlock bench`, on a cluster, and on a store that forgets.
 //! - `garbage`: arbitrary bytes on a node's ports.
 //! - `groups`: several groups, and slots that move between them.
+//! - `levels`: a node holds the level back, and the cluster rises when it lets go.
 //! - `lost_directories`: nodes that restart without their data.
 //! - `locks`: `oarlock lock`, and locks that Redis clients make of scripts.
 //! - `logs`: a standard error that is not read.
@@ -36,6 +37,7 @@ mod garbage;
 mod groups;
 mod injected_errors;
 mod lab;
+mod levels;
 mod locks;
 mod logs;
 mod lost_directories;

@@ -15,6 +15,7 @@ use oarlock_rpc::End as _;
 use oarlock_rpc::codec;
 use oarlock_rpc::tcp::{DialError, EndOptions, Identity, TcpEnd, try_connect};
 
+use super::admission;
 use super::reach::{REACH, ReachReply, ReachRequest, Unreachable};
 use crate::cmd::shared::member::{Member, check_address};
 use crate::cmd::shared::node_messages;
@@ -264,6 +265,7 @@ fn pursue(
                 return Ok(format!("done: the voters are {configuration}"));
             }
             Some(Ok(state)) => {
+                admission::fail_if_refused(&end, change, &state)?;
                 if last_state.as_ref().map(ToString::to_string) != Some(state.to_string()) {
                     progress(&state);
                 }

@@ -45,6 +45,15 @@ pub(crate) struct Prober {
 }
 
 impl Prober {
+    /// The options for a connection to node `id` at `peer_addr`.
+    pub(crate) fn options(&self, id: PeerId, peer_addr: &str) -> EndOptions {
+        let mut options = EndOptions::peer(peer_addr, self.identity, id.0);
+        options.connect_timeout = PROBE_TIMEOUT;
+        options.handshake_timeout = PROBE_TIMEOUT;
+        options.secret.clone_from(&self.secret);
+        options
+    }
+
     /// Probes each address that differs from the configuration, and returns the first failure. A
     /// probe takes a few seconds at most.
     pub(crate) fn first_unreachable(
@@ -61,11 +70,7 @@ impl Prober {
                 return None;
             }
 
-            let mut options = EndOptions::peer(&peer_addr, self.identity, id.0);
-            options.connect_timeout = PROBE_TIMEOUT;
-            options.handshake_timeout = PROBE_TIMEOUT;
-            options.secret.clone_from(&self.secret);
-            let error = try_connect(&options).err()?;
+            let error = try_connect(&self.options(id, &peer_addr)).err()?;
             let is_taken = matches!(error, DialError::Refused(_));
             Some(Unreachable {
                 why: format!("node {id} does not answer at {peer_addr}: {error}"),

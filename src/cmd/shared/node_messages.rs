@@ -1,9 +1,10 @@
 //! The messages by which subcommands ask a node for the cluster's status, or for a membership
 //! change.
 
+use std::collections::BTreeMap;
 use std::time::Instant;
 
-use oarlock_kvserver::{MemberRole, NodeStatus};
+use oarlock_kvserver::{Level, LevelReport, MemberRole, NodeStatus};
 use oarlock_raft::{Change, ChangeError, ChangeState};
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::tcp::TcpEnd;
@@ -18,6 +19,12 @@ pub(crate) const CLUSTER: Method = Method::urgent("Node.Cluster");
 
 /// Like [`CLUSTER`], for the members of one group.
 pub(crate) const GROUP: Method = Method::urgent("Node.Group");
+
+/// Asks a node for its [`NodeLevels`].
+pub(crate) const LEVELS: Method = Method::urgent("Node.Levels");
+
+/// Asks a node for the [`ClusterLevels`].
+pub(crate) const CLUSTER_LEVELS: Method = Method::urgent("Node.ClusterLevels");
 
 /// Advances a membership change by one step at the leader.
 pub(crate) const CHANGE: Method = Method::urgent("Node.Change");
@@ -54,6 +61,17 @@ impl ClusterStatus {
     }
 }
 
+/// A node's version, and the level of each of its groups.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct NodeLevels {
+    pub(crate) report: LevelReport,
+    pub(crate) groups: BTreeMap<GroupId, Level>,
+}
+
+/// The levels of the node that was asked, and of every member that has told that node its own.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ClusterLevels(pub(crate) BTreeMap<u64, NodeLevels>);
+
 /// A membership change. A follower forwards the request to the leader, once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ChangeRequest {
@@ -73,6 +91,8 @@ pub(crate) struct Ask;
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct AskGroup(pub(crate) GroupId);
 
+impl Wire for NodeLevels {}
+impl Wire for ClusterLevels {}
 impl Wire for AskGroup {}
 impl Wire for ClusterStatus {}
 impl Wire for ChangeRequest {}

@@ -37,6 +37,7 @@ impl NodeProcess {
         member: &Member,
         others: &[Member],
         cluster: &ClusterFile,
+        hold_level: Option<u32>,
     ) -> anyhow::Result<Self> {
         let node_dir = node_dir(dir, member.id);
         let log = dir.join(format!("node-{}.log", member.id));
@@ -59,6 +60,9 @@ impl NodeProcess {
         args.extend(["--cluster-id".to_owned(), cluster.cluster_id.to_string()]);
         if cluster.founded && !cluster.joins(member.id) {
             args.push("--no-bootstrap".to_owned());
+        }
+        if let Some(level) = hold_level {
+            args.extend(["--hold-level".to_owned(), level.to_string()]);
         }
 
         let stderr = OpenOptions::new().create(true).append(true).open(&log);

@@ -3,19 +3,20 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use oarlock_kvserver::{KV_STATUS, KvServer, MemberStatus, NodeStatus};
-use oarlock_raft::{ChangeError, ChangeState, PeerId, Raft, Stopped};
-use oarlock_rpc::codec;
-use oarlock_rpc::{Completion, ReplySlot, Service, UnknownMethod};
+use oarlock_raft::{Change, ChangeError, ChangeState, PeerId, Peers, Raft, Stopped};
+use oarlock_rpc::codec::{self, Wire};
+use oarlock_rpc::{Completion, Method, ReplySlot, Service, UnknownMethod};
 use oarlock_shards::node::ShardedNode;
 
 use super::node_messages::{
-    Ask, AskGroup, CHANGE, CLUSTER, ChangeReply, ChangeRequest, ClusterStatus, GROUP, MemberReport,
+    Ask, AskGroup, CHANGE, CLUSTER, CLUSTER_LEVELS, ChangeReply, ChangeRequest, ClusterLevels,
+    ClusterStatus, GROUP, LEVELS, MemberReport, NodeLevels,
 };
 use crate::cmd::backup::{self, Backups, Begin, BeginGroup};
+use crate::cmd::member::admission::{ADMIT, Admission, AdmitReply};
 use crate::cmd::member::reach::{Prober, REACH, ReachReply, ReachRequest, Unreachable};
 
 /// Serves the methods named `Node.…`.
@@ -36,6 +37,14 @@ impl Service for NodeService {
             let group = codec::decode(args).ok();
             if let Some(member) = group.and_then(|AskGroup(group)| self.groups.member_of(group)) {
                 self.gather(&member, reply);
+            }
+        } else if method == LEVELS.name {
+            reply.complete(codec::encode(&self.levels()).ok());
+        } else if method == CLUSTER_LEVELS.name {
+            self.gather_levels(reply);
+        } else if method == ADMIT.name {
+            if let Ok(change) = codec::decode(args) {
+                self.explain_admission(&change, reply);
             }
         } else if method == CHANGE.name {
             match codec::decode(args) {
@@ -85,31 +94,32 @@ impl NodeService {
         self.server.replicated().raft()
     }
 
-    /// Advances a membership change by one step, or forwards it to the leader. The command repeats
-    /// its request for the next step.
+    /// Advances a membership change by one step, if its new nodes have the cluster's level. The
+    /// command repeats its request for the next step.
     fn change(&self, request: ChangeRequest, reply: ReplySlot) {
-        let outcome = match self.raft().pursue_change(&request.change) {
-            // The other groups copy the first group's membership. The change is done when all have.
-            Ok(ChangeState::Done(members)) if !self.groups.groups_have_same_members() => {
-                Ok(ChangeState::Committing(members))
-            }
-            Err(ChangeError::Stopped(why))
-                if why == Stopped::removed().0 && self.groups.is_needed().is_some() =>
-            {
-                Ok(ChangeState::Committing(self.raft().configuration()))
-            }
-            outcome => outcome,
+        let leads = self.server.replicated().leader().1 == Some(self.me);
+        let Some(admission) = Admission::of(&self.server, &request.change).filter(|_| leads) else {
+            return advance_change(&self.groups, request, reply);
         };
 
-        if let Err(ChangeError::NotLeader { leader: Some(leader) }) = outcome
-            && !request.forwarded
-            && let Some(end) = self.raft().end_to(leader)
-        {
-            let request = ChangeRequest { forwarded: true, ..request };
-            let args = codec::encode(&request).expect("it came in a message, and fits one");
-            return end.start(CHANGE, args, reply);
+        let groups = Arc::clone(&self.groups);
+        admission.check_with(&self.prober, move |checked| match checked {
+            Ok(()) => advance_change(&groups, request, reply),
+            Err(refusal) => {
+                let state = ChangeState::CatchingUp(refusal.waiting);
+                reply.complete(codec::encode(&ChangeReply(Ok(state))).ok());
+            }
+        });
+    }
+
+    /// Says why `change` may not add its nodes, if their levels are the reason.
+    fn explain_admission(&self, change: &Change, reply: ReplySlot) {
+        let answer = |why| reply.complete(codec::encode(&AdmitReply(why)).ok());
+        match Admission::of(&self.server, change) {
+            Some(admission) => admission
+                .check_with(&self.prober, |checked| answer(checked.err().and_then(|no| no.why))),
+            None => answer(None),
         }
-        reply.complete(codec::encode(&ChangeReply(outcome)).ok());
     }
 
     /// Probes the new addresses of moved members, or forwards the request to the leader.
@@ -141,29 +151,62 @@ impl NodeService {
     /// or timed out.
     fn gather(&self, member: &KvServer, reply: ReplySlot) {
         let own = member.status();
-        let peers = member.replicated().raft().ends();
-        let gathering = Arc::new(Gathering {
-            cluster: ClusterStatus {
-                asked: self.me.0,
-                cluster_id: self.cluster_id,
-                members: own.members.iter().map(report).collect(),
-                retired: self.raft().configuration().retired().iter().map(|id| id.0).collect(),
-            },
-            missing: AtomicUsize::new(peers.len() + 1),
-            known: parking_lot::Mutex::new((BTreeMap::from([(self.me, own)]), Some(reply))),
-        });
+        let mut cluster = ClusterStatus {
+            asked: self.me.0,
+            cluster_id: self.cluster_id,
+            members: own.members.iter().map(report).collect(),
+            retired: self.raft().configuration().retired().iter().map(|id| id.0).collect(),
+        };
 
-        for (&peer, end) in &peers {
-            let gathering = Arc::clone(&gathering);
-            let args = codec::encode(&Ask).expect("an empty question fits");
-            let done = Completion::new(move |bytes| {
-                let status = bytes.and_then(|bytes| codec::decode::<NodeStatus>(&bytes).ok());
-                gathering.arrived(peer, status);
-            });
-            end.start(KV_STATUS, args, done);
-        }
-        gathering.finish_if_last();
+        let peers = member.replicated().raft().ends();
+        ask_all(&peers, KV_STATUS, move |mut statuses: BTreeMap<u64, NodeStatus>| {
+            statuses.insert(cluster.asked, own);
+            for member in &mut cluster.members {
+                member.status = statuses.remove(&member.id);
+            }
+            reply.complete(codec::encode(&cluster).ok());
+        });
     }
+
+    /// Like [`gather`](Self::gather), for the nodes' levels.
+    fn gather_levels(&self, reply: ReplySlot) {
+        let (me, own) = (self.me.0, self.levels());
+        ask_all(&self.raft().ends(), LEVELS, move |mut levels| {
+            levels.insert(me, own);
+            reply.complete(codec::encode(&ClusterLevels(levels)).ok());
+        });
+    }
+
+    fn levels(&self) -> NodeLevels {
+        NodeLevels { report: self.server.level_report(), groups: self.groups.levels() }
+    }
+}
+
+/// Advances a membership change by one step, or forwards it to the leader.
+fn advance_change(groups: &ShardedNode, request: ChangeRequest, reply: ReplySlot) {
+    let raft = groups.first().replicated().raft();
+    let outcome = match raft.pursue_change(&request.change) {
+        // The other groups copy the first group's membership. The change is done when all have.
+        Ok(ChangeState::Done(members)) if !groups.groups_have_same_members() => {
+            Ok(ChangeState::Committing(members))
+        }
+        Err(ChangeError::Stopped(why))
+            if why == Stopped::removed().0 && groups.is_needed().is_some() =>
+        {
+            Ok(ChangeState::Committing(raft.configuration()))
+        }
+        outcome => outcome,
+    };
+
+    if let Err(ChangeError::NotLeader { leader: Some(leader) }) = outcome
+        && !request.forwarded
+        && let Some(end) = raft.end_to(leader)
+    {
+        let request = ChangeRequest { forwarded: true, ..request };
+        let args = codec::encode(&request).expect("it came in a message, and fits one");
+        return end.start(CHANGE, args, reply);
+    }
+    reply.complete(codec::encode(&ChangeReply(outcome)).ok());
 }
 
 fn report(member: &MemberStatus) -> MemberReport {
@@ -176,35 +219,41 @@ fn report(member: &MemberStatus) -> MemberReport {
     }
 }
 
-/// Collects the members' statuses for one reply.
-struct Gathering {
-    /// The reply, still without the members' statuses.
-    cluster: ClusterStatus,
-    /// The statuses so far, and the slot for the reply.
-    known: parking_lot::Mutex<(BTreeMap<PeerId, NodeStatus>, Option<ReplySlot>)>,
-    /// The calls that have not ended, plus one until all have been started.
-    missing: AtomicUsize,
+/// Calls `method` at all `peers` at once. When the last call has ended, `done` gets the answers by
+/// the ids of their peers.
+fn ask_all<T: Wire + Send + 'static>(
+    peers: &Peers,
+    method: Method,
+    done: impl FnOnce(BTreeMap<u64, T>) + Send + 'static,
+) {
+    let gathering = Gathering { answers: BTreeMap::new(), done: Some(Box::new(done)) };
+    let gathering = Arc::new(parking_lot::Mutex::new(gathering));
+
+    for (&peer, end) in peers {
+        let gathering = Arc::clone(&gathering);
+        let args = codec::encode(&Ask).expect("an empty question fits");
+        let on_reply = Completion::new(move |bytes| {
+            if let Some(answer) = bytes.and_then(|bytes| codec::decode(&bytes).ok()) {
+                gathering.lock().answers.insert(peer.0, answer);
+            }
+        });
+        end.start(method, args, on_reply);
+    }
 }
 
-impl Gathering {
-    fn arrived(&self, peer: PeerId, status: Option<NodeStatus>) {
-        if let Some(status) = status {
-            self.known.lock().0.insert(peer, status);
-        }
-        self.finish_if_last();
-    }
+type OnAnswers<T> = Box<dyn FnOnce(BTreeMap<u64, T>) + Send>;
 
-    fn finish_if_last(&self) {
-        if self.missing.fetch_sub(1, Ordering::AcqRel) > 1 {
-            return;
-        }
-        let (mut statuses, reply) = std::mem::take(&mut *self.known.lock());
-        let mut cluster = self.cluster.clone();
-        for member in &mut cluster.members {
-            member.status = statuses.remove(&PeerId(member.id));
-        }
-        if let Some(reply) = reply {
-            reply.complete(codec::encode(&cluster).ok());
+/// The answers so far. Each call in flight holds a reference, and the last one passes the answers on
+/// by dropping it.
+struct Gathering<T> {
+    answers: BTreeMap<u64, T>,
+    done: Option<OnAnswers<T>>,
+}
+
+impl<T> Drop for Gathering<T> {
+    fn drop(&mut self) {
+        if let Some(done) = self.done.take() {
+            done(std::mem::take(&mut self.answers));
         }
     }
 }

@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use oarlock_rpc::{ReplySlot, Service, UnknownMethod};
 
-use super::node_messages::CLUSTER;
+use super::node_messages::{CLUSTER, CLUSTER_LEVELS};
 use super::node_service::NodeService;
 
-/// Answers `Node.Cluster`, and nothing else.
+/// Answers the calls of `oarlock status`, and nothing else.
 pub(crate) struct StatusOnly(pub(crate) Arc<NodeService>);
 
 impl Service for StatusOnly {
     fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
-        if method == CLUSTER.name {
+        if method == CLUSTER.name || method == CLUSTER_LEVELS.name {
             return self.0.handle(method, args, reply);
         }
         Err(UnknownMethod(method.to_owned()))

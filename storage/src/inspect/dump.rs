@@ -124,6 +124,15 @@ impl Record {
 /// Damage is reported as a record. An error means that the directory is unreadable, is in use, or
 /// has no log.
 pub fn dump(dir: &Path, visit: &mut dyn FnMut(&Record)) -> Result<(), StorageError> {
+    dump_with_data(dir, &mut |record, _| visit(record))
+}
+
+/// Like [`dump`], and passes the whole data of an entry beside its record. Other records have none.
+pub fn dump_with_data(
+    dir: &Path,
+    visit_with_data: &mut dyn FnMut(&Record, &[u8]),
+) -> Result<(), StorageError> {
+    let mut visit = |record: &Record| visit_with_data(record, &[]);
     let reading = LockedDirectory::begin(dir)?;
     let files = &reading.files;
     let identity = reading.identity()?;
@@ -146,23 +155,23 @@ pub fn dump(dir: &Path, visit: &mut dyn FnMut(&Record)) -> Result<(), StorageErr
 
     for segment in reading.segments()? {
         walk(files, identity, segment, &mut |item| match item {
-            Item::Head(head) => visit(&of_head(head)),
+            Item::Head(head) => visit_with_data(&of_head(head), &[]),
             Item::Batch(at, header, batch) => {
-                visit(&of_batch(segment, at as u64, header));
-                entries(header, batch, visit);
+                visit_with_data(&of_batch(segment, at as u64, header), &[]);
+                entries(header, batch, visit_with_data);
             }
-            Item::Defect(defect) => visit(&Record::Defect {
-                file: defect.path.display().to_string(),
-                offset: defect.offset,
-                what: defect.what,
-            }),
+            Item::Defect(defect) => {
+                let file = defect.path.display().to_string();
+                let record = Record::Defect { file, offset: defect.offset, what: defect.what };
+                visit_with_data(&record, &[]);
+            }
             Item::End(at, end) => {
                 let what = match end {
                     End::Seal => "seal",
                     End::Nothing => "zeros",
                     End::Torn => "torn",
                 };
-                visit(&Record::End { segment, offset: at as u64, what });
+                visit_with_data(&Record::End { segment, offset: at as u64, what }, &[]);
             }
         })?;
     }
@@ -197,17 +206,18 @@ fn of_batch(segment: u64, offset: u64, header: &BatchHeader) -> Record {
 }
 
 /// Visits the entries of a good batch, up to the first incomplete one.
-fn entries(header: &BatchHeader, batch: &[u8], visit: &mut dyn FnMut(&Record)) {
+fn entries(header: &BatchHeader, batch: &[u8], visit: &mut dyn FnMut(&Record, &[u8])) {
     let mut payload = &batch[BATCH_HEADER_BYTES..][..header.payload_bytes as usize];
     for nth in 0..u64::from(header.entry_count) {
         let Some(RawEntry { term, tag, data }) = split_entry(&mut payload) else { return };
         let shown = &data[..data.len().min(PREVIEW_BYTES)];
         let more = if data.len() > shown.len() { "…" } else { "" };
-        visit(&Record::Entry {
+        let record = Record::Entry {
             id: EntryId::new(header.first.index.saturating_add(nth), term),
             tag,
             len_bytes: data.len(),
             preview: format!("\"{}\"{more}", shown.escape_ascii()),
-        });
+        };
+        visit(&record, data);
     }
 }

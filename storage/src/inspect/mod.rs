@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 pub use copy::Copy;
 pub use defect::Defect;
-pub use dump::{Record, dump};
+pub use dump::{Record, dump, dump_with_data};
 pub use repair::repair;
 #[cfg(test)]
 pub(crate) use repair::repair_on;

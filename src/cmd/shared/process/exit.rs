@@ -6,6 +6,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 
 use oarlock::StartError;
+use oarlock_kvserver::UnknownLevel;
 use oarlock_raft::{OpenError, Stopped};
 use oarlock_storage::StorageError;
 
@@ -71,8 +72,8 @@ pub(crate) fn code_of_signal(signal: i32) -> u8 {
     (128 + signal).try_into().unwrap_or(FAILED)
 }
 
-/// Whether the node was removed from its cluster, or its directory is unusable: damaged, another
-/// node's, a backup, or written by a newer release.
+/// Whether the node was removed from its cluster, has met a level that it does not know, or has an
+/// unusable directory: damaged, another node's, a backup, or written by a newer release.
 fn is_useless_to_restart(error: &anyhow::Error) -> bool {
     let storage = error.downcast_ref::<StartError>().and_then(|error| match error {
         StartError::Storage(error) => Some(error),
@@ -85,6 +86,7 @@ fn is_useless_to_restart(error: &anyhow::Error) -> bool {
         matches!(storage, Some(StorageError::Damaged { .. } | StorageError::Foreign { .. }));
     is_damaged_or_foreign
         || cannot_be_loaded
+        || UnknownLevel::is_reported_in(&format!("{error:#}"))
         || error.is::<UselessToRestart>()
         || error.downcast_ref::<Stopped>() == Some(&Stopped::removed())
 }
@@ -104,5 +106,13 @@ mod tests {
         assert_eq!((code_of(&error), error.to_string()), (UNKNOWN_RESULT, "perhaps".to_owned()));
         assert_eq!(code_of(&anyhow::anyhow!("refused")), FAILED);
         assert_eq!(code_of(&Stopped::removed().into()), USELESS_TO_RESTART);
+    }
+
+    #[test]
+    fn a_stop_at_an_unknown_level_is_useless_to_restart() {
+        let unknown = oarlock_kvserver::Level::new(77).check_known(b"9.1.0").unwrap_err();
+        let stopped = Stopped(format!("log entry 5@1 cannot be read: {unknown}"));
+        assert_eq!(code_of(&anyhow::anyhow!("group 2: {stopped}")), USELESS_TO_RESTART);
+        assert_eq!(code_of(&stopped.into()), USELESS_TO_RESTART);
     }
 }
