@@ -37,6 +37,7 @@ pub struct Database<'a> {
     /// The keys whose values this request has changed in place since its latest savepoint. The next
     /// such change needs no copy, at any peer.
     edited: BTreeSet<Key>,
+    is_bound_by_maxmemory: bool,
 }
 
 enum Access<'a> {
@@ -58,7 +59,16 @@ impl<'a> Database<'a> {
     pub fn reading(keyspace: &'a Keyspace, clock: Clock) -> Self {
         let budget = Budget::shared(keyspace.level().rules());
         let access = Access::Read(keyspace);
-        Self { access, entry: None, db: 0, index: 0, clock, budget, edited: BTreeSet::new() }
+        Self {
+            access,
+            entry: None,
+            db: 0,
+            index: 0,
+            clock,
+            budget,
+            edited: BTreeSet::new(),
+            is_bound_by_maxmemory: true,
+        }
     }
 
     /// Database 0, for the entry at `index` of the log.
@@ -66,7 +76,27 @@ impl<'a> Database<'a> {
         let clock = keyspace.clock;
         let budget = Budget::shared(keyspace.level().rules());
         let access = Access::Write(keyspace);
-        Self { access, entry, db: 0, index, clock, budget, edited: BTreeSet::new() }
+        Self {
+            access,
+            entry,
+            db: 0,
+            index,
+            clock,
+            budget,
+            edited: BTreeSet::new(),
+            is_bound_by_maxmemory: true,
+        }
+    }
+
+    /// The same database, for keys that another group has accepted already. None of them is refused.
+    #[must_use]
+    pub fn ignoring_maxmemory(self) -> Self {
+        Self { is_bound_by_maxmemory: false, ..self }
+    }
+
+    /// Whether this request may not add to the data, because that is larger than `maxmemory`.
+    pub(crate) fn is_over_maxmemory(&mut self) -> bool {
+        self.is_bound_by_maxmemory && self.writable().is_some_and(Keyspace::is_over_maxmemory)
     }
 
     pub(crate) fn keyspace(&self) -> &Keyspace {

@@ -11,8 +11,11 @@ use std::ops::Range;
 
 use crate::bytes::Bytes;
 use crate::clock::{Clock, Timing};
-use crate::key::{DEADLINES, Key, KeyRef, Record, Value, deadline_of, slot_begin, space_begin};
+use crate::key::{
+    DATABASES, DEADLINES, Key, KeyRef, Record, SLOTS, Value, deadline_of, slot_begin, space_begin,
+};
 use crate::level::Level;
+use crate::settings::Settings;
 use crate::tree::lsm::{self, LsmTree};
 use crate::tree::totals::Totals;
 use crate::watches::{self, Watches};
@@ -25,6 +28,8 @@ pub struct Sharding {
     /// Added to the log index that clients are told. So the fencing numbers of a lock keep growing
     /// when the lock moves here from a group with a longer log.
     pub index_offset: u64,
+    /// With several groups: how many slots this one owns, or has keys of while they move.
+    pub slots_held: u16,
 }
 
 /// The replicated state of the store, except for the sessions.
@@ -37,6 +42,7 @@ pub struct Keyspace {
     /// The keyspace's place among several groups.
     pub sharding: Sharding,
     level: Level,
+    pub(crate) settings: Settings,
     pub(crate) watches: Watches,
     /// With several groups: the keys of database 0 that were written or swept since the last
     /// [`take_written_keys`](Self::take_written_keys).
@@ -53,6 +59,7 @@ pub struct Keyspace {
 pub(crate) struct Savepoint {
     tree: lsm::Savepoint,
     watches: watches::Savepoint,
+    settings: Settings,
 }
 
 impl Keyspace {
@@ -130,10 +137,44 @@ impl Keyspace {
     }
 }
 
+/// Settings.
+impl Keyspace {
+    /// The present settings.
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    /// Takes over the settings of the first group, unless this group has them or later ones already,
+    /// or its level is too low for them.
+    pub fn adopt_settings(&mut self, settings: Settings) {
+        if settings.is_newer_than(&self.settings) && settings.are_valid_at(self.level) {
+            self.settings = settings;
+        }
+    }
+
+    /// Whether the keys and values take more than `maxmemory`. One of several groups has a share of
+    /// that limit for each of its slots, since every node holds all groups.
+    pub(crate) fn is_over_maxmemory(&mut self) -> bool {
+        let limit = self.settings.maxmemory();
+        // Without a limit the tree need not count, which makes a replay faster.
+        if limit == 0 {
+            return false;
+        }
+
+        let slots = if self.sharding.is_on { self.sharding.slots_held } else { SLOTS };
+        let share = u128::from(limit) * u128::from(slots) / u128::from(SLOTS);
+        u128::from(self.totals().sum(0..DATABASES).bytes) > share
+    }
+}
+
 /// Writes that can be rolled back. Savepoints nest.
 impl Keyspace {
     pub(crate) fn begin(&mut self) -> Savepoint {
-        Savepoint { tree: self.tree.begin(), watches: self.watches.begin() }
+        Savepoint {
+            tree: self.tree.begin(),
+            watches: self.watches.begin(),
+            settings: self.settings.clone(),
+        }
     }
 
     /// Keeps the writes since `savepoint`.
@@ -145,6 +186,7 @@ impl Keyspace {
     /// Undoes the writes since `savepoint`.
     pub(crate) fn roll_back(&mut self, savepoint: Savepoint) {
         self.tree.roll_back(savepoint.tree);
+        self.settings = savepoint.settings;
         if self.level.rules().rolls_back_watches {
             self.watches.restore_marks(savepoint.watches);
         }

@@ -6,8 +6,8 @@
 //!
 //! From the bottom up:
 //! - [`key`] defines the records and their order, and [`tree`] stores them.
-//! - [`Keyspace`] adds the [`clock`] by which keys expire, and the keys that clients watch. [`snapshot`]
-//!   writes and reads it.
+//! - [`Keyspace`] adds the [`clock`] by which keys expire, the keys that clients watch, and the
+//!   [`Settings`]. [`snapshot`] writes and reads it.
 //! - [`Database`] is one database as a request sees it, within that request's budget.
 //! - [`commands`] has the Redis commands, by data type. Their [`reply`] is encoded here, too.
 //! - [`execute`] runs the operations ([`Op`]) of one request, by the rules of the keyspace's [`Level`].
@@ -39,6 +39,7 @@ mod keyspace;
 mod level;
 mod operation;
 pub mod reply;
+mod settings;
 pub mod snapshot;
 pub mod tree;
 mod watches;
@@ -56,3 +57,4 @@ pub use operation::{
     ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Answers, Batch, Condition, Expiry, KEY_BYTES_MAX,
     Op, OpError, PATTERN_BYTES_MAX, Protocol, VALUE_BYTES_MAX, Watched,
 };
+pub use settings::Settings;

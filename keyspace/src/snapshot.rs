@@ -8,6 +8,7 @@
 //! var  the clock: term, microseconds, the leader's offset, the Unix offset
 //! var  number of spaces with records; for each: space, records, bytes of keys and values
 //! var  number of watches so far, number of marks; for each: position, first and last watch
+//! var  from level 2 on: number of changes of the settings, number of values; each value
 //!      more bytes of the service
 //!      the records, their index and the section's trailer (`tree::section`)
 //! ```
@@ -22,6 +23,7 @@ use crate::encoding::{Input, put_varint};
 use crate::key::{Record, SPACES, space_begin};
 use crate::keyspace::Keyspace;
 use crate::level::Level;
+use crate::settings::Settings;
 use crate::tree::compaction::SECTIONS_MAX;
 use crate::tree::lsm::LsmTree;
 use crate::tree::section::Section;
@@ -46,6 +48,7 @@ impl Keyspace {
         }
 
         self.watches.write(out);
+        self.settings.write(self.level(), out);
     }
 
     /// The keyspace of `level` whose records are in `sections`, and whose head comes next in `head`.
@@ -73,6 +76,7 @@ impl Keyspace {
         let watches = Watches::read(head)?;
         let mut keyspace = Self::new(LsmTree::new(sections, totals), clock, watches);
         keyspace.raise_level(level);
+        keyspace.settings = Settings::read(level, head)?;
         Ok(keyspace)
     }
 

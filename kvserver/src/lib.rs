@@ -30,8 +30,8 @@ pub use machine::{ApplyResult, FrozenKv, Gauges, KeyCounts, KvMachine, Outcome};
 pub use oarlock_keyspace::clock::{Stamp, Timing};
 pub use oarlock_keyspace::{
     ANSWER_BYTES_MAX, Answer, Answers, Batch, Bytes, Condition, DATABASES, Expiry, KEY_BYTES_MAX,
-    Level, Op, OpError, PATTERN_BYTES_MAX, SLOTS, UnknownLevel, VALUE_BYTES_MAX, Watched, key_slot,
-    keys_of,
+    Level, Op, OpError, PATTERN_BYTES_MAX, SLOTS, Settings, UnknownLevel, VALUE_BYTES_MAX, Watched,
+    key_slot, keys_of,
 };
 pub use server::{KvExtras, KvOptions, KvServer};
 pub use service::clerk::Clerk;

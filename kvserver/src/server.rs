@@ -174,6 +174,7 @@ impl KvServer {
 
         let gauges = machine.gauges();
         let key_counts = Arc::clone(&machine.key_counts);
+        let settings = Arc::clone(&machine.published_settings);
         let level = Arc::clone(&machine.published_level);
         let timekeeper = Timekeeper::new();
         machine.on_timing({
@@ -196,6 +197,7 @@ impl KvServer {
             end_to: Box::new(move |member| raft.end_to(member)),
             gauges,
             key_counts,
+            settings,
             level,
             level_keeper,
             timekeeper,

@@ -39,6 +39,8 @@ pub struct Context<'a> {
     pub(crate) commands: &'static Table<Handler>,
     /// The version of the protocol that the client speaks.
     pub(crate) protocol: Protocol,
+    /// Whether the data was larger than `maxmemory` when this command or transaction began.
+    pub(crate) is_over_maxmemory: bool,
 }
 
 impl Context<'_> {

@@ -12,12 +12,13 @@
 
 mod args;
 mod bitmap;
+mod config;
 pub(crate) mod context;
 pub(crate) mod error;
 pub(crate) mod generic;
 mod prelude;
 pub(crate) mod routing;
-mod scripting;
+pub(crate) mod scripting;
 pub(crate) mod server;
 mod spec;
 pub(crate) mod string;
@@ -27,6 +28,7 @@ mod time;
 use std::sync::LazyLock;
 
 pub use args::{Args, Arguments, database, integer, parse_integer};
+pub use config::{FIXED_PARAMETERS, parameter_filter};
 pub use context::{CommandResult, Context, DataCommand, Handler, Planned};
 pub use error::CommandError;
 pub use routing::{Merge, Routing, Scope};
@@ -40,6 +42,7 @@ pub static DATA_COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
     let files = [
         bitmap::bitfield::COMMANDS,
         bitmap::bits::COMMANDS,
+        config::COMMANDS,
         generic::dump::COMMANDS,
         generic::expire::COMMANDS,
         generic::keys::COMMANDS,

@@ -20,6 +20,8 @@ pub enum Routing {
     AllKeysAsOperation,
     /// The command concerns the scripts that every group keeps.
     AllScripts(Merge),
+    /// The command concerns the settings. The first group keeps them, and the others copy them.
+    Settings,
     /// The command names another database, so a store of several groups refuses it.
     OneGroupOnly,
     /// [`OneGroupOnly`](Self::OneGroupOnly) if the client gives this option, and otherwise
@@ -38,6 +40,8 @@ pub enum Scope {
     AllKeys,
     /// Every group, for its scripts.
     AllScripts,
+    /// The first group, for the settings.
+    Settings,
 }
 
 impl Scope {

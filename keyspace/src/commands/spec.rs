@@ -163,8 +163,10 @@ named_enum! {
         /// The command goes through the log though it has no flag `write`. Redis does not show this flag.
         MayReplicate = "may_replicate",
         ReadOnly = "readonly",
+        /// The command may add to the data, so it is refused above `maxmemory`.
         DenyOom = "denyoom",
         Admin = "admin",
+        /// A script cannot call the command.
         NoScript = "noscript",
         Loading = "loading",
         Stale = "stale",
@@ -337,10 +339,9 @@ impl<H> Spec<H> {
 
     /// The groups that the command needs in a store of several groups, or why none can execute it.
     pub(crate) fn scope(&self, db: u8, arguments: &[Bytes]) -> Result<Scope, OpError> {
-        if db != 0 {
-            return Err(OpError::NeedsOneGroup);
-        }
         match self.routing {
+            Routing::Settings => Ok(Scope::Settings),
+            _ if db != 0 => Err(OpError::NeedsOneGroup),
             Routing::OneGroupOnly => Err(OpError::NeedsOneGroup),
             Routing::OneGroupOnlyWithOption(option) if self.has_option(arguments, option) => {
                 Err(OpError::NeedsOneGroup)

@@ -2,9 +2,11 @@
 //!
 //! An operation is a Redis command with its arguments, or one of the library's `typed` operations.
 //! Both end in the functions of [`commands`](crate::commands). `batch` keeps apart the clients that
-//! share a request. `scope` tells a router which keys and groups an operation needs.
+//! share a request. `maxmemory` refuses growth. `scope` tells a router which keys and groups an
+//! operation needs.
 
 mod batch;
+mod maxmemory;
 mod scope;
 mod typed;
 
@@ -69,7 +71,12 @@ pub fn execute<B: AsRef<[u8]>>(data: Database<'_>, ops: &[Op<B>]) -> Answers {
         panic!("entry {}: {unsupported}", data.index);
     }
 
-    let mut context = Context { data, commands: &DATA_COMMANDS, protocol: Protocol::Resp2 };
+    let mut context = Context {
+        data,
+        commands: &DATA_COMMANDS,
+        protocol: Protocol::Resp2,
+        is_over_maxmemory: false,
+    };
     if let (ops, Some(batch)) = Batch::split(ops) {
         return batch::execute(&mut context, ops, batch).into();
     }
@@ -88,10 +95,14 @@ fn execute_in_order<B: AsRef<[u8]>>(
     ops: &[Op<B>],
     mut take: impl FnMut(Answer, &Budget) -> bool,
 ) {
+    let is_refused = maxmemory::refuses(context, ops);
+
     // How many of the next operations belong to a transaction whose watched keys have changed.
     let mut to_skip = 0;
     for op in ops {
-        let answer = if to_skip > 0 {
+        let answer = if is_refused {
+            Answer::Error(OpError::OutOfMemory)
+        } else if to_skip > 0 {
             to_skip -= 1;
             Answer::Nil
         } else {

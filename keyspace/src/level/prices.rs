@@ -134,3 +134,6 @@ pub(super) fn cost_of(work: Work) -> Cost {
 pub(super) fn steps_of(call: Call) -> usize {
     call.steps.saturating_sub(PREPAID_STEPS)
 }
+
+#[cfg(test)]
+mod tests;

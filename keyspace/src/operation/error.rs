@@ -71,6 +71,10 @@ pub enum OpError {
         "one command may take {UNIT_WORK_STEPS_MAX} steps of work; nothing was done. Name fewer keys, or use SCAN"
     )]
     TooManySteps,
+    /// The keys and values take more than the setting `maxmemory`, and this operation or another one
+    /// of its transaction may add to them.
+    #[error("command not allowed when used memory > 'maxmemory'.")]
+    OutOfMemory,
     /// The request has an [`Op::RaiseLevel`](crate::Op::RaiseLevel), so none of it was executed.
     #[error("only the leader raises the level, once all nodes agree; see `oarlock status`")]
     LeaderOnly,
@@ -88,8 +92,12 @@ impl OpError {
     }
 
     /// The first word of the error in the Redis protocol.
-    pub(crate) fn code(self) -> &'static str {
-        if self == Self::CrossSlot { "CROSSSLOT" } else { "ERR" }
+    pub fn code(self) -> &'static str {
+        match self {
+            Self::CrossSlot => "CROSSSLOT",
+            Self::OutOfMemory => "OOM",
+            _ => "ERR",
+        }
     }
 }
 

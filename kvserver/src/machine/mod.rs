@@ -16,7 +16,7 @@ use oarlock_keyspace::tree::OlderTables;
 use oarlock_keyspace::tree::compaction::{Policy, parts_kept};
 use oarlock_keyspace::tree::section::Section;
 use oarlock_keyspace::{
-    Answers, Database, Keyspace, Level, LogEntry, Op, check_supported, execute,
+    Answers, Database, Keyspace, Level, LogEntry, Op, Settings, check_supported, execute,
 };
 use oarlock_raft::{
     EntryId, Frozen, Part, RestoreError, Room, Snapshot, SnapshotMeta, StateMachine,
@@ -75,6 +75,8 @@ pub struct KvMachine {
     has_frozen: bool,
     gauges: Arc<Gauges>,
     pub(crate) key_counts: Arc<Mutex<KeyCounts>>,
+    /// The settings, for threads that must not wait for the applier.
+    pub(crate) published_settings: Arc<Mutex<Settings>>,
     /// The level, for threads that must not wait for the applier.
     pub(crate) published_level: Arc<PublishedLevel>,
     timing_observer: Option<TimingObserver>,
@@ -99,6 +101,7 @@ impl KvMachine {
             has_frozen: false,
             gauges: Arc::default(),
             key_counts: Arc::default(),
+            published_settings: Arc::default(),
             published_level: Arc::default(),
             timing_observer: None,
         }
@@ -108,6 +111,11 @@ impl KvMachine {
     /// applies a [`Request::raise_level`].
     pub fn level(&self) -> Level {
         self.keyspace.level()
+    }
+
+    /// The settings, which `CONFIG SET` changes.
+    pub fn settings(&self) -> &Settings {
+        self.keyspace.settings()
     }
 
     /// The state's time, for a [`NodeClock`](crate::NodeClock).
@@ -298,6 +306,12 @@ impl KvMachine {
             self.key_counts.lock().set_data(totals);
             self.gauges.set_data(totals);
         }
+        let mut settings = self.published_settings.lock();
+        if *settings != *self.keyspace.settings() {
+            settings.clone_from(self.keyspace.settings());
+        }
+        drop(settings);
+
         self.published_level.set(self.level());
         self.gauges.set_sessions(self.sessions.len());
     }

@@ -11,7 +11,7 @@ use std::panic::{RefUnwindSafe, UnwindSafe};
 use oarlock_keyspace::clock::Clock;
 use oarlock_keyspace::key::Key;
 use oarlock_keyspace::{
-    Answer, Answers, Batch, Bytes, DATABASES, Database, Op, OpError, Sharding, execute,
+    Answer, Answers, Batch, Bytes, DATABASES, Database, Op, OpError, Settings, Sharding, execute,
 };
 
 use super::{KvMachine, snapshot};
@@ -84,6 +84,19 @@ impl KvMachine {
         let answers = execute(Database::writing(&mut self.keyspace, index, None), ops);
         self.publish();
         answers
+    }
+
+    /// Writes keys that come from another group, for the entry at `index`. `maxmemory` refuses none
+    /// of them, since the other group deletes its copies.
+    pub fn install_at(&mut self, index: u64, writes: &[Op]) {
+        execute(Database::writing(&mut self.keyspace, index, None).ignoring_maxmemory(), writes);
+        self.publish();
+    }
+
+    /// Takes over the settings of the first group, if they are newer than this group's.
+    pub fn adopt_settings(&mut self, settings: Settings) {
+        self.keyspace.adopt_settings(settings);
+        self.publish();
     }
 
     /// Puts `shard_state` in front of this store.

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use oarlock_keyspace::commands::{Args, Arguments, CommandError, CommandResult, Flag, Planned};
 use oarlock_keyspace::reply::{Reply, Writer};
-use oarlock_keyspace::{Answer, OpError};
+use oarlock_keyspace::{Answer, Level, OpError};
 
 use self::in_flight::{InFlight, Sent, TransactionCopy};
 use super::commands::context::{ClientState, Command, Context, Handler, Mute};
@@ -276,6 +276,12 @@ impl Conversation {
         if !self.state.is_authenticated && !command.has(Flag::NoAuth) {
             return reject(CommandError::with_code("NOAUTH", "Authentication required."));
         }
+        if command.level > Level::ONE
+            && let Err(why) = self.front.store.check_level(command.level)
+        {
+            let name = command.name.replace('|', " ").to_uppercase();
+            return reject(CommandError::new(format!("{name} is not available: {why}")));
+        }
 
         let (Handler::Data(data_command), None) = (command.handler, &self.state.transaction) else {
             return Input::Local(command, arguments);
@@ -352,7 +358,11 @@ impl Conversation {
         let step = match (command.handler, &mut self.state.transaction) {
             (Handler::Exec, _) => transactions::exec(&mut self.state),
             (Handler::Watch, _) => transactions::watch(&mut self.state, &arguments),
-            (Handler::Data(_) | Handler::Local(_) | Handler::Select(_), Some(transaction)) => {
+            (Handler::ConfigGet(_), None) => Ok(transactions::config_get(&self.front, &arguments)),
+            (
+                Handler::Data(_) | Handler::Local(_) | Handler::Select(_) | Handler::ConfigGet(_),
+                Some(transaction),
+            ) => {
                 let queued =
                     transactions::queue(transaction, command, arguments, self.state.protocol);
                 self.reply(queued, out);

@@ -72,7 +72,7 @@ use crate::machine::KeyCounts;
 use crate::service::client::LocalClient;
 use crate::service::level::report::LevelReport;
 use crate::status::NodeStatus;
-use oarlock_keyspace::{Answers, Batch, Level, Op};
+use oarlock_keyspace::{Answers, Batch, Level, Op, Settings};
 
 /// The store, as the front end uses it.
 ///
@@ -121,6 +121,11 @@ pub trait Store: Send + Sync + 'static {
         Box::new(RequestLine::new(move |ops, done| self.execute_with(ops, done)))
     }
 
+    /// The settings as far as this node has applied them. Must not block. By default none is changed.
+    fn settings(&self) -> Settings {
+        Settings::default()
+    }
+
     /// The status of this node. Must not block.
     fn status(&self) -> NodeStatus;
 
@@ -155,6 +160,10 @@ impl Store for LocalClient {
 
     fn execute_shared(&self, ops: Vec<Op>, batch: Batch, done: Done) {
         LocalClient::execute_shared(self, ops, batch, done);
+    }
+
+    fn settings(&self) -> Settings {
+        LocalClient::settings(self)
     }
 
     fn status(&self) -> NodeStatus {

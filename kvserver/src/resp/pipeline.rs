@@ -240,7 +240,7 @@ fn with_early(answers: &[Answer], early: Vec<Option<Answer>>) -> Cow<'_, [Answer
 /// The code under which `INFO` counts an answer, if the answer is an error.
 pub(super) fn error_code_of(answer: &Answer) -> Option<&str> {
     match answer {
-        Answer::Error(_) => Some("ERR"),
+        Answer::Error(error) => Some(error.code()),
         Answer::Reply(encoded) => {
             let line = str::from_utf8(encoded.strip_prefix(b"-")?.trim_ascii_end()).ok()?;
             line.split(' ').next()

@@ -254,6 +254,7 @@ pub(crate) fn client_with_ends(
         end_to: Box::new(end_to),
         replicated: node.replicated.clone(),
         gauges: Arc::clone(&node.gauges),
+        settings: Arc::default(),
         key_counts: Arc::default(),
         level: Arc::default(),
         turns: Mutex::default(),

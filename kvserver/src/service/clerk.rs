@@ -68,8 +68,9 @@ impl Clerk {
     ///
     /// # Panics
     ///
-    /// If the key or the value is too large. Also if the result can never be known, because so many
-    /// other clients came during the call that the store evicted this clerk's session.
+    /// If the key or the value is too large, or the store is above its `maxmemory`. Also if the
+    /// result can never be known, because so many other clients came during the call that the store
+    /// evicted this clerk's session.
     pub fn put(&mut self, key: &str, value: &str) {
         self.execute_forever(Op::Put { key: key.into(), value: value.into() });
     }

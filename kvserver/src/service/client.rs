@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::{Answers, Batch, Level, Op};
+use oarlock_keyspace::{Answers, Batch, Level, Op, Settings};
 use oarlock_rpc::promise;
 use parking_lot::Mutex;
 
@@ -131,6 +131,11 @@ impl LocalClient {
     /// See [`Store::check_level`](crate::resp::Store::check_level).
     pub fn check_level(&self, needed: Level) -> Result<(), String> {
         self.shared.node.level_keeper.check(needed)
+    }
+
+    /// The settings as far as this node has applied them.
+    pub fn settings(&self) -> Settings {
+        self.shared.node.settings.lock().clone()
     }
 
     /// Fails all pending requests, and rejects further ones. A second call does nothing.

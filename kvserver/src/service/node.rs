@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use oarlock_keyspace::clock::Stamp;
-use oarlock_keyspace::{Answer, Batch, Op, OpError};
+use oarlock_keyspace::{Answer, Batch, Op, OpError, Settings};
 use oarlock_raft::{PeerId, ReadError, Replicated, SubmitError};
 use oarlock_rpc::codec;
 use oarlock_rpc::{Completion, End};
@@ -38,9 +38,10 @@ pub(crate) struct Node {
     pub(crate) me: PeerId,
     pub(crate) replicated: Replicated<KvMachine>,
     pub(crate) end_to: EndTo,
-    /// The state machine publishes these three, so that they can be read without waiting for it.
+    /// The state machine publishes these four, so that they can be read without waiting for it.
     pub(crate) gauges: Arc<Gauges>,
     pub(crate) key_counts: Arc<Mutex<KeyCounts>>,
+    pub(crate) settings: Arc<Mutex<Settings>>,
     pub(crate) level: Arc<PublishedLevel>,
     pub(crate) level_keeper: Arc<LevelKeeper>,
     pub(crate) timekeeper: Arc<Timekeeper>,

@@ -80,7 +80,7 @@ impl ShardState for OneOfSeveral {
     fn note(&mut self, _: &[Bytes]) {}
 
     fn sharding(&self) -> Sharding {
-        Sharding { is_on: true, index_offset: 0 }
+        Sharding { is_on: true, index_offset: 0, slots_held: 1 }
     }
 
     fn snapshot_extension(&self) -> Vec<u8> {

@@ -84,6 +84,12 @@ impl Ownership {
         self.moves.values().filter(|state| !state.is_finished()).map(|state| &state.slots)
     }
 
+    /// How many slots the group has keys of: those that it owns, and those that are moving.
+    pub(crate) fn slots_held(&self) -> u16 {
+        let foreign = self.moving().filter(|slots| self.owned.contains_none(slots)).cloned();
+        self.owned.ranges().chain(foreign).map(|slots| slots.end - slots.start).sum()
+    }
+
     /// The group's claim to `slot`; `None` if the group does not have all keys of the slot.
     pub(crate) fn claim_to(&self, slot: u16) -> Option<Claim> {
         let state = self.moves.values().find(|state| state.slots.contains(&slot));

@@ -136,7 +136,7 @@ impl GroupData<'_> {
     /// Writes the records of `page` to the store, and imports its sessions.
     pub(crate) fn install(&mut self, page: Page) {
         let writes: Vec<Op> = page.records.into_iter().map(write_of).collect();
-        self.store.execute_at(self.index, &writes);
+        self.store.install_at(self.index, &writes);
         self.sessions.import(page.sessions);
     }
 

@@ -1,7 +1,7 @@
 //! The commands that nodes send to the shard state of a group, and the calls that `oarlock group`
 //! sends to a node.
 
-use oarlock_kvserver::{Answer, Answers, Op, REQUEST_BYTES_MAX};
+use oarlock_kvserver::{Answer, Answers, Op, REQUEST_BYTES_MAX, Settings};
 use oarlock_raft::PeerId;
 use oarlock_rpc::Method;
 use oarlock_rpc::codec::{self, Wire};
@@ -37,6 +37,8 @@ pub(super) enum ShardCommand {
     Settle(u64),
     /// First group only: asks where the slots are.
     Placement,
+    /// From level 2 on: passes the first group's settings on to another group.
+    AdoptSettings(Settings),
 }
 
 impl ShardCommand {
@@ -46,7 +48,9 @@ impl ShardCommand {
             Self::Ops { ops, .. } => ops.iter().all(|(_, op)| op.is_read()),
             Self::Broadcast(op) => op.is_read(),
             Self::Placement => true,
-            Self::Step(..) | Self::Change { .. } | Self::Settle(_) => false,
+            Self::Step(..) | Self::Change { .. } | Self::Settle(_) | Self::AdoptSettings(_) => {
+                false
+            }
         }
     }
 }
@@ -62,12 +66,14 @@ pub(super) enum ShardOutput {
     Answers(Answers),
     /// The group's answer to a broadcast, which covers the slots in `owned`.
     Broadcast { owned: SlotSet, answer: Answer },
-    /// The answer to `Step` and to `Settle`.
+    /// The answer to `Step`, `Settle` and `AdoptSettings`.
     Progress(MoveProgress),
     /// The answer to `Placement`, and to a `Change` that was accepted.
     Placement(Placement),
     /// A change was refused, or the session table rejected a request id.
     Failed(Error),
+    /// The first group's answer to a command that has changed its settings to these.
+    Configured { answer: Answer, settings: Settings },
 }
 
 impl Wire for ShardOutput {

@@ -28,6 +28,7 @@ mod operator_service;
 mod replies;
 mod router;
 mod server;
+mod settings;
 mod shard_state;
 mod supervisor;
 #[cfg(test)]

@@ -21,7 +21,7 @@ use oarlock_kvserver::resp::{Done, Store};
 use oarlock_kvserver::sharding::{Scope, scope_of};
 use oarlock_kvserver::{
     Answer, Answers, Batch, ExecuteError, KeyCounts, Level, LevelReport, NodeStatus, Op, OpError,
-    Request,
+    Request, Settings,
 };
 use oarlock_raft::PeerId;
 use oarlock_rpc::codec;
@@ -194,7 +194,14 @@ impl Router {
         });
         for GroupCall { group, command, positions, batch } in calls {
             let round = Arc::clone(&round);
-            let record = move |result| round.record(&positions, result);
+            let groups = Arc::clone(&self.groups);
+            let record = move |result| match result {
+                Ok(ShardOutput::Configured { answer, settings }) => {
+                    let record = move |output| round.record(&positions, Ok(output));
+                    groups.spread_settings(settings, answer, record);
+                }
+                other => round.record(&positions, other),
+            };
             self.groups.call_shared(group, &command, batch, record);
         }
     }
@@ -249,7 +256,7 @@ impl PendingOp {
             Scope::Slot(slot) => Some(slot),
             // Any group can execute it, so the owner of slot 0 does.
             Scope::Any => Some(0),
-            Scope::AllKeys | Scope::AllScripts => None,
+            Scope::AllKeys | Scope::AllScripts | Scope::Settings => None,
         }
     }
 }
@@ -280,13 +287,15 @@ impl PendingRequest {
             .collect()
     }
 
-    /// The calls that send the operation at `position` to every group.
+    /// The calls that send the operation at `position` to every group that it concerns.
     fn broadcast_calls(&self, position: usize, view: &View) -> Vec<GroupCall> {
         let call_to = |group| {
             let command = ShardCommand::Broadcast(self.ops[position].op.clone());
             self.call(group, command, vec![position])
         };
-        view.groups().into_iter().map(call_to).collect()
+        let is_on_settings = self.ops[position].scope == Scope::Settings;
+        let groups = if is_on_settings { vec![FIRST] } else { view.groups() };
+        groups.into_iter().map(call_to).collect()
     }
 
     fn call(&self, group: GroupId, command: ShardCommand, positions: Vec<usize>) -> GroupCall {
@@ -423,6 +432,10 @@ impl Store for Router {
         }
         let done = self.route_if_handed_back(Atomicity::Batch(batch.clone()), done);
         self.groups.first_client.execute_shared(ops, batch, done);
+    }
+
+    fn settings(&self) -> Settings {
+        self.groups.first_client.settings()
     }
 
     /// The status of the first group, with the keys and bytes of all groups.

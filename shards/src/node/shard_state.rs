@@ -114,6 +114,10 @@ impl GroupState {
                 ShardOutput::Progress(MoveProgress::Done)
             }
             ShardCommand::Placement => self.placement(),
+            ShardCommand::AdoptSettings(settings) => {
+                store.adopt_settings(settings);
+                ShardOutput::Progress(MoveProgress::Done)
+            }
         }
     }
 
@@ -157,7 +161,11 @@ impl GroupState {
             return ShardOutput::Broadcast { owned: SlotSet::default(), answer };
         }
 
+        let settings_before = store.settings().clone();
         let answer = store.execute_at(index, &alone(op, batch))[0].clone();
+        if store.settings().is_newer_than(&settings_before) {
+            return ShardOutput::Configured { answer, settings: store.settings().clone() };
+        }
         ShardOutput::Broadcast { owned: self.ownership.owned.clone(), answer }
     }
 
@@ -349,6 +357,7 @@ impl ShardState for GroupShardState {
         Sharding {
             is_on: ownership.group != FIRST || controller.placement.groups().len() > 1,
             index_offset: *index_offset,
+            slots_held: ownership.slots_held(),
         }
     }
 

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use oarlock_kvserver::resp::Protocol;
 use oarlock_kvserver::{
     Answer, Answers, ClientId, Condition, Expiry, KvMachine, Level, NodeClock, Now, Op, OpError,
-    Request, key_slot,
+    Request, Settings, key_slot,
 };
 use oarlock_raft::{Entry, EntryId, EntryKind};
 use oarlock_rpc::codec;
@@ -295,4 +296,57 @@ fn pages_grow_until_the_migrator_keeps_up_with_a_fast_writer() {
     });
 
     assert_eq!(groups.execute(SECOND, Op::DbSize), Answer::Integer(keys_written));
+}
+
+/// Two groups at the highest level. The first has been given this `maxmemory`, and has passed it on.
+fn groups_with_maxmemory(bytes: usize) -> TwoGroups {
+    let mut groups = TwoGroups::new();
+    for group in [FIRST, SECOND] {
+        groups.index += 1;
+        let index = groups.index;
+        groups.group(group).machine.apply_at(index, Request::raise_level(Level::HIGHEST)).unwrap();
+    }
+    let settings = set_maxmemory(&mut groups, bytes);
+    groups.call(SECOND, &ShardCommand::AdoptSettings(settings));
+    groups
+}
+
+/// Changes the setting at the first group, and returns the settings to pass on.
+fn set_maxmemory(groups: &mut TwoGroups, bytes: usize) -> Settings {
+    let words = ["config", "set", "maxmemory", &bytes.to_string()].map(Into::into).into();
+    let op = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
+    match groups.call(FIRST, &ShardCommand::Broadcast(op)) {
+        ShardOutput::Configured { settings, .. } => settings,
+        output => panic!("expected the new settings, got {output:?}"),
+    }
+}
+
+#[test]
+fn a_group_ignores_settings_that_arrive_after_newer_ones() {
+    let mut groups = groups_with_maxmemory(1);
+    let older = set_maxmemory(&mut groups, 2);
+    let newer = set_maxmemory(&mut groups, 3);
+    for settings in [newer, older] {
+        groups.call(SECOND, &ShardCommand::AdoptSettings(settings));
+    }
+    assert_eq!(groups.second.machine.settings().maxmemory(), 3);
+}
+
+#[test]
+fn a_move_loses_no_key_to_maxmemory_and_the_new_group_has_its_share_of_it() {
+    let put = |number: u32| Op::Put {
+        key: format!("{TAG}{number}").as_str().into(),
+        value: vec![0; 96].into(),
+    };
+    let mut groups = groups_with_maxmemory(1000);
+    assert_eq!(*groups.apply(FIRST, (0..8).map(put).collect()), [const { Answer::Ok }; 8]);
+
+    // With pages of one key, the later keys arrive at a group that is above its share.
+    groups.migrate(1, |_, _| {});
+    assert_eq!(groups.execute(SECOND, Op::DbSize), Answer::Integer(8));
+    assert_eq!(groups.execute(SECOND, put(9)), Answer::Error(OpError::OutOfMemory));
+
+    let keys = (0..3).map(|number| format!("{TAG}{number}").as_str().into()).collect();
+    assert_eq!(groups.execute(SECOND, Op::Del { keys }), Answer::Integer(3));
+    assert_eq!(groups.execute(SECOND, put(9)), Answer::Ok, "half of the limit is not exceeded");
 }

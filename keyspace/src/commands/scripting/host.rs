@@ -14,6 +14,8 @@ use crate::level::prices::Call;
 pub(super) struct Host<'a, 'b> {
     pub(super) context: &'a mut Context<'b>,
     pub(super) may_write: bool,
+    /// Whether `maxmemory` lets the script add to the data.
+    pub(super) may_grow: bool,
     /// With several groups, the scope of the keys that the script declares. It may touch no other slot.
     pub(super) declared_scope: Option<Scope>,
     /// The limit of the budget that the last command exceeded. That ends the script and rolls it back.
@@ -70,7 +72,7 @@ impl Host<'_, '_> {
         if !command.accepts(arguments.len()) {
             return Err(wrong_arity());
         }
-        if command.group == Group::Scripting {
+        if command.group == Group::Scripting || command.has(NoScript) {
             return Err(not_allowed());
         }
         if let Some(declared) = self.declared_scope
@@ -85,6 +87,12 @@ impl Host<'_, '_> {
                 "Write commands are not allowed from read-only scripts.",
             ));
         }
+        if command.has(DenyOom) && !self.may_grow {
+            return Err(OpError::OutOfMemory.into());
+        }
+
+        // As in Redis, a script that has begun to write may finish, so that it does not stay half done.
+        self.may_grow |= command.writes();
         self.context.run(command, arguments)
     }
 

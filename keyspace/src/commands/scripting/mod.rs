@@ -135,6 +135,23 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
     },
 ];
 
+/// Whether `command` runs a script whose shebang line says that it may add to the data: one with
+/// neither of the flags `no-writes` and `allow-oom`. `script` is its source or its hash.
+pub(crate) fn declares_growth(data: &Database<'_>, command: &DataCommand, script: &[u8]) -> bool {
+    /// No price pays for this search, and a line with all flags is far shorter.
+    const SEARCHED_BYTES_MAX: usize = 256;
+
+    let source = match command.name {
+        "eval" => script,
+        "evalsha" => cache::get(data, script).unwrap_or_default(),
+        _ => return false,
+    };
+    let beginning = source.get(..SEARCHED_BYTES_MAX).unwrap_or(source);
+    let line = beginning.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    let mut words = line.split(|byte| b"=,".contains(byte) || byte.is_ascii_whitespace());
+    line.starts_with(b"#!") && !words.any(|word| matches!(word, b"no-writes" | b"allow-oom"))
+}
+
 /// `EVAL script key-count [key …] [argument …]`
 fn eval(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     run::from_source(context, args, run::Access::ReadWrite)

@@ -1,6 +1,6 @@
 //! Compiles and runs one script within its budget, and rolls it back if it exceeds one.
 
-use oarlock_lua::{self as lua, STEPS_MAX, Script};
+use oarlock_lua::{self as lua, Script};
 
 use super::cache::{self, Origin};
 use super::host::Host;
@@ -11,6 +11,7 @@ use crate::commands::prelude::*;
 use crate::commands::routing::Scope;
 use crate::key::hash;
 use crate::operation::ANSWER_BYTES_MAX;
+use crate::settings::{SCRIPT_MAX_STEPS, SETTINGS};
 
 /// Whether the command that runs a script may write.
 #[derive(Clone, Copy, PartialEq)]
@@ -80,9 +81,14 @@ fn parse_input<'a>(
     Ok(input)
 }
 
+/// The most steps that any script may take.
+fn steps_max(context: &Context<'_>) -> u64 {
+    context.data.keyspace().settings().script_max_steps()
+}
+
 /// The most steps that the next script of the request may take.
 fn steps_left(context: &Context<'_>) -> u64 {
-    context.data.budget.steps_left(STEPS_MAX)
+    context.data.budget.steps_left(steps_max(context))
 }
 
 /// Compiles `source`. A failure is charged here; a script that runs is charged with its run.
@@ -91,7 +97,7 @@ fn compile(context: &mut Context<'_>, source: &[u8]) -> CommandResult<Script> {
         return Err(out_of_steps(context));
     }
     Script::new(source).map_err(|line| {
-        context.data.budget.script_steps += Script::compile_steps(source).min(STEPS_MAX);
+        context.data.budget.script_steps += Script::compile_steps(source).min(steps_max(context));
         compile_error(line)
     })
 }
@@ -100,7 +106,8 @@ fn compile(context: &mut Context<'_>, source: &[u8]) -> CommandResult<Script> {
 fn lacks_steps_to_compile(context: &Context<'_>, source: &[u8]) -> bool {
     let left = steps_left(context);
     // The length is a lower bound of the steps, and is known without reading the source.
-    left < STEPS_MAX && (left < source.len() as u64 || left < Script::compile_steps(source))
+    left < steps_max(context)
+        && (left < source.len() as u64 || left < Script::compile_steps(source))
 }
 
 fn run(
@@ -132,12 +139,14 @@ fn run_and_encode(
     input: lua::Call<'_, Bytes>,
     access: Access,
 ) -> CommandResult {
-    let has_all_steps = input.steps == STEPS_MAX;
+    let has_all_steps = input.steps == steps_max(context);
     let may_write = script.declares_writes().unwrap_or(access == Access::ReadWrite);
+    // A script with a shebang line has passed the check of `maxmemory` before it began.
+    let may_grow = !context.is_over_maxmemory || script.declares_writes().is_some();
     let is_sharded = context.data.keyspace().sharding.is_on;
     let declared_scope = is_sharded.then(|| Scope::of_keys(input.keys).unwrap_or(Scope::Any));
 
-    let mut host = Host { context, may_write, declared_scope, exceeded: None };
+    let mut host = Host { context, may_write, may_grow, declared_scope, exceeded: None };
     let finished = script.run(input, &mut host);
     let exceeded = host.exceeded;
     context.data.budget.script_steps += finished.steps;
@@ -153,11 +162,22 @@ fn run_and_encode(
             Ok(Reply::Encoded(encoded))
         }
         Err(lua::Exceeded::Steps) if !has_all_steps => Err(out_of_steps(context)),
-        Err(limit) => Err(CommandError::new(format!(
-            "{limit}; nothing was done. Do less in one call. script: {}",
-            script.hash()
-        ))),
+        Err(limit) => Err(limit_error(context, script, limit)),
     }
+}
+
+/// The error for a script that has exceeded one of its own limits.
+fn limit_error(context: &Context<'_>, script: &Script, limit: lua::Exceeded) -> CommandError {
+    let setting = &SETTINGS[SCRIPT_MAX_STEPS];
+    let hint = if limit == lua::Exceeded::Steps && setting.level <= context.data.level() {
+        format!("; the setting {} allows {}", setting.name, steps_max(context))
+    } else {
+        String::new()
+    };
+    let hash = script.hash();
+    CommandError::new(format!(
+        "{limit}; nothing was done. Do less in one call{hint}. script: {hash}"
+    ))
 }
 
 /// Fails if the request has no room for a script's reply of `len` bytes.

@@ -32,6 +32,8 @@ pub(crate) enum Handler {
     Exec,
     /// It asks the store to watch keys.
     Watch,
+    /// It asks the store for the settings. Inside `MULTI` it is like `Local`.
+    ConfigGet(LocalHandler),
 }
 
 /// The values of the fields that a row leaves out. A row without a handler only holds subcommands, so a
@@ -49,8 +51,10 @@ pub(crate) struct Context<'a> {
 impl Context<'_> {
     /// Calls the function of a local command, and counts the call. Also returns how long it took.
     pub(crate) fn run(&mut self, command: &Command, args: Args<'_>) -> (CommandResult, Duration) {
-        let (Handler::Local(function) | Handler::Select(function) | Handler::Unqueued(function)) =
-            command.handler
+        let (Handler::Local(function)
+        | Handler::Select(function)
+        | Handler::Unqueued(function)
+        | Handler::ConfigGet(function)) = command.handler
         else {
             unreachable!("{} needs the store", command.name)
         };

@@ -117,13 +117,15 @@ fn clients_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
 }
 
 fn memory_section(context: &Context<'_>, status: &NodeStatus) -> Fields {
+    let settings = context.front.store.settings();
     fields! {
         "used_memory": status.data_bytes,
         "used_memory_human": human(status.data_bytes),
         "used_memory_rss": resident_bytes(),
         "number_of_cached_scripts": context.front.store.key_counts().scripts,
-        "maxmemory": 0,
-        "maxmemory_policy": "noeviction",
+        "maxmemory": settings.maxmemory(),
+        "maxmemory_human": human(settings.maxmemory()),
+        "maxmemory_policy": settings.maxmemory_policy(),
     }
 }
 

@@ -7,6 +7,7 @@
 mod client;
 mod cluster;
 mod command;
+mod config;
 mod connection;
 pub(super) mod context;
 mod info;

@@ -1,70 +1,11 @@
-//! The commands about the node: its configuration, its role, and the commands that it refuses by name.
+//! The commands about the node: its role, and the commands that it refuses by name.
 
-use oarlock_keyspace::glob::Pattern;
-use oarlock_keyspace::{DATABASES, OpError, PATTERN_BYTES_MAX, VALUE_BYTES_MAX, parse_integer};
+use oarlock_keyspace::parse_integer;
 
 use super::command::help;
 use super::prelude::*;
 
 pub(super) static COMMANDS: &[Command] = &[
-    Command {
-        name: "config",
-        summary: "Tells the configuration",
-        since: "2.0.0",
-        group: Group::Server,
-        arity: AtLeast(2),
-        ..DEFAULTS
-    },
-    Command {
-        name: "config|help",
-        summary: "Returns this text",
-        since: "5.0.0",
-        group: Group::Server,
-        arity: Exactly(2),
-        flags: &[Loading, Stale],
-        handler: Local(help),
-        ..DEFAULTS
-    },
-    Command {
-        name: "config|get",
-        summary: "Returns the parameters that match one of the patterns",
-        since: "2.0.0",
-        group: Group::Server,
-        arity: AtLeast(3),
-        flags: &[Admin, NoScript, Loading, Stale],
-        handler: Local(config_get),
-        ..DEFAULTS
-    },
-    Command {
-        name: "config|set",
-        summary: "Not supported",
-        since: "2.0.0",
-        group: Group::Server,
-        arity: AtLeast(4),
-        flags: &[Admin, NoScript, Loading, Stale],
-        handler: Local(refuse_configuration),
-        ..DEFAULTS
-    },
-    Command {
-        name: "config|rewrite",
-        summary: "Not supported",
-        since: "2.8.0",
-        group: Group::Server,
-        arity: Exactly(2),
-        flags: &[Admin, NoScript, Loading, Stale],
-        handler: Local(refuse_configuration),
-        ..DEFAULTS
-    },
-    Command {
-        name: "config|resetstat",
-        summary: "Sets the counters of INFO to zero",
-        since: "2.0.0",
-        group: Group::Server,
-        arity: Exactly(2),
-        flags: &[Admin, NoScript, Loading, Stale],
-        handler: Local(config_resetstat),
-        ..DEFAULTS
-    },
     Command {
         name: "raft",
         summary: "Describes consensus",
@@ -156,49 +97,6 @@ pub(super) static COMMANDS: &[Command] = &[
         ..DEFAULTS
     },
 ];
-
-/// `CONFIG GET pattern [pattern …]`
-fn config_get(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
-    let patterns = args.rest();
-    if patterns.iter().map(|pattern| pattern.len()).sum::<usize>() > PATTERN_BYTES_MAX {
-        return Err(OpError::PatternTooLong.into());
-    }
-    let patterns: Vec<Pattern> =
-        patterns.iter().map(|pattern| Pattern::new(&pattern.to_ascii_lowercase())).collect();
-
-    let options = &context.front.options;
-    let parameters = [
-        // Every write is in the log and on a majority's disks before it is answered.
-        ("appendfsync", "always".to_owned()),
-        ("appendonly", "yes".to_owned()),
-        ("databases", DATABASES.to_string()),
-        ("maxclients", options.clients_max.to_string()),
-        ("maxmemory", "0".to_owned()),
-        ("maxmemory-clients", options.clients_bytes_max.to_string()),
-        ("maxmemory-policy", "noeviction".to_owned()),
-        ("proto-max-bulk-len", VALUE_BYTES_MAX.to_string()),
-        ("replica-read-only", "no".to_owned()),
-        ("replicaof", String::new()),
-        ("save", String::new()),
-        ("slave-read-only", "no".to_owned()),
-        ("slaveof", String::new()),
-        ("timeout", "0".to_owned()),
-    ];
-    let is_wanted = |name: &str| patterns.iter().any(|pattern| pattern.matches(name.as_bytes()));
-    let wanted = parameters.into_iter().filter(|(name, _)| is_wanted(name));
-    Ok(Reply::map(wanted.map(|(name, value)| (name, Reply::bulk(value)))))
-}
-
-/// `CONFIG SET` and `CONFIG REWRITE`
-fn refuse_configuration(_: &mut Context<'_>, _: Args<'_>) -> CommandResult {
-    Err(CommandError::new("the configuration is given when a node is started"))
-}
-
-/// `CONFIG RESETSTAT`
-fn config_resetstat(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
-    context.front.stats.reset();
-    Ok(Reply::ok())
-}
 
 /// `RAFT STATUS`
 fn raft_status(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {

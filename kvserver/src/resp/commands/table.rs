@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use oarlock_keyspace::commands::{DATA_COMMANDS, Table};
 
 use super::context::Handler;
-use super::{client, cluster, command, connection, info, server, transactions};
+use super::{client, cluster, command, config, connection, info, server, transactions};
 use crate::resp::server_state::COMMANDS_MAX;
 
 /// All commands that a client can give.
@@ -14,12 +14,18 @@ pub(crate) static COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
         client::COMMANDS,
         cluster::COMMANDS,
         command::COMMANDS,
+        config::COMMANDS,
         connection::COMMANDS,
         info::COMMANDS,
         server::COMMANDS,
         transactions::COMMANDS,
     ];
-    let on_data = DATA_COMMANDS.rows().iter().map(|command| {
+    let own = files.concat();
+
+    // The front end has rows of its own for `CONFIG` and `CONFIG GET`.
+    let is_own = |name| own.iter().any(|command| command.name == name);
+    let on_data = DATA_COMMANDS.rows().iter().filter(|command| !is_own(command.name));
+    let on_data = on_data.map(|command| {
         if command.is_supported() {
             command.with_handler(Handler::Data(command))
         } else {
@@ -27,7 +33,7 @@ pub(crate) static COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
         }
     });
 
-    let table = Table::new(files.concat().into_iter().chain(on_data));
+    let table = Table::new(own.iter().copied().chain(on_data));
     assert!(table.rows().len() <= COMMANDS_MAX, "there are counters for {COMMANDS_MAX} commands");
     table
 });

@@ -14,11 +14,13 @@ use oarlock_keyspace::{
     ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Bytes, Op, OpError, Protocol, Watched,
 };
 
+use super::config;
 use super::context::{ClientState, Handler, Queued, Transaction, Watching};
 use super::prelude::*;
 use super::server::scripting_unsupported;
 use crate::resp::parse::memory_bytes;
 use crate::resp::pipeline::{BYTES_MAX, Sharing, StoreRequest, error_code_of};
+use crate::resp::server_state::FrontEnd;
 use crate::service::messages::REQUEST_BYTES_MAX;
 
 pub(super) static COMMANDS: &[Command] = &[
@@ -86,19 +88,21 @@ const LOCAL_REPLY_BYTES_MAX: usize = 4 << 20;
 /// An argument takes at most this many bytes in a request besides its content.
 const ARGUMENT_HEADER_BYTES: usize = 6;
 
-/// A `WATCH` or an `EXEC` that is ready for the store.
+/// A `WATCH`, an `EXEC` or a `CONFIG GET` that is ready for the store.
 pub(in crate::resp) struct TransactionStep {
-    /// `None` for a transaction that has no command on data, and watches no key.
+    /// `None` if the reply needs no answer from the store.
     pub(in crate::resp) request: Option<StoreRequest>,
     pub(in crate::resp) sent: SentTransaction,
 }
 
-/// A `WATCH` or an `EXEC` that awaits the store's answers.
+/// A `WATCH`, an `EXEC` or a `CONFIG GET` that awaits the store's answers.
 pub(crate) enum SentTransaction {
     /// There is one answer for each key.
     Watch { keys: Vec<Bytes> },
     /// If the transaction is guarded, the first answer says whether the watched keys are unchanged.
     Exec { commands: Vec<Queued>, is_guarded: bool },
+    /// The answer has the settings.
+    ConfigGet { patterns: Vec<Bytes> },
 }
 
 /// `MULTI`
@@ -147,6 +151,19 @@ pub(in crate::resp) fn watch(
         is_transaction: true,
     };
     Ok(TransactionStep { request: Some(request), sent: SentTransaction::Watch { keys } })
+}
+
+/// `CONFIG GET pattern [pattern …]`. Like `WATCH`, it makes its reply of the store's answer.
+pub(in crate::resp) fn config_get(front: &FrontEnd, arguments: &Arguments) -> TransactionStep {
+    let patterns = arguments[2..].to_vec();
+    let request = config::read_of_settings(front, &patterns).map(|op| StoreRequest {
+        answer_bytes_max: op.answer_bytes_max(),
+        ops: [op].into(),
+        bytes: memory_bytes(arguments),
+        sharing: Sharing::Reads,
+        is_transaction: false,
+    });
+    TransactionStep { request, sent: SentTransaction::ConfigGet { patterns } }
 }
 
 /// `EXEC`
@@ -249,7 +266,7 @@ fn end_transaction(state: &mut ClientState) -> Option<(Transaction, Watching)> {
 }
 
 impl SentTransaction {
-    /// Writes the one reply to the `WATCH` or the `EXEC`.
+    /// Writes the one reply to the command.
     pub(crate) fn answer(
         self,
         result: CommandResult<&[Answer]>,
@@ -265,10 +282,18 @@ impl SentTransaction {
             Some(Answer::Error(error @ OpError::TransactionTooLarge)) => {
                 Err(discarded(&error.to_string()))
             }
+            Some(Answer::Error(error @ OpError::OutOfMemory)) => {
+                Err(discarded(&String::from(*error)))
+            }
             _ => Ok(answers),
         });
 
         match (self, result) {
+            (Self::ConfigGet { patterns }, result) => {
+                let answer = result.ok().and_then(<[Answer]>::first);
+                let reply = config::parameters(context.front, &patterns, answer);
+                writer.reply(&reply.unwrap_or_else(Reply::from));
+            }
             (sent, Err(error)) => {
                 context.state.watching.has_failed |= matches!(sent, Self::Watch { .. });
                 context.front.stats.count_rejection(None, error.code());

@@ -9,7 +9,7 @@ impl TestClient {
     /// the expected end of their replies, with spaces for line breaks. A number in place of a
     /// command lets that many milliseconds pass, and appends a tick.
     #[track_caller]
-    fn check_dialogue(&mut self, dialogue: &str) {
+    pub(super) fn check_dialogue(&mut self, dialogue: &str) {
         for line in dialogue.lines() {
             let (commands, expected) = line.split_once("=>").unwrap_or((line, ""));
             let mut replies = String::new();

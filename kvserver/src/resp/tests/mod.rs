@@ -7,6 +7,7 @@ mod disconnects;
 mod handshakes;
 mod pipelines;
 mod port;
+mod settings;
 mod sockets;
 
 use std::collections::VecDeque;
@@ -49,6 +50,10 @@ struct TestState {
     gate: Option<Arc<std::sync::Barrier>>,
     /// The names of the threads that sent requests.
     callers: Vec<String>,
+    /// Whether this node has not applied any change of the settings yet.
+    is_lagging: bool,
+    /// What keeps the store at its level.
+    level_obstacle: Option<String>,
 }
 
 impl Store for TestStore {
@@ -84,6 +89,15 @@ impl Store for TestStore {
             done(result);
         });
         thread.expect("the test can start a thread");
+    }
+
+    fn settings(&self) -> crate::Settings {
+        let state = self.state.lock();
+        if state.is_lagging { crate::Settings::default() } else { state.machine.settings().clone() }
+    }
+
+    fn check_level(&self, _: crate::Level) -> Result<(), String> {
+        self.state.lock().level_obstacle.clone().map_or(Ok(()), Err)
     }
 
     fn status(&self) -> NodeStatus {

@@ -198,8 +198,8 @@ impl Supervisor {
         }
     }
 
-    /// Reports a group whose local member has failed. Adjusts the members and the leadership of the
-    /// groups that this node leads.
+    /// Reports a group whose local member has failed. Adjusts the settings, members and leadership of
+    /// the groups that this node leads.
     fn check_running_groups(&self, view: &View) {
         let target = membership::Target::new(&self.groups, view);
 
@@ -211,6 +211,7 @@ impl Supervisor {
                 _ = self.on_failure.try_send(format!("{group}: {reason}"));
             }
             if self.groups.leads(group) {
+                self.groups.catch_up_settings(group);
                 target.adjust(group, rank, &server);
             }
         }

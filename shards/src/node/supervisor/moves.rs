@@ -63,7 +63,9 @@ impl End for LocalEnd {
     fn start(&self, _: Method, args: Vec<u8>, done: Completion) {
         // Wherever `done` is dropped unused, the migrator sees a call without a reply, and retries.
         let Ok(Command::Step(slot_move, step)) = codec::decode(&args) else { return };
-        if !self.has_level_of_first(slot_move.to) {
+        if !self.has_level_of_first(slot_move.to)
+            || !self.groups.has_settings_of_first(slot_move.to)
+        {
             return;
         }
 

@@ -1,0 +1,128 @@
+//! `CONFIG SET` and `CONFIG GET` on the replicated settings. The front end has the other subcommands,
+//! and adds the parameters of the node to the reply of `CONFIG GET`.
+
+use crate::commands::error::quoted;
+use crate::commands::prelude::*;
+use crate::glob::Pattern;
+use crate::level::Level;
+use crate::operation::PATTERN_BYTES_MAX;
+use crate::settings::SETTINGS;
+
+pub(crate) static COMMANDS: &[DataCommand] = &[
+    DataCommand {
+        name: "config",
+        summary: "Tells and changes the settings",
+        since: "2.0.0",
+        level: Level::TWO,
+        group: Group::Server,
+        arity: AtLeast(2),
+        ..DEFAULTS
+    },
+    DataCommand {
+        name: "config|get",
+        summary: "Returns the settings that match one of the patterns",
+        since: "2.0.0",
+        level: Level::TWO,
+        group: Group::Server,
+        arity: AtLeast(3),
+        flags: &[Admin, NoScript, Loading, Stale],
+        routing: Routing::Settings,
+        handler: config_get,
+        ..DEFAULTS
+    },
+    DataCommand {
+        name: "config|set",
+        summary: "Changes settings of the whole cluster, all or none",
+        since: "2.0.0",
+        level: Level::TWO,
+        group: Group::Server,
+        arity: AtLeast(4),
+        flags: &[Admin, NoScript, Loading, Stale, MayReplicate],
+        routing: Routing::Settings,
+        handler: config_set,
+        ..DEFAULTS
+    },
+];
+
+/// The parameters that a node shows besides the settings. No command changes them.
+pub const FIXED_PARAMETERS: [&str; 12] = [
+    "appendfsync",
+    "appendonly",
+    "databases",
+    "maxclients",
+    "maxmemory-clients",
+    "proto-max-bulk-len",
+    "replica-read-only",
+    "replicaof",
+    "save",
+    "slave-read-only",
+    "slaveof",
+    "timeout",
+];
+
+/// `CONFIG GET pattern [pattern …]`
+fn config_get(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    let pattern_len = args.rest().iter().map(|pattern| pattern.len()).sum();
+    context.data.budget.charge(Work::BeginScan { pattern_len })?;
+
+    let is_wanted = parameter_filter(args.rest())?;
+    let wanted = context.data.keyspace().settings().pairs().filter(|(name, _)| is_wanted(name));
+    Ok(Reply::map(wanted.map(|(name, value)| (name, Reply::bulk(value)))))
+}
+
+/// Tells whether a name matches one of the `patterns` of `CONFIG GET`, in any case of letters.
+pub fn parameter_filter(patterns: &[Bytes]) -> CommandResult<impl Fn(&str) -> bool + use<>> {
+    if patterns.iter().map(|pattern| pattern.len()).sum::<usize>() > PATTERN_BYTES_MAX {
+        return Err(OpError::PatternTooLong.into());
+    }
+    let patterns = patterns.iter().filter(|pattern| !pattern.is_empty());
+    let patterns: Vec<_> =
+        patterns.map(|pattern| Pattern::new(&pattern.to_ascii_lowercase())).collect();
+    Ok(move |name: &str| patterns.iter().any(|pattern| pattern.matches(name.as_bytes())))
+}
+
+/// `CONFIG SET name value [name value …]`
+fn config_set(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    let pairs = args.pairs().map_err(|_| CommandError::Syntax)?;
+
+    // As in Redis, a wrong name is reported before a wrong value.
+    let mut positions = Vec::new();
+    for [name, _] in pairs {
+        let position = position_of(name, context.data.level())?;
+        if positions.contains(&position) {
+            return Err(failed(name, "duplicate parameter"));
+        }
+        positions.push(position);
+    }
+
+    let mut new_values = Vec::new();
+    for (position, [_, text]) in positions.into_iter().zip(pairs) {
+        let setting = &SETTINGS[position];
+        let value = setting.parse(text).map_err(|why| failed(setting.name.as_bytes(), &why))?;
+        new_values.push((position, value));
+    }
+
+    context.data.keyspace_mut().settings.change(&new_values);
+    Ok(Reply::ok())
+}
+
+/// The position of the setting `name` among those that `level` has.
+fn position_of(name: &[u8], level: Level) -> CommandResult<usize> {
+    let is_named = |known: &str| known.as_bytes().eq_ignore_ascii_case(name);
+    if FIXED_PARAMETERS.into_iter().any(is_named) {
+        return Err(failed(name, "can't set immutable config"));
+    }
+
+    let position = SETTINGS.iter().position(|row| row.level <= level && is_named(row.name));
+    position.ok_or_else(|| {
+        let name = quoted(name);
+        CommandError::new(format!(
+            "Unknown option or number of arguments for CONFIG SET - '{name}'"
+        ))
+    })
+}
+
+fn failed(name: &[u8], why: &str) -> CommandError {
+    let name = quoted(name);
+    CommandError::new(format!("CONFIG SET failed (possibly related to argument '{name}') - {why}"))
+}

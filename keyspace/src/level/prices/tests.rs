@@ -1,0 +1,119 @@
+//! Holds the charges of commands against what they do, by counts. `benches/prices.rs` measures time.
+
+use super::Cost;
+use crate::commands::{CommandResult, Context, DATA_COMMANDS, Group};
+use crate::snapshot::tests::{decode, encode, snapshot_of};
+use crate::{Bytes, Database, Keyspace, Level, Protocol};
+
+/// The length of the value of `k`.
+const LARGE_BYTES: usize = 50_000;
+
+/// Arguments with which some command works on the whole value of `k`, or makes one as long.
+const TAILS: &[&str] = &[
+    "",
+    "k",
+    "k 1",
+    "k new",
+    "k 7 1",
+    "k 0 -1",
+    "k ex 7",
+    "k ex 0",
+    "k persist",
+    "k 9000000000000",
+    "k v get",
+    "k set u8 0 1",
+    "new 400000 1",
+    "new set u8 400000 1",
+    "not new k",
+    "0 1",
+];
+
+/// A keyspace whose key `k` has a long value and a deadline, in the memtable.
+fn in_memtable() -> Keyspace {
+    let mut keyspace = Keyspace::default();
+    keyspace.raise_level(Level::HIGHEST);
+    let mut data = Database::writing(&mut keyspace, 1, None);
+    data.put(b"k", &vec![b'0'; LARGE_BYTES], Some(1 << 40)).unwrap();
+    keyspace
+}
+
+fn in_snapshot() -> Keyspace {
+    decode(&snapshot_of(encode(&in_memtable())))
+}
+
+/// Runs the commands in `lines` on one budget, under a savepoint. Returns the last result, and the cost.
+fn run(keyspace: &mut Keyspace, lines: &[&str]) -> (CommandResult, Cost) {
+    let data = Database::writing(keyspace, 2, None);
+    let protocol = Protocol::Resp2;
+    let mut context =
+        Context { data, commands: &DATA_COMMANDS, protocol, is_over_maxmemory: false };
+
+    let savepoint = context.data.begin();
+    let results = lines.iter().map(|line| {
+        let words: Vec<Bytes> = line.split_whitespace().map(Bytes::from).collect();
+        context.run(DATA_COMMANDS.resolve(&words)?, &words)
+    });
+    let last = results.collect::<Vec<_>>().pop().unwrap();
+    context.data.commit(savepoint);
+    (last, context.data.budget.spent)
+}
+
+#[test]
+fn every_command_pays_for_its_memory_and_its_reply_wherever_the_value_is() {
+    let saved = snapshot_of(encode(&in_memtable()));
+    let mut large_writes = 0;
+    for command in DATA_COMMANDS.rows().iter().filter(|row| row.group != Group::Scripting) {
+        for tail in TAILS {
+            let line = format!("{} {tail}", command.name.replace('|', " "));
+            let mut keyspace = decode(&saved);
+            let (result, cost) = run(&mut keyspace, &[&line]);
+            assert_eq!(run(&mut in_memtable(), &[&line]), (result.clone(), cost), "{line}");
+
+            let taken = keyspace.tree.unsaved_bytes() as usize;
+            let is_small = taken < LARGE_BYTES / 10;
+            assert!(
+                is_small || taken <= cost.bytes + LARGE_BYTES / 10,
+                "{line}: {taken}, {cost:?}"
+            );
+            large_writes += usize::from(!is_small);
+
+            let replied = result.map_or(0, |reply| reply.encode(Protocol::Resp2).len());
+            assert!(cost.steps >= (taken + replied) / 1000 * 30, "{line}: {cost:?}");
+        }
+    }
+    assert!(large_writes >= 20, "only {large_writes} commands wrote a long value");
+}
+
+#[test]
+fn a_value_that_is_changed_repeatedly_is_charged_once() {
+    let changes = ["append k x", "setrange k 5 y", "setbit k 9 1", "setbit k 9 0", "expire k 70"];
+    let (_, cost) = run(&mut in_snapshot(), &changes.repeat(10));
+    assert!((LARGE_BYTES..LARGE_BYTES + 10_000).contains(&cost.bytes), "{cost:?}");
+}
+
+#[test]
+fn work_on_a_part_of_a_value_pays_for_that_part() {
+    for line in ["bitcount k 5 9", "bitpos k 1 5 9", "getrange k 5 9", "incr k", "expire k -1"] {
+        let (_, cost) = run(&mut in_snapshot(), &[line]);
+        assert!(cost.steps < 100 && cost.bytes < 1000, "{line}: {cost:?}");
+    }
+}
+
+#[test]
+fn a_command_that_fails_pays_for_the_work_before_its_error() {
+    for line in ["getex k ex 0", "lcs k k"] {
+        let (result, cost) = run(&mut in_snapshot(), &[line]);
+        assert!(result.is_err() && cost.steps > LARGE_BYTES / 30, "{line}: {cost:?}");
+    }
+}
+
+#[test]
+fn a_pattern_pays_for_the_comparisons_that_it_takes() {
+    let mut keyspace = in_memtable();
+    run(&mut keyspace, &[&format!("set {} v", "a".repeat(2000))]).0.unwrap();
+    let mut steps = |pattern: String| run(&mut keyspace, &[&format!("keys {pattern}")]).1.steps;
+
+    let letters = "a".repeat(100);
+    assert!(steps(format!("b{letters}*")) < 1000);
+    assert!(steps(format!("*{letters}b")) > 20_000);
+}

@@ -1,0 +1,215 @@
+//! The settings of a store, which `CONFIG SET` changes.
+//!
+//! A setting decides what an entry does, so it is part of the replicated state: a change is an entry
+//! of the log, and the head of every snapshot has the values.
+//!
+//! To add a setting, append its row to [`SETTINGS`], with the highest level. Snapshots know a setting
+//! by its position, so a row never moves.
+
+use std::ops::RangeInclusive;
+
+use serde::{Deserialize, Serialize};
+
+use crate::encoding::{Input, put_varint};
+use crate::level::Level;
+
+/// The row of one setting. Every value is kept as a number.
+#[derive(Debug)]
+pub(crate) struct Setting {
+    /// The name in lower case.
+    pub(crate) name: &'static str,
+    kind: Kind,
+    /// The value until it is set, and at the levels that lack the setting.
+    default: u64,
+    /// The first level that has the setting.
+    pub(crate) level: Level,
+}
+
+/// The values that a setting takes.
+#[derive(Debug)]
+enum Kind {
+    /// A number of bytes, which may have a unit.
+    Bytes,
+    /// A number within this range.
+    Integer(RangeInclusive<u64>),
+    /// One of these words, kept as its position. `why` explains that there are no others.
+    Choice { words: &'static [&'static str], why: &'static str },
+}
+
+/// All settings.
+pub(crate) static SETTINGS: [Setting; 3] = [
+    Setting { name: "maxmemory", kind: Kind::Bytes, default: 0, level: Level::TWO },
+    Setting {
+        name: "maxmemory-policy",
+        kind: Kind::Choice {
+            words: &["noeviction"],
+            why: "Oarlock evicts no key; give keys an expiry instead",
+        },
+        default: 0,
+        level: Level::TWO,
+    },
+    // All other commands wait for a script, and they give up after two seconds.
+    Setting {
+        name: "script-max-steps",
+        kind: Kind::Integer(1_000_000..=75_000_000),
+        default: 30_000_000,
+        level: Level::TWO,
+    },
+];
+
+/// Positions in [`SETTINGS`].
+const MAXMEMORY: usize = 0;
+const MAXMEMORY_POLICY: usize = 1;
+pub(crate) const SCRIPT_MAX_STEPS: usize = 2;
+
+/// Redis's units of memory.
+const UNITS: [(&str, u64); 8] = [
+    ("", 1),
+    ("b", 1),
+    ("k", 1000),
+    ("kb", 1 << 10),
+    ("m", 1_000_000),
+    ("mb", 1 << 20),
+    ("g", 1_000_000_000),
+    ("gb", 1 << 30),
+];
+
+impl Setting {
+    /// The value that `text` stands for. An error says what the setting takes, in Redis's words.
+    pub(crate) fn parse(&self, text: &[u8]) -> Result<u64, String> {
+        let text = str::from_utf8(text).unwrap_or_default();
+        match &self.kind {
+            Kind::Bytes => {
+                parse_bytes(text).ok_or_else(|| "argument must be a memory value".into())
+            }
+            Kind::Integer(range) => match text.parse::<i128>().map(u64::try_from) {
+                Ok(Ok(number)) if range.contains(&number) => Ok(number),
+                Ok(_) => Err(format!(
+                    "argument must be between {} and {} inclusive",
+                    range.start(),
+                    range.end()
+                )),
+                Err(_) => Err("argument couldn't be parsed into an integer".into()),
+            },
+            Kind::Choice { words, why } => {
+                let position = words.iter().position(|word| word.eq_ignore_ascii_case(text));
+                position.map(|position| position as u64).ok_or_else(|| {
+                    format!("argument(s) must be one of the following: {}. {why}", words.join(", "))
+                })
+            }
+        }
+    }
+
+    fn allows(&self, value: u64) -> bool {
+        match &self.kind {
+            Kind::Bytes => true,
+            Kind::Integer(range) => range.contains(&value),
+            Kind::Choice { words, .. } => value < words.len() as u64,
+        }
+    }
+
+    fn show(&self, value: u64) -> String {
+        match &self.kind {
+            Kind::Bytes | Kind::Integer(_) => value.to_string(),
+            Kind::Choice { words, .. } => words[value as usize].to_owned(),
+        }
+    }
+}
+
+/// Parses digits and a unit, such as `100mb`.
+fn parse_bytes(text: &str) -> Option<u64> {
+    let unit = text.trim_start_matches(|letter: char| letter.is_ascii_digit());
+    let number: u64 = text[..text.len() - unit.len()].parse().ok()?;
+    let (_, factor) = UNITS.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit))?;
+    number.checked_mul(*factor)
+}
+
+/// The values of all settings of a store.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Settings {
+    /// How often settings were changed.
+    changes: u64,
+    /// By their position in the table. The settings after the last one here have their defaults.
+    values: Vec<u64>,
+}
+
+impl Settings {
+    /// The size of keys and values above which commands may not add to them; 0 for no limit.
+    pub fn maxmemory(&self) -> u64 {
+        self.value(MAXMEMORY)
+    }
+
+    /// What happens above [`maxmemory`](Self::maxmemory), by Redis's name.
+    pub fn maxmemory_policy(&self) -> String {
+        SETTINGS[MAXMEMORY_POLICY].show(self.value(MAXMEMORY_POLICY))
+    }
+
+    /// The most steps that one script may take.
+    pub fn script_max_steps(&self) -> u64 {
+        self.value(SCRIPT_MAX_STEPS)
+    }
+
+    /// The name and the value of each setting, as `CONFIG GET` shows them.
+    pub fn pairs(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let rows = SETTINGS.iter().enumerate();
+        rows.map(|(position, setting)| (setting.name, setting.show(self.value(position))))
+    }
+
+    /// Whether these settings have had more changes than `other`, an earlier or later copy of them.
+    pub fn is_newer_than(&self, other: &Self) -> bool {
+        self.changes > other.changes
+    }
+
+    fn value(&self, position: usize) -> u64 {
+        self.values.get(position).copied().unwrap_or(SETTINGS[position].default)
+    }
+
+    /// Gives the settings at these positions new values, as one change.
+    pub(crate) fn change(&mut self, new_values: &[(usize, u64)]) {
+        self.changes += 1;
+        for &(position, value) in new_values {
+            let unset = SETTINGS.iter().take(position + 1).skip(self.values.len());
+            self.values.extend(unset.map(|setting| setting.default));
+            self.values[position] = value;
+        }
+    }
+
+    /// Whether a store of `level` can have these settings.
+    pub(crate) fn are_valid_at(&self, level: Level) -> bool {
+        let mut rows = SETTINGS.iter().filter(|setting| setting.level <= level);
+        let is_valid = |value: &u64| rows.next().is_some_and(|setting| setting.allows(*value));
+        self.values.iter().all(is_valid) && (self.changes == 0) == self.values.is_empty()
+    }
+
+    /// Appends the settings to the head of a snapshot's section, if `level` has any.
+    pub(crate) fn write(&self, level: Level, out: &mut Vec<u8>) {
+        if !has_settings(level) {
+            return;
+        }
+        put_varint(out, self.changes);
+        put_varint(out, self.values.len() as u64);
+        for value in &self.values {
+            put_varint(out, *value);
+        }
+    }
+
+    /// Reads what [`write`](Self::write) wrote.
+    pub(crate) fn read(level: Level, input: &mut Input<'_>) -> Result<Self, String> {
+        if !has_settings(level) {
+            return Ok(Self::default());
+        }
+        let mut settings = Self { changes: input.varint("setting")?, values: Vec::new() };
+        for _ in 0..input.varint("setting")? {
+            settings.values.push(input.varint("setting")?);
+        }
+
+        if !settings.are_valid_at(level) {
+            return Err(format!("the settings are not those of level {level}"));
+        }
+        Ok(settings)
+    }
+}
+
+fn has_settings(level: Level) -> bool {
+    SETTINGS[0].level <= level
+}

@@ -1,0 +1,146 @@
+//! `CONFIG`: the settings of the store, and the fixed parameters of this node.
+//!
+//! `CONFIG SET` is a command on data, which the store executes. `CONFIG GET` reads the settings from
+//! the store too, so that it sees every change that was answered before. If the store cannot answer,
+//! it shows the settings that this node has applied.
+
+use std::collections::BTreeMap;
+
+use oarlock_keyspace::commands::{FIXED_PARAMETERS, parameter_filter};
+use oarlock_keyspace::{Answer, Bytes, DATABASES, Level, Op, Protocol, VALUE_BYTES_MAX};
+
+use super::command::help;
+use super::context::Handler;
+use super::prelude::*;
+use crate::resp::parse::{ParseLimits, Parser};
+use crate::resp::server_state::FrontEnd;
+
+pub(super) static COMMANDS: &[Command] = &[
+    Command {
+        name: "config",
+        summary: "Tells and changes the settings",
+        since: "2.0.0",
+        group: Group::Server,
+        arity: AtLeast(2),
+        ..DEFAULTS
+    },
+    Command {
+        name: "config|help",
+        summary: "Returns this text",
+        since: "5.0.0",
+        group: Group::Server,
+        arity: Exactly(2),
+        flags: &[Loading, Stale],
+        handler: Local(help),
+        ..DEFAULTS
+    },
+    Command {
+        name: "config|get",
+        summary: "Returns the parameters that match one of the patterns",
+        since: "2.0.0",
+        group: Group::Server,
+        arity: AtLeast(3),
+        flags: &[Admin, NoScript, Loading, Stale],
+        handler: Handler::ConfigGet(config_get),
+        ..DEFAULTS
+    },
+    Command {
+        name: "config|rewrite",
+        summary: "Does nothing: every setting is durable",
+        since: "2.8.0",
+        group: Group::Server,
+        arity: Exactly(2),
+        flags: &[Admin, NoScript, Loading, Stale],
+        handler: Local(config_rewrite),
+        ..DEFAULTS
+    },
+    Command {
+        name: "config|resetstat",
+        summary: "Sets the counters of INFO to zero",
+        since: "2.0.0",
+        group: Group::Server,
+        arity: Exactly(2),
+        flags: &[Admin, NoScript, Loading, Stale],
+        handler: Local(config_resetstat),
+        ..DEFAULTS
+    },
+];
+
+/// `CONFIG GET pattern [pattern …]`, without the store.
+fn config_get(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    parameters(context.front, args.rest(), None)
+}
+
+/// The operation that reads the settings for a `CONFIG GET`. `None` if the `patterns` match no
+/// setting, or if the store is known to have no answer.
+pub(super) fn read_of_settings(front: &FrontEnd, patterns: &[Bytes]) -> Option<Op> {
+    let store = &front.store;
+    let is_wanted = parameter_filter(patterns).ok()?;
+    let is_useful = store.settings().pairs().any(|(name, _)| is_wanted(name))
+        && store.check_level(Level::TWO).is_ok()
+        && store.status().leader.is_some();
+
+    let words = ["config", "get", "*"].map(Bytes::from).into();
+    is_useful.then_some(Op::Command { db: 0, protocol: Protocol::Resp2, writes: false, words })
+}
+
+/// The reply to `CONFIG GET`. `answer` is that of the store to [`read_of_settings`].
+pub(super) fn parameters(
+    front: &FrontEnd,
+    patterns: &[Bytes],
+    answer: Option<&Answer>,
+) -> CommandResult {
+    let is_wanted = parameter_filter(patterns)?;
+    let from_store = answer.and_then(names_and_values).unwrap_or_default();
+
+    let fixed = FIXED_PARAMETERS.map(|name| (name, fixed_value(front, name)));
+    let mut wanted = BTreeMap::new();
+    for (name, own_value) in fixed.into_iter().chain(front.store.settings().pairs()) {
+        if is_wanted(name) {
+            let current = from_store.get(name.as_bytes()).cloned();
+            wanted.insert(name, current.map_or_else(|| Reply::bulk(own_value), Reply::bulk));
+        }
+    }
+    Ok(Reply::map(wanted))
+}
+
+/// The settings in the store's answer; `None` if the answer is an error.
+fn names_and_values(answer: &Answer) -> Option<BTreeMap<Bytes, Bytes>> {
+    let Answer::Reply(encoded) = answer else { return None };
+    if !encoded.starts_with(b"*") {
+        return None;
+    }
+
+    // In RESP2 a map of byte strings has the form of a command.
+    let mut parser = Parser::new(ParseLimits::NORMAL);
+    parser.feed(encoded);
+    let words = parser.next_command().ok()??;
+    Some(words.as_chunks().0.iter().map(|[name, value]| (name.clone(), value.clone())).collect())
+}
+
+/// The value of one of the [`FIXED_PARAMETERS`].
+fn fixed_value(front: &FrontEnd, name: &str) -> String {
+    match name {
+        // Every write is in the log and on a majority's disks before it is answered.
+        "appendfsync" => "always".to_owned(),
+        "appendonly" => "yes".to_owned(),
+        "databases" => DATABASES.to_string(),
+        "maxclients" => front.options.clients_max.to_string(),
+        "maxmemory-clients" => front.options.clients_bytes_max.to_string(),
+        "proto-max-bulk-len" => VALUE_BYTES_MAX.to_string(),
+        "replica-read-only" | "slave-read-only" => "no".to_owned(),
+        "timeout" => "0".to_owned(),
+        _ => String::new(),
+    }
+}
+
+/// `CONFIG REWRITE`. Tools call it after `CONFIG SET`, whose changes are durable here already.
+fn config_rewrite(_: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    Ok(Reply::ok())
+}
+
+/// `CONFIG RESETSTAT`
+fn config_resetstat(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    context.front.stats.reset();
+    Ok(Reply::ok())
+}
