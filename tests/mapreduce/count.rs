@@ -64,6 +64,7 @@ fn a_result_in_a_file_is_whole_and_replaces_another_only_by_force() {
 
     let error = refused(folder.path(), &["count", "a", "a", "--output", "result"]);
     assert_eq!(error, "oarlock: result is there already; --force replaces it\n");
+    assert!(refused(folder.path(), &["count", "a", "-o", "new/"]).contains("no such folder"));
     let bad = ["count", "a", "bad", "--json", ".", "--output", "result", "--force"];
     refused(folder.path(), &bad);
     assert_eq!(read(), "a\t1\n");

@@ -132,3 +132,109 @@ fn a_limit_on_address_space_is_heeded() {
     assert_eq!(output.status.code(), Some(1), "{error}");
     assert!(error.contains("long, line 1: a record of more than"), "{error}");
 }
+
+/// Checks that counting `text` with `args` draws a `warning`, which names the last of `cure`, and
+/// that `cure` gives the `cured` result without a word.
+#[track_caller]
+fn check_cure(text: &str, args: &[&str], warning: &str, cure: &[&str], cured: &str) {
+    let folder = folder_with(&[("in", text.as_bytes())]);
+    let args = [&["count", "in"], args].concat();
+
+    let (counts, said) = printed_and_said(folder.path(), &args);
+    assert!(said.contains(warning) && said.contains(cure[cure.len() - 1]), "{said}");
+    assert_ne!(counts, cured);
+    assert_eq!(printed(folder.path(), &[&args, cure].concat()), cured);
+}
+
+#[test]
+fn keys_that_differ_only_in_spelling_are_named_and_can_be_merged() {
+    for (other, option) in [
+        ("KÖLN", "--ignore-case"),
+        (" köln", "--trim"),
+        ("köln.", "--trim-dot"),
+        ("ko\u{308}ln", "--normalize"),
+    ] {
+        let example = format!("{other:?}");
+        let table = format!("id,city\n1,köln\n2,\"{other}\"\n3,köln\n");
+        check_cure(&table, &["--csv", "city"], &example, &[option], "köln\t3\n");
+    }
+    check_cure("a\nA\n", &["--lines"], "only in case", &["-i", "--trim", "--exact"], "a\t2\n");
+    check_cure("Row row é e\u{301}", &[], "Unicode", &["--normalize"], "Row\t1\nrow\t1\né\t2\n");
+
+    let folder = folder_with(&[("a", "É".as_bytes()), ("b", "E\u{301}".as_bytes())]);
+    assert!(printed_and_said(folder.path(), &["index", "a", "b"]).1.contains("--normalize"));
+    assert_eq!(printed(folder.path(), &["index", "a", "b", "--normalize", "-i"]), "é\ta\tb\n");
+    for command in ["count", "index"] {
+        assert_eq!(printed(folder.path(), &[command, "a", "b", "--exact"]).lines().count(), 2);
+    }
+}
+
+#[test]
+fn spellings_are_also_found_among_many_keys() {
+    let pair = |number| format!("user{number}\nUSER{number}\n");
+    let folder = folder_with(&[("in", (0..30_000).map(pair).collect::<String>().as_bytes())]);
+    let args = ["count", "--lines", "--threads", "1", "--top", "1", "in"];
+    assert!(printed_and_said(folder.path(), &args).1.contains("--ignore-case"));
+}
+
+#[test]
+fn blank_lines_are_named_and_can_be_left_out() {
+    check_cure("a\n\n \t\r\na\n", &["--lines"], "counted (2)", &["--skip-empty"], "a\t2\n");
+    check_cure("1 a\n2\n", &["--field", "2"], "is missing", &["--skip-empty"], "a\t1\n");
+}
+
+#[test]
+fn rows_without_data_are_named_and_can_be_left_out() {
+    let rows = "1,Oslo,5\r\n".repeat(100);
+    for (above, between, below, warning) in [
+        ("", "", "Total,,1000\r\n", "line 202: this looks like a row of totals"),
+        ("", "", ",\"Итого:\",1000\n\nBy Eve,,\n", "a row of totals"),
+        (",,(kg)\r\n", "", "", "`,,(kg)` looks like units"),
+        ("---,---,---\r\n", "", "", "line 2: this looks like a ruled line"),
+        ("", "id,city,n\r\n", "", "`city`, is also among its values (1)"),
+        ("", "\u{feff}id,city,n\n", "", "`city`, is also among its values (1)"),
+    ] {
+        let table = format!("id,city,n\r\n{above}{rows}{between}{rows}{below}");
+        let cured = if below.contains("Eve") { "\t1\nOslo\t200\n" } else { "Oslo\t200\n" };
+        check_cure(&table, &["--csv", "city"], warning, &["--data-only"], cured);
+    }
+
+    let table = format!("id,city,n\n{rows}");
+    check_cure(&table, &["--csv", "2"], "looks like a header", &["--header"], "Oslo\t100\n");
+    let args = ["--csv", "2", "--header"];
+    check_cure(
+        &format!("Who,,What\n{table}"),
+        &args,
+        "second row",
+        &["--data-only"],
+        "Oslo\t100\n",
+    );
+}
+
+#[test]
+fn data_that_resembles_such_rows_is_counted_without_a_word() {
+    let table = b"name,n\nTotal Recall,NA\n-,-\nnames,5\nSum,\nEve,7\n";
+    let count = |args: &[&str]| {
+        printed_of(table, Path::new("."), &[&["count", "--csv", "name"], args].concat())
+    };
+    assert_eq!(count(&[]).lines().count(), 5);
+    assert_eq!(count(&["--data-only"]), count(&[]));
+}
+
+#[test]
+fn a_job_warns_if_only_some_of_its_files_have_the_line_ends_of_windows() {
+    let folder = folder_with(&[("unix", b"a\n"), ("windows", b"a\r\n")]);
+    let job = ["run", "--map", "cat", "windows", "unix"];
+    assert!(printed_and_said(folder.path(), &job).1.starts_with("oarlock: windows: its lines end"));
+    printed(folder.path(), &job[..4]);
+}
+
+#[test]
+fn colour_codes_and_no_break_spaces_draw_a_warning() {
+    let folder =
+        folder_with(&[("log", b"\x1b[32mok\x1b[0m\n"), ("web", "a\u{a0}b c\n".as_bytes())]);
+    assert!(printed_and_said(folder.path(), &["count", "log"]).1.contains("colour codes"));
+    assert!(
+        printed_and_said(folder.path(), &["count", "--field", "2", "web"]).1.contains("no-break")
+    );
+}

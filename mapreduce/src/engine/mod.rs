@@ -7,5 +7,6 @@ pub mod input;
 pub mod memory;
 pub mod runs;
 mod simd;
+pub mod spelling;
 
 pub use error::Error;

@@ -13,6 +13,7 @@ use super::programs::{Commands, Streaming};
 use super::rules::{End, TaskId, WorkerId};
 use super::summary::TaskSummary;
 use crate::engine::input::Split;
+use crate::engine::spelling::Difference;
 
 /// Asks a coordinator for the job's [`Description`]. The argument is the worker's [`REVISION`];
 /// workers of revision 1 send `()`.
@@ -84,6 +85,10 @@ pub enum Recipe {
     IndexOf {
         /// The name of the encoding, or `auto` to guess it for each file.
         encoding: String,
+        /// Words that differ only in these ways are one word.
+        ignored: Vec<Difference>,
+        /// Whether the job says nothing of words that differ only in their Unicode form.
+        is_exact: bool,
     },
 }
 
@@ -98,7 +103,7 @@ impl Recipe {
 
     /// Whether workers send a summary with each finished attempt.
     pub(super) fn has_summaries(&self) -> bool {
-        matches!(self, Self::Streaming(_))
+        matches!(self, Self::Streaming(_) | Self::IndexOf { .. })
     }
 }
 

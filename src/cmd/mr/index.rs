@@ -5,6 +5,7 @@ use oarlock_mapreduce::job::{Index, Recipe};
 
 use super::inputs::ENCODING_HELP;
 use super::job::{self, Identity, JobArgs, Phase, PlannedJob, hash_splits};
+use super::spelling::SpellingArgs;
 
 /// List the files that each word is in.
 ///
@@ -20,10 +21,14 @@ pub(crate) struct Args {
     job: JobArgs,
     #[arg(long, value_name = "NAME", default_value = "auto", help = ENCODING_HELP)]
     encoding: Encoding,
+    #[command(flatten)]
+    spelling: SpellingArgs,
 }
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let encoding = args.encoding;
+    let ignored = args.spelling.ignored();
+    let is_exact = args.spelling.exact;
     job::run(&args.job, move |input, _| {
         input::check_text(&input.files, encoding)?;
         let splits = Planner::new(input.task_bytes()).decoding(encoding).plan(&input.files)?;
@@ -32,14 +37,18 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
         let identity = Identity {
             input: input.hash,
             splits: hash_splits(&splits),
-            map: Phase::new(&("index", encoding.to_string()), []),
+            map: Phase::new(&("index", encoding.to_string(), &ignored), []),
             reduce: Phase::default(),
             shares_processes: false,
         };
         Ok(PlannedJob {
             splits,
-            recipe: Recipe::IndexOf { encoding: encoding.to_string() },
-            program: Index::program(encoding),
+            recipe: Recipe::IndexOf {
+                encoding: encoding.to_string(),
+                ignored: ignored.clone(),
+                is_exact,
+            },
+            program: Index::program(encoding, ignored, is_exact),
             // A single reduce task makes one output file, sorted as a whole.
             reduces: 1,
             identity: Some(identity),

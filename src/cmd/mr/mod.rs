@@ -3,12 +3,14 @@
 //! - [`count`], [`run`], [`index`] and [`worker`] are the subcommands.
 //! - [`job`] is the course of a job of `run` or `index`, from its input to its output.
 //! - [`inputs`] lists and checks the files; [`temporary`] makes folders that never stay behind.
+//! - [`spelling`] has the options that `count` and `index` share.
 
 mod count;
 mod index;
 mod inputs;
 mod job;
 mod run;
+mod spelling;
 mod temporary;
 mod worker;
 

@@ -119,11 +119,11 @@ fn program_for(
             admit(commands)?;
             Ok(Arc::new(CommandProgram::unpack(commands.clone(), folder)?))
         }
-        Recipe::IndexOf { encoding } => {
+        Recipe::IndexOf { encoding, ignored, is_exact } => {
             let unknown = |error: UnknownEncoding| WorkError::Refused(error.to_string());
-            Ok(Index::program(encoding.parse().map_err(unknown)?))
+            Ok(Index::program(encoding.parse().map_err(unknown)?, ignored.clone(), *is_exact))
         }
-        Recipe::Index => Ok(Index::program(Encoding::default())),
+        Recipe::Index => Ok(Index::program(Encoding::default(), Vec::new(), true)),
         _ => Err(WorkError::Refused(
             "the job runs a program of its own: start that as a worker".to_owned(),
         )),

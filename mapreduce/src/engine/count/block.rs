@@ -22,6 +22,17 @@ pub(super) struct CsvLayout {
     pub(super) width: usize,
     /// Whether blanks around fields are padding, as in `1, Oslo`.
     pub(super) is_padded: bool,
+    /// `None` if the table has no header.
+    pub(super) header: Option<HeaderMark>,
+    /// Whether rows of totals and other rows without data are left out.
+    pub(super) is_data_only: bool,
+}
+
+/// Enough of a table's header to recognise it if it is repeated.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct HeaderMark {
+    pub(super) bytes: usize,
+    pub(super) checksum: u32,
 }
 
 /// How the records of JSON are separated.

@@ -1,7 +1,8 @@
 //! The work of one counting thread: it takes blocks from the feed, adds their keys to its table,
 //! and spills the table when that is full.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
@@ -9,17 +10,19 @@ use std::time::Instant;
 use super::block::{Block, Flaw};
 use super::counts::Run;
 use super::feed::Feed;
-use super::options::{Budget, Options, Step};
+use super::options::{Budget, Options, Reading, Step};
 use super::reader::Source;
 use super::spill::Spill;
 use super::table::{Seed, Table};
 use crate::engine::Error;
 use crate::engine::input::Warning;
+use crate::engine::spelling::fold;
 
 pub(super) struct Counter<'a> {
     /// The number of this thread.
     thread: usize,
     options: &'a Options<'a>,
+    reading: &'a Reading,
     record_bytes_max: usize,
     table: Table,
     spills: Vec<Spill>,
@@ -34,6 +37,8 @@ pub(super) struct Findings {
     /// The number of keys, with repetitions.
     pub(super) total: u64,
     pub(super) warnings: Vec<Warning>,
+    /// The names that the counted column has in the headers of the tables.
+    pub(super) column_names: BTreeSet<String>,
     /// The first suspect record of each file.
     suspects: BTreeMap<PathBuf, Suspect>,
     /// Whether a record had the field or path that is counted.
@@ -50,10 +55,17 @@ struct Suspect {
 }
 
 impl<'a> Counter<'a> {
-    pub(super) fn new(thread: usize, options: &'a Options<'a>, budget: Budget, seed: Seed) -> Self {
+    pub(super) fn new(
+        thread: usize,
+        options: &'a Options<'a>,
+        reading: &'a Reading,
+        budget: Budget,
+        seed: Seed,
+    ) -> Self {
         Self {
             thread,
             options,
+            reading,
             record_bytes_max: budget.record_bytes_max,
             table: Table::new(seed, budget.table_bytes),
             spills: Vec::new(),
@@ -78,6 +90,7 @@ impl<'a> Counter<'a> {
                 self.count_block(&mut block, &mut spans, &source)?;
             } else {
                 feed.end();
+                self.findings.column_names.extend(reader.column_name.take());
                 self.findings.warnings.extend(reader.into_warnings());
             }
         }
@@ -94,10 +107,10 @@ impl<'a> Counter<'a> {
         let keys = &self.options.keys;
         let block_offset = block.offset;
         let found = keys.find(block, spans);
-        let found =
+        let mut found =
             found.map_err(|Flaw { at, why }| source.error(block_offset + at as u64, why))?;
 
-        if let Some(Flaw { at, why }) = found.suspect {
+        if let Some(Flaw { at, why }) = found.suspect.take() {
             let offset = block_offset + at as u64;
             self.findings.add_suspect(Suspect { source: source.clone(), offset, why });
         }
@@ -108,6 +121,12 @@ impl<'a> Counter<'a> {
                 self.findings.mismatch =
                     keys.mismatch(block).map(|why| Error::NoMatch { path, why });
             }
+        }
+
+        if self.reading.skips_empty || !self.reading.ignored.is_empty() {
+            spans.truncate(found.span_numbers);
+            rewrite_keys(block, spans, self.reading);
+            found.span_numbers = spans.len();
         }
 
         let mut spans = &spans[..found.span_numbers];
@@ -177,12 +196,33 @@ impl<'a> Counter<'a> {
     }
 }
 
+/// Gives the keys at `spans` the spelling that `reading` asks for, and drops the empty ones if it
+/// asks for that.
+fn rewrite_keys(block: &mut Block, spans: &mut Vec<u32>, reading: &Reading) {
+    let pairs = spans.as_chunks_mut::<2>().0;
+    let mut kept = 0;
+    for index in 0..pairs.len() {
+        let [start, end] = pairs[index];
+        let key = fold(&block.bytes[start as usize..end as usize], &reading.ignored);
+        if reading.skips_empty && key.trim_ascii().is_empty() {
+            continue;
+        }
+        pairs[kept] = match key {
+            Cow::Borrowed(_) => [start, end],
+            Cow::Owned(key) => block.add(&key),
+        };
+        kept += 1;
+    }
+    spans.truncate(2 * kept);
+}
+
 impl Findings {
     /// Adds the findings of another thread.
     pub(super) fn merge(&mut self, other: Self) {
         self.total += other.total;
         self.warnings.extend(other.warnings);
         other.suspects.into_values().for_each(|suspect| self.add_suspect(suspect));
+        self.column_names.extend(other.column_names);
         self.has_match |= other.has_match;
         self.mismatch = self.mismatch.take().or(other.mismatch);
     }

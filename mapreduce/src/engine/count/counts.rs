@@ -32,6 +32,8 @@ pub struct Counts {
     pub(super) threads: usize,
     /// The number of keys that were counted, with repetitions.
     pub total: u64,
+    /// The keys that repeated headers of tables would give.
+    pub(super) column_names: Vec<Vec<u8>>,
     pub(super) warnings: Vec<Warning>,
 }
 
@@ -96,7 +98,7 @@ impl Counts {
 
     /// Calls `merge` for each range on the merging threads, and `take` for each result on this
     /// thread, in the order of the keys. The ranges are dealt to the threads in turn.
-    fn each_range<T: Send>(
+    pub(super) fn each_range<T: Send>(
         &self,
         merge: impl Fn(&mut KeyRange) -> io::Result<T> + Sync,
         mut take: impl FnMut(T) -> io::Result<()>,
@@ -135,7 +137,7 @@ impl Counts {
     }
 
     /// The bounds that divide the keys into ranges of about equal size.
-    fn bounds(&self) -> Vec<Vec<u8>> {
+    pub(super) fn bounds(&self) -> Vec<Vec<u8>> {
         let mut samples: Vec<Vec<u8>> = Vec::new();
         for run in &self.runs {
             match run {
@@ -172,7 +174,7 @@ pub fn write_line(lines: &mut Vec<u8>, key: &[u8], count: u64) {
 }
 
 /// The keys of one range, each with the sum of its counts in all runs.
-struct KeyRange<'a> {
+pub(super) struct KeyRange<'a> {
     merge: Merge<Cursor<'a>>,
     /// The first key of the next range.
     to: Option<&'a [u8]>,
@@ -184,12 +186,12 @@ struct KeyRange<'a> {
 }
 
 impl<'a> KeyRange<'a> {
-    fn new(runs: &'a [Run], from: &'a [u8], to: Option<&'a [u8]>) -> io::Result<Self> {
+    pub(super) fn new(runs: &'a [Run], from: &'a [u8], to: Option<&'a [u8]>) -> io::Result<Self> {
         let merge = Merge::new(runs.iter().map(|run| Cursor::new(run, from)).collect())?;
         Ok(Self { merge, to, key: Vec::new(), next: Vec::new(), next_count: 0 })
     }
 
-    fn next(&mut self) -> io::Result<Option<(&[u8], u64)>> {
+    pub(super) fn next(&mut self) -> io::Result<Option<(&[u8], u64)>> {
         let mut total = std::mem::take(&mut self.next_count);
         std::mem::swap(&mut self.key, &mut self.next);
 

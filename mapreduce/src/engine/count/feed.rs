@@ -8,12 +8,13 @@ use std::collections::VecDeque;
 
 use parking_lot::{Condvar, Mutex};
 
+use super::options::Reading;
 use super::reader::BlockReader;
 use crate::engine::Error;
-use crate::engine::input::{Encoding, Piece};
+use crate::engine::input::Piece;
 
 pub(super) struct Feed {
-    encoding: Encoding,
+    reading: Reading,
     state: Mutex<State>,
     /// Signalled when a reader is given back or has ended, and when the feed is stopped.
     changed: Condvar,
@@ -30,10 +31,10 @@ struct State {
 }
 
 impl Feed {
-    pub(super) fn new(pieces: Vec<Piece>, encoding: Encoding) -> Self {
+    pub(super) fn new(pieces: Vec<Piece>, reading: &Reading) -> Self {
         let state =
             State { idle: Vec::new(), waiting: pieces.into(), reading: 0, is_stopped: false };
-        Self { encoding, state: Mutex::new(state), changed: Condvar::new() }
+        Self { reading: reading.clone(), state: Mutex::new(state), changed: Condvar::new() }
     }
 
     /// The reader of the next block, or `None` when all input has been read. The caller must then
@@ -59,7 +60,7 @@ impl Feed {
         };
         drop(state);
 
-        BlockReader::open(piece, self.encoding).map(Some)
+        BlockReader::open(piece, &self.reading).map(Some)
     }
 
     /// Returns a reader that may have more blocks.

@@ -4,6 +4,7 @@
 //! 2. Each thread finds the keys of its block (`keys`) and counts them in its own `table`.
 //! 3. A full table is written to a file as a sorted run (`spill`).
 //! 4. The threads merge the runs, each thread some ranges of keys (`counts`).
+//! 5. On request, the result is searched for keys that may be meant as one (`doubts`).
 //!
 //! ```
 //! use oarlock_mapreduce::engine::{count, input};
@@ -21,6 +22,7 @@
 mod block;
 mod counter;
 mod counts;
+mod doubts;
 mod feed;
 mod keys;
 mod options;
@@ -35,7 +37,7 @@ use std::thread;
 pub use counts::{Counts, write_line};
 pub(crate) use keys::words;
 pub use keys::{Column, EACH_ELEMENT, Keys};
-pub use options::{Options, Step};
+pub use options::{Options, Reading, Step};
 
 use self::counter::{Counter, Findings};
 use self::feed::Feed;
@@ -43,7 +45,8 @@ use self::options::Budget;
 use self::reader::BlockReader;
 use self::table::Seed;
 use super::Error;
-use super::input::{self, Encoding, InputFile};
+use super::input::{self, InputFile};
+use super::spelling::fold;
 
 /// Large files are cut into pieces of this length, so that several threads can read at once.
 const PIECE_BYTES: u64 = 8 << 20;
@@ -52,17 +55,21 @@ const PIECE_BYTES: u64 = 8 << 20;
 /// files take hardly longer to count than to check.
 const CHECKED_FILE_BYTES_MIN: u64 = 4 << 20;
 
+/// If the tables name the counted column differently, this many names are sought among the keys.
+const COLUMN_NAMES_MAX: usize = 10;
+
 /// Counts the keys of `files`, and guesses the encoding of those that are not UTF-8.
 pub fn count(files: &[InputFile], options: &Options) -> Result<Counts, Error> {
-    count_encoded(files, Encoding::default(), options)
+    count_as(files, &Reading::default(), options)
 }
 
-/// Counts the keys of `files`. Those that are not UTF-8 are read in `encoding`.
-pub fn count_encoded(
+/// Counts the keys of `files`, which are read as `reading` says.
+pub fn count_as(
     files: &[InputFile],
-    encoding: Encoding,
+    reading: &Reading,
     options: &Options,
 ) -> Result<Counts, Error> {
+    let encoding = reading.encoding;
     let total_bytes: u64 = files.iter().map(|file| file.whole().work()).sum();
     if files.len() > 1 && total_bytes / files.len() as u64 >= CHECKED_FILE_BYTES_MIN {
         input::check_text(files, encoding)?;
@@ -73,13 +80,13 @@ pub fn count_encoded(
         let may_cut = || BlockReader::may_cut(file, &options.keys, encoding);
         pieces.extend(input::cut(file, PIECE_BYTES, may_cut)?);
     }
-    let feed = Feed::new(pieces, encoding);
+    let feed = Feed::new(pieces, reading);
 
     let budget = Budget::new(options);
     let seed = Seed::random();
     let mut counters = on_threads(0..budget.threads, |thread| {
         let mut guard = feed.stop_unless_done();
-        let mut counter = Counter::new(thread, options, budget, seed);
+        let mut counter = Counter::new(thread, options, reading, budget, seed);
         counter.count(&feed)?;
         guard.is_done = true;
         Ok(counter)
@@ -99,6 +106,12 @@ pub fn count_encoded(
         runs: runs.into_iter().flatten().collect(),
         threads: budget.threads,
         total: findings.total,
+        column_names: findings
+            .column_names
+            .iter()
+            .take(COLUMN_NAMES_MAX)
+            .map(|name| fold(name.as_bytes(), &reading.ignored).into_owned())
+            .collect(),
         warnings: findings.into_warnings(),
     })
 }

@@ -5,7 +5,9 @@ use std::thread;
 use std::time::Instant;
 
 use super::keys::Keys;
+use crate::engine::input::Encoding;
 use crate::engine::memory;
+use crate::engine::spelling::Difference;
 
 /// The memory that is assumed to be free if the system does not tell.
 const AVAILABLE_BYTES_ASSUMED: usize = 2 << 30;
@@ -38,6 +40,21 @@ pub struct Options<'a> {
     pub on_read: &'a (dyn Fn(u64) + Sync),
     /// Called each time a thread has finished a step.
     pub on_step: &'a (dyn Fn(Step) + Sync),
+}
+
+/// How the input is read. The default guesses encodings, and counts every key as it is.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Reading {
+    /// The encoding of text that is not UTF-8.
+    pub encoding: Encoding,
+    /// Keys that differ only in these ways are counted as one.
+    pub ignored: Vec<Difference>,
+    /// Whether keys that are empty or white space are left out.
+    pub skips_empty: bool,
+    /// Whether the rows of CSV that hold no data are left out: totals, units, ruled lines and
+    /// repeated headers.
+    pub is_data_only: bool,
 }
 
 /// A span of time in which a thread did one thing.

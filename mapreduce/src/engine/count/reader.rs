@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::block::{Block, Flaw, Layout};
 use super::keys::Keys;
+use super::options::Reading;
 use crate::engine::Error;
 use crate::engine::input::{Decoded, Encoding, InputFile, Piece, Warning};
 
@@ -18,6 +19,7 @@ pub(super) struct Source {
 pub(super) struct BlockReader {
     pub(super) source: Arc<Source>,
     text: Decoded,
+    is_data_only: bool,
     /// `None` until the head of the file has been read.
     layout: Option<Layout>,
     /// The incomplete record that followed the previous block.
@@ -26,12 +28,15 @@ pub(super) struct BlockReader {
     offset: u64,
     /// The bytes of the file that were reported as read.
     taken: u64,
+    /// The key that a repeated header of a table would give.
+    pub(super) column_name: Option<String>,
     /// The texts of the warnings about the piece as a whole.
     warnings: Vec<String>,
 }
 
 impl BlockReader {
-    pub(super) fn open(piece: Piece, encoding: Encoding) -> Result<Self, Error> {
+    pub(super) fn open(piece: Piece, reading: &Reading) -> Result<Self, Error> {
+        let encoding = reading.encoding;
         let text = Decoded::open(&piece, encoding)?;
         // Only files with the default layout are cut into pieces.
         let layout = (piece.start > 0).then(Layout::default);
@@ -39,10 +44,12 @@ impl BlockReader {
         Ok(Self {
             source,
             text,
+            is_data_only: reading.is_data_only,
             layout,
             rest: Vec::new(),
             offset: 0,
             taken: 0,
+            column_name: None,
             warnings: Vec::new(),
         })
     }
@@ -156,11 +163,12 @@ impl BlockReader {
         }
 
         if self.layout.is_none() {
-            let head = keys.read_head(&mut block.bytes[..*filled]);
+            let head = keys.read_head(&mut block.bytes[..*filled], self.is_data_only);
             let head = head.map_err(|Flaw { at, why }| self.source.error(at as u64, why))?;
             let Some(head) = head else { return Ok(None) };
 
             self.layout = Some(head.layout);
+            self.column_name = head.column_name;
             self.warnings.extend(head.warnings);
             block.bytes.copy_within(head.records_start..*filled, 0);
             *filled -= head.records_start;

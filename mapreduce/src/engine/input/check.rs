@@ -22,6 +22,8 @@ pub fn check_text(files: &[InputFile], encoding: Encoding) -> Result<(), Error> 
 /// and UTF-16. Warns of files whose line ends the commands are unlikely to know.
 pub fn check_bytes(files: &[InputFile]) -> Result<Vec<Warning>, Error> {
     let mut warnings = Vec::new();
+    let mut windows_files = Vec::new();
+    let mut has_unix_file = false;
     for file in files.iter().filter(|file| file.bytes.is_some()) {
         let path = &file.path;
         let head = Text::open(&file.whole())?.read_up_to(HEAD_BYTES)?;
@@ -44,6 +46,17 @@ pub fn check_bytes(files: &[InputFile]) -> Result<Vec<Warning>, Error> {
                         line; `tr '\\r' '\\n' |` before the map command converts them";
             warnings.push(Warning::new(path, text));
         }
+        match memchr::memchr(b'\n', &head) {
+            Some(end) if head[..end].ends_with(b"\r") => windows_files.push(path),
+            Some(_) => has_unix_file = true,
+            None => {}
+        }
+    }
+
+    if has_unix_file {
+        let text = "its lines end with CR LF and those of other files with LF, so most commands find \
+                    equal lines different; `tr -d '\\r' |` before the map command makes them alike";
+        warnings.extend(windows_files.into_iter().map(|path| Warning::new(path, text)));
     }
     Ok(warnings)
 }

@@ -87,6 +87,13 @@ impl Decoded {
             }
         }
 
+        if memchr::memmem::find(&head, b"\x1b[").is_some() {
+            self.warn(
+                "it has a terminal's colour codes, which were read as text; \
+                 `sed 's/\\x1b\\[[0-9;]*[mK]//g'` removes them",
+            );
+        }
+
         self.decoder =
             whole_file_encoding.map(encoding_rs::Encoding::new_decoder_without_bom_handling);
         self.held = head;

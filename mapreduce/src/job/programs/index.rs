@@ -11,9 +11,14 @@ use super::application::{Application, Emit, Input, Values};
 use super::{Failure, Mapped, Part, Program, Records, program};
 use crate::engine::count::words;
 use crate::engine::input::{Decoded, Encoding, Warning};
+use crate::engine::spelling::{Difference, KeySample, fold};
+use crate::job::summary::TaskSummary;
 
 /// A map task remembers this many words, so as not to emit them again. Then it starts afresh.
 const SEEN_WORDS_MAX: usize = 500_000;
+
+/// This many words of ASCII are searched for other spellings, and at least as many other words.
+const SAMPLED_WORDS: usize = 50_000;
 
 /// Of each kind of warning, this many files are named.
 const WARNED_FILES_MAX: usize = 3;
@@ -26,10 +31,17 @@ pub struct Index;
 
 impl Index {
     /// The index as a program that decodes its input and refuses binary files. Plan its splits with
-    /// [`Planner::decoding`](crate::engine::input::Planner::decoding). Guesses are logged as
-    /// warnings with the target `JOB`.
-    pub fn program(encoding: Encoding) -> Arc<dyn Program> {
-        Arc::new(DecodingIndex { encoding, reducer: program(Self), logged: Mutex::default() })
+    /// [`Planner::decoding`](crate::engine::input::Planner::decoding). Words that differ only in
+    /// the `ignored` ways are one word.
+    ///
+    /// Guesses are logged as warnings with the target `JOB`. So are words that differ only in their
+    /// Unicode form, unless the index `is_exact`.
+    pub fn program(
+        encoding: Encoding,
+        ignored: Vec<Difference>,
+        is_exact: bool,
+    ) -> Arc<dyn Program> {
+        Arc::new(DecodingIndex { encoding, ignored, is_exact, logged: Mutex::default() })
     }
 }
 
@@ -61,16 +73,87 @@ impl Application for Index {
     }
 }
 
+/// [`Index`], whose reduce function also takes a sample of the words.
+struct SampledIndex(Arc<Mutex<KeySample>>);
+
+impl Application for SampledIndex {
+    fn map(&self, input: &mut Input<'_>, emit: &mut Emit<'_>) -> io::Result<()> {
+        Index.map(input, emit)
+    }
+
+    fn reduce(&self, word: &[u8], files: &mut Values<'_>, emit: &mut Emit<'_>) {
+        let mut sample = self.0.lock();
+        let words_max = if word.is_ascii() { SAMPLED_WORDS } else { 2 * SAMPLED_WORDS };
+        if sample.len() < words_max {
+            sample.add(word);
+        }
+        drop(sample);
+        Index.reduce(word, files, emit);
+    }
+
+    fn separator(&self) -> &'static str {
+        Index.separator()
+    }
+}
+
 /// [`Index`] with a decoder in front of its map function.
 struct DecodingIndex {
     encoding: Encoding,
-    reducer: Arc<dyn Program>,
+    ignored: Vec<Difference>,
+    is_exact: bool,
     /// The warnings that were logged. A file may be mapped in parts, or more than once.
     logged: Mutex<BTreeSet<Warning>>,
 }
 
 impl Program for DecodingIndex {
     fn map(&self, part: &Part<'_>, out: &mut Mapped) -> Result<(), Failure> {
+        self.map_part(part, out, &mut TaskSummary::default())
+    }
+
+    fn reduce(
+        &self,
+        records: Records,
+        is_last_try: bool,
+        out: &mut dyn Write,
+    ) -> Result<(), Failure> {
+        program(Index).reduce(records, is_last_try, out)
+    }
+
+    fn map_task(
+        &self,
+        parts: &[Part<'_>],
+        out: &mut Mapped,
+        summary: &mut TaskSummary,
+    ) -> Result<(), Failure> {
+        parts.iter().try_for_each(|part| self.map_part(part, out, summary))
+    }
+
+    fn reduce_task(
+        &self,
+        records: Records,
+        is_last_try: bool,
+        out: &mut dyn Write,
+        summary: &mut TaskSummary,
+    ) -> Result<(), Failure> {
+        if self.is_exact {
+            return self.reduce(records, is_last_try, out);
+        }
+
+        let sample = Arc::new(Mutex::new(KeySample::new(&[Difference::Form])));
+        program(SampledIndex(Arc::clone(&sample))).reduce(records, is_last_try, out)?;
+        let sample = Arc::into_inner(sample).expect("the reducer is dropped").into_inner();
+        sample.into_warnings().iter().for_each(|warning| summary.warn(warning));
+        Ok(())
+    }
+}
+
+impl DecodingIndex {
+    fn map_part(
+        &self,
+        part: &Part<'_>,
+        out: &mut Mapped,
+        summary: &mut TaskSummary,
+    ) -> Result<(), Failure> {
         let file = part.name.as_os_str().as_bytes();
         let mut text = Decoded::open(part.piece, self.encoding)?;
         let mut words = NewWords::default();
@@ -87,30 +170,22 @@ impl Program for DecodingIndex {
             } else {
                 words::last_end(&buffer[chunk_start..filled]).map_or(0, |end| chunk_start + end)
             };
-            words.each(&buffer[..end], |word| out.add(crc32fast::hash(word).into(), word, file))?;
+            words.each(&buffer[..end], |word| {
+                let word = fold(word, &self.ignored);
+                out.add(crc32fast::hash(&word).into(), &word, file)
+            })?;
             buffer.copy_within(end..filled, 0);
             filled -= end;
         }
 
         for mut warning in text.take_warnings() {
             part.name.clone_into(&mut warning.path);
-            self.log(warning);
+            self.report(warning, summary);
         }
         Ok(())
     }
 
-    fn reduce(
-        &self,
-        records: Records,
-        is_last_try: bool,
-        out: &mut dyn Write,
-    ) -> Result<(), Failure> {
-        self.reducer.reduce(records, is_last_try, out)
-    }
-}
-
-impl DecodingIndex {
-    fn log(&self, warning: Warning) {
+    fn report(&self, warning: Warning, summary: &mut TaskSummary) {
         let mut logged = self.logged.lock();
         let earlier_files = logged.iter().filter(|other| other.text == warning.text).count();
         if earlier_files > WARNED_FILES_MAX || !logged.insert(warning.clone()) {
@@ -119,9 +194,9 @@ impl DecodingIndex {
         drop(logged);
 
         if earlier_files < WARNED_FILES_MAX {
-            log::warn!(target: "JOB", "{warning}");
+            summary.warn(&warning.to_string());
         } else {
-            log::warn!(target: "JOB", "{warning} (further files of this kind are not named)");
+            summary.warn(&format!("{warning} (further files of this kind are not named)"));
         }
     }
 }

@@ -11,7 +11,7 @@ pub(super) struct KeyArgs {
     #[arg(long, group = "keys")]
     lines: bool,
     /// Count field N of each line, from 1; blanks separate fields, unless there is a --delimiter
-    #[arg(long, value_name = "N", group = "keys")]
+    #[arg(long, value_name = "N", group = "keys", value_parser = field_number)]
     field: Option<NonZeroUsize>,
     /// Count a column of CSV or TSV, by its name in the header or else by its number, from 1
     #[arg(long, value_name = "COLUMN", group = "keys")]
@@ -106,6 +106,10 @@ fn split_subscripts(mut part: &str) -> (&str, Vec<&str>) {
         part = name;
     }
     (part, subscripts)
+}
+
+fn field_number(text: &str) -> Result<NonZeroUsize, &'static str> {
+    text.parse().map_err(|_| "fields count from 1; --csv takes the name of a column")
 }
 
 fn delimiter(text: &str) -> Result<u8, String> {

@@ -13,13 +13,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use oarlock_mapreduce::engine::count::{self, Counts, Keys, Options, Step};
+use oarlock_mapreduce::engine::count::{self, Counts, Keys, Options, Reading, Step};
 use oarlock_mapreduce::engine::input::{Encoding, InputFile, STANDARD_INPUT};
+use oarlock_mapreduce::engine::spelling::Difference;
 
 use self::keys::KeyArgs;
 use self::output::Output;
 use self::timeline::Timeline;
 use super::inputs::{self, ENCODING_HELP};
+use super::spelling::SpellingArgs;
+use crate::cmd::shared::process::output::remark;
 use crate::cmd::shared::progress::{ProgressReporter, Stream};
 
 /// Count words, lines or fields, as `sort | uniq -c` does, and faster.
@@ -31,6 +34,7 @@ use crate::cmd::shared::progress::{ProgressReporter, Stream};
 /// case differ. Files may be compressed by gzip, zstd, bzip2 or xz, be in UTF-16 or a legacy
 /// encoding, and have the line ends of any system. The result is UTF-8.
 #[derive(clap::Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub(crate) struct Args {
     /// Files, folders with all that is in them, or `-` for standard input. Without any, standard
     /// input is read.
@@ -39,6 +43,20 @@ pub(crate) struct Args {
     keys: KeyArgs,
     #[arg(long, value_name = "NAME", default_value = "auto", help = ENCODING_HELP)]
     encoding: Encoding,
+    #[command(flatten)]
+    spelling: SpellingArgs,
+    /// Drop white space around keys, and repeated blanks inside them
+    #[arg(long)]
+    trim: bool,
+    /// Drop a dot at the end of a key
+    #[arg(long)]
+    trim_dot: bool,
+    /// Leave out keys that are empty or white space, such as blank lines
+    #[arg(long)]
+    skip_empty: bool,
+    /// With --csv: leave out rows of totals or units, ruled lines and repeated headers
+    #[arg(long, requires = "csv")]
+    data_only: bool,
     /// Write only the N most frequent keys
     #[arg(long, value_name = "N")]
     top: Option<usize>,
@@ -63,6 +81,19 @@ pub(crate) struct Args {
     timeline: Option<PathBuf>,
 }
 
+impl Args {
+    fn reading(&self) -> Reading {
+        let mut reading = Reading::default();
+        reading.encoding = self.encoding;
+        reading.ignored = self.spelling.ignored();
+        reading.ignored.extend(self.trim.then_some(Difference::Spaces));
+        reading.ignored.extend(self.trim_dot.then_some(Difference::FinalDot));
+        reading.skips_empty = self.skip_empty;
+        reading.is_data_only = self.data_only;
+        reading
+    }
+}
+
 pub(crate) fn run(mut args: Args) -> anyhow::Result<()> {
     let keys = args.keys.keys()?;
     let output = Output::new(args.output.as_deref(), args.force)?;
@@ -79,8 +110,13 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<()> {
     let files = inputs::list(&args.files, &outputs)?;
 
     let timeline = args.timeline.is_some().then(Timeline::new);
-    let counts = count_files(&files, keys, &args, timeline.as_ref())?;
+    let counts = count_files(&files, keys.clone(), &args, timeline.as_ref())?;
     inputs::report_warnings(counts.warnings());
+    if !args.spelling.exact {
+        for doubt in counts.doubts(&keys).context("the counts cannot be merged")? {
+            remark(format!("oarlock: {doubt}"));
+        }
+    }
 
     let written = write(&counts, args.top, &output);
     if let Some((path, timeline)) = args.timeline.zip(timeline) {
@@ -139,7 +175,7 @@ fn count_files(
         on_read: &on_read,
         on_step: &on_step,
     };
-    let counts = count::count_encoded(files, args.encoding, &options);
+    let counts = count::count_as(files, &args.reading(), &options);
     progress.erase();
     Ok(counts?)
 }

@@ -25,7 +25,8 @@ impl Output {
     /// Fails at once if a file is in the way, or if the folder cannot be written.
     pub(super) fn new(path: Option<&Path>, may_replace: bool) -> anyhow::Result<Self> {
         let Some(path) = path else { return Ok(Self { path: None, may_replace }) };
-        let path = if path.is_dir() { path.join(NAME_IN_FOLDER) } else { path.to_owned() };
+        let is_folder = path.is_dir() || path.as_os_str().as_encoded_bytes().ends_with(b"/");
+        let path = if is_folder { path.join(NAME_IN_FOLDER) } else { path.to_owned() };
         let folder = folder_of(&path);
 
         let is_free = may_replace || path.symlink_metadata().is_err();

@@ -59,6 +59,18 @@ pub(super) fn warn_of_table(head: &[u8], number: usize) -> Option<String> {
     })
 }
 
+/// Warns if field `number` of a line of `head` would differ if no-break spaces were blanks.
+pub(super) fn warn_of_no_break_spaces(head: &[u8], number: usize) -> Option<String> {
+    let is_affected = |line: &[u8]| {
+        let end = between_blanks(line, number).map_or(line.len(), |(_, end)| end);
+        !line.is_ascii() && memchr::memmem::find(&line[..end], "\u{a0}".as_bytes()).is_some()
+    };
+    filled_lines(head).take(SAMPLE_LINES).any(is_affected).then(|| {
+        r"it has no-break spaces, which separate no fields; `sed 's/\xc2\xa0/ /g'` makes them blanks"
+            .to_owned()
+    })
+}
+
 /// The lines of `text` that are not blank, without their line ends.
 fn filled_lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     let lines = text.split(|&byte| byte == b'\n').filter(|line| !line.trim_ascii().is_empty());

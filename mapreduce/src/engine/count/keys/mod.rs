@@ -58,6 +58,8 @@ pub(super) struct Head {
     pub(super) layout: Layout,
     /// The offset of the first record, after any titles and the header.
     pub(super) records_start: usize,
+    /// The key that a repeated header of a table would give.
+    pub(super) column_name: Option<String>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -105,7 +107,11 @@ impl Keys {
 
     /// Examines the head of a file, and converts its line ends once their kind is known. Returns
     /// `None` if more text is needed.
-    pub(super) fn read_head(&self, text: &mut [u8]) -> Result<Option<Head>, Flaw> {
+    pub(super) fn read_head(
+        &self,
+        text: &mut [u8],
+        is_data_only: bool,
+    ) -> Result<Option<Head>, Flaw> {
         let mut head = Head::default();
         match self {
             Self::Words => {}
@@ -119,14 +125,16 @@ impl Keys {
 
                 if let Self::Field { number, delimiter: None } = self {
                     head.warnings.extend(fields::warn_of_table(text, *number));
+                    head.warnings.extend(fields::warn_of_no_break_spaces(text, *number));
                 }
             }
             Self::Csv { column, delimiter } => {
-                let Some(table) = csv::find_table(text, column, *delimiter)? else {
+                let Some(table) = csv::find_table(text, column, *delimiter, is_data_only)? else {
                     return Ok(None);
                 };
                 head.layout.csv = table.layout;
                 head.records_start = table.rows_start;
+                head.column_name = table.column_name;
                 head.warnings = table.warnings;
             }
             Self::Json { path } => head.layout.json = json::framing(text, path),

@@ -1,6 +1,7 @@
 //! Text that is not UTF-8, and files that are no text.
 
 use super::*;
+use crate::engine::input::Encoding;
 
 fn encoded(text: &str, label: &str) -> Vec<u8> {
     match label {
@@ -119,5 +120,5 @@ fn text_with_zeros_or_control_characters_is_still_text() {
     check(Keys::Words, "abc\0", "abc\t1");
     check(Keys::Words, "ab\0cd\0e f\0g h\0", "ab\t1 cd\t1 e\t1 f\t1 g\t1 h\t1");
     check(Keys::Words, format!("up\n{}up\n", "\0".repeat(4000)), "up\t2");
-    check(Keys::Words, "\x1b[1m \x02up\x0f\x01up\x1a", "m\t1 up\t2");
+    check_warned(Keys::Words, "\x1b[1m \x02up\x0f\x01up\x1a", "m\t1 up\t2", "colour codes");
 }

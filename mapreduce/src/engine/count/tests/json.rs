@@ -79,3 +79,22 @@ fn a_value_in_place_of_an_array_draws_a_warning() {
     let text = "{\"t\":[\"a\"]}\n{\"t\":null}\n{\"t\":\"a\"}\n";
     check_warned(json("t.[]"), text, "a\t1 null\t2", "line 3: the path has `[]`");
 }
+
+#[test]
+fn a_name_that_is_spelled_differently_or_lies_deeper_is_pointed_out() {
+    let text = "{\"a\":{\"city\":1}}\n{}\n{\"a\":{\"City \":1}}\n";
+    check_warned(
+        json("a.city"),
+        text,
+        "1\t1 null\t2",
+        "line 3: this record has the name \"City \"",
+    );
+    check_refused(json("city"), r#"{"n":1,"rows":[{"city":"Oslo"}]}"#, "try --json rows.city");
+}
+
+#[test]
+fn joined_files_may_each_have_a_byte_order_mark() {
+    for file in ["\u{feff}{\"a\":1}\n", "\u{feff}[{\n\"a\":1}]\n"] {
+        check(json("a"), file.repeat(2), "1\t2");
+    }
+}

@@ -27,7 +27,8 @@ fn count_texts(
     }
     let files = input::expand(&[folder.path().to_owned()]).unwrap();
 
-    let counts = count_encoded(&files, encoding.parse().unwrap(), options);
+    let reading = Reading { encoding: encoding.parse().unwrap(), ..Reading::default() };
+    let counts = count_as(&files, &reading, options);
     let counts = counts.map_err(|error| error.to_string())?;
     let mut lines = Vec::new();
     counts.write(&mut lines).unwrap();

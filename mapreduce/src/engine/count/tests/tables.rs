@@ -16,7 +16,7 @@ fn csv_has_quotes_line_ends_in_them_and_any_delimiter() {
         "id,name,note\r\n1,\"Eve, \"\"E\"\"\",\"two\nlines\"\r\n2,,x\r\n\r\n3\r\n4,\"plain\",";
     check_warned(csv("name"), table, "\t2 Eve, \"E\"\t1 plain\t1", "line 6: this row ends before");
     check_warned(csv("note"), table, "\t2 two\\nlines\t1 x\t1", "line 6: this row ends before");
-    check(csv("1"), table, "1\t1 2\t1 3\t1 4\t1 id\t1");
+    check_warned(csv("1"), table, "1\t1 2\t1 3\t1 4\t1 id\t1", "looks like a header");
     check(csv("name"), "id;\"Name\"\n1;a,b\n", "a,b\t1");
     check(
         csv("size"),
@@ -45,6 +45,7 @@ fn csv_that_cannot_be_read_is_refused_with_the_place() {
     for (column, table, error) in [
         ("size", "id,name\n", "line 1: no column is named `size` in the first row, `id,name`"),
         ("Eve", "id,name\n1,Eve\n2,Bob\n", "line 1: no column is named `Eve`"),
+        ("id", "{\"id\":1}\n", "if it is JSON, give --json id"),
         ("3", "id,name\n", "line 1: there is no column 3"),
         ("1", "a,b;c\nd,e;f\n", "add --delimiter ',' or --delimiter ';'"),
         ("id", "id,name\r1,a\r2,\"b\r", "line 3: a quote is opened here and never closed"),
@@ -165,4 +166,15 @@ fn a_quote_that_swallows_rows_draws_a_warning() {
         }
     }
     check(csv("city"), "city,note\r\nOslo,\"a\"\"\nb\"\r\nOslo,\"c\"d\r\n", "Oslo\t2");
+}
+
+#[test]
+fn a_name_matches_whatever_its_unicode_form() {
+    check(csv("größe in m"), "id,Gro\u{308}ße\u{a0}in  m\n1,x\n", "x\t1");
+}
+
+#[test]
+fn comments_and_end_marks_below_a_table_draw_a_warning() {
+    check_warned(csv("id"), "id,n\n1,2\n# The end\n", "# The end\t1 1\t1", "a comment");
+    check_warned(csv("id"), "id\n1\n\x1a", "\x1a\t1 1\t1", "an end mark");
 }

@@ -128,7 +128,13 @@ impl<'a> Sample<'a> {
 
     /// The layout for counting `column` in a table of `width` columns.
     pub(super) fn layout(&self, column: usize, width: usize) -> CsvLayout {
-        CsvLayout { column, delimiter: self.delimiter, width, is_padded: self.is_padded }
+        CsvLayout {
+            column,
+            delimiter: self.delimiter,
+            width,
+            is_padded: self.is_padded,
+            ..CsvLayout::default()
+        }
     }
 
     pub(super) fn fitting_rows(&self) -> impl Iterator<Item = &Row<'a>> {

@@ -1,8 +1,12 @@
 //! Finds the counted column at the head of a table, and the row at which counting begins.
 
+use std::borrow::Cow;
+
 use super::dialect::{self, NO_DELIMITER, Row, Sample};
-use crate::engine::count::block::{CsvLayout, Flaw};
+use super::extra_rows::{continues_header, looks_like_header};
+use crate::engine::count::block::{CsvLayout, Flaw, HeaderMark};
 use crate::engine::count::keys::lines::{DELIMITERS, delimiter_option, excerpt};
+use crate::engine::spelling::is_same_name;
 
 /// This many rows of titles and comments may stand above the header.
 const TITLE_ROWS_MAX: usize = 20;
@@ -12,7 +16,7 @@ const TITLE_ROWS_MAX: usize = 20;
 #[non_exhaustive]
 pub enum Column {
     /// The column's name in the header, which is not counted. An exact match comes before one that
-    /// differs in case.
+    /// differs in case, white space or Unicode form.
     Name(String),
     /// The column's number, from 1. The table has no header, so all rows are counted.
     Number(usize),
@@ -29,6 +33,8 @@ pub enum Column {
 /// A table whose counted column has been found.
 pub(in super::super) struct Table {
     pub(in super::super) layout: CsvLayout,
+    /// The name of the column, if repeated headers are counted and would give that key.
+    pub(in super::super) column_name: Option<String>,
     /// The offset of the first row to count.
     pub(in super::super) rows_start: usize,
     pub(in super::super) warnings: Vec<String>,
@@ -39,6 +45,8 @@ struct Samples<'a> {
     text: &'a [u8],
     /// Whether the user or the file has named the delimiter.
     is_delimiter_given: bool,
+    /// Whether a second row of the header is left out.
+    is_data_only: bool,
     /// The readings that split rows, the best one first.
     split: Vec<Sample<'a>>,
     /// The reading as a single column.
@@ -58,15 +66,17 @@ pub(in super::super) fn find_table(
     text: &[u8],
     column: &Column,
     delimiter: Option<u8>,
+    is_data_only: bool,
 ) -> Result<Option<Table>, Flaw> {
     let (announced, skipped) = announced_delimiter(text).unzip();
     let skipped = skipped.unwrap_or(0);
-    let samples = Samples::new(&text[skipped..], delimiter.or(announced));
+    let samples = Samples::new(&text[skipped..], delimiter.or(announced), is_data_only);
 
     let is_filler = |byte: &u8| byte.is_ascii_whitespace() || DELIMITERS.contains(byte);
     if text[skipped..].iter().all(is_filler) {
         let layout = samples.whole.layout(0, usize::MAX);
-        let empty = Table { layout, rows_start: text.len(), warnings: Vec::new() };
+        let empty =
+            Table { layout, column_name: None, rows_start: text.len(), warnings: Vec::new() };
         return Ok(text.ends_with(b"\n").then_some(empty));
     }
     if samples.split.iter().chain([&samples.whole]).all(|sample| sample.rows.is_empty()) {
@@ -75,11 +85,12 @@ pub(in super::super) fn find_table(
 
     let table = match column {
         Column::Name(name) => samples.by_name(name.trim()),
-        Column::Number(number) => samples.by_number(*number, false),
+        Column::Number(number) => samples.by_number(*number, Some(false)),
         Column::NameOrNumber { digits, has_header } => samples.by_digits(digits, *has_header),
     };
     let mut table = table.map_err(|why| Flaw { at: skipped, why })?;
     table.rows_start += skipped;
+    table.layout.is_data_only = is_data_only;
     Ok(Some(table))
 }
 
@@ -94,22 +105,27 @@ fn announced_delimiter(text: &[u8]) -> Option<(u8, usize)> {
 }
 
 impl<'a> Samples<'a> {
-    fn new(text: &'a [u8], delimiter: Option<u8>) -> Self {
+    fn new(text: &'a [u8], delimiter: Option<u8>, is_data_only: bool) -> Self {
         let mut split = dialect::samples(text, delimiter);
         split.sort_by_cached_key(|sample| std::cmp::Reverse(sample.rating()));
         let whole = Sample::new(text, NO_DELIMITER);
-        Self { text, is_delimiter_given: delimiter.is_some(), split, whole }
+        Self { text, is_delimiter_given: delimiter.is_some(), is_data_only, split, whole }
     }
 
     fn by_name(&self, name: &str) -> Result<Table, String> {
         let Some(header) = self.header(name) else {
+            if matches!(self.text.trim_ascii_start(), [b'{' | b'[', ..]) {
+                return Err(format!(
+                    "no column is named `{name}`; if it is JSON, give --json {name}"
+                ));
+            }
             return Err(format!(
                 "no column is named `{name}` in the first row, `{}`; a table without a header \
                  needs the column's number, and an unusual delimiter needs --delimiter",
                 self.first_row()
             ));
         };
-        let mut table = header.table();
+        let mut table = self.table_of(&header);
 
         let cells: Vec<_> = header.row().cells().collect();
         if cells.iter().filter(|cell| **cell == cells[header.column]).count() > 1 {
@@ -144,7 +160,9 @@ impl<'a> Samples<'a> {
     fn by_digits(&self, digits: &str, has_header: bool) -> Result<Table, String> {
         let number = digits.parse().unwrap_or(usize::MAX);
         let header = self.header(digits).filter(Header::is_first_row_of_table);
-        let Some(header) = header else { return self.by_number(number, has_header) };
+        let Some(header) = header else {
+            return self.by_number(number, has_header.then_some(true));
+        };
 
         let is_also_a_number = (1..=header.width()).contains(&number);
         if has_header || !is_also_a_number {
@@ -156,20 +174,21 @@ impl<'a> Samples<'a> {
                 "`{digits}` was taken for the number of a column, although the first row has it, \
                  too; --header takes it for a name, and --no-header confirms the number"
             );
-            (self.by_number(number, false)?, warning)
+            (self.by_number(number, Some(false))?, warning)
         } else {
             let warning = format!(
                 "`{digits}` was taken for the name of column {}, since the first row has it; \
                  --header confirms that, and --no-header takes it for a number",
                 header.column + 1
             );
-            (header.table(), warning)
+            (self.table_of(&header), warning)
         };
         table.warnings.push(warning);
         Ok(table)
     }
 
-    fn by_number(&self, number: usize, has_header: bool) -> Result<Table, String> {
+    /// `has_header` is `None` if the user has not said whether the table has a header.
+    fn by_number(&self, number: usize, has_header: Option<bool>) -> Result<Table, String> {
         let sample = self.best_sample(number)?;
         if number == 0 || sample.rows.iter().all(|row| row.fields.len() < number) {
             return Err(format!(
@@ -182,7 +201,8 @@ impl<'a> Samples<'a> {
         // Spreadsheets pad a title to the width of the table. It differs from a row with empty
         // cells only by the header or the blank row below it.
         let is_title = |row: &Row, next: &Row| {
-            let is_set_apart = row.end < next.start || (has_header && sample.width > 2);
+            let is_set_apart =
+                row.end < next.start || (has_header == Some(true) && sample.width > 2);
             let is_padded_title = row.filled_cells() == 1 && is_set_apart;
             sample.width > 1 && (row.fields.len() == 1 || row.is_comment() || is_padded_title)
         };
@@ -192,7 +212,6 @@ impl<'a> Samples<'a> {
 
         let rows = &sample.rows[if has_titles { titles } else { 0 }..];
         let width = if is_table(rows) { sample.width } else { usize::MAX };
-        let rows_start = if has_header { rows[0].end } else { rows[0].start };
         let warning = has_titles.then(|| {
             format!(
                 "the lines above the table were not counted; the first is `{}`",
@@ -200,7 +219,57 @@ impl<'a> Samples<'a> {
             )
         });
         let layout = sample.layout(number - 1, width);
-        Ok(Table { layout, rows_start, warnings: warning.into_iter().collect() })
+        let mut table = Table {
+            layout,
+            column_name: None,
+            rows_start: rows[0].start,
+            warnings: warning.into_iter().collect(),
+        };
+
+        if has_header == Some(true) {
+            self.skip_header(&mut table, rows);
+        } else if has_header.is_none() && looks_like_header(&rows[0], &rows[1..]) {
+            table.warnings.push(format!(
+                "the row `{}` looks like a header, and was counted; --header leaves it out, and \
+                 --no-header confirms that it is data",
+                excerpt(self.text_of(&rows[0]))
+            ));
+        }
+        Ok(table)
+    }
+
+    fn table_of(&self, header: &Header) -> Table {
+        let layout = header.sample.layout(header.column, header.width());
+        let mut table = Table { layout, column_name: None, rows_start: 0, warnings: Vec::new() };
+        self.skip_header(&mut table, &header.sample.rows[header.index..]);
+        table
+    }
+
+    /// Lets `table` begin below its header, which is the first of `rows`.
+    fn skip_header(&self, table: &mut Table, rows: &[Row]) {
+        let header = &rows[0];
+        table.rows_start = header.end;
+        table.layout.header = Some(HeaderMark::of(self.text_of(header)));
+        let name = header.cells().nth(table.layout.column).map(Cow::into_owned);
+        table.column_name = name.filter(|name| !name.is_empty() && !self.is_data_only);
+
+        let [_, second, below @ ..] = rows else { return };
+        if !continues_header(header, second, below) {
+            return;
+        }
+        if self.is_data_only {
+            table.rows_start = second.end;
+        } else {
+            table.warnings.push(format!(
+                "the row `{}` looks like units or a second row of the header, and was counted; \
+                 --data-only leaves it out",
+                excerpt(self.text_of(second))
+            ));
+        }
+    }
+
+    fn text_of(&self, row: &Row) -> &[u8] {
+        &self.text[row.start..row.end]
     }
 
     /// The reading of a table without a header to go by.
@@ -236,7 +305,6 @@ impl<'a> Header<'a> {
     /// A header fills more cells than each row above it. That tells it from a row of data that
     /// happens to have `name` as a value, and from a title that happens to be `name`.
     fn find(sample: &'a Sample<'a>, name: &str) -> Option<Self> {
-        let lowercase_name = name.to_lowercase();
         let mut found: Option<Self> = None;
         let mut filled_above = 0;
 
@@ -246,7 +314,7 @@ impl<'a> Header<'a> {
                 let column = row
                     .cells()
                     .position(|cell| cell == name)
-                    .or_else(|| row.cells().position(|cell| cell.to_lowercase() == lowercase_name));
+                    .or_else(|| row.cells().position(|cell| is_same_name(&cell, name)));
                 let has_table_width = row.fields.len() == sample.width;
                 if let Some(column) = column.filter(|_| found.is_none() || has_table_width) {
                     found = Some(Self { sample, index, column });
@@ -268,11 +336,6 @@ impl<'a> Header<'a> {
 
     fn width(&self) -> usize {
         self.row().fields.len()
-    }
-
-    fn table(&self) -> Table {
-        let layout = self.sample.layout(self.column, self.width());
-        Table { layout, rows_start: self.row().end, warnings: Vec::new() }
     }
 
     /// Whether all rows above are narrower or have a single value, as titles are.

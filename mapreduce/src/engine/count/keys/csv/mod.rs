@@ -1,10 +1,11 @@
 //! Finds a column of CSV.
 //!
 //! - `dialect` detects the delimiter from the first rows, and `header` finds the column there.
-//! - `split` cuts text into fields.
+//! - `split` cuts text into fields, and `extra_rows` recognises rows without data.
 //! - This file picks the column from each row, and takes off quotes and padding.
 
 mod dialect;
+mod extra_rows;
 mod header;
 mod split;
 
@@ -45,7 +46,7 @@ pub(super) fn last_end(text: &[u8], layout: CsvLayout) -> Option<usize> {
 }
 
 /// Appends the span of the counted column in each row of `block`. Returns the first row that is
-/// wider than the header, too short to have the column, or seems to lack a closing quote.
+/// wider than the header, too short to have the column, or seems to lack a quote or to hold no data.
 ///
 /// Blank lines are no rows. Nor are lines of delimiters alone, which is how spreadsheets save an
 /// empty row.
@@ -58,18 +59,31 @@ pub(super) fn find(block: &mut Block, spans: &mut Vec<u32>) -> Option<Flaw> {
     let mut ends = FieldEnds::new(layout.delimiter, on_field);
     simd::scan(text, &mut ends);
 
-    if ends.has_stray_quote || ends.may_have_swallowed_rows() {
+    if ends.has_stray_quote || ends.may_have_swallowed_rows() || layout.is_data_only {
         spans.clear();
         picker = ColumnPicker::new(text, layout, spans);
+        let mut spans_before_row = 0;
         each_field(text, layout.delimiter, layout.is_padded, |start, end, ends_row| {
             if has_swallowed_rows(&text[start..end]) {
                 picker.odd_row.get_or_insert((start, SWALLOWED_ROWS));
             }
-            picker.on_field(start, end, ends_row);
+            if ends_row && layout.is_data_only && picker.is_extra_row(end) {
+                picker.skip_row(end, spans_before_row);
+            } else {
+                picker.on_field(start, end, ends_row);
+            }
+            if ends_row {
+                spans_before_row = picker.spans.len();
+            }
             true
         });
     }
-    let odd_row = picker.odd_row;
+
+    let mut odd_row = picker.odd_row;
+    if !layout.is_data_only {
+        let extra_row = extra_rows::find_near_ends(text, layout);
+        odd_row = extra_row.into_iter().chain(odd_row).min_by_key(|(at, _)| *at);
+    }
 
     if layout.is_padded {
         trim(text, spans);
@@ -126,6 +140,18 @@ impl<'a> ColumnPicker<'a> {
             self.odd_row.get_or_insert((row_start, SHORT_ROW));
             self.spans.extend_from_slice(&[end as u32, end as u32]);
         }
+    }
+
+    /// Whether the current row, whose line feed is at `end`, holds no data.
+    fn is_extra_row(&self, end: usize) -> bool {
+        extra_rows::is_extra(self.text[self.row_start..end].trim_ascii_end(), self.layout)
+    }
+
+    /// Ends the current row at the line feed `end`, and keeps only the first `span_numbers`.
+    fn skip_row(&mut self, end: usize, span_numbers: usize) {
+        self.spans.truncate(span_numbers);
+        self.column = 0;
+        self.row_start = end + 1;
     }
 
     /// Records a row that is wider than the header, unless its extra fields are empty. Its last

@@ -8,6 +8,7 @@ mod records;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use serde_json::Value;
 use serde_json::value::RawValue;
 
 pub use self::path::EACH_ELEMENT;
@@ -15,6 +16,7 @@ use self::records::Records;
 pub(super) use self::records::{framing, last_end};
 use super::lines::excerpt;
 use crate::engine::count::block::{Block, Flaw, JsonFraming};
+use crate::engine::spelling::is_same_name;
 
 /// The key of a record that lacks the value.
 const NULL: &str = "null";
@@ -22,8 +24,13 @@ const NULL: &str = "null";
 const NO_ARRAY: &str = "the path has `[]` where this record has no array; such values were counted \
                         as `null`";
 
+/// In each block, this many records that lack the value are searched for another spelling of its
+/// name, unless they are longer than this.
+const SEARCHED_RECORDS_MAX: usize = 4;
+const SEARCHED_RECORD_BYTES_MAX: usize = 16 << 10;
+
 /// Appends the span of the value at `path` in each record of `block`. Returns the first record that
-/// has another value where the path expects an array.
+/// has another value where the path expects an array, or spells a name of the path differently.
 pub(super) fn find(
     block: &mut Block,
     path: &[String],
@@ -34,9 +41,12 @@ pub(super) fn find(
     // The keys that differ from their text, each with the index of its span.
     let mut rewritten = Vec::new();
     let mut suspect = None;
+    let mut searched_records = 0;
 
     for record in Records::new(text, framing) {
+        let mut has_gap = false;
         let mut add = |value: Option<&RawValue>| {
+            has_gap |= value.is_none();
             let key = value.map_or(Ok(Cow::Borrowed(NULL)), |value| key_of(value, framing))?;
             let start = key.as_ptr().addr().wrapping_sub(text.as_ptr().addr());
             if start < text.len() {
@@ -53,12 +63,38 @@ pub(super) fn find(
         if lacks_array {
             suspect.get_or_insert_with(|| Flaw { at: record.start, why: NO_ARRAY.to_owned() });
         }
+        if has_gap && searched_records < SEARCHED_RECORDS_MAX && suspect.is_none() {
+            searched_records += 1;
+            suspect =
+                misspelling(&text[record.clone()], path).map(|why| Flaw { at: record.start, why });
+        }
     }
 
     for (index, key) in rewritten {
         spans[index..index + 2].copy_from_slice(&block.add(key.as_bytes()));
     }
     Ok(suspect)
+}
+
+/// The warning about `record` if it lacks a name of `path`, but has another spelling of that name.
+fn misspelling(record: &[u8], path: &[String]) -> Option<String> {
+    if record.len() > SEARCHED_RECORD_BYTES_MAX {
+        return None;
+    }
+    let record: Value = serde_json::from_slice(record).ok()?;
+
+    let mut value = &record;
+    for step in path {
+        let members = value.as_object()?;
+        let Some(inner) = members.get(step) else {
+            let other = members.keys().find(|name| is_same_name(name, step))?;
+            return Some(format!(
+                "this record has the name {other:?} in place of {step:?}, and was counted as `null`"
+            ));
+        };
+        value = inner;
+    }
+    None
 }
 
 /// Whether a record of `block` has a value at `path`, even if that value is `null`.
@@ -81,10 +117,22 @@ pub(super) fn has_match(block: &Block, path: &[String]) -> bool {
 /// The error if no record has a value at `path`, or `None` if `block` has no records.
 pub(super) fn mismatch(block: &Block, path: &[String]) -> Option<String> {
     let record = &block.text()[Records::new(block.text(), block.layout.json).next()?];
+    let steps = path;
     let path = path.join(".");
 
     let names: BTreeMap<String, &RawValue> = serde_json::from_slice(record).unwrap_or_default();
-    let hint = if names.contains_key(&path) {
+    let has_value_inside = |value: &RawValue| {
+        let mut has_value = false;
+        let mut note = |found: Option<&RawValue>| {
+            has_value |= found.is_some();
+            Ok(())
+        };
+        path::follow(value, steps, &mut note).is_ok() && has_value
+    };
+
+    let hint = if let Some((outer, _)) = names.iter().find(|(_, value)| has_value_inside(value)) {
+        format!("try --json {outer}.{path}")
+    } else if names.contains_key(&path) {
         format!("a name with a dot or a bracket is written as `/{path}`")
     } else if names.is_empty() {
         format!("one record is `{}`", excerpt(record))

@@ -66,7 +66,7 @@ impl<'a> Records<'a> {
 
     fn next_line(&mut self) -> Option<Range<usize>> {
         loop {
-            let start = self.offset;
+            let start = self.offset + mark_bytes(&self.text[self.offset..]);
             let end = start + memchr::memchr(b'\n', &self.text[start..])?;
             self.offset = end + 1;
             if !self.text[start..end].trim_ascii().is_empty() {
@@ -81,6 +81,7 @@ impl<'a> Records<'a> {
                 (_, b' ' | b'\t' | b'\r' | b'\n' | b',') => {}
                 (JsonFraming::Elements { is_in_array: inside @ false }, b'[') => *inside = true,
                 (JsonFraming::Elements { is_in_array: inside @ true }, b']') => *inside = false,
+                _ if mark_bytes(&self.text[self.offset..]) > 0 => self.offset += BOM.len() - 1,
                 _ => break,
             }
             self.offset += 1;
@@ -98,6 +99,14 @@ impl Iterator for Records<'_> {
     fn next(&mut self) -> Option<Range<usize>> {
         if self.framing == JsonFraming::Lines { self.next_line() } else { self.next_value() }
     }
+}
+
+const BOM: &[u8] = "\u{feff}".as_bytes();
+
+/// The length of the byte-order mark that begins `text`, or 0. Files that were joined by `cat` bring
+/// their marks.
+fn mark_bytes(text: &[u8]) -> usize {
+    if text.starts_with(BOM) { BOM.len() } else { 0 }
 }
 
 /// The length of the value at the beginning of `text`, or `None` if the value is incomplete.

@@ -1,0 +1,118 @@
+//! Searches the keys of a result for signs that the user meant another count.
+//!
+//! The search looks at the different keys, not at the input, so it costs counting next to nothing.
+
+use std::io;
+
+use super::counts::{Counts, KeyRange, Run};
+use super::keys::Keys;
+use crate::engine::spelling::{Difference, KeySample};
+
+/// All keys are compared if no thread has found more than this many.
+const COMPARED_KEYS_MAX: usize = 50_000;
+
+/// A larger result is sampled in windows of this many keys.
+const WINDOW_KEYS: usize = 1000;
+
+impl Counts {
+    /// Warnings about keys that differ only in their spelling, about repeated headers and about
+    /// blank lines. `keys` is what was counted. Of more than 50,000 different keys, only a sample is
+    /// compared.
+    pub fn doubts(&self, keys: &Keys) -> io::Result<Vec<String>> {
+        use Difference::{Case, FinalDot, Form, Spaces};
+        // Capitals and full stops are ordinary in running text.
+        let differences: &[Difference] = match keys {
+            Keys::Words => &[Form],
+            Keys::Lines | Keys::Field { .. } => &[Form, Spaces, Case],
+            Keys::Csv { .. } | Keys::Json { .. } => &[Form, Spaces, FinalDot, Case],
+        };
+        let mut doubts = self.sample(differences)?.into_warnings();
+        doubts.extend(self.repeated_header()?);
+
+        let cause = match keys {
+            Keys::Lines => "blank lines",
+            Keys::Field { .. } => "lines in which the field is missing or blank",
+            // An empty cell is an ordinary value.
+            _ => return Ok(doubts),
+        };
+        let blanks = self.blank_keys()?;
+        if blanks > 0 {
+            doubts.push(format!(
+                "{cause} were counted ({blanks}); --skip-empty leaves them out, and --exact \
+                 confirms that they count"
+            ));
+        }
+        Ok(doubts)
+    }
+
+    fn sample(&self, differences: &'static [Difference]) -> io::Result<KeySample> {
+        let mut sample = KeySample::new(differences);
+        let is_small =
+            |run: &Run| matches!(run, Run::Memory(keys) if keys.len() <= COMPARED_KEYS_MAX);
+
+        if self.runs.iter().all(is_small) {
+            let sample_of = |range: &mut KeyRange| {
+                let mut sample = KeySample::new(differences);
+                while let Some((key, _)) = range.next()? {
+                    sample.add(key);
+                }
+                Ok(sample)
+            };
+            self.each_range(sample_of, |part| {
+                sample.append(part);
+                Ok(())
+            })?;
+            return Ok(sample);
+        }
+
+        // The keys that follow each spelling of one key are likely to be spellings of each other.
+        let mut bounds = self.bounds();
+        let middle = bounds.drain(bounds.len() / 2..).next().unwrap_or_default();
+        let middle = middle.trim_ascii_start();
+        let lower = middle.to_ascii_lowercase();
+        let upper = middle.to_ascii_uppercase();
+        let capitalized = upper.iter().take(1).chain(lower.iter().skip(1)).copied().collect();
+        for start in [middle.to_vec(), [b" ", middle].concat(), lower, upper, capitalized] {
+            self.each_in_window(&start, |key, _| sample.add(key))?;
+        }
+        Ok(sample)
+    }
+
+    /// The warning if the name of the counted column is among the keys.
+    fn repeated_header(&self) -> io::Result<Option<String>> {
+        for name in &self.column_names {
+            // Files that were joined by `cat` bring their byte-order marks.
+            for key in [name.clone(), ["\u{feff}".as_bytes(), name].concat()] {
+                let mut range = KeyRange::new(&self.runs, &key, None)?;
+                if let Some((_, count)) = range.next()?.filter(|(first, _)| *first == key) {
+                    return Ok(Some(format!(
+                        "the column's name, `{}`, is also among its values ({count}); --data-only \
+                         leaves out rows that repeat the header, and --exact confirms the value",
+                        String::from_utf8_lossy(name)
+                    )));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// How often keys of white space alone occur. They sort before all visible characters.
+    fn blank_keys(&self) -> io::Result<u64> {
+        let mut blanks = 0;
+        self.each_in_window(b"", |key, count| {
+            if key.trim_ascii().is_empty() {
+                blanks += count;
+            }
+        })?;
+        Ok(blanks)
+    }
+
+    fn each_in_window(&self, start: &[u8], mut take: impl FnMut(&[u8], u64)) -> io::Result<()> {
+        let mut range = KeyRange::new(&self.runs, start, None)?;
+        for _ in 0..WINDOW_KEYS {
+            let Some((key, count)) = range.next()? else { break };
+            take(key, count);
+        }
+        Ok(())
+    }
+}
