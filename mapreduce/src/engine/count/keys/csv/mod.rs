@@ -55,8 +55,11 @@ pub(super) fn find(block: &mut Block, spans: &mut Vec<u32>) -> Option<Flaw> {
     let text = block.text();
 
     let mut picker = ColumnPicker::new(text, layout, spans);
-    let on_field = |start, end, ends_row| picker.on_field(start, end, ends_row);
-    let mut ends = FieldEnds::new(layout.delimiter, on_field);
+    let mut ends = FieldEnds::new(
+        layout.delimiter,
+        #[inline(always)]
+        |start, end, ends_row| picker.on_field(start, end, ends_row),
+    );
     simd::scan(text, &mut ends);
 
     if ends.has_stray_quote || ends.may_have_swallowed_rows() || layout.is_data_only {
