@@ -17,9 +17,11 @@ use crate::job::message::{
 };
 use crate::job::transfer::Origin;
 
-/// The back-off after a round in which no coordinator led or accepted a connection. A process that
-/// does not listen yet cannot wake a worker, so the worker has to dial again.
-const BACKOFF: Duration = Duration::from_millis(20);
+/// The pause after a round in which no coordinator led or accepted a connection. A process that does
+/// not listen yet cannot wake a worker, so the worker has to dial again. The pause doubles with each
+/// such round.
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 /// The patience of the workers that run in a coordinator's own process.
 const LOCAL_PATIENCE: Duration = Duration::from_secs(30);
@@ -125,6 +127,7 @@ impl Coordinators {
     pub(super) fn ask(&self, request: &TaskRequest) -> Result<TaskReply, WorkError> {
         let mut last_heard = Instant::now();
         let mut index = *self.leader.lock();
+        let mut backoff = Backoff::default();
         loop {
             for _ in &self.connections {
                 let hint = match call(&*self.connections[index].end, NEXT, request) {
@@ -148,7 +151,7 @@ impl Coordinators {
                 return Err(self.all_gone(waited));
             }
             let mut leader = self.leader.lock();
-            if !self.leader_found.wait_for(&mut leader, BACKOFF).timed_out() {
+            if !self.leader_found.wait_for(&mut leader, backoff.next_pause()).timed_out() {
                 index = *leader;
             }
         }
@@ -172,6 +175,7 @@ fn dial(
     let mut options = EndOptions::peer(address, me, node_id);
     options.secret = secret.cloned();
     options.call_timeout = CALL_TIMEOUT;
+    options.backoff_max = BACKOFF_MAX;
     let end = Box::new(TcpEnd::connect(options)?);
     Ok(Connection { node_id, address: Some(address.to_owned()), end })
 }
@@ -187,12 +191,14 @@ fn describe(
     for address in addresses {
         let mut options = EndOptions::client(address);
         options.secret = secret.cloned();
-        options.backoff_max = BACKOFF;
-        candidates.push((options.clone(), TcpEnd::connect(options)?));
+        candidates.push(options);
     }
 
+    let mut backoff = Backoff::default();
     loop {
-        for (options, end) in &candidates {
+        // A new end dials at once, and holds a call back until the dial has ended.
+        let ends: io::Result<Vec<_>> = candidates.iter().cloned().map(TcpEnd::connect).collect();
+        for (options, end) in candidates.iter().zip(&ends?) {
             if let Some(description) = call(end, DESCRIBE, &REVISION) {
                 return Ok((options.address.clone(), description));
             }
@@ -200,13 +206,24 @@ fn describe(
         if began.elapsed() > patience {
             break;
         }
-        std::thread::sleep(BACKOFF);
+        std::thread::sleep(backoff.next_pause());
     }
 
     let waited = began.elapsed();
-    let reason = candidates.iter().find_map(|(options, _)| try_connect(options).err());
+    let reason = candidates.iter().find_map(|options| try_connect(options).err());
     let reason = reason.map(|reason| reason.to_string()).unwrap_or_default();
     Err(WorkError::CoordinatorsGone { addresses: addresses.join(", "), reason, waited })
+}
+
+/// The pauses between the rounds of a search for a coordinator.
+#[derive(Default)]
+struct Backoff(Duration);
+
+impl Backoff {
+    fn next_pause(&mut self) -> Duration {
+        self.0 = (2 * self.0).clamp(BACKOFF_MIN, BACKOFF_MAX);
+        self.0
+    }
 }
 
 /// Makes one call. Returns `None` if there is no reply, or none that can be decoded.
@@ -225,5 +242,17 @@ impl End for LocalEnd {
         if let Err(error) = self.0.handle_owned(method.name, args, done) {
             log::error!(target: "JOB", "{error}");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pause_between_rounds_doubles_up_to_half_a_second() {
+        let mut backoff = Backoff::default();
+        let pauses = [(); 7].map(|()| backoff.next_pause().as_millis());
+        assert_eq!(pauses, [20, 40, 80, 160, 320, 500, 500]);
     }
 }
