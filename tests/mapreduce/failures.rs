@@ -157,3 +157,25 @@ fn a_job_that_release_0_1_0_has_stopped_is_recognised() {
         assert_eq!(!remarks.contains("starts over"), is_same_job, "{remarks}");
     }
 }
+
+#[test]
+fn a_job_keeps_within_a_limit_on_address_space_or_names_it() {
+    let folder = Folder::new();
+    folder.write("in", &"oar\n".repeat(8));
+    let run = |kilobytes: u32, map: &str| {
+        let job = "mr run --reduce 'wc -l' --reducers 1 --workers 8 --task-bytes 1 in";
+        let script = format!(r#"ulimit -c 0; ulimit -v {kilobytes}; exec "$0" {job} --map "$1""#);
+        let mut shell = std::process::Command::new("/bin/sh");
+        shell.args(["-c", &script, env!("CARGO_BIN_EXE_oarlock"), map]).current_dir(folder.path());
+        let output = shell.output().unwrap();
+        let text = [output.stdout, output.stderr].concat();
+        (output.status.code(), String::from_utf8(text).unwrap())
+    };
+
+    let (code, text) = run(200_000, "head -c 4000000 /dev/zero | tr '\\0' x | fold -w 1000");
+    assert!(code == Some(0) && text.starts_with("32000\n"), "{code:?}: {text}");
+    let (code, text) = run(200_000, "head -c 300000000 /dev/zero");
+    assert!(code == Some(1) && text.contains("a higher `ulimit -v`"), "{code:?}: {text}");
+    let (code, text) = run(70_000, "cat");
+    assert!(code == Some(1) && text.contains("a job needs 64 MB"), "{code:?}: {text}");
+}

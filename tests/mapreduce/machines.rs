@@ -146,3 +146,27 @@ fn a_worker_gets_the_scripts_of_a_pipeline_and_its_messages_reach_the_job() {
     assert!(remarks.contains("says: careful"), "{remarks}");
     assert_eq!(folder.parts("out"), "oar\n");
 }
+
+#[test]
+fn a_worker_with_other_variables_is_noticed_and_can_be_sent_those_of_the_job() {
+    // Runs a job with `TAG=job`. Returns its output and its messages.
+    let run = |tag_of_worker: &str, args: &[&str]| {
+        let folder = Folder::new();
+        folder.write("in", "oar\n");
+        folder.script("tag.sh", "echo $TAG");
+        let address = format!("127.0.0.1:{}", free_ports(1)[0]);
+
+        let mut worker = worker(&folder, &address, &["--allow-commands"]);
+        let _worker = Running::start(worker.env("TAG", tag_of_worker));
+        let mut job = folder.command(&["run", "in", "--workers", "0", "--listen", &address]);
+        let output = job.args(args).env("TAG", "job").output().unwrap();
+        [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap())
+    };
+
+    let [output, said] = run("", &["--map", "echo $TAG"]);
+    assert!(output.is_empty() && said.contains("$TAG, which a worker lacks"), "{said}");
+    let [output, said] = run("own", &["--map", "./tag.sh"]);
+    assert!(output == "own\n" && said.contains("another value of $TAG"), "{said}");
+    let [output, said] = run("own", &["--map", "./tag.sh", "--env", "TAG"]);
+    assert!(output == "job\n" && !said.contains("TAG"), "{said}");
+}

@@ -74,6 +74,20 @@ fn no_row_of_a_large_table_is_lost_with_its_header() {
 }
 
 #[test]
+fn a_header_that_is_not_recognised_is_kept_or_the_cut_is_announced() {
+    let folder = Folder::new();
+    folder.write("list", &format!("name\n{}", format!("{}\n", "x".repeat(1000)).repeat(1500)));
+    folder.script("skip.sh", "sed 1d | cut -c1");
+    let job = |map| ["run", "--map", map, "--reduce", "wc -l", "list"];
+
+    assert_eq!(folder.output(&job("./skip.sh")), "1500\n");
+    let unknown = job("read -r _; cut -c1");
+    assert!(folder.remarks(&unknown).contains("list is cut into parts"));
+    assert_eq!(folder.remarks(&[&unknown[..], &["--split", "lines"]].concat()), "");
+    assert_eq!(folder.remarks(&job("cut -c1")), "");
+}
+
+#[test]
 fn many_small_files_share_processes_only_if_that_is_known_to_be_right_or_asked_for() {
     let folder = Folder::new();
     for number in 0..200 {

@@ -6,6 +6,11 @@ use std::path::Path;
 
 use rustix::process::{Resource, getrlimit};
 
+use super::simd;
+
+/// The address space that glibc reserves for the arena of a thread.
+const ARENA_BYTES: usize = 64 << 20;
+
 /// The bytes that this process may still take, or `None` if the system does not tell.
 pub fn available() -> Option<usize> {
     let free = kilobytes("/proc/meminfo", "MemAvailable:");
@@ -17,13 +22,23 @@ pub fn available() -> Option<usize> {
 
 /// The address space that the resource limits leave, if there is a limit. It counts memory that is
 /// only reserved, too, and an allocation beyond it aborts the process.
-pub(super) fn address_space() -> Option<usize> {
+pub(crate) fn address_space() -> Option<usize> {
     let left = |resource, status_field| {
         let limit = usize::try_from(getrlimit(resource).current?).ok()?;
         let used = kilobytes("/proc/self/status", status_field).unwrap_or(0);
         Some(limit.saturating_sub(used))
     };
     [left(Resource::As, "VmSize:"), left(Resource::Data, "VmData:")].into_iter().flatten().min()
+}
+
+/// Under a limit on address space, lets the arenas of `malloc` reserve an eighth of it at most.
+/// Threads then share arenas.
+pub(crate) fn limit_arenas() {
+    if let Some(space) = address_space() {
+        // The first arena is the program's heap, which reserves nothing.
+        let count = 1 + space / 8 / ARENA_BYTES;
+        simd::set_arenas_max(i32::try_from(count).unwrap_or(i32::MAX));
+    }
 }
 
 /// The least memory that any control group of the process, or any group above those, has left.

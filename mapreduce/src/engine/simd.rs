@@ -1,11 +1,11 @@
-//! SIMD scanning of text, prefetching, and huge pages for hash tables. All of the crate's `unsafe`
-//! code is here.
+//! SIMD scanning of text, prefetching, huge pages for hash tables, and a setting of `malloc`. All of
+//! the crate's `unsafe` code is here.
 //!
 //! A [`Scan`] is written once, in terms of [`Vectors`]. [`scan`] compiles it twice, with AVX2 and
 //! portably, and chooses between the two at run time. A test compares their results.
 #![expect(
     unsafe_code,
-    reason = "processor intrinsics and madvise; each block says why it is sound"
+    reason = "processor intrinsics, madvise and mallopt; each block says why it is sound"
 )]
 
 /// Classifies 64 bytes at once. Each result is a mask whose lowest bit stands for the first byte.
@@ -102,6 +102,14 @@ pub(super) fn in_huge_pages<T: Copy + Default>(count: usize) -> Vec<T> {
     }
     values.resize(count, T::default());
     values
+}
+
+/// Lets glibc's `malloc` create at most `count` arenas. Other C libraries have none.
+pub(super) fn set_arenas_max(count: i32) {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    // SAFETY: `mallopt` takes two numbers, and sets this one under the lock of the main arena.
+    let _ = unsafe { libc::mallopt(libc::M_ARENA_MAX, count) };
+    let _ = count;
 }
 
 /// Portable code that looks at one byte at a time, unless the compiler vectorizes it.

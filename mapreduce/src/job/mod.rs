@@ -10,6 +10,7 @@
 //! | `state`, `log` | that value as a state machine, and the Raft log that feeds it |
 //! | `coordinator` | the thread that answers workers, and the collection of the output |
 //! | `worker` | the threads that ask for tasks and run them |
+//! | `budget` | how those threads share the memory |
 //! | `programs` | map and reduce functions, written in Rust or as shell commands |
 //! | `message`, `transfer` | the messages between processes, and the copying of files |
 //! | `summary` | the counters and messages of a task |
@@ -18,6 +19,7 @@
 //! | `bars` | a job's attempts as the bars of a timeline |
 
 mod bars;
+mod budget;
 mod coordinator;
 mod folder;
 mod json_lines;
@@ -32,13 +34,14 @@ mod transfer;
 mod worker;
 
 pub use bars::{bars, detailed_bars};
+pub use budget::{TooLittleMemory, make_room};
 pub use json_lines::Intermediate;
 pub use log::{JobLog, LogError};
 pub use message::{Description, Recipe};
 pub use programs::{
     Application, Attached, CommandProgram, Commands, Emit, Failure, FieldRange, Index, Input,
-    KeyFormat, Mapped, Part, Program, Records, Streaming, TakeRecord, Values, files_used_by,
-    program, surroundings_of,
+    KeyFormat, Mapped, Part, Program, Records, Streaming, TakeRecord, Values, Variable,
+    files_used_by, program, surroundings_of,
 };
 pub use running::{JobError, JobOptions, Output, Reuse, RunningJob};
 pub use state::JobState;

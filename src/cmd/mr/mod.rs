@@ -37,6 +37,7 @@ enum MrCommand {
 
 pub(crate) fn run(args: Args) -> anyhow::Result<()> {
     if !matches!(args.subcommand, MrCommand::Count(_)) {
+        oarlock_mapreduce::job::make_room()?;
         start_logging();
     }
     match args.subcommand {

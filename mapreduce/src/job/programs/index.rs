@@ -14,8 +14,11 @@ use crate::engine::input::{Decoded, Encoding, Warning};
 use crate::engine::spelling::{Difference, KeySample, fold};
 use crate::job::summary::TaskSummary;
 
-/// A map task remembers this many words, so as not to emit them again. Then it starts afresh.
+/// A map task remembers this many words at most, so as not to emit them again. Then it starts afresh.
 const SEEN_WORDS_MAX: usize = 500_000;
+
+/// The memory that a remembered word takes while the set of them grows.
+const SEEN_WORD_BYTES: usize = 128;
 
 /// This many words of ASCII are searched for other spellings, and at least as many other words.
 const SAMPLED_WORDS: usize = 50_000;
@@ -48,7 +51,7 @@ impl Index {
 impl Application for Index {
     fn map(&self, input: &mut Input<'_>, emit: &mut Emit<'_>) -> io::Result<()> {
         let file = input.name().as_os_str().as_bytes().to_vec();
-        let mut words = NewWords::default();
+        let mut words = NewWords::new(SEEN_WORDS_MAX);
         let mut line = Vec::new();
 
         while input.read_until(b'\n', &mut line)? > 0 {
@@ -156,7 +159,7 @@ impl DecodingIndex {
     ) -> Result<(), Failure> {
         let file = part.name.as_os_str().as_bytes();
         let mut text = Decoded::open(part.piece, self.encoding)?;
-        let mut words = NewWords::default();
+        let mut words = NewWords::new(SEEN_WORDS_MAX.min(out.budget.sort_bytes / SEEN_WORD_BYTES));
         let mut buffer = Vec::new();
         let mut filled = 0;
 
@@ -202,13 +205,17 @@ impl DecodingIndex {
 }
 
 /// Finds the words of a file that have not occurred in it lately.
-#[derive(Default)]
 struct NewWords {
+    seen_max: usize,
     seen: HashSet<Box<[u8]>>,
     edges: Vec<u32>,
 }
 
 impl NewWords {
+    fn new(seen_max: usize) -> Self {
+        Self { seen_max, seen: HashSet::new(), edges: Vec::new() }
+    }
+
     fn each(
         &mut self,
         text: &[u8],
@@ -220,7 +227,7 @@ impl NewWords {
             if self.seen.contains(word) {
                 continue;
             }
-            if self.seen.len() == SEEN_WORDS_MAX {
+            if self.seen.len() == self.seen_max {
                 self.seen.clear();
             }
             self.seen.insert(word.into());

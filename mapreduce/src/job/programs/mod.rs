@@ -11,7 +11,7 @@ mod program;
 
 pub use application::{Application, Emit, Input, Values, program};
 pub use commands::{
-    Attached, CommandProgram, Commands, FieldRange, KeyFormat, Streaming, files_used_by,
+    Attached, CommandProgram, Commands, FieldRange, KeyFormat, Streaming, Variable, files_used_by,
     surroundings_of,
 };
 pub use index::Index;

@@ -7,6 +7,7 @@ use std::path::Path;
 use crate::engine;
 use crate::engine::input::{Piece, Text};
 use crate::engine::runs::{Merge, RunReader, Sorter};
+use crate::job::budget::TaskBudget;
 use crate::job::summary::TaskSummary;
 
 /// The code that the tasks of a job run.
@@ -130,11 +131,17 @@ pub struct Mapped {
     map: u32,
     /// The number of records so far.
     pub(in crate::job) records: u64,
+    pub(in crate::job) budget: TaskBudget,
 }
 
 impl Mapped {
-    pub(in crate::job) fn new(map: u32, sorter: Sorter, partitions: u32) -> Self {
-        Self { sorter, partitions, map, records: 0 }
+    pub(in crate::job) fn new(
+        map: u32,
+        sorter: Sorter,
+        partitions: u32,
+        budget: TaskBudget,
+    ) -> Self {
+        Self { sorter, partitions, map, records: 0, budget }
     }
 
     /// Adds a record. It goes to the reduce task whose number is `hash` modulo the number of

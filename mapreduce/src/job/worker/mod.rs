@@ -17,6 +17,7 @@ use std::time::Duration;
 use oarlock_rpc::Service;
 use oarlock_rpc::tcp::{Identity, Secret, ServerOptions, TcpServer};
 
+use super::budget::TaskBudget;
 use super::folder::Folder;
 use super::message::{Description, Inputs, Report, TaskReply, TaskRequest};
 use super::programs::Program;
@@ -144,15 +145,20 @@ impl WorkerPool {
         Ok(Self { runner, address })
     }
 
-    /// Starts `count` worker threads, or as many as the system allows, and waits until all of them
-    /// have ended.
+    /// Starts `count` worker threads, or as many as the memory and the system allow, and waits
+    /// until all of them have ended.
     pub(super) fn run(self, count: usize) -> Result<End, WorkError> {
+        let (fitting, budget) = TaskBudget::for_workers(count);
+        if fitting < count {
+            log::warn!(target: "JOB", "only {fitting} of {count} workers run: memory is short");
+        }
+
         let pool = Arc::new(self);
         let mut threads = Vec::new();
-        for slot in 0..count.max(1) as u32 {
+        for slot in 0..fitting as u32 {
             let pool = Arc::clone(&pool);
             let thread = thread::Builder::new().name(format!("job-worker-{slot}"));
-            match thread.spawn(move || pool.run_worker(slot)) {
+            match thread.spawn(move || pool.run_worker(slot, budget)) {
                 Ok(thread) => threads.push(thread),
                 Err(error) if threads.is_empty() => return Err(error.into()),
                 Err(error) => {
@@ -169,7 +175,7 @@ impl WorkerPool {
     }
 
     /// The body of one worker thread. Each request carries the report on the previous task.
-    fn run_worker(&self, slot: u32) -> Result<End, WorkError> {
+    fn run_worker(&self, slot: u32, budget: TaskBudget) -> Result<End, WorkError> {
         let mut request = TaskRequest {
             worker: WorkerId { process: self.runner.process, slot },
             name: host_name(),
@@ -179,7 +185,7 @@ impl WorkerPool {
         loop {
             request.report = match self.runner.coordinators.ask(&request)? {
                 TaskReply::Work(assignment) => {
-                    let result = self.runner.run(&assignment);
+                    let result = self.runner.run(&assignment, budget);
                     Some(Report { task: assignment.task, attempt: assignment.attempt, result })
                 }
                 TaskReply::Leave(end) => {

@@ -10,6 +10,7 @@ use tempfile::{NamedTempFile, TempPath};
 use super::coordinators::Coordinators;
 use crate::engine::input::{Piece, Split};
 use crate::engine::runs::{Merge, RunReader, RunWriter, Sorter};
+use crate::job::budget::TaskBudget;
 use crate::job::folder::{FileName, Folder, PartialFile};
 use crate::job::json_lines::{self, Intermediate};
 use crate::job::message::{Assignment, AttemptResult, FileStamp, MapOutput, TaskInput};
@@ -17,9 +18,6 @@ use crate::job::programs::{Failure, Mapped, Part, Program, Records};
 use crate::job::rules::TaskId;
 use crate::job::summary::TaskSummary;
 use crate::job::transfer::{FetchError, Fetcher, FileRange, Origin};
-
-/// The memory that a map task fills with records before it spills them to a file.
-const SORT_BYTES: usize = 64 << 20;
 
 /// The merge fan-in. A reduce task with more input files merges them in two passes.
 const MERGE_FAN_IN: usize = 256;
@@ -57,11 +55,11 @@ impl<E: Into<Failure>> From<E> for AttemptError {
 
 impl TaskRunner {
     /// Makes the attempt that a coordinator has assigned.
-    pub(super) fn run(&self, assignment: &Assignment) -> AttemptResult {
+    pub(super) fn run(&self, assignment: &Assignment, budget: TaskBudget) -> AttemptResult {
         let mut summary = TaskSummary::default();
         let result = match (assignment.task, &assignment.input) {
             (TaskId::Map(map), TaskInput::Split(split, stamps)) => {
-                self.map(map, assignment, split, stamps, &mut summary)
+                self.map(map, assignment, split, stamps, budget, &mut summary)
             }
             (TaskId::Reduce(reduce), TaskInput::MapOutputs(outputs)) => {
                 self.reduce(reduce, assignment, outputs, &mut summary)
@@ -93,6 +91,7 @@ impl TaskRunner {
         assignment: &Assignment,
         split: &Split,
         stamps: &[FileStamp],
+        budget: TaskBudget,
         summary: &mut TaskSummary,
     ) -> Result<(), AttemptError> {
         let &Assignment { attempt, is_last_try, .. } = assignment;
@@ -105,8 +104,8 @@ impl TaskRunner {
             .map(|(piece, local)| Part { name: &piece.path, piece: &local.piece, is_last_try })
             .collect();
 
-        let sorter = Sorter::new(self.folder.path(), SORT_BYTES);
-        let mut mapped = Mapped::new(map, sorter, self.reduces);
+        let sorter = Sorter::new(self.folder.path(), budget.sort_bytes);
+        let mut mapped = Mapped::new(map, sorter, self.reduces, budget);
         self.program.map_task(&parts, &mut mapped, summary)?;
         summary.records = mapped.records;
 

@@ -14,8 +14,8 @@ use std::sync::Arc;
 use anyhow::{Context as _, anyhow, ensure};
 use oarlock_mapreduce::engine::input::{self, Split};
 use oarlock_mapreduce::job::{
-    CommandProgram, Commands, Failure, FieldRange, KeyFormat, Recipe, Streaming, files_used_by,
-    surroundings_of,
+    CommandProgram, Commands, Failure, FieldRange, KeyFormat, Recipe, Streaming, Variable,
+    files_used_by, surroundings_of,
 };
 
 use super::inputs;
@@ -81,8 +81,21 @@ pub(crate) struct Args {
     /// resume once it has changed. Files that a command names need no --file.
     #[arg(long = "file", value_name = "FILE")]
     extra_files: Vec<PathBuf>,
+    /// An environment variable that the commands get, also on other machines. Without a value, it
+    /// has the one that it has here. May be given several times.
+    #[arg(long = "env", value_name = "NAME[=VALUE]", value_parser = parse_variable)]
+    environment: Vec<(String, String)>,
     #[command(flatten)]
     job: JobArgs,
+}
+
+fn parse_variable(text: &str) -> Result<(String, String), String> {
+    let (name, value) = text.split_once('=').map_or((text, None), |(name, it)| (name, Some(it)));
+    if name.is_empty() {
+        return Err("expected NAME or NAME=VALUE".to_owned());
+    }
+    let own_value = || std::env::var(name).map_err(|error| format!("{error}; give {name}=VALUE"));
+    Ok((name.to_owned(), value.map_or_else(own_value, |value| Ok(value.to_owned()))?))
 }
 
 fn parse_separator(text: &str) -> Result<u8, &'static str> {
@@ -152,7 +165,11 @@ impl Args {
 
     fn plan(&self, input: &JobInput, here: &Path) -> anyhow::Result<PlannedJob> {
         let (map_files, reduce_files) = self.files_of_phases(here);
-        let surroundings = |command: &String| surroundings_of(command, here);
+        let surroundings = |command: &String| {
+            let given = self.environment.iter().cloned();
+            let given = given.map(|(name, value)| (format!("${name}"), value.into_bytes()));
+            surroundings_of(command, here).into_iter().chain(given)
+        };
         let map_settings = (&self.map, &self.combine, self.reducers, self.keys(), self.split);
         let map = Phase::new(&map_settings, map_files)
             .with_surroundings(self.combine.iter().chain([&self.map]).flat_map(surroundings));
@@ -164,18 +181,21 @@ impl Args {
             SplitMode::Auto => split::may_share_processes(input, &self.commands(), here),
             SplitMode::Files | SplitMode::Header => false,
         };
-        let splits = input.spread(&split::plan(input, self.split)?, !shares_processes);
+        let splits = split::plan(input, self.split, &self.commands(), here)?;
+        let splits = input.spread(&splits, !shares_processes);
 
         let mut streaming = Streaming::new(self.commands());
         streaming.keys = self.keys();
         streaming.is_map_only = self.reducers == 0;
         streaming.shares_processes = shares_processes;
+        streaming.environment.clone_from(&self.environment);
         if self.split == SplitMode::Header {
             streaming.headers = split::headers(&splits)?;
         }
 
         let program = CommandProgram::streaming(streaming.clone(), here);
         if self.job.has_helpers() {
+            streaming.variables = self.variables_for_helpers(&streaming, here);
             streaming.commands = self.commands_for_helpers(here)?;
         }
         let identity = Identity {
@@ -197,7 +217,10 @@ impl Args {
         here: &Path,
     ) -> anyhow::Result<Option<PlannedJob>> {
         let &StoppedJob::Numbered(number) = stopped else { return Ok(None) };
-        if self.keys() != KeyFormat::default() || self.split != SplitMode::Auto {
+        if self.keys() != KeyFormat::default()
+            || self.split != SplitMode::Auto
+            || !self.environment.is_empty()
+        {
             return Ok(None);
         }
         let recognised =
@@ -240,6 +263,25 @@ impl Args {
             }
         }
         (map, reduce)
+    }
+
+    /// The variables that workers on other machines compare with their own.
+    fn variables_for_helpers(&self, streaming: &Streaming, here: &Path) -> Vec<Variable> {
+        let variables = streaming.used_variables(here);
+        if !self.job.has_peers() {
+            return variables;
+        }
+
+        // Several coordinators must have the same recipe, so the recipe cannot hold their values.
+        for Variable { name, .. } in
+            variables.iter().filter(|it| std::env::var_os(&it.name).is_some())
+        {
+            output::remark(format!(
+                "each machine runs the commands with its own value of ${name}; with --env {name} \
+                 at each coordinator, all must have the same"
+            ));
+        }
+        Vec::new()
     }
 
     /// The commands with the files that workers on other machines need.

@@ -2,8 +2,9 @@
 //!
 //! Cutting a large file lets all workers share it, and joining small files saves a process for
 //! each. Both change the result of a command that treats a file's first line specially, or that
-//! asks for the file's name. So by default a table is not cut, and small files are joined only
-//! for a command that is known to treat each line by itself.
+//! asks for the file's name. So by default a file is not cut if it is a table or the command
+//! expects a header, and small files are joined only for a command that is known to treat each line
+//! by itself.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, Read as _};
@@ -24,6 +25,24 @@ const SMALL_FILE_BYTES: u64 = 64 << 10;
 
 const TABLE_EXTENSIONS: [&str; 4] = ["csv", "tsv", "tab", "psv"];
 const TABLE_DELIMITERS: [char; 4] = [',', '\t', ';', '|'];
+
+/// The ways in which `tail`, `sed`, `awk` and Python read or skip a header, without blanks and quotes.
+const HEADER_IDIOMS: [&str; 14] = [
+    "tail-n+2",
+    "tail+2",
+    "--lines=+2",
+    "sed1d",
+    "sed-e1d",
+    "2,$p",
+    "NR>1",
+    "NR>=2",
+    "NR==1",
+    "NR!=1",
+    "DictReader(sys.stdin",
+    "read_csv(sys.stdin",
+    "next(sys.stdin",
+    "next(reader",
+];
 
 /// Whether a file is a table is judged from this many bytes and rows at its start.
 const HEAD_BYTES: u64 = 64 << 10;
@@ -46,34 +65,26 @@ pub(super) enum SplitMode {
     Header,
 }
 
-/// Divides the input into splits of about equal bytes, and says where a table is concerned.
-pub(super) fn plan(input: &JobInput, mode: SplitMode) -> anyhow::Result<Vec<Split>> {
+/// Divides the input into splits of about equal bytes, and says where a header may be concerned.
+/// The `commands` run in `here`.
+pub(super) fn plan(
+    input: &JobInput,
+    mode: SplitMode,
+    commands: &Commands,
+    here: &Path,
+) -> anyhow::Result<Vec<Split>> {
     let task_bytes = input.task_bytes();
-    let is_large = |file: &InputFile| {
+    let is_large = |file: &&InputFile| {
         file.packing == Compression::Plain && file.bytes.is_some_and(|bytes| bytes > task_bytes)
     };
-    let large = input.files.iter().filter(|file| is_large(file));
+    let large: Vec<_> = input.files.iter().filter(is_large).collect();
 
-    let mut whole: BTreeSet<&Path> = match mode {
-        SplitMode::Auto => large.filter(|file| is_table(file)).map(|file| &*file.path).collect(),
-        SplitMode::Files => large.map(|file| &*file.path).collect(),
-        SplitMode::Lines | SplitMode::Header => BTreeSet::new(),
+    let whole = match mode {
+        SplitMode::Auto if !large.is_empty() => whole_by_default(&large, input, commands, here),
+        SplitMode::Files => large,
+        _ => Vec::new(),
     };
-    if let (SplitMode::Auto, Some(table)) = (mode, whole.first()) {
-        let table = table.display();
-        let choices = "--split header gives each task the header, --split lines only the first";
-        if input.requested_task_bytes.is_some() {
-            output::remark(format!(
-                "{table} looks like a table, and --task-bytes cuts it: its later tasks get no header; \
-                 {choices}"
-            ));
-            whole.clear();
-        } else {
-            output::remark(format!(
-                "{table} looks like a table, so one task reads all of it; to use all workers, {choices}"
-            ));
-        }
-    }
+    let whole: BTreeSet<&Path> = whole.iter().map(|file| &*file.path).collect();
 
     let stays_whole = |file: &InputFile| whole.contains(&*file.path);
     let mut splits = Vec::new();
@@ -82,6 +93,58 @@ pub(super) fn plan(input: &JobInput, mode: SplitMode) -> anyhow::Result<Vec<Spli
         splits.extend(input::plan(files, bytes)?);
     }
     Ok(splits)
+}
+
+/// The `large` files that are not cut although `--split` is not given. No rule finds every header,
+/// so the user is also told if a file is cut.
+fn whole_by_default<'a>(
+    large: &[&'a InputFile],
+    input: &JobInput,
+    commands: &Commands,
+    here: &Path,
+) -> Vec<&'a InputFile> {
+    const CHOICES: &str = "--split header gives each task the header, --split lines only the first";
+
+    let expects_header = commands.map_sources(here).iter().any(|source| expects_header(source));
+    let (tables, others): (Vec<_>, Vec<_>) =
+        large.iter().copied().partition(|file| expects_header || is_table(file));
+    let is_cut_on_request = input.requested_task_bytes.is_some();
+
+    if let Some(table) = tables.first() {
+        let table = table.path.display();
+        let finding = if expects_header {
+            format!("the map command seems to expect a header in {table}")
+        } else {
+            format!("{table} looks like a table")
+        };
+        output::remark(if is_cut_on_request {
+            format!("{finding}, and --task-bytes cuts it: its later tasks get no header; {CHOICES}")
+        } else {
+            format!("{finding}, so one task reads all of it; to use all workers, {CHOICES}")
+        });
+    }
+
+    if let Some(other) = others.first()
+        && !is_cut_on_request
+        && !commands.maps_each_line_alone(here)
+    {
+        output::remark(format!(
+            "{} is cut into parts, each for a map process of its own; if the map command reads or \
+             skips a header, give --split header, and if not, --split lines confirms the cut",
+            other.path.display()
+        ));
+    }
+    if is_cut_on_request { Vec::new() } else { tables }
+}
+
+/// Whether `source`, a command or a script, has a usual way to read or skip a header.
+fn expects_header(source: &str) -> bool {
+    let dense: String =
+        source.chars().filter(|c| !c.is_whitespace() && !"'\"".contains(*c)).collect();
+    // `NR>1` is an idiom, and `NR>100` is not.
+    HEADER_IDIOMS.iter().any(|idiom| {
+        dense.split(idiom).skip(1).any(|rest| !rest.starts_with(|c: char| c.is_ascii_digit()))
+    })
 }
 
 /// The path and the first line of each file that `splits` cut.
@@ -137,8 +200,10 @@ fn has_header(text: &str) -> bool {
                 && fields().zip(&names).all(|(field, name)| field != *name)
         };
         // Some columns may be named by years, or not at all.
-        let has_names =
-            names.len() >= 2 && names.iter().copied().filter(is_name).count() * 2 >= names.len();
+        let is_year = |name: &&&str| matches!(name.trim_matches('"').parse(), Ok(1800..2200));
+        let years = names.iter().filter(is_year).count();
+        let named = names.iter().copied().filter(is_name).count();
+        let has_names = names.len() >= 2 && named > 0 && (named + years) * 2 >= names.len();
         has_names
             && !first.starts_with(['{', '['])
             && rows.iter().filter(is_row).count() * 10 > rows.len() * 9
@@ -187,9 +252,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_usual_ways_to_skip_a_header_are_known() {
+        for source in ["tail -n +2 | cut -f1", "sed '1d'", "awk 'FNR > 1'", "next( sys.stdin )"] {
+            assert!(expects_header(source), "{source}");
+        }
+        for source in ["tail -n 2", "sed 11d", "awk 'NR > 100'", "next(groups)"] {
+            assert!(!expects_header(source), "{source}");
+        }
+    }
+
+    #[test]
     fn a_header_is_told_from_logs_prose_and_json() {
-        for text in ["city,size\nOslo,7\nRome,9\n", "country;2020\nNO;5\n", "\"a\"\t\"b\"\nx\ty\n"]
-        {
+        for text in [
+            "city,size\nOslo,7\nRome,9\n",
+            "Customer Name;2023;2024\nEve;5;6\n",
+            "\"a\"\t\"b\"\nx\ty\n",
+        ] {
             assert!(has_header(text), "{text}");
         }
         for text in [

@@ -58,6 +58,21 @@ pub struct Streaming {
     /// The header lines of input files, each with the bytes of its file's path. A map process that
     /// reads a later part of such a file gets the header first.
     pub headers: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The names and values of environment variables that the commands get on every machine.
+    pub environment: Vec<(String, String)>,
+    /// Other variables that the commands use. Each worker compares them with its own.
+    pub variables: Vec<Variable>,
+}
+
+/// An environment variable as the job has it. Its value is not sent, because it may be a secret.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Variable {
+    /// Its name.
+    pub name: String,
+    /// A checksum of the value, too short to reveal it. `None` if the variable is unset or empty.
+    pub(super) checksum: Option<u16>,
+    /// Whether a command has `$NAME`, and no value of its own for the variable.
+    pub(super) is_required: bool,
 }
 
 impl Streaming {

@@ -146,6 +146,20 @@ pub fn files_used_by(command: &str, folder: &Path) -> BTreeSet<PathBuf> {
     used
 }
 
+impl Commands {
+    /// The text of the map command, and of the scripts that it uses in `folder`.
+    pub fn map_sources(&self, folder: &Path) -> Vec<String> {
+        sources_of(&self.map, folder)
+    }
+}
+
+/// The text of `command`, and of the scripts that it uses.
+pub(super) fn sources_of(command: &str, folder: &Path) -> Vec<String> {
+    let files = files_used_by(command, folder);
+    let scripts = files.iter().filter_map(|file| read_script(&folder.join(file)));
+    scripts.chain([command.to_owned()]).collect()
+}
+
 /// The words of `command`. If it cannot be parsed, it counts as one word that is not literal.
 fn words_of(command: &str) -> Vec<Word> {
     let whole = || vec![Word { span: 0..command.len(), literal: None }];

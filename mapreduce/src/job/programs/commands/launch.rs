@@ -39,6 +39,8 @@ pub(super) struct Launcher {
     pub(super) text: String,
     /// The command's working directory.
     folder: PathBuf,
+    /// Variables that the command gets, beside those of this process.
+    environment: Vec<(String, String)>,
     executable: Executable,
     judge: Judge,
 }
@@ -51,7 +53,7 @@ enum Executable {
 }
 
 impl Launcher {
-    pub(super) fn new(text: &str, folder: &Path) -> Self {
+    pub(super) fn new(text: &str, folder: &Path, environment: &[(String, String)]) -> Self {
         let path = folder.join(text);
         let (judge, executable) = if path.is_file() {
             (Judge::default(), Executable::File(std::path::absolute(&path).unwrap_or(path)))
@@ -59,7 +61,13 @@ impl Launcher {
             let (judge, wrapped) = Judge::of_shell_command(text);
             (judge, Executable::Shell(wrapped))
         };
-        Self { text: text.to_owned(), folder: folder.to_owned(), executable, judge }
+        Self {
+            text: text.to_owned(),
+            folder: folder.to_owned(),
+            environment: environment.to_vec(),
+            executable,
+            judge,
+        }
     }
 
     /// Runs the command on the input that `feed` writes, and lets `take` read its output.
@@ -107,6 +115,7 @@ impl Launcher {
                 shell
             }
         };
+        command.envs(self.environment.iter().map(|(name, value)| (name, value)));
         if let Some(input_file) = input_file {
             command.envs(INPUT_FILE_VARIABLES.map(|variable| (variable, input_file)));
         }

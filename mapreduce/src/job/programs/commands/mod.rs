@@ -14,6 +14,7 @@
 //! | `check` | finds commands that cannot run, before the job begins |
 //! | `files` | finds the files that commands use |
 //! | `expansions` | finds the values of the variables and patterns in a command |
+//! | `variables` | tells whether a worker has the job's values of those variables |
 //! | `linewise` | recognises map commands that treat each line by itself |
 
 mod blame;
@@ -29,9 +30,10 @@ mod process_groups;
 mod program;
 mod shell;
 mod stderr;
+mod variables;
 mod verdict;
 
-pub use definition::{Attached, Commands, Streaming};
+pub use definition::{Attached, Commands, Streaming, Variable};
 pub use expansions::surroundings_of;
 pub use files::files_used_by;
 pub use keys::{FieldRange, KeyFormat};

@@ -1,7 +1,7 @@
 //! [`CommandProgram`]: runs the commands of each task, and converts between lines and records.
 
 use std::fs::{self, Permissions};
-use std::io::{self, BufRead as _, BufReader, BufWriter, Read, Write};
+use std::io::{self, BufRead as _, BufReader, BufWriter, Read, Seek as _, Write};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,6 +15,7 @@ use super::launch::{Launcher, PIPE_BYTES, RunError};
 use super::process_groups::ProcessGroups;
 use super::stderr::Stderr;
 use super::verdict::CommandFailure;
+use crate::engine::runs::{RunReader, Sorter};
 use crate::job::programs::program::{Failure, Mapped, Part, Program, Records, TakeRecord};
 use crate::job::summary::TaskSummary;
 
@@ -26,6 +27,9 @@ const SAMPLED_LINES: u64 = 100;
 
 /// The reducers that treat a line as a whole, and so need no tab in it.
 const WHOLE_LINE_REDUCERS: [&str; 4] = ["uniq", "cat", "wc", "sort"];
+
+/// A combiner's lines are sorted in this much memory, and through temporary files beyond it.
+const COMBINED_BYTES: usize = 4 << 20;
 
 /// Writes the complete input of a command, as often as it is called.
 type Replay<'a> = dyn Fn(&mut dyn Write) -> io::Result<()> + Sync + 'a;
@@ -46,7 +50,7 @@ impl CommandProgram {
     /// `folder`, which holds the files that they need.
     pub fn streaming(job: Streaming, folder: impl Into<PathBuf>) -> Self {
         let folder = folder.into();
-        let launcher = |text: &String| Launcher::new(text, &folder);
+        let launcher = |text: &String| Launcher::new(text, &folder, &job.environment);
         let has_sort_key = job.is_map_only || !job.keys.sort_by.is_empty();
         Self {
             layout: if has_sort_key {
@@ -104,7 +108,7 @@ impl CommandProgram {
         let mut sample = BlankKeySample::default();
         let mut has_separator = false;
         let take = |output: &mut dyn Read| {
-            for_each_line(output, |line| {
+            for_each_line(output, out.budget.line_bytes_max, |line| {
                 if self.job.is_map_only {
                     return out.add_in_input_order(line);
                 }
@@ -224,6 +228,7 @@ impl Program for CommandProgram {
         out: &mut Mapped,
         summary: &mut TaskSummary,
     ) -> Result<(), Failure> {
+        self.job.check_variables(summary)?;
         let parts_per_process = if self.job.shares_processes { parts.len().max(1) } else { 1 };
         let mut processes = parts.chunks(parts_per_process);
         processes.try_for_each(|parts| self.map_in_one_process(parts, out, summary))
@@ -238,13 +243,12 @@ impl Program for CommandProgram {
         let Some(command) = &self.combine else { return Ok(()) };
         let Some(mut feed) = self.lines_of(records)? else { return Ok(()) };
 
-        let mut combined = Vec::new();
+        let mut combined = Sorter::new(&std::env::temp_dir(), COMBINED_BYTES);
         let mut scratch = Vec::new();
         let take = |output: &mut dyn Read| {
-            for_each_line(output, |line| {
+            for_each_line(output, usize::MAX, |line| {
                 let (key, value) = self.layout.record(&self.job.keys, line, &mut scratch);
-                combined.push((key.to_vec(), value.to_vec()));
-                Ok(())
+                combined.add(0, key, value)
             })
         };
         let run = command.run(&self.groups, None, &mut feed, take);
@@ -252,8 +256,14 @@ impl Program for CommandProgram {
         record_stderr(command, stderr, summary);
 
         // A combiner need not write its lines in order.
-        combined.sort_unstable();
-        Ok(combined.iter().try_for_each(|(key, value)| out(key, value))?)
+        for mut run in combined.finish(1, |_| Ok(tempfile::spooled_tempfile(COMBINED_BYTES)))? {
+            run.rewind()?;
+            let mut records = RunReader::new(run);
+            while records.advance()? {
+                out(records.key(), records.value())?;
+            }
+        }
+        Ok(())
     }
 
     fn reduce_task(
@@ -263,6 +273,7 @@ impl Program for CommandProgram {
         out: &mut dyn Write,
         summary: &mut TaskSummary,
     ) -> Result<(), Failure> {
+        self.job.check_variables(summary)?;
         // As in `madoop`, a partition without lines gets no process. Many reducers would write a
         // line for a key that does not exist.
         let Some(mut feed) = self.lines_of(records)? else { return Ok(()) };
@@ -376,14 +387,23 @@ fn describe(command: &Launcher, error: RunError, place: &str) -> Failure {
     Failure(format!("`{}` failed ({status}) at {place}\n{messages}{hint}", command.text))
 }
 
-/// Calls `f` with each line of `output`, without its line end.
+/// Calls `f` with each line of `output`, without its line end. A line of more than `bytes_max` is
+/// an error.
 fn for_each_line(
     output: &mut dyn Read,
+    bytes_max: usize,
     mut f: impl FnMut(&[u8]) -> io::Result<()>,
 ) -> io::Result<()> {
     let mut output = BufReader::with_capacity(PIPE_BYTES, output);
     let mut line = Vec::new();
-    while output.read_until(b'\n', &mut line)? > 0 {
+    while output.by_ref().take(bytes_max as u64).read_until(b'\n', &mut line)? > 0 {
+        if line.len() == bytes_max && !line.ends_with(b"\n") {
+            return Err(io::Error::other(format!(
+                "the command wrote a line of more than {} MB; fewer --workers or a higher \
+                 `ulimit -v` let it through",
+                bytes_max >> 20
+            )));
+        }
         f(line.strip_suffix(b"\n").unwrap_or(&line))?;
         line.clear();
     }
