@@ -7,7 +7,7 @@
 //! | `program` | runs the commands of each task, and turns their lines into records |
 //! | `feed` | writes the input of a map process |
 //! | `keys` | the key of a line, its reduce task and its place in the sort order |
-//! | `launch`, `process_groups` | runs one command, and ends it with the job |
+//! | `launch` | runs one command, and ends it with the job |
 //! | `stderr`, `verdict` | reads counters and exit codes, and decides whether a command failed |
 //! | `blame` | finds the input line at which a command fails |
 //! | `shell` | parses a command into pipelines and words |
@@ -26,7 +26,6 @@ mod files;
 mod keys;
 mod launch;
 mod linewise;
-mod process_groups;
 mod program;
 mod shell;
 mod stderr;

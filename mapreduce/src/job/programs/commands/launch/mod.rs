@@ -1,12 +1,14 @@
 //! Runs one command as a process: feeds its standard input, reads its output, and judges its end.
 
+mod process_groups;
+
 use std::io::{self, BufWriter, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{ChildStdin, Command, Stdio};
 use std::thread::{self, ScopedJoinHandle};
 
+pub(super) use self::process_groups::ProcessGroups;
 use super::check::check_program_file;
-use super::process_groups::ProcessGroups;
 use super::stderr::Stderr;
 use super::verdict::{CommandFailure, Judge};
 

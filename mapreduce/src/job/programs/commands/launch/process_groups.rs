@@ -21,7 +21,7 @@ const WATCHDOG_SCRIPT: &str = r#"
 
 /// The process groups of the commands that are running.
 #[derive(Default)]
-pub(super) struct ProcessGroups(Mutex<State>);
+pub(in super::super) struct ProcessGroups(Mutex<State>);
 
 #[derive(Default)]
 struct State {
@@ -59,7 +59,7 @@ impl ProcessGroups {
     }
 
     /// Kills all running commands, and refuses to start more.
-    pub(super) fn stop(&self) {
+    pub(in super::super) fn stop(&self) {
         let mut state = self.0.lock();
         state.is_stopped = true;
         for id in std::mem::take(&mut state.running) {
