@@ -221,8 +221,12 @@ fn links_are_followed_once_and_skipped_names_are_recorded() {
 #[test]
 fn many_small_files_are_planned_in_linear_time() {
     let file = InputFile { path: "f".into(), bytes: Some(5), packing: Compression::Plain };
-    let files = vec![file; 200_000];
-    assert_eq!(plan(&files, 1 << 20).unwrap().len(), 1);
+    let files = vec![file; 300_000];
+
+    // Linear time is some milliseconds here, and quadratic time most of a minute.
+    let began = std::time::Instant::now();
+    assert_eq!(plan(&files, 2 << 20).unwrap().len(), 1);
+    assert!(began.elapsed().as_secs() < 10, "{:?}", began.elapsed());
 }
 
 #[test]
