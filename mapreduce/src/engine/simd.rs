@@ -1,5 +1,5 @@
-//! SIMD scanning of text, prefetching, huge pages for hash tables, and a setting of `malloc`. All of
-//! the crate's `unsafe` code is here.
+//! SIMD scanning of text, prefetching, huge pages for hash tables, and a setting of `malloc`. All
+//! of the crate's `unsafe` code is here.
 //!
 //! A [`Scan`] is written once, in terms of [`Vectors`]. [`scan`] compiles it twice, with AVX2 and
 //! portably, and chooses between the two at run time. A test compares their results.

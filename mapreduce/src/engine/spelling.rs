@@ -23,7 +23,8 @@ const EXAMPLES_MAX: usize = 3;
 #[non_exhaustive]
 pub enum Difference {
     /// The Unicode form: composed or decomposed accents, full-width letters, ligatures, curly
-    /// quotes, no-break spaces and invisible characters. Ignoring it gives the composed, plain form.
+    /// quotes, no-break spaces and invisible characters. Ignoring it gives the composed, plain
+    /// form.
     Form,
     /// White space around a key, and repeated blanks inside it.
     Spaces,

@@ -48,7 +48,8 @@ pub(super) struct TaskBudget {
 }
 
 impl TaskBudget {
-    /// Returns how many of `wanted` workers fit into the memory, and the budget of each one's tasks.
+    /// Returns how many of `wanted` workers fit into the memory, and the budget of each one's
+    /// tasks.
     pub(super) fn for_workers(wanted: usize) -> (usize, Self) {
         Self::within(memory::available().unwrap_or(usize::MAX), memory::address_space(), wanted)
     }

@@ -16,8 +16,8 @@ const WINDOW_KEYS: usize = 1000;
 
 impl Counts {
     /// Warnings about keys that differ only in their spelling, about repeated headers and about
-    /// blank lines. `keys` is what was counted. Of more than 50,000 different keys, only a sample is
-    /// compared.
+    /// blank lines. `keys` is what was counted. Of more than 50,000 different keys, only a sample
+    /// is compared.
     pub fn doubts(&self, keys: &Keys) -> io::Result<Vec<String>> {
         use Difference::{Case, FinalDot, Form, Spaces};
         // Capitals and full stops are ordinary in running text.

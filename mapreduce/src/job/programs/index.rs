@@ -14,7 +14,8 @@ use crate::engine::input::{Decoded, Encoding, Warning};
 use crate::engine::spelling::{Difference, KeySample, fold};
 use crate::job::summary::TaskSummary;
 
-/// A map task remembers this many words at most, so as not to emit them again. Then it starts afresh.
+/// A map task remembers this many words at most, so as not to emit them again. Then it starts
+/// afresh.
 const SEEN_WORDS_MAX: usize = 500_000;
 
 /// The memory that a remembered word takes while the set of them grows.

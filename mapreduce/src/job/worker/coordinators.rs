@@ -17,9 +17,9 @@ use crate::job::message::{
 };
 use crate::job::transfer::Origin;
 
-/// The pause after a round in which no coordinator led or accepted a connection. A process that does
-/// not listen yet cannot wake a worker, so the worker has to dial again. The pause doubles with each
-/// such round.
+/// The pause after a round in which no coordinator led or accepted a connection. A process that
+/// does not listen yet cannot wake a worker, so the worker has to dial again. The pause doubles
+/// with each such round.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 

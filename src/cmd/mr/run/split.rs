@@ -26,7 +26,8 @@ const SMALL_FILE_BYTES: u64 = 64 << 10;
 const TABLE_EXTENSIONS: [&str; 4] = ["csv", "tsv", "tab", "psv"];
 const TABLE_DELIMITERS: [char; 4] = [',', '\t', ';', '|'];
 
-/// The ways in which `tail`, `sed`, `awk` and Python read or skip a header, without blanks and quotes.
+/// The ways in which `tail`, `sed`, `awk` and Python read or skip a header, without blanks and
+/// quotes.
 const HEADER_IDIOMS: [&str; 14] = [
     "tail-n+2",
     "tail+2",
@@ -202,8 +203,8 @@ fn has_header(text: &str) -> bool {
         // Some columns may be named by years, or not at all.
         let is_year = |name: &&&str| matches!(name.trim_matches('"').parse(), Ok(1800..2200));
         let years = names.iter().filter(is_year).count();
-        let named = names.iter().copied().filter(is_name).count();
-        let has_names = names.len() >= 2 && named > 0 && (named + years) * 2 >= names.len();
+        let words = names.iter().copied().filter(is_name).count();
+        let has_names = names.len() >= 2 && words > 0 && (words + years) * 2 >= names.len();
         has_names
             && !first.starts_with(['{', '['])
             && rows.iter().filter(is_row).count() * 10 > rows.len() * 9

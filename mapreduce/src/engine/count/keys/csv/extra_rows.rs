@@ -1,5 +1,5 @@
-//! Recognises the rows of a table that hold no data: totals, ruled lines, comments, repeated headers, and a
-//! second row of the header.
+//! Recognises the rows of a table that hold no data: totals, ruled lines, comments, repeated
+//! headers, and a second row of the header.
 //!
 //! Each of them could also be data, so they are counted with a warning unless the user asks for the
 //! data only.

@@ -46,7 +46,8 @@ pub(super) fn last_end(text: &[u8], layout: CsvLayout) -> Option<usize> {
 }
 
 /// Appends the span of the counted column in each row of `block`. Returns the first row that is
-/// wider than the header, too short to have the column, or seems to lack a quote or to hold no data.
+/// wider than the header, too short to have the column, or seems to lack a quote or to hold no
+/// data.
 ///
 /// Blank lines are no rows. Nor are lines of delimiters alone, which is how spreadsheets save an
 /// empty row.

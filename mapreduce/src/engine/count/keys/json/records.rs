@@ -103,8 +103,8 @@ impl Iterator for Records<'_> {
 
 const BOM: &[u8] = "\u{feff}".as_bytes();
 
-/// The length of the byte-order mark that begins `text`, or 0. Files that were joined by `cat` bring
-/// their marks.
+/// The length of the byte-order mark that begins `text`, or 0. Files that were joined by `cat`
+/// bring their marks.
 fn mark_bytes(text: &[u8]) -> usize {
     if text.starts_with(BOM) { BOM.len() } else { 0 }
 }
