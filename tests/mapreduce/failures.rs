@@ -176,6 +176,8 @@ fn a_job_keeps_within_a_limit_on_address_space_or_names_it() {
     assert!(code == Some(0) && text.starts_with("32000\n"), "{code:?}: {text}");
     let (code, text) = run(200_000, "head -c 300000000 /dev/zero");
     assert!(code == Some(1) && text.contains("a higher `ulimit -v`"), "{code:?}: {text}");
+    // All workers fit only if the threads' arenas leave them the address space.
+    assert_eq!(run(420_000, "cat"), (Some(0), "8\n".to_owned()));
     let (code, text) = run(70_000, "cat");
     assert!(code == Some(1) && text.contains("a job needs 64 MB"), "{code:?}: {text}");
 }

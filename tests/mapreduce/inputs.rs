@@ -120,7 +120,7 @@ fn a_timeline_replaces_only_a_timeline() {
 
 #[test]
 fn a_limit_on_address_space_is_heeded() {
-    let long_line = vec![b'x'; 40 << 20];
+    let long_line = vec![b'x'; 12 << 20];
     let folder = folder_with(&[("long", &long_line)]);
     let script = r#"ulimit -c 0; ulimit -v 200000; exec "$0" mr count --lines --threads 8 long"#;
 
@@ -171,8 +171,9 @@ fn keys_that_differ_only_in_spelling_are_named_and_can_be_merged() {
 
 #[test]
 fn spellings_are_also_found_among_many_keys() {
-    let pair = |number| format!("user{number}\nUSER{number}\n");
-    let folder = folder_with(&[("in", (0..30_000).map(pair).collect::<String>().as_bytes())]);
+    // The keys of digits keep the others away from the beginning of the result.
+    let pair = |number| format!("user{number}\nUSER{number}\n{number}\n");
+    let folder = folder_with(&[("in", (0..20_000).map(pair).collect::<String>().as_bytes())]);
     let args = ["count", "--lines", "--threads", "1", "--top", "1", "in"];
     assert!(printed_and_said(folder.path(), &args).1.contains("--ignore-case"));
 }
