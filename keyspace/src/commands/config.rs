@@ -4,7 +4,6 @@
 use crate::commands::error::quoted;
 use crate::commands::prelude::*;
 use crate::glob::Pattern;
-use crate::level::Level;
 use crate::operation::PATTERN_BYTES_MAX;
 use crate::settings::SETTINGS;
 

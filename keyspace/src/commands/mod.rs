@@ -7,7 +7,7 @@
 //! code in the same files.
 //!
 //! Every peer runs a command's function, and runs it again when it replays its log. So the function
-//! must be deterministic, and what a released command replies, writes and costs must not change.
+//! must be deterministic, and what it replies, writes and costs changes only with a level.
 #![expect(clippy::unnecessary_wraps, reason = "all commands have one signature, and some may fail")]
 
 mod args;

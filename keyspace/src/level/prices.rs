@@ -69,29 +69,31 @@ pub(crate) struct Call {
     pub(crate) answer_bytes: usize,
 }
 
-/// One step pays for so many bytes of each kind of loop.
-const COPIED_BYTES_PER_STEP: usize = 24;
-const SEARCHED_BYTES_PER_STEP: usize = 12;
-const COMBINED_BYTES_PER_STEP: usize = 10;
-const CHECKSUMMED_BYTES_PER_STEP: usize = 5;
-const DECODED_BYTES_PER_STEP: usize = 8;
+/// One step pays for so many bytes of each kind of loop. Filling new memory takes page faults.
+const COPIED_BYTES_PER_STEP: usize = 96;
+const FILLED_BYTES_PER_STEP: usize = 32;
+const SEARCHED_BYTES_PER_STEP: usize = 32;
+const CHECKSUMMED_BYTES_PER_STEP: usize = 24;
+const DECODED_BYTES_PER_STEP: usize = 12;
 
-const LCS_CELLS_PER_STEP: usize = 8;
-const COMPARISONS_PER_STEP: usize = 8;
+const LCS_CELLS_PER_STEP: usize = 10;
+const COMPARISONS_PER_STEP: usize = 6;
 
 /// A write may change three records: that of the key, and those of its old and its new deadline.
-const WRITE_STEPS: usize = 50;
+const WRITE_STEPS: usize = 70;
 
 /// The memory of these records, besides the key and the value.
 const RECORD_BYTES: usize = 128;
 
+const EXPIRE_STEPS: usize = 60;
+const REPLY_ITEM_STEPS: usize = 8;
 const BEGIN_SCAN_STEPS: usize = 100;
 const SCAN_KEY_STEPS: usize = 5;
 const FLUSH_STEPS: usize = 10;
 const FLOAT_STEPS: usize = 200;
 
 /// Parsing and printing take time in the square of the number of digits.
-const SQUARED_DIGITS_PER_STEP: usize = 64;
+const SQUARED_DIGITS_PER_STEP: usize = 512;
 
 /// A range in a class, such as `[a-z]`, sets the bits of up to 256 bytes.
 const STEPS_PER_PATTERN_BYTE: usize = 5;
@@ -102,20 +104,20 @@ const PREPAID_STEPS: usize = 80;
 /// The prices of the highest level.
 pub(super) fn cost_of(work: Work) -> Cost {
     let time = |steps| Cost { steps, bytes: 0 };
-    let memory = |bytes| Cost { steps: bytes / COPIED_BYTES_PER_STEP, bytes };
+    let memory = |steps, bytes| Cost { steps: steps + bytes / FILLED_BYTES_PER_STEP, bytes };
     match work {
-        Work::Write { len } => {
-            Cost { steps: WRITE_STEPS + len / COPIED_BYTES_PER_STEP, bytes: RECORD_BYTES + len }
-        }
-        Work::Edit { copied, padded } => memory(copied + padded),
-        Work::Expire { copied, .. } => memory(copied),
-        Work::Reply { len } | Work::Duplicate { len } | Work::Compare { len } => {
+        Work::Write { len } => Cost { bytes: RECORD_BYTES + len, ..memory(WRITE_STEPS, len) },
+        Work::Edit { copied, padded } => memory(0, copied + padded),
+        Work::Expire { copied, .. } => memory(EXPIRE_STEPS, copied),
+        Work::Reply { len } => time(REPLY_ITEM_STEPS + len / COPIED_BYTES_PER_STEP),
+        Work::Duplicate { len } | Work::CombineBits { len } | Work::Compare { len } => {
             time(len / COPIED_BYTES_PER_STEP)
         }
         Work::SearchBits { range_len, .. } => time(range_len / SEARCHED_BYTES_PER_STEP),
-        Work::CombineBits { len } => time(len / COMBINED_BYTES_PER_STEP),
         Work::CompareAll { cells } => time(cells / LCS_CELLS_PER_STEP),
-        Work::AddFloats { digits } => time(FLOAT_STEPS + digits * digits / SQUARED_DIGITS_PER_STEP),
+        Work::AddFloats { digits } => {
+            time(FLOAT_STEPS + digits + digits * digits / SQUARED_DIGITS_PER_STEP)
+        }
         Work::Dump { len } => time(len / CHECKSUMMED_BYTES_PER_STEP),
         Work::Decode { len_max } => time(len_max / DECODED_BYTES_PER_STEP),
         Work::Restore { .. } => Cost::default(),

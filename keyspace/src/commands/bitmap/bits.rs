@@ -1,6 +1,5 @@
 //! The commands that read, write, count, find and combine the bits of strings.
 
-use std::iter;
 use std::ops::Range;
 
 use crate::commands::prelude::*;
@@ -110,8 +109,7 @@ fn bitcount(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let bits = charge_search(&mut context.data, value_len, bits)?;
 
     let value = context.data.get_or_empty(key);
-    let ones = byte_masks(bits).map(|(index, mask)| (value[index] & mask).count_ones());
-    Ok(Reply::integer(ones.sum::<u32>()))
+    Ok(Reply::integer(count_ones(value, bits)))
 }
 
 /// `BITPOS key bit [first [last [BYTE | BIT]]]`
@@ -132,10 +130,7 @@ fn bitpos(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let Some(value) = context.data.get(key) else {
         return Ok(if seeks_one { NOT_FOUND } else { Reply::Integer(0) });
     };
-    let found = byte_masks(bits.clone()).find_map(|(index, mask)| {
-        let hits = mask & if seeks_one { value[index] } else { !value[index] };
-        (hits != 0).then(|| 8 * index + hits.leading_zeros() as usize)
-    });
+    let found = find_bit(value, bits.clone(), seeks_one);
 
     // If the client names no last position, the value counts as followed by zeros.
     let has_last = args.rest().len() >= 2;
@@ -151,11 +146,13 @@ fn bitop(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let operator = args.take()?.to_ascii_uppercase();
     let destination = args.take()?;
     let sources = args.rest();
-    let (initial, combine): (u8, fn(u8, u8) -> u8) = match operator.as_slice() {
-        b"AND" => (0xff, |result, source| result & source),
-        b"OR" => (0, |result, source| result | source),
-        b"XOR" => (0, |result, source| result ^ source),
-        b"NOT" if sources.len() == 1 => (0, |_, source| !source),
+    let (initial, combine): (u8, Combine) = match operator.as_slice() {
+        b"AND" => (0xff, |result, source| combine_bytes(result, source, |old, new| old & new)),
+        b"OR" => (0, |result, source| combine_bytes(result, source, |old, new| old | new)),
+        b"XOR" => (0, |result, source| combine_bytes(result, source, |old, new| old ^ new)),
+        b"NOT" if sources.len() == 1 => {
+            (0, |result, source| combine_bytes(result, source, |_, new| !new))
+        }
         b"NOT" => {
             return Err(CommandError::new("BITOP NOT must be called with a single source key."));
         }
@@ -168,10 +165,7 @@ fn bitop(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     data.budget.charge(Work::CombineBits { len: len.saturating_mul(sources.len()) })?;
     let mut result = vec![initial; len];
     for key in sources {
-        let padded = data.get_or_empty(key).iter().chain(iter::repeat(&0));
-        for (byte, source) in result.iter_mut().zip(padded) {
-            *byte = combine(*byte, *source);
-        }
+        combine(&mut result, data.get_or_empty(key));
     }
 
     if result.is_empty() {
@@ -180,6 +174,20 @@ fn bitop(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         data.put(destination, &result, None)?;
     }
     Ok(Reply::integer(len))
+}
+
+/// Combines the result of `BITOP` so far with one more source.
+type Combine = fn(&mut [u8], &[u8]);
+
+/// Combines each byte of `result` with that of `source`, which counts as padded with zeros.
+fn combine_bytes(result: &mut [u8], source: &[u8], operator: impl Fn(u8, u8) -> u8) {
+    let (overlapping, padded) = result.split_at_mut(source.len());
+    for (old, new) in overlapping.iter_mut().zip(source) {
+        *old = operator(*old, *new);
+    }
+    for old in padded {
+        *old = operator(*old, 0);
+    }
 }
 
 /// Parses an offset that counts in units of `unit_bits`, and returns it in bits.
@@ -217,13 +225,32 @@ fn charge_search(
     bits
 }
 
-/// The index of each byte that overlaps `bits`, with a mask of the overlapping bits.
-fn byte_masks(bits: Range<usize>) -> impl Iterator<Item = (usize, u8)> {
-    (bits.start / 8..bits.end.div_ceil(8)).map(move |index| {
-        let bits_before_range = bits.start.saturating_sub(8 * index);
-        let bits_behind_range = (8 * index + 8).saturating_sub(bits.end);
-        (index, (0xff >> bits_before_range) & (0xff << bits_behind_range))
-    })
+/// Splits `bits` into the bits before its first whole byte, its whole bytes, and the bits after them.
+fn split_at_bytes(bits: Range<usize>) -> (Range<usize>, Range<usize>, Range<usize>) {
+    let start = bits.start.next_multiple_of(8).min(bits.end);
+    let end = (bits.end / 8 * 8).max(start);
+    (bits.start..start, start / 8..end / 8, end..bits.end)
+}
+
+/// How many of `bits` are 1.
+fn count_ones(value: &[u8], bits: Range<usize>) -> usize {
+    let (before, bytes, after) = split_at_bytes(bits);
+    let (words, rest) = value[bytes].as_chunks();
+
+    let in_words: u32 = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones()).sum();
+    let in_rest: u32 = rest.iter().map(|byte| byte.count_ones()).sum();
+    let at_ends = before.chain(after).filter(|offset| bit_at(value, *offset)).count();
+    (in_words + in_rest) as usize + at_ends
+}
+
+/// The offset of the first of `bits` that is `wanted`.
+fn find_bit(value: &[u8], bits: Range<usize>, wanted: bool) -> Option<usize> {
+    let (before, bytes, after) = split_at_bytes(bits);
+    let without_bit = if wanted { 0 } else { u8::MAX };
+    let skipped = value[bytes.clone()].iter().take_while(|byte| **byte == without_bit).count();
+
+    let from_first_hit = before.end + 8 * skipped..after.end;
+    before.chain(from_first_hit).find(|offset| bit_at(value, *offset) == wanted)
 }
 
 /// The bit at `offset`. Bits after the end of the value are 0.

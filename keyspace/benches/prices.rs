@@ -1,0 +1,205 @@
+//! Compares the price of each command with its true cost.
+//!
+//! A script repeats one command until it has used up its steps. The table shows the processor time
+//! for each step. A price is right at 20 ns, and too low above that.
+//!
+//! `cargo bench -p oarlock-keyspace --features scripts [-- PART_OF_A_COMMAND]`
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use oarlock_keyspace::commands::{DATA_COMMANDS, Group};
+use oarlock_keyspace::encoding::Input;
+use oarlock_keyspace::tree::section;
+use oarlock_keyspace::{Answer, Database, Keyspace, Level, Op, Protocol, execute, snapshot};
+use oarlock_storage::{Snapshot, SnapshotMeta};
+
+/// The steps of each script.
+const STEPS: u32 = 3_000_000;
+
+/// So many keys `k:1`, `k:2` and so on have short values, and a deadline.
+const SHORT_KEYS: u32 = 200_000;
+
+/// Fills the other keys and databases.
+const FILL: &str = "
+    local function set(key, value) redis.call('set', key, value) end
+    set('big', ('1'):rep(4e6)) set('zeros', ('\\0'):rep(4e6)) set('empty', '')
+    set('a', ('ab'):rep(1000)) set('b', ('ba'):rep(1000)) set('one', 'x') set('long', ('x'):rep(2e6))
+    set('huge', '1e4900') set('tiny', '1e-4900') set('digits', '0.' .. ('3'):rep(5000))
+    redis.call('select', 1) for n = 1, 20 do set(('a'):rep(6e4) .. n, 1) end
+    redis.call('select', 2) for n = 1, 5000 do set(n, 1) end";
+
+/// The names that a case may use. `k` is another short key in each round, and `many` are 200 keys.
+const PRELUDE: &str = "
+    local call, long_key, many, n = redis.pcall, ('k'):rep(6e4), {}, 0
+    local function fill() for i = 1, 200 do n = n % 200000 + 1 many[i] = 'k:' .. n end return unpack(many) end
+    local fields = {} for i = 1, 200 do for _, word in ipairs{'incrby', 'i64', '3', '1'} do
+        fields[#fields + 1] = word end end
+    local classes, stars = ('[\\1-\\255]'):rep(200), '*' .. ('a'):rep(50) .. 'b'
+    local payload = call('dump', 'a')";
+
+/// One round of each script. The first word is the command.
+const CASES: &[&str] = &[
+    "call('append', k, 'x')",
+    "call('append', 'big', '')",
+    "call('bitcount', 'big')",
+    "call('bitfield', k, unpack(fields))",
+    "call('bitfield', 'big', 'incrby', 'i64', '3', '1')",
+    "call('bitfield_ro', k, 'get', 'i64', '3')",
+    "call('bitop', 'xor', 'out', 'big', 'zeros')",
+    "call('bitop', 'and', 'out', 'long', 'one', 'one', 'one', 'one', 'one', 'one')",
+    "call('bitop', 'or', 'out', fill())",
+    "call('bitpos', 'zeros', '1')",
+    "call('copy', k, 'out', 'replace')",
+    "call('copy', 'big', 'out', 'replace')",
+    "call('dbsize')",
+    "call('decr', k)",
+    "call('decrby', k, '2')",
+    "call('del', fill())",
+    "call('delex', k, 'ifeq', '1')",
+    "call('delifeq', k, '1')",
+    "call('dump', 'big')",
+    "call('exists', fill())",
+    "call('expire', k, '500')",
+    "call('expire', 'big', '500')",
+    "call('set', long_key, '1') call('expire', long_key, '500', 'lt')",
+    "call('expireat', k, '9000000000')",
+    "call('expiretime', k)",
+    "call('flushall')",
+    "call('flushdb')",
+    "call('get', k)",
+    "call('get', 'big')",
+    "call('getbit', 'big', '7')",
+    "call('getdel', k)",
+    "call('getex', k, 'ex', '500')",
+    "call('getex', 'big', 'ex', '0')",
+    "call('getrange', 'big', '1', '-1')",
+    "call('getset', k, '2')",
+    "call('incr', k)",
+    "call('incr', 'big')",
+    "call('incrby', k, '2')",
+    "call('incrbyfloat', k, '0.1')",
+    "call('incrbyfloat', 'big', '1')",
+    "call('incrbyfloat', 'huge', '1')",
+    "call('incrbyfloat', k, '1e-4900')",
+    "call('incrbyfloat', k, call('get', 'digits'))",
+    "call('incrbyfloat', k, '1e300')",
+    "call('keys', 'nothing*')",
+    "call('keys', '*')",
+    "call('select', '1') call('keys', stars)",
+    "call('lcs', 'a', 'b', 'idx')",
+    "call('lcs', 'long', 'one')",
+    "call('lcs', 'big', 'empty')",
+    "call('mget', fill())",
+    "call('move', k, '3')",
+    "call('mset', fill())",
+    "call('msetnx', k .. 'x', '1')",
+    "call('object', 'encoding', 'big')",
+    "call('persist', k)",
+    "call('pexpire', k, '500000')",
+    "call('pexpireat', k, '9000000000000')",
+    "call('pexpiretime', k)",
+    "call('psetex', k, '500000', '1')",
+    "call('pttl', k)",
+    "call('randomkey')",
+    "call('select', '1') call('randomkey')",
+    "call('rename', k, k .. 'x')",
+    "call('rename', 'big', 'out') call('rename', 'out', 'big')",
+    "call('renamenx', k, k .. 'x')",
+    "call('restore', k, '0', payload, 'replace')",
+    "call('restore', 'out', '0', call('dump', 'big'), 'replace')",
+    "call('scan', round * 1e9, 'match', 'mine:*')",
+    "call('scan', '0', 'match', classes, 'count', '1')",
+    "call('set', k, '2', 'ex', '500', 'get')",
+    "call('setbit', 'big', '9', round % 2)",
+    "call('setbit', k, '32000000', '1')",
+    "call('setex', k, '500', '1')",
+    "call('setnx', k .. 'x', '1')",
+    "call('setrange', 'big', '9', 'x')",
+    "call('strlen', 'big')",
+    "call('substr', k, '0', '-1')",
+    "call('swapdb', '2', '3')",
+    "call('swapdb', '4', '5')",
+    "call('time')",
+    "call('touch', k)",
+    "call('ttl', k)",
+    "call('type', k)",
+    "call('unlink', k)",
+];
+
+fn main() {
+    let callable = DATA_COMMANDS.rows().iter().filter(|row| {
+        row.group != Group::Scripting && !row.is_subcommand() && row.name != "config"
+    });
+    for command in callable {
+        let call = format!("call('{}'", command.name);
+        assert!(CASES.iter().any(|case| case.contains(&call)), "{} has no case", command.name);
+    }
+
+    // `cargo test` runs a bench without this flag, and only the check above is a test.
+    if !std::env::args().any(|argument| argument == "--bench") {
+        return;
+    }
+
+    let filter = std::env::args().skip(1).find(|argument| !argument.starts_with('-'));
+    let saved = filled_snapshot();
+    println!("ns a step  what the script repeats");
+    for case in CASES.iter().filter(|case| filter.as_ref().is_none_or(|part| case.contains(part))) {
+        let mut keyspace = open(&saved);
+        let source = format!(
+            "{PRELUDE} for round = 1, 1e9 do local k = 'k:' .. round % {SHORT_KEYS} {case} end"
+        );
+
+        let began = processor_time();
+        let answer = run(&mut keyspace, &["eval", &source, "0"]);
+        let took = processor_time().saturating_sub(began);
+        match answer {
+            Answer::Reply(reply) if reply.starts_with(b"-ERR the script exceeded its limit") => {
+                println!("{:>9}  {case}", (took / STEPS).as_nanos());
+            }
+            other => println!("{:>9}  {case} ended after {took:.0?}: {other:?}", "-"),
+        }
+    }
+}
+
+fn run(keyspace: &mut Keyspace, words: &[&str]) -> Answer {
+    let words = words.iter().map(|word| (*word).into()).collect();
+    let op: Op = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
+    execute(Database::writing(keyspace, 1, None), &[op])[0].clone()
+}
+
+/// The keys of all cases, in a snapshot.
+fn filled_snapshot() -> Snapshot {
+    let mut keyspace = Keyspace::default();
+    keyspace.raise_level(Level::HIGHEST);
+    for number in 0..=SHORT_KEYS {
+        run(
+            &mut keyspace,
+            &["set", &format!("k:{number}"), "1", "ex", &(1000 + number).to_string()],
+        );
+    }
+    assert_eq!(run(&mut keyspace, &["eval", FILL, "0"]), Answer::Reply("$-1\r\n".into()));
+    let answer = run(&mut keyspace, &["config", "set", "script-max-steps", &STEPS.to_string()]);
+    assert_eq!(answer, Answer::Reply("+OK\r\n".into()));
+
+    let mut bytes = Vec::new();
+    keyspace.write_head(&mut bytes);
+    let head_len = bytes.len();
+    section::write(&mut bytes, head_len, 0, keyspace.records()).expect("memory takes every write");
+    Snapshot::new(SnapshotMeta::default(), Arc::new(bytes))
+}
+
+fn open(saved: &Snapshot) -> Keyspace {
+    let sections = snapshot::sections_of(saved).expect("the snapshot is whole");
+    let first = sections[0][0].clone();
+    Keyspace::open(Level::HIGHEST, sections, &mut Input(first.head())).expect("its head is whole")
+}
+
+/// The processor time of this thread, which other programs on the machine hardly change.
+fn processor_time() -> Duration {
+    // The kernel brings the figure up to date when the thread yields.
+    std::thread::yield_now();
+    let figures = std::fs::read_to_string("/proc/thread-self/schedstat").expect("this is Linux");
+    let nanos = figures.split(' ').next().and_then(|nanos| nanos.parse().ok());
+    Duration::from_nanos(nanos.expect("the first figure is a number"))
+}
