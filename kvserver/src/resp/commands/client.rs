@@ -195,7 +195,10 @@ fn setinfo(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 
 /// Checks a name for `CLIENT LIST`, which separates its fields by spaces and its clients by lines.
 fn parse_name(name: &[u8], subject: &str) -> CommandResult<String> {
-    if name.len() > NAME_BYTES_MAX || !name.iter().all(u8::is_ascii_graphic) {
+    if name.len() > NAME_BYTES_MAX {
+        return Err(CommandError::new(format!("{subject} cannot exceed {NAME_BYTES_MAX} bytes")));
+    }
+    if !name.iter().all(u8::is_ascii_graphic) {
         let message = format!("{subject} cannot contain spaces, newlines or special characters.");
         return Err(CommandError::new(message));
     }

@@ -346,7 +346,10 @@ fn write_replies(
                 writer.answer(answer);
             }
             Queued::Local(id, _) if local_reply_bytes > LOCAL_REPLY_BYTES_MAX => {
-                let error = CommandError::Store(OpError::AnswerTooLarge);
+                let error = CommandError::new(format!(
+                    "the replies about the node would exceed {LOCAL_REPLY_BYTES_MAX} bytes; \
+                     ask outside MULTI"
+                ));
                 stats.count_call(id, Duration::ZERO, Some(error.code()));
                 writer.error(error);
             }

@@ -247,7 +247,7 @@ fn a_transaction_too_large_is_not_executed() {
 fn replies_of_local_commands_are_bounded() {
     let mut client = TestClient::new();
     let replies = client.send_lines(&format!("MULTI\n{}EXEC\nPING", "COMMAND\n".repeat(20_000)));
-    assert!(replies.ends_with("ask for less at a time\r\n+PONG\r\n"), "{}", replies.len());
+    assert!(replies.ends_with("ask outside MULTI\r\n+PONG\r\n"), "{}", replies.len());
     assert!(replies.len() < 3 * ANSWER_BYTES_MAX, "{}", replies.len());
 
     let many = "get ".repeat(1000);

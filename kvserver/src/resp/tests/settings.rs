@@ -133,6 +133,12 @@ fn settings_and_the_counted_size_hold_in_a_replay() {
 }
 
 #[test]
+fn a_name_that_is_too_long_is_told_its_limit() {
+    let name = "n".repeat(257);
+    client().check_dialogue(&format!("CLIENT SETNAME {name} => cannot exceed 256 bytes"));
+}
+
+#[test]
 fn restore_takes_the_dump_of_the_longest_value() {
     let mut client = client();
     client.check_dialogue(&format!(
