@@ -5,7 +5,7 @@
 //! `{err = 'ERR ...'}` or `{double = 0.5}`.
 
 use crate::context::Reply;
-use crate::number::{self, EXACT_DIGITS, PRINT_STEPS};
+use crate::number::PRINT_STEPS;
 use crate::vm::meter::BYTES_SCANNED_PER_STEP;
 use crate::vm::stack::{Item, Result, Stack};
 
@@ -138,7 +138,7 @@ impl ReplyBuilder<'_, '_> {
             _ => 0,
         };
         self.reply_bytes += VALUE_BYTES + len;
-        self.lua.meter().check_memory(self.reply_bytes)?;
+        self.lua.check_buffer(self.reply_bytes)?;
         self.lua.spend(VALUE_STEPS + len / BYTES_SCANNED_PER_STEP)?;
 
         // This also drops the fields that were pushed to examine a table.
@@ -162,7 +162,7 @@ impl ReplyBuilder<'_, '_> {
         }
         if let Item::Number(number) = self.field(table, "double")? {
             self.lua.spend(PRINT_STEPS)?;
-            return Ok(Some(Reply::Double(number::print(number, EXACT_DIGITS))));
+            return Ok(Some(Reply::Double((self.lua.rules().numbers.reply_text)(number))));
         }
         if let Item::String(text) = self.field(table, "big_number")? {
             return Ok(Some(Reply::BigNumber(single_line(text))));

@@ -1,7 +1,7 @@
 //! Runs the Lua scripts of Redis 7 so that every node of a cluster gets the same result.
 //!
 //! ```
-//! use oarlock_lua::{Host, Reply, Script, ScriptInput};
+//! use oarlock_lua::{Dialect, Host, Reply, Script, ScriptInput};
 //!
 //! struct Echo;
 //! impl Host for Echo {
@@ -10,14 +10,14 @@
 //!     }
 //! }
 //!
-//! let script = Script::new(b"return redis.call('get', KEYS[1])")?;
+//! let script = Script::compile(b"return redis.call('get', KEYS[1])", Dialect::Two)?;
 //! let result = script.run(ScriptInput::new(&["k"], &[], 7), &mut Echo);
 //! assert_eq!(result.reply, Ok(Reply::Bulk(b"getk".to_vec())));
 //! # Ok::<(), String>(())
 //! ```
 //!
 //! - **Deterministic.** Lua has a private heap, which is restored from a saved copy (an *image*)
-//!   before each run (`vm/heap.rs`). So addresses, the order of a table's keys and the garbage
+//!   before each run (`vm/heap`). So addresses, the order of a table's keys and the garbage
 //!   collector's work depend only on the script and its input.
 //! - **Bounded.** Each instruction (`vm/hook.rs`), library function and allocation costs *steps*.
 //!   A script that has used up its steps or its memory executes no further instruction, so it
@@ -30,8 +30,8 @@
 //! have the same architecture and C library to agree on them.
 //!
 //! A node runs the scripts in its log again after a restart, and must get the same results. So the
-//! prices in steps and the order of allocations in the heap are part of the log's format.
-//! `tests/scripts/determinism.rs` pins both.
+//! prices in steps and the order of allocations in the heap are part of the log's format. A
+//! [`Dialect`] names one such format, and `tests/scripts/determinism.rs` pins each.
 //!
 //! **Boundary:** this crate knows no store and no command. Only the module `vm` is `unsafe`.
 
@@ -46,17 +46,22 @@
 #[cfg(not(target_pointer_width = "64"))]
 compile_error!("the memory of a script is counted in the sizes of a 64-bit machine");
 
+mod cache;
 mod context;
 mod convert;
+mod dialect;
 mod library;
 mod number;
+mod power;
 mod script;
+mod source;
 #[expect(unsafe_code, reason = "Lua is a C library")]
 mod vm;
 
 pub use context::{Host, Reply};
+pub use dialect::Dialect;
 pub use library::redis::sha1_hex;
-pub use script::{Script, ScriptInput, ScriptResult};
+pub use script::{PROCESS_BYTES_MAX, Script, ScriptInput, ScriptResult, check_memory};
 pub use vm::meter::{Exceeded, MEMORY_BYTES_MAX, SOURCE_BYTES_MAX, STEPS_MAX};
 
 /// Another name for [`ScriptInput`].

@@ -1,30 +1,31 @@
 //! Compiles and runs scripts.
 //!
-//! Each thread has one Lua state. Compiling a script yields an image of that state's heap, which
-//! the thread caches. Running the script restores the image and calls the compiled function.
+//! A thread has one Lua state for each dialect that it has used. Compiling a script yields an image
+//! of that state's heap, which goes into the cache. Running the script restores the image and calls
+//! the compiled function.
 //!
-//! An image depends only on the source, and every run is charged the price of compiling. So a
-//! script cannot tell whether its image came from the cache.
+//! An image depends only on the source, and the price of a run only on its input. So a script
+//! cannot tell whether its image came from the cache.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::io;
+use std::marker::PhantomData;
 use std::rc::Rc;
+use std::sync::Arc;
 
+use crate::cache::{self, CACHE_BYTES_MAX, Compiled};
 use crate::context::{Host, Reply, Settings};
 use crate::convert::{pop_reply, single_line};
+use crate::dialect::{Dialect, Start};
 use crate::library;
 use crate::library::redis::sha1_hex;
 use crate::vm::calls::Return;
-use crate::vm::heap::Image;
+use crate::vm::heap::{Image, mapping};
 use crate::vm::interpreter::Vm;
-use crate::vm::meter::{Exceeded, SOURCE_BYTES_MAX, STEPS_MAX, compile_steps};
+use crate::vm::memory::RUN_BYTES_MAX;
+use crate::vm::meter::{Exceeded, SOURCE_BYTES_MAX, STEPS_MAX};
 use crate::vm::stack::{self, Fault, Item, Stack};
-
-/// A thread empties its cache when the images and sources in it exceed this size.
-const CACHE_BYTES_MAX: usize = 32 << 20;
-
-/// The price of compiling any script, on top of the price that depends on its source.
-const COMPILE_BASE_STEPS: u64 = 2000;
 
 // Indexes into the Lua stack of an image. The script's function lies above these two values.
 const GLOBALS: i32 = 1;
@@ -35,39 +36,67 @@ const ERROR_TEXT: i64 = 1;
 const ERROR_POSITION: i64 = 2;
 
 thread_local! {
-    static ENGINE: RefCell<Engine> = RefCell::new(Engine::new());
+    static ENGINES: RefCell<BTreeMap<Dialect, Engine>> = const { RefCell::new(BTreeMap::new()) };
 }
 
-/// One thread's Lua state and its cache of compiled scripts.
+/// Checks that the system would now give this process the memory that scripts can take, whatever
+/// the number of threads: [`PROCESS_BYTES_MAX`]. The check keeps none of it.
+///
+/// A process stops when a script gets no memory, so a server should call this when it starts.
+pub fn check_memory() -> io::Result<()> {
+    mapping::check_available(PROCESS_BYTES_MAX)
+}
+
+/// The memory that scripts can take from a process: the cache, and one large run with a result as
+/// large as its data. Each thread that runs scripts takes 1 MiB more, and 4 MiB during a run.
+pub const PROCESS_BYTES_MAX: usize = CACHE_BYTES_MAX + RUN_BYTES_MAX;
+
+/// A Lua state.
 struct Engine {
+    dialect: Dialect,
     vm: Vm,
     /// The heap with the libraries and no script. Each compilation starts from this image.
     libraries: Image,
-    /// Compiled scripts by their source.
-    cache: BTreeMap<Rc<[u8]>, Script>,
-    cache_bytes: usize,
+}
+
+impl Drop for Engine {
+    fn drop(&mut self) {
+        cache::lock().remove_heap(self.libraries.heap());
+    }
 }
 
 impl Engine {
-    fn new() -> Self {
-        let (vm, libraries) = Vm::new(|lua| {
+    fn new(dialect: Dialect) -> Self {
+        let (vm, libraries) = Vm::new(dialect.rules(), |lua| {
             library::install(lua)?;
             lua.resize(0);
             lua.push_globals()?;
             lua.push_function(locate_error, 0)
         });
-        Self { vm, libraries, cache: BTreeMap::new(), cache_bytes: 0 }
+        Self { dialect, vm, libraries }
     }
 
-    /// Compiles `source` and caches the script. An error is the message for the client.
-    fn compile(&mut self, source: &[u8]) -> Result<Script, String> {
+    /// Lends this thread's engine for `dialect` to `action`.
+    fn with<T>(dialect: Dialect, action: impl FnOnce(&mut Self) -> T) -> T {
+        ENGINES.with_borrow_mut(|engines| {
+            action(engines.entry(dialect).or_insert_with(|| Self::new(dialect)))
+        })
+    }
+
+    /// Takes the script for `source` from the cache, or compiles and caches it. An error is the
+    /// message for the client.
+    fn compile(&mut self, source: &[u8]) -> Result<Arc<Compiled>, String> {
+        if let Some(script) = cache::lock().get(self.libraries.heap(), source) {
+            return Ok(script);
+        }
+
         let (declares_writes, body) = parse_shebang(source)?;
         let image = self.vm.derive(&self.libraries, |lua| {
             lua.compile(body, b"@user_script")?;
             // A full collection now postpones the next one, so that a short run needs none.
             lua.collect_garbage()
         });
-        let image = image.map_err(|fault| {
+        let (image, code_scan_steps) = image.map_err(|fault| {
             let reason = match &fault {
                 Fault::Message(message) => message,
                 _ => "it is too complex",
@@ -75,38 +104,22 @@ impl Engine {
             format!("ERR Error compiling script (new function): {}", single_line(reason.as_bytes()))
         })?;
 
-        if self.cache_bytes > CACHE_BYTES_MAX {
-            self.cache.clear();
-            self.cache_bytes = 0;
-        }
-        self.cache_bytes += image.len() + source.len();
-
-        let script = Script(Rc::new(Compiled {
+        let script = Arc::new(Compiled {
+            dialect: self.dialect,
             image,
             hash: sha1_hex(source),
-            source_bytes: source.len(),
-            compile_steps: Script::compile_steps(source),
+            code_scan_steps,
+            compile_steps: self.dialect.compile_steps(source),
             declares_writes,
-        }));
-        self.cache.insert(source.into(), script.clone());
+        });
+        cache::lock().insert(source, script.clone());
         Ok(script)
     }
 }
 
 /// A compiled script. It belongs to the thread that compiled it.
 #[derive(Clone)]
-pub struct Script(Rc<Compiled>);
-
-struct Compiled {
-    /// The heap with the libraries and the script's function.
-    image: Image,
-    /// The SHA-1 of the source, in hexadecimal.
-    hash: String,
-    source_bytes: usize,
-    /// The price of compiling, which every run pays.
-    compile_steps: u64,
-    declares_writes: Option<bool>,
-}
+pub struct Script(Arc<Compiled>, PhantomData<Rc<()>>);
 
 /// The input of one run.
 #[derive(Debug)]
@@ -120,12 +133,15 @@ pub struct ScriptInput<'a, B> {
     pub seed: u64,
     /// The most steps that the run may take.
     pub steps: u64,
+    /// Whether an earlier run has paid for compiling the script, so that this one pays only a
+    /// share. Like the other fields it must be the same on every node.
+    pub is_cached: bool,
 }
 
 impl<'a, B> ScriptInput<'a, B> {
     /// The input of a run that may take [`STEPS_MAX`] steps.
     pub fn new(keys: &'a [B], arguments: &'a [B], seed: u64) -> Self {
-        Self { keys, arguments, seed, steps: STEPS_MAX }
+        Self { keys, arguments, seed, steps: STEPS_MAX, is_cached: false }
     }
 }
 
@@ -141,27 +157,40 @@ pub struct ScriptResult {
 }
 
 impl Script {
-    /// Compiles `source`, or takes the script from this thread's cache. An error is the message for
-    /// the client.
+    /// [`compile`](Self::compile) for [`Dialect::One`].
     pub fn new(source: &[u8]) -> Result<Self, String> {
+        Self::compile(source, Dialect::One)
+    }
+
+    /// Compiles `source`, or takes the script from the cache. An error is the message for the
+    /// client.
+    pub fn compile(source: &[u8], dialect: Dialect) -> Result<Self, String> {
         if source.len() > SOURCE_BYTES_MAX {
             return Err(format!(
                 "ERR the script exceeds {SOURCE_BYTES_MAX} bytes; pass data in ARGV"
             ));
         }
 
-        ENGINE.with_borrow_mut(|engine| match engine.cache.get(source) {
-            Some(script) => Ok(script.clone()),
-            None => engine.compile(source),
-        })
+        let compiled = Engine::with(dialect, |engine| engine.compile(source))?;
+        Ok(Self(compiled, PhantomData))
     }
 
-    /// The price in steps of compiling `source`, whether compiling succeeds or not.
+    /// [`Dialect::compile_steps`] for [`Dialect::One`].
     pub fn compile_steps(source: &[u8]) -> u64 {
-        COMPILE_BASE_STEPS + compile_steps(source) as u64
+        Dialect::One.compile_steps(source)
     }
 
-    /// The [`compile_steps`](Self::compile_steps) of this script's source.
+    /// A lower bound of the steps of any run of `source`, found without compiling it. `is_cached` is
+    /// that of the run's [`ScriptInput`].
+    pub fn least_steps(source: &[u8], dialect: Dialect, is_cached: bool) -> u64 {
+        // The cache only saves reading the source.
+        let heap = Engine::with(dialect, |engine| engine.libraries.heap());
+        let known_steps = cache::lock().get(heap, source).map(|script| script.compile_steps);
+        let compile_steps = known_steps.unwrap_or_else(|| dialect.compile_steps(source));
+        (dialect.rules().prices.start)(&Start { compile_steps, image_bytes: 0, is_cached })
+    }
+
+    /// The [`Dialect::compile_steps`] of this script's source.
     pub fn steps(&self) -> u64 {
         self.0.compile_steps
     }
@@ -185,15 +214,16 @@ impl Script {
         input: ScriptInput<'_, B>,
         host: &mut dyn Host,
     ) -> ScriptResult {
-        ENGINE.with_borrow_mut(|engine| {
-            engine.vm.enter(&self.0.image, input.steps, self.0.source_bytes, Some(host), |lua| {
+        let Compiled { dialect, image, code_scan_steps, .. } = &*self.0;
+        Engine::with(*dialect, |engine| {
+            engine.vm.enter(image, input.steps, *code_scan_steps, Some(host), |lua| {
                 let reply = self.execute(lua, &input);
                 let reply = reply.unwrap_or_else(|_| Reply::Error("ERR execution failure".into()));
 
                 // An exceeded limit overrides any reply.
                 let meter = lua.meter();
                 let reply = meter.spend(0).map(|()| reply);
-                ScriptResult { reply, steps: input.steps - meter.steps_left() }
+                ScriptResult { reply, steps: meter.steps_taken() }
             })
         })
     }
@@ -204,7 +234,12 @@ impl Script {
         lua: &mut Stack<'_>,
         input: &ScriptInput<'_, B>,
     ) -> stack::Result<Reply> {
-        lua.spend(self.0.compile_steps as usize)?;
+        let start = Start {
+            compile_steps: self.0.compile_steps,
+            image_bytes: self.0.image.len(),
+            is_cached: input.is_cached,
+        };
+        lua.spend((lua.rules().prices.start)(&start) as usize)?;
         lua.settings().set(Settings::new(input.seed));
         for (name, strings) in [(b"KEYS", input.keys), (b"ARGV", input.arguments)] {
             lua.push(Item::Table)?;
@@ -246,8 +281,11 @@ fn locate_error(lua: &mut Stack<'_>) -> stack::Result<Return> {
     lua.push(Item::String(&text))?;
     lua.set_element(-2, ERROR_TEXT)?;
 
-    // The innermost callers may be library functions, which have no position.
-    if let Some((source, line)) = (1..=3).find_map(|level| lua.position(level)) {
+    // The innermost callers may be library functions, which have no position, or the comparator
+    // that `table.sort` has compiled.
+    let is_hidden = |source: &str| source == "sort" && lua.rules().follows_redis_in_corners;
+    let mut positions = (1..=3).filter_map(|level| lua.position(level));
+    if let Some((source, line)) = positions.find(|(source, _)| !is_hidden(source)) {
         lua.push(Item::String(format!("{source}:{line}").as_bytes()))?;
         lua.set_element(-2, ERROR_POSITION)?;
     }

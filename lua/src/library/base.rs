@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
-use crate::number::{self, LUA_DIGITS, PRINT_STEPS};
+use crate::number::PRINT_STEPS;
 use crate::vm::calls::Return::{Builtin, Values};
 use crate::vm::calls::{Native, Return};
 use crate::vm::meter::{BYTES_COPIED_PER_STEP, BYTES_SCANNED_PER_STEP, SOURCE_BYTES_MAX};
@@ -245,7 +245,7 @@ pub(crate) fn plain_text<'a>(lua: &'a Stack<'_>, at: i32) -> Result<Cow<'a, [u8]
         Item::String(text) => return Ok(text.into()),
         Item::Nil => "nil".to_owned(),
         Item::Boolean(value) => value.to_string(),
-        Item::Number(number) => number::print(number, LUA_DIGITS),
+        Item::Number(number) => (lua.rules().numbers.lua_text)(number),
         Item::Null => "userdata: (nil)".to_owned(),
         _ => format!("{}: {:#010x}", lua.type_name(at), lua.address(at)),
     };

@@ -21,7 +21,15 @@ pub(super) const FUNCTIONS: &[(&str, Native)] = &[
 
 /// Reads a number argument as the lower 32 bits of the nearest integer.
 fn bits(lua: &Stack<'_>, at: i32) -> Result<u32> {
-    Ok(lua.number(at)?.round_ties_even() as i64 as u32)
+    /// In a sum with this number, the lowest bit has the value 1.
+    const BIAS: f64 = (3_u64 << 51) as f64;
+
+    // Beyond 2^51 Redis gets other bits. Hash functions multiply up to there, and rely on them.
+    let number = lua.number(at)?;
+    if lua.rules().follows_redis_in_corners {
+        return Ok((number + BIAS).to_bits() as u32);
+    }
+    Ok(number.round_ties_even() as i64 as u32)
 }
 
 /// Returns `bits` as a signed 32-bit number.

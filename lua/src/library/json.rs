@@ -215,6 +215,11 @@ impl Encoder {
         let keys = summarize_keys(lua)?;
         let Some(len @ 1..) = keys.largest_index else { return Ok(None) };
 
+        // In Redis such a key, a time in milliseconds for one, makes the table an object.
+        if len > i32::MAX.into() && lua.rules().follows_redis_in_corners {
+            return Ok(None);
+        }
+
         let ratio = i64::from(self.options.sparse_ratio);
         let safe_len = i64::from(self.options.sparse_safe);
         let is_too_sparse = ratio > 0 && len > keys.count * ratio && len > safe_len;

@@ -11,7 +11,7 @@ pub(super) const FORM_FEED: u8 = 12;
 /// The length of an escape of the form `\uXXXX`.
 const UNICODE_ESCAPE_BYTES: usize = 6;
 
-/// The price of a call, on top of one step for each byte of its input.
+/// The price of a call, on top of the price of its input.
 const DECODE_STEPS: usize = 10;
 
 /// `cjson.decode(text)`.
@@ -19,16 +19,23 @@ pub(super) fn decode(lua: &mut Stack<'_>) -> Result<Return> {
     if lua.len() != 1 {
         return bad_argument(1, "expected 1 argument");
     }
-    let text = lua.string(1)?.to_vec();
-    lua.spend(DECODE_STEPS + text.len())?;
+    let text = lua.string(1)?;
+    let prices = &lua.rules().prices;
+    lua.spend(DECODE_STEPS + text.len() / prices.json_bytes_per_step)?;
+
+    // The parser has a copy of the text, and one of its current string.
+    let _copies = lua.hold(2 * text.len())?;
+    let text = text.to_vec();
 
     let options = lua.settings().get().json;
-    let mut parser =
-        Parser { text: &text, start: 0, at: 0, token: Token::End, string: Vec::new(), options };
+    let (token, string) = (Token::End, Vec::new());
+    let mut parser = Parser { text: &text, start: 0, at: 0, token, string, details: 0, options };
     parser.advance();
-    parser.push_value(lua, 0)?;
-    parser.expect(Token::End, "the end")?;
-    Ok(Return::Values(1))
+    let result = parser.push_value(lua, 0).and_then(|()| parser.expect(Token::End, "the end"));
+
+    // The meter remembers a failure.
+    let _ = lua.spend(parser.details * prices.json_detail);
+    result.map(|()| Return::Values(1))
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -53,6 +60,8 @@ struct Parser<'a> {
     token: Token,
     /// The content of the current token, if that is a string.
     string: Vec<u8>,
+    /// The escapes, and the bytes of unquoted literals, that have been read.
+    details: usize,
     options: JsonSettings,
 }
 
@@ -151,6 +160,7 @@ impl Parser<'_> {
                     |byte: &&u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'-' | b'.');
                 let len = rest.iter().take_while(is_part).count();
                 self.at = self.start + len;
+                self.details += len;
                 self.literal(str::from_utf8(&rest[..len]).unwrap_or_default())
             }
         };
@@ -194,6 +204,12 @@ impl Parser<'_> {
     fn read_string(&mut self) -> Token {
         self.string.clear();
         let why = loop {
+            let rest = &self.text[self.at..];
+            let plain = &rest[..memchr::memchr3(b'"', b'\\', 0, rest).unwrap_or(rest.len())];
+            self.string.extend_from_slice(plain);
+            self.at += plain.len();
+            self.details += 1;
+
             let (byte, len) = match self.text[self.at..] {
                 [] | [0, ..] => break "unexpected end of string",
                 [b'"', ..] => {
@@ -217,8 +233,7 @@ impl Parser<'_> {
                 [b'\\', b'f', ..] => (FORM_FEED, 2),
                 [b'\\', b'r', ..] => (b'\r', 2),
                 [b'\\', byte @ (b'"' | b'\\' | b'/'), ..] => (byte, 2),
-                [b'\\', ..] => break "invalid escape code",
-                [byte, ..] => (byte, 1),
+                _ => break "invalid escape code",
             };
             self.string.push(byte);
             self.at += len;

@@ -1,10 +1,11 @@
 //! The library `math`.
 //!
-//! Functions whose last bit differs between C libraries come from the crate `libm`. The others are
-//! Lua's built-in functions, which are charged for parsing arguments that are strings.
+//! Functions whose last bit differs between C libraries come from `power.rs` or the crate `libm`.
+//! The others are Lua's built-in functions, which pay for parsing arguments that are strings.
 
 use super::base::charge_scan;
 use crate::context::Settings;
+use crate::dialect::Numbers;
 use crate::vm::calls::{Native, Return};
 use crate::vm::stack::{Item, Result, Stack, bad_argument, fail};
 
@@ -27,18 +28,18 @@ pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("cos", |lua| unary(lua, libm::cos)),
     ("cosh", |lua| unary(lua, libm::cosh)),
     ("deg", charge_scan),
-    ("exp", |lua| unary(lua, libm::exp)),
+    ("exp", |lua| unary(lua, charge_power(lua).exp)),
     ("floor", charge_scan),
     ("fmod", |lua| binary(lua, libm::fmod)),
     ("frexp", charge_scan),
     ("ldexp", charge_scan),
-    ("log", |lua| unary(lua, libm::log)),
-    ("log10", |lua| unary(lua, libm::log10)),
+    ("log", |lua| unary(lua, charge_power(lua).log)),
+    ("log10", |lua| unary(lua, charge_power(lua).log10)),
     ("max", charge_scan),
     ("min", charge_scan),
     ("mod", |lua| binary(lua, libm::fmod)),
     ("modf", charge_scan),
-    ("pow", |lua| binary(lua, libm::pow)),
+    ("pow", |lua| binary(lua, charge_power(lua).pow)),
     ("rad", charge_scan),
     ("random", random),
     ("randomseed", randomseed),
@@ -48,6 +49,13 @@ pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("tan", |lua| unary(lua, libm::tan)),
     ("tanh", |lua| unary(lua, libm::tanh)),
 ];
+
+/// Charges for one of the dialect's own functions, and returns them all. The meter remembers a
+/// failure.
+fn charge_power(lua: &Stack<'_>) -> &'static Numbers {
+    let _ = lua.spend(lua.rules().prices.power_function);
+    &lua.rules().numbers
+}
 
 fn unary(lua: &Stack<'_>, function: fn(f64) -> f64) -> Result<Return> {
     lua.return_one(Item::Number(function(lua.number(1)?)))
@@ -71,10 +79,13 @@ fn next_fraction(lua: &Stack<'_>) -> f64 {
 /// `math.random([[low,] high])`.
 fn random(lua: &mut Stack<'_>) -> Result<Return> {
     let fraction = next_fraction(lua);
+    // A bound is cut to 53 bits, so that the result lies in a range beyond 32 bits too.
+    let bound_max = if lua.rules().follows_redis_in_corners { 1 << 53 } else { i32::MAX.into() };
+    let bound = |at| lua.number(at).map(|bound| (bound as i64).clamp(-bound_max - 1, bound_max));
     let (low, high) = match lua.len() {
         0 => return lua.return_one(Item::Number(fraction)),
-        1 => (1, lua.integer(1)?),
-        2 => (lua.integer(1)?, lua.integer(2)?),
+        1 => (1, bound(1)?),
+        2 => (bound(1)?, bound(2)?),
         _ => return fail("wrong number of arguments"),
     };
     if low > high {

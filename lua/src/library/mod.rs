@@ -49,6 +49,12 @@ pub(crate) fn install(lua: &mut Stack<'_>) -> Result {
     open(lua, "cjson", json::FUNCTIONS)?;
     lua.push(Item::Null)?;
     set(lua, "null")?;
+    if lua.rules().follows_redis_in_corners {
+        // `cjson.new()` returns the library itself, whose options last for one run.
+        lua.push_copy(LIBRARY)?;
+        lua.push_function(|lua| lua.push_upvalue(0).map(|()| Return::Values(1)), 1)?;
+        set(lua, "new")?;
+    }
 
     open(lua, "redis", redis::FUNCTIONS)?;
     for (name, value) in redis::CONSTANTS {
@@ -112,7 +118,12 @@ fn remove_unlisted(lua: &mut Stack<'_>, functions: &[(&str, Native)]) -> Result 
 fn clock(lua: &mut Stack<'_>) -> Result<Return> {
     const STEPS_PER_SECOND: f64 = 25e6;
 
-    let steps_taken = STEPS_MAX as f64 - lua.meter().steps_left() as f64;
+    // A run may have fewer or more steps than `STEPS_MAX`, and still begins at zero.
+    let steps_taken = if lua.rules().follows_redis_in_corners {
+        lua.meter().steps_taken() as f64
+    } else {
+        STEPS_MAX as f64 - lua.meter().steps_left() as f64
+    };
     lua.return_one(Item::Number(steps_taken / STEPS_PER_SECOND))
 }
 

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use super::base::charge_scan;
 use crate::context::{Reply, Settings};
 use crate::convert::{push_reply, single_line, wrap};
-use crate::number::{self, EXACT_DIGITS, PRINT_STEPS};
+use crate::number::PRINT_STEPS;
 use crate::vm::calls::Return::Values;
 use crate::vm::calls::{Native, Return};
 use crate::vm::stack::{Fault, Item, Result, Stack};
@@ -82,7 +82,7 @@ fn execute(lua: &Stack<'_>) -> Result<Reply> {
     for at in 1..=lua.len() {
         let argument = match lua.item(at) {
             Item::String(text) => Cow::Borrowed(text),
-            Item::Number(number) => number::print(number, EXACT_DIGITS).into_bytes().into(),
+            Item::Number(number) => (lua.rules().numbers.argument_text)(number).into_bytes().into(),
             _ => return reject("Lua redis lib command arguments must be strings or integers"),
         };
         lua.spend(PRINT_STEPS + argument.len() / ARGUMENT_BYTES_PER_STEP)?;

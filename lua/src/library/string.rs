@@ -7,7 +7,7 @@ use super::pattern::{Capture, Matcher};
 use crate::number::PRINT_STEPS;
 use crate::vm::calls::Return::Values;
 use crate::vm::calls::{Native, Return};
-use crate::vm::meter::{BYTES_COPIED_PER_STEP, BYTES_SCANNED_PER_STEP};
+use crate::vm::meter::BYTES_SCANNED_PER_STEP;
 use crate::vm::stack::{Item, Result, Stack, bad_argument, fail};
 
 /// The price of building a new string, on top of the price of its bytes.
@@ -33,7 +33,7 @@ pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("match", first_match),
     ("rep", rep),
     ("reverse", |lua| transform(lua, <[u8]>::reverse)),
-    ("sub", charge_slice),
+    ("sub", sub),
     ("upper", |lua| transform(lua, <[u8]>::make_ascii_uppercase)),
 ];
 
@@ -42,6 +42,18 @@ pub(super) const FUNCTIONS: &[(&str, Native)] = &[
 fn charge_slice(lua: &mut Stack<'_>) -> Result<Return> {
     lua.string(1)?;
     charge_scan_of(lua, 2..=3)
+}
+
+/// Charges for the built-in `string.sub(text, first [, last])`, and makes room for its result.
+fn sub(lua: &mut Stack<'_>) -> Result<Return> {
+    charge_slice(lua)?;
+    let len = lua.string(1)?.len() as f64;
+    let position = |at, default| match lua.item(at) {
+        Item::Number(position) if position < 0.0 => (len + position + 1.0).max(0.0),
+        Item::Number(position) => position.min(len),
+        _ => default,
+    };
+    lua.make_room((position(3, len) - position(2, 0.0)) as usize).map(|()| Return::Builtin)
 }
 
 /// Charges for the built-in `string.format(template, ...)`.
@@ -62,6 +74,12 @@ fn format(lua: &mut Stack<'_>) -> Result<Return> {
     }
 
     lua.meter().check_memory(result_bytes_max)?;
+
+    // Lua joins pieces of similar length until one is left, and each round leaves garbage. `%q`
+    // yields many pieces.
+    let has_quotes = matches!(lua.item(1), Item::String(template) if memchr::memmem::find(template, b"%q").is_some());
+    let rounds = if has_quotes && lua.len() > 1 { 8 } else { lua.len().max(1).ilog2() as usize };
+    lua.make_room(result_bytes_max / EXPANSION_MAX * (2 + rounds))?;
     charge_scan(lua)
 }
 
@@ -78,14 +96,14 @@ fn rep(lua: &mut Stack<'_>) -> Result<Return> {
     let text = lua.string(1)?;
     let count = lua.integer(2)?.max(0) as usize;
     let result_bytes = text.len() * count;
-    lua.meter().check_memory(result_bytes)?;
-    lua.spend(NEW_STRING_STEPS + build_steps(result_bytes))?;
+    lua.check_buffer(result_bytes)?;
+    lua.spend(NEW_STRING_STEPS + build_steps(lua, result_bytes))?;
     lua.return_one(Item::String(&text.repeat(count)))
 }
 
 /// The price of assembling `bytes` of a string from whole pieces: that of four copies.
-pub(super) fn build_steps(bytes: usize) -> usize {
-    4 * bytes / BYTES_COPIED_PER_STEP
+pub(super) fn build_steps(lua: &Stack<'_>, bytes: usize) -> usize {
+    4 * bytes / lua.rules().prices.bytes_joined_per_step
 }
 
 /// The offset in `text` at which a search begins. The third argument gives it as a position that
@@ -209,9 +227,10 @@ fn gsub(lua: &mut Stack<'_>) -> Result<Return> {
 
     // Text and pattern are copied, because calling a replacement function borrows the stack
     // mutably.
-    let text = lua.string(1)?.to_vec();
-    let pattern = lua.string(2)?.to_vec();
+    let (text, pattern) = (lua.string(1)?, lua.string(2)?);
     lua.spend(BASE_STEPS + (text.len() + pattern.len()) / BYTES_SCANNED_PER_STEP)?;
+    let _copies = lua.hold(text.len() + pattern.len())?;
+    let (text, pattern) = (text.to_vec(), pattern.to_vec());
 
     let (pattern, is_anchored) = split_anchor(&pattern);
     let mut count_max = lua.integer_or(4, i64::MAX)?;
@@ -263,12 +282,22 @@ fn push_replacement_function(lua: &mut Stack<'_>) -> Result<bool> {
     Ok(true)
 }
 
+/// Makes room for `bytes` more in a string that is being built outside Lua's heap.
+pub(super) fn grow(lua: &Stack<'_>, out: &mut Vec<u8>, bytes: usize) -> Result {
+    /// A `Vec` doubles, and `ulimit -d` counts the half that is never used.
+    const SPARE_BYTES_MAX: usize = 4 << 20;
+
+    let len = out.len() + bytes;
+    lua.check_buffer(len)?;
+    if len > SPARE_BYTES_MAX && len + SPARE_BYTES_MAX / 2 > out.capacity() {
+        out.reserve_exact(bytes + SPARE_BYTES_MAX);
+    }
+    Ok(())
+}
+
 /// Appends `piece` to a string that is being built outside Lua's heap.
-///
-/// The memory limit bounds each such string alone. The price in steps bounds the sum of all strings
-/// that nested calls are building.
 pub(super) fn append(lua: &Stack<'_>, out: &mut Vec<u8>, piece: &[u8]) -> Result {
-    lua.meter().check_memory(out.len() + piece.len())?;
+    grow(lua, out, piece.len())?;
     lua.spend(1 + piece.len() / BYTES_SCANNED_PER_STEP)?;
     out.extend_from_slice(piece);
     Ok(())
@@ -308,7 +337,7 @@ fn call_replacement(
 ) -> Result {
     lua.push_copy(-1)?;
     let captures = push_captures(lua, matcher, whole)?;
-    lua.call(captures, Some(1))?;
+    lua.hold(out.len()).and_then(|_result_so_far| lua.call(captures, Some(1)))?;
 
     match lua.item(-1) {
         Item::Nil | Item::Boolean(false) => append(lua, out, &matcher.text[whole.clone()])?,

@@ -1,9 +1,10 @@
 //! The library `table`.
 
-use super::string::build_steps;
+use super::string::{build_steps, grow};
 use crate::vm::calls::Return::{Builtin, Values};
 use crate::vm::calls::{Native, Return};
 use crate::vm::stack::{Item, Result, Stack, bad_argument, fail};
+use crate::vm::tables::Toward;
 
 pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("concat", concat),
@@ -32,8 +33,8 @@ fn concat(lua: &mut Stack<'_>) -> Result<Return> {
 
         let separator = if has_separator && index < last { lua.string(2)? } else { b"" };
         for piece in [lua.string(-1)?, separator] {
-            lua.meter().check_memory(text.len() + piece.len())?;
-            lua.spend(1 + build_steps(piece.len()))?;
+            grow(lua, &mut text, piece.len())?;
+            lua.spend(1 + build_steps(lua, piece.len()))?;
             text.extend_from_slice(piece);
         }
         lua.pop(1);
@@ -89,6 +90,10 @@ fn insert(lua: &mut Stack<'_>) -> Result<Return> {
     };
 
     for index in (position..=len).rev() {
+        // The element above `index` has moved on, so its slot is free for the new one.
+        if index < len && lua.rotate(1, position..=index + 1, Toward::End) {
+            break;
+        }
         lua.push_element(1, index)?;
         lua.set_element(1, index + 1)?;
     }
@@ -122,6 +127,10 @@ fn remove(lua: &mut Stack<'_>) -> Result<Return> {
     }
 
     lua.push_element(1, position)?;
+    if lua.rotate(1, position..=len, Toward::Start) {
+        lua.push(Item::Nil)?;
+        return lua.set_element(1, len).map(|()| Values(1));
+    }
     for index in position..=len {
         lua.push_element(1, index + 1)?;
         lua.set_element(1, index)?;
@@ -131,13 +140,20 @@ fn remove(lua: &mut Stack<'_>) -> Result<Return> {
 
 /// `table.sort(list [, comparator])`.
 ///
-/// The built-in function sorts, so that equal elements end up in the same order as in Redis. Its
-/// work is charged through the calls of the comparator.
+/// Unless the list is plain, the built-in function sorts, so that equal elements end up in the same
+/// order as in Redis. Its work is charged through the calls of the comparator.
 fn sort(lua: &mut Stack<'_>) -> Result<Return> {
     lua.check_writable(1)?;
-    for index in 1..=lua.length(1)? {
-        // Filling a hole could make Lua rehash the table, and that work would not be charged.
-        if lua.push_element(1, index)? == Item::Nil {
+    let len = lua.length(1)?;
+    if lua.item(2) == Item::Nil && lua.sort_plain(1, len)? {
+        return Ok(Values(0));
+    }
+
+    // Filling a hole outside the array part could make Lua resize the table, and that work would
+    // not be charged.
+    let may_have_holes = lua.is_in_array(1, len);
+    for index in 1..=len {
+        if lua.push_element(1, index)? == Item::Nil && !may_have_holes {
             return bad_argument(1, "the list has a hole");
         }
         lua.pop(1);

@@ -8,14 +8,10 @@ use std::mem;
 
 use mlua_sys::{self as ffi, lua_Debug, lua_State};
 
-use super::meter::{BYTES_SCANNED_PER_STEP, SOURCE_BYTES_MAX, compile_steps};
+use super::meter::SOURCE_BYTES_MAX;
 use super::objects::Closure;
 use super::shared::Shared;
 use super::stack::{Fault, Item, Result, Stack, fail};
-
-/// The most parameters that a function may have before `...`. Lua 5.1 reserves no stack for them
-/// (CVE-2014-5461), and only this many fit into the spare slots at the end of a stack.
-const VARARG_PARAMETERS_MAX: u8 = 5;
 
 /// The name that a chunk has in error messages is cut to this length.
 const CHUNK_NAME_BYTES_MAX: usize = 100;
@@ -30,7 +26,6 @@ const COMPILE_STEPS: usize = 200;
 
 // The parts of prices that grow with the work.
 const RESULTS_PER_STEP: usize = 8;
-const BYTES_COLLECTED_PER_STEP: usize = 16;
 
 /// A library function that is written in Rust. Its arguments are on the stack.
 pub(crate) type Native = fn(&mut Stack<'_>) -> Result<Return>;
@@ -70,7 +65,7 @@ unsafe extern "C-unwind" fn trampoline(state: *mut lua_State) -> c_int {
                 let count = builtin.expect("Lua has a function of this name")(state);
 
                 // Charge for the results. The meter remembers a failure.
-                let _ = (1..=count).try_for_each(|at| lua.spend(1).and(lua.charge_string(-at)));
+                let _ = (1..=count).try_for_each(|at| lua.spend(1).and(lua.intern(-at)));
                 count
             }
             Exit::Throw => ffi::lua_error(state),
@@ -82,7 +77,10 @@ unsafe extern "C-unwind" fn trampoline(state: *mut lua_State) -> c_int {
 impl Stack<'_> {
     /// Charges and runs `native`. If it fails, leaves the error on top of the stack.
     fn invoke(&mut self, native: Native) -> Exit {
-        let result = self.spend(CALL_STEPS + self.len() as usize).and_then(|()| native(self));
+        // SAFETY: this is the running thread, and nothing has been borrowed yet.
+        let rehash_steps = unsafe { self.shared.rehash_frame(self.state) };
+        let steps = CALL_STEPS + self.len() as usize + rehash_steps;
+        let result = self.spend(steps).and_then(|()| native(self));
         let (text, exit) = match result {
             Ok(Return::Values(count)) => {
                 return Exit::Return(Return::Values(count.clamp(0, self.len())));
@@ -165,14 +163,14 @@ impl Stack<'_> {
         }
 
         self.charge_code_scan()?;
-        self.charge_string(-1)?;
+        self.intern(-1)?;
         Err(Fault::Thrown)
     }
 
     /// Charges for one pass over the bytecode of a function. Lua makes such a pass to find the name
     /// of a variable for an error message.
     pub(crate) fn charge_code_scan(&self) -> Result {
-        self.spend(CODE_SCAN_STEPS + self.shared.source_bytes.get() / BYTES_SCANNED_PER_STEP)
+        self.spend(CODE_SCAN_STEPS + self.shared.code_scan_steps.get())
     }
 
     /// The chunk name and current line of the caller at `level` (1 is the direct caller), if that
@@ -198,11 +196,11 @@ impl Stack<'_> {
         if source.starts_with(BYTECODE_MARK) {
             return fail("bytecode is not accepted");
         }
-        self.spend(COMPILE_STEPS + compile_steps(source))?;
-        self.shared.source_bytes.update(|longest| longest.max(source.len()));
+        self.spend(COMPILE_STEPS + (self.rules().prices.compile)(source))?;
+        self.note_code(source.len(), 0);
 
-        // The compiler does not protect the chunk's name from the garbage collector
-        // (CVE-2025-49844), so the name stays on the stack while the compiler runs.
+        // The compiler does not protect the chunk's name from Lua's garbage collector
+        // (CVE-2025-49844). For a dialect in which that collector runs, the name stays on the stack.
         let name = name.iter().copied().take(CHUNK_NAME_BYTES_MAX);
         let name: Vec<u8> = name.take_while(|byte| *byte != 0).collect();
         self.push(Item::String(&name))?;
@@ -221,21 +219,40 @@ impl Stack<'_> {
             return fail(String::from_utf8_lossy(self.string(-1)?));
         }
 
-        // SAFETY: the compiler has pushed a Lua function.
-        let proto = unsafe { &*(*self.value(-1).pointer::<Closure>()).proto };
-        if proto.vararg_parameters() > VARARG_PARAMETERS_MAX {
+        self.inspect_code(source.len())
+    }
+
+    /// Prepares the function that the compiler has pushed, and the functions inside it, for a run.
+    fn inspect_code(&self, source_bytes: usize) -> Result {
+        let mut parameters = 0;
+        let mut rehash_steps = 0;
+        // SAFETY: the compiler has pushed a Lua function. Its constants are live, and are keys only
+        // of the compiler's own tables, which are garbage now.
+        unsafe {
+            let main = &*(*self.value(-1).pointer::<Closure>()).proto;
+            main.for_each(&mut |proto| {
+                parameters = proto.vararg_parameters().max(parameters);
+                self.note_code(source_bytes, proto.code_len as usize);
+                for at in 0..proto.constants_len as usize {
+                    rehash_steps += self.shared.rehash(self.state, proto.constants.add(at));
+                }
+            });
+        }
+        // The meter remembers a failure.
+        let _ = self.spend(rehash_steps);
+
+        let parameters_max = self.rules().vararg_parameters_max;
+        if parameters > parameters_max {
             return fail(format!(
-                "a function has more than {VARARG_PARAMETERS_MAX} parameters before '...'"
+                "a function has more than {parameters_max} parameters before '...'"
             ));
         }
         Ok(())
     }
 
-    /// Runs a full garbage collection.
-    pub(crate) fn collect_garbage(&self) -> Result {
-        self.spend(self.shared.heap.len() / BYTES_COLLECTED_PER_STEP)?;
-        // SAFETY: there are no finalizers that could fail.
-        unsafe { ffi::lua_gc(self.state, ffi::LUA_GCCOLLECT, 0) };
-        Ok(())
+    /// Raises the price of a pass over code to that of a new function.
+    fn note_code(&self, source_bytes: usize, instructions: usize) {
+        let steps = (self.rules().prices.code_scan)(source_bytes, instructions);
+        self.shared.code_scan_steps.update(|old| old.max(steps));
     }
 }

@@ -8,7 +8,7 @@
 use mlua_sys::{self as ffi, lua_Debug, lua_State};
 
 use super::meter::{BYTES_COPIED_PER_STEP, BYTES_SCANNED_PER_STEP};
-use super::objects::{Closure, State, Table, Value};
+use super::objects::{Closure, Search, State, Table, Value};
 use super::shared::{FollowUp, READ_ONLY, Shared};
 use crate::number::PRINT_STEPS;
 
@@ -40,8 +40,9 @@ const METATABLES_MAX: usize = 100;
 /// The price of converting a string operand into a number, on top of the price of its bytes.
 const PARSE_STEPS: usize = 8;
 
-/// The price of computing a power.
-const POWER_STEPS: usize = 10;
+/// A call, or a chain of calls to metamethods and library functions, may grow a stack that has
+/// fewer free slots than this.
+const SPARE_SLOTS: usize = 20_000;
 
 const BYTES_COMPARED_PER_STEP: usize = 2;
 const VALUES_COPIED_PER_STEP: usize = 8;
@@ -58,7 +59,10 @@ pub(super) unsafe extern "C-unwind" fn before_instruction(
         let shared = Shared::of(state);
         if shared.meter.spend(1).is_ok() {
             let frame = Frame { state: state.cast(), shared };
-            let previous_steps = frame.finish_previous();
+            let previous_steps = frame.finish_previous() + shared.rehash_frame(state);
+            if shared.pace.is_due.get() {
+                frame.make_room(0);
+            }
             let Some(steps) = frame.price() else {
                 ffi::luaL_where(state, 0);
                 ffi::lua_pushlstring(state, READ_ONLY.as_ptr().cast(), READ_ONLY.len());
@@ -121,9 +125,14 @@ impl Frame<'_> {
 
     /// The register or constant that the operand `at` names.
     fn operand(&self, at: usize) -> &Value {
+        // SAFETY: the slot holds a live value.
+        unsafe { &*self.slot(at) }
+    }
+
+    fn slot(&self, at: usize) -> *mut Value {
         // SAFETY: the function has this register or constant.
         unsafe {
-            &*match at.checked_sub(FIRST_CONSTANT) {
+            match at.checked_sub(FIRST_CONSTANT) {
                 Some(at) => (*self.function().proto).constants.add(at),
                 None => (*self.state).base.add(at),
             }
@@ -137,8 +146,8 @@ impl Frame<'_> {
         // this frame.
         unsafe {
             match self.shared.follow_up.take() {
-                Some(FollowUp::ChargeString(register)) => {
-                    (*(*self.state).global).intern_steps(self.operand(register))
+                Some(FollowUp::Intern(register)) => {
+                    self.shared.intern(self.state.cast(), self.slot(register))
                 }
                 Some(FollowUp::SetNumber(register, number)) => {
                     *(*self.state).base.add(register) = Value::from_number(number);
@@ -147,6 +156,13 @@ impl Frame<'_> {
                 None => 0,
             }
         }
+    }
+
+    /// Makes room for a block of `bytes`, which invalidates all references to values. The meter
+    /// remembers a failure, so the hook then raises an error before Lua allocates.
+    fn make_room(&self, bytes: usize) {
+        // SAFETY: a hook may collect garbage.
+        let _ = unsafe { self.shared.make_room(self.state.cast(), bytes) };
     }
 
     /// The price of the next instruction, on top of the one step that every instruction costs.
@@ -160,7 +176,11 @@ impl Frame<'_> {
             GET_GLOBAL => self.access_steps(self.globals(), FIRST_CONSTANT + bx, Access::Read)?,
             SET_GLOBAL => self.access_steps(self.globals(), FIRST_CONSTANT + bx, Access::Write)?,
             GET_TABLE | METHOD => self.access_steps(self.operand(b).table(), c, Access::Read)?,
-            SET_TABLE => self.access_steps(self.operand(a).table(), b, Access::Write)?,
+            SET_TABLE => {
+                // SAFETY: no reference to the key is in use.
+                let rehash_steps = unsafe { self.shared.rehash(self.state.cast(), self.slot(b)) };
+                rehash_steps + self.access_steps(self.operand(a).table(), b, Access::Write)?
+            }
             ADD..=MODULO => self.parse_steps(b) + self.parse_steps(c),
             POWER => self.power_steps(a, b, c),
             NEGATE => 2 * self.parse_steps(b),
@@ -170,7 +190,10 @@ impl Frame<'_> {
             CONCAT => self.concat_steps(a, b, c),
             LESS | LESS_OR_EQUAL => self.compare_steps(b, c),
             // These instructions can copy all values of the frame.
-            CALL..=RETURN | VARARG => self.len() / VALUES_COPIED_PER_STEP,
+            CALL..=RETURN | VARARG => {
+                self.make_room_for_stack();
+                self.len() / VALUES_COPIED_PER_STEP
+            }
             _ => 0,
         })
     }
@@ -179,6 +202,17 @@ impl Frame<'_> {
     fn len(&self) -> usize {
         // SAFETY: both pointers point into Lua's stack, and the function lies below the top.
         unsafe { (*self.state).top.offset_from_unsigned((*(*self.state).call).function) }
+    }
+
+    /// Makes room for a large stack that is about to double.
+    fn make_room_for_stack(&self) {
+        // SAFETY: the state is live.
+        let State { top, stack, stack_end, .. } = unsafe { &*self.state };
+        let used = (top.addr() - stack.addr()) / size_of::<Value>();
+        let slots = (stack_end.addr() - stack.addr()) / size_of::<Value>();
+        if slots > SPARE_SLOTS && used + self.len() + SPARE_SLOTS > slots {
+            self.make_room(2 * slots * size_of::<Value>());
+        }
     }
 
     /// The price of using an operand in arithmetic, where Lua parses a string as a number.
@@ -196,16 +230,16 @@ impl Frame<'_> {
 
     /// The price of `target = base ^ exponent`.
     ///
-    /// Also arranges for Lua's result to be overwritten with that of the crate `libm`, because the
+    /// Also arranges for Lua's result to be overwritten with the dialect's, because the
     /// last bit of C's `pow` depends on the C library and on the processor.
     fn power_steps(&self, target: usize, base: usize, exponent: usize) -> usize {
         if let (Some(base), Some(exponent)) = (self.number(base), self.number(exponent)) {
-            let power = libm::pow(base, exponent);
+            let power = (self.shared.rules.numbers.pow)(base, exponent);
             self.shared.follow_up.set(Some(FollowUp::SetNumber(target, power)));
         }
 
         // A string operand is parsed twice by `number`, and once by Lua.
-        POWER_STEPS + 3 * (self.parse_steps(base) + self.parse_steps(exponent))
+        self.shared.rules.prices.power + 3 * (self.parse_steps(base) + self.parse_steps(exponent))
     }
 
     /// The operand as a number, if it is a number or a string that Lua can parse as one.
@@ -231,6 +265,7 @@ impl Frame<'_> {
         };
 
         let mut steps = 0;
+        let mut new_bytes = 0;
         let mut next = table;
         for _ in 0..METATABLES_MAX {
             let Some(table) = next else { break };
@@ -239,10 +274,14 @@ impl Frame<'_> {
             }
 
             let search = table.search(self.operand(key));
-            steps += search.steps;
+            steps += search.steps + self.distance_steps(table, &search);
             match search.slot {
                 Some((_, value)) if !value.is_nil() => break,
-                None if access == Access::Write => steps += table.insert_steps(),
+                None if access == Access::Write => {
+                    let insertion = self.shared.insertion(table, self.operand(key));
+                    steps += insertion.steps;
+                    new_bytes += insertion.bytes;
+                }
                 _ => {}
             }
 
@@ -252,7 +291,26 @@ impl Frame<'_> {
             steps += metamethod.steps;
             next = metamethod.slot.and_then(|(_, value)| value.table());
         }
+
+        if new_bytes > 0 {
+            self.make_room(new_bytes);
+        }
         Some(steps)
+    }
+
+    /// The price of reaching the slot that `search` has found, if the processor's cache is unlikely
+    /// to hold it.
+    fn distance_steps(&self, table: &Table, search: &Search<'_>) -> usize {
+        const LARGE_SLOTS: usize = 1 << 16;
+        const NEAR_SLOTS: usize = 64;
+
+        match search.slot {
+            Some((position, _)) if table.capacity() > LARGE_SLOTS => {
+                let distance = self.shared.last_position.replace(position).abs_diff(position);
+                if distance > NEAR_SLOTS { self.shared.rules.prices.far_access } else { 0 }
+            }
+            _ => 0,
+        }
     }
 
     /// The price of concatenating the registers from `first` to `last` into the register `target`.
@@ -265,13 +323,21 @@ impl Frame<'_> {
             match value.bytes() {
                 Some(text) => bytes += text.len(),
                 None if value.number().is_some() => numbers += 1,
-                None => objects += 1,
+                None => {
+                    objects += 1;
+                    if value.table().is_some() && self.shared.rules.hashes_all_bytes {
+                        self.shared.has_hidden_strings.set(true);
+                    }
+                }
             }
         }
-        let copy_steps = bytes / BYTES_COPIED_PER_STEP;
+        let copy_steps = bytes / self.shared.rules.prices.bytes_joined_per_step;
+
+        // Lua joins the operands in a buffer, and copies that into the new string.
+        self.make_room(2 * bytes);
 
         if objects == 0 {
-            self.shared.follow_up.set(Some(FollowUp::ChargeString(target)));
+            self.shared.follow_up.set(Some(FollowUp::Intern(target)));
         } else if last - first > 1 {
             // Lua joins the result of each `__concat` with the other operands. That result is not
             // known yet, so it is priced as a string of the size of the heap.

@@ -8,10 +8,12 @@ use mlua_sys::{self as ffi, lua_State};
 
 use super::heap::Image;
 use super::hook::before_instruction;
+use super::memory::allocate;
 use super::meter::STEPS_MAX;
-use super::shared::{Shared, allocate};
+use super::shared::Shared;
 use super::stack::{Item, Result, Stack};
 use crate::context::Host;
+use crate::dialect::Rules;
 
 /// A Lua state. It is never closed: all of its memory lies in the heap, which is unmapped on drop.
 pub(crate) struct Vm {
@@ -23,14 +25,19 @@ pub(crate) struct Vm {
 impl Vm {
     /// Opens Lua's standard libraries, lets `install` change them, and makes them read-only.
     /// Returns the state and the image of its heap.
-    pub(crate) fn new(install: fn(&mut Stack<'_>) -> Result) -> (Self, Image) {
-        let shared = Rc::new(Shared::new());
+    pub(crate) fn new(
+        rules: &'static Rules,
+        install: fn(&mut Stack<'_>) -> Result,
+    ) -> (Self, Image) {
+        let shared = Rc::new(Shared::new(rules));
+        shared.pace.reset(&shared.heap);
         shared.meter.reset(STEPS_MAX);
 
         // SAFETY: `shared` lives as long as the state, and an empty heap has room for the
         // libraries.
         let state = unsafe {
             let state = ffi::lua_newstate(allocate, Rc::as_ptr(&shared).cast_mut().cast());
+            shared.take_over_collector(state);
             for open in
                 [ffi::luaopen_base, ffi::luaopen_table, ffi::luaopen_string, ffi::luaopen_math]
             {
@@ -58,28 +65,34 @@ impl Vm {
         (Self { state, shared }, image)
     }
 
-    /// Restores `image`, runs `action` without a host, and returns the image of the resulting heap.
+    /// Restores `image`, runs `action` without a host, and returns the image of the resulting heap
+    /// and the price of one pass over the code in it.
     pub(crate) fn derive(
         &mut self,
         image: &Image,
         action: impl FnOnce(&mut Stack<'_>) -> Result,
-    ) -> Result<Image> {
-        self.enter(image, STEPS_MAX, 0, None, |lua| action(lua).map(|()| lua.shared.heap.image()))
+    ) -> Result<(Image, usize)> {
+        self.enter(image, STEPS_MAX, 0, None, |lua| {
+            action(lua)?;
+            Ok((lua.shared.heap.image(), lua.shared.code_scan_steps.get()))
+        })
     }
 
     /// Restores `image` and runs `action` with a budget of `steps`. If `image` holds a script,
-    /// `source_bytes` is the length of its source.
+    /// `code_scan_steps` is the price of one pass over its code.
     pub(crate) fn enter<T>(
         &mut self,
         image: &Image,
         steps: u64,
-        source_bytes: usize,
+        code_scan_steps: usize,
         host: Option<&mut dyn Host>,
         action: impl FnOnce(&mut Stack<'_>) -> T,
     ) -> T {
         let shared = &*self.shared;
         shared.meter.reset(steps);
-        shared.source_bytes.set(source_bytes);
+        shared.code_scan_steps.set(code_scan_steps);
+        shared.has_hidden_strings.set(false);
+        shared.last_position.set(0);
         shared.follow_up.set(None);
 
         // SAFETY: `&mut self` proves that Lua is not running, and the next call restores the heap
@@ -89,6 +102,7 @@ impl Vm {
             let host = mem::transmute::<Option<&mut dyn Host>, Option<NonNull<dyn Host>>>(host);
             shared.host.set(host);
             shared.heap.restore(image);
+            shared.pace.reset(&shared.heap);
             let result = action(&mut Stack { state: self.state, shared });
             shared.heap.release();
             result

@@ -3,10 +3,12 @@
 //! | file | job |
 //! |---|---|
 //! | `interpreter.rs` | owns the Lua state, and restores its heap before each run |
-//! | `heap.rs` | the allocator, and images of the heap |
-//! | `meter.rs` | counts steps, and enforces the limits |
+//! | `heap/` | the allocator, and images of the heap |
+//! | `memory.rs` | collects garbage, and enforces the limit of memory |
+//! | `meter.rs` | counts steps, and remembers an exceeded limit |
+//! | `strings.rs` | keeps similar strings apart in Lua's table of strings |
 //! | `hook.rs` | charges each instruction |
-//! | `objects.rs` | reads Lua's internal structures to price an operation |
+//! | `objects.rs`, `resize.rs` | read Lua's internal structures to price an operation |
 //! | `stack.rs`, `tables.rs`, `calls.rs` | the safe interface that library functions use |
 //! | `shared.rs` | the state that Lua's callbacks need |
 //!
@@ -16,8 +18,11 @@ pub(crate) mod calls;
 pub(crate) mod heap;
 mod hook;
 pub(crate) mod interpreter;
+pub(crate) mod memory;
 pub(crate) mod meter;
 mod objects;
+mod resize;
 mod shared;
 pub(crate) mod stack;
-mod tables;
+mod strings;
+pub(crate) mod tables;

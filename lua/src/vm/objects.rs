@@ -1,4 +1,4 @@
-//! A read-only view of Lua's internal structures. It tells how much work an operation will be,
+//! A view of Lua's internal structures. It tells how much work an operation will be,
 //! which Lua's API does not reveal.
 //!
 //! Each struct has the layout of the first fields of a C struct in `lobject.h` or `lstate.h` of Lua
@@ -9,11 +9,9 @@
 //! for a copy of a [`Value`] that is no longer on Lua's stack.
 
 use std::ffi::{c_int, c_void};
-use std::{iter, ptr, slice};
+use std::{ptr, slice};
 
 use mlua_sys::{LUA_TBOOLEAN, LUA_TNIL, LUA_TNUMBER, LUA_TSTRING, LUA_TTABLE};
-
-use super::meter::BYTES_COPIED_PER_STEP;
 
 /// `LUA_TDEADKEY`: the type tag that the garbage collector gives to a key whose value is nil.
 const DEAD_KEY: c_int = 11;
@@ -32,15 +30,17 @@ pub(super) struct State {
     pub(super) global: *const GlobalState,
     pub(super) call: *const CallInfo,
     pub(super) next_instruction: *const u32,
+    pub(super) stack_end: *const Value,
+    pub(super) stack: *const Value,
 }
 
 /// `global_State`: the part that all coroutines share.
 #[repr(C)]
 pub(super) struct GlobalState {
     /// The hash table of all strings. Each bucket is a linked list.
-    buckets: *const *const LuaString,
+    pub(super) buckets: *mut *mut LuaString,
     strings: u32,
-    buckets_len: u32,
+    pub(super) buckets_len: u32,
     allocate: usize,
     /// The pointer that Lua passes to the allocator.
     pub(super) user_data: *const c_void,
@@ -50,7 +50,7 @@ pub(super) struct GlobalState {
 #[repr(C)]
 pub(super) struct CallInfo {
     base: usize,
-    pub(super) function: *const Value,
+    pub(super) function: *mut Value,
 }
 
 /// `LClosure`: a function that is written in Lua.
@@ -65,12 +65,15 @@ pub(super) struct Closure {
 #[repr(C)]
 pub(super) struct Proto {
     header: [usize; 2],
-    pub(super) constants: *const Value,
+    pub(super) constants: *mut Value,
     code: usize,
     /// The functions that are defined inside this one.
     inner: *const *const Proto,
     debug: [usize; 4],
-    lengths: [c_int; 4],
+    upvalues_len: c_int,
+    pub(super) constants_len: c_int,
+    pub(super) code_len: c_int,
+    lines_len: c_int,
     inner_len: c_int,
     lines: [c_int; 3],
     gray: usize,
@@ -89,11 +92,14 @@ pub(super) struct Value {
 
 /// `TString`: the header of a string. The string's bytes follow it in memory.
 #[repr(C)]
-struct LuaString {
-    next: *const LuaString,
-    flags: [u8; 3],
-    hash: u32,
-    len: usize,
+pub(super) struct LuaString {
+    pub(super) next: *mut LuaString,
+    kind: u8,
+    /// The bits of the garbage collector.
+    pub(super) marked: u8,
+    keyword: u8,
+    pub(super) hash: u32,
+    pub(super) len: usize,
 }
 
 /// `Table`: an array part for the keys from 1 to `array_len`, and a hash part of nodes.
@@ -103,7 +109,7 @@ pub(super) struct Table {
     flags: [u8; 3],
     nodes_log2: u8,
     meta: *const Table,
-    array: *const Value,
+    pub(super) array: *mut Value,
     nodes: *const Node,
     /// Lua searches downwards from this node for a free one.
     last_free: *const Node,
@@ -113,15 +119,19 @@ pub(super) struct Table {
 
 /// `Node`: a slot of a table's hash part. `next` chains the nodes whose keys collide.
 #[repr(C)]
-struct Node {
-    value: Value,
-    key: Value,
+pub(super) struct Node {
+    pub(super) value: Value,
+    pub(super) key: Value,
     next: *const Node,
 }
 
 impl Value {
     pub(super) fn from_number(number: f64) -> Self {
         Self { bits: number.to_bits(), kind: LUA_TNUMBER }
+    }
+
+    pub(super) fn from_string(string: *const LuaString) -> Self {
+        Self { bits: string.expose_provenance() as u64, kind: LUA_TSTRING }
     }
 
     pub(super) fn is_nil(&self) -> bool {
@@ -132,12 +142,19 @@ impl Value {
         (self.kind == LUA_TNUMBER).then_some(f64::from_bits(self.bits))
     }
 
+    /// The value as an index that an array part could have.
+    pub(super) fn index(&self) -> Option<usize> {
+        let number = self.number()?;
+        let integer = number as i32;
+        (f64::from(integer) == number && integer > 0).then_some(integer as usize)
+    }
+
     /// The object that a string, table, function or coroutine value points to.
     pub(super) fn pointer<T>(&self) -> *const T {
         ptr::with_exposed_provenance(self.bits as usize)
     }
 
-    fn string(&self) -> Option<&LuaString> {
+    pub(super) fn string(&self) -> Option<&LuaString> {
         // SAFETY: a live value of this kind points to a string.
         (self.kind == LUA_TSTRING).then(|| unsafe { &*self.pointer() })
     }
@@ -166,32 +183,19 @@ impl Value {
     }
 }
 
-impl GlobalState {
-    /// The price of having interned `value`, or 0 if it is not a string.
-    ///
-    /// Lua compares a new string with all strings in its bucket. Long strings often share a bucket,
-    /// since Lua's hash samples only 32 of their bytes.
-    pub(super) fn intern_steps(&self, value: &Value) -> usize {
-        let Some(string) = value.string() else { return 0 };
-        let bucket = (string.hash & (self.buckets_len - 1)) as usize;
-        // SAFETY: the bucket is in range, and is a list of strings that ends with null.
-        let in_bucket = unsafe {
-            iter::successors((*self.buckets.add(bucket)).as_ref(), |other| other.next.as_ref())
-        };
-
-        // Lua compares the bytes only of strings that have the same length.
-        let compare_steps = string.len / BYTES_COPIED_PER_STEP;
-        in_bucket.map(|other| if other.len == string.len { 1 + compare_steps } else { 1 }).sum()
-    }
-}
-
 impl Proto {
-    /// The most parameters that this function, or any function inside it, has before `...`.
+    /// Calls `visit` with this function and with each function inside it.
+    pub(super) fn for_each(&self, visit: &mut impl FnMut(&Self)) {
+        visit(self);
+        for at in 0..self.inner_len as usize {
+            // SAFETY: `inner` points to `inner_len` live prototypes.
+            unsafe { &**self.inner.add(at) }.for_each(visit);
+        }
+    }
+
+    /// The number of parameters before `...`, or 0 if there is no `...`.
     pub(super) fn vararg_parameters(&self) -> u8 {
-        let own = if self.is_vararg == 0 { 0 } else { self.parameters };
-        // SAFETY: `inner` points to `inner_len` live prototypes.
-        let inner = (0..self.inner_len as usize).map(|at| unsafe { &**self.inner.add(at) });
-        inner.map(Self::vararg_parameters).fold(own, u8::max)
+        if self.is_vararg == 0 { 0 } else { self.parameters }
     }
 }
 
@@ -209,7 +213,15 @@ impl Table {
         unsafe { self.meta.as_ref() }
     }
 
-    fn nodes(&self) -> &[Node] {
+    pub(super) fn array(&self) -> &[Value] {
+        if self.array.is_null() {
+            return &[];
+        }
+        // SAFETY: the array part has this many values.
+        unsafe { slice::from_raw_parts(self.array, self.array_len as usize) }
+    }
+
+    pub(super) fn nodes(&self) -> &[Node] {
         // SAFETY: the hash part has this many nodes. Tables without one share a dummy node.
         unsafe { slice::from_raw_parts(self.nodes, 1 << self.nodes_log2) }
     }
@@ -266,10 +278,7 @@ impl Table {
 
     /// The index of `key` in the array part, counted from 0, if the key belongs there.
     fn array_index(&self, key: &Value) -> Option<usize> {
-        let number = key.number()?;
-        let integer = number as i32;
-        let is_in_array = f64::from(integer) == number && (1..=self.array_len).contains(&integer);
-        is_in_array.then(|| integer as usize - 1)
+        key.index().filter(|index| *index <= self.array_len as usize).map(|index| index - 1)
     }
 
     /// The node at which the collision chain of `key` begins: `mainposition` in `ltable.c`.
@@ -289,12 +298,17 @@ impl Table {
         position as usize
     }
 
-    /// The price of inserting a new key, on top of the search for it. Lua scans for a free node. If
-    /// there is none, Lua goes through all slots to resize the table.
-    pub(super) fn insert_steps(&self) -> usize {
+    /// Whether a new `key` can take the node at which its collision chain begins.
+    pub(super) fn has_node_for(&self, key: &Value) -> bool {
+        let node = &self.nodes()[self.main_position(key)];
+        let is_dummy = self.nodes_log2 == 0 && self.last_free == self.nodes && node.key.is_nil();
+        node.value.is_nil() && !is_dummy
+    }
+
+    /// The number of nodes that Lua passes on its search for a free one, if there is one.
+    pub(super) fn distance_to_free_node(&self) -> Option<usize> {
         let candidates = &self.nodes()[..self.index_of(self.last_free)];
-        let distance_to_free = candidates.iter().rev().position(|node| node.key.is_nil());
-        distance_to_free.unwrap_or(self.capacity()) / SLOTS_SCANNED_PER_STEP
+        candidates.iter().rev().position(|node| node.key.is_nil())
     }
 
     /// The price of the operator `#`.

@@ -2,7 +2,6 @@
 //! the allocator's user-data pointer, which Lua keeps.
 
 use std::cell::Cell;
-use std::ffi::c_void;
 use std::ptr::NonNull;
 
 use mlua_sys::lua_State;
@@ -11,23 +10,39 @@ use super::heap::Heap;
 use super::meter::Meter;
 use super::objects::{State, Value};
 use crate::context::{Host, Settings};
+use crate::dialect::Rules;
 
 /// The error for a script that tries to change a library or a global variable.
 pub(super) const READ_ONLY: &str = "Attempt to modify a readonly table";
 
-/// The price of an allocation has a fixed part and a part that grows with its size. It includes
-/// the garbage collector, whose work is proportional to the bytes allocated.
-const ALLOCATION_STEPS: usize = 4;
-const BYTES_ALLOCATED_PER_STEP: usize = 32;
+/// Decides when the next collection is due.
+#[derive(Default)]
+pub(super) struct Pace {
+    pub(super) is_due: Cell<bool>,
+    /// A collection is due when more bytes than these are in use.
+    pub(super) used_bytes_max: Cell<usize>,
+    /// The largest size that the heap has had in this run.
+    pub(super) peak_bytes: Cell<usize>,
+}
 
 pub(super) struct Shared {
+    pub(super) rules: &'static Rules,
     pub(super) heap: Heap,
+    pub(super) pace: Pace,
+    /// The bytes outside the heap that running library functions hold.
+    pub(super) held_bytes: Cell<usize>,
     pub(super) meter: Meter,
     pub(super) settings: Cell<Settings>,
     /// The host of the current run. The pointer dangles between runs.
     pub(super) host: Cell<Option<NonNull<dyn Host>>>,
-    /// The length of the longest source of this run: the script's own, or one that it has loaded.
-    pub(super) source_bytes: Cell<usize>,
+    /// The price of one pass over the longest code of this run: the script's own, or code that it
+    /// has loaded.
+    pub(super) code_scan_steps: Cell<usize>,
+    /// Whether this run may have called a `__concat` metamethod. Lua then makes strings that no
+    /// [`FollowUp`] sees, so all values of a frame are checked before they are used.
+    pub(super) has_hidden_strings: Cell<bool>,
+    /// The position of the slot that the last access to a large table has found.
+    pub(super) last_position: Cell<usize>,
     pub(super) follow_up: Cell<Option<FollowUp>>,
     /// The Lua string `__index`, which Lua never collects.
     pub(super) index_name: Cell<Value>,
@@ -39,20 +54,25 @@ pub(super) struct Shared {
 /// when it is called for the next instruction.
 #[derive(Clone, Copy)]
 pub(super) enum FollowUp {
-    /// Charge for interning the new string in this register.
-    ChargeString(usize),
+    /// Finish the interning of the new string in this register.
+    Intern(usize),
     /// Overwrite this register with this number.
     SetNumber(usize, f64),
 }
 
 impl Shared {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(rules: &'static Rules) -> Self {
         Self {
-            heap: Heap::new(),
+            rules,
+            heap: Heap::new(rules.memory),
+            pace: Pace::default(),
+            held_bytes: Cell::default(),
             meter: Meter::default(),
             settings: Cell::new(Settings::new(0)),
             host: Cell::default(),
-            source_bytes: Cell::default(),
+            code_scan_steps: Cell::default(),
+            has_hidden_strings: Cell::default(),
+            last_position: Cell::default(),
             follow_up: Cell::default(),
             index_name: Cell::default(),
             newindex_name: Cell::default(),
@@ -68,27 +88,4 @@ impl Shared {
         // SAFETY: `Vm::new` gave this pointer to Lua.
         unsafe { &*(*(*state.cast::<State>()).global).user_data.cast() }
     }
-}
-
-/// Lua's allocator.
-///
-/// It grants a block even if the run has exceeded a limit. On a failed allocation Lua would
-/// `longjmp` over the Rust functions that are running. The meter ends the script at its next step.
-pub(super) unsafe extern "C" fn allocate(
-    shared: *mut c_void,
-    old: *mut c_void,
-    old_len: usize,
-    len: usize,
-) -> *mut c_void {
-    // SAFETY: Lua passes the pointer that `Vm::new` gave it.
-    let Shared { heap, meter, .. } = unsafe { &*shared.cast() };
-    // SAFETY: Lua passes a block of its own with the true length.
-    let new = unsafe { heap.resize(old.cast(), old_len, len) };
-
-    if len > 0 {
-        let heap_bytes = if new.is_null() { usize::MAX } else { heap.len() };
-        let _ = meter.check_memory(heap_bytes);
-        let _ = meter.spend(ALLOCATION_STEPS + len / BYTES_ALLOCATED_PER_STEP);
-    }
-    new.cast()
 }

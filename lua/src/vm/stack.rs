@@ -14,10 +14,12 @@ use std::ptr;
 
 use mlua_sys::{self as ffi, lua_State};
 
+use super::memory::Held;
 use super::meter::{BYTES_SCANNED_PER_STEP, Exceeded, Meter};
 use super::objects::{State, Value};
 use super::shared::Shared;
 use crate::context::{Host, Settings};
+use crate::dialect::Rules;
 use crate::number::PRINT_STEPS;
 
 /// The price of pushing one value.
@@ -88,6 +90,33 @@ impl<'a> Stack<'a> {
         Ok(self.meter().spend(steps)?)
     }
 
+    pub(crate) fn rules(&self) -> &'static Rules {
+        self.shared.rules
+    }
+
+    /// Fails unless the run may hold a buffer of `bytes` outside Lua's heap.
+    pub(crate) fn check_buffer(&self, bytes: usize) -> Result {
+        Ok(self.shared.check_buffer(bytes)?)
+    }
+
+    /// Counts `bytes` outside Lua's heap as memory of the run until the result is dropped.
+    pub(crate) fn hold(&self, bytes: usize) -> Result<Held<'a>> {
+        Ok(self.shared.hold(bytes)?)
+    }
+
+    /// Collects garbage if that is due, or needed for `bytes` more in Lua's heap. Fails if they do
+    /// not fit.
+    pub(crate) fn make_room(&self, bytes: usize) -> Result {
+        // SAFETY: this is the running thread, and each borrowed string is on its stack.
+        unsafe { self.shared.make_room(self.state, bytes) }.map_err(Fault::from)
+    }
+
+    /// Runs a full garbage collection.
+    pub(crate) fn collect_garbage(&self) -> Result {
+        // SAFETY: this is the running thread, and each borrowed string is on its stack.
+        unsafe { self.shared.collect(self.state) }.map_err(Fault::from)
+    }
+
     pub(crate) fn settings(&self) -> &'a Cell<Settings> {
         &self.shared.settings
     }
@@ -121,11 +150,17 @@ impl<'a> Stack<'a> {
 
     /// A copy of the raw value at `at`. Panics if the frame has no such index.
     pub(super) fn value(&self, at: i32) -> Value {
+        // SAFETY: the slot is within the frame.
+        unsafe { *self.slot(at) }
+    }
+
+    /// The address of the value at `at`. Panics if the frame has no such index.
+    pub(super) fn slot(&self, at: i32) -> *mut Value {
         let len = self.len();
         let offset = if at < 0 { len + at } else { at - 1 };
         assert!((0..len).contains(&offset), "index {at} in a stack of {len} values");
         // SAFETY: the offset is within the frame.
-        unsafe { *(*self.state.cast::<State>()).base.add(offset as usize) }
+        unsafe { (*self.state.cast::<State>()).base.add(offset as usize) }
     }
 
     /// The value at `at`, or nil if the frame has no such index.
@@ -195,7 +230,7 @@ impl<'a> Stack<'a> {
             self.spend(PRINT_STEPS)?;
             // SAFETY: the index is valid.
             unsafe { ffi::lua_tolstring(self.state, at, ptr::null_mut()) };
-            self.charge_string(at)?;
+            self.intern(at)?;
         }
 
         if let Item::String(text) = self.item(at) {
@@ -230,11 +265,11 @@ impl<'a> Stack<'a> {
         if self.item(at) == Item::Nil { Ok(default) } else { self.integer(at) }
     }
 
-    /// Charges for interning the value at `at`, if it is a string.
-    pub(super) fn charge_string(&self, at: i32) -> Result {
-        // SAFETY: the state is live.
-        let global = unsafe { &*(*self.state.cast::<State>()).global };
-        self.spend(global.intern_steps(&self.value(at)))
+    /// Finishes and charges the interning of the value at `at`, if it is a string that Lua has just
+    /// made.
+    pub(super) fn intern(&self, at: i32) -> Result {
+        // SAFETY: the slot is within the frame, and nothing has borrowed the new string.
+        self.spend(unsafe { self.shared.intern(self.state, self.slot(at)) })
     }
 
     /// Makes room for `count` more values.
@@ -256,11 +291,15 @@ impl<'a> Stack<'a> {
                 Item::Number(number) => ffi::lua_pushnumber(self.state, number),
                 Item::String(text) => {
                     self.meter().check_memory(text.len())?;
+                    self.make_room(text.len())?;
                     ffi::lua_pushlstring(self.state, text.as_ptr().cast(), text.len());
-                    self.charge_string(-1)?;
+                    self.intern(-1)?;
                 }
                 Item::Null => ffi::lua_pushlightuserdata(self.state, ptr::null_mut()),
-                Item::Table => ffi::lua_createtable(self.state, 0, 0),
+                Item::Table => {
+                    self.make_room(0)?;
+                    ffi::lua_createtable(self.state, 0, 0);
+                }
                 Item::Function | Item::Thread => unreachable!("an item holds only the type"),
             }
         }

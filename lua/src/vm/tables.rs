@@ -4,14 +4,24 @@
 //! stack index of the table before the method pushes or pops anything. If the value there is not a
 //! table, the method fails with a bad argument.
 
+use std::ops::RangeInclusive;
+use std::slice;
+
 use mlua_sys as ffi;
 
-use super::objects::{SLOTS_SCANNED_PER_STEP, Table};
+use super::objects::{SLOTS_SCANNED_PER_STEP, Table, Value};
 use super::shared::READ_ONLY;
 use super::stack::{Fault, Item, Result, Stack, fail};
 
 /// The price of advancing a traversal by one key, on top of the price of the slots that it passes.
 const NEXT_STEPS: usize = 2;
+
+/// The direction in which elements move.
+#[derive(Clone, Copy)]
+pub(crate) enum Toward {
+    Start,
+    End,
+}
 
 /// The index that names the same value as `at` after one more value has been pushed.
 fn after_push(at: i32) -> i32 {
@@ -74,6 +84,8 @@ impl Stack<'_> {
     /// Pops a value and the key below it, and stores them in the table. This works on a read-only
     /// table too, so call [`check_writable`](Self::check_writable) on a table from a script.
     pub(crate) fn set(&mut self, table: i32) -> Result {
+        // SAFETY: the slot is within the frame, and `&mut self` proves that nothing is borrowed.
+        let rehash_steps = unsafe { self.shared.rehash(self.state, self.slot(-2)) };
         let key = self.value(-2);
         if key.is_nil() {
             return fail("table index is nil");
@@ -82,12 +94,15 @@ impl Stack<'_> {
             return fail("table index is NaN");
         }
 
-        let steps = self.with_table(table, |table| {
+        let (search_steps, insertion) = self.with_table(table, |table| {
             let search = table.search(&key);
-            let insert_steps = if search.slot.is_none() { table.insert_steps() } else { 0 };
-            search.steps + insert_steps
+            let insertion = search.slot.is_none().then(|| self.shared.insertion(table, &key));
+            (search.steps, insertion.unwrap_or_default())
         })?;
-        self.spend(steps)?;
+        self.spend(rehash_steps + search_steps + insertion.steps)?;
+        if insertion.bytes > 0 {
+            self.make_room(insertion.bytes)?;
+        }
 
         // SAFETY: the value is a table, and the key is valid.
         unsafe { ffi::lua_rawset(self.state, table) };
@@ -104,6 +119,67 @@ impl Stack<'_> {
     /// Pops a value and stores it as `table[index]`.
     pub(crate) fn set_element(&mut self, table: i32, index: i64) -> Result {
         self.set_field(table, Item::Number(index as f64))
+    }
+
+    /// The elements at `indexes`, if all of them lie in the table's array part. The caller may
+    /// reorder them, which the garbage collector need not know.
+    fn elements(&mut self, table: i32, indexes: RangeInclusive<i64>) -> Option<&mut [Value]> {
+        let (array, len) = self.with_table(table, |it| (it.array, it.array().len())).ok()?;
+        if len == 0 || !self.rules().edits_arrays_in_place {
+            return None;
+        }
+        // SAFETY: the array part has this many values, and Lua is not called while `self` is
+        // borrowed.
+        let array = unsafe { slice::from_raw_parts_mut(array, len) };
+        array.get_mut(usize::try_from(indexes.start() - 1).ok()?..*indexes.end() as usize)
+    }
+
+    /// Whether the first `len` elements lie in the table's array part.
+    pub(crate) fn is_in_array(&mut self, table: i32, len: i64) -> bool {
+        self.elements(table, 1..=len).is_some()
+    }
+
+    /// Rotates the elements at `indexes` by one place. Returns false, and does nothing, unless
+    /// they all lie in the table's array part.
+    pub(crate) fn rotate(&mut self, table: i32, indexes: RangeInclusive<i64>, to: Toward) -> bool {
+        const ELEMENTS_MOVED_PER_STEP: usize = 16;
+
+        let meter = self.meter();
+        let Some(elements @ [_, ..]) = self.elements(table, indexes) else { return false };
+        match to {
+            Toward::Start => elements.rotate_left(1),
+            Toward::End => elements.rotate_right(1),
+        }
+        // The meter remembers a failure.
+        let _ = meter.spend(elements.len() / ELEMENTS_MOVED_PER_STEP);
+        true
+    }
+
+    /// Sorts the first `len` elements by Lua's `<`. Returns false, and does nothing, unless they lie
+    /// in the table's array part and are all numbers or all strings.
+    pub(crate) fn sort_plain(&mut self, table: i32, len: i64) -> Result<bool> {
+        const BYTES_COMPARED_PER_STEP: usize = 256;
+
+        let meter = self.meter();
+        let Some(elements) = self.elements(table, 1..=len) else { return Ok(false) };
+        let rounds = elements.len().max(1).ilog2() as usize + 1;
+        meter.spend(elements.len() / SLOTS_SCANNED_PER_STEP)?;
+
+        // Equal elements are the same value, so the result does not depend on the algorithm.
+        if elements.iter().all(|value| value.number().is_some_and(|number| !number.is_nan())) {
+            meter.spend(rounds * elements.len() / 2)?;
+            let number = |value: &Value| value.number().unwrap_or_default();
+            elements.sort_unstable_by(|left, right| number(left).total_cmp(&number(right)));
+            return Ok(true);
+        }
+
+        let steps = |value: &Value| Some(1 + value.bytes()?.len() / BYTES_COMPARED_PER_STEP);
+        let Some(steps) = elements.iter().map(steps).sum::<Option<usize>>() else {
+            return Ok(false);
+        };
+        meter.spend(rounds * steps)?;
+        elements.sort_unstable_by(|left, right| left.bytes().cmp(&right.bytes()));
+        Ok(true)
     }
 
     /// Advances a traversal, which begins with the key nil: pops a key, and pushes the next key and

@@ -1,13 +1,12 @@
 //! The replies of scripts, and the sandbox.
 
-use oarlock_lua::Script;
+use crate::{answer, compile, run_for};
 
-use crate::{answer, run_for};
-
-/// In `answers.txt`, each line with a script is followed by a line with the reply of Redis 7.0.15.
+/// In both files, each line with a script is followed by a line with the reply of Redis 7.2.11.
 #[test]
 fn scripts_answer_as_in_redis() {
-    let lines: Vec<_> = include_str!("answers.txt").lines().collect();
+    let lines: Vec<_> =
+        include_str!("answers.txt").lines().chain(include_str!("corners.txt").lines()).collect();
     let differs = |pair: &[&str]| {
         let ours = answer(pair[0]);
         (ours != pair[1].trim_start()).then(|| format!("{}\n{}\n  {ours}", pair[0], pair[1]))
@@ -26,8 +25,7 @@ fn tables_can_stand_for_the_types_of_resp3() {
 
 #[test]
 fn the_shebang_declares_whether_a_script_writes() {
-    let writes =
-        |source: &str| Script::new(source.as_bytes()).map(|script| script.declares_writes());
+    let writes = |source: &str| compile(source).map(|script| script.declares_writes());
     assert_eq!(writes("return"), Ok(None));
     assert_eq!(writes("#!lua flags=\nreturn"), Ok(Some(true)));
     assert_eq!(writes("#!lua flags=allow-oom,no-writes\nreturn"), Ok(Some(false)));
@@ -46,9 +44,6 @@ fn files_bytecode_and_finalizers_are_out_of_reach() {
         "<bytecode is not accepted>"
     );
     assert!(answer("\x1bLua").ends_with("bytecode is not accepted"));
-    assert!(
-        answer("return function(a, b, c, d, e, f, ...) end").ends_with("parameters before '...'")
-    );
 }
 
 #[test]

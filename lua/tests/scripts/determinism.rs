@@ -2,9 +2,9 @@
 
 use std::thread;
 
-use oarlock_lua::{Script, ScriptInput, sha1_hex};
+use oarlock_lua::{Dialect, STEPS_MAX, Script, ScriptInput, sha1_hex};
 
-use crate::{CountingHost, answer, run, run_for, show};
+use crate::{CountingHost, answer, run, run_for, run_in, show};
 
 /// A script that returns everything by which two Lua states could differ: addresses, key order,
 /// collected garbage, the clock, random numbers and settings. Its exact text is pinned below.
@@ -40,15 +40,42 @@ fn earlier_scripts_do_not_affect_a_run() {
     assert_eq!(used.join().unwrap(), new);
 }
 
-/// If this test fails, this build and the last release can get different results from one log.
+/// A hash of the reply of [`PROBE`], and the steps that it and the scripts in `answers` take.
+fn fingerprint(dialect: Dialect, answers: &str) -> (String, u64) {
+    let run = |source| run_in(dialect, STEPS_MAX, source).0;
+    let probe = run(PROBE);
+    let sources = answers.lines().step_by(2);
+    let compiled = sources.filter(|source| Script::compile(source.as_bytes(), dialect).is_ok());
+    let steps = compiled.map(|source| run(source).steps).sum::<u64>() + probe.steps;
+    (sha1_hex(show(&probe.reply.unwrap()).as_bytes())[..16].to_owned(), steps)
+}
+
+/// If this test fails, this build and a release can get different results from one log.
 #[test]
 fn addresses_and_prices_are_the_same_in_every_build() {
-    let probe = run(PROBE);
-    let sources = include_str!("answers.txt").lines().step_by(2);
-    let compiled = sources.filter(|source| Script::new(source.as_bytes()).is_ok());
-    let steps = compiled.map(|source| run(source).steps).sum::<u64>() + probe.steps;
-    let hash = sha1_hex(show(&probe.reply.unwrap()).as_bytes());
-    assert_eq!((&hash[..16], steps), ("d8150e5be232e024", 702_259));
+    let answers = include_str!("answers.txt");
+    assert_eq!(fingerprint(Dialect::One, answers), ("d8150e5be232e024".into(), 702_259));
+
+    let answers = [answers, include_str!("corners.txt")].concat();
+    assert_eq!(fingerprint(Dialect::Two, &answers), ("f2c3fec3c95aca70".into(), 788_143));
+}
+
+#[test]
+fn the_first_dialect_keeps_its_answers_and_its_limits() {
+    let run = |source: &str| {
+        let script = Script::new(source.as_bytes())?;
+        let input = ScriptInput::<&str>::new(&[], &[], 7);
+        let result = script.run(input, &mut CountingHost::default());
+        Ok((result.reply, result.steps))
+    };
+    let answers = include_str!("corners.txt").lines().step_by(2).chain([
+        "local s, p = '', ('x'):rep(65536) for i = 1, 64 do s = s .. p end return #s",
+        "local t = {} for i = 1, 2000 do t[i] = ('x'):rep(1000) .. 1000 + i .. '.' end",
+    ]);
+    let results: Vec<Result<_, String>> = answers.map(run).collect();
+
+    // The hash is that of version 0.1.0.
+    assert_eq!(&sha1_hex(format!("{results:?}").as_bytes())[..16], "2c0a9318d8085ca8");
 }
 
 #[test]

@@ -52,7 +52,7 @@ fn garbage_does_not_count_as_memory() {
 }
 
 /// Sets up two long strings that differ only at the end.
-const LONG: &str = "local s = ('1'):rep(1e5) local t = s .. '1'";
+const LONG: &str = "local s = ('1'):rep(2e5) local t = s .. '1'";
 
 /// Sets up a large table whose slots are all empty.
 const EMPTIED: &str =
@@ -61,10 +61,6 @@ const EMPTIED: &str =
 /// Sets up a table whose keys all collide. Lua hashes a number by the sum of its halves.
 const SAME_NUMBER_HASH: &str = "local function key(i) return (struct.unpack('d', struct.pack('II', 1e6 - i, 2^30 + i))) end
     local t, k = {}, key(0) for i = 1, 1200 do t[key(i)] = 1 end local u = setmetatable({}, {__index = t})";
-
-/// Sets up strings that all collide. Lua hashes a long string by a sample of its bytes.
-const SAME_STRING_HASH: &str =
-    "local s, t = ('x'):rep(300), {} for i = 1000, 1300 do t[i] = s .. i .. 'x' end";
 
 #[test]
 fn one_instruction_or_call_pays_for_all_its_work() {
@@ -84,11 +80,13 @@ fn one_instruction_or_call_pays_for_all_its_work() {
         (LONG, "redis.call('get', s)"),
         (EMPTIED, "next(t)"),
         (EMPTIED, "collectgarbage()"),
-        ("local t = {} for i = 1, 2^14 do t[i] = 1 end", "t[-i] = nil"),
+        (
+            "local t = {} for i = 1, 2^14 do t[i] = 1 end",
+            "t[-i] = 1 t[-i * 99] = 1 t[-i] = nil t[-i * 99] = nil",
+        ),
         (SAME_NUMBER_HASH, "x = t[k]"),
         (SAME_NUMBER_HASH, "x = u[k]"),
         (SAME_NUMBER_HASH, "rawget(t, k)"),
-        (SAME_STRING_HASH, "x = s .. '1000x'"),
     ] {
         let steps =
             |rounds| run(&format!("{setup} local x for i = 1, {rounds} do {work} end")).steps;

@@ -3,8 +3,9 @@
 mod answers;
 mod determinism;
 mod limits;
+mod sizes;
 
-use oarlock_lua::{Host, Reply, Script, ScriptInput, ScriptResult};
+use oarlock_lua::{Dialect, Host, Reply, Script, ScriptInput, ScriptResult};
 
 /// A host that counts the commands it receives.
 #[derive(Default)]
@@ -27,7 +28,16 @@ impl Host for CountingHost {
 
 /// Runs `source` with a budget of `steps`. Returns the result and the number of commands sent.
 fn run_for(steps: u64, source: &str) -> (ScriptResult, usize) {
-    let script = Script::new(source.as_bytes()).unwrap_or_else(|error| panic!("{source}: {error}"));
+    run_in(Dialect::Two, steps, source)
+}
+
+fn compile(source: &str) -> Result<Script, String> {
+    Script::compile(source.as_bytes(), Dialect::Two)
+}
+
+fn run_in(dialect: Dialect, steps: u64, source: &str) -> (ScriptResult, usize) {
+    let script = Script::compile(source.as_bytes(), dialect);
+    let script = script.unwrap_or_else(|error| panic!("{source}: {error}"));
     let mut input = ScriptInput::new(&["key"], &["one", "2"], 7);
     input.steps = steps;
 
@@ -59,7 +69,7 @@ fn show(reply: &Reply) -> String {
 
 /// Runs `source` and formats its reply or its compile error, with `SHA` in place of its hash.
 fn answer(source: &str) -> String {
-    match Script::new(source.as_bytes()) {
+    match compile(source) {
         Ok(script) => show(&run(source).reply.expect(source)).replace(script.hash(), "SHA"),
         Err(error) => format!("-{error}"),
     }

@@ -1,0 +1,96 @@
+//! The compiled scripts of all threads, within one limit of bytes.
+//!
+//! An image is valid only in the heap that it was copied from, so each heap has entries of its own.
+//! No result depends on what the cache holds.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::dialect::Dialect;
+use crate::vm::heap::Image;
+
+/// The most bytes of images and sources that a process keeps.
+pub(crate) const CACHE_BYTES_MAX: usize = 24 << 20;
+
+static CACHE: Mutex<Cache> = Mutex::new(Cache::new(CACHE_BYTES_MAX));
+
+/// A script in the form in which it runs.
+pub(crate) struct Compiled {
+    pub(crate) dialect: Dialect,
+    /// The heap with the libraries and the script's function.
+    pub(crate) image: Image,
+    /// The SHA-1 of the source, in hexadecimal.
+    pub(crate) hash: String,
+    /// The price of one pass over the script's code.
+    pub(crate) code_scan_steps: usize,
+    pub(crate) compile_steps: u64,
+    pub(crate) declares_writes: Option<bool>,
+}
+
+pub(crate) struct Cache {
+    /// The entries by [`Image::heap`] and by source.
+    heaps: BTreeMap<usize, BTreeMap<Box<[u8]>, Entry>>,
+    bytes: usize,
+    bytes_max: usize,
+    /// Counts the uses of entries.
+    uses: u64,
+}
+
+struct Entry {
+    script: Arc<Compiled>,
+    bytes: usize,
+    last_use: u64,
+}
+
+/// Locks the cache of this process.
+pub(crate) fn lock() -> MutexGuard<'static, Cache> {
+    CACHE.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Cache {
+    const fn new(bytes_max: usize) -> Self {
+        Self { heaps: BTreeMap::new(), bytes: 0, bytes_max, uses: 0 }
+    }
+
+    pub(crate) fn get(&mut self, heap: usize, source: &[u8]) -> Option<Arc<Compiled>> {
+        let entry = self.heaps.get_mut(&heap)?.get_mut(source)?;
+        self.uses += 1;
+        entry.last_use = self.uses;
+        Some(entry.script.clone())
+    }
+
+    /// Adds a script that its heap has no entry for.
+    pub(crate) fn insert(&mut self, source: &[u8], script: Arc<Compiled>) {
+        let bytes = source.len() + script.image.len();
+        self.bytes += bytes;
+        self.uses += 1;
+        let entries = self.heaps.entry(script.image.heap()).or_default();
+        entries.insert(source.into(), Entry { script, bytes, last_use: self.uses });
+
+        while self.bytes > self.bytes_max {
+            self.evict();
+        }
+    }
+
+    /// Drops the entries of a heap that is about to be unmapped.
+    pub(crate) fn remove_heap(&mut self, heap: usize) {
+        self.heaps.remove(&heap);
+        self.bytes = self.entries().map(|entry| entry.bytes).sum();
+    }
+
+    fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.heaps.values().flat_map(BTreeMap::values)
+    }
+
+    /// Drops the eighth of the entries that were used least recently, and at least one.
+    fn evict(&mut self) {
+        let mut last_uses: Vec<u64> = self.entries().map(|entry| entry.last_use).collect();
+        last_uses.sort_unstable();
+        let newest_dropped = last_uses[last_uses.len() / 8];
+
+        for entries in self.heaps.values_mut() {
+            entries.retain(|_, entry| entry.last_use > newest_dropped);
+        }
+        self.bytes = self.entries().map(|entry| entry.bytes).sum();
+    }
+}

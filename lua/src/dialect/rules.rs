@@ -1,0 +1,123 @@
+//! Everything in which dialects differ, with the values of the newest one.
+//!
+//! Other code reads a field here, and never asks which dialect it serves. To change what a script
+//! does or costs, add a field, and give each released dialect its old value in that dialect's file.
+
+use crate::{number, power, source};
+
+/// The behaviours, prices and limits of one dialect.
+pub(crate) struct Rules {
+    pub(crate) memory: Memory,
+    /// Whether long strings are rehashed (`vm/strings.rs`).
+    pub(crate) hashes_all_bytes: bool,
+    /// Whether `table.sort`, `insert` and `remove` work on a table's array part directly.
+    pub(crate) edits_arrays_in_place: bool,
+    /// Whether the libraries treat odd input as Redis 7.2 does. Each use says what that means.
+    pub(crate) follows_redis_in_corners: bool,
+    /// The most parameters that a function may have before `...`.
+    pub(crate) vararg_parameters_max: u8,
+    pub(crate) numbers: Numbers,
+    pub(crate) prices: Prices,
+}
+
+/// How a heap is divided, and who decides when its garbage is collected.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Memory {
+    /// `vm/heap/blocks.rs`, and `vm/memory.rs` decides.
+    Blocks,
+    /// `vm/heap/size_classes.rs`, and Lua decides.
+    SizeClasses,
+}
+
+/// How numbers are computed and written.
+pub(crate) struct Numbers {
+    /// The text of a command's argument.
+    pub(crate) argument_text: fn(f64) -> String,
+    /// The text of the reply `{double = ...}`.
+    pub(crate) reply_text: fn(f64) -> String,
+    /// The result of `tostring`.
+    pub(crate) lua_text: fn(f64) -> String,
+    pub(crate) pow: fn(f64, f64) -> f64,
+    pub(crate) exp: fn(f64) -> f64,
+    pub(crate) log: fn(f64) -> f64,
+    pub(crate) log10: fn(f64) -> f64,
+}
+
+/// The prices that differ, in steps.
+pub(crate) struct Prices {
+    /// Compiling a source.
+    pub(crate) compile: fn(&[u8]) -> usize,
+    /// Beginning a run.
+    pub(crate) start: fn(&Start) -> u64,
+    /// One pass over a function's code, from the bytes of the source and the instructions of its
+    /// longest function.
+    pub(crate) code_scan: fn(usize, usize) -> usize,
+    /// A power of two.
+    pub(crate) bytes_allocated_per_step: usize,
+    /// Copying pieces into a new string.
+    pub(crate) bytes_joined_per_step: usize,
+    /// Whether a new key pays for resizing its table only if it causes that (`vm/resize.rs`).
+    pub(crate) foresees_resize: bool,
+    /// An access to a large table that is far from the previous one, and so misses the processor's
+    /// cache.
+    pub(crate) far_access: usize,
+    /// The operator `^`.
+    pub(crate) power: usize,
+    /// `math.pow`, `exp`, `log` and `log10`, on top of the call.
+    pub(crate) power_function: usize,
+    /// `cjson.decode` pays for the bytes of its input, and for each escape and each digit.
+    pub(crate) json_bytes_per_step: usize,
+    pub(crate) json_detail: usize,
+}
+
+/// The facts on which the price of beginning a run depends.
+pub(crate) struct Start {
+    pub(crate) compile_steps: u64,
+    pub(crate) image_bytes: usize,
+    /// See [`ScriptInput::is_cached`](crate::ScriptInput::is_cached).
+    pub(crate) is_cached: bool,
+}
+
+pub(super) static RULES: Rules = Rules {
+    memory: Memory::Blocks,
+    hashes_all_bytes: true,
+    edits_arrays_in_place: true,
+    follows_redis_in_corners: true,
+    vararg_parameters_max: u8::MAX,
+    numbers: Numbers {
+        argument_text: number::argument_text,
+        reply_text: number::reply_text,
+        lua_text: number::lua_text,
+        pow: power::pow,
+        exp: power::exp,
+        log: power::log,
+        log10: power::log10,
+    },
+    prices: Prices {
+        compile: source::compile_steps,
+        start: start_steps,
+        code_scan: |_, instructions| instructions / 2,
+        bytes_allocated_per_step: 256,
+        bytes_joined_per_step: 256,
+        foresees_resize: true,
+        far_access: 16,
+        power: power::POWER_STEPS,
+        power_function: power::POWER_STEPS,
+        json_bytes_per_step: 16,
+        json_detail: 1,
+    },
+};
+
+/// A run pays for restoring its image, and for compiling.
+///
+/// A cached script is compiled again only after a restart, or after other scripts have pushed its
+/// image out. It pays a share, so that its price still bounds its time if that happens at each run.
+fn start_steps(start: &Start) -> u64 {
+    const BYTES_RESTORED_PER_STEP: usize = 256;
+    const CACHED_SHARE: u64 = 16;
+    const DISCOUNT_STEPS_MAX: u64 = 500_000;
+
+    let discount = start.compile_steps - start.compile_steps / CACHED_SHARE;
+    let discount = if start.is_cached { discount.min(DISCOUNT_STEPS_MAX) } else { 0 };
+    (start.image_bytes / BYTES_RESTORED_PER_STEP) as u64 + start.compile_steps - discount
+}

@@ -1,0 +1,182 @@
+//! Powers and logarithms with the same bits on every machine, and nearly always those of Redis.
+//!
+//! Redis uses the C library, whose results are correctly rounded in all but rare cases. The crate
+//! `libm` is the same everywhere, but one in ten of its results is off by a bit, and scripts see
+//! that: `10^-5` would not equal `1e-5`. So the functions here compute with pairs of doubles, which
+//! have about 100 bits, and round once. They leave infinities, zeros and tiny results to `libm`.
+
+use std::f64::consts::{LN_2, LOG10_E};
+use std::ops::{Add, Mul};
+
+/// The price of any function here.
+pub(crate) const POWER_STEPS: usize = 30;
+
+/// Within this range, and within its reciprocal, no part of a [`Pair`] overflows or loses bits.
+const MAGNITUDE_MAX: f64 = 1e280;
+
+/// A larger exponent would magnify the error of the logarithm too much.
+const EXPONENT_MAX: f64 = 1e9;
+
+const LN_2_PAIR: Pair = Pair { high: LN_2, low: 2.319_046_813_846_299_6e-17 };
+
+/// `base` to the power of `exponent`.
+pub(crate) fn pow(base: f64, exponent: f64) -> f64 {
+    let estimate = libm::pow(base, exponent);
+    if !is_moderate(estimate) || !is_moderate(base) || exponent.abs() > EXPONENT_MAX {
+        return estimate;
+    }
+
+    // Multiplying is faster, and is exact for a result that lies halfway between two doubles.
+    let power = if exponent.fract() == 0.0 {
+        whole_power(base.abs(), exponent as i32)
+    } else {
+        exp_pair(log_pair(base) * Pair::from(exponent))
+    };
+    power.high.copysign(estimate)
+}
+
+pub(crate) fn exp(exponent: f64) -> f64 {
+    let estimate = libm::exp(exponent);
+    if is_moderate(estimate) { exp_pair(exponent.into()).high } else { estimate }
+}
+
+pub(crate) fn log(number: f64) -> f64 {
+    match number {
+        ..0.0 => f64::NAN,
+        _ if is_moderate(number) => log_pair(number).high,
+        _ => libm::log(number),
+    }
+}
+
+/// The common logarithm, by the formula of the GNU C library: that of the binary exponent, plus
+/// that of the rest.
+pub(crate) fn log10(number: f64) -> f64 {
+    // The first part has so few bits that its product with an exponent is exact.
+    const LOG10_2: Pair = Pair { high: 0.301_029_995_663_611_77, low: 3.694_239_077_158_931e-13 };
+
+    if number < 0.0 {
+        return f64::NAN;
+    }
+    if !number.is_normal() {
+        return libm::log10(number);
+    }
+    let exponent = libm::ilogb(number) + i32::from(number < 1.0);
+    let rest = libm::scalbn(number, -exponent);
+    let exponent = f64::from(exponent);
+    (exponent * LOG10_2.low + LOG10_E * log(rest)) + exponent * LOG10_2.high
+}
+
+fn is_moderate(number: f64) -> bool {
+    (1.0 / MAGNITUDE_MAX..MAGNITUDE_MAX).contains(&number.abs())
+}
+
+/// Exponentiation by squaring.
+fn whole_power(base: f64, exponent: i32) -> Pair {
+    let count = exponent.unsigned_abs();
+    let mut power = Pair::from(1.0);
+    for bit in (0..u32::BITS - count.leading_zeros()).rev() {
+        power = power * power;
+        if count >> bit & 1 == 1 {
+            power = power * base.into();
+        }
+    }
+    if exponent < 0 { power.reciprocal() } else { power }
+}
+
+/// Splits e^`exponent` into 2^n times (1 + x), and returns n and x.
+fn exp_parts(exponent: Pair) -> (i32, Pair) {
+    /// The series is summed for the exponent divided by two to this power.
+    const HALVINGS: i32 = 8;
+
+    let twos = (exponent.high / LN_2).round();
+    let x = (exponent + LN_2_PAIR * (-twos).into()).scaled(-HALVINGS);
+
+    // The series x + x²/2 + x³/6 + ... Its later terms are so small that single doubles suffice.
+    let terms = [7.0, 6.0, 5.0, 4.0].iter().fold(1.0, |sum, n| 1.0 + sum * x.high / n);
+    let square = x * x;
+    let mut sum = x + square.scaled(-1) + (square.high * x.high / 6.0 * terms).into();
+
+    // (1 + sum)² is 1 + 2 sum + sum².
+    for _ in 0..HALVINGS {
+        sum = sum.scaled(1) + sum * sum;
+    }
+    (twos as i32, sum)
+}
+
+fn exp_pair(exponent: Pair) -> Pair {
+    let (twos, excess) = exp_parts(exponent);
+    (excess + 1.0.into()).scaled(twos)
+}
+
+/// One step of Newton's method from `libm`'s logarithm y: it adds `number` / e^y - 1.
+fn log_pair(number: f64) -> Pair {
+    let estimate = libm::log(number);
+    let (twos, excess) = exp_parts((-estimate).into());
+    let scaled = Pair::from(number).scaled(twos);
+    scaled + (-1.0).into() + scaled * excess + estimate.into()
+}
+
+/// The unevaluated sum of two doubles, where `high` is that sum rounded (Dekker, 1971).
+#[derive(Clone, Copy)]
+struct Pair {
+    high: f64,
+    low: f64,
+}
+
+impl Pair {
+    /// The exact sum.
+    fn sum(left: f64, right: f64) -> Self {
+        let high = left + right;
+        let from_right = high - left;
+        Self { high, low: (left - (high - from_right)) + (right - from_right) }
+    }
+
+    /// The exact product, from halves of 26 bits. Not every processor has a fused multiply-add.
+    fn product(left: f64, right: f64) -> Self {
+        let halves = |number: f64| {
+            let spread = number * f64::from((1 << 27) + 1);
+            let upper = spread - (spread - number);
+            (upper, number - upper)
+        };
+        let (a, b) = halves(left);
+        let (c, d) = halves(right);
+        let high = left * right;
+        Self { high, low: a * c - high + a * d + b * c + b * d }
+    }
+
+    /// The product with 2^`twos`.
+    fn scaled(self, twos: i32) -> Self {
+        let factor = libm::scalbn(1.0, twos);
+        Self { high: self.high * factor, low: self.low * factor }
+    }
+
+    fn reciprocal(self) -> Self {
+        let estimate = 1.0 / self.high;
+        let error = self * (-estimate).into() + 1.0.into();
+        Self::sum(estimate, error.high * estimate)
+    }
+}
+
+impl From<f64> for Pair {
+    fn from(high: f64) -> Self {
+        Self { high, low: 0.0 }
+    }
+}
+
+impl Add for Pair {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        let sum = Self::sum(self.high, other.high);
+        Self::sum(sum.high, sum.low + (self.low + other.low))
+    }
+}
+
+impl Mul for Pair {
+    type Output = Self;
+
+    fn mul(self, other: Self) -> Self {
+        let product = Self::product(self.high, other.high);
+        Self::sum(product.high, product.low + (self.high * other.low + self.low * other.high))
+    }
+}

@@ -1,0 +1,151 @@
+//! The memory of a heap: an anonymous mapping that grows with the script and shrinks after it.
+//!
+//! Nothing is reserved in advance, since `ulimit -v` and `ulimit -d` count mapped bytes whether
+//! they are used or not. Heaps lie 4 GiB apart, far below the addresses that the system hands out,
+//! so each finds free addresses behind its end.
+
+use std::cell::Cell;
+use std::ops::Range;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::{io, process, ptr};
+
+use rustix::mm::{self, MapFlags, ProtFlags};
+
+use crate::vm::meter::MEMORY_BYTES_MAX;
+
+/// A mapping grows by multiples of this size, and keeps this size between runs.
+const UNIT_BYTES: usize = 1 << 20;
+
+/// A run that needs more than this is *large*.
+const SMALL_RUN_BYTES_MAX: usize = 4 << 20;
+
+/// A heap tries to begin at these multiples of 2^32: from 64 GiB to the end of a 47-bit address
+/// space.
+const START_MULTIPLES: Range<usize> = 16..1 << 15;
+
+/// Large runs take turns, so that a process with many threads needs the memory for only one. A run
+/// waits for nothing else while it has the turn, and its steps bound how long that is.
+static LARGE_RUN: Mutex<()> = Mutex::new(());
+
+/// No heap grows beyond this size. It is far more than a script may use, so that the operation
+/// which exceeds the limit still gets its memory.
+pub(super) const MAPPED_BYTES_MAX: usize = 8 * MEMORY_BYTES_MAX;
+
+/// The first fields of an allocator's state. That state lies at the start of the heap, so that an
+/// image includes it.
+#[repr(C)]
+pub(super) struct Bounds {
+    /// All blocks lie below this offset.
+    pub(super) top: usize,
+    /// The libraries lie below this offset, and are read-only for scripts. Their blocks are never
+    /// reused.
+    pub(super) sealed: usize,
+}
+
+/// Writable memory that begins at a multiple of 2^32.
+pub(super) struct Mapping {
+    start: *mut u8,
+    len: Cell<usize>,
+    turn: Cell<Option<MutexGuard<'static, ()>>>,
+}
+
+/// Maps `len` zeroed bytes at `address`. Returns `None` if that address is taken.
+fn map_at(address: usize, len: usize) -> io::Result<Option<*mut u8>> {
+    let access = ProtFlags::READ | ProtFlags::WRITE;
+    let hint = ptr::without_provenance_mut(address);
+    // SAFETY: without `FIXED` the system replaces no other mapping. If it ignores the hint, the
+    // mapping that it has made instead is removed.
+    unsafe {
+        let start = mm::mmap_anonymous(hint, len, access, MapFlags::PRIVATE)?;
+        if start.expose_provenance() != address {
+            return Ok(mm::munmap(start, len).map(|()| None)?);
+        }
+        Ok(Some(start.cast()))
+    }
+}
+
+/// Checks that the system would give this process `bytes` more of memory now.
+pub(crate) fn check_available(bytes: usize) -> io::Result<()> {
+    let access = ProtFlags::READ | ProtFlags::WRITE;
+    // SAFETY: the mapping is new, and nothing refers to it.
+    unsafe {
+        let start = mm::mmap_anonymous(ptr::null_mut(), bytes, access, MapFlags::PRIVATE)?;
+        Ok(mm::munmap(start, bytes)?)
+    }
+}
+
+/// Ends the process, as other allocations do when they fail. Failing only the script would give
+/// this node another result than the others.
+fn stop(bytes: usize, cause: &io::Error) -> ! {
+    eprintln!(
+        "error: the system refused {} MiB of memory for a script: {cause}. The process stops, \
+         because a script must have the same result on every node. Raise its limits (ulimit -d, \
+         ulimit -v), and start it again.",
+        bytes / UNIT_BYTES
+    );
+    process::abort()
+}
+
+impl Mapping {
+    pub(super) fn new() -> Self {
+        let mut attempts = START_MULTIPLES.map(|multiple| map_at(multiple << 32, UNIT_BYTES));
+        let start = attempts.find_map(Result::transpose);
+        let start = start.unwrap_or(Err(io::ErrorKind::AddrInUse.into()));
+        let start = start.unwrap_or_else(|cause| stop(UNIT_BYTES, &cause));
+        Self { start, len: Cell::new(UNIT_BYTES), turn: Cell::default() }
+    }
+
+    /// The address of the byte at `offset`.
+    #[inline]
+    pub(super) fn at<T>(&self, offset: usize) -> *mut T {
+        self.start.wrapping_add(offset).cast()
+    }
+
+    /// Makes sure that the first `len` bytes are mapped.
+    #[inline]
+    pub(super) fn cover(&self, len: usize) {
+        if len > self.len.get() {
+            self.grow(len.next_multiple_of(UNIT_BYTES));
+        }
+    }
+
+    #[cold]
+    fn grow(&self, len: usize) {
+        self.admit(len);
+        match map_at(self.start.addr() + self.len.get(), len - self.len.get()) {
+            Ok(Some(_)) => self.len.set(len),
+            Ok(None) => stop(len, &io::ErrorKind::AddrInUse.into()),
+            Err(cause) => stop(len, &cause),
+        }
+    }
+
+    /// Waits for this run's turn if a need of `bytes` makes the run large.
+    #[inline]
+    pub(super) fn admit(&self, bytes: usize) {
+        if bytes > SMALL_RUN_BYTES_MAX {
+            let wait = || LARGE_RUN.lock().unwrap_or_else(PoisonError::into_inner);
+            self.turn.set(Some(self.turn.take().unwrap_or_else(wait)));
+        }
+    }
+
+    /// Ends a run: returns all but [`UNIT_BYTES`] to the system, and passes the turn on.
+    ///
+    /// # Safety
+    ///
+    /// No reference points into the mapping.
+    pub(super) unsafe fn shrink(&self) {
+        let excess = self.len.get() - UNIT_BYTES;
+        // SAFETY: the range is the end of this mapping. If the call fails, it stays mapped.
+        if excess > 0 && unsafe { mm::munmap(self.at(UNIT_BYTES), excess) }.is_ok() {
+            self.len.set(UNIT_BYTES);
+        }
+        self.turn.set(None);
+    }
+}
+
+impl Drop for Mapping {
+    fn drop(&mut self) {
+        // SAFETY: the range is this mapping.
+        let _ = unsafe { mm::munmap(self.start.cast(), self.len.get()) };
+    }
+}

@@ -1,0 +1,209 @@
+//! Prices allocations, collects garbage, and enforces the limit of memory.
+//!
+//! Lua's own collector is stopped. It lags far behind large strings, and its work could not be
+//! priced. The allocator notes when a collection is due, and the hook or the next push runs a whole
+//! one. A script exceeds the limit only if its live data does, or if the holes between that data
+//! make the heap half as large again.
+//!
+//! The allocator grants a block even beyond a limit, since on a failed allocation Lua would
+//! `longjmp` over the Rust functions that are running. So each operation that can take much memory
+//! at once calls [`Shared::make_room`] first.
+//!
+//! With [`Memory::SizeClasses`](crate::dialect::Memory) Lua collects by itself, and the limit is on
+//! the size of the heap.
+
+use std::cell::Cell;
+use std::ffi::c_void;
+
+use mlua_sys::{self as ffi, lua_State};
+
+use super::heap::Heap;
+use super::meter::{Exceeded, MEMORY_BYTES_MAX};
+use super::shared::{Pace, Shared};
+
+/// The largest heap, free blocks included.
+const HEAP_BYTES_MAX: usize = MEMORY_BYTES_MAX / 2 * 3;
+
+/// The heap grows beyond this size only after a collection, and only by small blocks.
+const CROWDED_BYTES: usize = HEAP_BYTES_MAX - (8 << 20);
+
+/// The most that the heap and the buffers outside it may take together.
+pub(crate) const RUN_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
+
+/// A collection is due when the used bytes have doubled, but not before this many more. So a short
+/// script needs none.
+const GARBAGE_BYTES_MIN: usize = 512 << 10;
+
+/// The price of memory that the run has not used before, for which the system has to find pages.
+const FRESH_BYTES_PER_STEP: usize = 48;
+
+// The price of a collection.
+const STEPS_PER_COLLECTED_BLOCK: usize = 5;
+const BYTES_COLLECTED_PER_STEP: usize = 256;
+
+/// Bytes outside the heap that count for the run while this value lives.
+pub(crate) struct Held<'a> {
+    held_bytes: &'a Cell<usize>,
+    before: usize,
+}
+
+impl Drop for Held<'_> {
+    fn drop(&mut self) {
+        self.held_bytes.set(self.before);
+    }
+}
+
+impl Pace {
+    /// Begins a run in a heap that has just been restored.
+    pub(super) fn reset(&self, heap: &Heap) {
+        self.peak_bytes.set(heap.len());
+        self.schedule(heap.blocks().map_or(0, |blocks| blocks.usage().bytes));
+    }
+
+    fn schedule(&self, live_bytes: usize) {
+        let garbage_bytes = live_bytes.max(GARBAGE_BYTES_MIN);
+        self.used_bytes_max.set((live_bytes + garbage_bytes).min(MEMORY_BYTES_MAX));
+        self.is_due.set(false);
+    }
+}
+
+impl Shared {
+    /// Stops Lua's own collector, and makes each step of it a whole collection.
+    ///
+    /// # Safety
+    ///
+    /// `state` is a thread of this `Vm`.
+    pub(super) unsafe fn take_over_collector(&self, state: *mut lua_State) {
+        if self.heap.blocks().is_some() {
+            // SAFETY: these options only set fields.
+            unsafe {
+                ffi::lua_gc(state, ffi::LUA_GCSETSTEPMUL, 0);
+                ffi::lua_gc(state, ffi::LUA_GCSTOP, 0);
+            }
+        }
+    }
+
+    /// Collects garbage if that is due or if the heap has no room for a block of `bytes`. Fails if
+    /// it has no room afterwards.
+    ///
+    /// # Safety
+    ///
+    /// As for [`collect`](Self::collect).
+    #[inline]
+    pub(super) unsafe fn make_room(
+        &self,
+        state: *mut lua_State,
+        bytes: usize,
+    ) -> Result<(), Exceeded> {
+        let Some(blocks) = self.heap.blocks() else { return Ok(()) };
+
+        let fits = || bytes == 0 || blocks.has_room(bytes, CROWDED_BYTES);
+        if self.pace.is_due.get() || blocks.usage().bytes + bytes > MEMORY_BYTES_MAX || !fits() {
+            // SAFETY: the caller vouches for the state.
+            unsafe { self.collect(state)? };
+            self.meter.check_memory(blocks.usage().bytes + bytes)?;
+            self.meter.require(fits(), Exceeded::Memory)?;
+        }
+        Ok(())
+    }
+
+    /// Runs a whole collection.
+    ///
+    /// # Safety
+    ///
+    /// `state` is the running thread, and is in a hook or in a library function. No reference
+    /// points into its stack, or to an object that a script can no longer reach.
+    #[cold]
+    pub(super) unsafe fn collect(&self, state: *mut lua_State) -> Result<(), Exceeded> {
+        /// The price with size classes, where the blocks are not counted.
+        const HEAP_BYTES_PER_STEP: usize = 16;
+
+        let Some(blocks) = self.heap.blocks() else {
+            self.meter.spend(self.heap.len() / HEAP_BYTES_PER_STEP)?;
+            // SAFETY: there are no finalizers that could fail.
+            unsafe { ffi::lua_gc(state, ffi::LUA_GCCOLLECT, 0) };
+            return Ok(());
+        };
+
+        let usage = blocks.usage();
+        let block_steps = usage.blocks * STEPS_PER_COLLECTED_BLOCK;
+        self.meter.spend(block_steps + usage.bytes / BYTES_COLLECTED_PER_STEP)?;
+        // SAFETY: there are no finalizers that could fail. A collection starts Lua's own collector
+        // again.
+        unsafe {
+            ffi::lua_gc(state, ffi::LUA_GCSTEP, 0);
+            ffi::lua_gc(state, ffi::LUA_GCSTOP, 0);
+        }
+        self.pace.schedule(blocks.usage().bytes);
+        Ok(())
+    }
+
+    /// Fails unless the run may hold a buffer of `bytes` outside the heap.
+    #[inline]
+    pub(super) fn check_buffer(&self, bytes: usize) -> Result<(), Exceeded> {
+        self.meter.check_memory(bytes)?;
+        self.check_outside(bytes)
+    }
+
+    /// Counts `bytes` outside the heap until the result is dropped.
+    pub(super) fn hold(&self, bytes: usize) -> Result<Held<'_>, Exceeded> {
+        self.check_outside(bytes)?;
+        let before = self.held_bytes.replace(self.held_bytes.get() + bytes);
+        Ok(Held { held_bytes: &self.held_bytes, before })
+    }
+
+    #[inline]
+    fn check_outside(&self, bytes: usize) -> Result<(), Exceeded> {
+        let total = self.pace.peak_bytes.get() + self.held_bytes.get() + bytes;
+        if self.heap.blocks().is_some() {
+            self.meter.require(total <= RUN_BYTES_MAX, Exceeded::Memory)?;
+        }
+        self.heap.admit(total);
+        Ok(())
+    }
+
+    /// Notes that the allocator has handed out a block, and before that had the top at `old_top`.
+    /// Returns the price of the memory that is new to this run.
+    #[inline]
+    fn note_growth(&self, old_top: usize) -> usize {
+        let top = self.heap.len();
+        let Some(blocks) = self.heap.blocks() else {
+            let _ = self.meter.check_memory(top);
+            return 0;
+        };
+
+        let is_crowded = top > old_top.max(CROWDED_BYTES);
+        if is_crowded || blocks.usage().bytes > self.pace.used_bytes_max.get() {
+            self.pace.is_due.set(true);
+            let _ = self.meter.require(top <= HEAP_BYTES_MAX, Exceeded::Memory);
+        }
+
+        let old_peak = self.pace.peak_bytes.get();
+        self.pace.peak_bytes.set(old_peak.max(top));
+        top.saturating_sub(old_peak) / FRESH_BYTES_PER_STEP
+    }
+}
+
+/// Lua's allocator. The meter remembers an exceeded limit, and ends the script at its next step.
+pub(super) unsafe extern "C" fn allocate(
+    shared: *mut c_void,
+    old: *mut c_void,
+    old_len: usize,
+    len: usize,
+) -> *mut c_void {
+    const ALLOCATION_STEPS: usize = 4;
+
+    // SAFETY: Lua passes the pointer that `Vm::new` gave it.
+    let shared: &Shared = unsafe { &*shared.cast() };
+    let old_top = shared.heap.len();
+    // SAFETY: Lua passes a block of its own with the true length.
+    let new = unsafe { shared.heap.resize(old.cast(), old_len, len) };
+
+    if len > 0 {
+        let _ = shared.meter.require(!new.is_null(), Exceeded::Memory);
+        let growth_steps = shared.note_growth(old_top);
+        let byte_steps = len >> shared.rules.prices.bytes_allocated_per_step.ilog2();
+        let _ = shared.meter.spend(ALLOCATION_STEPS + byte_steps + growth_steps);
+    }
+    new.cast()
+}

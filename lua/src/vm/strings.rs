@@ -1,0 +1,188 @@
+//! Keeps long strings apart in Lua's table of strings, and prices the search in that table.
+//!
+//! Lua keeps one copy of each string, which it finds by a hash. From 32 bytes on that hash skips
+//! bytes. Strings that differ only in an id then share a bucket, and each new one is compared with
+//! all the others. Redis has changed its Lua to hash every byte.
+//!
+//! Here each long string that Lua has made is *rehashed* before a script can use it: it moves to
+//! the bucket of a hash of all its bytes. Lua does not look there, so it makes a second copy of a
+//! string that exists already. Such a copy is replaced by the rehashed string.
+//!
+//! **A long string is rehashed before it becomes a key of a table,** because a table finds its keys
+//! by the same hash.
+
+use std::{iter, slice};
+
+use mlua_sys::lua_State;
+
+use super::meter::{BYTES_COPIED_PER_STEP, LONG_STRING_BYTES};
+use super::objects::{GlobalState, LuaString, SLOTS_SCANNED_PER_STEP, State, Value};
+use super::shared::Shared;
+
+/// Strings up to this length get the hash that Redis gives them, so that `pairs` visits such keys
+/// in the same order. Longer ones get a hash that is ten times as fast.
+const REDIS_HASH_BYTES_MAX: usize = 256;
+
+// The prices of the two hashes.
+const REDIS_HASH_BYTES_PER_STEP: usize = 12;
+const FAST_HASH_BYTES_PER_STEP: usize = 256;
+
+/// The only bit of [`LuaString::marked`] that Lua does not use. It marks a rehashed string.
+const REHASHED: u8 = 1 << 7;
+
+impl Value {
+    /// Whether this is a long string that has not been rehashed.
+    #[inline]
+    fn awaits_rehash(&self) -> bool {
+        self.string().is_some_and(|it| it.len >= LONG_STRING_BYTES && it.marked & REHASHED == 0)
+    }
+}
+
+impl Shared {
+    /// Finishes the interning of the value in `slot`, if that is a string, and returns the price.
+    ///
+    /// # Safety
+    ///
+    /// `state` is a thread of this `Vm`, and `slot` holds a live value. No reference to the slot
+    /// or to a string's header is in use.
+    #[inline]
+    pub(super) unsafe fn intern(&self, state: *mut lua_State, slot: *mut Value) -> usize {
+        // SAFETY: the caller vouches for both pointers.
+        unsafe {
+            let strings = &*(*state.cast::<State>()).global;
+            let Some(string) = (*slot).string() else { return 0 };
+            if string.marked & REHASHED != 0 {
+                return 1;
+            }
+
+            let steps = strings.search_steps(string);
+            if self.rules.hashes_all_bytes && (*slot).awaits_rehash() {
+                // The string is new, so Lua has not compared it with itself.
+                let saved_steps = string.len / BYTES_COPIED_PER_STEP;
+                return steps - saved_steps + strings.rehash(&mut *slot);
+            }
+            steps
+        }
+    }
+
+    /// Rehashes the value in `slot` if it awaits that, and returns the price.
+    ///
+    /// # Safety
+    ///
+    /// As for [`intern`](Self::intern).
+    #[inline]
+    pub(super) unsafe fn rehash(&self, state: *mut lua_State, slot: *mut Value) -> usize {
+        // SAFETY: the caller vouches for both pointers.
+        unsafe {
+            let is_due = self.rules.hashes_all_bytes && (*slot).awaits_rehash();
+            if is_due { self.intern(state, slot) } else { 0 }
+        }
+    }
+
+    /// Rehashes all values of the running function if one of them may await that, and returns the
+    /// price.
+    ///
+    /// # Safety
+    ///
+    /// `state` is the running thread of this `Vm`, and no reference points into its stack.
+    #[inline]
+    pub(super) unsafe fn rehash_frame(&self, state: *mut lua_State) -> usize {
+        if !self.has_hidden_strings.get() {
+            return 0;
+        }
+
+        // SAFETY: the values from the function to the top are live.
+        unsafe {
+            let State { top, call, .. } = *state.cast();
+            let function = (*call).function;
+            let len = top.offset_from_unsigned(function);
+            let steps: usize = (1..len).map(|at| self.rehash(state, function.add(at))).sum();
+            steps + len / SLOTS_SCANNED_PER_STEP
+        }
+    }
+}
+
+/// Returns a hash of all `bytes`, and its price.
+fn hash(bytes: &[u8]) -> (u32, usize) {
+    if bytes.len() > REDIS_HASH_BYTES_MAX {
+        return (crc32fast::hash(bytes), 4 + bytes.len() / FAST_HASH_BYTES_PER_STEP);
+    }
+
+    let mix = |hash: u32, byte: &u8| {
+        hash ^ (hash << 5).wrapping_add(hash >> 2).wrapping_add(u32::from(*byte))
+    };
+    (bytes.iter().rev().fold(bytes.len() as u32, mix), bytes.len() / REDIS_HASH_BYTES_PER_STEP)
+}
+
+/// The bytes of a string, which follow its header.
+///
+/// # Safety
+///
+/// The string lives for `'a`.
+unsafe fn content<'a>(string: *const LuaString) -> &'a [u8] {
+    // SAFETY: the header and the bytes are one block.
+    unsafe { slice::from_raw_parts(string.add(1).cast(), (*string).len) }
+}
+
+impl GlobalState {
+    /// The link to the first string of the bucket for `hash`.
+    fn bucket(&self, hash: u32) -> *mut *mut LuaString {
+        self.buckets.wrapping_add((hash & (self.buckets_len - 1)) as usize)
+    }
+
+    /// The strings in the bucket for `hash`.
+    fn chain(&self, hash: u32) -> impl Iterator<Item = *mut LuaString> {
+        let present = |string: *mut LuaString| (!string.is_null()).then_some(string);
+        // SAFETY: the bucket is in range, and is a list of strings that ends with null.
+        unsafe {
+            iter::successors(present(*self.bucket(hash)), move |string| present((**string).next))
+        }
+    }
+
+    /// The price of Lua's search for `string`, which compares it with all strings in its bucket.
+    fn search_steps(&self, string: &LuaString) -> usize {
+        // Lua compares the bytes only of strings that have the same length.
+        let compare_steps = string.len / BYTES_COPIED_PER_STEP;
+        // SAFETY: the strings of a bucket are live.
+        let lengths = self.chain(string.hash).map(|other| unsafe { (*other).len });
+        lengths.map(|len| if len == string.len { 1 + compare_steps } else { 1 }).sum()
+    }
+
+    /// Rehashes the string in `slot`, or replaces it with the equal string that has been rehashed.
+    /// Returns the price.
+    ///
+    /// # Safety
+    ///
+    /// The string is a key of no live table. No collection is under way, so that each string in a
+    /// bucket may be used.
+    unsafe fn rehash(&self, slot: &mut Value) -> usize {
+        let string = slot.pointer::<LuaString>().cast_mut();
+        // SAFETY: the string is in the bucket for its hash, and all strings of a bucket are live.
+        unsafe {
+            let mut link = self.bucket((*string).hash);
+            while *link != string {
+                link = &raw mut (**link).next;
+            }
+            *link = (*string).next;
+
+            let (mut hash, mut steps) = hash(content(string));
+            let original = self.chain(hash).find(|other| {
+                let may_be_equal = (**other).hash == hash && (**other).marked & REHASHED != 0;
+                steps += if may_be_equal { 1 + (*string).len / BYTES_COPIED_PER_STEP } else { 1 };
+                may_be_equal && content(*other) == content(string)
+            });
+
+            if let Some(original) = original {
+                *slot = Value::from_string(original);
+                // The copy waits for the collector in a bucket that follows from its address.
+                hash = crc32fast::hash(&(string.addr() as u32).to_le_bytes());
+            } else {
+                (*string).marked |= REHASHED;
+            }
+
+            (*string).hash = hash;
+            (*string).next = self.bucket(hash).replace(string);
+            steps
+        }
+    }
+}
