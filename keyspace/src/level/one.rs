@@ -8,6 +8,8 @@ use super::rules::Rules;
 
 pub(super) const RULES: Rules = Rules {
     state_version: 5,
+    #[cfg(feature = "scripts")]
+    script_dialect: oarlock_lua::Dialect::One,
     cost_of,
     steps_of,
     work_max: Cost { steps: usize::MAX, bytes: 256 << 20 },

@@ -12,6 +12,9 @@ use crate::operation::{UNIT_WORK_BYTES_MAX, UNIT_WORK_STEPS_MAX};
 pub struct Rules {
     /// The version of the key-value state that snapshots are written in.
     pub state_version: u8,
+    /// The results, prices and limits of Lua.
+    #[cfg(feature = "scripts")]
+    pub(crate) script_dialect: oarlock_lua::Dialect,
     /// The price of a command's work.
     pub(crate) cost_of: fn(Work) -> Cost,
     /// The steps that a script pays for the work of one command.
@@ -37,6 +40,8 @@ pub struct Rules {
 /// The rules of the highest level.
 pub(super) const RULES: Rules = Rules {
     state_version: 6,
+    #[cfg(feature = "scripts")]
+    script_dialect: oarlock_lua::Dialect::Two,
     cost_of: prices::cost_of,
     steps_of: prices::steps_of,
     work_max: Cost { steps: UNIT_WORK_STEPS_MAX, bytes: UNIT_WORK_BYTES_MAX },

@@ -27,8 +27,9 @@ pub(super) fn from_source(
     access: Access,
 ) -> CommandResult {
     let source = args.take()?;
-    let input = parse_input(context, args)?;
+    let mut input = parse_input(context, args)?;
     let script = compile(context, source)?;
+    input.is_cached = cache::get(&context.data, script.hash().as_bytes()).is_some();
     if access == Access::ReadWrite {
         cache::insert(&mut context.data, script.hash(), source, Origin::Eval);
     }
@@ -42,21 +43,22 @@ pub(super) fn from_hash(
     access: Access,
 ) -> CommandResult {
     let hash = args.take()?;
-    let input = parse_input(context, args)?;
+    let mut input = parse_input(context, args)?;
+    input.is_cached = true;
     let Some(source) = cache::get(&context.data, hash) else {
         return Err(CommandError::with_code("NOSCRIPT", "No matching script. Please use EVAL."));
     };
-    if lacks_steps_to_compile(context, source) {
+    if lacks_steps_to_compile(context, source, true) {
         return Err(out_of_steps(context));
     }
-    let script = Script::new(source).map_err(compile_error)?;
+    let script = Script::compile(source, dialect(context)).map_err(compile_error)?;
     run(context, &script, input, access)
 }
 
 /// Checks that `source` compiles, charges the steps for that, and returns the script's hash.
 pub(super) fn check_and_hash(context: &mut Context<'_>, source: &[u8]) -> CommandResult<String> {
     let script = compile(context, source)?;
-    context.data.budget.script_steps += Script::compile_steps(source);
+    context.data.budget.script_steps += script.steps();
     Ok(script.hash().to_owned())
 }
 
@@ -91,23 +93,26 @@ fn steps_left(context: &Context<'_>) -> u64 {
     context.data.budget.steps_left(steps_max(context))
 }
 
+fn dialect(context: &Context<'_>) -> lua::Dialect {
+    context.data.rules().script_dialect
+}
+
 /// Compiles `source`. A failure is charged here; a script that runs is charged with its run.
 fn compile(context: &mut Context<'_>, source: &[u8]) -> CommandResult<Script> {
-    if lacks_steps_to_compile(context, source) {
+    if lacks_steps_to_compile(context, source, false) {
         return Err(out_of_steps(context));
     }
-    Script::new(source).map_err(|line| {
-        context.data.budget.script_steps += Script::compile_steps(source).min(steps_max(context));
+    Script::compile(source, dialect(context)).map_err(|line| {
+        let steps = dialect(context).compile_steps(source);
+        context.data.budget.script_steps += steps.min(steps_max(context));
         compile_error(line)
     })
 }
 
 /// Whether the budget has too few steps left to compile `source`.
-fn lacks_steps_to_compile(context: &Context<'_>, source: &[u8]) -> bool {
+fn lacks_steps_to_compile(context: &Context<'_>, source: &[u8], is_cached: bool) -> bool {
     let left = steps_left(context);
-    // The length is a lower bound of the steps, and is known without reading the source.
-    left < steps_max(context)
-        && (left < source.len() as u64 || left < Script::compile_steps(source))
+    left < steps_max(context) && left < Script::least_steps(source, dialect(context), is_cached)
 }
 
 fn run(

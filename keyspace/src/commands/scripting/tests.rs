@@ -6,6 +6,7 @@ use super::cache::SCRIPTS_MAX;
 use crate::database::Database;
 use crate::execute::{execute, keys_of};
 use crate::keyspace::Keyspace;
+use crate::level::Level;
 use crate::operation::{Answer, Op, Protocol};
 use crate::snapshot::tests::{decode, encode, snapshot_of};
 
@@ -172,4 +173,14 @@ fn a_full_cache_evicts_the_oldest_scripts_of_eval() {
 #[test]
 fn the_keys_of_a_script_are_those_that_it_declares() {
     assert_eq!(keys_of(&Op::eval("", &["a", "b"], &["c"])), [b"a", b"b"]);
+}
+
+#[test]
+fn the_level_chooses_the_dialect_of_a_cached_script() {
+    let source = "return redis.call('echo', 19.99)";
+    let mut peers = Peers::default();
+    peers.expect(&["eval", source, "0"], "$18 19.989999999999998");
+
+    peers.running.raise_level(Level::TWO);
+    peers.expect(&["evalsha", &sha1_hex(source.as_bytes()), "0"], "$5 19.99");
 }
