@@ -117,9 +117,22 @@ const LINGER: Duration = Duration::from_secs(1);
 /// How long a removed node waits for another group that needs it and has no leader.
 const LINGER_LEADERLESS_MAX: Duration = Duration::from_secs(10);
 
+/// Warns if a script within its limits could end this node. The check takes the memory for a
+/// moment, so it runs before other threads need theirs.
+fn check_memory_for_scripts() {
+    if let Err(error) = oarlock_lua::check_memory() {
+        log::warn!(
+            "the largest scripts need {} MiB, which this process cannot get: {error}. Such a script \
+             would stop this node; if clients run scripts, raise the limits (ulimit -d, ulimit -v)",
+            oarlock_lua::PROCESS_BYTES_MAX >> 20
+        );
+    }
+}
+
 pub(crate) fn run(args: Args) -> anyhow::Result<()> {
     let _logging = logging::start().context("cannot start the thread that logs")?;
     backup::refuse_to_serve(&args.dir)?;
+    check_memory_for_scripts();
     let password = args.password_file.as_deref().map(read_password).transpose()?;
     let secret = args.secret_file.as_deref().map(read_secret).transpose()?;
 
