@@ -24,8 +24,6 @@
 use std::collections::HashSet;
 use std::time::Instant;
 
-use oarlock_sync::random::{SplitMix64, mix};
-
 use crate::fenwick::FenwickTree;
 use crate::invocation::{Event, Span, Step};
 use crate::prefixes::State;
@@ -362,9 +360,9 @@ impl<'a> Search<'a> {
 
 /// A pseudo-random 128-bit hash of a call. A set of calls is identified by the XOR of their marks.
 fn mark(call: usize) -> u128 {
-    let half = |number: u64| u128::from(mix(number.wrapping_mul(SplitMix64::INCREMENT)));
-    let first = 2 * call as u64 + 1;
-    half(first) << 64 | half(first + 1)
+    // Neighbouring seeds give related numbers, so the seed is a random number itself.
+    let seed = fastrand::Rng::with_seed(call as u64).u64(..);
+    fastrand::Rng::with_seed(seed).u128(..)
 }
 
 #[cfg(test)]
