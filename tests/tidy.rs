@@ -5,10 +5,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 const LINES_MAX: usize = 500;
-const FOLDERS: [&str; 14] = [
+const FOLDERS: [&str; 15] = [
     "src",
     "sync",
     "rpc",
+    "lab",
     "labrpc",
     "storage",
     "raft",
@@ -83,8 +84,10 @@ fn half_of(first: &str) -> &'static str {
 #[test]
 fn one_file_names_the_codec() {
     let name = ["bin", "code"].concat();
-    check("rpc/src/codec.rs alone names it", |path, text| {
-        text.contains(&name) && !path.ends_with("rpc/src/codec.rs")
+    // The labs' library is copied into students' crates, so it cannot use `oarlock-rpc`.
+    let files = ["rpc/src/codec.rs", "lab/src/codec.rs"];
+    check("only these name it", |path, text| {
+        text.contains(&name) && !files.iter().any(|file| path.ends_with(file))
     });
 }
 

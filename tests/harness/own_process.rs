@@ -7,6 +7,7 @@
 use std::env;
 use std::process::Command;
 
+use oarlock_lab::run::Test;
 use parking_lot::RwLock;
 
 /// The arguments that make a test binary run exactly the named tests, one after another.
@@ -52,13 +53,25 @@ pub(crate) fn is_own_process() -> bool {
 /// Starts this test binary again for the test that contains the function `here`. Fails if that
 /// process fails.
 pub(crate) fn run_again(here: &str, company: Company) {
+    let test = here.strip_suffix("::here").and_then(|path| path.split_once("::"));
+    let (_, test) = test.expect("a function in a module of this program");
+    run_by_name(test, company);
+}
+
+/// Runs a test of the library's suites on `subject`, in a process of its own.
+pub(crate) fn in_own_process<S>(test: Test<S>, subject: fn() -> S) {
+    if is_own_process() {
+        return (test.body)(subject());
+    }
+    run_by_name(test.name, if test.measures_time { Company::Disturbs } else { Company::Welcome });
+}
+
+fn run_by_name(test: &str, company: Company) {
     // A test that waits to be alone does not keep others from starting: it runs when they are done.
     let _turns = match company {
         Company::Welcome => (Some(MACHINE.read_recursive()), None),
         Company::Disturbs => (None, Some(MACHINE.write())),
     };
-    let test = here.strip_suffix("::here").and_then(|path| path.split_once("::"));
-    let (_, test) = test.expect("a function in a module of this program");
     let output = Command::new(env::current_exe().expect("a test program knows where it is"))
         .args(EXACTLY)
         .args([test, "--nocapture"])

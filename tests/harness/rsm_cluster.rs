@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use oarlock_lab::harness::{Counters, Peer, Report, Servers, wait_pauses};
 use oarlock_raft::{
     EntryId, Options, PeerId, Replicated, ReplicatedOptions, RestoreError, StateMachine,
     SubmitError,
@@ -15,9 +16,7 @@ use oarlock_rpc::codec::Wire;
 use oarlock_rpc::{Router, Service};
 use serde::{Deserialize, Serialize};
 
-use super::raft_checks::wait_pauses;
-use super::report::{Counters, Report};
-use super::servers::{Origin, Peer, Servers};
+use super::bench::{Bench, Boot};
 
 /// How long one `submit` waits. This exceeds every time limit of the tests, so that no test passes
 /// because a call timed out.
@@ -80,19 +79,22 @@ pub(crate) struct RsmCluster {
     operations: AtomicU64,
     report: Report,
     servers: Servers<RsmPeer>,
+    bench: Arc<Bench>,
 }
 
 impl RsmCluster {
     /// Starts and connects `n` servers on a reliable network. They take a snapshot when their Raft
     /// state has more than `maxraftstate` bytes; `None` forbids it.
     pub(crate) fn new(name: &'static str, n: usize, maxraftstate: Option<u64>) -> Self {
-        let servers = Servers::new(name, n, true);
+        let bench = Bench::new();
+        let servers = Servers::new(Arc::clone(&bench) as _, name, n, true);
         let cluster = Self {
             maxraftstate,
             last_leader: AtomicUsize::new(0),
             operations: AtomicU64::new(0),
-            report: Report::begin(name, n, servers.seed, Counters::default()),
+            report: servers.report(name, Counters::default()),
             servers,
+            bench,
         };
         cluster.start_all();
         cluster
@@ -100,7 +102,7 @@ impl RsmCluster {
 
     /// Ends the test. It passes if no `Dec` was executed, and if no thread outlives the servers.
     pub(crate) fn end(self) {
-        let rpcs = self.network.total_count();
+        let rpcs = self.bench.network.total_count();
         let ops = self.operations.load(Ordering::SeqCst);
         self.servers.end();
         self.report.kv_passed(Counters { rpcs, ops, ..Counters::default() });
@@ -176,7 +178,7 @@ impl RsmCluster {
     }
 
     fn start_server(&self, i: usize) {
-        self.servers.start_with(i, |Origin { ends, persister, seed, .. }| {
+        let make = |Boot { ends, persister, seed, .. }| {
             let peers = (0u64..).map(PeerId).zip(ends).collect();
             let options = ReplicatedOptions {
                 raft: Options { seed, no_op_on_election: true, ..Options::lab() },
@@ -190,7 +192,8 @@ impl RsmCluster {
                 .unwrap_or_else(|error| panic!("S{i} does not start: {error}"));
             let service = Router::new().with("Raft", replicated.service());
             (RsmPeer { replicated, count }, Arc::new(service) as Arc<dyn Service>)
-        });
+        };
+        self.servers.start_with(i, |origin| self.bench.boot(origin, make));
     }
 }
 

@@ -1,5 +1,6 @@
 //! The suites of the distributed-systems labs (MIT 6.824, spring 2022, and the tests that later
-//! years added), on Oarlock's crates.
+//! years added), on Oarlock's crates. The suites that a student's code can take too are in
+//! `oarlock-lab`; the others are here.
 //!
 //! `cargo test 2a` runs one part, `cargo test --test labs` all of them, one test at a time. Each
 //! test's first line names the Go test it follows, number by number. With `-- --nocapture` each
@@ -12,41 +13,39 @@
 //! | `OARLOCK_PERSISTER` | `disk` (unless said otherwise) or `memory` |
 //! | `OARLOCK_CHECK_SECONDS` | how long the linearizability check of a test may take (1) |
 //! | `OARLOCK_CHECK_STRICT` | `1`: a check that runs out of time fails the test |
-//! | `OARLOCK_RAFT` | what 2A to 2D test: `oarlock` (unless said otherwise), `toy`, or [your own](rafts) |
+//! | `OARLOCK_RAFT` | what 2A to 2D test: `oarlock` (unless said otherwise), or `toy`, the answer in `lab/answers` |
 //! | `OARLOCK_MAPREDUCE` | what lab 1's checks test: `oarlock`, or [your own](mapreduce) |
 
 #[path = "../harness/mod.rs"]
 mod harness;
-mod kv_3a;
-mod kv_3b;
-mod kv_scenario;
 mod mapreduce;
 mod mapreduce_1;
-mod raft_2a;
-mod raft_2b;
-mod raft_2c;
-mod raft_2d;
-mod rafts;
 mod rsm_4a;
 mod shards;
 mod versioned;
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
-use std::time::Duration;
+use std::env;
+use std::thread::sleep;
 
-/// The time that the labs allow for an election. Most of their pauses are multiples of it.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
+use oarlock_lab::harness::{Rafts, Stores};
+use oarlock_lab::run::Test;
+use oarlock_lab::simulated;
+use oarlock_lab::suites::{ELECTION_TIMEOUT, StopOnDrop, kv_scenario};
 
-fn sleep(pause: Duration) {
-    thread::sleep(pause);
+oarlock_lab::raft_suites!(run_on_raft);
+oarlock_lab::kv_suites!(run_on_store);
+
+fn run_on_raft(test: Test<Rafts>) {
+    match env::var("OARLOCK_RAFT").as_deref() {
+        Ok("oarlock") | Err(_) => harness::in_own_process(test, harness::rafts),
+        Ok("toy") => test.run(simulated::rafts::<oarlock_lab_answers::raft::Raft>),
+        Ok(other) => panic!(
+            "OARLOCK_RAFT={other}: there is no such Raft; there are oarlock, toy. To test your \
+             own, make a crate with `oarlock lab new`"
+        ),
+    }
 }
 
-/// Stops the clients if the test panics, because a thread scope waits for its threads.
-struct StopOnDrop<'a>(&'a AtomicBool);
-
-impl Drop for StopOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::SeqCst);
-    }
+fn run_on_store(test: Test<Stores>) {
+    harness::in_own_process(test, harness::stores);
 }

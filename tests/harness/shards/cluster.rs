@@ -12,6 +12,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use oarlock_kvserver::{KvOptions, key_slot};
+use oarlock_lab::harness::{Counters, KvSetup, Peer, Platform as _, Report, Servers, linearizable};
 use oarlock_linearizability::History;
 use oarlock_raft::{Cluster, PeerId, Raft, ReplicatedOptions, StateMachine as _};
 use oarlock_rpc::{End, Service};
@@ -23,10 +24,7 @@ use parking_lot::Mutex;
 
 use super::client_ends::ClientEnds;
 use super::versioned_history::VersionedHistory;
-use crate::harness::kv_cluster::{KvSetup, PATIENCE};
-use crate::harness::linearizable;
-use crate::harness::report::{Counters, Report};
-use crate::harness::servers::{Origin, Peer, Servers};
+use crate::harness::bench::{Bench, Boot, PATIENCE};
 
 pub(crate) const ROOT: u64 = 0;
 const GROUP_SERVERS: usize = 3;
@@ -113,12 +111,19 @@ pub(crate) struct ShardCluster {
     report: Report,
     groups: Mutex<BTreeMap<u64, Arc<Servers<Server>>>>,
     root: Arc<Servers<Server>>,
+    bench: Arc<Bench>,
 }
 
 impl ShardCluster {
     /// Starts the root, with as many servers as `setup` says.
     pub(crate) fn new(root_kind: RootKind, setup: KvSetup) -> Self {
-        let root = Arc::new(Servers::new(setup.name, setup.servers, setup.reliable));
+        let bench = Bench::new();
+        let root = Arc::new(Servers::new(
+            Arc::clone(&bench) as _,
+            setup.name,
+            setup.servers,
+            setup.reliable,
+        ));
         let shards = match root_kind {
             RootKind::Controller => SHARDS_2022,
             RootKind::Standalone | RootKind::Store => SHARDS_2025,
@@ -132,9 +137,10 @@ impl ShardCluster {
             operations: AtomicU64::new(0),
             history: Mutex::default(),
             versioned_history: Mutex::default(),
-            report: Report::begin(setup.name, setup.servers, root.seed, Counters::default()),
+            report: root.report(setup.name, Counters::default()),
             groups: Mutex::new([(ROOT, Arc::clone(&root))].into()),
             root,
+            bench,
         };
         cluster.start_group(ROOT);
         cluster
@@ -147,9 +153,10 @@ impl ShardCluster {
         if let Err(reason) = self.versioned_history.lock().check() {
             panic!("not linearizable: {reason}");
         }
-        let undecided = linearizable::check(&self.history.lock(), self.setup.name, self.seed);
+        let (seed, folder) = (self.bench.seed(), self.bench.picture_folder());
+        let undecided = linearizable::check(&self.history.lock(), self.setup.name, seed, &folder);
 
-        let rpcs = self.network.total_count();
+        let rpcs = self.bench.network.total_count();
         let ops = self.operations.load(Ordering::SeqCst);
         self.groups.lock().clear();
         self.root.end();
@@ -223,7 +230,7 @@ impl ShardCluster {
     /// Starts server `i` of `group` from its persisted state, and connects it to the network.
     pub(crate) fn start_server(&self, group: u64, i: usize) {
         let servers = self.group(group);
-        servers.start_with(i, |Origin { ends, persister, seed, .. }| {
+        let make = |Boot { ends, persister, seed, .. }| {
             let me = PeerId(first_server_of(group) + i as u64);
             let peers = (first_server_of(group)..).map(PeerId).zip(ends).collect();
             let members = Cluster::of(me, peers);
@@ -245,7 +252,8 @@ impl ShardCluster {
             let (services, server) =
                 started.unwrap_or_else(|error| panic!("S{me} does not start: {error}"));
             (server, Arc::new(services) as Arc<dyn Service>)
-        });
+        };
+        servers.start_with(i, |origin| self.bench.boot(origin, make));
         servers.connect(i);
     }
 
@@ -289,7 +297,7 @@ impl ShardCluster {
 
     /// An empty set of ends for a new client.
     pub(crate) fn new_client_ends(&self) -> Arc<ClientEnds> {
-        ClientEnds::new(&self.network)
+        ClientEnds::new(&self.bench.network)
     }
 
     /// Creates an end to each server of the root, beginning with a random one.

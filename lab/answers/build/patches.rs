@@ -1,0 +1,186 @@
+//! The known mistakes, as changes to the text of the answers.
+
+/// A file of `src`, a piece of its text, and what replaces that piece. In the replacement, `$` is
+/// the piece itself, and `made("Name")` tells whether that mistake is switched on.
+pub(crate) const PATCHES: &[(&str, &str, &str)] = &[
+    // Terms and timers.
+    (
+        "raft/state.rs",
+        "rt::random(ELECTION_TIMEOUT_MS)",
+        r#"if made("SameTimeouts") { 500 } else { $ }"#,
+    ),
+    ("raft/state.rs", "self.observe_term(reply_term);", r#"if !made("IgnoresHigherTerm") { $ }"#),
+    (
+        "raft/state.rs",
+        "self.current_term == request_term",
+        r#"($ || made("BelievesOldReplies") || (made("BelievesOldAppendReplies") && role == Role::Leader))"#,
+    ),
+    (
+        "raft/state.rs",
+        "return false;",
+        r#"if made("StaleAppendResetsTimer") { self.reset_election_timer(); } $"#,
+    ),
+    (
+        "raft/election.rs",
+        "if granted {\n",
+        r#"if made("RefusedVoteResetsTimer") { self.reset_election_timer(); } $"#,
+    ),
+    // Votes.
+    ("raft/election.rs", "&& is_free", r#"&& (is_free || made("VotesTwice"))"#),
+    (
+        "raft/state.rs",
+        "// A candidate of the same term",
+        r#"if made("ForgetsVoteOnStepDown") && self.role == Role::Candidate { self.voted_for = None; } $"#,
+    ),
+    (
+        "raft/state.rs",
+        "self.current_term = term;\n            self.voted_for = None;",
+        r#"self.current_term = term; if !made("KeepsVoteInNewTerm") { self.voted_for = None; }"#,
+    ),
+    (
+        "raft/election.rs",
+        "let is_up_to_date =",
+        r#"$ made("VotesForAnyLog") || made("ComparesLogsByLength") && theirs.1 >= self.log.last_index() || !made("ComparesLogsByLength") &&"#,
+    ),
+    // Replication.
+    (
+        "raft/replication.rs",
+        "let matches =",
+        r#"$ made("ChecksIndexOnly") && prev <= self.log.last_index() ||"#,
+    ),
+    (
+        "raft/replication.rs",
+        "let mut has_changed = false;",
+        r#"$ if made("TruncatesOnOldAppend") && prev >= self.log.base_index { self.log.truncate(prev + 1); }"#,
+    ),
+    // This one shows only in a Raft whose heartbeats are empty.
+    (
+        "raft/replication.rs",
+        "args.leader_commit.min(last_new)",
+        r#"if made("CommitsBeyondMatch") { args.leader_commit.min(self.log.last_index()) } else { $ }"#,
+    ),
+    (
+        "raft/replication.rs",
+        "progress.is_awaited = true;",
+        r#"let is_empty = made("CommitsBeyondMatch") && progress.is_awaited; $"#,
+    ),
+    (
+        "raft/replication.rs",
+        "self.log.from(prev_log_index + 1).to_vec()",
+        "if is_empty { Vec::new() } else { $ }",
+    ),
+    (
+        "raft/replication.rs",
+        "progress.next_index - 1;",
+        r#"if made("SendsAllAgain") { self.log.base_index } else { progress.next_index - 1 };"#,
+    ),
+    (
+        "raft/replication.rs",
+        "let is_of_conflict =",
+        r#"if made("BacksUpOneByOne") { return prev; } $"#,
+    ),
+    (
+        "raft/replication.rs",
+        "&& is_of_own_term",
+        r#"&& (is_of_own_term || made("CommitsOlderTerms"))"#,
+    ),
+    (
+        "raft/replication.rs",
+        "matches.len() - self.majority()",
+        r#"$ + usize::from(made("CommitsWithoutMajority"))"#,
+    ),
+    (
+        "raft/election.rs",
+        "self.progress.fill(Progress::new(self.log.last_index() + 1));",
+        r#"let old = self.progress.clone(); $ if made("KeepsMatchIndex") { for (new, old) in self.progress.iter_mut().zip(old) { new.match_index = old.match_index; new.next_index = new.next_index.max(1); } }"#,
+    ),
+    // Applying.
+    (
+        "raft/mod.rs",
+        "if apply.send(message).is_err() {",
+        r#"if made("AppliesOutOfOrder") { let apply = apply.clone(); rt::spawn(move || apply.send(message)); continue; } $"#,
+    ),
+    (
+        "raft/mod.rs",
+        "takes the lock.\n            drop(state);",
+        "takes the lock.\n let _held = made(\"AppliesUnderLock\").then_some(state);",
+    ),
+    (
+        "raft/mod.rs",
+        "if let Some(reply) = raft.0.peers[peer].call(&args) {",
+        r#"let held = made("CallsUnderLock").then(|| raft.0.state.lock()); let reply = raft.0.peers[peer].call(&args); drop(held); if let Some(reply) = reply {"#,
+    ),
+    // Persistence.
+    (
+        "raft/state.rs",
+        "encode(&(self.current_term, self.voted_for,",
+        r#"encode(&(if made("ForgetsTerm") { 0 } else { self.current_term }, self.voted_for.filter(|_| !made("ForgetsVote") && !made("ForgetsTerm")),"#,
+    ),
+    (
+        "raft/replication.rs",
+        "if has_changed {",
+        r#"if has_changed && !made("RepliesBeforeSync") {"#,
+    ),
+    (
+        "raft/replication.rs",
+        "command });\n        self.persist();",
+        r#"command }); if !made("CountsItselfBeforeSync") { self.persist(); }"#,
+    ),
+    // Snapshots.
+    (
+        "raft/snapshots.rs",
+        "self.save_snapshot(index, term, snapshot);",
+        r#"if !made("NeverCompacts") { $ }"#,
+    ),
+    (
+        "raft/snapshots.rs",
+        "&& index > self.commit_index",
+        r#"&& (index > self.commit_index || made("InstallsOldSnapshot"))"#,
+    ),
+    (
+        "raft/snapshots.rs",
+        "self.save_snapshot(index, args.last_included_term, args.data);",
+        r#"if made("InstallsOldSnapshot") { self.last_applied = self.last_applied.min(index - 1); } if made("InstallDropsTail") && self.log.last_index() > index { self.log.truncate(index + 1); } $"#,
+    ),
+    (
+        "raft/log.rs",
+        "let has_base =",
+        r#"$ made("InstallKeepsConflict") && index <= self.last_index() && index >= self.base_index ||"#,
+    ),
+    (
+        "raft/state.rs",
+        "self.persister.save_raft_state(self.encode());",
+        r#"if made("PersistLosesSnapshot") { self.persister.save(self.encode(), Vec::new()) } else { $ }"#,
+    ),
+    // The key-value service.
+    ("kv/store.rs", "_ if is_repeat", r#"$ && !made("AppliesDuplicates")"#),
+    (
+        "kv/server.rs",
+        "decode(&snapshot) };",
+        r#"$ let mut store: Store = store; if made("SnapshotWithoutSessions") { store.last_writes.clear(); }"#,
+    ),
+    (
+        "kv/server.rs",
+        "=> store = decode(&snapshot),",
+        r#"=> { store = decode(&snapshot); if made("SnapshotWithoutSessions") { store.last_writes.clear(); } }"#,
+    ),
+    ("kv/store.rs", "    last_writes:", "pub(super) last_writes:"),
+    ("kv/store.rs", "    data:", "pub(super) data:"),
+    // A server that believes it leads answers a get from a copy of its data.
+    (
+        "kv/server.rs",
+        "waiters: Arc<Mutex<Waiters>>,",
+        "$ copy: Arc<Mutex<BTreeMap<String, String>>>,",
+    ),
+    ("kv/server.rs", "waiters: Arc::default()", "$, copy: Arc::default()"),
+    (
+        "kv/server.rs",
+        "let value = store.apply(request);",
+        r#"$ if made("ReadsWithoutRound") { self.copy.lock().clone_from(&store.data); }"#,
+    ),
+    (
+        "kv/server.rs",
+        "let (sender, answer) =",
+        r#"if made("ReadsWithoutRound") && matches!(request.operation, super::request::Operation::Get) && self.raft.get_state().1 { return Reply::Done(self.copy.lock().get(&request.key).cloned().unwrap_or_default()); } $"#,
+    ),
+];

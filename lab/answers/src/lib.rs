@@ -1,0 +1,8 @@
+//! Answers to the labs, written against `oarlock-lab` as a student would write them. **If you take
+//! the course, write your own first.**
+//!
+//! The crate's tests run the suites on these answers. They also plant known mistakes in a copy
+//! (`build/patches.rs`), and check that a test finds each one.
+
+pub mod kv;
+pub mod raft;

@@ -1,0 +1,77 @@
+//! The known mistakes, each with a test that finds it and with what that test then says.
+
+use oarlock_lab::record::Record;
+use oarlock_lab::run::Test;
+use oarlock_lab::scenes::kv_scenes::{self, KvTheatre};
+use oarlock_lab::scenes::{self, Theatre};
+use oarlock_lab::simulated::{rafts, stores};
+use oarlock_lab::suites::{kv_3a, raft_2a, raft_2b, raft_2d};
+
+use crate::planted::kv::{Clerk, Server};
+use crate::planted::raft::Raft;
+
+pub(crate) struct Mistake {
+    pub(crate) name: &'static str,
+    /// Makes the run of a seed.
+    pub(crate) test: fn(u64) -> Record,
+    /// A piece of the failure's message.
+    pub(crate) says: &'static str,
+}
+
+macro_rules! mistakes {
+    ($($subject:expr => { $($name:ident: $test:path, $says:literal;)+ })+) => {
+        pub(crate) const MISTAKES: &[Mistake] = &[$($(Mistake {
+            name: stringify!($name),
+            test: |seed| {
+                let test = Test { name: stringify!($test), measures_time: false, body: $test };
+                test.record($subject, seed)
+            },
+            says: $says,
+        },)+)+];
+    };
+}
+
+mistakes! {
+    Theatre::of::<Raft> => {
+        SameTimeouts: scenes::split_votes_2a, "draw each time-out at random";
+        VotesTwice: scenes::two_candidates_2a, "after its vote for";
+        ForgetsVoteOnStepDown: scenes::two_candidates_2a, "forgets its vote";
+        BelievesOldReplies: scenes::late_vote_2a, "without a majority";
+        IgnoresHigherTerm: scenes::deposed_leader_2a, "goes on leading";
+        StaleAppendResetsTimer: scenes::timer_after_stale_append_2a, "only the current leader's";
+        RefusedVoteResetsTimer: scenes::timer_after_refused_vote_2b, "only a vote that is granted";
+        VotesForAnyLog: scenes::longer_stale_log_2b, "see section 5.4.1";
+        ComparesLogsByLength: scenes::longer_stale_log_2b, "see section 5.4.1";
+        ChecksIndexOnly: scenes::stale_tail_2b, "steps 2 and 5";
+        CommitsBeyondMatch: scenes::stale_tail_2b, "steps 2 and 5";
+        TruncatesOnOldAppend: scenes::late_append_2b, "AppendEntries, step 3";
+        BelievesOldAppendReplies: scenes::late_append_reply_2b, "which no majority holds";
+        KeepsMatchIndex: scenes::late_append_reply_2b, "which no majority holds";
+        ForgetsTerm: scenes::restart_after_vote_2c, "restarts in term 0";
+        ForgetsVote: scenes::restart_after_vote_2c, "restarts without its vote";
+        RepliesBeforeSync: scenes::restart_after_commit_2c, "without the committed entry";
+        CountsItselfBeforeSync: scenes::restart_after_commit_2c, "without the committed entry";
+        CommitsOlderTerms: scenes::figure_8_staged_2c, "section 5.4.2 and Figure 8";
+        BacksUpOneByOne: scenes::long_conflict_2c, "a whole term at once";
+        InstallsOldSnapshot: scenes::old_snapshot_2d, "with an older one";
+        InstallDropsTail: scenes::snapshot_before_tail_2d, "Figure 13, step 6";
+        InstallKeepsConflict: scenes::snapshot_over_conflict_2d, "Figure 13, step 7";
+    }
+    rafts::<Raft> => {
+        KeepsVoteInNewTerm: raft_2a::many_elections_2a, "along into term";
+        CallsUnderLock: raft_2a::re_election_2a, "which waits for the reply to a call";
+        CommitsWithoutMajority: raft_2b::fail_no_agree_2b, "which no majority holds";
+        SendsAllAgain: raft_2b::rpc_bytes_2b, "bytes of messages";
+        AppliesOutOfOrder: raft_2d::snapshot_basic_2d, "applied out of order";
+        AppliesUnderLock: raft_2d::snapshot_basic_2d, "which sends on a full channel";
+        NeverCompacts: raft_2d::snapshot_basic_2d, "bytes of log";
+        PersistLosesSnapshot: raft_2d::snapshot_init_2d, "applied out of order";
+    }
+    stores::<Server, Clerk> => {
+        AppliesDuplicates: kv_3a::unreliable_one_key_3a, "took effect twice";
+        ReadsWithoutRound: kv_3a::one_partition_3a, "a get in the minority is done";
+    }
+    KvTheatre::of::<Server, Clerk> => {
+        SnapshotWithoutSessions: kv_scenes::repeat_after_restart_3b, "took effect again";
+    }
+}

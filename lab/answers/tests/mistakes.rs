@@ -1,0 +1,52 @@
+//! Runs the suites on the answers with one mistake, to see what a student would see:
+//!
+//! ```sh
+//! OARLOCK_MISTAKE=ComparesLogsByLength cargo test -p oarlock-lab-answers --test mistakes rejoin_2b
+//! ```
+
+#[path = "labs/catalogue.rs"]
+#[expect(dead_code, reason = "only the names are used here")]
+mod catalogue;
+#[path = "labs/planted.rs"]
+mod planted;
+
+use oarlock_lab::harness::{Rafts, Stores};
+use oarlock_lab::run::Test;
+use oarlock_lab::scenes::Theatre;
+use oarlock_lab::scenes::kv_scenes::KvTheatre;
+use oarlock_lab::simulated::{rafts, stores};
+
+use self::planted::kv::{Clerk, Server};
+use self::planted::raft::Raft;
+
+oarlock_lab::raft_suites!(run_on_raft);
+oarlock_lab::scene_suite!(run_scene);
+oarlock_lab::kv_suites!(run_on_store);
+oarlock_lab::suite! { run_kv_scene, kv_scenes in scenes: repeat_after_restart_3b, }
+
+fn run_kv_scene(test: Test<KvTheatre>) {
+    make_the_chosen_mistake();
+    test.run_in_virtual_time(KvTheatre::of::<Server, Clerk>);
+}
+
+fn run_on_raft(test: Test<Rafts>) {
+    make_the_chosen_mistake();
+    test.run(rafts::<Raft>);
+}
+
+fn run_scene(test: Test<Theatre>) {
+    make_the_chosen_mistake();
+    test.run_in_virtual_time(Theatre::of::<Raft>);
+}
+
+fn run_on_store(test: Test<Stores>) {
+    make_the_chosen_mistake();
+    test.run(stores::<Server, Clerk>);
+}
+
+fn make_the_chosen_mistake() {
+    let Ok(chosen) = std::env::var("OARLOCK_MISTAKE") else { return };
+    let names: Vec<_> = catalogue::MISTAKES.iter().map(|mistake| mistake.name).collect();
+    let name = names.iter().find(|name| **name == chosen);
+    planted::make(name.unwrap_or_else(|| panic!("OARLOCK_MISTAKE={chosen}: there are {names:?}")));
+}

@@ -1,0 +1,26 @@
+//! Clusters with crashes, restarts and partitions, and the checks that the suites make on them. The
+//! methods have the same names as in the labs.
+//!
+//! [`Servers`] starts, crashes and connects the servers of a [`Platform`]. [`RaftCluster`] adds the
+//! readers of the apply channels, and [`KvCluster`] adds clerks and the history of their calls.
+
+mod applied;
+mod command;
+mod kv_cluster;
+pub mod linearizable;
+mod platform;
+mod raft_checks;
+mod raft_cluster;
+mod random;
+mod report;
+mod servers;
+
+pub use applied::Applier;
+pub use command::Command;
+pub use kv_cluster::{KvClerk, KvClient, KvCluster, KvPeer, KvSetup, Stores};
+pub use platform::{Describe, EndId, Origin, Platform};
+pub use raft_checks::{Retry, wait_pauses};
+pub use raft_cluster::{RaftCluster, RaftPeer, Rafts, Setup, Start};
+pub use random::Random;
+pub use report::{Counters, Report};
+pub use servers::{Peer, Servers};

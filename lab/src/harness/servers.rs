@@ -1,0 +1,290 @@
+//! Starts, crashes, connects and disconnects the servers of a cluster on a simulated network.
+//!
+//! A *server* is a position in the cluster, from 0 to n - 1. The instance that runs there is its
+//! *peer*. Each start creates a new peer with new client ends, so that a dead peer can never send
+//! again. The methods have the same names as in the labs.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+use super::platform::{EndId, Origin, Platform};
+use super::random::Random;
+use super::report::{Counters, Report};
+use crate::plain::Plain;
+use crate::record::Kind;
+use crate::rt::current::record;
+use crate::trace;
+
+/// The instance that runs at a server.
+pub trait Peer: Send + Sync + 'static {
+    /// Stops the peer and its threads.
+    fn kill(&self);
+
+    /// Describes the peer's state. The text is printed when a test hangs.
+    fn describe(&self) -> String;
+}
+
+impl<P: Peer + ?Sized> Peer for Arc<P> {
+    fn kill(&self) {
+        P::kill(self);
+    }
+
+    fn describe(&self) -> String {
+        P::describe(self)
+    }
+}
+
+/// The servers of one cluster. A clone of a `P` is another handle to the same peer.
+pub struct Servers<P: Peer + Clone> {
+    /// The number of servers.
+    pub n: usize,
+    /// The number of server 0 in the network. Server `i` has the number `first + i`.
+    first: usize,
+    /// The source of the test's random choices.
+    pub random: Random,
+    /// The network and the storage.
+    pub platform: Arc<dyn Platform>,
+    places: Arc<Plain<Vec<Place<P>>>>,
+    /// Only a test's first cluster begins and ends the platform.
+    is_first: bool,
+    ended: AtomicBool,
+}
+
+struct Place<P> {
+    running: Option<Running<P>>,
+    connected: bool,
+    incarnation: u64,
+}
+
+struct Running<P> {
+    peer: P,
+    /// Its client ends by the server they lead to, and whether each is enabled.
+    ends: Vec<(EndId, bool)>,
+}
+
+impl<P: Peer + Clone> Servers<P> {
+    /// `n` servers where nothing runs yet, for the test `name`.
+    pub fn new(platform: Arc<dyn Platform>, name: &str, n: usize, reliable: bool) -> Self {
+        let mut servers = Self::on(platform, 0, n);
+        servers.is_first = true;
+        let watched = Arc::clone(&servers.places);
+        let describe = move |i: usize| {
+            let peer = watched.lock()[i].running.as_ref().map(|running| running.peer.clone());
+            peer.map_or_else(|| "down".to_owned(), |peer| peer.describe())
+        };
+        servers.platform.begin(name, n, Box::new(describe));
+        servers.platform.set_reliable(reliable);
+        servers
+    }
+
+    /// `n` servers of another cluster on the same network, where they are numbered from `first`.
+    #[must_use]
+    pub fn beside(&self, first: usize, n: usize) -> Self {
+        Self::on(Arc::clone(&self.platform), first, n)
+    }
+
+    fn on(platform: Arc<dyn Platform>, first: usize, n: usize) -> Self {
+        let place = |_| Place { running: None, connected: false, incarnation: 0 };
+        Self {
+            n,
+            first,
+            random: Random::new(platform.seed().wrapping_add(1)),
+            platform,
+            places: Arc::new(Plain::new((0..n).map(place).collect())),
+            is_first: false,
+            ended: AtomicBool::new(false),
+        }
+    }
+
+    /// Prints that the test or the part `name` begins, when the counters stand at `at_begin`.
+    pub fn report(&self, name: &str, at_begin: Counters) -> Report {
+        Report::begin(Arc::clone(&self.platform), name, self.n, at_begin)
+    }
+
+    /// Has `make` start a peer at server `i`, with new client ends. A peer that still runs there is
+    /// crashed first. The new peer is not connected yet.
+    pub fn start_with(&self, i: usize, make: impl FnOnce(&Origin<'_>) -> P) {
+        self.crash1(i);
+        let server = self.first + i;
+        trace!("TEST", "start1({server})");
+        record(Kind::Boot { server }, None);
+        let incarnation = {
+            let place = &mut self.places.lock()[i];
+            place.incarnation += 1;
+            place.incarnation
+        };
+        let ends: Vec<EndId> = (0..self.n).map(|j| self.make_end(server, j)).collect();
+        let peer = make(&Origin { me: i, server, incarnation, ends: &ends });
+        let ends = ends.into_iter().map(|end| (end, false)).collect();
+        self.places.lock()[i].running = Some(Running { peer, ends });
+    }
+
+    /// Crashes server `i`: no message to it or from it arrives any more, and what it has not
+    /// persisted is lost.
+    pub fn crash1(&self, i: usize) {
+        self.disconnect(i);
+        let server = self.first + i;
+        self.platform.cut(server);
+        let running = self.places.lock()[i].running.take();
+        let Some(Running { peer, ends }) = running else { return };
+        trace!("TEST", "crash1({server})");
+        record(Kind::Crash { server }, None);
+        peer.kill();
+        for (end, _) in ends {
+            self.platform.delete_end(end);
+        }
+    }
+
+    /// Connects server `i` with itself and with every server that is connected.
+    pub fn connect(&self, i: usize) {
+        trace!("TEST", "connect({})", self.first + i);
+        self.places.lock()[i].connected = true;
+        let connected: Vec<bool> = self.places.lock().iter().map(|place| place.connected).collect();
+        self.relink(|from, to| {
+            ((from == i || to == i) && connected[from] && connected[to]).then_some(true)
+        });
+    }
+
+    /// Cuts server `i` off: no call to it or from it arrives.
+    pub fn disconnect(&self, i: usize) {
+        trace!("TEST", "disconnect({})", self.first + i);
+        self.places.lock()[i].connected = false;
+        self.relink(|from, to| (from == i || to == i).then_some(false));
+    }
+
+    /// [`connect`](Self::connect)s several servers.
+    pub fn connect_each(&self, servers: impl IntoIterator<Item = usize>) {
+        servers.into_iter().for_each(|i| self.connect(i));
+    }
+
+    /// [`disconnect`](Self::disconnect)s several servers.
+    pub fn disconnect_each(&self, servers: impl IntoIterator<Item = usize>) {
+        servers.into_iter().for_each(|i| self.disconnect(i));
+    }
+
+    /// Connects every server with every other.
+    pub fn connect_all(&self) {
+        self.connect_each(0..self.n);
+    }
+
+    /// Connects servers within `p1` and within `p2`, and cuts the two sides off from each other.
+    /// Clerks are not affected.
+    pub fn partition(&self, p1: &[usize], p2: &[usize]) {
+        trace!("TEST", "partition({p1:?}, {p2:?})");
+        let side = |i| [p1, p2].iter().position(|side| side.contains(&i));
+        self.relink(|from, to| Some(side(from)? == side(to)?));
+    }
+
+    /// Two sides for [`partition`](Self::partition): a majority, and a minority with `leader`.
+    pub fn sides_around(&self, leader: usize) -> (Vec<usize>, Vec<usize>) {
+        let followers = (0..self.n).filter(|&i| i != leader);
+        let (majority, minority): (Vec<_>, Vec<_>) =
+            followers.enumerate().partition(|&(rank, _)| rank <= self.n / 2);
+        let servers = |side: Vec<(usize, usize)>| side.into_iter().map(|(_, i)| i);
+        (servers(majority).collect(), servers(minority).chain([leader]).collect())
+    }
+
+    /// Enables or disables the end from each running server to each server, as `rule` says. The
+    /// end stays as it is where `rule` returns `None`.
+    pub fn relink(&self, rule: impl Fn(usize, usize) -> Option<bool>) {
+        let mut has_changed = false;
+        let mut reach = vec![Vec::new(); self.n];
+        for (from, place) in self.places.lock().iter_mut().enumerate() {
+            let Some(running) = &mut place.running else { continue };
+            for (to, (end, is_enabled)) in running.ends.iter_mut().enumerate() {
+                if rule(from, to) == Some(!*is_enabled) {
+                    *is_enabled = !*is_enabled;
+                    self.platform.enable(*end, *is_enabled);
+                    has_changed = true;
+                }
+                reach[from].extend(is_enabled.then_some(to));
+            }
+        }
+        if has_changed && self.is_first {
+            record(Kind::Links { reach }, None);
+        }
+    }
+
+    /// A disabled end from the party `from` to server `i`.
+    pub fn make_end(&self, from: usize, i: usize) -> EndId {
+        self.platform.make_end(from, self.first + i)
+    }
+
+    /// Whether messages are neither delayed nor lost, from here on.
+    pub fn set_reliable(&self, reliable: bool) {
+        trace!("TEST", "set_reliable({reliable})");
+        self.platform.set_reliable(reliable);
+    }
+
+    /// Whether replies are held back for up to 2.2 s, from here on.
+    pub fn set_long_reordering(&self, on: bool) {
+        trace!("TEST", "set_long_reordering({on})");
+        self.platform.set_long_reordering(on);
+    }
+
+    /// Whether a peer runs at server `i`.
+    pub fn is_up(&self, i: usize) -> bool {
+        self.places.lock()[i].running.is_some()
+    }
+
+    /// Whether server `i` is connected.
+    pub fn is_connected(&self, i: usize) -> bool {
+        self.places.lock()[i].connected
+    }
+
+    /// Requests that arrived at server `i` since its start.
+    pub fn rpc_count(&self, i: usize) -> u64 {
+        self.platform.rpc_count(self.first + i)
+    }
+
+    /// The largest persisted Raft state of all servers, crashed ones included, without snapshots,
+    /// in bytes.
+    pub fn log_size(&self) -> u64 {
+        self.persisted_bytes().map(|(raft_state, _)| raft_state).max().unwrap_or(0)
+    }
+
+    /// The largest persisted snapshot of all servers, in bytes; 0 if there is none.
+    pub fn snapshot_size(&self) -> u64 {
+        self.persisted_bytes().map(|(_, snapshot)| snapshot).max().unwrap_or(0)
+    }
+
+    /// The total size of the servers' persisted Raft states and snapshots, in bytes.
+    pub fn total_size(&self) -> u64 {
+        self.persisted_bytes().map(|(raft_state, snapshot)| raft_state + snapshot).sum()
+    }
+
+    fn persisted_bytes(&self) -> impl Iterator<Item = (u64, u64)> {
+        (0..self.n).map(|i| self.platform.persisted_bytes(self.first + i))
+    }
+
+    /// The peer at server `i`, if one runs there.
+    pub fn peer(&self, i: usize) -> Option<P> {
+        self.places.lock()[i].running.as_ref().map(|running| running.peer.clone())
+    }
+
+    /// Crashes all servers, at the end of a test that has passed so far.
+    pub fn end(&self) {
+        self.stop();
+        self.platform.end(true);
+    }
+
+    fn stop(&self) {
+        self.ended.store(true, Ordering::SeqCst);
+        (0..self.n).for_each(|i| self.crash1(i));
+    }
+}
+
+impl<P: Peer + Clone> Drop for Servers<P> {
+    fn drop(&mut self) {
+        if !self.is_first {
+            self.stop();
+        } else if thread::panicking() {
+            self.platform.note_failure();
+            self.stop();
+            self.platform.end(false);
+        } else {
+            assert!(self.ended.load(Ordering::SeqCst), "a test must end() its cluster");
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! The suites of the distributed-systems labs (MIT 6.824 / 6.5840), for your own code.
+//!
+//! You implement a few traits with plain threads and locks from [`rt`]. The suites run them on a
+//! simulated network and in virtual time: a test takes a fraction of a second, and its seed repeats
+//! it exactly.
+//!
+//! | lab | implement | and write in `tests/labs.rs` |
+//! |---|---|---|
+//! | 2A to 2D | [`LabRaft`] | [`raft_tests!`] |
+//! | 3A, 3B | [`LabKvServer`], [`LabKvClerk`] | [`kv_tests!`] |
+//!
+//! Servers call each other through an [`End`], answer through [`Handlers`], and keep what must
+//! survive a crash in a [`Persister`].
+//!
+//! | environment variable | effect |
+//! |---|---|
+//! | `OARLOCK_SEED=7` | repeats the run with that seed; without it, each test draws a fresh one |
+//! | `OARLOCK_SEEDS=1..100` | runs all these seeds, and reports the shortest run that fails |
+//! | `OARLOCK_TWICE=1` | runs each seed twice, and fails if the two runs differ |
+//! | `OARLOCK_TIME=real` | runs in real time, without the checks of [`LabRaft::inspect`] |
+//! | `OARLOCK_TRACE=VOTE,TEST` | prints the lines of [`trace!`] with these topics, or `all` |
+//! | `OARLOCK_PAGE` | when a run's [record] is written: at a `failure` (the default), `always`, or `never` |
+//! | `OARLOCK_PAGE_DIR` | where it is written; `lab-logs` by default |
+//!
+//! # The parts
+//!
+//! The [`suites`] and the [`scenes`] drive a cluster of the [`harness`], which runs on a
+//! [`Platform`](harness::Platform). The [`simulated`] platform runs your code; Oarlock's own tests
+//! bring another one. [`run`] makes the runs of a test, and reports a failure.
+
+mod codec;
+pub mod harness;
+mod kv;
+mod macros;
+mod net;
+mod persister;
+mod plain;
+mod raft;
+pub mod record;
+pub mod rt;
+mod rules;
+pub mod run;
+pub mod scenes;
+pub mod simulated;
+pub mod suites;
+
+pub use codec::{decode, encode};
+pub use kv::{LabKvClerk, LabKvServer};
+pub use net::{End, Handlers, Rpc};
+pub use persister::Persister;
+pub use raft::{ApplyMsg, Index, Inspection, LabRaft, Term};
+pub use record::Role;

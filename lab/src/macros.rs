@@ -1,0 +1,164 @@
+//! The macros that turn the suites into the `#[test]` functions of a crate.
+
+/// The tests of 2A to 2D and the [scenes](crate::scenes), for a type that implements
+/// [`LabRaft`](crate::LabRaft): `raft_tests!(labs::raft::Raft);`.
+#[macro_export]
+macro_rules! raft_tests {
+    ($raft:ty) => {
+        fn run_raft_test(test: $crate::run::Test<$crate::harness::Rafts>) {
+            test.run($crate::simulated::rafts::<$raft>);
+        }
+        $crate::raft_suites!(run_raft_test);
+
+        fn run_scene(test: $crate::run::Test<$crate::scenes::Theatre>) {
+            test.run_in_virtual_time($crate::scenes::Theatre::of::<$raft>);
+        }
+        $crate::scene_suite!(run_scene);
+    };
+}
+
+/// The tests and scenes of 3A and 3B, for types that implement [`LabKvServer`](crate::LabKvServer) and
+/// [`LabKvClerk`](crate::LabKvClerk): `kv_tests!(labs::kv::Server, labs::kv::Clerk);`.
+#[macro_export]
+macro_rules! kv_tests {
+    ($server:ty, $clerk:ty) => {
+        fn run_kv_test(test: $crate::run::Test<$crate::harness::Stores>) {
+            test.run($crate::simulated::stores::<$server, $clerk>);
+        }
+        $crate::kv_suites!(run_kv_test);
+
+        fn run_kv_scene(test: $crate::run::Test<$crate::scenes::kv_scenes::KvTheatre>) {
+            test.run_in_virtual_time($crate::scenes::kv_scenes::KvTheatre::of::<$server, $clerk>);
+        }
+        $crate::suite! { run_kv_scene, kv_scenes in scenes:
+            repeat_after_restart_3b,
+        }
+    };
+}
+
+/// The course's tests of 2A to 2D, on any platform. Each passes its [`Test`](crate::run::Test) to
+/// the function `$run`.
+#[macro_export]
+macro_rules! raft_suites {
+    ($run:ident) => {
+        $crate::suite! { $run, raft_2a in suites:
+            initial_election_2a,
+            re_election_2a,
+            many_elections_2a,
+        }
+        $crate::suite! { $run, raft_2b in suites:
+            basic_agree_2b,
+            rpc_bytes_2b,
+            follower_failure_2b,
+            leader_failure_2b,
+            fail_agree_2b,
+            fail_no_agree_2b,
+            concurrent_starts_2b,
+            rejoin_2b,
+            backup_2b,
+            count_2b,
+        }
+        $crate::suite! { $run, raft_2c in suites:
+            persist1_2c,
+            persist2_2c,
+            persist3_2c,
+            figure_8_2c,
+            unreliable_agree_2c,
+            figure_8_unreliable_2c,
+            reliable_churn_2c,
+            unreliable_churn_2c,
+        }
+        $crate::suite! { $run, raft_2d in suites:
+            snapshot_basic_2d,
+            snapshot_install_2d,
+            snapshot_install_unreliable_2d,
+            snapshot_install_crash_2d,
+            snapshot_install_un_crash_2d,
+            snapshot_all_crash_2d,
+            snapshot_init_2d,
+        }
+    };
+}
+
+/// The scenes. Each passes its [`Test`](crate::run::Test) to the function `$run`.
+#[macro_export]
+macro_rules! scene_suite {
+    ($run:ident) => {
+        $crate::suite! { $run, scenes in self:
+            two_candidates_2a,
+            split_votes_2a,
+            late_vote_2a,
+            deposed_leader_2a,
+            timer_after_stale_append_2a,
+            timer_after_refused_vote_2b,
+            longer_stale_log_2b,
+            stale_tail_2b,
+            late_append_2b,
+            late_append_reply_2b,
+            restart_after_vote_2c,
+            restart_after_commit_2c,
+            figure_8_staged_2c,
+            long_conflict_2c,
+            old_snapshot_2d,
+            snapshot_before_tail_2d,
+            snapshot_over_conflict_2d,
+        }
+    };
+}
+
+/// The course's tests of 3A and 3B, on any platform. Each passes its [`Test`](crate::run::Test) to
+/// the function `$run`.
+#[macro_export]
+macro_rules! kv_suites {
+    ($run:ident) => {
+        $crate::suite! { $run, kv_3a in suites:
+            basic_3a,
+            speed_3a alone,
+            concurrent_3a,
+            unreliable_3a,
+            unreliable_one_key_3a,
+            one_partition_3a,
+            many_partitions_one_client_3a,
+            many_partitions_many_clients_3a,
+            persist_one_client_3a,
+            persist_concurrent_3a,
+            persist_concurrent_unreliable_3a,
+            persist_partition_3a,
+            persist_partition_unreliable_3a,
+            persist_partition_unreliable_linearizable_3a,
+        }
+        $crate::suite! { $run, kv_3b in suites:
+            snapshot_rpc_3b,
+            snapshot_size_3b,
+            speed_3b alone,
+            snapshot_recover_3b,
+            snapshot_recover_many_clients_3b,
+            snapshot_unreliable_3b,
+            snapshot_unreliable_recover_3b,
+            snapshot_unreliable_recover_concurrent_partition_3b,
+            snapshot_unreliable_recover_concurrent_partition_linearizable_3b,
+        }
+    };
+}
+
+/// A module with one `#[test]` for each function of the library's module of the same name.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! suite {
+    ($run:ident, $module:ident in $parent:tt: $($test:ident $($alone:ident)?,)*) => {
+        mod $module {
+            $(
+                #[test]
+                fn $test() {
+                    super::$run($crate::run::Test {
+                        name: concat!(stringify!($module), "::", stringify!($test)),
+                        measures_time: !stringify!($($alone)?).is_empty(),
+                        body: $crate::suite!(@body $parent $module $test),
+                    });
+                }
+            )*
+        }
+    };
+    (@body self $module:ident $test:ident) => { $crate::$module::$test };
+    (@body $parent:ident $module:ident $test:ident) => { $crate::$parent::$module::$test };
+}

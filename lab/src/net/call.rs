@@ -1,0 +1,204 @@
+//! The way of one call, from the caller to the handler and back.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::fate::Journey;
+use super::network::{Leg, Network, Request, Server, State};
+use super::rpc::{Rpc, message_of};
+use crate::codec::decode;
+use crate::record::{Fate, Kind};
+use crate::rt::current::record;
+use crate::rt::journal::Message;
+use crate::rt::monitor::Monitor;
+use crate::rt::task::Wait;
+use crate::rt::thread::{enter, spawn_after};
+use crate::rt::{now, sleep};
+
+/// While a handler runs, its caller looks this often whether the server is still reachable.
+const LIVENESS_CHECK: Duration = Duration::from_millis(100);
+
+/// The way to one server. Any number of threads may call through it at once.
+#[derive(Clone)]
+pub struct End {
+    network: Arc<Network>,
+    id: usize,
+}
+
+/// The way of a call to its server, or else the time after which it fails, and why.
+type Plan = Result<(Request, Arc<Server>, Journey), (Duration, Fate)>;
+
+/// How far a call has come.
+enum Stage {
+    Travelling,
+    Handling,
+    Done(Result<Message, Fate>),
+}
+
+impl End {
+    pub(crate) fn new(network: &Arc<Network>, id: usize) -> Self {
+        Self { network: Arc::clone(network), id }
+    }
+
+    /// Calls the server, and waits for its reply. `None` means that the request or the reply was
+    /// lost, or that the server is unreachable; the handler may or may not have run.
+    ///
+    /// A call can take seven seconds to fail, so hold no lock meanwhile.
+    #[track_caller]
+    pub fn call<A: Rpc>(&self, args: &A) -> Option<A::Reply> {
+        let reply = self.call_encoded(A::NAME, message_of(args))?;
+        Some(decode(&reply.bytes))
+    }
+
+    #[track_caller]
+    fn call_encoded(&self, method: &'static str, args: Message) -> Option<Message> {
+        let wait = Wait::new("waits for the reply to a call");
+        self.network.of_run.check_caller(wait);
+        let (id, plan) = self.plan(method, args);
+
+        let stage = Arc::new(Monitor::new(Stage::Travelling));
+        let outcome = match plan {
+            Err((delay, fate)) => {
+                stage.wait_until(wait, Some((now() + delay).of_run()), |_| None::<()>);
+                Err(fate)
+            }
+            Ok((request, server, journey)) => {
+                let courier = Courier {
+                    end: self.clone(),
+                    id,
+                    request,
+                    server: Arc::clone(&server),
+                    journey,
+                };
+                let theirs = Arc::clone(&stage);
+                spawn_after(journey.request_delay, move || {
+                    let outcome = courier.run(&theirs);
+                    theirs.change(|stage| *stage = Stage::Done(outcome));
+                });
+                self.await_reply(&stage, &server, wait)
+            }
+        };
+
+        let fate = outcome.as_ref().map_or_else(|fate| *fate, |_| Fate::Ok);
+        record(Kind::Return { id, fate }, None);
+        let reply = outcome.ok()?;
+        self.network.state.lock().bytes += reply.bytes.len() as u64;
+        Some(reply)
+    }
+
+    /// Begins a call, and draws what will happen to it. Returns its id too.
+    fn plan(&self, method: &'static str, args: Message) -> (u64, Plan) {
+        let state = &mut *self.network.state.lock();
+        let link = &state.links[self.id];
+        let server = state.servers.get(&link.to).filter(|_| link.is_enabled).cloned();
+        let request = Request { from: link.from, to: link.to, method, args };
+        let id = begin_call(state, &request);
+        state.last_requests.insert((request.from, request.to), (id, request.clone()));
+
+        let Some(server) = server else {
+            return (
+                id,
+                Err((state.faults.draw_unreachable(&mut state.random), Fate::Unreachable)),
+            );
+        };
+        let journey = state.faults.draw_journey(&mut state.random);
+        if journey.loses_request {
+            return (id, Err((journey.request_delay, Fate::RequestLost)));
+        }
+        (id, Ok((request, server, journey)))
+    }
+
+    fn await_reply(
+        &self,
+        stage: &Monitor<Stage>,
+        server: &Server,
+        wait: Wait,
+    ) -> Result<Message, Fate> {
+        let done = |stage: &mut Stage| match stage {
+            Stage::Done(outcome) => Some(outcome.clone()),
+            Stage::Travelling | Stage::Handling => None,
+        };
+        loop {
+            let next_check = (now() + LIVENESS_CHECK).of_run();
+            if let Some(outcome) = stage.wait_until(wait, Some(next_check), done) {
+                return outcome;
+            }
+            if stage.peek(|stage| matches!(stage, Stage::Handling)) && !self.reaches(server) {
+                return Err(Fate::Unreachable);
+            }
+        }
+    }
+
+    fn reaches(&self, server: &Server) -> bool {
+        self.network.state.lock().links[self.id].is_enabled && !server.process.is_crashed()
+    }
+}
+
+impl fmt::Debug for End {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("End")
+    }
+}
+
+/// Carries a request to its server, and the reply back.
+struct Courier {
+    end: End,
+    id: u64,
+    request: Request,
+    server: Arc<Server>,
+    journey: Journey,
+}
+
+impl Courier {
+    fn run(&self, stage: &Monitor<Stage>) -> Result<Message, Fate> {
+        let Request { from, to, .. } = self.request;
+        self.end.network.pass((from, to, Leg::Request), self.id);
+        stage.peek(|stage| *stage = Stage::Handling);
+        let reply = handle(&self.server, self.id, &self.request);
+        let reply = reply.filter(|_| self.end.reaches(&self.server)).ok_or(Fate::Unreachable)?;
+
+        stage.peek(|stage| *stage = Stage::Travelling);
+        sleep(self.journey.reply_delay);
+        self.end.network.pass((from, to, Leg::Reply), self.id);
+        if self.journey.loses_reply { Err(Fate::ReplyLost) } else { Ok(reply) }
+    }
+}
+
+/// Counts and records a new call, and returns its id.
+fn begin_call(state: &mut State, request: &Request) -> u64 {
+    let Request { from, to, method, ref args } = *request;
+    let bytes = args.bytes.len();
+    state.calls += 1;
+    state.bytes += bytes as u64;
+    let id = state.calls;
+    record(
+        Kind::Call { id, from, to, method: method.to_owned(), bytes, args: Value::Null },
+        Some(args),
+    );
+    id
+}
+
+/// Runs the handler; `None` if the server crashes first.
+fn handle(server: &Server, id: u64, request: &Request) -> Option<Message> {
+    let reply = enter(&server.process, || {
+        server.requests.fetch_add(1, SeqCst);
+        record(Kind::Deliver { id }, None);
+        server.handlers.handle(request.method, &request.args.bytes)
+    })?;
+    server.process.has_replied.store(true, SeqCst);
+    record(Kind::Reply { id, bytes: reply.bytes.len(), reply: Value::Null }, Some(&reply));
+    Some(reply)
+}
+
+/// Delivers a duplicate of `request`, whatever the links are. The reply goes nowhere.
+pub(crate) fn deliver_again(network: &Network, request: Request) {
+    let state = &mut *network.state.lock();
+    let Some(server) = state.servers.get(&request.to).cloned() else { return };
+    let id = begin_call(state, &request);
+    let delay = state.faults.draw_journey(&mut state.random).request_delay;
+    spawn_after(delay, move || drop(handle(&server, id, &request)));
+}

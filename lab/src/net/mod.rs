@@ -1,0 +1,16 @@
+//! The network of the simulated platform: typed, blocking calls that are lost, delayed and
+//! reordered as in the labs, and that a scene can hold back.
+//!
+//! Each call that reaches a server has a *courier*, a thread of its own. The courier waits for the
+//! request's delay, runs the handler as a thread of the server, waits for the reply's delay, and
+//! hands the reply to the caller. So a message that is under way survives the crash of its sender.
+
+mod call;
+mod fate;
+mod network;
+mod rpc;
+
+pub use call::End;
+pub(crate) use call::deliver_again;
+pub(crate) use network::{Leg, Network, Request};
+pub use rpc::{Handlers, Rpc};

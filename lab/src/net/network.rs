@@ -1,0 +1,179 @@
+//! The state of the network: its ends, servers, counters, and the messages that are held back.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::time::Duration;
+
+use super::fate::{Faults, LATENCY_MICROS};
+use super::rpc::Handlers;
+use crate::plain::Plain;
+use crate::record::Kind;
+use crate::rt::current::record;
+use crate::rt::journal::Message;
+use crate::rt::monitor::Monitor;
+use crate::rt::task::{Process, Wait};
+use crate::rt::{is_virtual, sleep};
+
+/// The time between two messages that are released together, so that they arrive in order.
+const RELEASE_GAP: Duration = Duration::from_millis(2);
+
+/// The request of a call, or its reply.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Leg {
+    Request,
+    Reply,
+}
+
+/// The caller, the server that is called, and the leg of their calls.
+pub(crate) type Lane = (usize, usize, Leg);
+
+/// A request as it was sent.
+#[derive(Clone)]
+pub(crate) struct Request {
+    pub(super) from: usize,
+    pub(super) to: usize,
+    pub(super) method: &'static str,
+    pub(super) args: Message,
+}
+
+impl Request {
+    /// The same request, for the server `to`.
+    pub(crate) fn redirected(&self, to: usize) -> Self {
+        Self { to, ..self.clone() }
+    }
+}
+
+/// One incarnation of a server.
+pub(super) struct Server {
+    pub(super) process: Arc<Process>,
+    pub(super) handlers: Handlers,
+    pub(super) requests: AtomicU64,
+}
+
+pub(super) struct Link {
+    pub(super) from: usize,
+    pub(super) to: usize,
+    pub(super) is_enabled: bool,
+}
+
+/// The network of one run.
+pub(crate) struct Network {
+    pub(super) state: Plain<State>,
+    /// Knows the run, and so finds a caller that does not belong to it.
+    pub(super) of_run: Monitor<()>,
+}
+
+pub(super) struct State {
+    pub(super) random: fastrand::Rng,
+    pub(super) faults: Faults,
+    /// The links of all ends that were ever made, by the end's id.
+    pub(super) links: Vec<Link>,
+    pub(super) servers: BTreeMap<usize, Arc<Server>>,
+    pub(super) calls: u64,
+    pub(super) bytes: u64,
+    /// The last request from each party to each server, whether it arrived or not.
+    pub(super) last_requests: BTreeMap<(usize, usize), (u64, Request)>,
+    holding: BTreeSet<Lane>,
+    /// The held messages, oldest first, each with the flag that releases it.
+    held: Vec<(Lane, Arc<Monitor<bool>>)>,
+}
+
+impl Network {
+    pub(crate) fn new(seed: u64) -> Self {
+        let latency_micros = if is_virtual() { LATENCY_MICROS } else { 0..=0 };
+        let state = Plain::new(State {
+            random: fastrand::Rng::with_seed(seed),
+            faults: Faults {
+                latency_micros,
+                reliable: true,
+                long_delays: false,
+                long_reordering: false,
+            },
+            links: Vec::new(),
+            servers: BTreeMap::new(),
+            calls: 0,
+            bytes: 0,
+            last_requests: BTreeMap::new(),
+            holding: BTreeSet::new(),
+            held: Vec::new(),
+        });
+        Self { state, of_run: Monitor::new(()) }
+    }
+
+    pub(crate) fn change_faults(&self, change: impl FnOnce(&mut Faults)) {
+        change(&mut self.state.lock().faults);
+    }
+
+    /// Makes an end, which is disabled, and returns its id.
+    pub(crate) fn make_end(&self, from: usize, to: usize) -> usize {
+        let links = &mut self.state.lock().links;
+        links.push(Link { from, to, is_enabled: false });
+        links.len() - 1
+    }
+
+    pub(crate) fn enable(&self, end: usize, is_enabled: bool) {
+        self.state.lock().links[end].is_enabled = is_enabled;
+    }
+
+    pub(crate) fn add_server(&self, process: Arc<Process>, handlers: Handlers) {
+        let name = process.server;
+        let server = Arc::new(Server { process, handlers, requests: AtomicU64::new(0) });
+        let _replaced = self.state.lock().servers.insert(name, server);
+    }
+
+    pub(crate) fn delete_server(&self, name: usize) {
+        // The server is dropped without the lock, because its drop may call.
+        let _deleted = self.state.lock().servers.remove(&name);
+    }
+
+    /// The process of a server that is up.
+    pub(crate) fn process(&self, name: usize) -> Option<Arc<Process>> {
+        self.state.lock().servers.get(&name).map(|server| Arc::clone(&server.process))
+    }
+
+    /// The number of requests that the present incarnation of a server has got.
+    pub(crate) fn requests_to(&self, name: usize) -> u64 {
+        self.state.lock().servers.get(&name).map_or(0, |server| server.requests.load(SeqCst))
+    }
+
+    /// The number of all calls, and the bytes of their requests and of the replies that arrived.
+    pub(crate) fn totals(&self) -> (u64, u64) {
+        let state = self.state.lock();
+        (state.calls, state.bytes)
+    }
+
+    /// The id and the request of the last call from `from` to `to`.
+    pub(crate) fn last_request(&self, from: usize, to: usize) -> Option<(u64, Request)> {
+        self.state.lock().last_requests.get(&(from, to)).cloned()
+    }
+
+    /// Whether messages of `lane` are held back from now on. Those that are held stay so.
+    pub(crate) fn set_holding(&self, lane: Lane, is_holding: bool) {
+        let holding = &mut self.state.lock().holding;
+        _ = if is_holding { holding.insert(lane) } else { holding.remove(&lane) };
+    }
+
+    /// Lets the held messages of the chosen lanes arrive, oldest first.
+    pub(crate) fn release(&self, is_chosen: impl Fn(Lane) -> bool) {
+        let chosen: Vec<_> =
+            self.state.lock().held.extract_if(.., |(lane, _)| is_chosen(*lane)).collect();
+        for (_, is_released) in chosen {
+            is_released.change(|is_released| *is_released = true);
+            sleep(RELEASE_GAP);
+        }
+    }
+
+    /// Holds the courier of call `id` until it is released, if `lane` is being held.
+    pub(super) fn pass(&self, lane: Lane, id: u64) {
+        let mut state = self.state.lock();
+        if !state.holding.contains(&lane) {
+            return;
+        }
+        let is_released = Arc::new(Monitor::new(false));
+        state.held.push((lane, Arc::clone(&is_released)));
+        drop(state);
+        record(Kind::Hold { id }, None);
+        is_released.wait(Wait::new("holds a message"), |is_released| is_released.then_some(()));
+    }
+}

@@ -1,0 +1,18 @@
+//! A lock that the scheduler does not see, for the state of the runtime and of the harness.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// The standard library's mutex, without poisoning. A thread must not wait while it holds one: in
+/// virtual time the next thread that wants the lock would stop the whole run.
+#[derive(Default)]
+pub(crate) struct Plain<T>(Mutex<T>);
+
+impl<T> Plain<T> {
+    pub(crate) const fn new(value: T) -> Self {
+        Self(Mutex::new(value))
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, T> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,208 @@
+//! The calling thread's side of a run: it steps, waits, fails the run, and adds to the record.
+//!
+//! A thread may also belong to no run. The runtime then works in real time, and watches nothing.
+
+use std::fmt;
+use std::panic::{self, Location};
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, LazyLock};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::agenda::Delay;
+use super::journal::Message;
+use super::task::{Ended, Line, Task, Wait, short};
+use super::world::{CURRENT, IS_INSPECTING, World};
+use crate::record::{Failure, Kind};
+
+/// The calling thread, and its run.
+#[derive(Clone)]
+pub(super) struct Current {
+    pub(super) task: Arc<Task>,
+    pub(super) world: Option<Arc<World>>,
+}
+
+impl Current {
+    /// The calling thread. A thread that the runtime has not spawned belongs to no run.
+    pub(super) fn get() -> Self {
+        static STRANGERS: AtomicU64 = AtomicU64::new(u64::MAX);
+        let stranger = || {
+            let task = Task::new(STRANGERS.fetch_sub(1, SeqCst), Location::caller(), None);
+            task.state.lock().thread = Some(thread::current());
+            (task, None)
+        };
+        let known =
+            CURRENT.try_with(|known| known.borrow_mut().get_or_insert_with(stranger).clone());
+        let (task, world) = known.unwrap_or_else(|_| stranger());
+        Self { task, world }
+    }
+
+    /// The time since the run began, by the clock of the thread's process.
+    pub(super) fn time(&self) -> Duration {
+        self.time_of_run() + self.task.clock_lead()
+    }
+
+    fn time_of_run(&self) -> Duration {
+        static BEGAN: LazyLock<Instant> = LazyLock::new(Instant::now);
+        self.world.as_ref().map_or_else(|| BEGAN.elapsed(), |world| world.time(&world.state.lock()))
+    }
+
+    /// Unwinds the thread if its server has crashed or its run is over.
+    pub(super) fn end_if_told(&self) {
+        let state = self.task.state.lock();
+        let mut is_told = self.world.as_ref().is_some_and(|world| world.is_over());
+        if let Some(process) = &state.process {
+            process.has_run.store(true, SeqCst);
+            is_told |= process.is_crashed();
+        }
+        if is_told && !state.is_shielded && !thread::panicking() {
+            drop(state);
+            panic::resume_unwind(Box::new(Ended));
+        }
+    }
+
+    /// Begins a call of the runtime at the line `at`.
+    pub(super) fn step(&self, at: Line) {
+        if IS_INSPECTING.get() {
+            return;
+        }
+        self.task.state.lock().last_seen = at;
+        if let Some(world) = self.world.as_ref().filter(|world| world.has_turns()) {
+            world.steps.fetch_add(1, SeqCst);
+            let makes_progress = world.state.lock().agenda.count_step();
+            if !makes_progress {
+                self.fail(format!(
+                    "a busy loop: {} passes {} again and again, and no time goes by\nA loop must \
+                     sleep, or wait for a condition variable or a channel, and a deadline that it \
+                     waits for must lie ahead.",
+                    self.task,
+                    short(at)
+                ));
+            }
+        }
+        self.end_if_told();
+    }
+
+    /// Sometimes lets other threads run first, as the system would.
+    pub(super) fn preempt(&self) {
+        let Some(world) = self.world.as_ref().filter(|_| !IS_INSPECTING.get()) else { return };
+        let may_pause = {
+            let state = self.task.state.lock();
+            state.process.is_some() && state.locks_held == 0
+        };
+        let mut state = world.state.lock();
+        if !world.has_turns() {
+            return;
+        }
+        match state.agenda.draw_delay(may_pause) {
+            Delay::None => return,
+            Delay::Yield => state.agenda.add_ready(self.task.id),
+            Delay::Pause(pause) => state.agenda.add_paused(self.task.id, pause),
+        }
+        drop(state);
+        world.switch(&self.task);
+        self.end_if_told();
+    }
+
+    /// Waits until the thread is woken, or until `deadline`. It may return earlier.
+    pub(super) fn block(&self, wait: Wait, deadline: Option<Duration>) {
+        let now = self.time_of_run();
+        let deadline = deadline.map(|deadline| deadline.saturating_sub(self.task.clock_lead()));
+        self.task.state.lock().wait = Some((wait, now));
+        let in_turns = self.world.as_ref().filter(|world| {
+            let mut state = world.state.lock();
+            let has_turns = world.has_turns();
+            if has_turns {
+                state.agenda.add_waiting(self.task.id, deadline);
+            }
+            has_turns
+        });
+        match in_turns {
+            Some(world) => world.switch(&self.task),
+            None => self.task.park(deadline.map(|deadline| deadline.saturating_sub(now))),
+        }
+    }
+
+    pub(super) fn wake(&self) {
+        match &self.world {
+            Some(world) => world.wake(&self.task),
+            None => self.task.resume(),
+        }
+    }
+
+    /// Fails the thread's run, if it has one, in the name of the thread's server.
+    pub(super) fn fail(&self, message: String) {
+        let servers = self.task.server().into_iter().collect();
+        fail(Failure { servers, ..Failure::new(message) });
+    }
+}
+
+/// Fails the calling thread's run at once. Does nothing if the thread has no run.
+pub(crate) fn fail(failure: Failure) {
+    if let Some(world) = Current::get().world {
+        world.end(Some(failure));
+    }
+}
+
+/// Like [`fail`], but in virtual time the peers are inspected first. If one has broken a rule, that
+/// is the cause, and is reported in place of `symptom`.
+pub(crate) fn fail_after_inspection(symptom: Failure) {
+    match Current::get().world {
+        Some(world) if world.has_turns() => _ = world.state.lock().symptom.get_or_insert(symptom),
+        _ => fail(symptom),
+    }
+}
+
+/// Whether the calling thread runs in virtual time.
+pub fn is_virtual() -> bool {
+    Current::get().world.is_some_and(|world| !world.settings.is_real_time)
+}
+
+/// Adds an event to the record of the calling thread's run.
+pub(crate) fn record(kind: Kind, message: Option<&Message>) {
+    let Some(world) = Current::get().world else { return };
+    let mut state = world.state.lock();
+    if world.is_over() {
+        return;
+    }
+    if let Kind::Call { to, bytes, .. } = kind {
+        state.agenda.digest((bytes ^ to.rotate_right(8)) as u64);
+    }
+    let now = world.time(&state);
+    state.journal.push(now, kind, message);
+}
+
+/// The function behind [`trace!`](crate::trace). Outside a run, the line goes to the `log` crate.
+pub fn trace(topic: &str, text: fmt::Arguments<'_>) {
+    let current = Current::get();
+    let Some(world) = &current.world else { return log::debug!(target: topic, "{text}") };
+    let is_chosen = |chosen: &String| chosen == "ALL" || chosen.eq_ignore_ascii_case(topic);
+    if world.settings.topics.iter().any(is_chosen) && !world.is_over() {
+        eprintln!("{:06} {topic} {text}", current.time_of_run().as_micros() / 100);
+    }
+    let server = current.task.server();
+    record(Kind::Log { server, topic: topic.to_owned(), text: text.to_string() }, None);
+}
+
+/// Prints a line of the harness, unless the run is quiet.
+pub(crate) fn say(line: &str) {
+    if !Current::get().world.is_some_and(|world| world.settings.is_quiet) {
+        println!("{line}");
+    }
+}
+
+/// Runs a long computation of the harness, which the watchdog must not take for an endless loop.
+pub(crate) fn unwatched<T>(compute: impl FnOnce() -> T) -> T {
+    let Some(world) = Current::get().world else { return compute() };
+    world.turn.store(0, SeqCst);
+    let result = compute();
+    world.take_turn();
+    result
+}
+
+/// Has `inspector` called whenever all threads of the run wait, in virtual time.
+pub(crate) fn set_inspector(inspector: impl Fn() + Send + Sync + 'static) {
+    if let Some(world) = Current::get().world {
+        world.state.lock().inspector = Some(Arc::new(inspector));
+    }
+}

@@ -1,0 +1,97 @@
+//! The clock, sleeping, and random numbers.
+
+use std::ops::{Add, AddAssign, RangeBounds, Sub};
+use std::time::Duration;
+
+use super::current::Current;
+use super::monitor::Monitor;
+use super::task::Wait;
+
+/// The time since a run began is counted from this moment, so that a deadline can lie before the
+/// run's beginning.
+const ORIGIN: Duration = Duration::from_secs(1 << 32);
+
+/// A moment of the run's clock. It works like the standard library's `Instant`.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Instant(Duration);
+
+impl Instant {
+    /// The present moment.
+    pub fn now() -> Self {
+        Self(ORIGIN + Current::get().time())
+    }
+
+    /// The time that has passed since this moment; zero if the moment lies ahead.
+    pub fn elapsed(self) -> Duration {
+        Self::now() - self
+    }
+
+    /// The time from `earlier` to this moment; zero if `earlier` is later.
+    pub fn duration_since(self, earlier: Self) -> Duration {
+        self.0.saturating_sub(earlier.0)
+    }
+
+    /// The time from the run's beginning to this moment.
+    pub(crate) fn of_run(self) -> Duration {
+        self.0.saturating_sub(ORIGIN)
+    }
+}
+
+impl std::fmt::Debug for Instant {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.of_run().fmt(f)
+    }
+}
+
+impl Add<Duration> for Instant {
+    type Output = Self;
+
+    fn add(self, duration: Duration) -> Self {
+        Self(self.0.saturating_add(duration))
+    }
+}
+
+impl AddAssign<Duration> for Instant {
+    fn add_assign(&mut self, duration: Duration) {
+        *self = *self + duration;
+    }
+}
+
+impl Sub<Duration> for Instant {
+    type Output = Self;
+
+    fn sub(self, duration: Duration) -> Self {
+        Self(self.0.saturating_sub(duration))
+    }
+}
+
+impl Sub for Instant {
+    type Output = Duration;
+
+    fn sub(self, earlier: Self) -> Duration {
+        self.duration_since(earlier)
+    }
+}
+
+/// The present moment.
+pub fn now() -> Instant {
+    Instant::now()
+}
+
+/// Lets the calling thread sleep.
+#[track_caller]
+pub fn sleep(duration: Duration) {
+    let deadline = (now() + duration).of_run();
+    Monitor::new(()).wait_until(Wait::new("sleeps"), Some(deadline), |()| None::<()>);
+}
+
+/// A random number of `range`, from the run's seed: `random(300..600)`, or `random(..)` for an id.
+#[track_caller]
+pub fn random(range: impl RangeBounds<u64>) -> u64 {
+    // The draw from the range panics if that is empty, so it is made without the lock.
+    let seed = match Current::get().world {
+        Some(world) => world.state.lock().agenda.random.u64(..),
+        None => fastrand::u64(..),
+    };
+    fastrand::Rng::with_seed(seed).u64(range)
+}

@@ -1,0 +1,64 @@
+//! Describes where the threads of a failed run wait.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::task::{Task, short};
+
+/// A wait for a lock is worth telling once it has lasted this long.
+const LONG: Duration = Duration::from_millis(100);
+
+/// The threads of a run, by id.
+pub(super) type Tasks = BTreeMap<u64, Arc<Task>>;
+
+/// For each lock that threads have long waited for: the line that holds it, what the holder does
+/// meanwhile, and the lines that await it. Empty if there is no such lock.
+pub(super) fn of_locks(tasks: &Tasks, now: Duration) -> String {
+    let mut awaited: BTreeMap<(u64, String), BTreeSet<String>> = BTreeMap::new();
+    for task in tasks.values() {
+        if let Some((wait, since)) = task.state.lock().wait
+            && let Some(holder) = wait.holder.filter(|_| now.saturating_sub(since) >= LONG)
+        {
+            awaited.entry((holder.task, short(holder.at))).or_default().insert(short(wait.at));
+        }
+    }
+    let describe = |((holder, taken_at), lines): ((u64, String), BTreeSet<String>)| {
+        let holder = tasks.get(&holder)?;
+        Some(format!(
+            "the lock taken at {taken_at}\n    is held by {holder}, which {}\n    and is awaited at {}",
+            activity(holder),
+            Vec::from_iter(lines).join(", ")
+        ))
+    };
+    list("Threads wait for locks:", awaited.into_iter().filter_map(describe))
+}
+
+/// What each thread does.
+pub(super) fn of_all(tasks: &Tasks) -> String {
+    list("All threads:", tasks.values().map(|task| format!("{task} {}", activity(task))))
+}
+
+fn activity(task: &Task) -> String {
+    let state = task.state.lock();
+    match state.wait {
+        Some((wait, _)) => format!("{} at {}", wait.what, short(wait.at)),
+        None => format!("was last seen at {}", short(state.last_seen)),
+    }
+}
+
+/// The items under a heading. Equal items are listed once, with their number.
+fn list(heading: &str, items: impl Iterator<Item = String>) -> String {
+    let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+    for item in items {
+        *counts.entry(item).or_default() += 1;
+    }
+    if counts.is_empty() {
+        return String::new();
+    }
+    let line = |(item, count): (String, usize)| match count {
+        1 => format!("\n  {item}"),
+        _ => format!("\n  {count} times: {item}"),
+    };
+    format!("\n{heading}{}", counts.into_iter().map(line).collect::<String>())
+}

@@ -1,0 +1,334 @@
+//! One run: its threads, its clock, and the turn that the threads pass on in virtual time.
+//!
+//! A thread that waits picks its successor from the [`Agenda`], resumes it, and parks. A thread
+//! that was spawned gets a *worker*, a thread of the system, only when it first has the turn.
+//!
+//! A run is over at its first failure, or when its test returns. From then on there are no turns:
+//! all threads are resumed at once, and unwind.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::panic::{self, AssertUnwindSafe};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, Condvar, MutexGuard};
+use std::thread::{self, Thread};
+use std::time::{Duration, Instant};
+
+use super::agenda::Agenda;
+use super::journal::Journal;
+use super::task::{Body, Line, Process, Task};
+use super::waits::{self, Tasks};
+use super::watchdog;
+use crate::plain::Plain;
+use crate::record::Failure;
+
+/// The labs' limit for one test.
+pub(super) const TEST_MAX: Duration = Duration::from_secs(120);
+
+/// How one run is made.
+#[derive(Clone, Default)]
+pub(crate) struct Settings {
+    pub(crate) seed: u64,
+    pub(crate) is_real_time: bool,
+    /// The topics of the trace that are printed, in capitals.
+    pub(crate) topics: Vec<String>,
+    /// The harness prints nothing.
+    pub(crate) is_quiet: bool,
+}
+
+/// One run.
+pub(super) struct World {
+    pub(super) settings: Settings,
+    /// The name of all its threads.
+    pub(super) name: String,
+    began: Instant,
+    pub(super) state: Plain<State>,
+    /// Notified when the run is over, and when its last thread has ended.
+    pub(super) ended: Condvar,
+    is_over: AtomicBool,
+    /// The system's id of the thread that has the turn; 0 while the turn is being passed.
+    pub(super) turn: AtomicU64,
+    pub(super) steps: AtomicU64,
+}
+
+pub(super) struct State {
+    pub(super) agenda: Agenda,
+    pub(super) tasks: Tasks,
+    tasks_made: u64,
+    /// The id of the task that has the turn.
+    pub(super) running: u64,
+    idle_workers: Vec<Arc<Worker>>,
+    /// The system's ids of all threads that the run has had.
+    pub(super) thread_ids: BTreeSet<u64>,
+    pub(super) journal: Journal,
+    pub(super) failure: Option<Failure>,
+    /// Fails the run once all threads wait, unless the inspector finds the cause first.
+    pub(super) symptom: Option<Failure>,
+    /// Called in virtual time whenever all threads wait.
+    pub(super) inspector: Option<Arc<dyn Fn() + Send + Sync>>,
+}
+
+/// A thread of the system that runs one task after the other.
+struct Worker {
+    thread: Thread,
+    next: Plain<Option<Job>>,
+}
+
+/// A task, and its code.
+type Job = (Arc<Task>, Body);
+
+/// The task that a thread of the system runs, and its run.
+type Identity = (Arc<Task>, Option<Arc<World>>);
+
+thread_local! {
+    pub(super) static CURRENT: RefCell<Option<Identity>> = const { RefCell::new(None) };
+    static THREAD_ID: u64 = watchdog::own_thread_id();
+    /// The thread runs the inspector, which must neither wait nor draw a random number.
+    pub(super) static IS_INSPECTING: Cell<bool> = const { Cell::new(false) };
+}
+
+impl World {
+    pub(super) fn new(settings: Settings) -> Arc<Self> {
+        static RUNS: AtomicU64 = AtomicU64::new(0);
+        let state = Plain::new(State {
+            agenda: Agenda::new(settings.seed),
+            tasks: Tasks::new(),
+            tasks_made: 0,
+            running: 0,
+            idle_workers: Vec::new(),
+            thread_ids: BTreeSet::new(),
+            journal: Journal::default(),
+            failure: None,
+            symptom: None,
+            inspector: None,
+        });
+        Arc::new(Self {
+            settings,
+            name: format!("lab-{}", RUNS.fetch_add(1, SeqCst)),
+            began: Instant::now(),
+            state,
+            ended: Condvar::new(),
+            is_over: AtomicBool::new(false),
+            turn: AtomicU64::new(0),
+            steps: AtomicU64::new(0),
+        })
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.is_over.load(SeqCst)
+    }
+
+    /// Whether the threads run one at a time. This changes only under the lock of the state.
+    pub(super) fn has_turns(&self) -> bool {
+        !self.settings.is_real_time && !self.is_over()
+    }
+
+    pub(super) fn time(&self, state: &State) -> Duration {
+        if self.settings.is_real_time { self.began.elapsed() } else { state.agenda.clock }
+    }
+
+    /// Adds a thread that begins after `delay`. Without a `body`, the caller provides the thread of
+    /// the system, which must call [`run_scoped`](Self::run_scoped).
+    pub(super) fn add_task(
+        self: &Arc<Self>,
+        spawned_at: Line,
+        process: Option<Arc<Process>>,
+        delay: Duration,
+        body: Option<Body>,
+    ) -> Arc<Task> {
+        let mut state = self.state.lock();
+        state.tasks_made += 1;
+        let task = Task::new(state.tasks_made, spawned_at, process);
+        task.state.lock().body = body;
+        state.tasks.insert(task.id, Arc::clone(&task));
+        if !self.has_turns() {
+            self.resume(state, &task);
+        } else if delay.is_zero() {
+            state.agenda.add_ready(task.id);
+        } else {
+            let deadline = state.agenda.clock + delay;
+            state.agenda.add_waiting(task.id, Some(deadline));
+        }
+        task
+    }
+
+    /// Gives the first turn to the first thread.
+    pub(super) fn begin(self: &Arc<Self>) {
+        if let Some((state, task)) = self.pick_next() {
+            self.resume(state, &task);
+        }
+    }
+
+    /// Ends the wait of `task`.
+    pub(super) fn wake(&self, task: &Task) {
+        let mut state = self.state.lock();
+        if self.has_turns() { state.agenda.wake(task.id) } else { task.resume() }
+    }
+
+    /// Ends the run, unless it is over already.
+    pub(super) fn end(self: &Arc<Self>, failure: Option<Failure>) {
+        let mut state = self.state.lock();
+        if self.is_over.swap(true, SeqCst) {
+            return;
+        }
+        let now = self.time(&state);
+        state.failure = failure.map(|failure| Failure {
+            t: now.as_micros() as u64,
+            message: failure.message + &waits::of_locks(&state.tasks, now),
+            ..failure
+        });
+        state.idle_workers.drain(..).for_each(|worker| worker.thread.unpark());
+        let tasks: Vec<_> = state.tasks.values().cloned().collect();
+        drop(state);
+
+        self.ended.notify_all();
+        for task in tasks {
+            self.resume(self.state.lock(), &task);
+        }
+    }
+
+    /// Fails the run, and tells where every thread waits.
+    pub(super) fn fail_as_hung(self: &Arc<Self>, why: &str) {
+        let threads = waits::of_all(&self.state.lock().tasks);
+        self.end(Some(Failure::new(format!("a hang: {why}{threads}"))));
+    }
+
+    /// Lets `task` run, on a worker if it has no thread yet.
+    fn resume(self: &Arc<Self>, mut state: MutexGuard<'_, State>, task: &Arc<Task>) {
+        let Some(body) = task.state.lock().body.take() else {
+            drop(state);
+            return task.resume();
+        };
+        let task = Arc::clone(task);
+        if let Some(worker) = state.idle_workers.pop() {
+            *worker.next.lock() = Some((task, body));
+            drop(state);
+            worker.thread.unpark();
+        } else {
+            drop(state);
+            let world = Arc::clone(self);
+            let spawned = self.builder().spawn(move || world.work(task, body));
+            spawned.expect("the system has room for another thread");
+        }
+    }
+
+    pub(super) fn builder(&self) -> thread::Builder {
+        thread::Builder::new().name(self.name.clone())
+    }
+
+    /// The life of a worker.
+    fn work(self: &Arc<Self>, task: Arc<Task>, body: Body) {
+        self.state.lock().thread_ids.insert(THREAD_ID.with(|id| *id));
+        let worker = Arc::new(Worker { thread: thread::current(), next: Plain::new(None) });
+        let mut job = Some((task, body));
+        while let Some((task, body)) = job {
+            self.adopt(&task);
+            self.take_turn();
+            body();
+            job = self.finish(&task, Some(&worker)).or_else(|| self.await_job(&worker));
+        }
+    }
+
+    fn await_job(&self, worker: &Worker) -> Option<Job> {
+        loop {
+            // No job is given once the run is over, so look in this order.
+            let is_over = self.is_over();
+            let job = worker.next.lock().take();
+            if job.is_some() || is_over {
+                return job;
+            }
+            thread::park();
+        }
+    }
+
+    /// Runs `task` on the calling thread, once it has the turn.
+    pub(super) fn run_scoped(self: &Arc<Self>, task: &Arc<Task>, body: impl FnOnce()) {
+        self.state.lock().thread_ids.insert(THREAD_ID.with(|id| *id));
+        self.adopt(task);
+        task.park(None);
+        self.take_turn();
+        body();
+        self.finish(task, None);
+    }
+
+    fn adopt(self: &Arc<Self>, task: &Arc<Task>) {
+        task.state.lock().thread = Some(thread::current());
+        CURRENT.set(Some((Arc::clone(task), Some(Arc::clone(self)))));
+    }
+
+    pub(super) fn take_turn(&self) {
+        self.steps.fetch_add(1, SeqCst);
+        self.turn.store(THREAD_ID.with(|id| *id), SeqCst);
+    }
+
+    /// Removes a task that has ended, and passes the turn on. Returns the next task if `worker`
+    /// can run that itself.
+    fn finish(self: &Arc<Self>, task: &Task, worker: Option<&Arc<Worker>>) -> Option<Job> {
+        self.state.lock().tasks.remove(&task.id);
+        let Some((mut state, next)) = self.pick_next() else {
+            let mut state = self.state.lock();
+            if !self.is_over() {
+                state.idle_workers.extend(worker.cloned());
+            } else if state.tasks.is_empty() {
+                self.ended.notify_all();
+            }
+            return None;
+        };
+        if let Some(worker) = worker {
+            let body = next.state.lock().body.take();
+            if let Some(body) = body {
+                return Some((next, body));
+            }
+            state.idle_workers.push(Arc::clone(worker));
+        }
+        self.resume(state, &next);
+        None
+    }
+
+    /// Chooses the thread that has the next turn. `None` if there are no turns any more.
+    fn pick_next(self: &Arc<Self>) -> Option<(MutexGuard<'_, State>, Arc<Task>)> {
+        let mut state = self.state.lock();
+        if self.has_turns() && state.agenda.all_wait() && !thread::panicking() {
+            let (inspector, symptom) = (state.inspector.clone(), state.symptom.take());
+            drop(state);
+            IS_INSPECTING.set(true);
+            // A panic has already failed the run, in the panic hook.
+            drop(inspector.map(|inspector| panic::catch_unwind(AssertUnwindSafe(&*inspector))));
+            IS_INSPECTING.set(false);
+            if symptom.is_some() {
+                self.end(symptom);
+            }
+            state = self.state.lock();
+        }
+        if !self.has_turns() {
+            return None;
+        }
+
+        self.turn.store(0, SeqCst);
+        let why = match state.agenda.take_next() {
+            Some(id) if state.agenda.clock <= TEST_MAX => {
+                state.running = id;
+                let task = Arc::clone(&state.tasks[&id]);
+                return Some((state, task));
+            }
+            Some(_) => format!("the test is not done after {TEST_MAX:?}"),
+            None => "all threads wait, and none has a time-out".to_owned(),
+        };
+        state.agenda.clock = state.agenda.clock.min(TEST_MAX);
+        drop(state);
+        self.fail_as_hung(&why);
+        None
+    }
+
+    /// Passes the turn on from `me`, which is on the agenda, and returns when `me` has it again.
+    pub(super) fn switch(self: &Arc<Self>, me: &Task) {
+        let Some((state, next)) = self.pick_next() else { return };
+        if next.id == me.id {
+            drop(state);
+        } else {
+            self.resume(state, &next);
+            me.park(None);
+        }
+        self.take_turn();
+    }
+}

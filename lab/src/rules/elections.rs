@@ -1,0 +1,155 @@
+//! The rules of terms, votes and elections.
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+
+use super::change::{Change, names};
+use crate::raft::{Index, Inspection, Term};
+use crate::record::{Failure, Role};
+
+const PERSISTENT: &str = "Figure 2, persistent state";
+
+pub(super) struct Elections {
+    peers: Vec<Peer>,
+    leaders: BTreeMap<Term, usize>,
+}
+
+#[derive(Clone, Default)]
+struct Peer {
+    votes: BTreeMap<Term, usize>,
+    /// For each term in which the peer campaigned, the term and index of its last entry then.
+    campaigns: BTreeMap<Term, (Term, Index)>,
+    /// The term and the vote with which the peer last replied. These must survive a crash.
+    promised: (Term, Option<usize>),
+}
+
+impl Elections {
+    pub(super) fn new(peers: usize) -> Self {
+        Self { peers: vec![Peer::default(); peers], leaders: BTreeMap::new() }
+    }
+
+    pub(super) fn note_reply(&mut self, peer: usize, state: &Inspection) {
+        let vote = self.peers[peer].votes.get(&state.term).copied();
+        self.peers[peer].promised = (state.term, vote);
+    }
+
+    pub(super) fn check(&mut self, change: &Change<'_>) -> Result<(), Failure> {
+        let Change { peer, old, new, .. } = *change;
+        if change.is_restart {
+            self.check_restart(change)?;
+        } else if new.term < old.term {
+            let what = format!("S{peer} goes back from term {} to term {}", old.term, new.term);
+            return Err(Failure::of_rule("section 5.1", what, &[peer]));
+        }
+        if new.role != Role::Follower || new.voted_for == Some(peer) {
+            self.peers[peer].campaigns.entry(new.term).or_insert_with(|| new.last_entry());
+        }
+        self.check_vote(change)?;
+        if new.role == Role::Leader && !change.stays_leader() {
+            self.check_new_leader(change)?;
+        }
+        Ok(())
+    }
+
+    fn check_restart(&mut self, change: &Change<'_>) -> Result<(), Failure> {
+        let Change { peer, new, .. } = *change;
+        let record = &mut self.peers[peer];
+        let (term, vote) = record.promised;
+        let lost = match (new.term.cmp(&term), vote) {
+            _ if change.has_gaps => None,
+            (Ordering::Less, _) => {
+                Some(format!("in term {}, but it has replied in term {term}", new.term))
+            }
+            (Ordering::Equal, Some(vote)) if new.voted_for.is_none() => {
+                Some(format!("without its vote for S{vote} in term {term}, so it could vote again"))
+            }
+            _ => None,
+        };
+        if let Some(lost) = lost {
+            return Err(Failure::of_rule(PERSISTENT, format!("S{peer} restarts {lost}"), &[peer]));
+        }
+
+        // What the peer had neither persisted nor replied with has not happened.
+        record
+            .votes
+            .retain(|&term, _| term < new.term || (term == new.term && new.voted_for.is_some()));
+        Ok(())
+    }
+
+    fn check_vote(&mut self, change: &Change<'_>) -> Result<(), Failure> {
+        let Change { peer, new, .. } = *change;
+        let term = new.term;
+        // Some Rafts keep the term's leader in the field of the vote, which does no harm.
+        let names_leader =
+            new.voted_for.is_some() && new.voted_for.as_ref() == self.leaders.get(&term);
+        match (self.peers[peer].votes.get(&term).copied(), new.voted_for) {
+            (Some(first), None) => {
+                let what = format!(
+                    "S{peer} forgets its vote for S{first} while it is still in term {term}"
+                );
+                Err(Failure::of_rule("section 5.2", what, &[peer, first]))
+            }
+            (Some(first), Some(second)) if first != second && !names_leader && !change.has_gaps => {
+                let what = format!(
+                    "S{peer} votes for S{second} in term {term}, after its vote for S{first}"
+                );
+                Err(Failure::of_rule("section 5.2", what, &[peer, second, first]))
+            }
+            (None, Some(candidate)) => {
+                self.peers[peer].votes.insert(term, candidate);
+                if names_leader || change.has_gaps {
+                    Ok(())
+                } else {
+                    self.check_candidate(change, candidate)
+                }
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that the peer may give its vote to `candidate`.
+    fn check_candidate(&self, change: &Change<'_>, candidate: usize) -> Result<(), Failure> {
+        let Change { peer, new, .. } = *change;
+        let term = new.term;
+        let Some(&theirs) = self.peers[candidate].campaigns.get(&term) else {
+            if change.old.voted_for != Some(candidate) || change.old.term == term {
+                return Ok(());
+            }
+            let what = format!("S{peer} takes its vote for S{candidate} along into term {term}");
+            return Err(Failure::of_rule("Figure 2, `votedFor`", what, &[peer, candidate]));
+        };
+        let ours = new.last_entry();
+        if theirs.max(change.states[candidate].last_entry()) >= ours {
+            return Ok(());
+        }
+        let what = format!(
+            "S{peer} votes for S{candidate} in term {term}, though its own log is more up to date: \
+             it ends with {}@{}, and that of S{candidate} with {}@{}",
+            ours.1, ours.0, theirs.1, theirs.0
+        );
+        Err(Failure::of_rule("section 5.4.1", what, &[peer, candidate]).at_index(ours.1))
+    }
+
+    fn check_new_leader(&mut self, change: &Change<'_>) -> Result<(), Failure> {
+        let Change { peer, new, .. } = *change;
+        let term = new.term;
+        let first = *self.leaders.entry(term).or_insert(peer);
+        if first != peer {
+            let what =
+                format!("two leaders of one term: S{peer} leads term {term}, and so did S{first}");
+            return Err(Failure::of_rule("Figure 3, Election Safety", what, &[peer, first]));
+        }
+
+        let has_voted =
+            |&voter: &usize| voter == peer || self.peers[voter].votes.get(&term) == Some(&peer);
+        let voters: Vec<usize> = (0..self.peers.len()).filter(has_voted).collect();
+        if voters.len() >= change.majority() || change.has_gaps {
+            return Ok(());
+        }
+        let what = format!(
+            "S{peer} leads term {term} without a majority: in that term it has the votes of {} only",
+            names(&voters)
+        );
+        Err(Failure::of_rule("section 5.2", what, &[peer]))
+    }
+}

@@ -1,0 +1,81 @@
+//! Checks the rules of the Raft paper on each state that a peer shows, and stops at the first state
+//! that breaks one. Nothing here waits or locks.
+//!
+//! A message takes time, so the peers are inspected between any cause at one peer and its effect at
+//! another. The exception is a peer that cannot be inspected because a waiting thread holds its
+//! lock. After such a *gap*, the checks that need the whole history are left out.
+
+mod change;
+mod elections;
+mod logs;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use self::change::Change;
+use self::elections::Elections;
+use self::logs::Logs;
+use crate::raft::Inspection;
+use crate::record::Failure;
+
+/// What a peer did since it was last inspected.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Circumstances {
+    /// It started from its persisted state.
+    pub(crate) is_restart: bool,
+    /// It replied to a call.
+    pub(crate) has_replied: bool,
+}
+
+/// What the peers of one cluster have shown so far.
+pub(crate) struct Rules {
+    /// The last state of each peer, also of one that has crashed since.
+    states: Vec<Arc<Inspection>>,
+    has_gaps: bool,
+    elections: Elections,
+    logs: Logs,
+}
+
+impl Rules {
+    pub(crate) fn new(peers: usize) -> Self {
+        Self {
+            states: vec![Arc::default(); peers],
+            has_gaps: false,
+            elections: Elections::new(peers),
+            logs: Logs::default(),
+        }
+    }
+
+    /// Notes that a peer could not be inspected.
+    pub(crate) fn note_gap(&mut self) {
+        self.has_gaps = true;
+    }
+
+    pub(crate) fn state(&self, peer: usize) -> Arc<Inspection> {
+        Arc::clone(&self.states[peer])
+    }
+
+    /// Takes the present state of `peer`, and returns the first rule that it breaks.
+    pub(crate) fn observe(
+        &mut self,
+        peer: usize,
+        new: Inspection,
+        circumstances: Circumstances,
+    ) -> Result<(), Failure> {
+        let is_restart = circumstances.is_restart;
+        if is_restart || new != *self.states[peer] {
+            let new = Arc::new(new);
+            let old = std::mem::replace(&mut self.states[peer], Arc::clone(&new));
+            let (states, has_gaps) = (&self.states[..], self.has_gaps);
+            let change = Change { peer, old: &old, new: &new, is_restart, states, has_gaps };
+            change.check_form()?;
+            self.elections.check(&change)?;
+            self.logs.check(&change)?;
+        }
+        if circumstances.has_replied {
+            self.elections.note_reply(peer, &self.states[peer]);
+        }
+        Ok(())
+    }
+}

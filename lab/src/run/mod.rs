@@ -1,0 +1,154 @@
+//! Makes the runs of one test that the environment asks for, and reports a failure.
+//!
+//! A run that fails is made again with the same seed. If it then goes another way, the code under
+//! test has a source of chance that the seed does not control, and the report says so.
+
+mod choices;
+mod files;
+
+use self::choices::{Choices, Page};
+pub(crate) use self::files::page_folder;
+use self::files::write_files;
+use crate::record::Record;
+use crate::rt::supervisor::{Outcome, supervise};
+use crate::rt::world::Settings;
+
+const DOES_NOT_REPEAT: &str = "The same seed went another way in a second run. Something escapes \
+    the seed: the order of a `HashMap` or `HashSet`, the standard library's clock, random numbers \
+    that are not from `rt::random`, or a `static` that keeps its value.";
+
+/// How many failing seeds a report lists.
+const SEEDS_LISTED_MAX: usize = 20;
+
+/// One test of a suite. `S` is what it tests, such as [`Rafts`](crate::harness::Rafts).
+pub struct Test<S> {
+    /// The full name: `raft_2b::rejoin_2b`.
+    pub name: &'static str,
+    /// The test measures how long calls take, so in real time it should have the machine to itself.
+    pub measures_time: bool,
+    /// The test's code.
+    pub body: fn(S),
+}
+
+impl<S: 'static> Test<S> {
+    /// Runs the test as the environment asks. `subject` makes what is tested, from a seed.
+    ///
+    /// # Panics
+    /// If a run fails. The first line of the message is the cause.
+    #[track_caller]
+    pub fn run(&self, subject: fn(u64) -> S) {
+        self.run_as(&choices(), subject);
+    }
+
+    /// Like [`run`](Self::run), but in virtual time whatever the environment asks.
+    #[track_caller]
+    pub fn run_in_virtual_time(&self, subject: fn(u64) -> S) {
+        self.run_as(&Choices { is_real_time: false, ..choices() }, subject);
+    }
+
+    /// Makes one run in virtual time, without any output, and returns its record.
+    pub fn record(&self, subject: fn(u64) -> S, seed: u64) -> Record {
+        let outcome = self.once(subject, Settings { seed, is_quiet: true, ..Settings::default() });
+        self.record_of(seed, outcome)
+    }
+
+    #[track_caller]
+    fn run_as(&self, choices: &Choices, subject: fn(u64) -> S) {
+        let is_one_seed = choices.seeds.start() == choices.seeds.end();
+        let mut failed_seeds = Vec::new();
+        let mut shortest: Option<(u64, Outcome)> = None;
+        for seed in choices.seeds.clone() {
+            let outcome = self.judge(choices, subject, seed, !is_one_seed);
+            let Some(failed_at) = outcome.failure.as_ref().map(|failure| failure.t) else {
+                if choices.page == Page::Always {
+                    println!("{}", self.write_page(seed, outcome));
+                }
+                continue;
+            };
+            failed_seeds.push(seed);
+            let earliest = shortest.as_ref().and_then(|(_, outcome)| outcome.failure.as_ref());
+            if earliest.is_none_or(|earliest| failed_at < earliest.t) {
+                shortest = Some((seed, outcome));
+            }
+        }
+
+        let Some((seed, outcome)) = shortest else {
+            if !is_one_seed {
+                println!("{}: all seeds of {:?} passed", self.name, choices.seeds);
+            }
+            return;
+        };
+        let mut lines: Vec<_> =
+            outcome.failure.iter().map(|failure| failure.message.clone()).collect();
+        if !is_one_seed {
+            let count = failed_seeds.len();
+            failed_seeds.truncate(SEEDS_LISTED_MAX);
+            lines.push(format!(
+                "{count} of the seeds {:?} failed, first {failed_seeds:?}; {seed} failed soonest",
+                choices.seeds
+            ));
+        }
+        if choices.page != Page::Never {
+            lines.push(self.write_page(seed, outcome));
+        }
+        let time = if choices.is_real_time { "OARLOCK_TIME=real " } else { "" };
+        lines.push(format!(
+            "repeat it: {time}OARLOCK_SEED={seed} cargo test {} -- --nocapture",
+            self.name
+        ));
+        panic!("{}", lines.join("\n"));
+    }
+
+    /// Makes the run of `seed`, and makes it again if it failed or all runs are to be compared.
+    fn judge(
+        &self,
+        choices: &Choices,
+        subject: fn(u64) -> S,
+        seed: u64,
+        is_quiet: bool,
+    ) -> Outcome {
+        let Choices { is_real_time, ref topics, .. } = *choices;
+        let mut outcome =
+            self.once(subject, Settings { seed, is_real_time, topics: topics.clone(), is_quiet });
+        if outcome.fingerprint.is_some() && (outcome.failure.is_some() || choices.runs_twice) {
+            let again =
+                self.once(subject, Settings { seed, is_quiet: true, ..Settings::default() });
+            if again.fingerprint != outcome.fingerprint {
+                let message = &mut outcome.failure.get_or_insert_default().message;
+                let gap = if message.is_empty() { "" } else { "\n" };
+                *message = format!("{message}{gap}{DOES_NOT_REPEAT}");
+            }
+        }
+        outcome
+    }
+
+    fn once(&self, subject: fn(u64) -> S, settings: Settings) -> Outcome {
+        let (body, seed) = (self.body, settings.seed);
+        supervise(settings, move || body(subject(seed)))
+    }
+
+    fn record_of(&self, seed: u64, outcome: Outcome) -> Record {
+        let events = outcome.journal.into_events();
+        Record { test: self.name.to_owned(), seed, failure: outcome.failure, events }
+    }
+
+    /// Writes the files of a run, and returns the line that tells where they are.
+    fn write_page(&self, seed: u64, outcome: Outcome) -> String {
+        match write_files(&self.record_of(seed, outcome)) {
+            Ok(path) => format!("page: {}", path.display()),
+            Err(error) => format!(
+                "no page, because {} cannot be written ({error}); choose another folder with \
+                 OARLOCK_PAGE_DIR",
+                page_folder().display()
+            ),
+        }
+    }
+}
+
+#[track_caller]
+fn choices() -> Choices {
+    match Choices::of_environment() {
+        Ok(choices) => choices,
+        Err(why) => panic!("{why}"),
+    }
+}

@@ -1,0 +1,191 @@
+//! Scenes of logs that differ, and of messages that arrive late.
+
+use std::time::Duration;
+
+use super::stage::{MOMENT, PATIENCE, Theatre, await_that, require};
+use crate::harness::Setup;
+use crate::net::Leg;
+use crate::record::Role;
+use crate::rt::sleep;
+
+const THREE: usize = 3;
+const FIVE: usize = 5;
+
+/// An old leader with a long log of uncommitted entries asks a peer for its vote whose log is
+/// shorter but newer.
+///
+/// Finds a voter that compares logs by length, or not at all.
+pub fn longer_stale_log_2b(theatre: Theatre) {
+    let stage = theatre.open(Setup::new("(2B, scene): a longer log of an earlier term", THREE));
+    let [old, first, second] = stage.cast_after_agreement();
+    stage.disconnect(old);
+    stage.give(old, 3);
+    stage.agree(1, THREE - 1);
+    let [new, ..] = stage.cast::<THREE>();
+    let voter = if new == first { second } else { first };
+
+    stage.relink(|from, to| Some(from == old && to == voter));
+    sleep(2 * PATIENCE);
+    stage.connect_all();
+    stage.agree(1, THREE);
+    stage.end();
+}
+
+/// An old leader comes back with uncommitted entries, at indexes that are committed by now.
+///
+/// Finds a follower that checks only the length of its log, and one that commits entries which it
+/// has not compared with the leader's.
+pub fn stale_tail_2b(theatre: Theatre) {
+    const ROUNDS: usize = 4;
+    let stage =
+        theatre.open(Setup::new("(2B, scene): uncommitted entries of an old leader", THREE));
+    for round in 0..ROUNDS {
+        let [old, first, second] = stage.cast_after_agreement();
+        stage.disconnect(old);
+        stage.give(old, 3);
+        stage.agree(2, THREE - 1);
+        if round % 2 == 1 {
+            // After another election, the leader's first message follows the newer entries.
+            stage.connect_only(&[]);
+            sleep(PATIENCE / 2);
+            stage.connect_only(&[first, second]);
+            stage.cast::<THREE>();
+        }
+        stage.connect_all();
+        sleep(MOMENT);
+    }
+    stage.agree(1, THREE);
+    stage.end();
+}
+
+/// An `AppendEntries` arrives after later ones with more entries.
+///
+/// Finds a follower that truncates its log without a conflict.
+pub fn late_append_2b(theatre: Theatre) {
+    let stage = theatre.open(Setup::new("(2B, scene): an AppendEntries that was overtaken", THREE));
+    let [leader, follower, _] = stage.cast_after_agreement();
+    stage.hold(leader, follower, Leg::Request, true);
+    stage.give(leader, 1);
+    let held = || stage.last_request(leader, follower).map(|(id, _)| id);
+    let before = held();
+    await_that(MOMENT, || held() != before);
+    sleep(Duration::from_millis(2));
+
+    stage.hold(leader, follower, Leg::Request, false);
+    let last = stage.give(leader, 2);
+    await_that(MOMENT, || stage.state(follower).last_index() >= last);
+    stage.release(Leg::Request);
+    stage.agree(1, THREE);
+    stage.end();
+}
+
+/// A follower's acknowledgement arrives when its leader has lost those entries, leads again, and has
+/// another entry at the same index.
+///
+/// Finds a leader that believes a reply to a request of an earlier term, and one that keeps
+/// `matchIndex` from an earlier term.
+pub fn late_append_reply_2b(theatre: Theatre) {
+    let stage =
+        theatre.open(Setup::new("(2B, scene): an acknowledgement of an earlier term", FIVE));
+    for is_late in [true, false] {
+        let [leader, follower, a, b, c] = stage.cast_after_agreement();
+        stage.connect_only(&[leader, follower]);
+        stage.hold(leader, follower, Leg::Reply, is_late);
+        let last = stage.give(leader, 2);
+        await_that(MOMENT, || stage.state(follower).last_index() >= last);
+        sleep(Duration::from_millis(2));
+        stage.hold(leader, follower, Leg::Reply, false);
+
+        // The other three replace the leader's two entries with one.
+        stage.connect_only(&[a, b, c]);
+        stage.agree(1, 3);
+        stage.connect(leader);
+        await_that(PATIENCE, || stage.state(leader).last_index() < last);
+
+        // With one real copy and the imagined one, the new entry would seem to have a majority.
+        if stage.elect(leader, &[a, b, c]) {
+            stage.connect_only(&[leader, a]);
+            stage.give(leader, 1);
+            sleep(MOMENT);
+        }
+        stage.release(Leg::Reply);
+        sleep(MOMENT);
+        stage.connect_all();
+    }
+    stage.agree(1, FIVE);
+    stage.end();
+}
+
+/// A leader has an entry of an earlier term, and copies it to a majority (Figure 8 c).
+///
+/// Finds a leader that commits it by counting replicas. The scene goes on to Figure 8 d, where
+/// another leader rightly overwrites the entry.
+pub fn figure_8_staged_2c(theatre: Theatre) {
+    let stage = theatre.open(Setup::new("(2C, scene): Figure 8, step by step", FIVE));
+    let [s1, s2, s3, s4, s5] = stage.cast_after_agreement();
+
+    // (a) The leader copies an entry to one follower, and crashes.
+    stage.connect_only(&[s1, s2]);
+    let index = stage.give(s1, 1);
+    await_that(MOMENT, || stage.state(s2).last_index() >= index);
+    stage.crash1(s1);
+
+    // (b) Another peer is elected, accepts another entry for that index, and crashes.
+    stage.elect(s5, &[s3, s4]);
+    stage.disconnect(s5);
+    stage.give(s5, 1);
+    sleep(MOMENT / 10);
+    stage.crash1(s5);
+
+    // (c) The first leader is elected again, and copies its entry to a majority.
+    stage.start1(s1);
+    stage.elect(s1, &[s2, s3]);
+    sleep(MOMENT);
+    stage.crash1(s1);
+
+    // (d) The other leader is elected again, and overwrites the entry.
+    stage.start1(s5);
+    stage.elect(s5, &[s2, s3, s4]);
+    sleep(MOMENT);
+    stage.revive();
+    stage.connect_all();
+    stage.agree(1, FIVE);
+    stage.end();
+}
+
+/// A follower's log differs from the leader's in 500 entries of one term, on a slow network.
+///
+/// Finds a leader that goes back one entry for each call.
+pub fn long_conflict_2c(theatre: Theatre) {
+    const ENTRIES: usize = 500;
+    let stage = theatre.open(Setup::new("(2C, scene): a long conflict", THREE));
+    let [old, first, second] = stage.cast_after_agreement();
+    stage.disconnect(old);
+    stage.give(old, ENTRIES);
+    let [new, ..] = stage.cast::<THREE>();
+    stage.give(new, ENTRIES);
+    stage.agree(1, THREE - 1);
+
+    // A new leader begins its search at the end of its log.
+    stage.start1(first);
+    stage.start1(second);
+    stage.connect_only(&[first, second]);
+    let [leader, ..] = stage.cast::<THREE>();
+    stage.set_latency(Duration::from_millis(20));
+    stage.connect(old);
+    let has_caught_up = || {
+        let last = stage.state(old).last_entry();
+        stage.state(old).role == Role::Follower && last == stage.state(leader).last_entry()
+    };
+    let what = format!(
+        "S{old} has not caught up in 10 s, at 40 ms for a call: after a conflict the leader must \
+         go back a whole term at once"
+    );
+    require(
+        await_that(2 * PATIENCE, has_caught_up),
+        "the end of section 5.3",
+        &[old, leader],
+        what,
+    );
+    stage.end();
+}

@@ -1,0 +1,52 @@
+//! Scenes in which a peer crashes just after others have begun to rely on it.
+
+use super::stage::{MOMENT, PATIENCE, Theatre, await_that};
+use crate::harness::Setup;
+use crate::net::Leg;
+use crate::rt::sleep;
+
+const THREE: usize = 3;
+
+/// A peer restarts between its vote for one candidate and the request of another in the same term.
+///
+/// Finds a peer that does not persist its term and its vote before it replies.
+pub fn restart_after_vote_2c(theatre: Theatre) {
+    let stage = theatre.open(Setup::new("(2C, scene): a restart between two votes", THREE));
+    // No candidate learns that it has won, so no heartbeat makes the voter persist again.
+    stage.hold_all(Leg::Reply, true);
+    stage.partition(&[0, 1], &[2]);
+    let is_voter = |&peer: &usize| stage.state(peer).voted_for.is_some_and(|vote| vote != peer);
+    await_that(PATIENCE, || (0..THREE).any(|peer| is_voter(&peer)));
+    if let Some(voter) = (0..THREE).find(is_voter) {
+        stage.start1(voter);
+        stage.partition(&[voter, 2], &[]);
+    }
+    stage.hold_all(Leg::Reply, false);
+    stage.release(Leg::Reply);
+    sleep(MOMENT);
+    stage.connect_all();
+    stage.agree(1, THREE);
+    stage.end();
+}
+
+/// A bare majority commits an entry, and one of its members restarts at once: first the follower,
+/// then the leader.
+///
+/// Finds a peer that does not persist an entry before the entry counts.
+pub fn restart_after_commit_2c(theatre: Theatre) {
+    let stage = theatre.open(Setup::new("(2C, scene): a restart just after a commit", THREE));
+    for restarts_leader in [false, true] {
+        let [leader, follower, away] = stage.cast_after_agreement();
+        stage.disconnect(away);
+        let index = stage.give(leader, 1);
+        await_that(MOMENT, || stage.state(leader).commit_index >= index);
+
+        let restarted = if restarts_leader { leader } else { follower };
+        stage.start1(restarted);
+        stage.connect_only(&[restarted, away]);
+        stage.agree(1, THREE - 1);
+        stage.connect_all();
+    }
+    stage.agree(1, THREE);
+    stage.end();
+}

@@ -1,0 +1,70 @@
+//! Scenes of snapshots that meet a log which is not empty. The service takes a snapshot after every
+//! tenth entry.
+
+use std::time::Duration;
+
+use super::stage::{MOMENT, PATIENCE, Theatre, await_that};
+use crate::harness::Setup;
+use crate::net::Leg;
+use crate::rt::sleep;
+
+const THREE: usize = 3;
+/// Enough commands for one snapshot, and some entries after it.
+const COMMANDS: usize = 12;
+
+/// A snapshot arrives when its follower has long applied later entries.
+///
+/// Finds a follower that goes back to the old snapshot.
+pub fn old_snapshot_2d(theatre: Theatre) {
+    let stage = theatre.open(Setup::new("(2D, scene): an old snapshot", THREE).with_snapshots());
+    let [leader, follower, _] = stage.cast_after_agreement();
+    stage.hold(leader, follower, Leg::Request, true);
+    stage.give(leader, COMMANDS);
+    await_that(MOMENT, || stage.state(leader).snapshot_index > 0);
+    let last_call = || stage.last_request(leader, follower).map(|(id, _)| id);
+    let before = last_call();
+    await_that(MOMENT, || last_call() != before);
+    sleep(Duration::from_millis(2));
+
+    stage.hold(leader, follower, Leg::Request, false);
+    stage.agree(COMMANDS, THREE);
+    stage.release(Leg::Request);
+    stage.agree(1, THREE);
+    stage.end();
+}
+
+/// A snapshot arrives at a follower that has the entries after it, but does not know that any of
+/// them is committed.
+///
+/// Finds a follower that discards those entries, although it has acknowledged them.
+pub fn snapshot_before_tail_2d(theatre: Theatre) {
+    let setup = Setup::new("(2D, scene): a snapshot before acknowledged entries", THREE);
+    let stage = theatre.open(setup.with_snapshots());
+    let [leader, follower, other] = stage.cast_after_agreement();
+    stage.hold(leader, follower, Leg::Reply, true);
+    stage.hold(leader, other, Leg::Reply, true);
+    let last = stage.give(leader, COMMANDS);
+    await_that(MOMENT, || stage.state(follower).last_index() >= last);
+
+    stage.hold(leader, other, Leg::Reply, false);
+    await_that(PATIENCE, || stage.state(follower).snapshot_index > 0);
+    stage.hold(leader, follower, Leg::Reply, false);
+    stage.release(Leg::Reply);
+    stage.agree(1, THREE);
+    stage.end();
+}
+
+/// A snapshot arrives at an old leader whose uncommitted entries reach beyond it.
+///
+/// Finds a follower that keeps those entries, although they conflict with the snapshot.
+pub fn snapshot_over_conflict_2d(theatre: Theatre) {
+    let setup = Setup::new("(2D, scene): a snapshot over conflicting entries", THREE);
+    let stage = theatre.open(setup.with_snapshots());
+    let [old, ..] = stage.cast_after_agreement::<THREE>();
+    stage.disconnect(old);
+    stage.give(old, 2 * COMMANDS);
+    stage.agree(COMMANDS, THREE - 1);
+    stage.connect(old);
+    stage.agree(1, THREE);
+    stage.end();
+}

@@ -1,0 +1,208 @@
+//! The means of a scene, on top of those of a Raft cluster.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::harness::{RaftCluster, Rafts, Retry, Setup};
+use crate::net::{Leg, Request, deliver_again};
+use crate::raft::{Index, Inspection, LabRaft};
+use crate::record::{Failure, Role};
+use crate::rt::current::fail;
+use crate::rt::thread::hurry;
+use crate::rt::{now, sleep};
+use crate::simulated::{Simulated, rafts_on};
+use crate::trace;
+
+/// How long a scene waits for something that a Raft does by itself. The labs allow as much for an
+/// election.
+pub(super) const PATIENCE: Duration = Duration::from_secs(5);
+/// The time for a few heartbeats.
+pub(super) const MOMENT: Duration = Duration::from_millis(500);
+/// How much faster the clock of a peer runs that is to win an election.
+const HURRY: u32 = 10;
+/// The time between two looks at the peers. It is less than any election takes.
+const LOOK_EVERY: Duration = Duration::from_millis(5);
+/// The time between two duplicates of a request. It is less than any election time-out.
+const REPEAT_EVERY: Duration = Duration::from_millis(50);
+
+/// The Raft under test, on a platform that can stage scenes.
+pub struct Theatre {
+    rafts: Rafts,
+    simulated: Arc<Simulated>,
+}
+
+impl Theatre {
+    /// Peers of the type `R`, for the run with this seed.
+    pub fn of<R: LabRaft>(seed: u64) -> Self {
+        let simulated = Simulated::new(seed);
+        Self { rafts: rafts_on::<R>(Arc::clone(&simulated)), simulated }
+    }
+
+    /// Starts and connects the servers.
+    pub(super) fn open(self, setup: Setup) -> Stage {
+        let cluster = RaftCluster::new(self.rafts, setup);
+        // A call to a peer that is cut off fails soon, so that no scene waits for it.
+        cluster.platform.set_long_delays(false);
+        Stage { cluster, simulated: self.simulated }
+    }
+}
+
+/// The cluster of one scene.
+pub(super) struct Stage {
+    cluster: RaftCluster,
+    simulated: Arc<Simulated>,
+}
+
+impl Deref for Stage {
+    type Target = RaftCluster;
+
+    fn deref(&self) -> &RaftCluster {
+        &self.cluster
+    }
+}
+
+impl Stage {
+    pub(super) fn end(self) {
+        self.cluster.end();
+    }
+
+    pub(super) fn state(&self, peer: usize) -> Arc<Inspection> {
+        self.simulated.state(peer)
+    }
+
+    /// Waits for a leader, and returns all `N` peers, the leader first.
+    #[track_caller]
+    pub(super) fn cast<const N: usize>(&self) -> [usize; N] {
+        let leader = self.check_one_leader();
+        let message = "`get_state` says that it leads, but `inspect` does not: set its `role`";
+        assert!(
+            await_that(MOMENT, || self.state(leader).role == Role::Leader),
+            "S{leader}'s {message}"
+        );
+        std::array::from_fn(|step| (leader + step) % N)
+    }
+
+    /// Like [`cast`](Self::cast), once all peers have applied one command.
+    #[track_caller]
+    pub(super) fn cast_after_agreement<const N: usize>(&self) -> [usize; N] {
+        self.agree(1, N);
+        let peers = self.cast();
+        let state = self.state(peers[0]);
+        let message =
+            "has applied a command, but its `inspect` shows none: set `log` and `commit_index`";
+        assert!(state.last_index() > 0 && state.commit_index > 0, "S{} {message}", peers[0]);
+        peers
+    }
+
+    /// Gets `count` commands applied by `servers` servers, one after the other.
+    #[track_caller]
+    pub(super) fn agree(&self, count: usize, servers: usize) {
+        for _ in 0..count {
+            self.one(self.command(), servers, Retry::Yes);
+        }
+    }
+
+    /// Gives `leader` `count` commands at once, and returns the index of the last that it accepted.
+    pub(super) fn give(&self, leader: usize, count: usize) -> Index {
+        let starts = (0..count).filter_map(|_| self.start(leader, self.command()));
+        starts.map(|start| start.index).max().unwrap_or(0)
+    }
+
+    fn command(&self) -> i64 {
+        const SHORT: i64 = 100_000;
+        self.random.number() % SHORT
+    }
+
+    /// Connects these peers with each other, and cuts all others off.
+    pub(super) fn connect_only(&self, peers: &[usize]) {
+        self.disconnect_each((0..self.n).filter(|peer| !peers.contains(peer)));
+        self.connect_each(peers.iter().copied());
+    }
+
+    /// Lets only the calls of `candidate` through, to `voters`, and lets its clock run fast until
+    /// it leads. Returns whether it does.
+    pub(super) fn elect(&self, candidate: usize, voters: &[usize]) -> bool {
+        trace!("TEST", "only the calls of S{candidate} to {voters:?} arrive");
+        self.relink(|from, to| Some(from == candidate && voters.contains(&to)));
+        let process = self.simulated.network.process(candidate).expect("a candidate is up");
+        let has_won = || {
+            let state = self.state(candidate);
+            let is_not_ahead = |&voter: &usize| self.state(voter).term <= state.term;
+            state.role == Role::Leader && voters.iter().all(is_not_ahead)
+        };
+        let deadline = now() + PATIENCE;
+        while !has_won() && now() < deadline {
+            hurry(&process, LOOK_EVERY * HURRY);
+            sleep(LOOK_EVERY);
+        }
+        has_won()
+    }
+
+    /// Every message takes about this long from now on.
+    pub(super) fn set_latency(&self, latency: Duration) {
+        trace!("TEST", "messages take {latency:?}");
+        let micros = latency.as_micros() as u64;
+        self.simulated
+            .network
+            .change_faults(|faults| faults.latency_micros = micros..=micros + micros / 10);
+    }
+
+    /// Whether one leg of the calls from `from` to `to` is held back from now on.
+    pub(super) fn hold(&self, from: usize, to: usize, leg: Leg, is_holding: bool) {
+        self.simulated.network.set_holding((from, to, leg), is_holding);
+    }
+
+    /// [`hold`](Self::hold) for the calls between all peers.
+    pub(super) fn hold_all(&self, leg: Leg, is_holding: bool) {
+        for from in 0..self.n {
+            (0..self.n).for_each(|to| self.hold(from, to, leg, is_holding));
+        }
+    }
+
+    /// Lets the held requests, or the held replies, arrive.
+    pub(super) fn release(&self, leg: Leg) {
+        let what = if leg == Leg::Request { "requests" } else { "replies" };
+        trace!("TEST", "the held {what} arrive");
+        self.simulated.network.release(|(_, _, held)| held == leg);
+    }
+
+    /// The id and the request of the last call from `from` to `to`.
+    pub(super) fn last_request(&self, from: usize, to: usize) -> Option<(u64, Request)> {
+        self.simulated.network.last_request(from, to)
+    }
+
+    /// Cuts `peer` off, and delivers `request` to it again and again. Returns whether the peer
+    /// campaigns in spite of that.
+    pub(super) fn campaigns_in_spite_of(&self, peer: usize, request: &Request) -> bool {
+        self.disconnect(peer);
+        trace!("TEST", "S{peer} gets nothing but duplicates of one request");
+        // Only a candidate or a leader calls.
+        let last_call = || (0..self.n).filter_map(|to| Some(self.last_request(peer, to)?.0)).max();
+        let before = last_call();
+        let deadline = now() + PATIENCE;
+        while now() < deadline && last_call() == before {
+            deliver_again(&self.simulated.network, request.clone());
+            sleep(REPEAT_EVERY);
+        }
+        last_call() != before
+    }
+}
+
+/// Waits until `condition` holds, for at most `patience`. Returns whether it holds.
+pub(super) fn await_that(patience: Duration, condition: impl Fn() -> bool) -> bool {
+    let deadline = now() + patience;
+    while !condition() && now() < deadline {
+        sleep(LOOK_EVERY);
+    }
+    condition()
+}
+
+/// Fails the run unless `holds`, because `servers` have broken `rule`.
+pub(super) fn require(holds: bool, rule: &str, servers: &[usize], what: String) {
+    if !holds {
+        fail(Failure::of_rule(rule, what, servers));
+        // The thread ends here.
+        sleep(Duration::ZERO);
+    }
+}

@@ -1,0 +1,15 @@
+//! The platform that runs a student's code: the library's own network, byte persisters, crashes that
+//! end threads, and the inspection of each Raft peer.
+//!
+//! The functions here must be called within a [run](crate::run).
+
+mod inspector;
+mod kv;
+mod platform;
+mod raft;
+
+pub use kv::stores;
+pub(crate) use kv::stores_on;
+pub(crate) use platform::Simulated;
+pub use raft::rafts;
+pub(crate) use raft::rafts_on;

@@ -1,0 +1,13 @@
+//! The course's tests (MIT 6.824, spring 2022, and those that later years added). Each test's first
+//! line names the Go test that it follows, number by number.
+
+mod common;
+pub mod kv_3a;
+pub mod kv_3b;
+pub mod kv_scenario;
+pub mod raft_2a;
+pub mod raft_2b;
+pub mod raft_2c;
+pub mod raft_2d;
+
+pub use common::{ELECTION_TIMEOUT, StopOnDrop};

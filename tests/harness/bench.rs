@@ -1,0 +1,160 @@
+//! The platform on which the suites test Oarlock: `oarlock-labrpc`, the real persisters, and real
+//! time.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use oarlock_lab::harness::{Describe, EndId, Origin, Platform};
+use oarlock_labrpc::Network;
+use oarlock_rpc::{End, Service};
+use oarlock_storage::{Persister, Snapshot};
+use parking_lot::Mutex;
+
+use super::durable::Durable;
+use super::own_process::is_own_process;
+use super::watchdog::Watchdog;
+use super::{cpu, seed, threads, trace};
+
+/// The labs' clerks retry for ever. Ours give up shortly before the watchdog aborts the test, so
+/// that the failure message names the call that got no answer.
+pub(super) const PATIENCE: Duration = Duration::from_secs(100);
+
+/// What a new peer starts from.
+pub(super) struct Boot {
+    /// The ends to all servers of its cluster, its own included.
+    pub(super) ends: Vec<Arc<dyn End>>,
+    /// The state that the server's previous peer persisted.
+    pub(super) persister: Box<dyn Persister>,
+    /// The snapshot in `persister`.
+    pub(super) snapshot: Option<Snapshot>,
+    /// The seed of the peer's random choices.
+    pub(super) seed: u64,
+}
+
+/// The platform of one test. No other test runs in the same process.
+pub(crate) struct Bench {
+    seed: u64,
+    pub(super) network: Network,
+    /// All ends by their ids, which are also their names in the network.
+    ends: Mutex<Vec<Arc<dyn End>>>,
+    durables: Mutex<BTreeMap<usize, Durable>>,
+    // Dropped last, so that the watchdog also notices a hang while the other fields are dropped.
+    watchdog: Mutex<Option<Watchdog>>,
+}
+
+impl Bench {
+    pub(super) fn new() -> Arc<Self> {
+        assert!(is_own_process(), "a lab test begins with own_process!()");
+        trace::begin();
+        let seed = seed::of_this_test();
+        Arc::new(Self {
+            seed,
+            network: Network::new(seed),
+            ends: Mutex::default(),
+            durables: Mutex::default(),
+            watchdog: Mutex::default(),
+        })
+    }
+
+    pub(super) fn ends(&self, ids: &[EndId]) -> Vec<Arc<dyn End>> {
+        let ends = self.ends.lock();
+        ids.iter().map(|id| Arc::clone(&ends[id.0])).collect()
+    }
+
+    /// Has `make` start a peer from the persisted state, and puts its service on the network.
+    pub(super) fn boot<P>(
+        &self,
+        origin: &Origin<'_>,
+        make: impl FnOnce(Boot) -> (P, Arc<dyn Service>),
+    ) -> P {
+        let server = origin.server;
+        let (persister, snapshot) =
+            self.durables.lock().entry(server).or_insert_with(|| Durable::new(server)).open();
+        let seed = seed::of_server(self.seed, server, origin.incarnation);
+        let (peer, service) =
+            make(Boot { ends: self.ends(origin.ends), persister, snapshot, seed });
+        self.network.add_server(server, service);
+        peer
+    }
+}
+
+impl Platform for Bench {
+    fn seed(&self) -> u64 {
+        self.seed
+    }
+
+    fn make_end(&self, _from: usize, to: usize) -> EndId {
+        let mut ends = self.ends.lock();
+        let id = ends.len();
+        ends.push(self.network.make_end(id));
+        self.network.connect(id, to);
+        EndId(id)
+    }
+
+    fn enable(&self, end: EndId, is_enabled: bool) {
+        self.network.enable(end.0, is_enabled);
+    }
+
+    fn delete_end(&self, end: EndId) {
+        self.network.delete_end(end.0);
+    }
+
+    fn cut(&self, server: usize) {
+        self.network.delete_server(server);
+        if let Some(durable) = self.durables.lock().get(&server) {
+            durable.cut();
+        }
+    }
+
+    fn set_reliable(&self, reliable: bool) {
+        self.network.set_reliable(reliable);
+    }
+
+    fn set_long_delays(&self, long_delays: bool) {
+        self.network.set_long_delays(long_delays);
+    }
+
+    fn set_long_reordering(&self, long_reordering: bool) {
+        self.network.set_long_reordering(long_reordering);
+    }
+
+    fn rpc_count(&self, server: usize) -> u64 {
+        self.network.count(server).expect("counted servers are up")
+    }
+
+    fn traffic(&self) -> (u64, u64) {
+        (self.network.total_count(), self.network.total_bytes())
+    }
+
+    fn persisted_bytes(&self, server: usize) -> (u64, u64) {
+        let sizes = |durable: &Durable| (durable.raft_state_bytes(), durable.snapshot_bytes());
+        self.durables.lock().get(&server).map_or((0, 0), sizes)
+    }
+
+    fn picture_folder(&self) -> PathBuf {
+        env!("CARGO_TARGET_TMPDIR").into()
+    }
+
+    fn begin(&self, title: &str, peers: usize, describe: Describe) {
+        *self.watchdog.lock() = Some(Watchdog::new(title.to_owned(), self.seed, peers, describe));
+    }
+
+    fn note_failure(&self) {
+        eprintln!("The last events of the failed test:\n{}", trace::recent());
+        eprintln!("Repeat its random choices with {}={}", seed::VARIABLE, self.seed);
+    }
+
+    /// Also checks that no thread outlives the servers.
+    fn end(&self, has_passed: bool) {
+        self.network.shutdown();
+        if has_passed {
+            threads::check_none_left();
+        }
+    }
+
+    fn cpu_time(&self) -> Option<Duration> {
+        cpu::time()
+    }
+}
