@@ -13,6 +13,8 @@
 //! Where possible, each node has its own network namespace (`network/namespaces.rs`). Elsewhere all
 //! traffic between nodes passes through proxies (`network/proxies.rs`). Both can cut a link in one
 //! direction or in both, and slow it down.
+//!
+//! [`Upgrade`] is a run of its own, without faults: a rolling upgrade from an earlier release.
 
 mod clients;
 mod cluster;
@@ -24,6 +26,7 @@ mod outage;
 mod record;
 mod round;
 mod summary;
+mod upgrade;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -32,6 +35,7 @@ pub use faults::FaultKind;
 pub use network::{Network, NetworkChoice, Start, choose};
 pub use outage::recover_from_outage;
 pub use summary::Summary;
+pub use upgrade::Upgrade;
 
 /// The parameters of a campaign.
 #[derive(Clone, Debug)]

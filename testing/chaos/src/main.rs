@@ -1,13 +1,13 @@
 //! `oarlock-chaos`: a campaign from the command line.
 
 use std::os::unix::process::CommandExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use clap::Parser as _;
-use oarlock_chaos::{Campaign, FaultKind, NetworkChoice, Start, choose};
+use oarlock_chaos::{Campaign, FaultKind, NetworkChoice, Start, Upgrade, choose};
 
 /// Run clusters of real processes under faults, and check what their clients saw.
 ///
@@ -19,7 +19,8 @@ Examples:
   oarlock-chaos --minutes 2                  a short slice
   oarlock-chaos --minutes 60 --nodes 5       an hour of five nodes
   oarlock-chaos --seed 7 --minutes 0         the one round of seed 7 again
-  oarlock-chaos --faults kill,one-way        these faults only")]
+  oarlock-chaos --faults kill,one-way        these faults only
+  oarlock-chaos upgrade ./oarlock-0.1.0      a rolling upgrade from that program")]
 struct Args {
     /// How long to go on; at least one round is run.
     #[arg(long, default_value = "2", value_name = "M")]
@@ -43,11 +44,35 @@ struct Args {
     #[arg(long, value_enum, default_value = "auto")]
     network: NetworkChoice,
     /// The `oarlock` program [default: the one beside this program].
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, global = true, value_name = "FILE")]
     binary: Option<PathBuf>,
     /// Where clusters are kept while they run, and those of failed rounds afterwards.
-    #[arg(long, default_value = "chaos-data", value_name = "DIR")]
+    #[arg(long, global = true, default_value = "chaos-data", value_name = "DIR")]
     dir: PathBuf,
+    #[command(subcommand)]
+    command: Option<Command>,
+}
+
+#[derive(clap::Subcommand)]
+enum Command {
+    /// Upgrade three nodes one by one under load, with a step back: first one group, then two.
+    Upgrade {
+        /// The `oarlock` program of the earlier release.
+        old: PathBuf,
+        /// The first of the six ports on 127.0.0.1 that the nodes use.
+        #[arg(long, default_value_t = 7301, value_parser = clap::value_parser!(u16).range(1..65_000))]
+        port: u16,
+    },
+}
+
+fn upgrade(old: &Path, new: &Path, dir: &Path, port: u16) -> anyhow::Result<()> {
+    let old = old.canonicalize().with_context(|| format!("no program {}", old.display()))?;
+    for groups in [1, 2] {
+        println!("groups: {groups}");
+        let dir = dir.join(format!("upgrade-{groups}"));
+        Upgrade { old: old.clone(), new: new.to_owned(), dir, groups, port }.run()?;
+    }
+    Ok(())
 }
 
 fn main() -> anyhow::Result<ExitCode> {
@@ -67,6 +92,10 @@ fn main() -> anyhow::Result<ExitCode> {
             binary.display()
         )
     })?;
+    if let Some(Command::Upgrade { old, port }) = &args.command {
+        return upgrade(old, &binary, &args.dir, *port).map(|()| ExitCode::SUCCESS);
+    }
+
     let network = match choose(args.network)? {
         Start::Here(network) => network,
         Start::Again(mut command) => {

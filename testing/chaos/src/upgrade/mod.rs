@@ -1,0 +1,140 @@
+//! A rolling upgrade from the real program of an earlier release, under load and with a step back.
+//!
+//! Each version leads the other, and sends it a snapshot. The run fails if a client gets an error
+//! outside a failover, if an answered write is missing, if two nodes have different states, or if the
+//! level rises too early or not at all.
+
+mod nodes;
+mod states;
+mod writers;
+
+use std::path::PathBuf;
+use std::thread;
+
+use anyhow::{Context as _, bail, ensure};
+
+use nodes::{Build, IDS, Nodes};
+use writers::{EXPIRED_AFTER, Load, WRITERS, Writer};
+
+/// How many sets of backups are made at most, to get one without a snapshot in between.
+const COMPARISONS_MAX: usize = 3;
+
+/// The parameters of a rolling upgrade of three nodes.
+#[derive(Clone, Debug)]
+pub struct Upgrade {
+    /// The program of the earlier release.
+    pub old: PathBuf,
+    /// The program under test.
+    pub new: PathBuf,
+    /// A new directory for the nodes' data and logs. It is removed after a success.
+    pub dir: PathBuf,
+    /// The number of groups.
+    pub groups: u64,
+    /// The first of the six ports on 127.0.0.1 that the nodes use.
+    pub port: u16,
+}
+
+impl Upgrade {
+    /// Runs the upgrade, and prints a line for each step.
+    pub fn run(&self) -> anyhow::Result<()> {
+        let dir = self.dir.display();
+        ensure!(!self.dir.exists(), "{dir} exists; remove it, or name another --dir");
+        std::fs::create_dir_all(&self.dir).with_context(|| format!("cannot make {dir}"))?;
+
+        self.run_in_dir().with_context(|| format!("the upgrade has failed; {dir} has the logs"))?;
+        Ok(std::fs::remove_dir_all(&self.dir)?)
+    }
+
+    fn run_in_dir(&self) -> anyhow::Result<()> {
+        let mut nodes = Nodes::new(&self.old, &self.new, &self.dir, self.port);
+        nodes.bootstrap(self.groups)?;
+
+        let load = Load::default();
+        let addrs = IDS.map(|id| nodes.client_addr(id));
+        let writers = thread::scope(|scope| {
+            let load = &load;
+            let spawn = |number| scope.spawn(move || Writer::new(number, addrs).run(load));
+            let threads: Vec<_> = (0..WRITERS).map(spawn).collect();
+
+            let outcome = Steps { nodes: &mut nodes, load }.run();
+            load.stop();
+            let join = |thread: thread::ScopedJoinHandle<'_, _>| thread.join().expect("no panic");
+            outcome.map(|()| threads.into_iter().map(join).collect::<Vec<Writer>>())
+        })?;
+
+        println!("{}", writers::check(&writers)?);
+        Ok(())
+    }
+}
+
+/// The operator's steps, while the writers work.
+struct Steps<'a> {
+    nodes: &'a mut Nodes,
+    load: &'a Load,
+}
+
+impl Steps<'_> {
+    fn run(&mut self) -> anyhow::Result<()> {
+        self.restart_with_snapshot(1, Build::Holding)?;
+        println!("an old leader has sent its snapshot to a new node");
+        self.restart(2, Build::New)?;
+        self.restart_with_snapshot(3, Build::Old)?;
+        println!("a new leader has sent its snapshot to an old node");
+        self.check(1)?;
+
+        self.restart(3, Build::New)?;
+        println!("all nodes are new, and node 1 holds the level");
+        self.check(1)?;
+
+        self.restart(2, Build::Old)?;
+        self.restart(3, Build::Old)?;
+        self.restart_with_snapshot(1, Build::New)?;
+        println!("two nodes have gone back, and one of them leads");
+        self.check(1)?;
+
+        self.restart(2, Build::New)?;
+        self.restart(3, Build::New)?;
+        self.nodes.wait_for_level(2)?;
+        self.restart_with_snapshot(1, Build::New)?;
+        println!("all nodes are new, and none holds the level");
+        self.check(2)
+    }
+
+    fn restart(&mut self, id: u16, build: Build) -> anyhow::Result<()> {
+        self.load.during_failover(|| self.nodes.stop(id))?;
+        self.load.during_failover(|| self.nodes.start(id, build))
+    }
+
+    /// Keeps node `id` down until the other two have dropped the entries that it needs.
+    fn restart_with_snapshot(&mut self, id: u16, build: Build) -> anyhow::Result<()> {
+        self.load.during_failover(|| self.nodes.stop(id))?;
+        self.nodes.wait_for_snapshots()?;
+
+        let before = self.nodes.snapshots_installed(id)?;
+        self.load.during_failover(|| self.nodes.start(id, build))?;
+        self.nodes.wait_for_installs(id, before)
+    }
+
+    /// Checks that all groups are at `level`, and that all nodes have the same state.
+    fn check(&mut self, level: u64) -> anyhow::Result<()> {
+        // The snapshots then hold what each version has made of the latest entries.
+        self.nodes.wait_for_snapshots()?;
+        self.nodes.check_level(level)?;
+
+        for _ in 0..COMPARISONS_MAX {
+            let backups = self.load.paused(|| {
+                // Each key that expires costs an entry, which may bring another snapshot about.
+                thread::sleep(EXPIRED_AFTER);
+                self.nodes.back_up_each()
+            })?;
+            let bytes = states::check_equal(&backups)?;
+            backups.iter().try_for_each(std::fs::remove_dir_all)?;
+
+            if let Some(bytes) = bytes {
+                println!("  level {level}; the three states are equal, {bytes} bytes each");
+                return Ok(());
+            }
+        }
+        bail!("the nodes keep taking snapshots while no client writes")
+    }
+}
