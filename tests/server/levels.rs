@@ -1,6 +1,11 @@
 //! Nodes of mixed levels. A node with `--hold-level 1` stands for one of an earlier release;
 //! `oarlock-chaos upgrade` runs the real one.
 
+use oarlock::kvserver::{Level, Op, Request};
+use oarlock::raft::EntryKind;
+use oarlock::storage::Identity;
+use oarlock::storage::inspect::Salvage;
+use oarlock::{Entry, EntryId, codec};
 use serde_json::json;
 
 use crate::processes::{Nodes, Start, run_err, run_ok, wait_for};
@@ -12,6 +17,11 @@ fn holding() -> Vec<String> {
 
 fn info(nodes: &Nodes, id: usize) -> String {
     redis::cmd("INFO").arg("raft").query(&mut nodes.redis(id)).unwrap()
+}
+
+/// Sends a command of level 2.
+fn config_set(nodes: &Nodes, id: usize) -> redis::RedisResult<()> {
+    redis::cmd("CONFIG").arg(&["SET", "maxmemory", "1gb"]).query(&mut nodes.redis(id))
 }
 
 #[test]
@@ -27,6 +37,8 @@ fn one_node_holds_the_level_of_all_groups_until_it_lets_go() {
     let cells = format!("{}    1\n", env!("CARGO_PKG_VERSION"));
     assert!(status.contains(cure) && status.matches(&cells).count() == 3, "{status}");
     wait_for("INFO names the node", || info(&nodes, 2).contains(cure).then_some(()));
+    let refusal = config_set(&nodes, 2).unwrap_err().to_string();
+    assert!(refusal.contains(cure), "{refusal}");
     assert_eq!(nodes.status(1).unwrap()["group_levels"], json!({"1": 1, "2": 1}));
 
     nodes.terminate(3);
@@ -41,6 +53,12 @@ fn one_node_holds_the_level_of_all_groups_until_it_lets_go() {
 fn a_new_cluster_refuses_a_node_of_a_lower_level_and_its_backup_keeps_the_level() {
     let mut nodes = Nodes::start();
     let addr = nodes.client_addr(1);
+    // The very first command may meet no leader yet, but never a lower level.
+    wait_for("a leader", || match config_set(&nodes, 1) {
+        Err(error) if matches!(error.code(), Some("CLUSTERDOWN" | "UNKNOWNRESULT")) => None,
+        result => Some(result),
+    })
+    .unwrap();
     run_ok(&["put", "k", "v", "--addr", &addr]);
 
     let new = nodes.new_place();
@@ -59,4 +77,27 @@ fn a_new_cluster_refuses_a_node_of_a_lower_level_and_its_backup_keeps_the_level(
     assert_eq!(run_ok(&["get", "k", "--addr", &nodes.client_addr(restored)]), "v\n");
     let status = run_ok(&["status", "--addr", &nodes.client_addr(restored)]);
     assert!(status.contains("holds level 1 in vain: the cluster is at level 2"), "{status}");
+}
+
+#[test]
+fn a_node_that_meets_an_unknown_level_ends_with_3_and_names_the_version() {
+    let mut nodes = Nodes::start();
+    let new = nodes.new_place();
+    let dir = nodes.dir_of(new).display().to_string();
+    run_ok(&["put", "k", "v", "--addr", &nodes.client_addr(1)]);
+    run_ok(&["backup", &dir, "--addr", &nodes.client_addr(1)]);
+
+    // The backup gets one more entry, as a later release would write it.
+    let mut salvage = Salvage::read(dir.as_ref()).unwrap();
+    let ops = vec![Op::RaiseLevel { level: Level::new(77), release: "9.1.0".into() }];
+    let data = codec::encode(&Request { ops, ..Request::raise_level(Level::TWO) }).unwrap().into();
+    let id = EntryId::new(salvage.last().index + 1, salvage.last().term);
+    salvage.entries.push(Entry { id, tag: EntryKind::Command.tag(), data });
+    salvage.put_in_place(Identity { cluster_id: 7, node_id: 9 }).unwrap();
+
+    run_ok(&["log", "new-cluster", &dir, &nodes.member(new)]);
+    nodes.start_node(new);
+    let status = wait_for("it ends", || nodes.ended(new));
+    let log = nodes.last_words(new);
+    assert!(status.code() == Some(3) && log.contains("run Oarlock 9.1.0 or later"), "{log}");
 }

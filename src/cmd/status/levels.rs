@@ -187,7 +187,8 @@ mod tests {
         let expected = "The cluster is at level 1, and rises to 2 when all nodes agree: \
              node 2 runs version 0.1.0 (upgrade it to 0.2.0); \
              node 3 holds level 1 (start it without `--hold-level`); \
-             node 4 does not answer (start it, or type `oarlock member remove 4`).";
+             node 4 does not answer (start it, or if it is gone for good, type \
+             `oarlock member remove 4`).";
         let nodes = [Some(node(None, &[1])), Some(old), Some(held), None];
         assert_eq!(levels(nodes).notes(), [expected]);
     }

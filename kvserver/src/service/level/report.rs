@@ -58,7 +58,8 @@ impl LevelReport {
     ) -> Option<String> {
         let obstacle = |(id, report): (PeerId, Option<&Self>)| match report {
             None => Some(format!(
-                "node {id} does not answer (start it, or type `oarlock member remove {id}`)"
+                "node {id} does not answer (start it, or if it is gone for good, type \
+                 `oarlock member remove {id}`)"
             )),
             Some(Self { version, highest, .. }) if *highest < needed => {
                 let release = needed.first_release().unwrap_or("the newest version");
