@@ -5,6 +5,7 @@ mod leading;
 mod level;
 mod members;
 mod once;
+mod stated_level;
 
 use std::fmt;
 use std::ops::Deref;
@@ -19,7 +20,7 @@ use oarlock_rpc::tcp::TcpServer;
 
 use crate::site::{Site, SiteOptions, StartError};
 use leading::LeaderService;
-use level::StatedLevel;
+use stated_level::StatedLevel;
 
 /// One running node. Whether or not it is the leader, it takes commands ([`submit`](Self::submit))
 /// and reads ([`read`](Self::read)).

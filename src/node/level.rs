@@ -1,45 +1,19 @@
 //! The gate for new commands: each node states a level, and a call returns the lowest of all members.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use oarlock_raft::{PeerId, ReadError, StateMachine};
-use oarlock_rpc::{Call, Method, ReplySlot, Service, UnknownMethod};
+use oarlock_rpc::Call;
 
 use super::Node;
 use super::anywhere::call;
-
-/// Replies with the node's level, as four bytes in little-endian order.
-const STATED_LEVEL: Method = Method::urgent("Level.Stated");
-
-/// The level of a node that has stated none, or that does not answer.
-const LEVEL_MIN: u32 = 1;
-
-/// The level that this node states, and the service that tells it to the other members.
-#[derive(Default)]
-pub(super) struct StatedLevel(AtomicU32);
-
-impl StatedLevel {
-    fn get(&self) -> u32 {
-        self.0.load(Ordering::Acquire).max(LEVEL_MIN)
-    }
-}
-
-impl Service for StatedLevel {
-    fn handle(&self, method: &str, _: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
-        if method != STATED_LEVEL.name {
-            return Err(UnknownMethod(method.to_owned()));
-        }
-        reply.reply(self.get().to_le_bytes().to_vec());
-        Ok(())
-    }
-}
+use super::stated_level::{LEVEL_MIN, STATED_LEVEL};
 
 impl<M: StateMachine> Node<M> {
     /// States which commands this build of your program knows, as a number that you raise with each
     /// new kind of command. Until this call a node states 1, and so does a lower number.
     pub fn set_level(&self, level: u32) {
-        self.level.0.store(level, Ordering::Release);
+        self.level.set(level);
     }
 
     /// Asks all members for their [levels](Self::set_level), and returns the lowest. A command of that

@@ -1,0 +1,35 @@
+//! The service by which a node tells the other members the level that its program has stated.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use oarlock_rpc::{Method, ReplySlot, Service, UnknownMethod};
+
+/// Replies with the node's level, as four bytes in little-endian order.
+pub(super) const STATED_LEVEL: Method = Method::urgent("Level.Stated");
+
+/// The level of a node that has stated none, or that does not answer.
+pub(super) const LEVEL_MIN: u32 = 1;
+
+/// The level that this node states, and the service that tells it to the other members.
+#[derive(Default)]
+pub(super) struct StatedLevel(AtomicU32);
+
+impl StatedLevel {
+    pub(super) fn set(&self, level: u32) {
+        self.0.store(level, Ordering::Release);
+    }
+
+    pub(super) fn get(&self) -> u32 {
+        self.0.load(Ordering::Acquire).max(LEVEL_MIN)
+    }
+}
+
+impl Service for StatedLevel {
+    fn handle(&self, method: &str, _: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
+        if method != STATED_LEVEL.name {
+            return Err(UnknownMethod(method.to_owned()));
+        }
+        reply.reply(self.get().to_le_bytes().to_vec());
+        Ok(())
+    }
+}
