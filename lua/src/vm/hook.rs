@@ -161,8 +161,16 @@ impl Frame<'_> {
     /// Makes room for a block of `bytes`, which invalidates all references to values. The meter
     /// remembers a failure, so the hook then raises an error before Lua allocates.
     fn make_room(&self, bytes: usize) {
-        // SAFETY: a hook may collect garbage.
-        let _ = unsafe { self.shared.make_room(self.state.cast(), bytes) };
+        // SAFETY: a hook may collect garbage, and Lua restores the end of the frame afterwards.
+        unsafe {
+            // During a hook the frame ends just above the values in use, and a collection may cut
+            // the stack there. The function needs all its registers again.
+            let State { base, call, .. } = *self.state;
+            let registers_end = base.add((*self.function().proto).registers.into());
+            (*call).top = (*call).top.max(registers_end);
+
+            let _ = self.shared.make_room(self.state.cast(), bytes);
+        }
     }
 
     /// The price of the next instruction, on top of the one step that every instruction costs.

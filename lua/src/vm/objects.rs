@@ -28,7 +28,7 @@ pub(super) struct State {
     /// Register 0 of the running function.
     pub(super) base: *mut Value,
     pub(super) global: *const GlobalState,
-    pub(super) call: *const CallInfo,
+    pub(super) call: *mut CallInfo,
     pub(super) next_instruction: *const u32,
     pub(super) stack_end: *const Value,
     pub(super) stack: *const Value,
@@ -51,6 +51,8 @@ pub(super) struct GlobalState {
 pub(super) struct CallInfo {
     base: usize,
     pub(super) function: *mut Value,
+    /// The end of the slots that the frame may use.
+    pub(super) top: *mut Value,
 }
 
 /// `LClosure`: a function that is written in Lua.
@@ -80,6 +82,7 @@ pub(super) struct Proto {
     upvalues: u8,
     parameters: u8,
     is_vararg: u8,
+    pub(super) registers: u8,
 }
 
 /// `TValue`: a number, a boolean or a pointer, with its type tag.

@@ -1,7 +1,5 @@
 //! Large scripts and large data work as they do in Redis, at a price near their cost.
 
-use std::thread;
-
 use oarlock_lua::{Exceeded, Reply, ScriptInput};
 
 use crate::{CountingHost, answer, compile, run};
@@ -78,16 +76,18 @@ fn a_cached_script_pays_little_for_its_length() {
     assert!(steps(true) < script.steps() / 8, "{} of {}", steps(true), script.steps());
 }
 
+/// The collection comes between a call with open results and the call that takes them, when only
+/// the lowest registers of the function are in use. If it cut the stack there, the results of
+/// `fill` would overwrite the strings.
 #[test]
-fn a_script_runs_after_other_threads_have_pushed_it_out_of_the_cache() {
-    let script = compile("return 'still here'").unwrap();
-    let fill = || {
-        for number in 0..60 {
-            compile(&format!("return {number}, '{}'", "x".repeat(250_000))).unwrap();
-        }
-    };
-    thread::spawn(fill).join().unwrap();
-
-    let result = script.run(ScriptInput::<&str>::new(&[], &[], 7), &mut CountingHost::default());
-    assert_eq!(result.reply, Ok(Reply::Bulk(b"still here".to_vec())));
+fn a_collection_leaves_a_function_all_its_registers() {
+    let names: Vec<String> = (0..190).map(|number| format!("v{number}")).collect();
+    let names = names.join(", ");
+    let source = format!(
+        "local kept = {{}}
+        local function fill() for i = 1, 2000 do kept[i] = ('x'):rep(20) .. i end end
+        local {names} = fill(string.rep('x', 1e6))
+        for i = 1, 2000 do assert(kept[i] == ('x'):rep(20) .. i) end"
+    );
+    assert_eq!(answer(&source), "nil");
 }
