@@ -94,3 +94,36 @@ impl Cache {
         self.bytes = self.entries().map(|entry| entry.bytes).sum();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::{Cache, Compiled};
+    use crate::dialect::Dialect;
+    use crate::vm::interpreter::Vm;
+
+    #[test]
+    fn the_cache_stays_within_its_bytes_and_keeps_the_script_in_use() {
+        let (_vm, image) = Vm::new(Dialect::Two.rules(), |_| Ok(()));
+        let (heap, bytes_max) = (image.heap(), 10 * image.len());
+        let script = Arc::new(Compiled {
+            dialect: Dialect::Two,
+            image,
+            hash: String::new(),
+            code_scan_steps: 0,
+            compile_steps: 0,
+            declares_writes: None,
+        });
+
+        let mut cache = Cache::new(bytes_max);
+        for source in 0..100 {
+            cache.insert(&[source], script.clone());
+            assert!(cache.get(heap, &[0]).is_some());
+            assert!(Arc::strong_count(&script) <= 1 + 10);
+        }
+
+        cache.remove_heap(heap);
+        assert_eq!((cache.bytes, Arc::strong_count(&script)), (0, 1));
+    }
+}

@@ -32,6 +32,7 @@
 //! A node runs the scripts in its log again after a restart, and must get the same results. So the
 //! prices in steps and the order of allocations in the heap are part of the log's format. A
 //! [`Dialect`] names one such format, and `tests/scripts/determinism.rs` pins each.
+//! `benches/steps.rs` compares the prices with the time that the work takes.
 //!
 //! **Boundary:** this crate knows no store and no command. Only the module `vm` is `unsafe`.
 
