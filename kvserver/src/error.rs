@@ -30,8 +30,9 @@ pub enum ExecuteError {
         /// The term of the leader to which the last attempt went.
         term: Term,
     },
-    /// Too many requests are waiting. This one was not executed.
-    #[error("too many requests are waiting to be replicated")]
+    /// Too many requests are waiting, or the leader was too busy to answer in time. The request was
+    /// not executed.
+    #[error("the node is busy: too many requests are waiting to be replicated or executed")]
     Busy,
     /// The disks of a majority are full. The request was not executed. Reads still succeed.
     #[error(

@@ -225,6 +225,24 @@ impl NodeStatus {
         self.voters() / 2 + 1
     }
 
+    /// Whether a request has timed out although a leader works, so that the leader must be busy.
+    /// `asked` is the leader that has not answered the request. A voter counts as unreachable if it
+    /// has not answered for `silent_after`.
+    pub(crate) fn is_leader_busy(&self, asked: Option<PeerId>, silent_after: Duration) -> bool {
+        if self.trouble.is_some() || self.leader.is_none() {
+            return false;
+        }
+        // A follower forgets a leader that sends no heartbeats.
+        if self.role != NodeRole::Leader {
+            return asked == self.leader || self.last_applied < self.commit_index;
+        }
+
+        let voters = self.members.iter().filter(|member| member.role.votes());
+        let reachable =
+            voters.filter(|voter| voter.last_contact.is_none_or(|ago| ago < silent_after));
+        self.has_room && reachable.count() >= self.majority()
+    }
+
     /// Explains why no leader executes requests, as far as this node can tell. A voter counts as
     /// unreachable if it has not answered for `silent_after`.
     pub(crate) fn why_no_leader(&self, silent_after: Duration) -> String {

@@ -11,6 +11,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::{Answers, Batch, Level, Op, Settings};
+use oarlock_raft::PeerId;
 use oarlock_rpc::promise;
 use parking_lot::Mutex;
 
@@ -26,7 +27,8 @@ use crate::service::pending::{
 use crate::sessions::request_ids::RequestIds;
 use crate::status::NodeStatus;
 
-/// An error message calls a member silent if it has not answered the leader for this long.
+/// An error message calls a member silent if it has not answered the leader for this long, or for
+/// half of the request time-out.
 const SILENT_AFTER: Duration = Duration::from_secs(1);
 
 /// Executes operations on behalf of this process. Any number of threads may do so at once.
@@ -212,6 +214,16 @@ impl Shared {
         timekeeper.close();
     }
 
+    /// The error for a request that has timed out. `asked` is the leader that still has it.
+    fn why_unanswered(&self, asked: Option<PeerId>) -> ExecuteError {
+        let status = self.node.status();
+        let silent_after = SILENT_AFTER.min(self.request_timeout / 2);
+        if status.is_leader_busy(asked, silent_after) {
+            return ExecuteError::Busy;
+        }
+        ExecuteError::NoLeader { reason: status.why_no_leader(silent_after) }
+    }
+
     /// The body of the retry thread. When the client closes, it fails all pending requests.
     fn run_retries(&self) {
         while let Some(due) = self.requests.wait_for_due() {
@@ -220,9 +232,10 @@ impl Shared {
                 DueRequest::GiveUp(request) if request.lacks_request_id() && self.ids.is_full() => {
                     request.give_up(|| ExecuteError::Busy);
                 }
-                DueRequest::GiveUp(request) => request.give_up(|| ExecuteError::NoLeader {
-                    reason: self.node.status().why_no_leader(SILENT_AFTER),
-                }),
+                DueRequest::GiveUp(request) => {
+                    let asked = request.awaited_leader();
+                    request.give_up(|| self.why_unanswered(asked));
+                }
             }
         }
 

@@ -206,6 +206,11 @@ impl PendingRequest {
         self.end(Err(error));
     }
 
+    /// The leader that has not answered the last attempt yet, if there is one.
+    pub(super) fn awaited_leader(&self) -> Option<PeerId> {
+        self.last_leader.1.filter(|_| self.is_last_attempt_in_flight)
+    }
+
     /// Whether the request needs a request id and has none.
     pub(super) fn lacks_request_id(&self) -> bool {
         !self.is_read_only && self.request_id.is_none()

@@ -62,3 +62,16 @@ fn the_text_has_a_line_for_each_fact_and_member() {
         "{text}"
     );
 }
+
+#[test]
+fn leader_that_has_its_majority_is_busy_and_not_missing() {
+    let second = Duration::from_secs(1);
+    let leader = status(NodeRole::Leader, Some(1));
+    assert!(leader.is_leader_busy(None, second));
+    assert!(!leader.is_leader_busy(None, second / 100), "both followers are silent");
+
+    let follower = status(NodeRole::Follower, Some(3));
+    assert!(follower.is_leader_busy(Some(PeerId(3)), second));
+    assert!(!follower.is_leader_busy(None, second), "the call to the leader has failed");
+    assert!(!status(NodeRole::Candidate, None).is_leader_busy(None, second));
+}

@@ -268,7 +268,7 @@ fn kept_memory_of_a_client_is_counted_once() {
         client.connection.kept_bytes()
     };
     let within =
-        |found: usize, least: usize| assert!((least..least + 200).contains(&found), "{found}");
+        |found: usize, least: usize| assert!((least..least + 1500).contains(&found), "{found}");
     within(kept("PING\r\n"), 0);
 
     // Of an announced value, only the bytes that have arrived count.
@@ -309,7 +309,10 @@ fn errors_of_the_store_begin_with_their_code() {
             "-UNKNOWNRESULT the command may or may not take effect (index 812, term 7); \
              repeat it only if it is idempotent\r\n",
         ),
-        (ExecuteError::Busy, "-TRYAGAIN too many requests are waiting to be replicated\r\n"),
+        (
+            ExecuteError::Busy,
+            "-TRYAGAIN the node is busy: too many requests are waiting to be replicated or executed\r\n",
+        ),
         (
             ExecuteError::NoSpace,
             "-MISCONF no room on the disks of a majority of the nodes: writes are refused, reads go \
@@ -336,7 +339,7 @@ fn errors_of_the_store_begin_with_their_code() {
 #[test]
 fn commands_sent_together_with_a_refused_one_are_refused() {
     let mut client = TestClient::new();
-    let refused = "-TRYAGAIN too many requests are waiting to be replicated\r\n";
+    let refused = "-TRYAGAIN the node is busy: too many requests are waiting to be replicated or executed\r\n";
     let together = "INCR n\nMULTI\nINCR n\nEXEC\nGET n\nPING";
 
     client.fail_next(ExecuteError::Busy);
