@@ -11,15 +11,17 @@
 //! An operation that fails does so alone. A request that fails as a whole fails for all its
 //! clients.
 
+mod answer_room;
 pub(super) mod closed_loop;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::{ANSWER_BYTES_MAX, Answers, Batch, Op};
+use oarlock_keyspace::{ANSWER_BYTES_MAX, Answer, Answers, Batch, Op};
 use oarlock_sync::stages;
 
+use self::answer_room::AnswerRoom;
 use self::closed_loop::Forecast;
 use super::Store;
 use super::event_queue::{AnsweredBatch, BatchPart, EventQueue, RequestKind};
@@ -95,21 +97,36 @@ impl Batches {
     pub(super) fn on_answered(&mut self, batch: &AnsweredBatch, now: Instant) {
         let queue = &mut self.queues[batch.kind as usize];
         queue.in_flight -= 1;
+        let answers = batch.result.as_deref().ok();
+        let answer_bytes = answers.map(|answers| answers.iter().map(Answer::cost_bytes).sum());
+        queue.room.release(batch.charge, answer_bytes, now);
         queue.expected_clients += batch.parts.iter().filter(|part| part.next_is_expected).count();
         queue.last_activity = Some(now);
+    }
+
+    /// Sets the memory that the requests in flight and their answers may take.
+    pub(super) fn set_room(&mut self, bytes: usize) {
+        let for_each = bytes / self.queues.len();
+        self.queues.iter_mut().for_each(|queue| queue.room.bytes_max = for_each);
     }
 
     /// Sends all requests that are due to the store.
     pub(super) fn submit(&mut self, now: Instant) {
         for kind in [RequestKind::Writes, RequestKind::Reads] {
-            while let Some((ops, batch, parts)) = self.queues[kind as usize].pop_due_request(now) {
+            while let Some(due) = self.queues[kind as usize].pop_due_request(now) {
+                let DueRequest { ops, batch, parts, charge } = due;
                 let delivery = Delivery {
                     events: Arc::clone(&self.events),
                     kind,
                     submitted_at: now,
+                    charge: charge.unwrap_or(0),
                     parts,
                     result: Err(ExecuteError::Stopped),
                 };
+                if charge.is_none() {
+                    delivery.deliver(Err(ExecuteError::Busy));
+                    continue;
+                }
                 let done = Box::new(move |result| delivery.deliver(result));
                 self.store.execute_shared(ops, batch, done);
             }
@@ -131,6 +148,7 @@ struct CommandQueue {
     bytes: usize,
     /// The number of requests that the store has not answered yet.
     in_flight: usize,
+    room: AnswerRoom,
     /// The number of clients that were just answered, and whose next command is expected at once.
     expected_clients: usize,
     /// When a command or an answer last arrived.
@@ -146,12 +164,24 @@ struct Waiting {
     since: Instant,
 }
 
+/// A request that is made of waiting commands.
+struct DueRequest {
+    ops: Vec<Op>,
+    /// Which operations belong together: once for the store, and once for the event loop.
+    batch: Batch,
+    parts: Vec<BatchPart>,
+    /// The room that is set aside for it. `None` if it has waited for room in vain, and fails.
+    charge: Option<usize>,
+}
+
 impl CommandQueue {
     /// When the next request is due, unless a command or an answer arrives before then.
     fn deadline(&self) -> Option<Instant> {
         let oldest = self.waiting.front()?.since;
         if self.in_flight >= IN_FLIGHT_MAX {
             None
+        } else if self.room.is_full() {
+            Some(self.room.gives_up_at(oldest))
         } else if self.in_flight >= IN_FLIGHT_TARGET {
             Some(oldest + HOLD_MAX)
         } else if self.expected_clients > 0 {
@@ -162,9 +192,8 @@ impl CommandQueue {
         }
     }
 
-    /// If a request is due, fills it with the oldest commands. Returns its operations, and which
-    /// of them belong together: once for the store, and once for the event loop.
-    fn pop_due_request(&mut self, now: Instant) -> Option<(Vec<Op>, Batch, Vec<BatchPart>)> {
+    /// If a request is due, fills it with the oldest commands.
+    fn pop_due_request(&mut self, now: Instant) -> Option<DueRequest> {
         if self.deadline()? > now {
             return None;
         }
@@ -184,12 +213,13 @@ impl CommandQueue {
         let mut bytes = 0;
         let mut answer_bytes_max = 0_usize;
         while let Some(Waiting { request, .. }) = self.waiting.front() {
-            bytes += request.bytes;
-            answer_bytes_max = answer_bytes_max.saturating_add(request.answer_bytes_max);
+            let bytes_with_it = bytes + request.bytes;
+            let answers_with_it = answer_bytes_max.saturating_add(request.answer_bytes_max);
 
             // Reads whose answers turn out not to fit are sent again. Writes cannot be.
-            let answers_fit = sharing == Sharing::Reads || answer_bytes_max <= ANSWER_BYTES_MAX;
-            let commands_fit = ops.len() + request.ops.len() <= COMMANDS_MAX && bytes <= BYTES_MAX;
+            let answers_fit = sharing == Sharing::Reads || answers_with_it <= ANSWER_BYTES_MAX;
+            let commands_fit =
+                ops.len() + request.ops.len() <= COMMANDS_MAX && bytes_with_it <= BYTES_MAX;
             let may_share =
                 matches!(sharing, Sharing::Reads | Sharing::Writes) && request.sharing == sharing;
             let may_join = parts.is_empty() || (may_share && commands_fit && answers_fit);
@@ -198,6 +228,7 @@ impl CommandQueue {
             }
 
             let Some(waiting) = self.waiting.pop_front() else { break };
+            (bytes, answer_bytes_max) = (bytes_with_it, answers_with_it);
             self.bytes -= waiting.request.bytes;
             batch.push(waiting.request.ops.len(), waiting.request.is_transaction);
             parts.push(BatchPart {
@@ -207,7 +238,12 @@ impl CommandQueue {
             });
             ops.extend(waiting.request.ops);
         }
-        Some((ops, batch, parts))
+
+        // The leader lets only one request at a time take its turn, and the others must not hold up
+        // short commands.
+        let answer_bytes_max = if batch.takes_turn { 0 } else { answer_bytes_max };
+        let charge = (!self.room.is_full()).then(|| self.room.charge(bytes, answer_bytes_max));
+        Some(DueRequest { ops, batch, parts, charge })
     }
 }
 
@@ -219,6 +255,7 @@ struct Delivery {
     events: Arc<EventQueue>,
     kind: RequestKind,
     submitted_at: Instant,
+    charge: usize,
     parts: Vec<BatchPart>,
     /// [`ExecuteError::Stopped`] until the store answers.
     result: Result<Answers, ExecuteError>,
@@ -235,6 +272,7 @@ impl Drop for Delivery {
         let answered = AnsweredBatch {
             kind: self.kind,
             submitted_at: self.submitted_at,
+            charge: self.charge,
             write: stages::answering(),
             parts: std::mem::take(&mut self.parts),
             result: std::mem::replace(&mut self.result, Err(ExecuteError::Stopped)),

@@ -1,6 +1,12 @@
 //! One client's non-blocking socket: its reads and writes, its deadline, and the readiness that the
 //! event loop has to wait for next.
 
+mod backlog;
+pub(super) mod evicted;
+mod eviction;
+pub(super) mod permit;
+mod replies;
+
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::sync::atomic::Ordering;
@@ -9,6 +15,10 @@ use std::time::{Duration, Instant};
 use oarlock_keyspace::Answer;
 use socket2::{SockRef, TcpKeepalive};
 
+use self::backlog::Backlog;
+use self::eviction::Eviction;
+use self::permit::Permit;
+use self::replies::{Replies, count_replies};
 use super::batch::closed_loop::ClosedLoopDetector;
 use super::conversation::{Conversation, Next};
 use super::event_queue::poller::Interest;
@@ -16,18 +26,14 @@ use super::pipeline::StoreRequest;
 use super::server_state::{FrontEnd, is_retried_by_clients};
 use crate::error::ExecuteError;
 
-/// Once all replies are sent, the reply buffer shrinks to this capacity.
-const OUT_BYTES_KEPT: usize = 64 << 10;
-
 /// A client that reads no replies restarts its write time-out each time it sends this many bytes.
 const PROGRESS_BYTES: usize = 16 << 10;
 
 /// While a client waits for the store, reading pauses at about this many unparsed bytes.
 const READ_AHEAD_BYTES: usize = 64 << 10;
 
-/// The same limit while a client reads no replies. Some clients send a whole pipeline before they
-/// read the first reply, and would deadlock if the node stopped reading.
-const READ_AHEAD_BYTES_WHILE_BLOCKED: usize = 64 << 20;
+/// A connection that the node wants to close may leave its last replies unread for this long.
+const CLOSING_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// TCP keep-alive probes begin after this idle time, so that the node notices a vanished client.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(300);
@@ -73,23 +79,37 @@ pub(super) struct Registration {
     pub(super) bytes: usize,
 }
 
+/// The connection's dealings with the store.
+#[derive(Default)]
+pub(super) struct RequestState {
+    pub(super) closed_loop: ClosedLoopDetector,
+    /// The commands that the last request had no room or time for. They go to the store again once
+    /// the client has taken the replies so far.
+    pub(super) retry: Option<StoreRequest>,
+    /// Whether the last request only reads, so that it may be repeated.
+    pub(super) only_reads: bool,
+}
+
 /// One connection.
 pub(super) struct ClientSocket {
     /// Declared before `stream`, so that it is dropped first: the client leaves `CLIENT LIST`
     /// before it can see its connection close.
     pub(super) phase: Phase,
     pub(super) stream: TcpStream,
+    /// The client's address, which a broken socket no longer tells.
+    pub(super) addr: String,
     pub(super) registered: Registration,
-    /// When the protocol detection, the write time-out or the lingering ends.
+    /// When the protocol detection or the lingering ends, or an evicted client has its next turn.
     pub(super) deadline: Option<Instant>,
-    pub(super) closed_loop: ClosedLoopDetector,
-    /// The commands that the last request had no room or time for. They go to the store again once
-    /// the client has taken the replies so far.
-    pub(super) retry: Option<StoreRequest>,
+    /// When the write time-out ends.
+    pub(super) write_deadline: Option<Instant>,
+    pub(super) request: RequestState,
+    pub(super) permit: Permit,
     /// Whether the connection yielded to others while it still had commands to execute.
     pub(super) has_yielded: bool,
     pub(super) input: InputState,
-    out: ReplyBuffer,
+    out: Replies,
+    eviction: Option<Box<Eviction>>,
 }
 
 /// The state of the receiving direction.
@@ -102,13 +122,9 @@ pub(super) struct InputState {
     silent_since: Option<Instant>,
     /// The bytes received towards [`PROGRESS_BYTES`] while the client read no replies.
     bytes_while_blocked: usize,
-}
-
-/// Replies, of which the first `sent` bytes have been written to the socket.
-#[derive(Default)]
-struct ReplyBuffer {
-    bytes: Vec<u8>,
-    sent: usize,
+    backlog: Backlog,
+    /// The offset in the input of the first command whose reply may be unsent.
+    unanswered_from: u64,
 }
 
 impl ClientSocket {
@@ -125,14 +141,17 @@ impl ClientSocket {
         let interest = Interest { read: true, write: false };
         Ok(Self {
             phase: Phase::Detecting { is_over_limit },
+            addr: addr_of(&stream),
             stream,
             registered: Registration { interest, ..Registration::default() },
             deadline,
-            closed_loop: ClosedLoopDetector::default(),
-            retry: None,
+            write_deadline: None,
+            request: RequestState::default(),
+            permit: Permit::None,
             has_yielded: false,
             input: InputState::default(),
-            out: ReplyBuffer::default(),
+            out: Replies::default(),
+            eviction: None,
         })
     }
 
@@ -161,7 +180,30 @@ impl ClientSocket {
     /// Executes the commands received so far. Returns `None` unless the connection is active.
     pub(super) fn advance(&mut self, now: Instant) -> Option<Next> {
         let Phase::Active(conversation) = &mut self.phase else { return None };
-        Some(conversation.advance(now, &mut self.out.bytes))
+        if self.out.is_empty() && !conversation.is_waiting() {
+            self.input.unanswered_from = conversation.parsed_bytes();
+        }
+
+        let next = conversation.advance(now, &mut self.out.open);
+        if matches!(next, Next::NeedsInput)
+            && let Some(piece) = self.input.backlog.pop()
+        {
+            conversation.feed(&piece);
+            return Some(Next::More);
+        }
+        Some(next)
+    }
+
+    /// Whether to execute further commands although replies are unsent. That saves memory if the
+    /// replies are much shorter than the commands, as those of a bulk load are. The replies must
+    /// stay small enough that an eviction can spare them.
+    pub(super) fn may_run_ahead(&self, front: &FrontEnd) -> bool {
+        let Some(conversation) = self.conversation() else { return false };
+        let command_bytes = conversation.parsed_bytes() - self.input.unanswered_from;
+        // A part of the backlog counts too, so that one long reply does not stop a bulk load.
+        let credit = command_bytes + self.input.backlog.len() as u64 / 4;
+        2 * self.out.appended_bytes() as u64 <= credit
+            && self.out.kept_bytes() < front.memory.bytes_max / 2
     }
 
     /// Turns the store's answers into replies. Returns the commands that must go to the store
@@ -173,7 +215,16 @@ impl ClientSocket {
         now: Instant,
     ) -> Option<StoreRequest> {
         let Phase::Active(conversation) = &mut self.phase else { return None };
-        let retry = conversation.answer(result, took, &mut self.out.bytes);
+        if let Some(eviction) = &mut self.eviction {
+            let mut dropped = Vec::new();
+            let out = if eviction.are_replies_dropped { &mut dropped } else { &mut self.out.open };
+            if conversation.answer(result, took, out).is_some() {
+                eviction.add_unanswered(conversation.abandon_request());
+            }
+            eviction.add_dropped(count_replies(&dropped));
+            return None;
+        }
+        let retry = conversation.answer(result, took, &mut self.out.open);
 
         // After an error that clients retry, the rest of the pipeline is rejected too. If the
         // client has been silent for a while, its pipeline is complete, and its next command is a
@@ -185,7 +236,8 @@ impl ClientSocket {
                 Some(since) if was_reading && now.duration_since(since) >= PIPELINE_GAP => since,
                 _ => now,
             };
-            conversation.extend_rejection(unread, last_arrival, now);
+            let unfed = unread + self.input.backlog.len() as u64;
+            conversation.extend_rejection(unfed, last_arrival, now);
         }
         retry
     }
@@ -194,11 +246,17 @@ impl ClientSocket {
     pub(super) fn feed(&mut self, bytes: &[u8], front: &FrontEnd, now: Instant) {
         let is_blocked = self.has_replies();
         let Phase::Active(conversation) = &mut self.phase else { return };
-        let is_rejecting = conversation.is_rejecting(now);
-        conversation.feed(bytes);
         self.input.silent_since = Some(now);
+        let is_rejecting = conversation.is_rejecting(now);
+        let is_far_ahead = is_blocked && conversation.unread_bytes() >= READ_AHEAD_BYTES;
+        match &mut self.eviction {
+            _ if is_far_ahead || !self.input.backlog.is_empty() => self.input.backlog.push(bytes),
+            Some(eviction) => eviction.feed(bytes, now),
+            None => conversation.feed(bytes),
+        }
         if is_rejecting {
-            conversation.extend_rejection(unread_bytes(&self.stream), now, now);
+            let unfed = unread_bytes(&self.stream) + self.input.backlog.len() as u64;
+            conversation.extend_rejection(unfed, now, now);
         }
 
         // A client that keeps sending gets more time to read its replies: it may read them only
@@ -207,50 +265,80 @@ impl ClientSocket {
         *received = if is_blocked { *received + bytes.len() } else { 0 };
         if *received >= PROGRESS_BYTES {
             *received = 0;
-            self.deadline = Some(now + front.options.write_timeout);
+            self.write_deadline = None;
+            self.start_write_timeout(front, now);
         }
     }
 
     /// Queues an encoded reply on a connection that has no conversation.
     pub(super) fn push_reply(&mut self, reply: &[u8]) {
-        self.out.bytes.extend_from_slice(reply);
+        self.out.open.extend_from_slice(reply);
     }
 
     /// The memory that is held for this client, in bytes.
     pub(super) fn kept_bytes(&self) -> usize {
-        let Phase::Active(conversation) = &self.phase else { return self.out.bytes.len() };
-        self.out.bytes.len() + conversation.kept_bytes()
+        // The backlog of an evicted client is freed within its next turns.
+        let input = self
+            .eviction
+            .as_ref()
+            .map_or(self.input.backlog.kept_bytes(), |eviction| eviction.kept_bytes());
+        let retry = self.request.retry.as_ref().map_or(0, request_bytes);
+        input
+            + retry
+            + self.conversation().map_or(0, Conversation::kept_bytes)
+            + self.out.kept_bytes()
     }
 
     /// Whether replies are waiting to be written to the socket.
     pub(super) fn has_replies(&self) -> bool {
-        self.out.sent < self.out.bytes.len()
+        !self.out.is_empty()
+    }
+
+    /// Whether a request is on its way to the store or back.
+    pub(super) fn is_waiting_for_store(&self) -> bool {
+        self.request.retry.is_none() && self.conversation().is_some_and(Conversation::is_waiting)
+    }
+
+    /// Whether a command or a reply is under way, and no drop of the client has been recorded.
+    pub(super) fn has_unfinished_work(&self) -> bool {
+        let is_dropped = self.is_evicted() || self.input.cutoff.is_some();
+        let is_busy = |conversation: &Conversation| !conversation.is_idle() || self.has_replies();
+        !is_dropped && self.conversation().is_some_and(is_busy)
+    }
+
+    /// The earliest time at which the connection needs attention.
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        self.deadline.into_iter().chain(self.write_deadline).min()
     }
 
     /// Writes as much of the replies as the socket accepts, and starts the write time-out if some
     /// remain. An error means that the client is gone.
     pub(super) fn write(&mut self, front: &FrontEnd, now: Instant) -> io::Result<()> {
         while self.has_replies() {
-            match (&self.stream).write(&self.out.bytes[self.out.sent..]) {
+            match (&self.stream).write(self.out.unsent()) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(len) => {
-                    self.out.sent += len;
-                    self.deadline = None;
+                    self.out.consume(len);
+                    self.write_deadline = None;
                     front.stats.bytes_out.fetch_add(len as u64, Ordering::Relaxed);
                 }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    self.deadline.get_or_insert(now + front.options.write_timeout);
-                    return Ok(());
-                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 Err(error) => return Err(error),
             }
         }
-
-        self.out.bytes.clear();
-        self.out.bytes.shrink_to(OUT_BYTES_KEPT);
-        self.out.sent = 0;
+        self.start_write_timeout(front, now);
         Ok(())
+    }
+
+    /// Prepares for a wait until the socket is writable, if replies are unsent.
+    pub(super) fn start_write_timeout(&mut self, front: &FrontEnd, now: Instant) {
+        if self.has_replies() {
+            self.out.seal();
+            let limit = self.input.cutoff.map_or(Duration::MAX, |_| CLOSING_WRITE_TIMEOUT);
+            let deadline = now.checked_add(limit.min(front.options.write_timeout));
+            self.write_deadline = self.write_deadline.or(deadline);
+        }
     }
 
     /// Limits reading to the bytes that have arrived by now. An earlier cutoff stays in force.
@@ -278,7 +366,7 @@ impl ClientSocket {
         self.conversation().is_some_and(Conversation::is_authenticated)
     }
 
-    fn conversation(&self) -> Option<&Conversation> {
+    pub(super) fn conversation(&self) -> Option<&Conversation> {
         match &self.phase {
             Phase::Active(conversation) => Some(conversation),
             _ => None,
@@ -288,6 +376,8 @@ impl ClientSocket {
     /// Closes the sending direction, and waits at most `timeout` for the client to close its own.
     pub(super) fn linger(&mut self, now: Instant, timeout: Duration) -> io::Result<()> {
         self.phase = Phase::Lingering { until: now + timeout };
+        self.input.backlog = Backlog::default();
+        self.eviction = None;
         self.stream.shutdown(Shutdown::Write)?;
         self.input.cutoff = None;
         self.input.has_ended = false;
@@ -317,11 +407,13 @@ impl ClientSocket {
         let write = self.has_replies() || self.has_yielded;
 
         let may_read = match &self.phase {
+            _ if matches!(self.permit, Permit::Awaited(_)) => false,
+            _ if self.is_evicted() => self.input.backlog.is_empty(),
             Phase::Active(conversation) if write || conversation.is_waiting() => {
-                let is_blocked = self.has_replies() && conversation.is_authenticated();
-                let limit =
-                    if is_blocked { READ_AHEAD_BYTES_WHILE_BLOCKED } else { READ_AHEAD_BYTES };
-                conversation.unread_bytes() < limit
+                // Only the client can end this wait, and it may read only after it has sent all.
+                let waits_for_client = self.has_replies() && !self.is_waiting_for_store();
+                let unparsed = conversation.unread_bytes() + self.input.backlog.len();
+                (waits_for_client && conversation.is_authenticated()) || unparsed < READ_AHEAD_BYTES
             }
             _ => true,
         };
@@ -329,8 +421,18 @@ impl ClientSocket {
     }
 }
 
+/// The memory that a request takes, with the copy from which it can be sent again.
+pub(super) fn request_bytes(request: &StoreRequest) -> usize {
+    2 * request.bytes
+}
+
+/// The address of the client, for the log.
+pub(super) fn addr_of(stream: &TcpStream) -> String {
+    stream.peer_addr().map_or_else(|_| "(already gone)".to_owned(), |addr| addr.to_string())
+}
+
 /// The number of bytes in the socket's receive buffer.
-fn unread_bytes(stream: &TcpStream) -> u64 {
+pub(super) fn unread_bytes(stream: &TcpStream) -> u64 {
     rustix::io::ioctl_fionread(stream).unwrap_or(0)
 }
 

@@ -8,6 +8,7 @@
 //! commands that arrive meanwhile go with its next request.
 
 mod in_flight;
+mod memory;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,6 +25,7 @@ use super::commands::transactions::{self, SentTransaction, TransactionStep};
 use super::parse::{ParseLimits, Parsed, Parser, TooLarge, memory_bytes};
 use super::pipeline::{Pipeline, Sharing, StoreRequest};
 use super::rejection::RejectedPipeline;
+use super::server_state::drops::DropReason;
 use super::server_state::{Client, FrontEnd, is_retried_by_clients};
 use crate::error::ExecuteError;
 use crate::service::messages::REQUEST_BYTES_MAX;
@@ -105,20 +107,6 @@ impl Conversation {
         self.parser.feed(bytes);
     }
 
-    /// How many received bytes have not been parsed yet.
-    pub(super) fn unread_bytes(&self) -> usize {
-        self.parser.unread_bytes()
-    }
-
-    /// About how much memory the conversation holds for the client, in bytes.
-    pub(super) fn kept_bytes(&self) -> usize {
-        let held_bytes = match &self.held {
-            Some(Input::Local(_, arguments)) => memory_bytes(arguments),
-            _ => 0,
-        };
-        self.parser.kept_bytes() + self.pipeline.bytes() + held_bytes + self.state.kept_bytes()
-    }
-
     /// Whether the client has given the password, or none is required.
     pub(super) fn is_authenticated(&self) -> bool {
         self.state.is_authenticated
@@ -164,7 +152,7 @@ impl Conversation {
         let InFlight { sent, takes_turn } =
             self.in_flight.take().expect("the store answers only requests in flight");
         let result = result.map_err(|error| {
-            let reply = in_flight::error_reply(error, takes_turn);
+            let reply = in_flight::error_reply(error, takes_turn, &*self.front.store);
             if is_retried_by_clients(error) {
                 self.rejected = Some(RejectedPipeline::new(reply.clone(), self.parser.fed()));
             }
@@ -231,6 +219,14 @@ impl Conversation {
                 }
                 Some(Input::Rejected { command, error, closes }) => {
                     self.state.is_closing = closes;
+                    if closes {
+                        let addr = &self.state.client.addr;
+                        self.front.stats.drops.record(
+                            DropReason::Protocol,
+                            addr,
+                            error.message().escape_debug(),
+                        );
+                    }
                     self.reject(command, error, out);
                     None
                 }

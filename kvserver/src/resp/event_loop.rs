@@ -3,7 +3,6 @@
 //! In each round it reads from all sockets that are ready, sends their commands to the store
 //! together, and answers each connection with one write. It blocks only in the poller.
 
-mod memory;
 pub(super) mod scheduling;
 
 use std::collections::{BTreeSet, HashMap};
@@ -15,11 +14,10 @@ use std::time::{Duration, Instant};
 
 use oarlock_sync::stages;
 
-use self::memory::ClientMemory;
 use self::scheduling::with_default_scheduling;
-use super::batch::Batches;
-use super::connection::ClientSocket;
+use super::connection::{ClientSocket, addr_of};
 use super::event_queue::{EventQueue, Events};
+use super::server_state::drops::DropReason;
 use super::serving::{Disposition, Driver, PortState};
 
 /// This many connections beyond the limit on clients are kept until their first byte arrives. They
@@ -36,7 +34,6 @@ pub(super) struct EventLoop {
     /// The connections by their tokens.
     sockets: HashMap<u64, ClientSocket>,
     next_token: u64,
-    memory: ClientMemory,
     /// The deadline and the token of each connection that has a deadline.
     deadlines: BTreeSet<(Instant, u64)>,
     /// Set once the port is closing. Connections that remain at this time are dropped.
@@ -44,21 +41,13 @@ pub(super) struct EventLoop {
 }
 
 impl EventLoop {
-    /// An event loop that receives its connections through `events`.
-    pub(super) fn new(port: Arc<PortState>, events: Arc<EventQueue>) -> Self {
-        let front = &port.front;
-        let batches = Batches::new(Arc::clone(&front.store), Arc::clone(&events));
-        let memory = ClientMemory::new(
-            Arc::clone(&front.kept_bytes),
-            front.options.clients_bytes_max,
-            front.options.threads,
-        );
+    /// The event loop that has this `number` among those of `port`.
+    pub(super) fn new(port: Arc<PortState>, number: usize) -> Self {
         Self {
-            events,
-            driver: Driver::new(port, batches),
+            events: Arc::clone(&port.loops[number].events),
+            driver: Driver::new(port, number),
             sockets: HashMap::new(),
             next_token: 0,
-            memory,
             deadlines: BTreeSet::new(),
             shutdown_deadline: None,
         }
@@ -77,10 +66,33 @@ impl EventLoop {
                 self.on_events(events);
             }
             self.on_deadlines();
+            self.evict_while_exceeded();
+            self.grant_permits();
 
+            let port = &self.driver.port;
+            self.driver.batches.set_room(port.front.memory.free_bytes() / port.loops.len());
             self.driver.batches.submit(self.driver.now);
         }
+
+        for socket in self.sockets.values() {
+            if socket.has_replies() || socket.conversation().is_some_and(|talk| !talk.is_idle()) {
+                let why = "the node stops, and cannot wait until it has all its replies";
+                self.driver.port.front.stats.drops.record(DropReason::Shutdown, &socket.addr, why);
+            }
+        }
         Ok(())
+    }
+
+    /// Lets the connections go on that have got the permit they waited for.
+    fn grant_permits(&mut self) {
+        // A connection may end its permit at once, and so make room for the next.
+        while let tokens = self.driver.permits.take_granted(self.driver.now)
+            && !tokens.is_empty()
+        {
+            for token in tokens {
+                self.drive(token, |driver, socket| driver.on_permit(token, socket));
+            }
+        }
     }
 
     /// Whether the port is closing, and all connections have ended or their grace period is over.
@@ -92,7 +104,8 @@ impl EventLoop {
     fn next_deadline(&self) -> Option<Instant> {
         let connection = self.deadlines.first().map(|(at, _)| *at);
         let batch = self.driver.batches.deadline();
-        [connection, batch, self.shutdown_deadline].into_iter().flatten().min()
+        let permits = self.driver.permits.deadline();
+        [connection, batch, permits, self.shutdown_deadline].into_iter().flatten().min()
     }
 
     /// Handles the events that other threads have queued.
@@ -101,6 +114,7 @@ impl EventLoop {
             self.driver.batches.on_answered(&batch, self.driver.now);
             let took = batch.took(self.driver.now);
             for (token, result) in batch.answers_by_connection() {
+                self.driver.memory.end_request(token);
                 self.drive(token, |driver, socket| driver.on_answers(token, socket, result, took));
             }
             stages::answered(batch.write);
@@ -128,7 +142,7 @@ impl EventLoop {
             self.deadlines.pop_first();
             self.drive(token, |driver, socket| {
                 // The connection may have postponed its deadline in this round.
-                let is_due = socket.deadline.is_some_and(|at| at <= driver.now);
+                let is_due = socket.next_deadline().is_some_and(|at| at <= driver.now);
                 socket.registered.deadline = None;
                 if is_due { driver.on_deadline(token, socket) } else { Ok(Disposition::Keep) }
             });
@@ -144,13 +158,14 @@ impl EventLoop {
             // Silent connections must not lock out clients that know the password.
             let has_made_room = options.password.is_some() && self.close_oldest_unauthenticated();
             if !has_made_room {
-                return self.driver.port.reject_connection();
+                return self.driver.port.reject_connection(stream);
             }
         }
 
         let token = self.next_token;
         self.next_token += 1;
         let deadline = is_over_limit.then(|| self.driver.now + DETECTING_TIMEOUT);
+        let addr = addr_of(&stream);
         let added = ClientSocket::new(stream, is_over_limit, deadline).and_then(|socket| {
             self.events.poller.add(&socket.stream, token, socket.registered.interest)?;
             Ok(socket)
@@ -164,7 +179,8 @@ impl EventLoop {
             }
             Ok(_) => self.uncount_connections(1),
             Err(error) => {
-                log::error!(target: "CLNT", "a connection cannot be served: {error}");
+                let why = format_args!("its connection cannot be served: {error}");
+                self.driver.port.front.stats.drops.record(DropReason::Error, &addr, why);
                 self.uncount_connections(1);
             }
         }
@@ -174,20 +190,40 @@ impl EventLoop {
     fn close_oldest_unauthenticated(&mut self) -> bool {
         let unauthenticated = self.sockets.iter().filter(|(_, socket)| !socket.is_authenticated());
         let Some(oldest) = unauthenticated.map(|(&token, _)| token).min() else { return false };
+        if let Some(socket) = self.sockets.get(&oldest) {
+            self.driver.port.front.record_displaced(&socket.addr);
+        }
         self.remove(oldest, Disposition::Close);
         true
     }
 
+    /// Runs `handle` on a connection, and then evicts clients if their memory is used up.
+    fn drive(
+        &mut self,
+        token: u64,
+        handle: impl FnOnce(&mut Driver, &mut ClientSocket) -> io::Result<Disposition>,
+    ) {
+        self.update(token, handle);
+        self.evict_while_exceeded();
+    }
+
+    /// Evicts this loop's clients for as long as one of them holds the most and memory is used up.
+    fn evict_while_exceeded(&mut self) {
+        while let Some(token) = self.driver.memory.next_to_evict() {
+            self.update(token, |driver, socket| Ok(driver.on_eviction(token, socket)));
+        }
+    }
+
     /// Runs `handle` on a connection, if that connection still exists. Afterwards removes the
     /// connection, or updates its entries in the poller, the deadlines and the memory account.
-    fn drive(
+    fn update(
         &mut self,
         token: u64,
         handle: impl FnOnce(&mut Driver, &mut ClientSocket) -> io::Result<Disposition>,
     ) {
         let Some(socket) = self.sockets.get_mut(&token) else { return };
         let disposition = handle(&mut self.driver, socket).unwrap_or_else(|error| {
-            log::debug!(target: "CLNT", "a connection was lost: {error}");
+            self.driver.on_lost(socket, &error);
             Disposition::Close
         });
         if disposition != Disposition::Keep {
@@ -198,51 +234,32 @@ impl EventLoop {
         if interest != socket.registered.interest {
             socket.register_interest(interest, self.driver.now);
             if let Err(error) = self.events.poller.modify(&socket.stream, token, interest) {
-                log::error!(target: "CLNT", "closing a connection that cannot be polled: {error}");
+                let why = format_args!("its connection cannot be polled: {error}");
+                self.driver.port.front.stats.drops.record(DropReason::Error, &socket.addr, why);
                 return self.remove(token, Disposition::Close);
             }
         }
 
-        if socket.deadline != socket.registered.deadline {
+        let deadline = socket.next_deadline();
+        if deadline != socket.registered.deadline {
             if let Some(at) = socket.registered.deadline {
                 self.deadlines.remove(&(at, token));
             }
-            if let Some(at) = socket.deadline {
+            if let Some(at) = deadline {
                 self.deadlines.insert((at, token));
             }
-            socket.registered.deadline = socket.deadline;
+            socket.registered.deadline = deadline;
         }
 
-        self.memory.update(socket.kept_bytes(), &mut socket.registered.bytes);
-        while self.memory.is_exceeded() {
-            self.evict_largest();
-        }
-    }
-
-    /// Disconnects the client of this loop that holds the most memory.
-    fn evict_largest(&mut self) {
-        let largest = self.sockets.iter().max_by_key(|(_, socket)| socket.registered.bytes);
-        let (&token, socket) = largest.expect("only connections can exceed the memory limit");
-
-        let front = &self.driver.port.front;
-        front.stats.evicted_clients.fetch_add(1, Ordering::Relaxed);
-        let addr = socket.stream.peer_addr();
-        log::warn!(
-            target: "CLNT",
-            "clients keep more than {} bytes of replies and commands in memory; the one that keeps \
-             most, {} bytes, is disconnected: {}",
-            front.options.clients_bytes_max,
-            socket.registered.bytes,
-            addr.map_or_else(|_| "it is gone already".to_owned(), |addr| addr.to_string()),
-        );
-
-        self.remove(token, Disposition::Close);
+        let kept_bytes = Some(socket.kept_bytes());
+        self.driver.memory.update(token, kept_bytes, &mut socket.registered.bytes);
     }
 
     /// Takes a connection out of the loop, and closes it or passes it to the other protocol.
     fn remove(&mut self, token: u64, disposition: Disposition) {
         let Some(mut socket) = self.sockets.remove(&token) else { return };
-        self.memory.update(0, &mut socket.registered.bytes);
+        self.driver.memory.update(token, None, &mut socket.registered.bytes);
+        self.driver.end_permit(token, &mut socket);
         if let Some(at) = socket.registered.deadline {
             self.deadlines.remove(&(at, token));
         }
@@ -258,7 +275,7 @@ impl EventLoop {
         {
             match socket.stream.set_nonblocking(false) {
                 Ok(()) => with_default_scheduling(|| (other.serve)(socket.stream)),
-                Err(error) => log::debug!(target: "CLNT", "a connection was lost: {error}"),
+                Err(error) => self.driver.on_lost(&socket, &error),
             }
         }
     }

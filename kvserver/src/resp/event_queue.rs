@@ -33,6 +33,8 @@ pub(super) struct Events {
 pub(super) struct AnsweredBatch {
     pub(super) kind: RequestKind,
     pub(super) submitted_at: Instant,
+    /// The room that was set aside for the answers, in bytes.
+    pub(super) charge: usize,
     /// Identifies the write for the benchmark that times a write's stages.
     pub(super) write: stages::Answering,
     /// In the order of their operations in the request.

@@ -18,6 +18,7 @@ use super::event_loop::{DETECTING_MAX, EventLoop};
 use super::event_queue::EventQueue;
 use super::event_queue::poller::Poller;
 use super::server_state::FrontEnd;
+use super::serving::memory::LoopHandle;
 use super::serving::{OtherProtocol, PortState};
 
 /// How often the accept thread checks for room while the port has too many connections.
@@ -38,9 +39,7 @@ pub struct RespListener {
 /// Passes new connections to the event loops in turn.
 struct Dispatcher {
     port: Arc<PortState>,
-    /// The queue of each event loop.
-    queues: Vec<Arc<EventQueue>>,
-    /// Counts connections. The count modulo the number of queues selects the next event loop.
+    /// Counts connections. The count modulo the number of event loops selects the next one.
     turn: AtomicUsize,
     is_closing: Mutex<bool>,
     /// Predicate: `is_closing` is true.
@@ -58,10 +57,10 @@ impl RespListener {
         let listener = listener.into();
         let local_addr = listener.local_addr()?;
         let threads = front.options.threads.max(1);
-        let queues = (0..threads).map(|_| Ok(Arc::new(EventQueue::new(Poller::new()?))));
+        let loops = (0..threads).map(|_| Ok(LoopHandle::new(EventQueue::new(Poller::new()?))));
+        let loops = loops.collect::<io::Result<_>>()?;
         let dispatcher = Arc::new(Dispatcher {
-            port: Arc::new(PortState { front, other, connections: AtomicUsize::new(0) }),
-            queues: queues.collect::<io::Result<_>>()?,
+            port: Arc::new(PortState { front, other, connections: AtomicUsize::new(0), loops }),
             turn: AtomicUsize::new(0),
             is_closing: Mutex::new(false),
             closing: Condvar::new(),
@@ -74,11 +73,10 @@ impl RespListener {
             accept_thread: Mutex::new(None),
             event_loops: Mutex::default(),
         };
-        for (number, queue) in dispatcher.queues.iter().enumerate() {
+        for number in 0..threads {
             let port = Arc::clone(&dispatcher.port);
-            let queue = Arc::clone(queue);
             let builder = thread::Builder::new().name(format!("resp-{number}"));
-            let thread = builder.spawn(move || run_event_loop(port, &queue))?;
+            let thread = builder.spawn(move || run_event_loop(port, number))?;
             this.event_loops.lock().push(thread);
         }
 
@@ -116,9 +114,9 @@ impl RespListener {
         drop(accept_thread);
 
         let deadline = Instant::now() + self.dispatcher.port.front.options.shutdown_grace;
-        for queue in &self.dispatcher.queues {
+        for handle in &*self.dispatcher.port.loops {
             // An event loop that has ended has nothing to close.
-            let _ = queue.push(|events| events.shutdown_deadline = Some(deadline));
+            let _ = handle.events.push(|events| events.shutdown_deadline = Some(deadline));
         }
 
         let event_loops = std::mem::take(&mut *self.event_loops.lock());
@@ -140,10 +138,13 @@ impl Dispatcher {
     /// Passes `stream` to the next event loop, or closes it if the port has too many connections.
     fn dispatch(&self, stream: TcpStream) {
         let connections = self.port.connections.fetch_add(1, Ordering::Relaxed);
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed) % self.queues.len();
-        let has_room = connections < self.connections_max();
-        if !has_room || !self.queues[turn].push(|events| events.streams.push(stream)) {
-            self.port.reject_connection();
+        let turn = self.turn.fetch_add(1, Ordering::Relaxed) % self.port.loops.len();
+        let mut stream = Some(stream);
+        if connections < self.connections_max() {
+            self.port.loops[turn].events.push(|events| events.streams.extend(stream.take()));
+        }
+        if let Some(stream) = stream {
+            self.port.reject_connection(stream);
         }
     }
 
@@ -161,10 +162,11 @@ impl Dispatcher {
 }
 
 /// The body of an event loop's thread.
-fn run_event_loop(port: Arc<PortState>, queue: &Arc<EventQueue>) {
-    let _close = CloseOnDrop(queue);
+fn run_event_loop(port: Arc<PortState>, number: usize) {
+    let queue = Arc::clone(&port.loops[number].events);
+    let _close = CloseOnDrop(&queue);
     use_batch_scheduling();
-    let event_loop = EventLoop::new(port, Arc::clone(queue));
+    let event_loop = EventLoop::new(port, number);
     if let Err(error) = event_loop.run() {
         log::error!(target: "CLNT", "an event loop of the Redis front end has failed: {error}");
     }

@@ -16,7 +16,7 @@
 //! |---|---|
 //! | `parse` | turns bytes into commands |
 //! | `event_queue` | the sockets and events that an event loop waits for |
-//! | `server_state` | the options, the client list and the counters that all connections share |
+//! | `server_state` | the options, client list, counters and memory that all connections share |
 //! | `pipeline` | turns one client's pipelined commands into one request to the store |
 //! | `commands` | the command table, transactions, and the commands about connection and node |
 //! | `rejection` | rejects the rest of a pipeline after an error that clients retry |
@@ -24,7 +24,7 @@
 //! | `blocking` | a blocking conversation, for programs that bring their own sockets |
 //! | `batch` | combines the commands of many connections into one request to the store |
 //! | `connection` | one non-blocking socket and its buffers |
-//! | `serving` | handles each event of one connection |
+//! | `serving` | handles each event of one connection, and shares out the clients' memory |
 //! | `event_loop` | a thread that serves many connections |
 //! | `listener` | accepts connections and distributes them over the event loops |
 //!

@@ -55,7 +55,7 @@ const SKIPPED_BYTES_MAX: usize = 512 << 20;
 const LINE_BYTES_MAX: usize = 64 << 10;
 
 /// A buffer that is mostly empty shrinks to this capacity.
-const BUFFER_BYTES_KEPT: usize = 64 << 10;
+const BUFFER_BYTES_KEPT: usize = 1 << 10;
 
 const CRLF: &[u8] = b"\r\n";
 
@@ -184,6 +184,10 @@ impl Parser {
     /// Appends bytes to the input.
     pub fn feed(&mut self, bytes: &[u8]) {
         self.compact();
+        // Spare capacity counts as the client's memory, so the buffer grows by a quarter at a time.
+        if self.buffer.capacity() - self.buffer.len() < bytes.len() {
+            self.buffer.reserve_exact(bytes.len().max(self.buffer.len() / 4));
+        }
         self.buffer.extend_from_slice(bytes);
         self.fed += bytes.len() as u64;
     }
@@ -222,9 +226,33 @@ impl Parser {
         let partial_bytes = self.partial.as_ref().map_or(0, |partial| {
             // The next argument is only announced. The part that has arrived is unparsed input.
             let parsed_bytes = partial.bytes - partial.next_len.unwrap_or(0);
-            parsed_bytes + size_of_val(&*partial.arguments)
+            parsed_bytes + partial.arguments.capacity() * ARGUMENT_OVERHEAD_BYTES
         });
-        self.unread_bytes() + partial_bytes
+        self.buffer.capacity() + partial_bytes
+    }
+
+    /// Whether a command has begun, and has not arrived in full.
+    pub(super) fn is_within_command(&self) -> bool {
+        self.partial.is_some() || self.unread_bytes() > 0
+    }
+
+    /// The offset in the connection's input and the length of the argument that is arriving.
+    pub(super) fn awaited_argument(&self) -> Option<(u64, usize)> {
+        let len = self.partial.as_ref()?.next_len?;
+        Some((self.fed - self.unread_bytes() as u64, len))
+    }
+
+    /// From now on keeps no argument, and returns every array as too large. Returns true if a
+    /// command has begun that [`next`](Self::next) will not return.
+    pub(super) fn skip_all(&mut self) -> bool {
+        self.limits = ParseLimits { word_bytes_max: 0, command_bytes_max: 0, ..self.limits };
+        let Some(partial) = &mut self.partial else { return false };
+        partial.arguments = Arguments::new();
+        let Some(len) = partial.next_len else { return false };
+
+        self.skipping = Some(Skipping { arguments: partial.missing, bytes: len + CRLF.len() });
+        self.partial = None;
+        true
     }
 
     /// The number of bytes that have been fed but not parsed.
@@ -245,9 +273,17 @@ impl Parser {
     /// Like [`next_command`](Self::next_command), but parsing can continue after a command that is
     /// too large.
     pub(super) fn next(&mut self) -> Result<Option<Parsed>, ProtocolError> {
+        let parsed = self.parse_next();
+        let is_exhausted = matches!(parsed, Ok(None)) || self.unread_bytes() == 0;
+        if is_exhausted || self.at > LINE_BYTES_MAX {
+            self.compact();
+        }
+        parsed
+    }
+
+    fn parse_next(&mut self) -> Result<Option<Parsed>, ProtocolError> {
         loop {
             if !self.finish_skipping()? {
-                self.compact();
                 return Ok(None);
             }
             if self.partial.is_some() {
@@ -256,10 +292,7 @@ impl Parser {
 
             self.begun = self.next_begins();
             match self.buffer.get(self.at) {
-                None => {
-                    self.compact();
-                    return Ok(None);
-                }
+                None => return Ok(None),
                 Some(b'*') => {
                     let Some(line) = self.take_line("too big mbulk count string")? else {
                         return Ok(None);

@@ -118,6 +118,11 @@ impl Pipeline {
         self.bytes
     }
 
+    /// The number of commands.
+    pub(super) fn len(&self) -> usize {
+        self.commands.len()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.ops.is_empty()
     }
@@ -151,7 +156,20 @@ pub(super) struct SentPipeline {
     is_unshared: bool,
 }
 
+/// The commands of a request that have no reply yet.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Unanswered {
+    pub(super) commands: usize,
+    pub(super) is_any_executed: bool,
+}
+
 impl SentPipeline {
+    /// The commands that have no reply, after [`answer`](Self::answer) has returned a request.
+    pub(super) fn unanswered(&self) -> Unanswered {
+        let is_any_executed = self.early.iter().any(Option::is_some);
+        Unanswered { commands: self.commands.len(), is_any_executed }
+    }
+
     /// Writes the same error as the reply to every command that has not been executed.
     pub(super) fn fail(
         self,

@@ -1,10 +1,13 @@
 //! The state that all connections share: the store, the options, the client list, and the counters
 //! for `INFO`.
 
+pub(super) mod account;
+pub(super) mod drops;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -12,22 +15,29 @@ use oarlock_keyspace::Protocol;
 use oarlock_keyspace::commands::{CommandError, CommandId};
 use parking_lot::Mutex;
 
+use self::account::{MemoryAccount, UNIT_BYTES};
+use self::drops::{DropReason, Drops};
 use super::Store;
 use super::event_queue::ClientHandle;
 use crate::error::ExecuteError;
+
+/// The clients' memory always allows this many clients.
+const CLIENTS_MIN: usize = 1000;
 
 /// The options of a front end.
 #[derive(Clone, Debug)]
 pub struct RespOptions {
     /// The password that `AUTH` must give. With `None`, clients need no password.
     pub password: Option<String>,
-    /// The most clients at a time. Default: 10,000.
+    /// The most clients at a time. Default: 10,000. Beyond 1,000, each client also needs 8 KiB of
+    /// `clients_bytes_max`.
     pub clients_max: usize,
-    /// The most memory that all clients together may hold, in bytes: unsent replies, incomplete
-    /// commands, and queued transactions. Beyond it, the client that holds the most is
-    /// disconnected. Default: 1 GiB.
+    /// The most memory that all clients together may hold, in bytes: their connections, input,
+    /// commands, transactions and replies. Beyond it, the client that holds the most gets errors
+    /// for its commands, and is disconnected. Default: 1 GiB.
     pub clients_bytes_max: usize,
-    /// A client that reads nothing of its replies for this long is disconnected. Default: 10 s.
+    /// A client that reads nothing of its replies for this long is disconnected. Default:
+    /// [`Duration::MAX`], so that a client is kept as long as there is memory for it.
     pub write_timeout: Duration,
     /// How long a shutdown waits for commands in flight to be answered. Default: 3 s.
     pub shutdown_grace: Duration,
@@ -43,7 +53,7 @@ impl Default for RespOptions {
             password: None,
             clients_max: 10_000,
             clients_bytes_max: 1 << 30,
-            write_timeout: Duration::from_secs(10),
+            write_timeout: Duration::MAX,
             shutdown_grace: Duration::from_secs(3),
             threads: thread::available_parallelism().map_or(1, |n| (n.get() / 2).clamp(1, 4)),
         }
@@ -56,20 +66,22 @@ pub struct FrontEnd {
     pub(super) options: RespOptions,
     pub(super) clients: Clients,
     pub(super) stats: Stats,
-    /// The memory that the clients of all event loops hold. Clients that hold little are left out.
-    pub(super) kept_bytes: Arc<AtomicUsize>,
+    pub(super) memory: Arc<MemoryAccount>,
     pub(super) started: Instant,
 }
 
 impl FrontEnd {
     /// A front end for `store`, without clients.
-    pub fn new(store: Arc<dyn Store>, options: RespOptions) -> Arc<Self> {
+    pub fn new(store: Arc<dyn Store>, mut options: RespOptions) -> Arc<Self> {
+        // Idle connections may take half of the clients' memory.
+        let affordable = options.clients_bytes_max / 2 / UNIT_BYTES;
+        options.clients_max = options.clients_max.min(affordable.max(CLIENTS_MIN));
         Arc::new(Self {
             store,
+            memory: Arc::new(MemoryAccount::new(options.clients_bytes_max)),
             options,
             clients: Clients::default(),
             stats: Stats::default(),
-            kept_bytes: Arc::default(),
             started: Instant::now(),
         })
     }
@@ -80,7 +92,25 @@ impl FrontEnd {
         addrs: Option<(SocketAddr, SocketAddr)>,
         handle: Option<ClientHandle>,
     ) -> Option<Arc<Client>> {
-        self.clients.add(&self.options, addrs, handle)
+        let (client, displaced) = self.clients.add(&self.options, addrs, handle)?;
+        if let Some(displaced) = displaced {
+            self.record_displaced(&displaced.addr);
+            displaced.disconnect();
+        }
+        Some(client)
+    }
+
+    /// Records that the unauthenticated client at `addr` loses its place to a new one.
+    pub(super) fn record_displaced(&self, addr: &str) {
+        let why = "it has not given the password, and a new client needs its place";
+        self.stats.drops.record(DropReason::Unauthenticated, addr, why);
+    }
+
+    /// Records that the client at `addr` is turned away, because there are too many.
+    pub(super) fn record_rejected(&self, addr: &str) {
+        let clients_max = self.options.clients_max;
+        let why = format_args!("the node serves at most {clients_max} clients at a time");
+        self.stats.drops.record(DropReason::Maxclients, addr, why);
     }
 
     /// Whether `given` is the password. The time taken does not reveal where the two differ.
@@ -106,8 +136,7 @@ pub(super) struct Stats {
     /// The number of error replies for each error code.
     errors: Mutex<BTreeMap<String, u64>>,
     pub(super) connections: AtomicU64,
-    pub(super) rejected_connections: AtomicU64,
-    pub(super) evicted_clients: AtomicU64,
+    pub(super) drops: Drops,
     pub(super) bytes_in: AtomicU64,
     pub(super) bytes_out: AtomicU64,
 }
@@ -131,8 +160,7 @@ impl Default for Stats {
             commands: (0..COMMANDS_MAX).map(|_| CommandStats::default()).collect(),
             errors: Mutex::default(),
             connections: AtomicU64::new(0),
-            rejected_connections: AtomicU64::new(0),
-            evicted_clients: AtomicU64::new(0),
+            drops: Drops::default(),
             bytes_in: AtomicU64::new(0),
             bytes_out: AtomicU64::new(0),
         }
@@ -186,8 +214,7 @@ impl Stats {
         }
 
         zero(&self.connections);
-        zero(&self.rejected_connections);
-        zero(&self.evicted_clients);
+        self.drops.reset();
         zero(&self.bytes_in);
         zero(&self.bytes_out);
         self.errors.lock().clear();
@@ -314,18 +341,18 @@ impl ClientList {
 impl Clients {
     /// Adds a client with its remote and local address.
     ///
-    /// If the list is full, an unauthenticated client is disconnected to make room, so that such
-    /// clients cannot lock out those that know the password. Returns `None` if there is no such
-    /// client.
-    pub(super) fn add(
+    /// If the list is full, an unauthenticated client is removed to make room, and is returned too.
+    /// So such clients cannot lock out those that know the password. Returns `None` if there is no
+    /// such client.
+    fn add(
         &self,
         options: &RespOptions,
         addrs: Option<(SocketAddr, SocketAddr)>,
         handle: Option<ClientHandle>,
-    ) -> Option<Arc<Client>> {
+    ) -> Option<(Arc<Client>, Option<Arc<Client>>)> {
         let mut state = self.state.lock();
         let is_full = state.connected.len() >= options.clients_max;
-        let evicted = if is_full { Some(state.remove_unauthenticated()?) } else { None };
+        let displaced = if is_full { Some(state.remove_unauthenticated()?) } else { None };
 
         state.last_id += 1;
         let now = Instant::now();
@@ -355,15 +382,10 @@ impl Clients {
             details: Mutex::new(details),
         });
         state.connected.insert(client.id, Arc::clone(&client));
-        drop(state);
-
-        if let Some(evicted) = evicted {
-            evicted.disconnect();
-        }
-        Some(client)
+        Some((client, displaced))
     }
 
-    /// Removes a client, unless it has been evicted already.
+    /// Removes a client, unless it has been displaced already.
     pub(super) fn remove(&self, id: u64) {
         self.state.lock().connected.remove(&id);
     }

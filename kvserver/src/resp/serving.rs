@@ -1,22 +1,30 @@
 //! Handles the events of one connection: detects its protocol, reads and executes its commands,
 //! writes its replies, and decides when it ends. Nothing here blocks.
 
-use std::io;
+pub(super) mod memory;
+pub(super) mod permits;
+mod scarcity;
+
+use std::io::{self, ErrorKind, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::Answer;
+use oarlock_keyspace::{Answer, Op, OpError};
 
+use self::memory::{ClientMemory, LoopHandle};
+use self::permits::{LARGE_BYTES_MIN, Permits};
 use super::batch::Batches;
 use super::batch::closed_loop::Forecast;
-use super::connection::{ClientSocket, Phase, SILENCE_MAX, is_transient};
+use super::connection::permit::{Permit, Purpose};
+use super::connection::{ClientSocket, Phase, SILENCE_MAX, addr_of, is_transient, request_bytes};
 use super::conversation::{Conversation, Next};
 use super::event_queue::ClientHandle;
 use super::event_queue::poller::Ready;
 use super::pipeline::StoreRequest;
 use super::server_state::FrontEnd;
+use super::server_state::drops::DropReason;
 use crate::error::ExecuteError;
 
 /// The most bytes that one read takes from a socket.
@@ -47,13 +55,16 @@ pub(super) struct PortState {
     pub(super) other: Option<OtherProtocol>,
     /// The number of connections, including those that are still queued for an event loop.
     pub(super) connections: AtomicUsize,
+    pub(super) loops: Arc<[LoopHandle]>,
 }
 
 impl PortState {
-    /// Records that a connection, which was already counted, is dropped for lack of room.
-    pub(super) fn reject_connection(&self) {
+    /// Closes a connection, which was already counted, for lack of room.
+    pub(super) fn reject_connection(&self, mut stream: TcpStream) {
         self.connections.fetch_sub(1, Ordering::Relaxed);
-        self.front.stats.rejected_connections.fetch_add(1, Ordering::Relaxed);
+        self.front.record_rejected(&addr_of(&stream));
+        // The client cannot be waited for, so it gets the error only if the socket takes it now.
+        let _ = stream.set_nonblocking(true).and_then(|()| stream.write(TOO_MANY_CLIENTS));
     }
 }
 
@@ -71,6 +82,8 @@ pub(super) enum Disposition {
 pub(super) struct Driver {
     pub(super) port: Arc<PortState>,
     pub(super) batches: Batches,
+    pub(super) memory: ClientMemory,
+    pub(super) permits: Permits,
     /// When the current round of the event loop began.
     pub(super) now: Instant,
     /// The buffer that all connections read into.
@@ -78,8 +91,18 @@ pub(super) struct Driver {
 }
 
 impl Driver {
-    pub(super) fn new(port: Arc<PortState>, batches: Batches) -> Self {
-        Self { port, batches, now: Instant::now(), read_buffer: vec![0; READ_BYTES] }
+    /// The driver of the event loop with this `number`.
+    pub(super) fn new(port: Arc<PortState>, number: usize) -> Self {
+        let FrontEnd { store, memory: account, .. } = &*port.front;
+        let now = Instant::now();
+        Self {
+            batches: Batches::new(Arc::clone(store), Arc::clone(&port.loops[number].events)),
+            memory: ClientMemory::new(Arc::clone(account), Arc::clone(&port.loops), number),
+            permits: Permits::new(Arc::clone(account), now),
+            port,
+            now,
+            read_buffer: vec![0; READ_BYTES],
+        }
     }
 
     /// Handles a socket that the poller has reported as ready.
@@ -90,14 +113,14 @@ impl Driver {
     ) -> io::Result<Disposition> {
         let may_read = socket.registered.interest.read;
         if ready.is_gone && !may_read {
-            return Ok(Disposition::Close);
+            return Err(socket.stream.take_error()?.unwrap_or(ErrorKind::BrokenPipe.into()));
         }
 
         match socket.phase {
             Phase::Detecting { .. } => self.detect_protocol(ready.token, socket),
             Phase::Active(_) => {
                 if (ready.is_readable || ready.is_gone) && may_read {
-                    self.read(socket)?;
+                    self.read(ready.token, socket)?;
                 }
                 self.make_progress(ready.token, socket)
             }
@@ -119,12 +142,37 @@ impl Driver {
         result: Result<&[Answer], &ExecuteError>,
         took: Duration,
     ) -> io::Result<Disposition> {
-        socket.closed_loop.on_answer(self.now, took);
-        if let Some(retry) = socket.answer(result, took, self.now) {
-            let earlier = socket.retry.replace(retry);
+        socket.request.closed_loop.on_answer(self.now, took);
+        let answers = result.unwrap_or_default();
+        let bytes: usize = answers.iter().map(Answer::cost_bytes).sum();
+        let deferred = (!self.may_keep_answers(token, socket, bytes))
+            .then(|| vec![Answer::Error(OpError::Deferred); answers.len()]);
+        if let Some(retry) = socket.answer(deferred.as_deref().map_or(result, Ok), took, self.now) {
+            let earlier = socket.request.retry.replace(retry);
             assert!(earlier.is_none(), "a connection has one request in flight at a time");
         }
+
+        // If these replies get the client evicted, errors can replace them only before they begin.
+        if bytes >= LARGE_BYTES_MIN && bytes > self.port.front.memory.free_bytes() {
+            self.yield_turn(socket);
+            return Ok(Disposition::Keep);
+        }
         self.make_progress(token, socket)
+    }
+
+    /// Records why a connection has ended, unless its client has simply left.
+    pub(super) fn on_lost(&self, socket: &ClientSocket, error: &io::Error) {
+        let is_reset = matches!(
+            error.kind(),
+            ErrorKind::ConnectionReset | ErrorKind::BrokenPipe | ErrorKind::NotConnected
+        );
+        let drops = &self.port.front.stats.drops;
+        if socket.has_unfinished_work() {
+            let why = format_args!("a command or a reply was under way: {error}");
+            drops.record(DropReason::Lost, &socket.addr, why);
+        } else if !is_reset {
+            drops.record(DropReason::Lost, &socket.addr, error);
+        }
     }
 
     /// Handles a connection whose deadline has passed.
@@ -133,10 +181,18 @@ impl Driver {
         token: u64,
         socket: &mut ClientSocket,
     ) -> io::Result<Disposition> {
-        // A connection that has sent nothing is taken for a Redis client. Any other connection has
-        // timed out.
-        let Phase::Detecting { .. } = socket.phase else { return Ok(Disposition::Close) };
-        self.admit_client(token, socket)?;
+        if socket.write_deadline.is_some_and(|at| at <= self.now) {
+            let why = "it has not read its replies in time";
+            self.port.front.stats.drops.record(DropReason::Timeout, &socket.addr, why);
+            return Ok(Disposition::Close);
+        }
+
+        match socket.phase {
+            // A connection that has sent nothing is taken for a Redis client.
+            Phase::Detecting { .. } => self.admit_client(token, socket)?,
+            Phase::Active(_) => {}
+            Phase::Lingering { .. } => return Ok(Disposition::Close),
+        }
         self.make_progress(token, socket)
     }
 
@@ -184,7 +240,7 @@ impl Driver {
 
         self.admit_client(token, socket)?;
         if matches!(socket.phase, Phase::Active(_)) {
-            self.read(socket)?;
+            self.read(token, socket)?;
         }
         self.make_progress(token, socket)
     }
@@ -197,7 +253,7 @@ impl Driver {
         let handle = ClientHandle { events: Arc::clone(&self.batches.events), token };
 
         let Some(client) = front.add_client(Some(addrs), Some(handle)) else {
-            front.stats.rejected_connections.fetch_add(1, Ordering::Relaxed);
+            front.record_rejected(&socket.addr);
             socket.push_reply(TOO_MANY_CLIENTS);
             socket.write(front, self.now)?;
             return socket.linger(self.now, LINGER_MAX);
@@ -209,9 +265,12 @@ impl Driver {
         Ok(())
     }
 
-    /// Reads from the socket once, and passes the bytes to its conversation.
-    fn read(&mut self, socket: &mut ClientSocket) -> io::Result<()> {
-        if let Some(len @ 1..) = socket.read(&mut self.read_buffer)? {
+    /// Reads from the socket once, and passes the bytes to its conversation. A long pipeline may
+    /// have to wait for a permit instead.
+    fn read(&mut self, token: u64, socket: &mut ClientSocket) -> io::Result<()> {
+        if self.may_read(token, socket)
+            && let Some(len @ 1..) = socket.read(&mut self.read_buffer)?
+        {
             socket.feed(&self.read_buffer[..len], &self.port.front, self.now);
         }
         Ok(())
@@ -222,14 +281,25 @@ impl Driver {
     fn make_progress(&mut self, token: u64, socket: &mut ClientSocket) -> io::Result<Disposition> {
         let mut turns = 0;
         socket.has_yielded = false;
+        if socket.is_evicted() {
+            return self.serve_evicted(socket);
+        }
+
         loop {
             socket.write(&self.port.front, self.now)?;
-            if socket.has_replies() {
+            if socket.has_replies() && !socket.may_run_ahead(&self.port.front) {
                 return Ok(Disposition::Keep);
             }
+            match socket.permit {
+                Permit::Awaited(Purpose::Answers) => return Ok(Disposition::Keep),
+                Permit::Granted(Purpose::Replies) if !socket.has_replies() => {
+                    self.end_permit(token, socket);
+                }
+                _ => {}
+            }
 
-            if let Some(retry) = socket.retry.take() {
-                let forecast = socket.closed_loop.forecast_for_retry();
+            if let Some(retry) = socket.request.retry.take() {
+                let forecast = socket.request.closed_loop.forecast_for_retry();
                 self.enqueue(token, socket, retry, forecast);
             }
 
@@ -242,7 +312,7 @@ impl Driver {
                 // Replies keep their order, so none can be written before the store answers.
                 Some(Next::NeedsAnswers) | None => return Ok(Disposition::Keep),
                 Some(Next::Ask(request)) => {
-                    let forecast = socket.closed_loop.on_command(self.now);
+                    let forecast = socket.request.closed_loop.on_command(self.now);
                     self.enqueue(token, socket, request, forecast);
                 }
 
@@ -250,7 +320,11 @@ impl Driver {
                 Some(next) if socket.has_replies() => {
                     socket.write(&self.port.front, self.now)?;
                     let is_over = matches!(next, Next::Close) || socket.input.has_ended;
-                    if socket.has_replies() || !is_over {
+                    if socket.has_replies() {
+                        return Ok(Disposition::Keep);
+                    }
+                    if !is_over {
+                        self.await_input(token, socket);
                         return Ok(Disposition::Keep);
                     }
                 }
@@ -258,13 +332,21 @@ impl Driver {
                     socket.linger(self.now, LINGER_MAX)?;
                     return Ok(Disposition::Keep);
                 }
+                Some(Next::NeedsInput)
+                    if socket.input.has_ended && socket.has_unfinished_work() =>
+                {
+                    return Err(ErrorKind::UnexpectedEof.into());
+                }
                 Some(_) if socket.input.has_ended => return Ok(Disposition::Close),
                 // The client has sent `QUIT`, or has violated the protocol.
                 Some(Next::Close) => {
                     socket.linger(self.now, SILENCE_MAX)?;
                     return Ok(Disposition::Keep);
                 }
-                Some(Next::NeedsInput) => return Ok(Disposition::Keep),
+                Some(Next::NeedsInput) => {
+                    self.await_input(token, socket);
+                    return Ok(Disposition::Keep);
+                }
             }
         }
     }
@@ -273,9 +355,7 @@ impl Driver {
     /// in the event loop's next round.
     fn yield_turn(&self, socket: &mut ClientSocket) {
         socket.has_yielded = true;
-        if socket.has_replies() {
-            socket.deadline.get_or_insert(self.now + self.port.front.options.write_timeout);
-        }
+        socket.start_write_timeout(&self.port.front, self.now);
     }
 
     /// Queues `request` for the next batch. If the queue is full, answers it with that error.
@@ -286,7 +366,15 @@ impl Driver {
         request: StoreRequest,
         forecast: Forecast,
     ) {
-        if let Err(error) = self.batches.push(token, request, forecast, self.now) {
+        socket.request.only_reads = request.ops.iter().all(Op::is_read);
+        let has_room = self.memory.begin_request(token, request_bytes(&request));
+        let queued = if has_room {
+            self.batches.push(token, request, forecast, self.now)
+        } else {
+            Err(ExecuteError::Busy)
+        };
+        if let Err(error) = queued {
+            self.memory.end_request(token);
             let retry = socket.answer(Err(&error), Duration::ZERO, self.now);
             assert!(retry.is_none(), "a request that failed is not sent again");
         }

@@ -309,3 +309,24 @@ fn client_in_a_closed_loop_is_expected_until_it_is_late_twice() {
     // A pause counts as prompt if the previous command took as long.
     assert_eq!(send_commands(&mut detector, 2, late, late), [false, true]);
 }
+
+#[test]
+fn reads_wait_for_room_for_their_answers_and_fail_if_the_store_stays_silent() {
+    let mut fixture = Fixture::new();
+    fixture.batches.set_room(20 << 20);
+    for token in 1..=3 {
+        fixture.push(token, request(Op::Get { key: "k".into() }, 100, Sharing::None));
+    }
+    fixture.push(4, writes(1));
+    fixture.now += HOLD_MAX;
+    fixture.submit();
+    fixture.store.answer_all();
+    assert_eq!(fixture.answered(), [(4, Ok(1)), (1, Ok(100))]);
+
+    fixture.submit();
+    assert_eq!(fixture.store.unanswered.lock().len(), 1);
+    assert_eq!(fixture.batches.deadline(), Some(fixture.now + Duration::from_secs(2)));
+    fixture.now += Duration::from_secs(2);
+    fixture.submit();
+    assert_eq!(fixture.answered(), [(3, Err(ExecuteError::Busy))]);
+}

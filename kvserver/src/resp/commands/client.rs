@@ -9,6 +9,7 @@ use super::command::help;
 use super::context::Mute;
 use super::prelude::*;
 use crate::resp::server_state::Client;
+use crate::resp::server_state::drops::DropReason;
 
 pub(super) static COMMANDS: &[Command] = &[
     Command {
@@ -285,6 +286,8 @@ fn disconnect(context: &mut Context<'_>, client: &Client) {
     if client.id == context.state.client.id {
         context.state.is_closing = true;
     } else {
+        let why = format_args!("the client {} gave CLIENT KILL", context.state.client.addr);
+        context.front.stats.drops.record(DropReason::Killed, &client.addr, why);
         client.disconnect();
     }
 }

@@ -8,6 +8,7 @@ use super::cluster;
 use super::connection::REDIS_VERSION;
 use super::prelude::*;
 use crate::machine::KeyCounts;
+use crate::resp::server_state::drops::DropReason;
 use crate::status::NodeStatus;
 
 pub(super) static COMMANDS: &[Command] = &[Command {
@@ -113,6 +114,8 @@ fn clients_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
         "connected_clients": context.front.clients.len(),
         "maxclients": context.front.options.clients_max,
         "blocked_clients": 0,
+        "mem_clients_normal": context.front.memory.held_bytes(),
+        "maxmemory_clients": context.front.memory.bytes_max,
     }
 }
 
@@ -147,17 +150,21 @@ fn persistence_section(_: &Context<'_>, status: &NodeStatus) -> Fields {
 fn stats_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
     let stats = &context.front.stats;
     let calls = stats.commands.iter().map(|command| count(&command.calls));
-    fields! {
+    let drops = DropReason::ALL.map(|reason| (reason.field(), stats.drops.count(reason)));
+    let mut fields = fields! {
         "total_connections_received": count(&stats.connections),
         "total_commands_processed": calls.sum::<u64>(),
         "total_net_input_bytes": count(&stats.bytes_in),
         "total_net_output_bytes": count(&stats.bytes_out),
-        "rejected_connections": count(&stats.rejected_connections),
+        "rejected_connections": stats.drops.count(DropReason::Maxclients),
         "expired_keys": context.front.store.key_counts().expired,
         "evicted_keys": 0,
-        "evicted_clients": count(&stats.evicted_clients),
+        "evicted_clients": stats.drops.count(DropReason::Memory),
         "total_error_replies": stats.errors().values().sum::<u64>(),
-    }
+        "dropped_clients": drops.iter().map(|(_, count)| count).sum::<u64>(),
+    };
+    fields.extend(drops.map(|(name, count)| (name, count.to_string())));
+    fields
 }
 
 fn replication_section(_: &Context<'_>, status: &NodeStatus) -> Fields {

@@ -4,6 +4,7 @@ use oarlock_keyspace::Answer;
 use oarlock_keyspace::commands::CommandError;
 
 use crate::error::ExecuteError;
+use crate::resp::Store;
 use crate::resp::commands::transactions::SentTransaction;
 use crate::resp::pipeline::{SentPipeline, StoreRequest};
 use crate::resp::server_state;
@@ -37,11 +38,41 @@ impl TransactionCopy {
 }
 
 /// The reply to the commands of a request that has failed.
-pub(super) fn error_reply(error: &ExecuteError, takes_turn: bool) -> CommandError {
+pub(super) fn error_reply(
+    error: &ExecuteError,
+    takes_turn: bool,
+    store: &dyn Store,
+) -> CommandError {
     if takes_turn && *error == ExecuteError::Busy {
         let message = "this is a long script or command, and the store is busy with those of other \
                        clients; nothing was done. Send it again later";
         return CommandError::with_code("TRYAGAIN", message);
     }
-    server_state::error_reply(error)
+
+    match (error, unapplied_entries(error, store)) {
+        (ExecuteError::Busy, entries @ 1..) => {
+            let message = format!(
+                "the node is busy with earlier commands, such as long scripts (entries of its log \
+                 left to execute: {entries}); nothing was done. Send it again in a second"
+            );
+            CommandError::with_code("TRYAGAIN", message)
+        }
+        (ExecuteError::UnknownResult { .. }, entries @ 1..) => {
+            let message = format!(
+                "{error}. The node is busy with earlier commands (entries of its log left to \
+                 execute: {entries})"
+            );
+            CommandError::with_code("UNKNOWNRESULT", message)
+        }
+        _ => server_state::error_reply(error),
+    }
+}
+
+/// How many committed entries this node has not applied, if that can be the cause of `error`.
+fn unapplied_entries(error: &ExecuteError, store: &dyn Store) -> u64 {
+    if !matches!(error, ExecuteError::Busy | ExecuteError::UnknownResult { .. }) {
+        return 0;
+    }
+    let status = store.status();
+    status.commit_index.saturating_sub(status.last_applied)
 }

@@ -91,6 +91,30 @@ fn unauthenticated_clients_give_way_to_authenticated_ones() {
 }
 
 #[test]
+fn each_drop_is_counted_under_its_reason() {
+    let port = Port::open(RespOptions { clients_max: 3, ..RespOptions::default() }, None);
+    let mut clients = [(); 3].map(|()| port.connect());
+    for (id, client) in (1..).zip(&mut clients) {
+        exchange(client, "CLIENT ID\r\n", &format!(":{id}\r\n"));
+    }
+    let [mut garbled, killed, mut halved] = clients;
+    let mut surplus = port.connect();
+    exchange(&mut surplus, "PING\r\n", "-ERR max number of clients reached\r\n");
+
+    exchange(&mut garbled, "CLIENT KILL ID 2\r\n*x\r\n", ":1\r\n");
+    halved.write_all(b"*2\r\n$3\r\nGET\r\n$5\r\nke").unwrap();
+    halved.shutdown(Shutdown::Write).unwrap();
+    drop([garbled, killed, halved].map(read_all));
+
+    let mut reader = port.connect();
+    reader.write_all(b"INFO stats\r\nQUIT\r\n").unwrap();
+    let info = read_all(reader);
+    for count in ["_maxclients:1", "_killed:1", "_protocol:1", "_lost:1", ":4"] {
+        assert!(info.contains(&format!("dropped_clients{count}\r\n")), "{count}: {info}");
+    }
+}
+
+#[test]
 fn a_client_can_disconnect_another() {
     let port = Port::open(RespOptions::default(), None);
     let mut first = port.connect();

@@ -5,6 +5,7 @@ mod conversations;
 mod data;
 mod disconnects;
 mod handshakes;
+mod memory;
 mod pipelines;
 mod port;
 mod settings;

@@ -51,6 +51,21 @@ impl Port {
         }
     }
 
+    /// Waits until the field `name` of `INFO` meets `condition`.
+    pub(super) fn wait_for_info(&self, name: &str, condition: impl Fn(usize) -> bool) {
+        let mut client = self.redis("");
+        let started = Instant::now();
+        loop {
+            let info: redis::InfoDict =
+                redis::cmd("info").arg("clients").arg("stats").query(&mut client).unwrap();
+            let value = info.get(name).unwrap();
+            if condition(value) {
+                return;
+            }
+            assert!(started.elapsed() < Duration::from_secs(10), "{name} stays at {value}");
+        }
+    }
+
     /// A client of the crate `redis`. `parameters` is the query part of its URL.
     pub(super) fn redis(&self, parameters: &str) -> redis::Connection {
         let url = format!("redis://{}/{parameters}", self.listener.local_addr());

@@ -172,48 +172,6 @@ fn client_that_reads_nothing_is_disconnected_and_delays_no_other() {
 }
 
 #[test]
-fn client_with_the_most_memory_is_evicted_when_the_limit_is_exceeded() {
-    let options = RespOptions { clients_bytes_max: 32 << 20, threads: 1, ..RespOptions::default() };
-    let port = Port::open(options, None);
-    let len = crate::VALUE_BYTES_MAX;
-    let value = "x".repeat(len);
-    let mut quick = port.connect();
-    exchange(
-        &mut quick,
-        &format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${len}\r\n{value}\r\n"),
-        "+OK\r\n",
-    );
-
-    // One client will read no replies, one leaves a value unfinished, and one leaves a transaction
-    // without EXEC.
-    let mut takes_nothing = port.connect();
-    let mut half = port.connect();
-    let mut queued = port.connect();
-    half.write_all(format!("*3\r\n$3\r\nSET\r\n$1\r\nh\r\n${len}\r\n{}", &value[1..]).as_bytes())
-        .unwrap();
-    let queue = format!("MULTI\r\n*3\r\n$3\r\nSET\r\n$1\r\nq\r\n${len}\r\n{value}\r\n");
-    exchange(&mut queued, &queue, "+OK\r\n+QUEUED\r\n");
-
-    let evicted = |client: &mut TcpStream| {
-        client.write_all(b"INFO stats\r\n").unwrap();
-        let mut buffer = [0; 1024];
-        let len = client.read(&mut buffer).unwrap();
-        String::from_utf8_lossy(&buffer[..len]).contains("evicted_clients:1\r\n")
-    };
-    assert!(!evicted(&mut quick), "the last two clients are within the limit");
-
-    takes_nothing.write_all("GET k\r\n".repeat(11).as_bytes()).unwrap();
-    let deadline = Instant::now() + Duration::from_secs(10);
-    while !evicted(&mut quick) {
-        assert!(Instant::now() < deadline, "no client is disconnected");
-    }
-
-    assert!(takes_nothing.read_to_end(&mut Vec::new()).unwrap_or(0) < 11 * len);
-    exchange(&mut half, "x\r\n", "+OK\r\n");
-    exchange(&mut queued, "EXEC\r\n", "*1\r\n+OK\r\n");
-}
-
-#[test]
 fn client_with_replies_turned_off_still_yields_to_others() {
     const COMMANDS: usize = 300;
     let port = Port::with_one_event_loop();

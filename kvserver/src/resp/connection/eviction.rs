@@ -1,0 +1,132 @@
+//! The end of a connection whose client held the most when the clients' memory was used up.
+//!
+//! A client that loses its connection sends its whole pipeline again, and so has commands executed
+//! twice. So an evicted client keeps its connection until each of its commands has a reply. The node
+//! reads on, but only counts the commands, and answers each with an error. The errors are made as
+//! the client reads them, and take no memory until then.
+//!
+//! The connection is closed afterwards, because the client's next commands could depend on a
+//! `SELECT` or a `MULTI` that was refused.
+
+use std::time::{Duration, Instant};
+
+use crate::resp::parse::Parser;
+use crate::resp::pipeline::Unanswered;
+
+/// The reply to a command that was not executed. Clients do not retry after this code.
+const REFUSED: &[u8] = b"-OOM not executed: this connection held the most when the node's memory \
+    for clients ran out; reconnect, and send less before reading the replies\r\n";
+
+/// The reply in place of one that was dropped.
+const DROPPED: &[u8] = b"-UNKNOWNRESULT the command may have taken effect, but its reply was \
+    dropped when the node's memory for clients ran out; reconnect, and ask for less at a time\r\n";
+
+/// This many errors are written at a time.
+const ERRORS_PER_WRITE: usize = 16;
+
+/// The connection is closed once the client has all replies, and has been silent for this long.
+const SILENCE_MAX: Duration = Duration::from_millis(250);
+
+/// A client that reads each error and sends its next command is disconnected after this long.
+const ANSWERING_MAX: Duration = Duration::from_secs(1);
+
+/// A client that sends this many bytes at once may be in the middle of a pipeline. It gets more
+/// time, up to [`PIPELINE_MAX`] from its first error.
+const PIPELINE_BYTES_MIN: usize = 16 << 10;
+const PIPELINE_MAX: Duration = Duration::from_secs(30);
+
+/// The replies that an evicted client is still owed.
+pub(super) struct Eviction {
+    /// Finds the ends of the commands, and keeps none of their arguments.
+    parser: Parser,
+    has_protocol_error: bool,
+    /// The number of replies that were dropped. Their errors come first.
+    dropped: usize,
+    /// The number of commands that were not executed.
+    refused: usize,
+    /// Whether the connection's buffer holds none of the client's own replies that can be dropped.
+    pub(super) are_replies_dropped: bool,
+    first_error_at: Option<Instant>,
+    /// When the client last sent much at once, or had many errors to read.
+    busy_at: Instant,
+}
+
+impl Eviction {
+    /// Begins with the `parser` of the conversation, which had parsed `refused` commands that it
+    /// had not executed.
+    pub(super) fn new(mut parser: Parser, refused: usize, now: Instant) -> Self {
+        let refused = refused + usize::from(parser.skip_all());
+        let mut eviction = Self {
+            parser,
+            has_protocol_error: false,
+            dropped: 0,
+            refused,
+            are_replies_dropped: false,
+            first_error_at: None,
+            busy_at: now,
+        };
+        eviction.feed(&[], now);
+        eviction
+    }
+
+    /// Counts the commands that begin in `bytes`.
+    pub(super) fn feed(&mut self, bytes: &[u8], now: Instant) {
+        if bytes.len() >= PIPELINE_BYTES_MIN {
+            self.busy_at = now;
+        }
+        if self.has_protocol_error {
+            return;
+        }
+        self.parser.feed(bytes);
+        while !self.has_protocol_error
+            && let Some(parsed) = self.parser.next().transpose()
+        {
+            self.refused += 1;
+            self.has_protocol_error = parsed.is_err();
+        }
+    }
+
+    /// Records that `count` more replies were dropped.
+    pub(super) fn add_dropped(&mut self, count: usize) {
+        self.dropped += count;
+    }
+
+    /// Records the commands of a request that is not sent again.
+    pub(super) fn add_unanswered(&mut self, Unanswered { commands, is_any_executed }: Unanswered) {
+        *(if is_any_executed { &mut self.dropped } else { &mut self.refused }) += commands;
+    }
+
+    /// Appends the next errors to `out`. Returns false if none is owed.
+    pub(super) fn write_errors(&mut self, out: &mut Vec<u8>, now: Instant) -> bool {
+        let (owed, error) = match self.dropped {
+            0 => (&mut self.refused, REFUSED),
+            _ => (&mut self.dropped, DROPPED),
+        };
+        let count = ERRORS_PER_WRITE.min(*owed);
+        *owed -= count;
+        if count == 0 {
+            return false;
+        }
+
+        out.reserve_exact(count * error.len());
+        (0..count).for_each(|_| out.extend_from_slice(error));
+        self.are_replies_dropped = true;
+        if self.first_error_at.is_none() || *owed > 0 {
+            self.busy_at = now;
+        }
+        self.first_error_at.get_or_insert(now);
+        true
+    }
+
+    /// When to close the connection, given that no error is owed. A client that has got no error
+    /// yet keeps its connection until its next command.
+    pub(super) fn closes_at(&self, last_input: Instant) -> Option<Instant> {
+        let latest = (self.first_error_at? + PIPELINE_MAX).min(self.busy_at + ANSWERING_MAX);
+        Some(latest.min(last_input + SILENCE_MAX))
+    }
+
+    /// The memory that is held, in bytes.
+    pub(super) fn kept_bytes(&self) -> usize {
+        self.parser.kept_bytes()
+    }
+}

@@ -1,0 +1,22 @@
+//! The permit by which a connection may take much of the clients' memory.
+
+/// Whether a connection may take much memory, and for what.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::resp) enum Permit {
+    None,
+    Awaited(Purpose),
+    Granted(Purpose),
+}
+
+/// What a [`Permit`] is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::resp) enum Purpose {
+    /// To read the next part of a long pipeline.
+    Pipeline,
+    /// To receive the large argument that begins at this offset in the input.
+    Argument(u64),
+    /// To repeat reads whose answers were large.
+    Answers,
+    /// To keep large replies until they are sent.
+    Replies,
+}

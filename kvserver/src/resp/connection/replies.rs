@@ -1,0 +1,163 @@
+//! The encoded replies that a client has not taken yet.
+//!
+//! They are kept in pieces, each of which begins with a reply. So memory is freed as the client
+//! reads, and whole replies can be taken back.
+
+use std::collections::VecDeque;
+use std::mem;
+
+use oarlock_keyspace::parse_integer;
+
+/// Once all replies are sent, the buffer shrinks to this capacity.
+const BYTES_KEPT: usize = 1 << 10;
+
+/// If a piece of this size cannot be sent, further replies go into a new piece.
+const PIECE_BYTES_MIN: usize = 64 << 10;
+
+const CRLF_BYTES: usize = 2;
+
+/// The replies of one connection, in order.
+#[derive(Default)]
+pub(super) struct Replies {
+    /// The earlier pieces. None is empty, and none has spare capacity.
+    sealed: VecDeque<Vec<u8>>,
+    sealed_bytes: usize,
+    /// The last piece, to which new replies are appended.
+    pub(super) open: Vec<u8>,
+    /// How many bytes of the first piece have been sent.
+    sent: usize,
+    /// How many bytes have been sent since the buffer was last empty.
+    sent_since_empty: usize,
+}
+
+impl Replies {
+    pub(super) fn is_empty(&self) -> bool {
+        self.unsent().is_empty()
+    }
+
+    /// The next bytes to send.
+    pub(super) fn unsent(&self) -> &[u8] {
+        &self.sealed.front().unwrap_or(&self.open)[self.sent..]
+    }
+
+    /// Records that the first `len` bytes of [`unsent`](Self::unsent) have been sent.
+    pub(super) fn consume(&mut self, len: usize) {
+        self.sent += len;
+        self.sent_since_empty += len;
+        if !self.unsent().is_empty() {
+            return;
+        }
+
+        self.sent = 0;
+        if let Some(piece) = self.sealed.pop_front() {
+            self.sealed_bytes -= piece.len();
+        } else {
+            self.open.clear();
+            self.open.shrink_to(BYTES_KEPT);
+        }
+        if self.is_empty() {
+            self.sent_since_empty = 0;
+        }
+    }
+
+    /// Ends the last piece if it is large, and frees its spare capacity.
+    pub(super) fn seal(&mut self) {
+        if self.open.len() >= PIECE_BYTES_MIN {
+            let mut piece = mem::take(&mut self.open);
+            piece.shrink_to_fit();
+            self.sealed_bytes += piece.len();
+            self.sealed.push_back(piece);
+        }
+    }
+
+    /// How many bytes have been appended since the buffer was last empty.
+    pub(super) fn appended_bytes(&self) -> usize {
+        self.sent_since_empty + self.sealed_bytes + self.open.len() - self.sent
+    }
+
+    /// The memory that the pieces take, in bytes.
+    pub(super) fn kept_bytes(&self) -> usize {
+        self.sealed_bytes + self.open.capacity()
+    }
+
+    /// Drops the replies of which no byte has been sent, and returns their number. What remains is
+    /// the rest of one reply at most, so this may be called only once.
+    pub(super) fn drop_unsent(&mut self) -> usize {
+        let Self { sealed, open, sent, .. } = mem::take(self);
+        let mut dropped = 0;
+        for (position, piece) in sealed.into_iter().chain([open]).enumerate() {
+            let mut at = 0;
+            if position == 0 {
+                while at < sent {
+                    at += reply_len(&piece[at..]);
+                }
+                self.open = piece[sent..at].to_vec();
+            }
+            dropped += count_replies(&piece[at..]);
+        }
+        dropped
+    }
+}
+
+/// The number of replies in `encoded`.
+pub(super) fn count_replies(mut encoded: &[u8]) -> usize {
+    let mut count = 0;
+    while !encoded.is_empty() {
+        encoded = &encoded[reply_len(encoded)..];
+        count += 1;
+    }
+    count
+}
+
+/// The length of the RESP2 or RESP3 reply with which `encoded` begins.
+fn reply_len(encoded: &[u8]) -> usize {
+    let mut len = 0;
+    let mut missing_items = 1_usize;
+    while missing_items > 0
+        && let Some(rest) = encoded.get(len..)
+        && let Some(line_len) = rest.iter().position(|byte| *byte == b'\r')
+    {
+        // A null has the length -1.
+        let number = || usize::try_from(parse_integer(&rest[1..line_len])?).ok();
+        missing_items -= 1;
+        len += line_len + CRLF_BYTES;
+        match rest[0] {
+            b'$' | b'=' => len += number().map_or(0, |bytes| bytes + CRLF_BYTES),
+            b'*' | b'~' | b'>' => missing_items += number().unwrap_or(0),
+            b'%' => missing_items += 2 * number().unwrap_or(0),
+            _ => {}
+        }
+    }
+    // Only a store that encodes a reply wrongly leaves items missing.
+    if missing_items > 0 { encoded.len() } else { len.min(encoded.len()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_reply_that_has_begun_is_kept_wherever_the_sending_stopped() {
+        let large = format!("${PIECE_BYTES_MIN}\r\n{}\r\n", "\r".repeat(PIECE_BYTES_MIN));
+        let small = [
+            "+OK\r\n",
+            "$4\r\n*2\r\n\r\n",
+            "*3\r\n$-1\r\n*-1\r\n*1\r\n:5\r\n",
+            "%1\r\n=5\r\ntxt:a\r\n~2\r\n_\r\n#t\r\n",
+            "*0\r\n",
+        ];
+
+        for (position, reply) in small.iter().enumerate() {
+            for sent in 1..=reply.len() {
+                let mut replies = Replies::default();
+                replies.open.extend((small.concat() + &large).bytes());
+                replies.seal();
+                replies.open.extend(b"-ERR last\r\n");
+                replies.consume(small[..position].concat().len() + sent);
+
+                assert_eq!(replies.drop_unsent(), small.len() - position + 1);
+                assert_eq!(replies.unsent(), &reply.as_bytes()[sent..]);
+            }
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! The account of the memory that all clients of a front end make the node hold.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// Memory is counted in units of this size, so that small commands do not touch the shared
+/// counters. Every connection costs one unit: its state, its names and its smallest buffers.
+pub(in crate::resp) const UNIT_BYTES: usize = 4 << 10;
+
+/// A number of bytes that several event loops change.
+#[derive(Debug, Default)]
+pub(in crate::resp) struct SharedBytes(AtomicUsize);
+
+impl SharedBytes {
+    pub(in crate::resp) fn get(&self) -> usize {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    /// Replaces a part of the sum, which was `old` bytes, by `new` bytes.
+    pub(in crate::resp) fn replace(&self, old: usize, new: usize) {
+        self.0.fetch_add(new.wrapping_sub(old), Ordering::Relaxed);
+    }
+}
+
+/// The clients' share of the node's memory, and what is in use of it.
+#[derive(Debug, Default)]
+pub(in crate::resp) struct MemoryAccount {
+    pub(in crate::resp) bytes_max: usize,
+    /// The connections with their input, commands, transactions, watched keys and replies.
+    pub(in crate::resp) connections: SharedBytes,
+    /// The commands that wait for a request to the store, or are in one.
+    pub(in crate::resp) requests: SharedBytes,
+    /// The room that is set aside for connections that have a permit.
+    pub(in crate::resp) reserved: SharedBytes,
+}
+
+impl MemoryAccount {
+    pub(in crate::resp) fn new(bytes_max: usize) -> Self {
+        Self { bytes_max, ..Self::default() }
+    }
+
+    /// The bytes that are in use.
+    pub(in crate::resp) fn held_bytes(&self) -> usize {
+        self.connections.get() + self.requests.get()
+    }
+
+    /// The bytes that are not in use. The answers to requests in flight may take them.
+    pub(in crate::resp) fn free_bytes(&self) -> usize {
+        self.bytes_max.saturating_sub(self.held_bytes())
+    }
+
+    /// Whether so much is in use that long pipelines must take turns.
+    pub(in crate::resp) fn is_scarce(&self) -> bool {
+        self.held_bytes() + self.reserved.get() > self.bytes_max / 4
+    }
+
+    /// Whether `bytes` more may be reserved.
+    pub(in crate::resp) fn has_room_for(&self, bytes: usize) -> bool {
+        self.held_bytes() + self.reserved.get() + bytes <= self.bytes_max
+    }
+
+    /// Whether a request of `bytes` may be queued for the store. No eviction frees a request, so
+    /// requests get at most three quarters of the share, unless one alone is larger.
+    pub(in crate::resp) fn has_room_for_request(&self, bytes: usize) -> bool {
+        let requests = self.requests.get();
+        requests == 0 || requests + bytes <= self.bytes_max / 4 * 3
+    }
+}

@@ -1,0 +1,166 @@
+//! One event loop's part of the clients' memory, and the choice of the client to evict.
+//!
+//! When the clients' share is used up, the client that holds the most goes first, whichever event
+//! loop serves it. So each loop publishes the size of its largest client, and a loop that finds the
+//! share exceeded wakes the loop with the largest.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use crate::resp::event_queue::EventQueue;
+use crate::resp::server_state::account::{MemoryAccount, UNIT_BYTES};
+
+/// Once the share is exceeded by a quarter, a loop no longer waits for another loop to evict. It
+/// evicts its own clients that hold at least this much.
+const URGENT_BYTES_MIN: usize = 1 << 20;
+
+/// What the other threads of a port know of one event loop.
+pub(in crate::resp) struct LoopHandle {
+    pub(in crate::resp) events: Arc<EventQueue>,
+    /// The bytes that the loop's largest client holds.
+    largest_bytes: AtomicUsize,
+}
+
+impl LoopHandle {
+    pub(in crate::resp) fn new(events: EventQueue) -> Self {
+        Self { events: Arc::new(events), largest_bytes: AtomicUsize::new(0) }
+    }
+
+    fn largest_bytes(&self) -> usize {
+        self.largest_bytes.load(Ordering::Relaxed)
+    }
+}
+
+/// The entries of one event loop in the [`MemoryAccount`].
+pub(in crate::resp) struct ClientMemory {
+    account: Arc<MemoryAccount>,
+    loops: Arc<[LoopHandle]>,
+    /// The position of this event loop in `loops`.
+    number: usize,
+    /// The bytes for which this loop's connections are in the account.
+    connection_bytes: usize,
+    /// The bytes and the token of each connection that holds more than every connection does.
+    by_size: BTreeSet<(usize, u64)>,
+    /// The size of each large request by its connection's token. A request may outlive its
+    /// connection.
+    requests: HashMap<u64, usize>,
+}
+
+impl ClientMemory {
+    pub(super) fn new(
+        account: Arc<MemoryAccount>,
+        loops: Arc<[LoopHandle]>,
+        number: usize,
+    ) -> Self {
+        let (by_size, requests) = Default::default();
+        Self { account, loops, number, connection_bytes: 0, by_size, requests }
+    }
+
+    /// Records that a connection keeps `kept_bytes`, or with `None` that it has ended. `counted` is
+    /// the amount for which the connection is in the account, and is updated too.
+    pub(in crate::resp) fn update(
+        &mut self,
+        token: u64,
+        kept_bytes: Option<usize>,
+        counted: &mut usize,
+    ) {
+        let bytes = kept_bytes.map_or(0, |kept| (1 + kept / UNIT_BYTES) * UNIT_BYTES);
+        if bytes == *counted {
+            return;
+        }
+
+        self.by_size.remove(&(*counted, token));
+        if bytes > UNIT_BYTES {
+            self.by_size.insert((bytes, token));
+        }
+        let largest = self.by_size.last().map_or(0, |(bytes, _)| *bytes);
+        self.loops[self.number].largest_bytes.store(largest, Ordering::Relaxed);
+
+        self.account.connections.replace(*counted, bytes);
+        self.connection_bytes = self.connection_bytes + bytes - *counted;
+        *counted = bytes;
+    }
+
+    /// Counts a connection's request until [`end_request`](Self::end_request). Returns false if
+    /// there is no room for it. A small request always has room, in its connection's unit.
+    pub(super) fn begin_request(&mut self, token: u64, bytes: usize) -> bool {
+        if bytes < UNIT_BYTES {
+            return true;
+        }
+        if !self.account.has_room_for_request(bytes) {
+            return false;
+        }
+        let earlier = self.requests.insert(token, bytes);
+        self.account.requests.replace(earlier.unwrap_or(0), bytes);
+        true
+    }
+
+    /// Records that a connection's request has been answered.
+    pub(in crate::resp) fn end_request(&mut self, token: u64) {
+        if !self.requests.is_empty()
+            && let Some(bytes) = self.requests.remove(&token)
+        {
+            self.account.requests.replace(bytes, 0);
+        }
+    }
+
+    /// The connection that this loop must evict now, if any. If another loop must evict one, that
+    /// loop is woken.
+    pub(in crate::resp) fn next_to_evict(&self) -> Option<u64> {
+        let bytes_max = self.account.bytes_max;
+        let excess = self.account.held_bytes().checked_sub(bytes_max).filter(|bytes| *bytes > 0)?;
+        let own = self.by_size.last().copied();
+        let own_bytes = own.map_or(0, |(bytes, _)| bytes);
+
+        let other = self.loops.iter().max_by_key(|handle| handle.largest_bytes());
+        if let Some(other) = other.filter(|other| other.largest_bytes() > own_bytes) {
+            // A loop that has ended holds nothing any more.
+            let _ = other.events.push(|_| {});
+            let is_urgent = excess > bytes_max / 4 && own_bytes >= URGENT_BYTES_MIN;
+            if !is_urgent {
+                return None;
+            }
+        }
+        own.map(|(_, token)| token)
+    }
+}
+
+impl Drop for ClientMemory {
+    fn drop(&mut self) {
+        self.loops[self.number].largest_bytes.store(0, Ordering::Relaxed);
+        self.account.connections.replace(self.connection_bytes, 0);
+        self.account.requests.replace(self.requests.values().sum(), 0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::resp::event_queue::poller::Poller;
+
+    #[test]
+    fn largest_client_of_all_event_loops_is_evicted_first() {
+        let account = Arc::new(MemoryAccount::new(20 * UNIT_BYTES));
+        let handle = |_| LoopHandle::new(EventQueue::new(Poller::new().unwrap()));
+        let loops: Arc<[LoopHandle]> = (0..2).map(handle).collect();
+        let [mut many, mut one] = [0, 1]
+            .map(|number| ClientMemory::new(Arc::clone(&account), Arc::clone(&loops), number));
+        let mut counted = [0; 5];
+
+        one.update(9, Some(6 * UNIT_BYTES), &mut counted[4]);
+        for token in 0..3 {
+            many.update(token, Some(3 * UNIT_BYTES), &mut counted[token as usize]);
+        }
+        many.update(3, Some(0), &mut counted[3]);
+        assert_eq!((many.next_to_evict(), one.next_to_evict()), (None, None));
+        assert!(loops[1].events.take().is_none());
+
+        assert!(many.begin_request(3, UNIT_BYTES));
+        assert_eq!((many.next_to_evict(), one.next_to_evict()), (None, Some(9)));
+        assert!(loops[1].events.take().is_some(), "the other loop is woken");
+
+        drop((many, one));
+        assert_eq!(account.held_bytes(), 0);
+    }
+}

@@ -1,0 +1,180 @@
+//! How a connection is served when the clients' memory is scarce: it waits for permits, and it is
+//! evicted if that is not enough.
+
+use std::io;
+use std::time::Duration;
+
+use super::permits::LARGE_BYTES_MIN;
+use super::{Disposition, Driver, LINGER_MAX, READ_BYTES};
+use crate::resp::connection::evicted::EvictionStep;
+use crate::resp::connection::permit::{Permit, Purpose};
+use crate::resp::connection::{ClientSocket, unread_bytes};
+use crate::resp::conversation::Conversation;
+use crate::resp::server_state::FrontEnd;
+use crate::resp::server_state::drops::DropReason;
+
+/// How often in a row errors are written to an evicted client, before it yields to others.
+const ERROR_WRITES_MAX: usize = 256;
+
+/// A deadline this far ahead is due in the event loop's next round.
+const NEXT_ROUND: Duration = Duration::from_nanos(1);
+
+/// While memory is scarce, input of at least this size needs a permit.
+const LONG_INPUT_BYTES_MIN: usize = 16 << 10;
+
+/// A permit reserves this many times the size of a large argument, or of the input of a pipeline.
+/// Both are copied, and short commands grow when they are parsed.
+const ARGUMENT_GROWTH: usize = 4;
+const PIPELINE_GROWTH: usize = 8;
+
+impl Driver {
+    /// Whether the connection may read now. Otherwise it waits for a permit.
+    pub(super) fn may_read(&mut self, token: u64, socket: &mut ClientSocket) -> bool {
+        let is_exempt =
+            socket.permit != Permit::None || socket.has_replies() || socket.is_evicted();
+        if is_exempt || !self.port.front.memory.is_scarce() {
+            return true;
+        }
+        let Ok(len @ LONG_INPUT_BYTES_MIN..) = usize::try_from(unread_bytes(&socket.stream)) else {
+            return true;
+        };
+
+        let bytes = PIPELINE_GROWTH * len.min(READ_BYTES);
+        let is_granted = self.try_permit(token, socket, Purpose::Pipeline, bytes);
+        if !is_granted {
+            self.await_permit(token, socket, Purpose::Pipeline, bytes);
+        }
+        is_granted
+    }
+
+    /// Whether the connection may keep answers of `bytes`. Otherwise it waits for a permit, and then
+    /// repeats its request. That is possible only for reads.
+    pub(super) fn may_keep_answers(
+        &mut self,
+        token: u64,
+        socket: &mut ClientSocket,
+        bytes: usize,
+    ) -> bool {
+        if bytes < LARGE_BYTES_MIN || socket.is_evicted() {
+            self.end_permit(token, socket);
+        } else if socket.permit == Permit::Granted(Purpose::Answers) {
+            socket.permit = Permit::Granted(Purpose::Replies);
+        } else if !self.try_permit(token, socket, Purpose::Replies, bytes)
+            && socket.request.only_reads
+        {
+            self.await_permit(token, socket, Purpose::Answers, bytes);
+            return false;
+        }
+        true
+    }
+
+    /// Lets a connection go on that has waited for a permit.
+    pub(in crate::resp) fn on_permit(
+        &mut self,
+        token: u64,
+        socket: &mut ClientSocket,
+    ) -> io::Result<Disposition> {
+        let Permit::Awaited(purpose) = socket.permit else { return Ok(Disposition::Keep) };
+        socket.permit = Permit::Granted(purpose);
+        if purpose == Purpose::Pipeline && !socket.input.has_ended {
+            self.read(token, socket)?;
+        }
+        self.make_progress(token, socket)
+    }
+
+    /// Frees memory of the client that holds the most.
+    pub(in crate::resp) fn on_eviction(
+        &mut self,
+        token: u64,
+        socket: &mut ClientSocket,
+    ) -> Disposition {
+        self.end_permit(token, socket);
+        let FrontEnd { stats, memory, .. } = &*self.port.front;
+        if !socket.is_evicted() {
+            let why = format_args!(
+                "the clients' {} bytes of memory are used up, and it holds the most, {} bytes; \
+                 its further commands get errors",
+                memory.bytes_max, socket.registered.bytes,
+            );
+            stats.drops.record(DropReason::Memory, &socket.addr, why);
+        }
+
+        let step = socket.evict(self.now);
+        log::debug!(target: "CLNT", "evicting the client {}: {step:?}", socket.addr);
+        // Nothing is written before the next round, so that the next step finds whole replies.
+        socket.deadline = Some(self.now + NEXT_ROUND);
+        if step == EvictionStep::MustClose { Disposition::Close } else { Disposition::Keep }
+    }
+
+    /// Sends an evicted client the errors that it is owed, and then closes its connection.
+    pub(super) fn serve_evicted(&self, socket: &mut ClientSocket) -> io::Result<Disposition> {
+        let has_backlog = socket.count_backlog(self.now);
+        for _ in 0..ERROR_WRITES_MAX {
+            socket.write(&self.port.front, self.now)?;
+            if !socket.push_errors(self.now) {
+                break;
+            }
+        }
+
+        socket.deadline = has_backlog.then(|| self.now + NEXT_ROUND);
+        if !has_backlog && !socket.has_replies() && !socket.is_waiting_for_store() {
+            socket.deadline = socket.eviction_ends_at(self.now);
+            if socket.deadline.is_some_and(|at| at <= self.now) {
+                socket.linger(self.now, LINGER_MAX)?;
+            }
+        }
+        Ok(Disposition::Keep)
+    }
+
+    /// Leaves a connection that needs input with a permit if a large argument is arriving, and
+    /// otherwise without one.
+    pub(super) fn await_input(&mut self, token: u64, socket: &mut ClientSocket) {
+        let argument = socket.conversation().and_then(Conversation::awaited_argument);
+        match (socket.permit, argument) {
+            (Permit::Awaited(_), _) => {}
+            (permit, Some((at, len @ LARGE_BYTES_MIN..))) => {
+                let (purpose, bytes) = (Purpose::Argument(at), ARGUMENT_GROWTH * len);
+                if permit != Permit::Granted(purpose)
+                    && !self.try_permit(token, socket, purpose, bytes)
+                {
+                    self.await_permit(token, socket, purpose, bytes);
+                }
+            }
+            _ => self.end_permit(token, socket),
+        }
+    }
+
+    /// Replaces the connection's permit. Returns false if it would have to wait for the new one.
+    fn try_permit(
+        &mut self,
+        token: u64,
+        socket: &mut ClientSocket,
+        purpose: Purpose,
+        bytes: usize,
+    ) -> bool {
+        self.end_permit(token, socket);
+        let is_granted = self.permits.try_grant(token, bytes, self.now);
+        if is_granted {
+            socket.permit = Permit::Granted(purpose);
+        }
+        is_granted
+    }
+
+    fn await_permit(
+        &mut self,
+        token: u64,
+        socket: &mut ClientSocket,
+        purpose: Purpose,
+        bytes: usize,
+    ) {
+        socket.permit = Permit::Awaited(purpose);
+        self.permits.wait(token, bytes);
+    }
+
+    /// Ends the connection's permit, or its wait for one.
+    pub(in crate::resp) fn end_permit(&mut self, token: u64, socket: &mut ClientSocket) {
+        if std::mem::replace(&mut socket.permit, Permit::None) != Permit::None {
+            self.permits.end(token, self.now);
+        }
+    }
+}
