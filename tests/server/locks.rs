@@ -26,7 +26,10 @@ struct Holder(Child);
 
 impl Holder {
     fn start(nodes: &Nodes, ttl: &str, script: &str) -> Self {
-        let mut command = lock(nodes, &["--ttl", ttl]);
+        Self::spawn(lock(nodes, &["--ttl", ttl]), script)
+    }
+
+    fn spawn(mut command: Command, script: &str) -> Self {
         command.args(["sh", "-c", script]).stdin(Stdio::piped()).stdout(Stdio::piped());
         Self(command.stderr(Stdio::piped()).spawn().unwrap())
     }
@@ -74,12 +77,14 @@ fn cluster() -> Nodes {
 #[test]
 fn the_second_holder_waits_through_renewals_and_a_fail_over() {
     let mut nodes = cluster();
-    let mut first = Holder::start(&nodes, "10s", JOB);
+    // The first holder is given only the node that will be killed.
+    let leader = nodes.leader();
+    let mut first =
+        Holder::spawn(oarlock(["lock", "job", "--addr", &nodes.client_addr(leader), "--"]), JOB);
     let [first_number] = first.numbers();
     let mut second = Holder::start(&nodes, "10s", JOB);
     assert_eq!(second.remark(), "oarlock: waiting for the lock \"job\"");
 
-    let leader = nodes.leader();
     nodes.kill(leader);
     let mut redis = nodes.redis(leader % 3 + 1);
     let holder: String = wait_for("an answer", || redis.get("lock:job").ok());
@@ -145,6 +150,32 @@ fn a_lock_that_is_deleted_or_cannot_be_renewed_ends_its_command() {
     (1..=2).for_each(|id| nodes.kill(id));
     assert_eq!((holder.code(), lives(sleeper)), (Some(6), false));
     assert!(holder.remark().contains("did not renew it in time"));
+}
+
+#[test]
+#[ignore = "needs strace"]
+fn a_command_that_may_not_be_signalled_is_named_and_waited_for() {
+    let nodes = cluster();
+    let mut command = Command::new("strace");
+    command.args([
+        "-f",
+        "-qq",
+        "-o",
+        "/dev/null",
+        "-e",
+        "trace=kill",
+        "-e",
+        "inject=kill:error=EPERM",
+    ]);
+    let locking = lock(&nodes, &[]);
+    command.arg(locking.get_program()).args(locking.get_args());
+    let mut holder = Holder::spawn(command, "echo $PPID $$; read line; exit 42");
+    let [watchdog, job] = holder.numbers();
+
+    kill_process(Pid::from_raw(watchdog).unwrap(), Signal::TERM).unwrap();
+    let remark = holder.remark();
+    assert!(remark.starts_with(&format!("oarlock: may not signal process {job} (sh)")), "{remark}");
+    assert!(lives(job));
 }
 
 #[test]

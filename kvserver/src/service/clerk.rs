@@ -55,6 +55,15 @@ impl Clerk {
         self
     }
 
+    /// Replaces the servers, as after a change of members. The clerk keeps its session, and stays
+    /// with the server that answered last if that is among `ends`.
+    pub fn set_servers(&mut self, ends: Vec<Arc<dyn End>>) {
+        assert!(!ends.is_empty(), "a clerk needs a server");
+        let last = &self.ends[self.leader];
+        self.leader = ends.iter().position(|end| Arc::ptr_eq(end, last)).unwrap_or(0);
+        self.ends = ends;
+    }
+
     /// The value of `key`, or the empty string if the key does not exist. Retries forever.
     pub fn get(&mut self, key: &str) -> String {
         match self.execute_forever(Op::Get { key: key.into() }) {

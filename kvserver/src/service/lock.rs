@@ -63,6 +63,9 @@ impl Lock {
 
     /// Until this time no other clerk gets the lock, unless a client deletes its key. After a slow
     /// request this time may already have passed.
+    ///
+    /// On Linux an [`Instant`] stands still while the machine is suspended. After a suspend, renew
+    /// the lock before relying on it.
     pub fn valid_until(&self) -> Instant {
         self.valid_until
     }

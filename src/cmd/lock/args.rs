@@ -15,6 +15,7 @@ use crate::cmd::shared::servers::Servers;
 #[command(after_help = "\
 The command gets a fencing number in OARLOCK_FENCING_NUMBER, greater than that of every earlier holder.
 If the lock cannot be renewed, the command and its children get SIGTERM, and SIGKILL before the lock expires.
+If this process and its watchdog are both killed, the command is killed too, but its children live on.
 The exit code is that of the command; 4 if no node answers, 6 if the lock was lost, 7 if --wait has passed.")]
 pub(crate) struct Args {
     /// The lock is the key "lock:NAME".

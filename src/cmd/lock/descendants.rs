@@ -1,9 +1,15 @@
 //! The processes that descend from this one, whatever their process group or session.
 
-use std::{fs, io};
+use std::{fs, io, thread};
 
+use parking_lot::Mutex;
 use rustix::io::Errno;
 use rustix::process::{self, Pid, Signal, WaitOptions};
+
+use crate::cmd::shared::process::output;
+
+/// The processes that the user has been told of, because they may not be signalled.
+static REPORTED: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
 
 /// Makes this process a subreaper: orphaned descendants become its children, so none can escape.
 pub(super) fn adopt_orphans() -> io::Result<()> {
@@ -18,11 +24,34 @@ pub(super) fn signal_all(signal: Signal) {
     let mut parents = vec![process::getpid()];
     while let Some(parent) = parents.pop() {
         for (child, _) in others.extract_if(.., |(_, its_parent)| *its_parent == parent) {
-            // The child may have ended meanwhile.
-            let _ = process::kill_process(child, signal);
+            signal_one(child, signal);
             parents.push(child);
         }
     }
+}
+
+/// Signals a process, unless it has ended. If that is not permitted, as for a command that `sudo`
+/// runs, tells the user once. Never waits.
+pub(super) fn signal_one(pid: Pid, signal: Signal) {
+    if process::kill_process(pid, signal) != Err(Errno::PERM) {
+        return;
+    }
+    let mut reported = REPORTED.lock();
+    if reported.contains(&pid) {
+        return;
+    }
+    reported.push(pid);
+
+    let pid = pid.as_raw_pid();
+    let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
+    let text = format!(
+        "oarlock: may not signal process {pid} ({}), which runs as another user and can outlive \
+         the lock; waiting for it. End it with `sudo kill {pid}`, and next time run `oarlock lock` \
+         as that user",
+        name.trim_end()
+    );
+    // Standard error may block. Without a thread, the message is lost.
+    let _ = thread::Builder::new().spawn(move || output::remark(text));
 }
 
 /// Kills all descendants, and returns when none is left.

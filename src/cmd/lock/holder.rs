@@ -3,9 +3,11 @@
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
-use oarlock_kvserver::{Clerk, Lock};
+use oarlock_kvserver::{ClerkError, Lock};
 
 use super::args::Args;
+use super::clock::{Alarm, BootTime, Moment};
+use super::nodes::{ASK_INTERVAL, Nodes};
 use crate::cmd::shared::process::exit::{self, Failure};
 use crate::cmd::shared::process::logging;
 use crate::cmd::shared::servers::PATIENCE;
@@ -16,15 +18,35 @@ const RENEWALS: u32 = 5;
 /// The time-out of a renewal and of the release. The program cannot end during such a call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A wait for the lock needs a deadline, so an unlimited wait is a series of waits of this length.
-const ONE_WAIT_MAX: Duration = Duration::from_secs(3600);
-
 /// An event for the watchdog's main thread.
 pub(super) enum Event {
     Signal(i32),
-    Taken { fencing_number: u64, valid_until: Instant },
-    Renewed { valid_until: Instant },
+    Taken { fencing_number: u64, valid_until: BootTime },
+    Renewed { valid_until: BootTime },
     Failed(anyhow::Error),
+}
+
+/// A lock, and its end by the clock that counts a suspend.
+struct Held {
+    lock: Lock,
+    valid_until: BootTime,
+}
+
+impl Held {
+    /// A lock that was asked for after the moment `asked`.
+    fn new(lock: Lock, asked: Moment) -> Self {
+        Self { valid_until: asked.convert(lock.valid_until()), lock }
+    }
+
+    /// Returns false if the lock has been lost.
+    fn renew(&mut self, nodes: &mut Nodes, timeout: Duration) -> Result<bool, ClerkError> {
+        let asked = Moment::now();
+        let is_held = nodes.clerk().renew_lock(&mut self.lock, asked.instant + timeout)?;
+        if is_held {
+            self.valid_until = asked.convert(self.lock.valid_until());
+        }
+        Ok(is_held)
+    }
 }
 
 /// Takes the lock, and renews it until the sender of `release` is dropped.
@@ -33,21 +55,23 @@ pub(super) fn hold(
     events: &Sender<Event>,
     release: &Receiver<()>,
 ) -> anyhow::Result<()> {
-    let mut clerk = args.servers.clerk()?;
-    let mut lock = take(args, &mut clerk)?;
-    let _ = events.send(Event::Taken {
-        fencing_number: lock.fencing_number(),
-        valid_until: lock.valid_until(),
-    });
+    let alarm = Alarm::start()?;
+    let mut nodes = Nodes::connect(&args.servers)?;
+    let mut held = take(args, &mut nodes)?;
+    let fencing_number = held.lock.fencing_number();
+    let _ = events.send(Event::Taken { fencing_number, valid_until: held.valid_until });
 
-    while release.recv_timeout(until_renewal(args, &lock)) == Err(RecvTimeoutError::Timeout) {
-        if clerk.renew_lock(&mut lock, Instant::now() + CALL_TIMEOUT) == Ok(false) {
+    let left_at_renewal = args.ttl / RENEWALS * (RENEWALS - 1);
+    while alarm.recv_until(release, held.valid_until - left_at_renewal)
+        == Err(RecvTimeoutError::Timeout)
+    {
+        if held.renew(&mut nodes, CALL_TIMEOUT) == Ok(false) {
             return Err(lost(args, "its key has expired, or a client has changed it"));
         }
-        let _ = events.send(Event::Renewed { valid_until: lock.valid_until() });
+        let _ = events.send(Event::Renewed { valid_until: held.valid_until });
     }
 
-    if clerk.unlock(lock, Instant::now() + CALL_TIMEOUT) == Ok(false) {
+    if nodes.clerk().unlock(held.lock, Instant::now() + CALL_TIMEOUT) == Ok(false) {
         return Err(lost(args, "its key has expired, or a client has changed it"));
     }
     // If the release got no answer, the lock expires by itself.
@@ -63,39 +87,36 @@ pub(super) fn lost(args: &Args, why: &str) -> anyhow::Error {
     .into()
 }
 
-fn until_renewal(args: &Args, lock: &Lock) -> Duration {
-    let left = lock.valid_until().saturating_duration_since(Instant::now());
-    left.saturating_sub(args.ttl / RENEWALS * (RENEWALS - 1))
-}
-
 /// Waits for the lock, and returns it with at least half of its time to live left. Only the first
 /// attempt fails if no node answers; after that, an outage does not end the wait.
-fn take(args: &Args, clerk: &mut Clerk) -> anyhow::Result<Lock> {
+fn take(args: &Args, nodes: &mut Nodes) -> anyhow::Result<Held> {
     let key = format!("lock:{}", args.name).into_bytes();
-    let began = Instant::now();
-    let left = || args.wait.map_or(Duration::MAX, |wait| wait.saturating_sub(began.elapsed()));
+    let began = Moment::now();
+    let left =
+        || args.wait.map_or(Duration::MAX, |wait| wait.saturating_sub(began.instant.elapsed()));
 
-    let first = clerk.try_lock(&key, args.ttl, began + PATIENCE);
-    let mut taken = first.map_err(|error| args.servers.explain(&error))?;
+    let first = nodes.clerk().try_lock(&key, args.ttl, began.instant + PATIENCE);
+    let first = first.map_err(|error| args.servers.explain(&error))?;
+    let mut taken = first.map(|lock| Held::new(lock, began));
     if taken.is_none() && !left().is_zero() {
         logging::print_with_timeout(format!("oarlock: waiting for the lock \"{}\"", args.name));
     }
 
     loop {
         taken = match taken {
-            Some(lock) if lock.valid_until() > Instant::now() + args.ttl / 2 => return Ok(lock),
-            Some(mut lock) => {
-                let renewed = clerk.renew_lock(&mut lock, Instant::now() + PATIENCE);
-                (renewed == Ok(true)).then_some(lock)
-            }
+            Some(held) if held.valid_until > BootTime::now() + args.ttl / 2 => return Ok(held),
+            Some(mut held) => (held.renew(nodes, PATIENCE) == Ok(true)).then_some(held),
             None if left().is_zero() => {
                 let message =
                     format!("the lock \"{}\" is taken; the command was not run", args.name);
                 return Err(Failure(exit::LOCK_TAKEN, message).into());
             }
             None => {
-                let deadline = Instant::now() + left().min(ONE_WAIT_MAX);
-                clerk.lock_until(&key, args.ttl, deadline).unwrap_or(None)
+                // The wait is a series of short ones, between which the clerk learns of new members.
+                let asked = Moment::now();
+                let deadline = asked.instant + left().min(ASK_INTERVAL);
+                let lock = nodes.clerk().lock_until(&key, args.ttl, deadline).unwrap_or(None);
+                lock.map(|lock| Held::new(lock, asked))
             }
         };
     }

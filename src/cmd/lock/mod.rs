@@ -9,8 +9,10 @@
 //! has a process group of its own.
 
 mod args;
+mod clock;
 mod descendants;
 mod holder;
+mod nodes;
 mod watchdog;
 
 use std::io::ErrorKind;

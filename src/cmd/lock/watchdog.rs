@@ -1,21 +1,21 @@
 //! The process that holds the lock, starts the command, and ends the command before the lock can
 //! expire.
 //!
-//! The main thread never waits for the network and prints nothing while the command runs, so
+//! The main thread never waits for the network or for standard error while the command runs, so
 //! nothing can delay the signals that end the command.
 
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::ExitStatus;
 use std::thread;
-use std::time::Instant;
 
 use anyhow::Context as _;
 use crossbeam_channel::{Receiver, unbounded};
-use rustix::process::{Pid, Signal, WaitOptions, getpgid, getppid, kill_process, wait};
+use rustix::process::{Pid, Signal, WaitOptions, getpgid, getppid, wait};
 use signal_hook::consts::{SIGALRM, SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
 use signal_hook::iterator::Signals;
 
 use super::args::{self, Args};
+use super::clock::{Alarm, BootTime};
 use super::descendants;
 use super::holder::{self, Event};
 use crate::cmd::shared::process::{exit, signals};
@@ -42,6 +42,7 @@ pub(super) fn run(args: &Args, parent: i32) -> anyhow::Result<u8> {
     let parent = args::signal_on_parent_death(parent, Signal::CHILD)?;
     descendants::adopt_orphans()?;
 
+    let alarm = Alarm::start()?;
     let (sender, events) = unbounded();
     let (release, released) = unbounded();
     let holder_args = args.clone();
@@ -58,7 +59,7 @@ pub(super) fn run(args: &Args, parent: i32) -> anyhow::Result<u8> {
     let code = match events.recv()? {
         Event::Taken { fencing_number, valid_until } => {
             start(parent, fencing_number).and_then(|command| {
-                Running { args, events: &events, parent, command, valid_until, status: None }
+                Running { args, events: &events, alarm, parent, command, valid_until, status: None }
                     .supervise()
             })
         }
@@ -93,9 +94,10 @@ fn start(parent: Pid, fencing_number: u64) -> anyhow::Result<Pid> {
 struct Running<'a> {
     args: &'a Args,
     events: &'a Receiver<Event>,
+    alarm: Alarm,
     parent: Pid,
     command: Pid,
-    valid_until: Instant,
+    valid_until: BootTime,
     /// The command's exit status, once it has ended.
     status: Option<ExitStatus>,
 }
@@ -118,7 +120,8 @@ impl Running<'_> {
                 None => {}
             }
 
-            match self.events.recv_deadline(self.tenths_before_expiry(TERM_AT_TENTHS_LEFT)) {
+            match self.alarm.recv_until(self.events, self.tenths_before_expiry(TERM_AT_TENTHS_LEFT))
+            {
                 Ok(Event::Taken { valid_until, .. } | Event::Renewed { valid_until }) => {
                     self.valid_until = valid_until;
                 }
@@ -128,7 +131,7 @@ impl Running<'_> {
                     if let Some(signal) =
                         Signal::from_named_raw(signal).filter(|signal| *signal != INTERRUPTED)
                     {
-                        let _ = kill_process(self.command, signal);
+                        descendants::signal_one(self.command, signal);
                     }
                 }
                 Ok(Event::Failed(error)) => {
@@ -145,8 +148,8 @@ impl Running<'_> {
     }
 
     /// The time at which the lock has `tenths` tenths of its time to live left.
-    fn tenths_before_expiry(&self, tenths: u32) -> Instant {
-        self.valid_until.checked_sub(self.args.ttl / 10 * tenths).unwrap_or_else(Instant::now)
+    fn tenths_before_expiry(&self, tenths: u32) -> BootTime {
+        self.valid_until - self.args.ttl / 10 * tenths
     }
 
     /// Reaps the children that have ended. Returns whether any child is left.
@@ -167,9 +170,9 @@ impl Running<'_> {
         descendants::signal_all(Signal::TERM);
 
         let grace = self.args.ttl / 10 * (TERM_AT_TENTHS_LEFT - KILL_AT_TENTHS_LEFT);
-        let deadline = self.tenths_before_expiry(KILL_AT_TENTHS_LEFT).min(Instant::now() + grace);
+        let deadline = self.tenths_before_expiry(KILL_AT_TENTHS_LEFT).min(BootTime::now() + grace);
         while self.reap() {
-            if let Err(_) | Ok(Event::Failed(_)) = self.events.recv_deadline(deadline) {
+            if let Err(_) | Ok(Event::Failed(_)) = self.alarm.recv_until(self.events, deadline) {
                 break;
             }
         }

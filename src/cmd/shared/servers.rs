@@ -30,14 +30,16 @@ impl Servers {
         &self,
         call: impl FnOnce(&mut Clerk, Instant) -> Result<T, ClerkError>,
     ) -> anyhow::Result<T> {
-        call(&mut self.clerk()?, Instant::now() + PATIENCE).map_err(|error| self.explain(&error))
+        call(&mut Clerk::new(self.ends()?), Instant::now() + PATIENCE)
+            .map_err(|error| self.explain(&error))
     }
 
-    pub(crate) fn clerk(&self) -> std::io::Result<Clerk> {
+    /// Begins to connect to each address.
+    pub(crate) fn ends(&self) -> std::io::Result<Vec<Arc<dyn End>>> {
         let ends = self.addr.iter().map(|address| {
             Ok(Arc::new(TcpEnd::connect(EndOptions::client(address))?) as Arc<dyn End>)
         });
-        ends.collect::<std::io::Result<_>>().map(Clerk::new)
+        ends.collect()
     }
 
     /// Adds the addresses to a clerk's error, and gives the error its exit code.

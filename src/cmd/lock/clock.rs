@@ -1,0 +1,127 @@
+//! A clock that goes on while the machine is suspended, and waits by that clock.
+//!
+//! The cluster's time passes during a suspend, and the lock expires. `Instant` stands still, and so
+//! does every time-out of the standard library.
+
+use std::ops::{Add, Sub};
+use std::os::fd::OwnedFd;
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+use crossbeam_channel::{Receiver, RecvTimeoutError, bounded, select_biased};
+use rustix::io::retry_on_intr;
+use rustix::time::{
+    ClockId, Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, clock_gettime,
+    timerfd_create, timerfd_settime,
+};
+
+/// A reading of `CLOCK_BOOTTIME`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct BootTime(Duration);
+
+impl BootTime {
+    pub(super) fn now() -> Self {
+        Self(clock_gettime(ClockId::Boottime).try_into().expect("the clock is not negative"))
+    }
+}
+
+impl Add<Duration> for BootTime {
+    type Output = Self;
+
+    fn add(self, time: Duration) -> Self {
+        Self(self.0 + time)
+    }
+}
+
+impl Sub<Duration> for BootTime {
+    type Output = Self;
+
+    fn sub(self, time: Duration) -> Self {
+        Self(self.0.saturating_sub(time))
+    }
+}
+
+/// One moment by both clocks.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Moment {
+    boot_time: BootTime,
+    pub(super) instant: Instant,
+}
+
+impl Moment {
+    pub(super) fn now() -> Self {
+        Self { boot_time: BootTime::now(), instant: Instant::now() }
+    }
+
+    /// Converts a deadline that was computed after this moment. A suspend since this moment makes
+    /// the result earlier than necessary, and never later.
+    pub(super) fn convert(self, deadline: Instant) -> BootTime {
+        self.boot_time + deadline.saturating_duration_since(self.instant)
+    }
+}
+
+/// Ends a wait at a [`BootTime`]. If that passes during a suspend, the wait ends at the resume.
+pub(super) struct Alarm {
+    timer: OwnedFd,
+    rings: Receiver<()>,
+}
+
+impl Alarm {
+    /// Starts a thread that waits for the kernel's timer.
+    pub(super) fn start() -> io::Result<Self> {
+        let timer = timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC)?;
+        let watched = timer.try_clone()?;
+        let (ring, rings) = bounded(0);
+        thread::Builder::new().name("alarm".to_owned()).spawn(move || {
+            let wait = || retry_on_intr(|| rustix::io::read(&watched, &mut [0; size_of::<u64>()]));
+            while wait().is_ok() && ring.send(()).is_ok() {}
+        })?;
+        Ok(Self { timer, rings })
+    }
+
+    /// Receives from `channel`, but waits only until `deadline`.
+    pub(super) fn recv_until<T>(
+        &self,
+        channel: &Receiver<T>,
+        deadline: BootTime,
+    ) -> Result<T, RecvTimeoutError> {
+        // The value zero would switch the timer off.
+        let at = deadline.0.max(Duration::from_nanos(1));
+        let it_value = at.try_into().expect("a lock lives for a day at most");
+        let setting = Itimerspec { it_interval: Timespec::default(), it_value };
+        timerfd_settime(&self.timer, TimerfdTimerFlags::ABSTIME, &setting)
+            .expect("the timer and its setting are valid");
+
+        loop {
+            select_biased! {
+                recv(channel) -> message => return Ok(message?),
+                // A ring may be left over from an earlier deadline.
+                recv(self.rings) -> ring => if ring.is_err() || BootTime::now() >= deadline {
+                    return Err(RecvTimeoutError::Timeout);
+                },
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn suspend_during_a_renewal_does_not_lengthen_the_lock() {
+        let (time_to_live, suspend) = (Duration::from_secs(10), Duration::from_secs(11));
+        // `Instant` has stood still since this moment, and the other clock has not.
+        let sent = Moment { boot_time: BootTime::now() - suspend, instant: Instant::now() };
+        let valid_until = sent.convert(sent.instant + time_to_live);
+
+        let (_sender, silent) = bounded::<()>(0);
+        let alarm = Alarm::start().unwrap();
+        assert_eq!(alarm.recv_until(&silent, valid_until), Err(RecvTimeoutError::Timeout));
+        assert!(sent.instant.elapsed() < time_to_live);
+
+        let soon = BootTime::now() + Duration::from_millis(20);
+        assert_eq!(alarm.recv_until(&silent, soon), Err(RecvTimeoutError::Timeout));
+        assert!(BootTime::now() >= soon);
+    }
+}

@@ -1,0 +1,116 @@
+//! The nodes through which the lock is taken and renewed: those of `--addr`, and all members that
+//! these name. So the lock outlives the node that it was taken at.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Receiver, Sender, unbounded};
+use oarlock_kvserver::Clerk;
+use oarlock_rpc::tcp::{EndOptions, Identity, TcpEnd};
+use oarlock_rpc::{Completion, End, codec};
+
+use crate::cmd::shared::node_messages::{Ask, CLUSTER, ClusterStatus, MemberReport};
+use crate::cmd::shared::servers::Servers;
+
+/// The nodes are asked for the members again after this long.
+pub(super) const ASK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A clerk that follows the cluster's members.
+pub(super) struct Nodes {
+    clerk: Clerk,
+    given: Vec<Arc<dyn End>>,
+    /// The members by their id and client address.
+    learned: BTreeMap<(u64, String), Arc<dyn End>>,
+    asked_at: Instant,
+    answers: (Sender<ClusterStatus>, Receiver<ClusterStatus>),
+}
+
+impl Nodes {
+    /// Begins to connect to `servers`, and asks them for the members.
+    pub(super) fn connect(servers: &Servers) -> io::Result<Self> {
+        let given = servers.ends()?;
+        let nodes = Self {
+            clerk: Clerk::new(given.clone()),
+            given,
+            learned: BTreeMap::new(),
+            asked_at: Instant::now(),
+            answers: unbounded(),
+        };
+        nodes.ask();
+        Ok(nodes)
+    }
+
+    /// The clerk, with the members that are known by now. Never waits.
+    pub(super) fn clerk(&mut self) -> &mut Clerk {
+        if let Some(cluster) = self.answers.1.try_iter().max_by_key(commit_index) {
+            self.learn(cluster);
+        }
+        if self.learned.is_empty() || self.asked_at.elapsed() >= ASK_INTERVAL {
+            self.asked_at = Instant::now();
+            self.ask();
+        }
+        &mut self.clerk
+    }
+
+    fn ends(&self) -> impl Iterator<Item = &Arc<dyn End>> {
+        self.given.iter().chain(self.learned.values())
+    }
+
+    fn ask(&self) {
+        for end in self.ends() {
+            let answers = self.answers.0.clone();
+            let done = Completion::new(move |bytes: Option<Vec<u8>>| {
+                if let Some(cluster) = bytes.and_then(|bytes| codec::decode(&bytes).ok()) {
+                    // After the release of the lock, no answer is needed.
+                    let _ = answers.send(cluster);
+                }
+            });
+            end.start(CLUSTER, codec::encode(&Ask).expect("an empty question fits"), done);
+        }
+    }
+
+    fn learn(&mut self, cluster: ClusterStatus) {
+        let mut known = std::mem::take(&mut self.learned);
+        for member in cluster.members {
+            // A member that does not answer now keeps the address that it has told before.
+            let earlier =
+                || known.keys().find(|(id, _)| *id == member.id).map(|(_, addr)| addr.clone());
+            let Some(addr) = client_addr(&member).or_else(earlier) else { continue };
+
+            // From this machine the address may lead to another cluster, as 127.0.0.1 can.
+            let identity = Identity { cluster_id: cluster.cluster_id, node_id: member.id };
+            let options = EndOptions::client(&addr).insist_on(identity);
+
+            // If no thread can be started for a member, the next answer tries again.
+            let connect = || TcpEnd::connect(options).ok().map(|end| Arc::new(end) as Arc<dyn End>);
+            let key = (member.id, addr);
+            if let Some(end) = known.remove(&key).or_else(connect) {
+                self.learned.insert(key, end);
+            }
+        }
+        self.clerk.set_servers(self.ends().cloned().collect());
+    }
+}
+
+/// Where a member serves clients: by its own account, or else as the node knows that was asked.
+fn client_addr(member: &MemberReport) -> Option<String> {
+    let own = member.status.as_ref().and_then(|status| {
+        status.members.iter().find(|listed| listed.id == status.id)?.client_addr.as_ref()
+    });
+    let addr = own.or(member.client_addr.as_ref())?;
+    if !addr.starts_with(':') {
+        return Some(addr.clone());
+    }
+
+    // A member that listens on all addresses tells only its port.
+    let (host, _) = member.peer_addr.as_ref()?.rsplit_once(':')?;
+    Some(format!("{host}{addr}"))
+}
+
+/// How recent the knowledge of the node is that has answered.
+fn commit_index(cluster: &ClusterStatus) -> Option<u64> {
+    let asked = cluster.members.iter().find(|member| member.id == cluster.asked)?;
+    Some(asked.status.as_ref()?.commit_index)
+}
