@@ -1,4 +1,4 @@
-//! Runs seeds of either simulation: one seed, or many on several threads.
+//! Runs seeds of a simulation: one seed, or many on several threads.
 
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
@@ -20,6 +20,8 @@ use crate::shards::world::ShardedStore;
 pub enum Subject {
     /// One Raft cluster with its disks and the key-value service.
     Cluster,
+    /// The same cluster, whose nodes are upgraded and set back until its level is raised.
+    Upgrade,
     /// Several groups between which slots migrate.
     Shards,
 }
@@ -30,6 +32,7 @@ impl Subject {
         match mutant {
             #[cfg(feature = "mistakes")]
             Mutant::Raft(_) => Self::Cluster,
+            Mutant::Service(mutant) if mutant.needs_upgrade() => Self::Upgrade,
             Mutant::Service(_) => Self::Cluster,
             #[cfg(feature = "mistakes")]
             Mutant::Shards(_) => Self::Shards,
@@ -40,6 +43,7 @@ impl Subject {
     pub fn invariants(self) -> &'static [Invariant] {
         match self {
             Self::Cluster => Invariant::OF_CLUSTER,
+            Self::Upgrade => Invariant::OF_UPGRADE,
             Self::Shards => Invariant::OF_SHARDS,
         }
     }
@@ -94,14 +98,13 @@ pub struct FailedRun {
 
 /// Runs one seed.
 pub fn run_seed(seed: u64, options: RunOptions) -> Result<PassedRun, FailedRun> {
+    let mutant = match options.mutant {
+        Some(Mutant::Service(mutant)) => Some(mutant),
+        _ => None,
+    };
     match options.subject {
-        Subject::Cluster => {
-            let mutant = match options.mutant {
-                Some(Mutant::Service(mutant)) => Some(mutant),
-                _ => None,
-            };
-            run(seed, Cluster::random(seed, mutant, options.show))
-        }
+        Subject::Cluster => run(seed, Cluster::random(seed, mutant, options.show)),
+        Subject::Upgrade => run(seed, Cluster::random_upgrade(seed, mutant, options.show)),
         Subject::Shards => {
             // The switch belongs to the thread, so every run sets it or clears it.
             #[cfg(feature = "mistakes")]

@@ -22,6 +22,8 @@ struct Arguments {
 enum Command {
     /// Run many seeds of a Raft cluster under faults.
     Run(RunArguments),
+    /// Run many seeds of a Raft cluster that is upgraded under faults.
+    Upgrade(RunArguments),
     /// Run many seeds of a sharded store whose groups join and leave.
     Shards(RunArguments),
     /// Run one seed and print every event.
@@ -31,6 +33,9 @@ enum Command {
         /// Simulate the sharded store instead of a Raft cluster.
         #[arg(long)]
         shards: bool,
+        /// Upgrade the cluster during the run.
+        #[arg(long, conflicts_with = "shards")]
+        upgrade: bool,
         /// Switch this bug on.
         #[arg(long, alias = "mistake")]
         mutant: Option<Mutant>,
@@ -66,9 +71,14 @@ struct RunArguments {
 fn main() -> ExitCode {
     let passed = match Arguments::parse().command {
         Command::Run(arguments) => run(Subject::Cluster, &arguments),
+        Command::Upgrade(arguments) => run(Subject::Upgrade, &arguments),
         Command::Shards(arguments) => run(Subject::Shards, &arguments),
-        Command::Replay { seed, shards, mutant } => {
-            let subject = if shards { Subject::Shards } else { Subject::Cluster };
+        Command::Replay { seed, shards, upgrade, mutant } => {
+            let subject = match (shards, upgrade) {
+                (true, _) => Subject::Shards,
+                (_, true) => Subject::Upgrade,
+                _ => Subject::Cluster,
+            };
             with_mutant(RunOptions { subject, mutant, show: true }, |options| replay(seed, options))
         }
         Command::Mutants(arguments) => mutation::run(&arguments),

@@ -87,11 +87,21 @@ pub enum ServiceMutant {
     ReadsFromAnyPeer,
     /// A leader measures times to live by its wall clock.
     ExpiresByWallClock,
+    /// A leader raises the level without the answers of the learners.
+    RaisesWithoutLearners,
+    /// A leader counts a member's answer to an earlier round.
+    RaisesByOldAnswers,
+    /// A new build sends batches before the level is raised.
+    BatchesBeforeRaise,
+    /// A node that starts again replays its log by the highest level that it knows.
+    ReplaysByHighestLevel,
+    /// Snapshots do not record the level.
+    SnapshotWithoutLevel,
 }
 
 impl ServiceMutant {
     /// All of them. They need no cargo feature.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 13] = [
         Self::NoDirectorySync,
         Self::NoLogSync,
         Self::NoSnapshotSync,
@@ -100,7 +110,24 @@ impl ServiceMutant {
         Self::RetriesUnderNewNumber,
         Self::ReadsFromAnyPeer,
         Self::ExpiresByWallClock,
+        Self::RaisesWithoutLearners,
+        Self::RaisesByOldAnswers,
+        Self::BatchesBeforeRaise,
+        Self::ReplaysByHighestLevel,
+        Self::SnapshotWithoutLevel,
     ];
+
+    /// Whether the mutant shows only during an upgrade.
+    pub(crate) fn needs_upgrade(self) -> bool {
+        matches!(
+            self,
+            Self::RaisesWithoutLearners
+                | Self::RaisesByOldAnswers
+                | Self::BatchesBeforeRaise
+                | Self::ReplaysByHighestLevel
+                | Self::SnapshotWithoutLevel
+        )
+    }
 
     /// The syncs that the simulated disk ignores under this mutant.
     pub(crate) fn ignored_syncs(self) -> Option<SimUnmade> {

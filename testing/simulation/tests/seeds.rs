@@ -1,4 +1,4 @@
-//! A slice of both simulations: some seeds, all invariants, and the same run each time.
+//! A slice of each simulation: some seeds, all invariants, and the same run each time.
 
 use std::process::Command;
 
@@ -13,7 +13,11 @@ const THREADS: usize = 2;
 fn run_clean_seeds(subject: Subject, default_count: u64) -> Counters {
     let count = std::env::var("OARLOCK_SIM_SEEDS")
         .map_or(default_count, |count| count.parse().expect("OARLOCK_SIM_SEEDS is a number"));
-    let flag = if subject == Subject::Shards { " --shards" } else { "" };
+    let flag = match subject {
+        Subject::Cluster => "",
+        Subject::Upgrade => " --upgrade",
+        Subject::Shards => " --shards",
+    };
     let campaign = run_seeds(1..count + 1, RunOptions::new(subject), THREADS, 5, |failure| {
         eprintln!("replay with `cargo run -p oarlock-simulation -- replay {}{flag}`", failure.seed);
     });
@@ -65,6 +69,19 @@ fn every_invariant_of_a_cluster_holds_under_faults() {
     // Some snapshots are overtaken before they are published.
     let published = counters.get(Counter::SnapshotsPublished);
     assert_more_than(published, &counters, &[Counter::SnapshotsFrozen]);
+}
+
+#[test]
+fn every_invariant_holds_during_an_upgrade() {
+    let counters = run_clean_seeds(Subject::Upgrade, 20);
+    let events = [
+        Counter::NodesUpgraded,
+        Counter::NodesSetBack,
+        Counter::ProbesAtLevelOne,
+        Counter::ProbesAbove,
+        Counter::Batches,
+    ];
+    assert_more_than(0, &counters, &events);
 }
 
 #[test]

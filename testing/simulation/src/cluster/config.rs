@@ -11,6 +11,7 @@ use crate::engine::random::{Draw, millis};
 
 /// Separates the random numbers of the parameters from those of the run itself.
 const SEED_SALT: u64 = 0x00c0_ffee;
+const UPGRADE_SALT: u64 = 0x001e_7e15;
 
 /// A fault that can hit a random node.
 #[derive(Clone, Copy, Debug)]
@@ -69,6 +70,16 @@ pub(super) struct SimulationConfig {
     pub(super) faults: FaultConfig,
     pub(super) workload: WorkloadConfig,
     pub(super) membership: MembershipConfig,
+    /// `None` if the cluster stays at level 1.
+    pub(super) upgrade: Option<UpgradeConfig>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct UpgradeConfig {
+    /// The share of nodes that begin with the old build.
+    pub(super) old_permille: u64,
+    /// The share of ticks at which the operator turns to a node.
+    pub(super) visit_permille: u64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -181,6 +192,16 @@ impl SimulationConfig {
         }
         workload.has_locks = !evicts_sessions && random.permille(700);
         config
+    }
+
+    /// The parameters of `seed` with an upgrade.
+    pub(super) fn random_upgrade(seed: u64) -> Self {
+        let random = &mut SplitMix64::new(seed ^ UPGRADE_SALT);
+        let upgrade = UpgradeConfig {
+            old_permille: random.pick(&[0, 500, 1000, 1000]),
+            visit_permille: random.pick(&[100, 200, 500]),
+        };
+        Self { upgrade: Some(upgrade), ..Self::random(seed) }
     }
 
     /// Whether sessions may be evicted, so that requests are refused.

@@ -34,9 +34,11 @@ impl Recipient {
             | Event::FollowerReadRequest { node, .. }
             | Event::ReadIndexRequest { leader: node, .. }
             | Event::ChangeRequest { node, .. }
+            | Event::LevelQuestion { to: node, .. }
             | Event::ClockReport { to: node, .. } => Self::Node(*node),
             Event::RaftCallEnded { call, .. } => Self::Process(call.caller),
             Event::ReadIndexReply { read, .. } => Self::Process(read.reader),
+            Event::LevelAnswer { round, .. } => Self::Process(round.leader),
             Event::LogWritten(process)
             | Event::SnapshotWritten(process)
             | Event::Timer(process) => Self::Process(*process),
@@ -112,6 +114,10 @@ impl Cluster {
             Event::ClockTick => self.on_clock_tick(),
             Event::ClockReport { from, to, report } => self.on_clock_report(from, to, report),
 
+            Event::UpgradeTick => self.on_upgrade_tick(),
+            Event::LevelQuestion { round, to } => self.on_level_question(round, to),
+            Event::LevelAnswer { round, from, offer } => self.on_level_answer(round, from, offer),
+
             Event::Fault => self.inject_random_fault(),
             Event::FaultAfterChange { leader } => self.inject_fault_after_change(leader),
             Event::Start(node) => self.start_node(node),
@@ -122,6 +128,7 @@ impl Cluster {
 
     /// Checks a peer that has just taken a step, and carries out its outputs.
     pub(super) fn after_step(&mut self, node: PeerId) {
+        self.check_level_is_known(node);
         self.check_step(node);
         self.update_node_clock(node);
 

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Instant;
 
-use oarlock_kvserver::{ClockReport, KvReply, Request as KvRequest};
+use oarlock_kvserver::{ClockReport, KvReply, Level, Request as KvRequest};
 use oarlock_raft::simulation::{Reply, Request};
 use oarlock_raft::{Change, ChangeError, ChangeState, EntryId, PeerId};
 
@@ -12,6 +12,13 @@ use oarlock_raft::{Change, ChangeError, ChangeState, EntryId, PeerId};
 pub(crate) struct ProcessId {
     pub(crate) node: PeerId,
     pub(crate) incarnation: u64,
+}
+
+/// Identifies one round in which a leader asks the members for their levels.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RoundId {
+    pub(crate) leader: ProcessId,
+    pub(crate) began: Instant,
 }
 
 /// A remote call from one peer to another.
@@ -95,6 +102,13 @@ pub(crate) enum Event {
     ClockTick,
     /// One node's report of the time arrives at another.
     ClockReport { from: PeerId, to: PeerId, report: ClockReport },
+
+    /// The operator and the leaders take their next steps of an upgrade.
+    UpgradeTick,
+    /// A leader's question for the level arrives at a member.
+    LevelQuestion { round: RoundId, to: PeerId },
+    /// The member's answer arrives at the leader.
+    LevelAnswer { round: RoundId, from: PeerId, offer: Level },
 
     /// A random fault hits a random node.
     Fault,

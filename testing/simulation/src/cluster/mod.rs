@@ -9,7 +9,8 @@
 //! - `trackers/`: independent records of logs, votes, disks and values, to compare the peers with.
 //! - `world`: [`world::Cluster`], which holds all of the above. The other files add methods to it.
 //! - `dispatch`, `rpc`: deliver each event to a node, and carry out the node's outputs.
-//! - `actors/`, `faults/`, `checks/`: the clients, the faults, and the checks of invariants.
+//! - `actors/`, `faults/`, `checks/`: the clients and the operator, the faults, and the checks of
+//!   invariants.
 //! - `phases`: the course of a random run. `scene`: a cluster that a test controls instead.
 //!
 //! In traces and failures, `S2` is node 2, `T3` is term 3, `C0` is a clerk, and `17@3` is the entry

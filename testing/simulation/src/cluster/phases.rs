@@ -1,10 +1,10 @@
 //! The course of a random run: thirty seconds of faults, then healing, after which the cluster must
-//! make progress within bounded time (invariants 29, 31, 32, 41 and 45).
+//! make progress within bounded time (invariants 29, 31, 32, 41, 45 and 48).
 
 use std::ops::Range;
 use std::time::Duration;
 
-use oarlock_kvserver::Op;
+use oarlock_kvserver::{Level, Op};
 use oarlock_raft::simulation::Peer;
 use oarlock_raft::{PeerId, Term};
 
@@ -26,6 +26,8 @@ const FAULTS_LAST: Duration = secs(30);
 const LEADER_WITHIN: Duration = secs(5);
 /// Then the pending membership change must end within this time.
 const CHANGED_WITHIN: Duration = secs(6);
+/// Then the level must be raised within this time.
+const RAISED_WITHIN: Duration = secs(3);
 /// Then every request must be answered, and every entry applied everywhere, within this time.
 const SETTLED_WITHIN: Duration = secs(6);
 /// How late a key may expire.
@@ -48,6 +50,7 @@ impl Cluster {
         self.schedule_first_events();
         self.run_for(FAULTS_LAST);
 
+        self.upgrade_all(|_| true);
         self.heal();
         self.engine.record("HEAL", &[], format_args!("faults end"));
         self.demand_recovery();
@@ -69,6 +72,9 @@ impl Cluster {
         if self.config.workload.has_locks {
             self.engine.schedule(Duration::ZERO, Event::ClockTick);
         }
+        if self.config.upgrade.is_some() {
+            self.engine.schedule(Duration::ZERO, Event::UpgradeTick);
+        }
     }
 
     /// The cluster must elect a leader and finish all work that the faults have interrupted.
@@ -81,6 +87,14 @@ impl Cluster {
         self.wait_for(Invariant::ChangesAreDone, CHANGED_WITHIN, |cluster| {
             cluster.administrator.pending.is_none()
         });
+
+        // A member whose disk is dead never answers, and so holds the level back.
+        let members = self.committed_configuration().members().len();
+        if self.config.upgrade.is_some() && self.live_members().count() == members {
+            self.wait_for(Invariant::LevelIsRaised, RAISED_WITHIN, |cluster| {
+                cluster.oracle.level == Level::HIGHEST
+            });
+        }
 
         self.clerks.are_resting = true;
         let began = self.engine.now;
@@ -241,6 +255,8 @@ impl Cluster {
         counters.add(Counter::Commits, self.logs.commit_index());
         counters.add(Counter::Configurations, self.logs.configurations.committed_count());
         counters.add(Counter::Duplicates, self.oracle.duplicate_count);
+        counters.add(Counter::ProbesAtLevelOne, self.oracle.probe_counts[0]);
+        counters.add(Counter::ProbesAbove, self.oracle.probe_counts[1]);
         counters.add(Counter::LocksExpired, self.locks.expired_count);
         counters.add(Counter::LocksReleased, self.locks.released_count);
 

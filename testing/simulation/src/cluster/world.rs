@@ -14,6 +14,7 @@ use super::state::administrator::Administrator;
 use super::state::clerks::{Clerk, Clerks};
 use super::state::node::{Node, Nodes};
 use super::state::store::Store;
+use super::state::upgrade::Upgrade;
 use super::trackers::locks::LockTracker;
 use super::trackers::logs::LogTracker;
 use super::trackers::oracle::Oracle;
@@ -39,6 +40,7 @@ pub(crate) struct Cluster {
     pub(super) outbox: Arc<Mutex<Outbox>>,
     pub(super) clerks: Clerks,
     pub(super) administrator: Administrator,
+    pub(super) upgrade: Upgrade,
     pub(super) oracle: Oracle,
     pub(super) locks: LockTracker,
     pub(super) logs: LogTracker,
@@ -49,6 +51,11 @@ impl Cluster {
     /// A cluster whose parameters are drawn from `seed`.
     pub(crate) fn random(seed: u64, mutant: Option<ServiceMutant>, show: bool) -> Self {
         Self::new(seed, SimulationConfig::random(seed), mutant, show)
+    }
+
+    /// Like [`Self::random`], with nodes that are upgraded during the run.
+    pub(crate) fn random_upgrade(seed: u64, mutant: Option<ServiceMutant>, show: bool) -> Self {
+        Self::new(seed, SimulationConfig::random_upgrade(seed), mutant, show)
     }
 
     /// A cluster whose nodes are all down, with empty disks and no pending events.
@@ -77,6 +84,7 @@ impl Cluster {
             outbox: Arc::default(),
             clerks,
             administrator: Administrator::default(),
+            upgrade: Upgrade::default(),
             oracle: Oracle::default(),
             locks: LockTracker::default(),
             logs: LogTracker::new(initial_voters),
@@ -91,7 +99,8 @@ impl Cluster {
     /// Adds a node that is down and has an empty disk.
     pub(super) fn add_node(&mut self) -> PeerId {
         let fs = self.with_mutant(SimFs::new());
-        self.nodes.add(fs)
+        let build = self.draw_build();
+        self.nodes.add(fs, build)
     }
 
     /// Makes `fs` ignore the syncs that the run's mutant leaves out.

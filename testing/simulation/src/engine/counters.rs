@@ -60,6 +60,13 @@ counters! {
     LeaderAfterHealingMillis "milliseconds from healing to a leader, at most",
     SettledAfterHealingMillis "milliseconds to answer the open requests after healing, at most",
 
+    // The cluster simulation with an upgrade.
+    NodesUpgraded "nodes upgraded",
+    NodesSetBack "nodes set back to the old build",
+    ProbesAtLevelOne "entries that depend on the level, at level 1",
+    ProbesAbove "entries that depend on the level, at a higher level",
+    Batches "batches applied by a peer",
+
     // The shards simulation.
     WritesRepeated "writes repeated at the same group",
     WritesRepeatedElsewhere "writes repeated at another group",

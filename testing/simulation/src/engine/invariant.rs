@@ -3,18 +3,22 @@
 macro_rules! invariants {
     (
         cluster { $($(#[doc = $cluster_doc:literal])+ $cluster:ident = $cluster_number:literal,)+ }
+        upgrade { $($(#[doc = $upgrade_doc:literal])+ $upgrade:ident = $upgrade_number:literal,)+ }
         shards { $($(#[doc = $shards_doc:literal])+ $shards:ident = $shards_number:literal,)+ }
     ) => {
         /// A property that every run must have. Sections and figures are those of the Raft paper.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Invariant {
             $($(#[doc = $cluster_doc])+ $cluster = $cluster_number,)+
+            $($(#[doc = $upgrade_doc])+ $upgrade = $upgrade_number,)+
             $($(#[doc = $shards_doc])+ $shards = $shards_number,)+
         }
 
         impl Invariant {
             /// The invariants of the cluster simulation, by number.
             pub const OF_CLUSTER: &[Self] = &[$(Self::$cluster,)+];
+            /// The invariants of the cluster simulation with an upgrade, by number.
+            pub const OF_UPGRADE: &[Self] = &[$(Self::$cluster,)+ $(Self::$upgrade,)+];
             /// The invariants of the shards simulation, by number.
             pub const OF_SHARDS: &[Self] = &[$(Self::$shards,)+];
         }
@@ -123,6 +127,15 @@ invariants! {
         /// Once faults end, every key expires within the longest time to live plus one second.
         KeysExpire = 45,
     }
+    upgrade {
+        /// An entry is executed by the level that the log before it has set. A replay, after a
+        /// restart or from a snapshot, gives the answers and the state of the first execution.
+        ReplayGivesAnswers = 46,
+        /// No node gets an entry or a snapshot above the level that its build knows.
+        NothingAboveItsLevel = 47,
+        /// Once faults end and all members have the new build, the level is raised in bounded time.
+        LevelIsRaised = 48,
+    }
     shards {
         /// At any time, at most one group serves a slot.
         OneOwner = 101,
@@ -206,7 +219,7 @@ mod tests {
 
     #[test]
     fn the_invariants_of_each_simulation_are_numbered_without_gaps() {
-        for (first, table) in [(1, Invariant::OF_CLUSTER), (101, Invariant::OF_SHARDS)] {
+        for (first, table) in [(1, Invariant::OF_UPGRADE), (101, Invariant::OF_SHARDS)] {
             for (number, invariant) in (first..).zip(table) {
                 assert_eq!(invariant.number(), number, "{invariant:?}");
             }

@@ -123,6 +123,7 @@ fn first_failure(
 ) -> anyhow::Result<Option<Detection>> {
     let subcommand = match Subject::of(mutant) {
         Subject::Cluster => "run",
+        Subject::Upgrade => "upgrade",
         Subject::Shards => "shards",
     };
     let seed_count = last_seed - (first_seed - 1);

@@ -136,9 +136,14 @@ impl Cluster {
 
     /// Submits `request` at a running node, and ignores the result.
     pub(crate) fn submit_without_reply(&mut self, id: PeerId, request: &Request) {
+        self.submit(id, request);
+        self.after_step(id);
+    }
+
+    /// Like [`Self::submit_without_reply`], but leaves [`Self::after_step`] to the caller.
+    pub(crate) fn submit(&mut self, id: PeerId, request: &Request) {
         let command = codec::encode(request).expect("the request is small");
         self.nodes[id].running().peer.submit_with(command.into(), self.engine.now, drop);
-        self.after_step(id);
     }
 
     /// A request that takes or releases a lock. A lock's value is the number of the request that

@@ -4,3 +4,4 @@ mod administrator;
 mod clerk;
 mod expiry;
 mod service;
+mod upgrade;

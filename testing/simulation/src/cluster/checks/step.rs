@@ -9,6 +9,7 @@ use oarlock_raft::{Index, PeerId};
 use crate::cluster::event::Event;
 use crate::cluster::state::node::{LeaderRecord, Process};
 use crate::cluster::state::store::StoreEvent;
+use crate::cluster::trackers::levels::is_batch;
 use crate::cluster::trackers::locks::LOCK_CLIENT;
 use crate::cluster::trackers::majority::has_majority;
 use crate::cluster::trackers::witness::DurableState;
@@ -136,6 +137,9 @@ impl Cluster {
                     });
                     previous_index = index;
 
+                    if self.config.upgrade.is_some() {
+                        self.oracle.check_replay(id, &command, checks);
+                    }
                     self.oracle.check_applied(id, &command, checks);
                     let request = &command.request;
                     let lock_seq = (request.client == LOCK_CLIENT).then_some(request.seq);
@@ -146,6 +150,9 @@ impl Cluster {
                         self.engine.now,
                         checks,
                     );
+                    if is_batch(request) {
+                        self.check_batch_is_known(id, index);
+                    }
                 }
                 StoreEvent::Restored => {
                     self.engine.count(Counter::SnapshotsInstalled);

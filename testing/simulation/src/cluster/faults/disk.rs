@@ -181,6 +181,7 @@ impl Cluster {
         if node.is_running() || node.disk.is_dead || node.is_decommissioned {
             return;
         }
+        self.go_back_if_wanted(id);
         self.try_foreign_directory(id);
         if !self.engine.is_calm() && self.engine.random.permille(CRASH_AT_START_PERMILLE) {
             self.plan_crash(id);
@@ -220,7 +221,11 @@ impl Cluster {
             snapshot_log_bytes: Some(self.config.snapshot_log_bytes),
             order_seed: self.engine.random.next_u64(),
         };
-        let store = Store::new(self.config.session_limits, self.mutant);
+        let mut store = Store::new(self.config.session_limits, self.mutant);
+        let node = &self.nodes[id];
+        if node.incarnation > 0 {
+            store.note_restart(node.build.level);
+        }
         let witness = Arc::clone(&self.nodes[id].disk.witness);
         let persister = Box::new(WitnessedPersister::new(persister, recovered, witness));
         let peer = Peer::open(id, initial, persister, store, options, self.engine.now)

@@ -4,3 +4,4 @@ pub(super) mod administrator;
 pub(super) mod clerks;
 pub(super) mod node;
 pub(super) mod store;
+pub(super) mod upgrade;

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 
 use crate::cluster::event::{ProcessId, RaftCall};
 use crate::cluster::state::store::Store;
+use crate::cluster::state::upgrade::Build;
 use crate::cluster::trackers::logs::LogMirror;
 use crate::cluster::trackers::witness::{DiskWitness, DurableState};
 
@@ -117,6 +118,7 @@ impl Disk {
 pub(crate) struct Node {
     pub(crate) id: PeerId,
     pub(crate) disk: Disk,
+    pub(crate) build: Build,
     /// `None` while the node is down.
     pub(crate) process: Option<Process>,
     /// Rises with each start and each stop.
@@ -135,7 +137,7 @@ pub(crate) struct Node {
 
 impl Node {
     /// A node that is down, with the empty file system `fs`.
-    pub(crate) fn new(id: PeerId, fs: SimFs) -> Self {
+    pub(crate) fn new(id: PeerId, fs: SimFs, build: Build) -> Self {
         let disk = Disk {
             fs,
             witness: Arc::default(),
@@ -148,6 +150,7 @@ impl Node {
         Self {
             id,
             disk,
+            build,
             process: None,
             incarnation: 0,
             is_decommissioned: false,
@@ -219,9 +222,9 @@ impl Nodes {
     }
 
     /// Adds a node that is down, with the empty file system `fs`.
-    pub(crate) fn add(&mut self, fs: SimFs) -> PeerId {
+    pub(crate) fn add(&mut self, fs: SimFs, build: Build) -> PeerId {
         let id = self.next_id();
-        self.0.push(Node::new(id, fs));
+        self.0.push(Node::new(id, fs, build));
         id
     }
 

@@ -1,9 +1,10 @@
 //! The state machine of a simulated peer: the real key-value store, which also records its events
 //! for the checks.
 
-use oarlock_kvserver::{Answers, KvMachine, Limits, Op, Outcome, Request, Stamp, Timing};
+use oarlock_kvserver::{Answers, KvMachine, Level, Limits, Op, Outcome, Request, Stamp, Timing};
 use oarlock_raft::{EntryId, Frozen, Index, RestoreError, Room, Snapshot, StateMachine};
 
+use crate::cluster::trackers::levels::PROBE_CLIENT;
 use crate::cluster::trackers::locks::LockState;
 use crate::engine::fingerprint::{add_bytes, add_number};
 use crate::mutant::ServiceMutant;
@@ -22,6 +23,8 @@ pub(crate) struct AppliedCommand {
     /// The fingerprint of the state after the command, at some indexes only.
     pub(crate) state_fingerprint: Option<u64>,
     pub(crate) locks: LockState,
+    /// Whether the peer has been restarted, or has restored a snapshot.
+    pub(crate) is_replay: bool,
 }
 
 #[derive(Debug)]
@@ -43,6 +46,7 @@ pub(crate) struct Store {
     /// The events since the checks last took them.
     pub(crate) events: Vec<StoreEvent>,
     mutant: Option<ServiceMutant>,
+    is_restarted: bool,
     restores: u64,
     snapshot_requests: u64,
 }
@@ -53,7 +57,26 @@ impl Store {
         // Only large states reuse parts of their previous snapshot. These small ones do it too,
         // and keep an arbitrary number of parts.
         machine.set_keep(|parts, new, whole| (new ^ whole) as usize % (parts.len() + 1));
-        Self { machine, events: Vec::new(), mutant, restores: 0, snapshot_requests: 0 }
+        Self {
+            machine,
+            events: Vec::new(),
+            mutant,
+            is_restarted: false,
+            restores: 0,
+            snapshot_requests: 0,
+        }
+    }
+
+    /// Records that the store belongs to a node that has run before, and now knows `level`.
+    pub(crate) fn note_restart(&mut self, level: Level) {
+        self.is_restarted = true;
+        if self.mutant == Some(ServiceMutant::ReplaysByHighestLevel) && level > Level::ONE {
+            self.machine.apply_at(1, Request::raise_level(level)).expect("a raise is not refused");
+        }
+    }
+
+    pub(crate) fn level(&self) -> Level {
+        self.machine.level()
     }
 
     pub(crate) fn read(&self, ops: &[Op]) -> Answers {
@@ -97,7 +120,13 @@ impl StateMachine for Store {
     type Output = Outcome;
 
     fn apply(&mut self, id: EntryId, request: Request) -> Outcome {
-        let outcome = self.machine.apply_at(id.index, self.mutate(id, request.clone()));
+        let mut outcome = self.machine.apply_at(id.index, self.mutate(id, request.clone()));
+        // No state can go down a level. So the mutant takes its answers from a new one, at level 1.
+        let has_lost_level =
+            self.mutant == Some(ServiceMutant::SnapshotWithoutLevel) && self.restores > 0;
+        if has_lost_level && request.client == PROBE_CLIENT && outcome.is_ok() {
+            outcome = KvMachine::default().apply_at(id.index, request.clone());
+        }
 
         let is_compared = id.index.is_multiple_of(STATE_COMPARED_EVERY);
         self.events.push(StoreEvent::Applied(AppliedCommand {
@@ -106,6 +135,7 @@ impl StateMachine for Store {
             outcome: outcome.clone(),
             state_fingerprint: is_compared.then(|| self.fingerprint()),
             locks: LockState::of(&self.machine),
+            is_replay: self.is_restarted || self.restores > 0,
         }));
         outcome
     }

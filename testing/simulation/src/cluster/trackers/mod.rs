@@ -3,6 +3,7 @@
 //! Each tracker is told what the peers do, and checks the invariants that span peers or restarts.
 
 pub(super) mod configurations;
+pub(super) mod levels;
 pub(super) mod locks;
 pub(super) mod logs;
 pub(super) mod majority;

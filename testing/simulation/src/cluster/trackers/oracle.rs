@@ -1,14 +1,15 @@
-//! A reference model of the key-value service: invariants 5 and 17 to 20.
+//! A reference model of the key-value service: invariants 5, 17 to 20, and 46.
 //!
 //! The model executes every committed request once and in order, and keeps every version of every
 //! key. It shares no code with the store or its session table.
 
 use std::collections::BTreeMap;
 
-use oarlock_kvserver::{Answer, Answers, ClientId, Op, Outcome, Request};
+use oarlock_kvserver::{Answer, Answers, ClientId, Level, Op, Outcome, Request};
 use oarlock_raft::{Index, PeerId};
 use oarlock_rpc::codec;
 
+use super::levels::{PROBE_CLIENT, expected_answers};
 use super::locks::LOCK_CLIENT;
 use crate::cluster::state::store::AppliedCommand;
 use crate::engine::fingerprint::add_bytes;
@@ -39,6 +40,10 @@ pub(crate) struct Oracle {
     executed: BTreeMap<(ClientId, u64), (Index, Answers)>,
     /// How many entries repeated a request that was already executed.
     pub(crate) duplicate_count: u64,
+    /// The level that the committed entries have set.
+    pub(crate) level: Level,
+    /// How many probes were executed at level 1, and how many above.
+    pub(crate) probe_counts: [u64; 2],
 }
 
 impl Oracle {
@@ -82,10 +87,41 @@ impl Oracle {
         );
     }
 
+    /// Checks a command that `peer` applies after a restart or a snapshot, against its first
+    /// execution.
+    pub(crate) fn check_replay(&self, peer: PeerId, command: &AppliedCommand, checks: &mut Checks) {
+        let AppliedCommand { id, outcome, state_fingerprint, .. } = command;
+        let Some(first) = self.applied.get(&id.index).filter(|_| command.is_replay) else { return };
+        checks.require(Invariant::ReplayGivesAnswers, first.outcome == *outcome, || {
+            format!("S{peer} replays {id} to {outcome:?}, but {:?} was answered", first.outcome)
+        });
+        let is_same_state = first.state_fingerprint == *state_fingerprint;
+        checks.require(Invariant::ReplayGivesAnswers, is_same_state, || {
+            format!("S{peer} replays {id} to another state")
+        });
+    }
+
     fn execute(&mut self, peer: PeerId, command: &AppliedCommand, checks: &mut Checks) {
         let Request { client, seq, ops, .. } = &command.request;
         let index = command.id.index;
         let Ok(answers) = &command.outcome else { return };
+        if let [Op::RaiseLevel { level, .. }] = ops[..] {
+            self.level = self.level.max(level);
+        }
+        if *client == PROBE_CLIENT {
+            self.probe_counts[usize::from(self.level > Level::ONE)] += 1;
+            let expected = expected_answers(&command.request, self.level);
+            return checks.require(
+                Invariant::ReplayGivesAnswers,
+                expected[..] == answers[..],
+                || {
+                    format!(
+                        "at {index} S{peer} answers {answers:?}; level {} gives {expected:?}",
+                        self.level
+                    )
+                },
+            );
+        }
         // The lock tracker checks the clock's ticks, which have no number, and the locks.
         if *seq == 0 || *client == LOCK_CLIENT {
             return;
@@ -101,7 +137,7 @@ impl Oracle {
             });
         }
 
-        let writes = ops.iter().filter(|op| !matches!(op, Op::Stamp(_)));
+        let writes = ops.iter().filter(|op| !matches!(op, Op::Stamp(_) | Op::Batch(_)));
         let expected: Vec<Answer> = writes.map(|op| self.write(index, op)).collect();
         checks.require(Invariant::ExactlyOnce, expected[..] == answers[..], || {
             format!("at {index} S{peer} answers {answers:?} instead of {expected:?}")

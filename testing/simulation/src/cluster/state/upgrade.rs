@@ -1,0 +1,37 @@
+//! The builds that the nodes run during an upgrade, and the leaders' attempts to raise the level.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use oarlock_kvserver::{Level, LevelRound};
+use oarlock_raft::{EntryId, PeerId};
+
+use crate::cluster::event::RoundId;
+
+/// The build of one node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Build {
+    /// The highest level that the build knows.
+    pub(crate) level: Level,
+    /// Whether the operator wants the old build back at the next start.
+    pub(crate) is_going_back: bool,
+    /// When the node last offered a level above 1 to a leader.
+    pub(crate) offered_at: Option<Instant>,
+}
+
+impl Build {
+    pub(crate) fn of(level: Level) -> Self {
+        Self { level, is_going_back: false, offered_at: None }
+    }
+}
+
+/// The progress of an upgrade.
+#[derive(Debug, Default)]
+pub(crate) struct Upgrade {
+    /// The latest round of each node that has led.
+    pub(crate) rounds: BTreeMap<PeerId, (RoundId, LevelRound)>,
+    /// Every entry that raises the level, committed or not. The first one closes the way back.
+    pub(crate) raises: Vec<EntryId>,
+    /// The number of requests whose answers depend on the level.
+    pub(crate) probe_count: u64,
+}

@@ -1,0 +1,49 @@
+//! Requests whose answers depend on the level, and the answers that they must get.
+
+use oarlock_kvserver::{Answer, Batch, ClientId, Level, Op, OpError, Request};
+
+/// The client of these requests, the *probes*. Each is submitted once.
+pub(crate) const PROBE_CLIENT: ClientId = ClientId { born: 0, nonce: 2 };
+
+/// Returns the level, and leaves a trace of it in the state: from level 2 on, the error for an
+/// unknown command names that command.
+const TELL_LEVEL: &str = "local said = redis.pcall('nosuchcommand').err \
+                          redis.call('SET', 'said', said) \
+                          return string.find(said, 'nosuchcommand') and 2 or 1";
+
+/// Writes, and then runs for longer than a batch allows.
+const ENDLESS: &str = "redis.call('SET', 'postponed', 1) while true do end";
+
+/// A probe that any level executes.
+pub(crate) fn plain_probe(seq: u64) -> Request {
+    Request { client: PROBE_CLIENT, seq, acked_below: seq, ops: vec![eval(TELL_LEVEL)] }
+}
+
+/// A batch of two clients. The first is postponed without effect, and the second is executed.
+pub(crate) fn batch_probe(seq: u64) -> Request {
+    let mut batch = Batch::default();
+    batch.push(2, false);
+    batch.push(2, true);
+
+    let put = Op::Put { key: "postponed".into(), value: "2".into() };
+    let get = Op::Get { key: "postponed".into() };
+    let ops = vec![eval(ENDLESS), put, get, eval(TELL_LEVEL), Op::Batch(batch)];
+    Request { ops, ..plain_probe(seq) }
+}
+
+/// The answers to `probe` at `level`.
+pub(crate) fn expected_answers(probe: &Request, level: Level) -> Vec<Answer> {
+    let told = Answer::Reply(format!(":{level}\r\n").as_str().into());
+    if !is_batch(probe) {
+        return vec![told];
+    }
+    vec![Answer::Error(OpError::NeedsTurn), Answer::Error(OpError::Deferred), Answer::Nil, told]
+}
+
+pub(crate) fn is_batch(request: &Request) -> bool {
+    request.ops.iter().any(|op| matches!(op, Op::Batch(_)))
+}
+
+fn eval(script: &str) -> Op {
+    Op::eval::<&str>(script, &[], &[])
+}
