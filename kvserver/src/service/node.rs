@@ -145,7 +145,9 @@ impl Node {
         }
 
         let Handover { next, refused } = self.turns.lock().end(Instant::now());
-        refused.into_iter().for_each(|(_, done)| done(KvReply::Busy));
+        for (_, done) in refused {
+            done(KvReply::Busy);
+        }
         if let Some(queued) = next {
             self.take_turn(queued);
         }

@@ -17,7 +17,6 @@ pub(super) struct InFlight {
 }
 
 /// The commands that a request was sent for.
-#[expect(clippy::large_enum_variant, reason = "a box would cost each request an allocation")]
 pub(super) enum Sent {
     Pipeline(SentPipeline),
     Transaction(TransactionCopy),
