@@ -15,6 +15,11 @@ pub trait SnapshotBytes: Send + Sync {
         let _ = range;
         Ok(())
     }
+
+    /// Whether the bytes are mapped from a file, and so take no memory for good. The default is no.
+    fn is_mapped(&self) -> bool {
+        false
+    }
 }
 
 impl SnapshotBytes for Vec<u8> {

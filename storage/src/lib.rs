@@ -67,7 +67,9 @@ pub use fs::simulation::disk::{Fault as SimFault, SimFs, Unmade as SimUnmade};
 pub use fs::simulation::power_cut::PowerCut;
 pub use memory::{MemoryPersister, MemoryRoom};
 pub use payload::Payload;
-pub use persister::{Batch, Persister, Recovered, SnapshotStage, SnapshotWriter, StagedSnapshot};
+pub use persister::{
+    Batch, Persister, Recovered, SnapshotStage, SnapshotWriter, Spill, StagedSnapshot,
+};
 pub use snapshot::{Part, Snapshot, SnapshotMeta};
 pub use storage_id::StorageId;
 /// The former name of [`StorageId`].

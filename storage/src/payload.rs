@@ -70,6 +70,11 @@ impl Payload {
         }
     }
 
+    /// Whether the bytes are mapped from a file, and so take no memory for good.
+    pub fn is_mapped(&self) -> bool {
+        matches!(&self.0, Repr::Part { whole, .. } if whole.is_mapped())
+    }
+
     /// The offset of `part`, if it is a slice of these very bytes and not of a copy.
     pub fn position_of(&self, part: &[u8]) -> Option<usize> {
         position_in(self, part)
@@ -82,7 +87,7 @@ impl Payload {
 }
 
 /// The offset of `part`, if it is a slice of `whole` and not of a copy.
-fn position_in(whole: &[u8], part: &[u8]) -> Option<usize> {
+pub(crate) fn position_in(whole: &[u8], part: &[u8]) -> Option<usize> {
     let at = part.as_ptr().addr().checked_sub(whole.as_ptr().addr())?;
     let end = at.checked_add(part.len())?;
     (end <= whole.len()).then_some(at)

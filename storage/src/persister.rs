@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::{Entry, HardState, Part, Snapshot, SnapshotMeta, StorageError, StorageId};
+use crate::{Entry, HardState, Part, Payload, Snapshot, SnapshotMeta, StorageError, StorageId};
 
 /// A peer's durable state. One thread owns and changes it: the log writer.
 ///
@@ -147,6 +147,26 @@ pub trait SnapshotStage: Send + Sync {
         let mut writer = self.begin(meta, &[])?;
         writer.write(content)?;
         writer.finish()
+    }
+
+    /// Copies `pieces` to the disk, and returns the copies, which are mapped and take no memory for
+    /// good. They do not survive the process. The default is `None`, as on a disk without room.
+    fn spill(&self, pieces: &[&[u8]]) -> Option<Vec<Payload>> {
+        let _ = pieces;
+        None
+    }
+}
+
+/// The disk, as a place for a state machine's large values until a snapshot holds them.
+pub trait Spill: Send + Sync {
+    /// A mapped copy of `value`, if memory is short for a state machine that holds `held_bytes` of
+    /// unsaved changes in it. With `None` the caller keeps the value in memory.
+    fn spill_if_short(&self, held_bytes: u64, value: &[u8]) -> Option<Payload>;
+}
+
+impl fmt::Debug for dyn Spill {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Spill")
     }
 }
 

@@ -9,7 +9,8 @@ use std::fmt;
 use std::ops::{Deref, Range};
 use std::sync::Arc;
 
-use crate::{EntryId, SnapshotBytes, StorageError};
+use crate::payload::position_in;
+use crate::{EntryId, Payload, SnapshotBytes, StorageError};
 
 /// A snapshot's metadata: its place in the log, and the members at that place.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,9 +44,32 @@ impl Part {
         self.content.check(range)
     }
 
+    /// A payload that shares `bytes`, if they are a slice of this part and not of a copy.
+    pub fn share(&self, bytes: &[u8]) -> Option<Payload> {
+        let at = position_in(self, bytes)?;
+        let slice = Slice { content: Arc::clone(&self.content), range: at..at + bytes.len() };
+        Some(Payload::part(Arc::new(slice), 0, bytes.len().try_into().ok()?))
+    }
+
     /// Whether both values are clones of one part, and not merely equal in content.
     pub fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.content, &other.content)
+    }
+}
+
+/// A range of a part, which may lie beyond the offsets that a [`Payload`] can hold.
+struct Slice {
+    content: Arc<dyn SnapshotBytes>,
+    range: Range<usize>,
+}
+
+impl SnapshotBytes for Slice {
+    fn bytes(&self) -> &[u8] {
+        &self.content.bytes()[self.range.clone()]
+    }
+
+    fn is_mapped(&self) -> bool {
+        self.content.is_mapped()
     }
 }
 

@@ -13,13 +13,17 @@ impl SnapshotBytes for Mmap {
     fn bytes(&self) -> &[u8] {
         self
     }
+
+    fn is_mapped(&self) -> bool {
+        true
+    }
 }
 
 /// Maps `len` bytes of `file` from `offset`. A file that is already too short gives an error here,
 /// not a signal later.
 ///
 /// The caller has just written the content, or verified it through `read`. The content must never
-/// change again: it is a complete snapshot, or the batches of a closed segment.
+/// change again: it is a complete snapshot, the batches of a closed segment, or a spilled file.
 pub(crate) fn map(file: &File, offset: u64, len: usize) -> io::Result<Arc<dyn SnapshotBytes>> {
     if len == 0 {
         return Ok(Arc::new(Vec::new()));
@@ -37,6 +41,7 @@ pub(crate) fn map(file: &File, offset: u64, len: usize) -> io::Result<Arc<dyn Sn
     //   is only renamed and unlinked.
     // - A segment is mapped only up to the end of its last batch, and only if it is not the last
     //   segment. The one later write, the seal, lies after that end. Then it is only unlinked.
+    // - A spilled file has no name, and its only descriptor is closed once it is mapped.
     // - Unlinking leaves the mapping and its pages intact.
     // - The mapping is read-only, `offset + len` lies within the file (checked above), and the
     //   `Mmap` owns the address range until its last `Arc` is dropped.

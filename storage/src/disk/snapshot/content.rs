@@ -32,6 +32,10 @@ impl SnapshotBytes for Content {
         self.bytes.bytes()
     }
 
+    fn is_mapped(&self) -> bool {
+        self.bytes.is_mapped()
+    }
+
     fn check(&self, range: Range<usize>) -> Result<(), StorageError> {
         if range.is_empty() {
             return Ok(());

@@ -7,11 +7,12 @@ use super::{content, name};
 use crate::disk::directory::TEMP_SUFFIX;
 use crate::disk::files::{File, Files};
 use crate::disk::segment_pool::{Loan, ReservedSpace};
+use crate::disk::spill::spill;
 use crate::format::{CHUNK_BYTES, HEAD_BYTES, SnapshotFooter, SnapshotHead, SnapshotRef};
 use crate::fs::OpenMode;
 use crate::{
-    Part, Snapshot, SnapshotBytes, SnapshotMeta, SnapshotStage, SnapshotWriter, StagedSnapshot,
-    StorageError,
+    Part, Payload, Snapshot, SnapshotBytes, SnapshotMeta, SnapshotStage, SnapshotWriter,
+    StagedSnapshot, StorageError,
 };
 
 /// The number of chunks between two syncs: 2 MiB. Each such sync holds up the log's syncs for a few
@@ -62,6 +63,10 @@ impl SnapshotStage for DiskStage {
             footer_crc: None,
             map: self.map,
         }))
+    }
+
+    fn spill(&self, pieces: &[&[u8]]) -> Option<Vec<Payload>> {
+        self.map.then(|| spill(&self.files, pieces))?
     }
 }
 
