@@ -7,6 +7,7 @@
 //! - `rules`: the protocol itself (Figure 2 of the paper and its extensions), as plain methods on
 //!   plain state.
 //! - `log`, `mutation`, `message`, `configuration`, `change`: the types that the rules work with.
+//! - [`memory`]: how much memory the process has, and how its peers share it.
 //!
 //! "Section" and "Figure" refer to the extended Raft paper (Ongaro and Ousterhout, 2014),
 //! "dissertation" to Ongaro's.
@@ -24,6 +25,7 @@ mod error;
 #[cfg(all(test, feature = "interleavings"))]
 mod interleavings;
 mod log;
+pub mod memory;
 mod message;
 mod mistake;
 mod mutation;
@@ -46,6 +48,7 @@ pub use change::{CatchingUp, Change, ChangeError, ChangeState};
 pub use cluster::{Cluster, Connect, Peers};
 pub use configuration::{Configuration, NewClusterError, first_of_new_cluster};
 pub use error::{OpenError, ReadError, RestoreError, SnapshotError, Stopped, SubmitError};
+pub use oarlock_storage::Spill;
 pub use options::{LeaseReads, Options};
 pub use raft::{
     ApplyMsg, CommittedState, LeadershipTransferError, PeerStatus, Raft, RoleName, Start, Status,

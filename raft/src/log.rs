@@ -5,6 +5,15 @@ use std::collections::VecDeque;
 use crate::mistake;
 use crate::types::{Entry, EntryId, Index, Term};
 
+/// About how much memory an entry takes besides its payload: its place in the log, which doubles as
+/// it grows, and the allocations that hold and share the payload.
+pub(crate) const ENTRY_OVERHEAD_BYTES: u64 = 160;
+
+/// About how much memory `entry` takes.
+pub(crate) fn memory_bytes(entry: &Entry) -> u64 {
+    ENTRY_OVERHEAD_BYTES + if entry.data.is_mapped() { 0 } else { entry.data.len() as u64 }
+}
+
 /// The entries after `base`.
 ///
 /// Invariants, asserted where entries enter:
@@ -65,6 +74,14 @@ impl Log {
         assert_follows(entry.id, self.last());
         self.entries_bytes += entry.logical_bytes();
         self.entries.push_back(entry);
+    }
+
+    /// Holds `copy` in place of the equal entry, if the log still has that.
+    pub(crate) fn replace(&mut self, copy: &Entry) {
+        let held = self.position(copy.id.index).map(|at| &mut self.entries[at]);
+        if let Some(entry) = held.filter(|entry| entry.id == copy.id) {
+            entry.data = copy.data.clone();
+        }
     }
 
     /// Drops every entry from `index` on.

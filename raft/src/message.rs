@@ -112,6 +112,16 @@ pub(crate) enum AppendOutcome {
     },
 }
 
+impl AppendOutcome {
+    /// The receiver holds `prev_log`, but takes no entries for now: too many wait for its applier.
+    ///
+    /// It is encoded as a conflict after `prev_log`, which no other reply is. A leader that does not
+    /// know this meaning probes again, as after any conflict.
+    pub(crate) fn backlogged(prev_log: EntryId) -> Self {
+        Self::Conflict { term: None, first_index: prev_log.index.saturating_add(1) }
+    }
+}
+
 /// The arguments of `TimeoutNow`, by which a leader tells the receiver to campaign at once
 /// (dissertation 3.10).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,14 +7,22 @@ use std::sync::Arc;
 use crate::error::{self, StateMachinePanic, Stopped};
 use crate::peer::Shared;
 use crate::rules::ApplyWork;
+use crate::types::Index;
 
 /// The service's side of the applier: a state machine, or the labs' apply channel.
 pub(crate) trait Sink: Send + 'static {
     /// Handles one piece of work. An error ends the applier.
-    fn take(&mut self, work: ApplyWork, shared: &Shared) -> Result<(), ServiceGone>;
+    fn take(&mut self, work: ApplyWork, shared: &Shared) -> Result<Taken, ServiceGone>;
 
     /// Called once when the applier ends.
     fn end(&mut self, shared: &Shared);
+}
+
+/// How much of a piece of work is done.
+pub(crate) enum Taken {
+    All,
+    /// The entries up to this index. The applier is given the others again.
+    UpTo(Index),
 }
 
 /// The service has gone away, or could not handle its work and has stopped the peer.
@@ -31,7 +39,8 @@ pub(crate) fn applier_thread(shared: &Arc<Shared>, mut sink: impl Sink) {
             _ => None,
         };
         match catch_unwind(AssertUnwindSafe(|| sink.take(work, shared))) {
-            Ok(Ok(())) => {}
+            Ok(Ok(Taken::All)) => applied = last_index.unwrap_or(applied),
+            Ok(Ok(Taken::UpTo(index))) => applied = index,
             Ok(Err(ServiceGone)) => break,
             Err(panic) => {
                 let text = error::text_of(&*panic);
@@ -45,7 +54,6 @@ pub(crate) fn applier_thread(shared: &Arc<Shared>, mut sink: impl Sink) {
                 resume_unwind(Box::new(StateMachinePanic(panic)));
             }
         }
-        applied = last_index.unwrap_or(applied);
     }
     sink.end(shared);
 }

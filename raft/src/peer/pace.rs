@@ -7,12 +7,13 @@
 //! would cost clients more than a slow start had saved them.
 //!
 //! If the log is already over its limit when the snapshot begins, the allowance is the same
-//! fraction of its actual size.
+//! fraction of its actual size. Memory and the applier's work have allowances too, and the one that
+//! is used up most decides.
 
 use std::time::{Duration, Instant};
 
 use crate::peer::Shared;
-use crate::rules::SnapshotReason;
+use crate::rules::{SnapshotReason, permille};
 
 /// When the writer is exactly on schedule, it pauses this many times as long as it worked.
 const PAUSE_PER_WORK: u32 = 5;
@@ -52,10 +53,14 @@ impl Pace {
     /// Returns whether the snapshot is still wanted.
     pub(super) fn go_on(&mut self, shared: &Shared, written: u64) -> bool {
         let worked = Shared::now().saturating_duration_since(self.resumed_at);
-        let (is_wanted, log_bytes, has_room) = shared.look(|rules, _| {
-            (rules.wants_snapshot(self.index), rules.log().entries_bytes(), rules.has_room())
+        let found = shared.step(|rules, _| {
+            let due = rules.on_snapshot_progress(permille(written, self.total));
+            let log_bytes = rules.log().entries_bytes();
+            let pause = self.pause_after(worked, written, log_bytes, due, rules.has_room());
+            (rules.wants_snapshot(self.index), pause)
         });
-        let is_running = shared.pause(self.pause_after(worked, written, log_bytes, has_room));
+        let Ok((is_wanted, pause)) = found else { return false };
+        let is_running = shared.pause(pause);
         self.resumed_at = Shared::now();
         is_wanted && is_running
     }
@@ -65,19 +70,13 @@ impl Pace {
         worked: Duration,
         written: u64,
         log_bytes: u64,
+        permille_due: u32,
         has_room: bool,
     ) -> Duration {
-        match self.why {
-            SnapshotReason::LogIsLong { limit } if has_room => {
-                let used =
-                    permille_used(self.began_at, log_bytes, longest(limit.max(self.began_at)));
-                let percent = pause_percent(permille(written, self.total), used);
-                (worked * PAUSE_PER_WORK * percent / 100).min(PAUSE_MAX)
-            }
-            SnapshotReason::LogIsLong { .. }
-            | SnapshotReason::DiskIsFull
-            | SnapshotReason::Asked => Duration::ZERO,
-        }
+        let Some(limit) = self.why.log_limit().filter(|_| has_room) else { return Duration::ZERO };
+        let used = permille_used(self.began_at, log_bytes, longest(limit.max(self.began_at)));
+        let percent = pause_percent(permille(written, self.total), used.max(permille_due));
+        (worked * PAUSE_PER_WORK * percent / 100).min(PAUSE_MAX)
     }
 }
 
@@ -100,11 +99,6 @@ fn permille_used(began_at: u64, now: u64, longest: u64) -> u32 {
         None | Some(0) => u32::MAX,
         Some(margin) => permille(now.saturating_sub(began_at), margin),
     }
-}
-
-fn permille(part: u64, whole: u64) -> u32 {
-    let permille = u128::from(part) * 1000 / u128::from(whole.max(1));
-    u32::try_from(permille).unwrap_or(u32::MAX)
 }
 
 /// The length of a pause, in per cent of the normal one: 200 if the writer is a tenth of the

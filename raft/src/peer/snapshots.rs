@@ -9,6 +9,7 @@ use oarlock_rpc::codec;
 use oarlock_storage::{SnapshotStage, SnapshotWriter, StagedSnapshot, StorageError};
 
 use crate::error::{self, SnapshotError};
+use crate::memory;
 use crate::peer::Shared;
 use crate::peer::jobs::{FrozenState, Job};
 use crate::peer::pace::Pace;
@@ -92,6 +93,11 @@ impl FrozenState {
                 Err(SnapshotError::Damaged(error.to_string()))
             }
             (None, Err(error)) => Err(SnapshotError::StateMachine(error.to_string())),
+            (None, Ok(())) if !memory::can_map(out.writer.len_bytes()) => {
+                let why =
+                    "ulimit -v leaves no room to map it; raise that, or use ulimit -d instead";
+                Err(SnapshotError::StateMachine(why.to_owned()))
+            }
             (None, Ok(())) => Ok(Some(out.writer.finish()?)),
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, SendTimeoutError, Sender, select};
 
 use crate::peer::Shared;
-use crate::peer::applier::{ServiceGone, Sink};
+use crate::peer::applier::{ServiceGone, Sink, Taken};
 use crate::rules::ApplyWork;
 use crate::types::{Entry, EntryId, EntryKind, Index, Snapshot, Term};
 
@@ -59,8 +59,8 @@ impl ChannelSink {
 }
 
 impl Sink for ChannelSink {
-    fn take(&mut self, work: ApplyWork, _shared: &Shared) -> Result<(), ServiceGone> {
-        match work {
+    fn take(&mut self, work: ApplyWork, _shared: &Shared) -> Result<Taken, ServiceGone> {
+        let delivered = match work {
             ApplyWork::Entries(entries) => {
                 let is_command = |entry: &Entry| entry.tag == EntryKind::Command.tag();
                 entries.into_iter().filter(is_command).try_for_each(|Entry { id, data, .. }| {
@@ -74,7 +74,8 @@ impl Sink for ChannelSink {
             }
             // The labs' interface has no reads, and the service decides when to take snapshots.
             _ => Ok(()),
-        }
+        };
+        delivered.map(|()| Taken::All)
     }
 
     fn end(&mut self, _shared: &Shared) {}

@@ -81,15 +81,15 @@ impl<M: StateMachine> AppliedState<M> {
     pub(crate) fn apply_all(&mut self, entries: &[Entry]) -> Result<(), String> {
         for entry in entries {
             self.apply(entry)?;
+            self.note_replayed(entry.id);
         }
-        self.note_replayed(entries.last().map(|entry| entry.id));
         Ok(())
     }
 
     /// Ends the replay if `applied` has reached the end of the log at start-up. An entry of a later
     /// term ends the replay too, because a new leader has then truncated the rest of that log.
-    fn note_replayed(&mut self, applied: Option<EntryId>) {
-        let (Some(replay_end), Some(applied)) = (self.replay_until, applied) else { return };
+    fn note_replayed(&mut self, applied: EntryId) {
+        let Some(replay_end) = self.replay_until else { return };
         if applied.index >= replay_end.index || applied.term > replay_end.term {
             self.replay_until = None;
             self.machine.set_replaying(false);
@@ -139,7 +139,7 @@ impl<M: StateMachine> AppliedState<M> {
             };
             self.answer_oldest(Err(error));
         }
-        self.note_replayed(Some(last_included));
+        self.note_replayed(last_included);
         Ok(())
     }
 

@@ -8,6 +8,7 @@ pub(crate) mod applied_state;
 mod leadership;
 mod read;
 pub(crate) mod sink;
+mod spill;
 pub(crate) mod state_machine;
 pub(crate) mod submit;
 mod take_snapshot;
@@ -31,6 +32,7 @@ use crate::change::{Change, ChangeError};
 use crate::cluster::{Cluster, Peers};
 use crate::configuration::Configuration;
 use crate::error::{OpenError, Stopped};
+use crate::memory::Share;
 use crate::options::Options;
 use crate::peer::Shared;
 use crate::peer::snapshots::snapshots_thread;
@@ -39,7 +41,8 @@ use crate::raft::LeadershipTransferError;
 use crate::raft::{Raft, Status};
 use crate::replicated::applied_state::{AppliedState, Waiting};
 use crate::replicated::sink::MachineSink;
-use crate::rules::Due;
+use crate::replicated::spill::Spiller;
+use crate::rules::{Allowance, Due};
 use crate::types::{PeerId, Term};
 
 /// The settings of a replicated state machine.
@@ -48,7 +51,9 @@ pub struct ReplicatedOptions {
     /// The settings of the Raft peer.
     pub raft: Options,
     /// A snapshot is taken when the log after the last snapshot exceeds both this many bytes and
-    /// half of that snapshot's size. `None` turns automatic snapshots off.
+    /// half of that snapshot's size. One is taken earlier if [memory](crate::memory) runs short,
+    /// or if a restart would [repeat much work](StateMachine::has_incremental_snapshots). `None`
+    /// turns automatic snapshots off, and with them those bounds.
     ///
     /// Each peer uses 60 to 100 % of the limit, depending on its id, so that the peers do not all
     /// write at the same time. A leader lets the log grow to three times the limit while a
@@ -120,21 +125,36 @@ impl<M: StateMachine> Replicated<M> {
     pub fn open_in(
         me: PeerId,
         cluster: Cluster,
-        mut persister: Box<dyn Persister>,
+        persister: Box<dyn Persister>,
         machine: M,
+        options: ReplicatedOptions,
+    ) -> Result<Self, OpenError> {
+        Self::open_within(Share::new(None), me, cluster, persister, machine, options)
+    }
+
+    /// [`open_in`](Self::open_in), with this `share` of the memory.
+    pub(crate) fn open_within(
+        share: Share,
+        me: PeerId,
+        cluster: Cluster,
+        mut persister: Box<dyn Persister>,
+        mut machine: M,
         options: ReplicatedOptions,
     ) -> Result<Self, OpenError> {
         let recovered = persister.load();
         let last_snapshot_bytes =
             recovered.snapshot.as_ref().map_or(0, |s| s.len_of_longest_part() as u64);
+        let stage = persister.snapshot_stage();
+        let spiller = Arc::new(Spiller::new(share, Arc::clone(&stage)));
+        machine.set_spill(Arc::clone(&spiller) as _);
         let served = AppliedState::start(machine, &recovered)?;
         let (waiting, incoming) = unbounded();
-        let stage = persister.snapshot_stage();
         let sink = MachineSink {
             me,
             served,
             incoming,
-            stage: Arc::clone(&stage),
+            spiller,
+            allowance: Allowance::default(),
             snapshot_log_bytes: options.snapshot_log_bytes,
             snapshot_log_bytes_max: options.snapshot_log_bytes_max,
             last_snapshot_bytes,

@@ -1,28 +1,34 @@
 //! The applier's work for a [`crate::Replicated`]: apply commands, answer callers, take snapshots.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::slice;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crossbeam_channel::Receiver;
 use oarlock_rpc::codec;
-use oarlock_storage::SnapshotStage;
 
 use crate::error::{self, SnapshotError, Stopped};
+use crate::log::memory_bytes;
 use crate::peer::Shared;
-use crate::peer::applier::{ServiceGone, Sink};
+use crate::peer::applier::{ServiceGone, Sink, Taken};
 use crate::peer::jobs::{FrozenState, Job};
 use crate::replicated::applied_state::{AppliedState, Waiting};
+use crate::replicated::spill::Spiller;
 use crate::replicated::state_machine::{Frozen, Room, StateMachine};
-use crate::rules::{ApplyWork, SnapshotReason};
-use crate::types::{Index, PeerId, Snapshot, SnapshotMeta};
+use crate::rules::{Allowance, ApplyWork, Bounds, Cost, SnapshotReason, WORK_MAX};
+use crate::types::{Entry, Index, PeerId, Snapshot, SnapshotMeta};
 
 /// The applier writes a snapshot of up to this many bytes itself. Waking the snapshot thread and
 /// notifying the state machine would cost more.
 const SMALL_SNAPSHOT_BYTES_MAX: usize = 64 << 10;
 
-/// A snapshot is taken early when the state machine's unsaved bytes exceed, by this margin, the
-/// longest log that a leader keeps for a follower.
-const UNSAVED_MARGIN_BYTES: u64 = 32 << 20;
+/// The applier ends a batch of entries after this time, to serve reads and to begin a snapshot.
+const BATCH_TIME_MAX: Duration = Duration::from_millis(10);
+
+/// If every snapshot writes the whole state, each byte of it puts off a snapshot by this much work.
+/// That is about ten times what it takes to write the byte.
+const WORK_NANOS_PER_STATE_BYTE: u64 = 50;
 
 /// The state machine, with everything that the applier needs to serve it.
 pub(crate) struct MachineSink<M: StateMachine> {
@@ -31,7 +37,9 @@ pub(crate) struct MachineSink<M: StateMachine> {
     /// The waiting callers. Each is sent under the peer's lock, so it is in the channel before its
     /// entry can be committed or its read confirmed.
     pub(crate) incoming: Receiver<Waiting<M>>,
-    pub(crate) stage: Arc<dyn SnapshotStage>,
+    pub(crate) spiller: Arc<Spiller>,
+    /// What the rules allowed when they were last told of the applier's progress.
+    pub(crate) allowance: Allowance,
     pub(crate) snapshot_log_bytes: Option<u64>,
     pub(crate) snapshot_log_bytes_max: u64,
     /// The approximate size of the state, from the last snapshot taken here or received.
@@ -41,13 +49,13 @@ pub(crate) struct MachineSink<M: StateMachine> {
 }
 
 impl<M: StateMachine> Sink for MachineSink<M> {
-    fn take(&mut self, work: ApplyWork, shared: &Shared) -> Result<(), ServiceGone> {
+    fn take(&mut self, work: ApplyWork, shared: &Shared) -> Result<Taken, ServiceGone> {
         self.receive_waiting_callers();
         match work {
             ApplyWork::Entries(entries) => {
-                let last = entries.last().expect("work has entries").id;
-                self.served.apply_all(&entries).map_err(|why| stop(shared, &why))?;
-                self.snapshot_if_log_is_long(last.index, shared);
+                let (applied, cost) = self.apply(entries, shared)?;
+                self.snapshot_if_due(applied, cost, None, shared);
+                return Ok(Taken::UpTo(applied));
             }
             ApplyWork::Restore(snapshot) => {
                 self.last_snapshot_bytes = snapshot.len_of_longest_part() as u64;
@@ -60,11 +68,11 @@ impl<M: StateMachine> Sink for MachineSink<M> {
                     shared.queue_job(Job::Drop(unwanted));
                 }
                 // The log may have passed the limit again while the snapshot was written.
-                self.snapshot_if_log_is_long(applied, shared);
+                self.snapshot_if_due(applied, Cost::default(), None, shared);
             }
             ApplyWork::Snapshot(applied, why) => {
                 if why == SnapshotReason::Asked || self.snapshot_log_bytes.is_some() {
-                    self.snapshot(applied, shared, why);
+                    self.snapshot_if_due(applied, Cost::default(), Some(why), shared);
                 }
             }
             ApplyWork::ServeReads { through } => self.served.serve_reads(through),
@@ -73,7 +81,7 @@ impl<M: StateMachine> Sink for MachineSink<M> {
                 self.served.fail_reads(through, leader);
             }
         }
-        Ok(())
+        Ok(Taken::All)
     }
 
     fn end(&mut self, shared: &Shared) {
@@ -88,6 +96,34 @@ impl<M: StateMachine> MachineSink<M> {
         self.incoming.try_iter().for_each(|caller| self.served.expect(caller));
     }
 
+    /// Applies the first of `entries`, and further ones while time and memory last. Returns the index
+    /// of the last applied entry, and the cost of all.
+    fn apply(
+        &mut self,
+        mut entries: Vec<Entry>,
+        shared: &Shared,
+    ) -> Result<(Index, Cost), ServiceGone> {
+        if self.allowance.spills && self.spiller.spill_entries(&mut entries) {
+            drop(shared.step(|rules, _| rules.replace_by_spilled(&entries)));
+        }
+
+        let began = Shared::now();
+        let mut cost = Cost::default();
+        let mut applied = 0;
+        for entry in &entries {
+            self.served.apply_all(slice::from_ref(entry)).map_err(|why| stop(shared, &why))?;
+            applied = entry.id.index;
+            cost.log_bytes += memory_bytes(entry);
+            cost.work = Shared::now().saturating_duration_since(began);
+
+            let bytes = self.served.machine.unsaved_bytes().saturating_add(cost.log_bytes);
+            if bytes >= self.allowance.bytes || cost.work >= BATCH_TIME_MAX {
+                break;
+            }
+        }
+        Ok((applied, cost))
+    }
+
     /// The log size at which the next snapshot is due; `None` if automatic snapshots are off.
     fn log_bytes_max(&self) -> Option<u64> {
         let snapshot_bytes = self.last_snapshot_bytes;
@@ -97,24 +133,57 @@ impl<M: StateMachine> MachineSink<M> {
         if is_mostly_deleted(self.last_state_bytes, state_bytes, limit_min) {
             return Some(0);
         }
-        let limit = log_limit(limit_min, snapshot_bytes, limit_max, self.me);
-        let unsaved_max = limit.saturating_mul(3).saturating_add(UNSAVED_MARGIN_BYTES);
-        Some(if self.served.machine.unsaved_bytes() > unsaved_max { 0 } else { limit })
+        Some(log_limit(limit_min, snapshot_bytes, limit_max, self.me))
     }
 
-    fn snapshot_if_log_is_long(&mut self, applied: Index, shared: &Shared) {
-        // No snapshot is taken during the replay after a start, because clients are waiting for it.
-        if let Some(limit) = self.log_bytes_max().filter(|_| !self.served.is_replaying()) {
-            self.snapshot(applied, shared, SnapshotReason::LogIsLong { limit });
+    /// What this peer may hold before it takes a snapshot.
+    ///
+    /// Clients wait for the replay after a start, so only memory can start a snapshot then.
+    fn bounds(&self) -> Bounds {
+        let Some(log_bytes_max) = self.log_bytes_max() else { return Bounds::default() };
+        let mut bounds = Bounds {
+            unsaved_bytes_max: self.spiller.share.unsaved_bytes_max(),
+            unapplied_bytes_max: self.spiller.share.unapplied_bytes_max(),
+            log_bytes_max,
+            ..Bounds::default()
+        };
+        if !self.served.is_replaying() {
+            let is_incremental = self.served.machine.has_incremental_snapshots();
+            let rewritten_bytes = if is_incremental { 0 } else { self.last_snapshot_bytes };
+            let put_off = Duration::from_nanos(rewritten_bytes * WORK_NANOS_PER_STATE_BYTE);
+            bounds.work_max = WORK_MAX + put_off;
+            bounds.may_rest = is_incremental;
         }
+        bounds
     }
 
-    /// Takes a snapshot up to `applied`, if one is due. A small one is written at once, a large one
-    /// by the snapshot thread.
-    fn snapshot(&mut self, applied: Index, shared: &Shared, why: SnapshotReason) {
-        let begun = shared.step(|rules, now| rules.begin_snapshot(applied, why, now));
+    /// Tells the rules the `cost` of the entries just applied, and takes a snapshot up to `applied`
+    /// if one is due: for the reason `why`, or else because a bound is reached.
+    ///
+    /// A small snapshot is written at once, a large one by the snapshot thread.
+    fn snapshot_if_due(
+        &mut self,
+        applied: Index,
+        cost: Cost,
+        why: Option<SnapshotReason>,
+        shared: &Shared,
+    ) {
+        let bounds = self.bounds();
+        let state_bytes = self.served.machine.unsaved_bytes();
+        let watches_log = self.snapshot_log_bytes.is_some() && !self.served.is_replaying();
+        let log_is_long = SnapshotReason::LogIsLong { limit: bounds.log_bytes_max };
+        let step = shared.step(|rules, now| {
+            rules.count_applied(cost, state_bytes, bounds, now);
+            let why = why.or(rules.costly_reason()).or(watches_log.then_some(log_is_long));
+            let begun = why.and_then(|why| Some((rules.begin_snapshot(applied, why, now)?, why)));
+            (begun, rules.allowance())
+        });
+
         // If the peer has stopped, the applier finds out when it next asks for work.
-        let Ok(Some((meta, current))) = begun else { return };
+        let Ok((begun, allowance)) = step else { return };
+        self.allowance = allowance;
+        self.spiller.set_state_bytes_max(allowance.state_bytes_max);
+        let Some(((meta, current), why)) = begun else { return };
         self.last_state_bytes = self.served.machine.state_bytes().unwrap_or(0);
         match capture_state(&mut self.served.machine, current.as_ref(), why) {
             Ok(CapturedState::Small(content)) => {
@@ -134,7 +203,7 @@ impl<M: StateMachine> MachineSink<M> {
         shared: &Shared,
         why: SnapshotReason,
     ) {
-        match self.stage.write_all(meta.clone(), content) {
+        match self.spiller.stage.write_all(meta.clone(), content) {
             Ok(staged) => {
                 self.last_snapshot_bytes = content.len() as u64;
                 // Do not wait until the snapshot is durable: on a full disk that could block reads
@@ -175,7 +244,7 @@ pub(crate) fn capture_state(
     current: Option<&Snapshot>,
     why: SnapshotReason,
 ) -> Result<CapturedState, SnapshotError> {
-    let room = if why == SnapshotReason::DiskIsFull { Room::Short } else { Room::Enough };
+    let room = if why.is_room_short() { Room::Short } else { Room::Enough };
     if let Some(state) = machine.freeze(current, room) {
         return Ok(CapturedState::Large(state));
     }

@@ -2,9 +2,10 @@
 //! written while the state goes on changing.
 
 use std::io::{self, Write};
+use std::sync::Arc;
 
 use oarlock_rpc::codec::{self, CodecError, Wire};
-use oarlock_storage::Payload;
+use oarlock_storage::{Payload, Spill};
 
 use crate::error::RestoreError;
 use crate::types::{EntryId, Part, Snapshot};
@@ -107,10 +108,28 @@ pub trait StateMachine: Send + 'static {
         None
     }
 
-    /// About how much memory the next snapshot would free. If short commands have made this much
-    /// larger than the log's limit, the snapshot is taken early. The default is 0.
+    /// About how much memory snapshots would free, including that of a frozen view, but not the
+    /// bytes of commands. The default is 0.
+    ///
+    /// It is called after every command. Once it nears this peer's share of the
+    /// [memory](crate::memory), a snapshot begins, and at that share the applier waits for it.
     fn unsaved_bytes(&self) -> u64 {
         0
+    }
+
+    /// Whether a snapshot of a large state usually writes little more than the changes
+    /// ([`Frozen::below`]). The default is no.
+    ///
+    /// If so, one is taken after each half second of applying, so that a restart is quick. Other
+    /// machines get one after that time plus a second for each 20 MB of their last snapshot.
+    fn has_incremental_snapshots(&self) -> bool {
+        false
+    }
+
+    /// Called once before the first command. A machine in which one command can make more new
+    /// values than memory holds can move those to the disk with `spill`. The default does nothing.
+    fn set_spill(&mut self, spill: Arc<dyn Spill>) {
+        let _ = spill;
     }
 
     /// Returns a view of the current state, which the snapshot thread writes while the applier goes

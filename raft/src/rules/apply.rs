@@ -40,7 +40,7 @@ pub(crate) enum ApplyWork {
 impl Rules {
     /// The applier's next work. The applier has applied everything up to `applied`.
     pub(crate) fn apply_due(&mut self, applied: Index, now: Instant) -> Due<ApplyWork> {
-        self.note_applied(applied);
+        self.applied.advance(applied, &self.log);
         if let Some(through) = self.reads.take_failed() {
             return Due::Now(ApplyWork::FailReads { through });
         }
@@ -59,6 +59,7 @@ impl Rules {
         if applied < base.index {
             // The next entries were compacted away. Restore the snapshot that covers them as soon
             // as it is on disk.
+            self.unsaved.restored();
             let current = self.newest_snapshot();
             return current.map_or(Due::WhenWoken, |s| Due::Now(ApplyWork::Restore(s)));
         }
@@ -68,7 +69,9 @@ impl Rules {
         }
 
         let paused_until = self.applied.paused_until.filter(|_| self.is_applier_paused(now));
-        if applied < self.commit_index && paused_until.is_none() {
+        let paused_until = paused_until.max(self.unsaved.rests_until.filter(|&until| now < until));
+        let is_waiting = paused_until.is_some() || self.is_applier_out_of_memory();
+        if applied < self.commit_index && !is_waiting {
             self.applied.paused_until = Some(now + PAUSE);
             return Due::Now(ApplyWork::Entries(self.committed_after(applied)));
         }
@@ -79,7 +82,10 @@ impl Rules {
             if is_all_applied { self.space.compaction_due(now) } else { Due::WhenWoken };
         let snapshot = match compaction.map(|()| SnapshotReason::DiskIsFull) {
             Due::Now(why) => Due::Now(why),
-            later => self.snapshots.own.postponed_due(now).or_at(later.deadline()),
+            later if self.snapshots.own.postponed.is_some() => {
+                self.snapshots.own.postponed_due(now).or_at(later.deadline())
+            }
+            later => self.costly_snapshot_due(applied, now).or_at(later.deadline()),
         };
         snapshot.map(|why| ApplyWork::Snapshot(applied, why)).or_at(paused_until)
     }
@@ -91,14 +97,6 @@ impl Rules {
             entries.swap(0, 1);
         }
         entries
-    }
-
-    fn note_applied(&mut self, applied: Index) {
-        assert!(applied >= self.applied.index, "last_applied {} → {applied}", self.applied.index);
-        if self.is_leader() {
-            self.applied.discount_up_to(applied, &self.log);
-        }
-        self.applied.index = applied;
     }
 
     /// Whether the applier is pausing. It wakes by itself when the pause ends.

@@ -40,11 +40,6 @@ impl Rules {
         (count > 0).then_some(first)
     }
 
-    /// Whether this leader has exceeded its limit of unapplied bytes.
-    pub(crate) fn is_overloaded(&self) -> bool {
-        self.is_leader() && self.applied.pending_bytes > self.options.unapplied_bytes_max
-    }
-
     /// Whether this peer's disk has room for new entries.
     pub(crate) fn has_room(&self) -> bool {
         self.space.has_room()
@@ -115,7 +110,6 @@ impl Rules {
         debug_assert!(self.is_leader(), "only a leader appends of its own accord");
         let id = EntryId::new(self.log.last().index + 1, self.current_term);
         let entry = Entry { id, tag: kind.tag(), data };
-        self.applied.add(&entry);
         self.log.append(entry.clone());
         self.mutations.append([entry.clone()]);
         entry

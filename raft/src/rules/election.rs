@@ -226,7 +226,6 @@ impl Rules {
         assert!(campaigns && self.voted_for == Some(self.me), "only a candidate is elected");
         self.role = Role::Leader { progress: BTreeMap::new() };
         self.refresh_followers(now);
-        self.applied.count_from(self.applied.index.max(self.log.base().index), &self.log);
         self.wake.members = true;
         self.election_timer.deadline = now + self.election_timeout_max();
         self.wake.leader = true;

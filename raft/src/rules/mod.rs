@@ -31,6 +31,7 @@ mod simulation;
 mod snapshots;
 mod state;
 mod storage_identity;
+mod unsaved;
 
 use std::time::{Duration, Instant};
 
@@ -49,6 +50,7 @@ pub(crate) use state::read_queue::ReadNumber;
 pub(crate) use state::role::Role;
 pub(crate) use state::snapshot_transfer::SentChunk;
 pub(crate) use state::snapshots::SnapshotReason;
+pub(crate) use state::unsaved::{Allowance, Bounds, Cost, WORK_MAX, permille};
 
 use self::state::applied::Applied;
 use self::state::configurations::Configurations;
@@ -59,6 +61,7 @@ use self::state::read_queue::ReadQueue;
 use self::state::role::{LeadershipTransfer, MustStop};
 use self::state::snapshots::Snapshots;
 use self::state::storage_identity::StorageIdentity;
+use self::state::unsaved::Unsaved;
 use crate::configuration::Configuration;
 use crate::error::OpenError;
 use crate::log::Log;
@@ -84,6 +87,7 @@ pub(crate) struct Rules {
     // Volatile at every peer.
     commit_index: Index,
     applied: Applied,
+    unsaved: Unsaved,
     role: Role,
     election_timer: ElectionTimer,
     reads: ReadQueue,
@@ -135,6 +139,7 @@ impl Rules {
             snapshots: Snapshots { current: snapshot, ..Snapshots::default() },
             commit_index: base.index,
             applied: Applied::up_to(base.index),
+            unsaved: Unsaved::default(),
             role: Role::Follower { leader: None },
             election_timer: ElectionTimer::start(me, &options, now),
             reads: ReadQueue::default(),
@@ -273,7 +278,8 @@ impl Rules {
         });
         self.advance_commit(now);
         self.space.log_bytes += written.log_bytes;
-        self.on_room(written.has_room && written.persisted == Persisted::All, now);
+        let has_room = written.has_room && written.persisted == Persisted::All;
+        self.on_room(has_room && !self.lacks_room_for_snapshot(), now);
         replaced
     }
 

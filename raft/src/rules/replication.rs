@@ -122,6 +122,9 @@ impl Rules {
                 // A learner that has caught up may be promoted to a voter.
                 self.wake.members |= is_learner && follower.match_index == view.last_index;
             }
+            Some(outcome) if outcome == AppendOutcome::backlogged(sent.prev) => {
+                follower.on_backlog(sent, RETRY_AFTER, now);
+            }
             Some(AppendOutcome::Conflict { .. }) => {
                 let next_index = next_index.unwrap_or(1);
                 follower.on_conflict(sent, next_index, now);
@@ -255,6 +258,11 @@ impl Rules {
     fn append_from_leader(&mut self, args: AppendEntriesArgs, now: Instant) -> AppendOutcome {
         let AppendEntriesArgs { prev_log, mut entries, leader_commit, .. } = args;
         let base = self.log.base();
+        let is_backlogged = self.refuses_entries();
+        if is_backlogged {
+            entries.clear();
+        }
+
         let matched = prev_log.index + entries.len() as Index;
         let index_only = mistake!(ChecksIndexOnly) && self.log.id_at(prev_log.index).is_some();
         if prev_log.index >= base.index && !self.log.holds(prev_log) && !index_only {
@@ -268,6 +276,9 @@ impl Rules {
             if mistake!(CommitsBeyondMatch) { self.log.last().index } else { matched };
         self.set_commit_index(leader_commit.min(known_to_match).max(self.commit_index), now);
         self.commit_read_index(now);
+        if is_backlogged {
+            return AppendOutcome::backlogged(prev_log);
+        }
         AppendOutcome::Matched { index: matched }
     }
 

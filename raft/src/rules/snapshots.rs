@@ -41,12 +41,9 @@ impl Rules {
             return self.mutations.after_durable(Box::new(staged));
         }
 
-        if self.is_leader() {
-            self.applied.discount_up_to(last_included.index, &self.log);
-        }
-
         let (held, discarded) = self.log.compact(last_included);
         assert!(held, "the snapshot at {last_included} is of another log");
+        self.applied.on_compacted(&self.log);
         self.configurations.compacted(last_included.index);
         self.space.log_bytes = 0;
         self.abandon_incoming();
@@ -117,6 +114,7 @@ impl Rules {
         // That was the last chunk: the snapshot replaces the log.
         self.snapshots.incoming = None;
         let (log_kept, replaced) = self.log.compact(last_included);
+        self.applied.on_compacted(&self.log);
         if mistake!(InstallDropsTail) && self.log.last().index > last_included.index {
             self.log.truncate_from(last_included.index + 1);
             self.mutations.truncate_from(last_included.index + 1);
@@ -217,7 +215,8 @@ impl Rules {
             return None;
         }
         let meta = self.snapshot_meta(applied)?;
-        let may_build_on_current = self.snapshots.own.begin(applied);
+        let may_build_on_current = self.snapshots.own.begin(applied, why);
+        self.unsaved.begin_saving();
         let current = self.newest_snapshot().filter(|_| may_build_on_current);
         Some((meta, current))
     }
@@ -235,6 +234,12 @@ impl Rules {
         let index = staged.meta.last_included.index;
         let is_wanted = self.wants_snapshot(index) && self.is_snapshot_due(index, why);
         self.snapshots.own.written(index, tell && is_wanted);
+        match (is_wanted, tell) {
+            (false, _) => self.unsaved.not_saved(),
+            (true, false) => self.unsaved.saved(),
+            (true, true) => {}
+        }
+        self.wake.committed |= self.unsaved.is_costly();
         if !is_wanted {
             return Box::new(staged);
         }
@@ -246,6 +251,8 @@ impl Rules {
     /// arrived.
     pub(crate) fn snapshot_failed(&mut self, now: Instant) {
         self.snapshots.own.failed(self.log.base().index, now);
+        self.unsaved.not_saved();
+        self.wake.committed |= self.unsaved.is_costly();
     }
 
     /// Requests a snapshot of everything that is committed now. Returns the index that it must
@@ -292,6 +299,7 @@ impl Rules {
         let is_ours = current.meta.last_included.index == index;
         let current = is_ours.then(|| current.clone());
         self.snapshots.own.notified();
+        self.unsaved.saved();
         current
     }
 
@@ -299,10 +307,13 @@ impl Rules {
     /// discard.
     ///
     /// The follower would need that snapshot instead. Sending a large one can take so long that the
-    /// next is taken in the meantime, and the follower never catches up.
+    /// next is taken in the meantime, and the follower never catches up. But a leader that is
+    /// short of memory cannot wait.
     fn is_log_needed(&self, applied: Index, why: SnapshotReason, now: Instant) -> bool {
         let Role::Leader { progress } = &self.role else { return false };
-        let SnapshotReason::LogIsLong { limit } = why else { return false };
+        let Some(limit) = why.log_limit().filter(|_| !self.unsaved.is_urgent()) else {
+            return false;
+        };
         let silence_limit = now.checked_sub(self.election_timeout_max());
         self.log_bytes() <= limit.saturating_mul(LOG_LIMIT_FACTOR_MAX)
             && progress.values().any(|follower| {
@@ -320,7 +331,7 @@ impl Rules {
         match why {
             SnapshotReason::LogIsLong { limit } => self.log_bytes() > limit,
             SnapshotReason::DiskIsFull => self.log.last().index == applied,
-            SnapshotReason::Asked => true,
+            SnapshotReason::Costly { .. } | SnapshotReason::Asked => true,
         }
     }
 }

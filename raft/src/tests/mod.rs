@@ -7,6 +7,7 @@ pub(crate) mod durability;
 mod full_disk;
 mod leadership_transfer;
 mod membership;
+mod memory;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

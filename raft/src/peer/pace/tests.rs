@@ -26,7 +26,7 @@ fn written_while(began_at: u64, log_grows: u64) -> (u64, Duration, Duration, Dur
     let mut rests = Vec::new();
     for written in (1..=TOTAL / BURST).map(|bursts| bursts * BURST) {
         now += WORK;
-        let rest = pace.pause_after(WORK, written, log(now), true);
+        let rest = pace.pause_after(WORK, written, log(now), 0, true);
         rests.push(rest);
         now += rest;
     }
@@ -56,7 +56,7 @@ fn without_writes_the_writer_pauses_long_but_finishes() {
     let (_, took, least, most) = written_while(LIMIT, 0);
     assert_eq!((least, most), (WORK * 10, WORK * 10));
     assert!(took < WORK * 512 * 11, "{took:?}");
-    let long = pace(LIMIT).pause_after(Duration::from_secs(1), TOTAL / 2, LIMIT, true);
+    let long = pace(LIMIT).pause_after(Duration::from_secs(1), TOTAL / 2, LIMIT, 0, true);
     assert_eq!(long, PAUSE_MAX);
 }
 
@@ -67,8 +67,13 @@ fn a_late_writer_does_not_pause() {
 }
 
 #[test]
+fn a_writer_does_not_pause_while_the_applier_runs_out_of_room() {
+    assert_eq!(pace(LIMIT).pause_after(WORK, TOTAL / 2, LIMIT, 700, true), Duration::ZERO);
+}
+
+#[test]
 fn a_snapshot_that_frees_space_does_not_pause() {
-    let rest = |pace: &Pace, has_room| pace.pause_after(WORK, TOTAL / 2, LIMIT, has_room);
+    let rest = |pace: &Pace, has_room| pace.pause_after(WORK, TOTAL / 2, LIMIT, 0, has_room);
     let of_log = pace(LIMIT);
     assert_eq!((rest(&of_log, true), rest(&of_log, false)), (WORK * 10, Duration::ZERO));
     let of_disk = Pace { why: SnapshotReason::DiskIsFull, ..of_log };

@@ -65,10 +65,10 @@ fn committed_entries_count_against_the_limit_until_applied() {
 
     // Entries that a snapshot covers count as applied, even before the applier reports them.
     let covered = rules.log.last();
-    rules.applied.discount_up_to(covered.index, &rules.log);
     rules.log.compact(covered);
+    rules.applied.on_compacted(&rules.log);
     drop(rules.apply_due(applied + 5, now));
-    assert_eq!(rules.applied.pending_bytes, 0);
+    assert_eq!(rules.applied.pending_bytes(&rules.log), 0);
     rules.check_invariants();
 }
 

@@ -1,9 +1,9 @@
-//! A peer's applied index, and the bytes that a leader has appended but not yet applied.
+//! A peer's applied index, and the entries that it has yet to apply.
 
 use std::time::Instant;
 
-use crate::log::Log;
-use crate::types::{Entry, Index};
+use crate::log::{ENTRY_OVERHEAD_BYTES, Log};
+use crate::types::Index;
 
 /// The progress of the applier.
 #[derive(Debug)]
@@ -12,33 +12,39 @@ pub(crate) struct Applied {
     pub(crate) index: Index,
     /// A follower's applier takes no entries before this moment.
     pub(crate) paused_until: Option<Instant>,
-    /// The logical bytes of a leader's entries after `counted_from`. They count against
-    /// `Options::unapplied_bytes_max`.
-    pub(crate) pending_bytes: u64,
-    counted_from: Index,
+    /// Whether this follower refused the last entries, because too many wait for the applier.
+    pub(crate) is_backlogged: bool,
+    /// The logical bytes of the log's entries up to `index`.
+    log_bytes: u64,
 }
 
 impl Applied {
     pub(crate) fn up_to(index: Index) -> Self {
-        Self { index, paused_until: None, pending_bytes: 0, counted_from: 0 }
+        Self { index, paused_until: None, is_backlogged: false, log_bytes: 0 }
     }
 
-    /// Starts a new leader's count with the entries after `index`.
-    pub(crate) fn count_from(&mut self, index: Index, log: &Log) {
-        self.counted_from = index;
-        self.pending_bytes = log.bytes_between(index, log.last().index);
+    /// Records that the entries up to `index` are applied.
+    pub(crate) fn advance(&mut self, index: Index, log: &Log) {
+        assert!(index >= self.index, "last_applied {} → {index}", self.index);
+        let base = log.base().index;
+        self.log_bytes += log.bytes_between(self.index.max(base), index.max(base));
+        self.index = index;
     }
 
-    /// Counts an entry that the leader has appended.
-    pub(crate) fn add(&mut self, entry: &Entry) {
-        self.pending_bytes += entry.logical_bytes();
+    /// Counts again, after the base of `log` has moved.
+    pub(crate) fn on_compacted(&mut self, log: &Log) {
+        let base = log.base().index;
+        self.log_bytes = log.bytes_between(base, self.index.max(base));
     }
 
-    /// Stops counting the entries up to `index`, which are applied or compacted.
-    pub(crate) fn discount_up_to(&mut self, index: Index, log: &Log) {
-        if index > self.counted_from {
-            self.pending_bytes -= log.bytes_between(self.counted_from, index);
-            self.counted_from = index;
-        }
+    /// The logical bytes of the entries that are not applied yet.
+    pub(crate) fn pending_bytes(&self, log: &Log) -> u64 {
+        log.entries_bytes() - self.log_bytes
+    }
+
+    /// About how much memory those entries take.
+    pub(crate) fn pending_memory_bytes(&self, log: &Log) -> u64 {
+        let count = log.last().index - self.index.max(log.base().index);
+        self.pending_bytes(log) + count * ENTRY_OVERHEAD_BYTES
     }
 }

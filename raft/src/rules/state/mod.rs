@@ -13,3 +13,4 @@ pub(crate) mod role;
 pub(crate) mod snapshot_transfer;
 pub(crate) mod snapshots;
 pub(crate) mod storage_identity;
+pub(crate) mod unsaved;

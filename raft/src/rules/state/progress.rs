@@ -325,6 +325,15 @@ impl Progress {
         }
     }
 
+    /// Handles a reply that the follower takes no entries for now. It is asked again after `pause`.
+    pub(crate) fn on_backlog(&mut self, sent: &SentAppend, pause: Duration, now: Instant) {
+        self.answered(sent, now);
+        if sent.epoch == self.epoch && !matches!(self.mode, ReplicationMode::Snapshot(_)) {
+            self.probe_from(sent.prev.index + 1, now);
+            self.send_after = now + pause;
+        }
+    }
+
     /// Forgets what the follower has acknowledged, and probes from `next_index`.
     pub(crate) fn reset(&mut self, next_index: Index, now: Instant) {
         self.match_index = 0;

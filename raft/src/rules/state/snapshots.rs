@@ -26,10 +26,28 @@ pub(crate) const RETRY_AFTER_FAILURE: Duration = Duration::from_secs(1);
 pub(crate) enum SnapshotReason {
     /// The log after the last snapshot has more than `limit` bytes.
     LogIsLong { limit: u64 },
+    /// The applied entries hold much memory, or took much work. `limit` is that of `LogIsLong`, and
+    /// `is_retry` says that the last attempt has failed.
+    Costly { limit: u64, is_retry: bool },
     /// The disk is full, and a snapshot at the last entry can replace the whole log.
     DiskIsFull,
     /// The embedding program asked for one.
     Asked,
+}
+
+impl SnapshotReason {
+    /// The limit of the log, if the snapshot may be put off or slowed down while the log grows.
+    pub(crate) fn log_limit(self) -> Option<u64> {
+        match self {
+            Self::LogIsLong { limit } | Self::Costly { limit, is_retry: false } => Some(limit),
+            Self::Costly { is_retry: true, .. } | Self::DiskIsFull | Self::Asked => None,
+        }
+    }
+
+    /// Whether the disk may have no room for more than the changes.
+    pub(crate) fn is_room_short(self) -> bool {
+        matches!(self, Self::DiskIsFull | Self::Costly { is_retry: true, .. })
+    }
 }
 
 /// How far this peer's own snapshot has come.
@@ -85,6 +103,20 @@ impl OwnSnapshot {
         self.stage == Stage::None && is_time
     }
 
+    /// Whether a snapshot is being written or published.
+    pub(crate) fn is_under_way(&self) -> bool {
+        self.stage != Stage::None
+    }
+
+    /// When the next snapshot may begin.
+    pub(crate) fn attempt_due(&self, now: Instant) -> Due<()> {
+        match self.retry_at {
+            _ if self.is_under_way() => Due::WhenWoken,
+            Some(at) if now < at => Due::At(at),
+            _ => Due::Now(()),
+        }
+    }
+
     /// When to retry the postponed snapshot.
     pub(crate) fn postponed_due(&self, now: Instant) -> Due<SnapshotReason> {
         match self.postponed {
@@ -107,10 +139,12 @@ impl OwnSnapshot {
     /// Begins a snapshot up to `index`. Returns whether it may reuse parts of the current snapshot.
     ///
     /// After failures the answer alternates. If the current snapshot's files are damaged, only a
-    /// complete snapshot can succeed. If space is short, only a partial one may fit.
-    pub(crate) fn begin(&mut self, index: Index) -> bool {
+    /// complete snapshot can succeed. If space is short, only a partial one may fit. The
+    /// applier may be waiting for a costly snapshot, so its first retry is the quick, partial one.
+    pub(crate) fn begin(&mut self, index: Index, why: SnapshotReason) -> bool {
         self.stage = Stage::Writing(index);
-        self.failures.is_multiple_of(2)
+        let is_costly_retry = matches!(why, SnapshotReason::Costly { is_retry: true, .. });
+        self.failures.is_multiple_of(2) != is_costly_retry
     }
 
     /// Records that the snapshot up to `index` is staged. With `tell`, the state machine is

@@ -1,0 +1,64 @@
+//! Moves entries and large values to the disk while memory is short.
+//!
+//! A snapshot that rewrites a large state takes many seconds, and frees nothing before its end. With
+//! spilling, large writes go on meanwhile. It also bounds a single command that makes more new values
+//! than memory holds.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use oarlock_storage::{Payload, SnapshotStage, Spill};
+
+use crate::memory::{self, Share};
+use crate::types::Entry;
+
+/// Fewer bytes are not worth a file of their own.
+const SPILLED_BYTES_MIN: usize = 16 << 10;
+
+/// A peer's share of the memory, and the disk for what exceeds it.
+pub(crate) struct Spiller {
+    pub(crate) share: Share,
+    pub(crate) stage: Arc<dyn SnapshotStage>,
+    /// A state machine that holds more than this spills its large new values.
+    state_bytes_max: AtomicU64,
+}
+
+impl Spiller {
+    pub(super) fn new(share: Share, stage: Arc<dyn SnapshotStage>) -> Self {
+        let state_bytes_max = AtomicU64::new(share.unsaved_bytes_max() / 2);
+        Self { share, stage, state_bytes_max }
+    }
+
+    pub(super) fn set_state_bytes_max(&self, bytes: u64) {
+        self.state_bytes_max.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Replaces the payloads of `entries` by mapped copies. Returns whether it did.
+    pub(super) fn spill_entries(&self, entries: &mut [Entry]) -> bool {
+        let in_memory = entries.iter_mut().map(|entry| &mut entry.data);
+        let in_memory: Vec<&mut Payload> = in_memory.filter(|data| !data.is_mapped()).collect();
+        let pieces: Vec<&[u8]> = in_memory.iter().map(|data| &data[..]).collect();
+        let Some(copies) = self.spill(&pieces) else { return false };
+
+        in_memory.into_iter().zip(copies).for_each(|(data, copy)| *data = copy);
+        true
+    }
+
+    fn spill(&self, pieces: &[&[u8]]) -> Option<Vec<Payload>> {
+        let len: usize = pieces.iter().map(|piece| piece.len()).sum();
+        // `ulimit -v` counts a mapped file as it counts memory.
+        if len < SPILLED_BYTES_MIN || memory::has_address_limit() {
+            return None;
+        }
+        self.stage.spill(pieces)
+    }
+}
+
+impl Spill for Spiller {
+    fn spill_if_short(&self, held_bytes: u64, value: &[u8]) -> Option<Payload> {
+        if held_bytes <= self.state_bytes_max.load(Ordering::Relaxed) {
+            return None;
+        }
+        self.spill(&[value])?.pop()
+    }
+}

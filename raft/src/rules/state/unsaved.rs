@@ -1,0 +1,227 @@
+//! What a peer has applied since its last snapshot: the memory that this holds, and the work that a
+//! restart would repeat. Both are measured at this peer, and decide nothing that is replicated.
+//!
+//! At a third of the memory's bound, or after half a second of work, a snapshot begins. While it is
+//! written, the applier may use the memory that is left, in step with the snapshot's progress. So a
+//! long snapshot slows the applier evenly, and does not let it run ahead and then stop it for long.
+//! Work is allowed in the same way, but too much of it only makes the applier rest between batches.
+
+use std::time::{Duration, Instant};
+
+/// The work after which a snapshot begins. As much again is allowed while it is written.
+pub(crate) const WORK_MAX: Duration = Duration::from_millis(500);
+
+/// An applier that is ahead of the snapshot rests this many times as long as it has worked.
+const REST_PER_WORK: u32 = 3;
+/// The longest rest. Reads wait for it too.
+const REST_MAX: Duration = Duration::from_millis(50);
+
+/// What a peer may hold.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Bounds {
+    /// The memory for applied entries and for changes of the state.
+    pub(crate) unsaved_bytes_max: u64,
+    /// The memory for entries that are not applied yet.
+    pub(crate) unapplied_bytes_max: u64,
+    /// The size of the log at which a snapshot begins.
+    pub(crate) log_bytes_max: u64,
+    /// The work at which a snapshot begins.
+    pub(crate) work_max: Duration,
+    /// Whether the applier rests when it has done too much work during a snapshot.
+    pub(crate) may_rest: bool,
+}
+
+impl Default for Bounds {
+    /// No bounds: those of a peer that takes no snapshots by itself.
+    fn default() -> Self {
+        Self {
+            unsaved_bytes_max: u64::MAX,
+            unapplied_bytes_max: u64::MAX,
+            log_bytes_max: u64::MAX,
+            work_max: Duration::MAX,
+            may_rest: false,
+        }
+    }
+}
+
+/// The cost of some applied entries.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Cost {
+    /// The memory that the entries themselves take.
+    pub(crate) log_bytes: u64,
+    /// How long it took to apply them.
+    pub(crate) work: Duration,
+}
+
+impl Cost {
+    fn add(&mut self, other: Self) {
+        self.log_bytes += other.log_bytes;
+        self.work += other.work;
+    }
+}
+
+/// The share of the unsaved state that a snapshot is saving.
+#[derive(Clone, Copy, Debug, Default)]
+struct Saving {
+    cost: Cost,
+    /// The memory of the entries and of the state together.
+    bytes: u64,
+    permille_written: u32,
+}
+
+/// What the applier may do with its next entries.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Allowance {
+    /// The applier ends its batch once the state and the batch's entries take this much memory.
+    pub(crate) bytes: u64,
+    /// Whether the entries should be spilled to the disk first.
+    pub(crate) spills: bool,
+    /// A state machine that holds more than this should spill its large new values.
+    pub(crate) state_bytes_max: u64,
+}
+
+/// The account of what no snapshot holds yet.
+#[derive(Debug, Default)]
+pub(crate) struct Unsaved {
+    pub(crate) bounds: Bounds,
+    /// The memory that the state machine holds for its changes, frozen ones included.
+    state_bytes: u64,
+    /// The entries that no snapshot under way covers.
+    recent: Cost,
+    saving: Option<Saving>,
+    /// The applier takes no entries before this moment.
+    pub(crate) rests_until: Option<Instant>,
+}
+
+impl Unsaved {
+    /// Counts entries that were just applied, and the state machine's memory after them.
+    pub(crate) fn add(&mut self, cost: Cost, state_bytes: u64, now: Instant) {
+        self.recent.add(cost);
+        self.state_bytes = state_bytes;
+
+        let is_ahead = |saving: Saving| self.recent.work > WORK_MAX * saving.allowed() / 1000;
+        let must_rest = self.bounds.may_rest && self.saving.is_some_and(is_ahead);
+        self.rests_until = must_rest.then(|| now + (cost.work * REST_PER_WORK).min(REST_MAX));
+    }
+
+    /// All memory that snapshots would free.
+    fn bytes(&self) -> u64 {
+        let saving = self.saving.unwrap_or_default();
+        self.state_bytes.saturating_add(self.recent.log_bytes + saving.cost.log_bytes)
+    }
+
+    /// Whether a snapshot should begin.
+    pub(crate) fn is_costly(&self) -> bool {
+        self.bytes() > self.bounds.unsaved_bytes_max / 3 || self.recent.work > self.bounds.work_max
+    }
+
+    /// Whether so much memory is used that a snapshot cannot be put off.
+    pub(crate) fn is_urgent(&self) -> bool {
+        self.bytes() > self.bounds.unsaved_bytes_max / 2
+    }
+
+    /// Whether the applier must wait for a snapshot.
+    pub(crate) fn is_full(&self) -> bool {
+        self.bytes() >= self.bytes_allowed()
+    }
+
+    /// The most memory that may be used at this moment.
+    fn bytes_allowed(&self) -> u64 {
+        let Some(saving) = self.saving else { return self.bounds.unsaved_bytes_max };
+        let room = self.room_beside(saving) / 1000 * u64::from(saving.allowed());
+        saving.bytes.saturating_add(room).min(self.bounds.unsaved_bytes_max)
+    }
+
+    /// The memory for all that is applied while `saving` is written. Half of the bound is kept for
+    /// what will be applied during the next snapshot.
+    fn room_beside(&self, saving: Saving) -> u64 {
+        let bytes_max = self.bounds.unsaved_bytes_max;
+        bytes_max.saturating_sub(saving.bytes).min(bytes_max / 2)
+    }
+
+    /// The memory at which the applier begins to spill entries: well before it would have to wait.
+    fn spills_at(&self) -> u64 {
+        match self.saving {
+            Some(saving) => saving.bytes.saturating_add(self.room_beside(saving) / 8),
+            None => self.bounds.unsaved_bytes_max / 3,
+        }
+    }
+
+    pub(crate) fn allowance(&self) -> Allowance {
+        let log_bytes = self.bytes() - self.state_bytes;
+        let spills = self.bytes() > self.spills_at();
+        let bytes = if spills { self.bytes_allowed() } else { self.spills_at() };
+
+        // A value that is spilled just before a snapshot begins would be written twice for nothing.
+        let spills_values_at = if self.saving.is_some() {
+            self.spills_at()
+        } else {
+            self.bounds.unsaved_bytes_max / 2
+        };
+        Allowance {
+            bytes: bytes.saturating_sub(log_bytes),
+            spills,
+            state_bytes_max: spills_values_at.saturating_sub(log_bytes),
+        }
+    }
+
+    /// How far the snapshot under way should be by now, in thousandths, so that the applier neither
+    /// spills nor rests.
+    pub(crate) fn permille_due(&self) -> u32 {
+        let Some(saving) = self.saving else { return 0 };
+        let recent_bytes = self.bytes().saturating_sub(saving.bytes);
+        let by_memory = match self.spills_at() - saving.bytes {
+            0 => u32::MAX,
+            room => permille(recent_bytes, room),
+        };
+
+        let micros = |time: Duration| time.as_micros() as u64;
+        let work = if self.bounds.may_rest { micros(self.recent.work) } else { 0 };
+        by_memory.max(permille(work, micros(WORK_MAX) * 2 / 3))
+    }
+
+    /// Records that a snapshot of everything so far has begun.
+    pub(crate) fn begin_saving(&mut self) {
+        let bytes = self.bytes();
+        let cost = std::mem::take(&mut self.recent);
+        self.saving = Some(Saving { cost, bytes, permille_written: 0 });
+    }
+
+    /// Records how much of the snapshot is written, in thousandths.
+    pub(crate) fn set_progress(&mut self, permille_written: u32) {
+        if let Some(saving) = &mut self.saving {
+            saving.permille_written = permille_written.min(1000);
+        }
+    }
+
+    /// Records that the snapshot has freed what it covers.
+    pub(crate) fn saved(&mut self) {
+        let Some(saving) = self.saving.take() else { return };
+        self.state_bytes = self.state_bytes.saturating_sub(saving.bytes - saving.cost.log_bytes);
+        self.rests_until = None;
+    }
+
+    /// Records that the snapshot has failed, so that the next one must cover its entries too.
+    pub(crate) fn not_saved(&mut self) {
+        self.recent.add(self.saving.take().unwrap_or_default().cost);
+    }
+
+    /// Records that a leader's snapshot has replaced the state.
+    pub(crate) fn restored(&mut self) {
+        *self = Self { bounds: self.bounds, ..Self::default() };
+    }
+}
+
+impl Saving {
+    /// How much of its room the applier may have used by now, in thousandths: a quarter at once, and
+    /// the rest as the snapshot is written.
+    fn allowed(self) -> u32 {
+        250 + self.permille_written * 3 / 4
+    }
+}
+
+/// How many thousandths `part` is of `whole`.
+pub(crate) fn permille(part: u64, whole: u64) -> u32 {
+    let permille = u128::from(part) * 1000 / u128::from(whole.max(1));
+    u32::try_from(permille).unwrap_or(u32::MAX)
+}

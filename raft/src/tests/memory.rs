@@ -1,0 +1,118 @@
+//! A peer with a disk, whose commands make more state than its memory holds.
+
+use std::io::{self, Write};
+use std::path::Path;
+use std::sync::atomic::AtomicU64;
+
+use oarlock_rpc::codec::CodecError;
+use oarlock_storage::{DiskOptions, DiskPersister, Payload};
+
+use super::*;
+use crate::memory::Share;
+use crate::{Frozen, Peers, Room, Snapshot};
+
+const MIB: u64 = 1 << 20;
+
+/// Pretends that each command takes a MiB, until a snapshot holds it.
+#[derive(Default)]
+struct Hoarder {
+    applied: u64,
+    saved: u64,
+    /// The most unsaved commands so far.
+    peak: Arc<AtomicU64>,
+    mapped_commands: u64,
+    /// A snapshot is written only while this is not locked.
+    gate: Arc<RwLock<()>>,
+}
+
+struct GatedCount(u64, Arc<RwLock<()>>);
+
+impl Frozen for GatedCount {
+    fn write_to(&self, out: &mut dyn Write) -> io::Result<()> {
+        let _open = self.1.read();
+        out.write_all(&self.0.to_le_bytes())
+    }
+}
+
+impl StateMachine for Hoarder {
+    type Command = String;
+    type Output = ();
+
+    fn apply(&mut self, _: EntryId, _: String) {
+        self.applied += 1;
+        self.peak.fetch_max(self.applied - self.saved, Ordering::Relaxed);
+    }
+
+    fn apply_encoded(&mut self, id: EntryId, bytes: &Payload) -> Result<(), CodecError> {
+        self.mapped_commands += u64::from(bytes.is_mapped());
+        self.apply(id, String::new());
+        Ok(())
+    }
+
+    fn unsaved_bytes(&self) -> u64 {
+        (self.applied - self.saved) * MIB
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        unreachable!("it freezes")
+    }
+
+    fn freeze(&mut self, _: Option<&Snapshot>, _: Room) -> Option<Box<dyn Frozen>> {
+        Some(Box::new(GatedCount(self.applied, Arc::clone(&self.gate))))
+    }
+
+    fn published(&mut self, snapshot: &Snapshot) -> Option<Box<dyn Send>> {
+        self.saved = u64::from_le_bytes(snapshot.bytes()[..].try_into().unwrap());
+        None
+    }
+
+    fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
+        self.saved = u64::from_le_bytes(snapshot.try_into().unwrap());
+        self.applied = self.saved;
+        Ok(())
+    }
+}
+
+/// Starts the only peer of a cluster, which may hold `unsaved_mib`.
+fn open(dir: &Path, machine: Hoarder, unsaved_mib: u64) -> Replicated<Hoarder> {
+    let me = PeerId(1);
+    let options = DiskOptions { segment_bytes: MIB, ..DiskOptions::new(me.0) };
+    let disk = Box::new(DiskPersister::open(dir, options).unwrap());
+    let share = Share::new(Some(4 * unsaved_mib * MIB));
+    let cluster = crate::Cluster::of(me, Peers::new());
+    let options = ReplicatedOptions::default();
+    let peer = Replicated::open_within(share, me, cluster, disk, machine, options).unwrap();
+    peer.wait_for_leader((0, None), Instant::now() + Duration::from_secs(5));
+    peer
+}
+
+#[test]
+fn a_log_that_makes_more_state_than_memory_holds_is_replayed_with_snapshots() {
+    let dir = tempfile::tempdir().unwrap();
+    let peer = open(dir.path(), Hoarder::default(), 1000);
+    peer.submit_all_with(&vec![String::new(); 39], |_, answer| answer.unwrap());
+    peer.submit(&String::new()).unwrap();
+    drop(peer);
+
+    let machine = Hoarder::default();
+    let peak = Arc::clone(&machine.peak);
+    let peer = open(dir.path(), machine, 10);
+    assert_eq!(peer.read(|machine| machine.applied), Ok(40));
+    assert!(peak.load(Ordering::Relaxed) <= 10, "{peak:?}");
+}
+
+#[test]
+fn entries_are_spilled_while_a_snapshot_is_slow() {
+    let dir = tempfile::tempdir().unwrap();
+    let machine = Hoarder::default();
+    let gate = Arc::clone(&machine.gate);
+    let peer = open(dir.path(), machine, 48);
+
+    // The 16th command starts a snapshot. After three more, an eighth of the room beside it is used.
+    let closed = gate.write();
+    for _ in 0..21 {
+        peer.submit(&"x".repeat(20_000)).unwrap();
+    }
+    assert_eq!(peer.read(|machine| machine.mapped_commands), Ok(2));
+    drop(closed);
+}
