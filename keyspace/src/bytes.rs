@@ -5,7 +5,8 @@
 //!
 //! A longer key or value that came with an entry of the log may point into that entry instead of being
 //! copied. That takes no additional memory: the log keeps an entry in memory until a snapshot covers
-//! it, and the memtable needs the key and the value for about as long.
+//! it, and the memtable needs the key and the value for about as long. A large value may
+//! point into a mapped file in the same way: into a snapshot, or into a file that it was spilled to.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -20,6 +21,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The longest byte string that is stored inline.
 const INLINE_BYTES_MAX: usize = 22;
+
+/// The memory of an owned byte string besides its bytes: the box, and the heads of two allocations.
+const OWNED_OVERHEAD_BYTES: u64 = 48;
 
 /// The entry of the log that a request came in, if keys and values may point into it.
 pub type LogEntry<'a> = Option<&'a Arc<Payload>>;
@@ -62,6 +66,25 @@ impl Bytes {
             return Self(Repr::InEntry { entry: Arc::clone(entry), at, len });
         }
         bytes.into()
+    }
+
+    /// A byte string that points into `mapped`, a range of a file.
+    pub(crate) fn mapped(mapped: Payload) -> Self {
+        let whole = Arc::new(mapped);
+        Self::in_entry(&whole, Some(&whole))
+    }
+
+    /// Whether it points into a mapped file.
+    pub(crate) fn is_mapped(&self) -> bool {
+        matches!(&self.0, Repr::InEntry { entry, .. } if entry.is_mapped())
+    }
+
+    /// About how much memory it has allocated for itself.
+    pub(crate) fn heap_bytes(&self) -> u64 {
+        match &self.0 {
+            Repr::Owned(bytes) => bytes.capacity() as u64 + OWNED_OVERHEAD_BYTES,
+            Repr::Inline { .. } | Repr::InEntry { .. } => 0,
+        }
     }
 
     /// The same bytes, copied out of the entry of the log if they lie in one.

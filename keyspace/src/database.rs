@@ -16,7 +16,7 @@ use crate::level::{Level, Rules};
 use crate::operation::{Expiry, KEY_BYTES_MAX, OpError, VALUE_BYTES_MAX};
 
 /// A value that grows gets this fraction of its length as spare room, for the next `APPEND`.
-const SPARE_ROOM_DIVISOR: usize = 8;
+pub(crate) const SPARE_ROOM_DIVISOR: usize = 8;
 
 /// The access of one request to the keys and values.
 pub struct Database<'a> {
@@ -237,7 +237,8 @@ impl Database<'_> {
 
         let key = self.key(key);
         self.budget.charge(Work::Expire { len, copied: self.bytes_to_copy(&key, len) })?;
-        let bytes = self.take_bytes(&key, len);
+        let is_rewritten = self.edited.contains(&key);
+        let bytes = self.keyspace_mut().tree.take_value(&key, is_rewritten);
         self.write_edited(key, bytes, 0, deadline);
         Ok(true)
     }
@@ -327,7 +328,13 @@ impl Database<'_> {
     }
 
     /// Stores a value that was changed in place, and to which `appended` bytes were added.
-    fn write_edited(&mut self, key: Key, bytes: Vec<u8>, appended: usize, deadline: Option<u64>) {
+    fn write_edited(
+        &mut self,
+        key: Key,
+        bytes: impl Into<Bytes>,
+        appended: usize,
+        deadline: Option<u64>,
+    ) {
         self.budget.count(Work::Write { len: key.bytes().len() + appended });
         self.edited.insert(key.clone());
         self.write(key, bytes.into(), deadline);

@@ -18,6 +18,7 @@ pub(crate) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
 }
 
 /// A cursor over bytes: it holds the bytes that have not been read yet.
+#[derive(Clone)]
 pub struct Input<'a>(pub &'a [u8]);
 
 impl<'a> Input<'a> {

@@ -76,6 +76,11 @@ impl Key {
         &self.bytes
     }
 
+    /// See [`Bytes::heap_bytes`].
+    pub(crate) fn heap_bytes(&self) -> u64 {
+        self.bytes.heap_bytes()
+    }
+
     pub(crate) fn space(&self) -> u8 {
         space_of(self.position)
     }
@@ -149,6 +154,11 @@ pub(crate) fn space_of(position: u64) -> u8 {
 /// The lowest position of a space.
 pub(crate) fn space_begin(space: u8) -> u64 {
     u64::from(space) << SPACE_SHIFT
+}
+
+/// The highest position of a space.
+pub(crate) fn space_last(space: u8) -> u64 {
+    space_begin(space) | (u64::MAX >> SPACE_BITS)
 }
 
 /// The lowest position of a slot.

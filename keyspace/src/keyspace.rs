@@ -289,11 +289,10 @@ impl Keyspace {
         let begin = slot_begin(0, slots.start).max(after.map_or(0, |after| after.position));
         let end = slot_begin(0, slots.end).min(space_begin(1));
 
-        // With the tombstones in view the iteration stops at `end`, and does not pass all tombstones
-        // of later slots in search of a live key.
-        self.tree
-            .iter_with_tombstones_from(begin)
-            .take_while(move |record| record.key.position < end)
+        let records = end.checked_sub(1).map(|last| self.tree.iter_range(begin..=last));
+        records
+            .into_iter()
+            .flatten()
             .skip_while(move |record| Some(record.key) <= after)
             .filter_map(|record| {
                 let value = record.value.filter(|value| self.is_alive(value))?;

@@ -81,7 +81,7 @@ impl Keyspace {
     }
 
     /// Every record in order, for a snapshot of one section.
-    pub fn records(&self) -> impl Iterator<Item = Record<'_>> {
+    pub fn records(&self) -> impl Iterator<Item = Record<'_>> + Clone {
         let spaces: Vec<u8> = self.tree.totals().used_spaces().collect();
         spaces.into_iter().flat_map(|space| self.tree.iter_from(space_begin(space)))
     }
@@ -143,10 +143,11 @@ pub(crate) mod tests {
     pub(crate) fn section_of<'a>(
         head: &[u8],
         cleared_spaces: u64,
-        records: impl Iterator<Item = Record<'a>>,
+        records: impl Iterator<Item = Record<'a>> + Clone,
     ) -> Vec<u8> {
         let mut bytes = head.to_vec();
-        section::write(&mut bytes, head.len(), cleared_spaces, records).unwrap();
+        // Most of the index is made in a second pass; `decode` checks that it is the same.
+        section::write(&mut bytes, head.len(), cleared_spaces, records, 32).unwrap();
         bytes
     }
 

@@ -10,6 +10,7 @@ pub(super) const RULES: Rules = Rules {
     state_version: 5,
     #[cfg(feature = "scripts")]
     script_dialect: oarlock_lua::Dialect::One,
+    session_bytes_max: usize::MAX,
     cost_of,
     steps_of,
     work_max: Cost { steps: usize::MAX, bytes: 256 << 20 },

@@ -15,6 +15,9 @@ pub struct Rules {
     /// The results, prices and limits of Lua.
     #[cfg(feature = "scripts")]
     pub(crate) script_dialect: oarlock_lua::Dialect,
+    /// The most bytes of answers that all sessions remember, whatever their own limit is. They are in
+    /// the memory of every peer, and in every snapshot.
+    pub session_bytes_max: usize,
     /// The price of a command's work.
     pub(crate) cost_of: fn(Work) -> Cost,
     /// The steps that a script pays for the work of one command.
@@ -42,6 +45,7 @@ pub(super) const RULES: Rules = Rules {
     state_version: 6,
     #[cfg(feature = "scripts")]
     script_dialect: oarlock_lua::Dialect::Two,
+    session_bytes_max: 16 << 20,
     cost_of: prices::cost_of,
     steps_of: prices::steps_of,
     work_max: Cost { steps: UNIT_WORK_STEPS_MAX, bytes: UNIT_WORK_BYTES_MAX },

@@ -18,7 +18,7 @@ const STEP_BYTES: usize = 1024;
 const NEAR_ENTRIES: usize = 64;
 
 /// Builds the index of records that are written, or read, one after the other.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct IndexBuilder {
     entries: Vec<u8>,
     /// The offset of the last record that got an entry.
@@ -36,6 +36,16 @@ impl IndexBuilder {
             self.last_indexed = self.next_offset;
         }
         self.next_offset += len;
+    }
+
+    /// The entries since the last [`take_bytes`](Self::take_bytes), as bytes.
+    pub(crate) fn bytes(&self) -> &[u8] {
+        &self.entries
+    }
+
+    /// Takes those bytes. Further entries continue the same index.
+    pub(crate) fn take_bytes(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.entries)
     }
 
     /// The index as bytes.

@@ -12,14 +12,18 @@
 //! byte of a snapshot that is written as a whole, depends on which table a key is in.
 
 use std::cell::LazyCell;
+use std::iter;
 use std::mem::{replace, take};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use oarlock_storage::Snapshot;
+use oarlock_storage::{Snapshot, Spill};
 
-use crate::key::{Key, Record, SPACES, Value, space_begin, space_of};
+use crate::bytes::Bytes;
+use crate::key::{Key, Record, SPACES, Value, space_begin, space_last, space_of};
 use crate::tree::compaction::Policy;
-use crate::tree::memtable::{MemTable, Space, Write};
+use crate::tree::gaps::{Gaps, LiveRecords};
+use crate::tree::memtable::{MemTable, RECORD_MEMORY_BYTES, Space, Write, heap_bytes_of};
 use crate::tree::merge::{Merged, Source};
 use crate::tree::older::OlderTables;
 use crate::tree::section::Section;
@@ -28,6 +32,13 @@ use crate::tree::totals::{Total, Totals};
 /// The applier frees a cleared space of up to this many records itself. Freeing a larger one would
 /// take too long, so it is left to the snapshot thread.
 const FREED_AT_ONCE_MAX: usize = 4096;
+
+/// A shorter value is copied, and neither spilled nor shared with a snapshot.
+const LARGE_VALUE_BYTES: usize = 16 << 10;
+
+/// A spilled value counts as this fraction of its length. So the applier can go on for long while a
+/// large snapshot is written, but cannot outrun the disk for ever.
+const SPILLED_BYTES_PER_UNSAVED_BYTE: u64 = 16;
 
 /// All keys and values.
 #[derive(Clone, Debug, Default)]
@@ -42,6 +53,23 @@ pub struct LsmTree {
     garbage: Vec<Space>,
     /// Present while there is a [`Savepoint`].
     undo_log: Option<UndoLog>,
+    gaps: Gaps,
+    memory: Memory,
+}
+
+/// What the tree holds besides its memtable, and where large values go when memory is short.
+#[derive(Clone, Debug, Default)]
+struct Memory {
+    /// The memory of the frozen memtable, and the values that it has spilled.
+    frozen_bytes: u64,
+    /// The memory of the garbage.
+    garbage_bytes: u64,
+    /// What the values that were spilled since the last freeze count as.
+    spilled_bytes: u64,
+    spill: Option<Arc<dyn Spill>>,
+    /// The next write stores a value that was changed in place, and keeps it in memory if it has at
+    /// most this length. Further changes are likely, and each would have to copy a spilled value back.
+    hot_bytes_max: usize,
 }
 
 /// A state of the tree to which it can be rolled back. Savepoints nest: each is committed or rolled
@@ -61,6 +89,8 @@ struct UndoLog {
     replaced: Vec<Replaced>,
     /// The sum of the lengths of the written keys and values.
     written_bytes: usize,
+    /// About how much memory `replaced` takes.
+    memory_bytes: u64,
 }
 
 /// What the memtable held before one write.
@@ -89,7 +119,15 @@ impl LsmTree {
     }
 
     /// Sets or deletes a key. While the tree counts, it returns the deadline of the replaced value.
-    pub(crate) fn put(&mut self, key: &Key, write: Write) -> Option<u64> {
+    pub(crate) fn put(&mut self, key: &Key, mut write: Write) -> Option<u64> {
+        let hot_bytes_max = take(&mut self.memory.hot_bytes_max);
+        if let Some(value) = &mut write {
+            self.gaps.fill(key.position());
+            if value.bytes.len() > hot_bytes_max {
+                self.spill_if_short(&mut value.bytes);
+            }
+        }
+
         let is_counting = !self.is_counting_off;
         let written_bytes = key.bytes().len() + write.as_ref().map_or(0, |value| value.bytes.len());
         if is_counting {
@@ -114,6 +152,8 @@ impl LsmTree {
         let old_deadline = old_value.and_then(|value| value.deadline);
 
         if let Some(undo_log) = &mut self.undo_log {
+            let replaced_bytes = replaced.as_ref().map_or(0, heap_bytes_of);
+            undo_log.memory_bytes += RECORD_MEMORY_BYTES + key.heap_bytes() + replaced_bytes;
             undo_log.replaced.push(Replaced::Key(key.clone(), replaced));
             undo_log.written_bytes += written_bytes;
         }
@@ -126,15 +166,33 @@ impl LsmTree {
     /// Otherwise they are copied. `is_rewritten` promises that the key was written since the latest
     /// savepoint, so that the undo log has its earlier value already.
     pub(crate) fn take_bytes(&mut self, key: &Key, is_rewritten: bool) -> Vec<u8> {
+        self.take_value(key, is_rewritten).into_vec()
+    }
+
+    /// Like [`take_bytes`](Self::take_bytes), for a caller that leaves the bytes as they are. A large
+    /// value that lies in an entry of the log or in a snapshot stays there.
+    pub(crate) fn take_value(&mut self, key: &Key, is_rewritten: bool) -> Bytes {
         if (self.undo_log.is_none() || is_rewritten)
             && let Some(bytes) = self.memtable[key.space()].take_bytes(key)
         {
             if !self.is_counting_off {
                 self.totals[key.space()].bytes -= bytes.len() as u64;
             }
-            return bytes.into_vec();
+
+            // Only a request's first change of a key pays for a copy, so later ones never spill it.
+            let held_bytes = bytes.heap_bytes() as usize;
+            self.memory.hot_bytes_max = if is_rewritten { usize::MAX } else { 2 * held_bytes };
+            return bytes;
         }
-        self.get(key).unwrap_or_default().bytes.to_vec()
+
+        self.memtable[key.space()].bytes_of(key).cloned().unwrap_or_else(|| {
+            let bytes = self.get(key).unwrap_or_default().bytes;
+            if bytes.len() < LARGE_VALUE_BYTES {
+                bytes.into()
+            } else {
+                self.older.share(key, bytes)
+            }
+        })
     }
 
     /// Deletes all records of a space, without reading any.
@@ -143,20 +201,33 @@ impl LsmTree {
         self.memtable[space].is_cleared = true;
         self.totals[space] = Total::default();
         match &mut self.undo_log {
-            Some(undo_log) => undo_log.replaced.push(Replaced::Space(space, old)),
+            Some(undo_log) => {
+                undo_log.memory_bytes += old.memory_bytes();
+                undo_log.replaced.push(Replaced::Space(space, old));
+            }
             None => self.free(old),
         }
     }
 
     fn free(&mut self, space: Space) {
         if space.len() > FREED_AT_ONCE_MAX {
+            self.memory.garbage_bytes += space.memory_bytes();
             self.garbage.push(space);
         }
     }
 
     /// The records from `position` to the end of its space, in order and without tombstones.
-    pub(crate) fn iter_from(&self, position: u64) -> impl Iterator<Item = Record<'_>> {
-        self.iter_with_tombstones_from(position).filter(|record| record.value.is_some())
+    pub(crate) fn iter_from(&self, position: u64) -> impl Iterator<Item = Record<'_>> + Clone {
+        self.iter_range(position..=space_last(space_of(position)))
+    }
+
+    /// The records of `positions`, which lie in one space, in order and without tombstones. Finding
+    /// the next record takes logarithmic time on average, however many keys were deleted before it.
+    pub(crate) fn iter_range(
+        &self,
+        positions: RangeInclusive<u64>,
+    ) -> impl Iterator<Item = Record<'_>> + Clone {
+        LiveRecords::new(&self.gaps, positions, |from| self.iter_with_tombstones_from(from))
     }
 
     /// Like [`iter_from`](Self::iter_from), with tombstones. Peers differ in the tombstones that their
@@ -164,18 +235,15 @@ impl LsmTree {
     pub(crate) fn iter_with_tombstones_from(
         &self,
         position: u64,
-    ) -> impl Iterator<Item = Record<'_>> {
+    ) -> impl Iterator<Item = Record<'_>> + Clone {
         let space = space_of(position);
-        let mut sources: Vec<Source<'_>> = vec![Box::new(self.memtable[space].iter_from(position))];
-        if let Some(older) = self.older_unless_cleared(space) {
-            if let Some(frozen) = &older.frozen {
-                sources.push(Box::new(frozen[space].iter_from(position)));
-            }
-            for section in older.sections(space) {
-                sources.push(Box::new(section.iter_from(position)));
-            }
-        }
-        Merged::new(sources.into_iter())
+        let older = self.older_unless_cleared(space);
+        let frozen = older.and_then(|older| older.frozen.as_deref());
+
+        let tables = iter::once(&self.memtable).chain(frozen);
+        let tables = tables.map(|table| Source::MemTable(table[space].iter_from(position)));
+        let sections = older.into_iter().flat_map(|older| older.sections(space));
+        Merged::new(tables.chain(sections.map(|it| Source::Section(it.iter_from(position)))))
     }
 
     /// The records of all spaces, in order and without tombstones.
@@ -228,10 +296,37 @@ impl LsmTree {
             self.is_counting_off = true;
         }
     }
+}
 
-    /// About how much memory the writes since the last freeze take, in bytes.
+/// Memory. Peers differ in all of this, so no answer and no price may depend on it.
+impl LsmTree {
+    /// About how much memory the writes that are in no snapshot take, without the entries of the log
+    /// that they point into. Spilled values count a little, too.
     pub fn unsaved_bytes(&self) -> u64 {
-        self.memtable.record_bytes() + self.garbage.iter().map(Space::record_bytes).sum::<u64>()
+        let Memory { frozen_bytes, garbage_bytes, spilled_bytes, .. } = self.memory;
+        let undo_bytes = self.undo_log.as_ref().map_or(0, |undo_log| undo_log.memory_bytes);
+        self.memtable.memory_bytes() + frozen_bytes + garbage_bytes + spilled_bytes + undo_bytes
+    }
+
+    /// From now on, large new values go to `spill` while memory is short.
+    pub fn set_spill(&mut self, spill: Option<Arc<dyn Spill>>) {
+        self.memory.spill = spill;
+    }
+
+    /// The place for large values that [`set_spill`](Self::set_spill) gave.
+    pub fn spill(&self) -> Option<Arc<dyn Spill>> {
+        self.memory.spill.clone()
+    }
+
+    fn spill_if_short(&mut self, bytes: &mut Bytes) {
+        if bytes.len() >= LARGE_VALUE_BYTES
+            && bytes.heap_bytes() > 0
+            && let Some(spill) = &self.memory.spill
+            && let Some(mapped) = spill.spill_if_short(self.unsaved_bytes(), bytes)
+        {
+            self.memory.spilled_bytes += bytes.len() as u64 / SPILLED_BYTES_PER_UNSAVED_BYTE;
+            *bytes = Bytes::mapped(mapped);
+        }
     }
 }
 
@@ -263,6 +358,7 @@ impl LsmTree {
     ) -> OlderTables {
         self.set_counting(true);
         let memtable = take(&mut self.memtable);
+        self.memory.frozen_bytes += memtable.memory_bytes() + take(&mut self.memory.spilled_bytes);
         match &mut self.older.frozen {
             // The last snapshot failed, so the next one must hold its writes, too.
             Some(frozen) => Arc::make_mut(frozen).extend(memtable),
@@ -282,12 +378,15 @@ impl LsmTree {
         let mut parts = self.older.parts[..self.older.kept].to_vec();
         parts.push(vec![section]);
         let replaced = replace(&mut self.older, OlderTables { parts, ..OlderTables::default() });
+        self.memory.frozen_bytes = 0;
+        self.memory.garbage_bytes = 0;
         Box::new((replaced, take(&mut self.garbage)))
     }
 
     /// Copies the memtable's keys and values out of the entries of the log, so that these can be freed.
     pub fn detach_from_log(&mut self) {
         self.memtable.detach_from_log();
+        self.memory.spilled_bytes = 0;
     }
 }
 
@@ -330,6 +429,10 @@ impl LsmTree {
         self.totals = savepoint.totals;
         self.is_counting_off = savepoint.is_counting_off;
         for replaced in undone.into_iter().rev() {
+            match &replaced {
+                Replaced::Key(key, _) => self.gaps.fill(key.position()),
+                Replaced::Space(..) => self.gaps = Gaps::default(),
+            }
             match replaced {
                 Replaced::Key(key, Some(old)) => drop(self.memtable[key.space()].put(key, old)),
                 Replaced::Key(key, None) => drop(self.memtable[key.space()].remove(&key)),

@@ -1,12 +1,16 @@
 //! The memtable, which holds the newest writes: for each space, a map from each key to the last write to it.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::mem::take;
 use std::ops::{Index, IndexMut};
 
 use crate::bytes::Bytes;
 use crate::key::{Key, Record, SPACES, Value};
 use crate::tree::totals::RECORD_HEAD_BYTES;
+
+/// About how much memory a record takes in the nodes of the map, which are a little over half full.
+pub(super) const RECORD_MEMORY_BYTES: u64 = 140;
 
 /// A key's new value, or `None` for a tombstone.
 pub(crate) type Write = Option<Value>;
@@ -21,6 +25,8 @@ pub(crate) struct Space {
     writes: BTreeMap<Key, Write>,
     /// The sum of the lengths of keys and values.
     bytes: u64,
+    /// The memory that the keys and values have allocated.
+    heap_bytes: u64,
     /// Whether the space was cleared before these writes. Then its records in older tables are deleted.
     pub(crate) is_cleared: bool,
 }
@@ -40,6 +46,11 @@ impl MemTable {
     /// About how many bytes its records take in a snapshot.
     pub(crate) fn record_bytes(&self) -> u64 {
         self.0.iter().map(Space::record_bytes).sum()
+    }
+
+    /// About how much memory it takes, without the entries of the log that it points into.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.0.iter().map(Space::memory_bytes).sum()
     }
 
     /// A bit for each space that was cleared.
@@ -64,13 +75,16 @@ impl MemTable {
     pub(crate) fn detach_from_log(&mut self) {
         let copy = |value: Value| Value { bytes: value.bytes.detached(), ..value };
         for space in &mut self.0 {
-            let writes = take(&mut space.writes).into_iter();
-            space.writes = writes.map(|(key, write)| (key.detached(), write.map(copy))).collect();
+            let attached = take(space);
+            space.is_cleared = attached.is_cleared;
+            for (key, write) in attached.writes {
+                space.put(key.detached(), write.map(copy));
+            }
         }
     }
 
     /// Every write, in order.
-    pub(crate) fn all(&self) -> impl Iterator<Item = Record<'_>> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = Record<'_>> + Clone {
         self.0.iter().flat_map(|space| space.iter_from(0))
     }
 }
@@ -98,6 +112,10 @@ impl Space {
         self.bytes + RECORD_HEAD_BYTES * self.writes.len() as u64
     }
 
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.heap_bytes + RECORD_MEMORY_BYTES * self.writes.len() as u64
+    }
+
     /// The last write to `key`, if there is one here.
     pub(crate) fn get(&self, key: &Key) -> Option<Record<'_>> {
         self.writes.get_key_value(key).map(record)
@@ -105,32 +123,56 @@ impl Space {
 
     /// Stores a write, and returns the write that it replaces.
     pub(crate) fn put(&mut self, key: Key, write: Write) -> Option<Write> {
-        let key_len = key.bytes().len() as u64;
-        self.bytes += key_len + len_of(&write);
-        self.writes.insert(key, write).inspect(|old| self.bytes -= key_len + len_of(old))
+        self.bytes += len_of(&write);
+        self.heap_bytes += heap_bytes_of(&write);
+        match self.writes.entry(key) {
+            Entry::Occupied(mut held) => {
+                self.bytes -= len_of(held.get());
+                self.heap_bytes -= heap_bytes_of(held.get());
+                Some(held.insert(write))
+            }
+            Entry::Vacant(free) => {
+                self.bytes += free.key().bytes().len() as u64;
+                self.heap_bytes += free.key().heap_bytes();
+                free.insert(write);
+                None
+            }
+        }
     }
 
     /// Forgets the write to `key`, and returns it.
     pub(crate) fn remove(&mut self, key: &Key) -> Option<Write> {
-        let key_len = key.bytes().len() as u64;
-        self.writes.remove(key).inspect(|old| self.bytes -= key_len + len_of(old))
+        let (key, old) = self.writes.remove_entry(key)?;
+        self.bytes -= key.bytes().len() as u64 + len_of(&old);
+        self.heap_bytes -= key.heap_bytes() + heap_bytes_of(&old);
+        Some(old)
     }
 
     /// Moves the bytes out of the value of `key`, if this table has one, and leaves the value empty.
     pub(crate) fn take_bytes(&mut self, key: &Key) -> Option<Bytes> {
         let bytes = take(&mut self.writes.get_mut(key)?.as_mut()?.bytes);
         self.bytes -= bytes.len() as u64;
+        self.heap_bytes -= bytes.heap_bytes();
         Some(bytes)
     }
 
+    /// The bytes of the value of `key`, if this table has one.
+    pub(crate) fn bytes_of(&self, key: &Key) -> Option<&Bytes> {
+        Some(&self.writes.get(key)?.as_ref()?.bytes)
+    }
+
     /// Every write from this position on, in order.
-    pub(crate) fn iter_from(&self, position: u64) -> impl Iterator<Item = Record<'_>> {
+    pub(crate) fn iter_from(&self, position: u64) -> impl Iterator<Item = Record<'_>> + Clone {
         self.writes.range(Key::lowest_at(position)..).map(record)
     }
 }
 
 fn len_of(write: &Write) -> u64 {
     write.as_ref().map_or(0, |value| value.bytes.len() as u64)
+}
+
+pub(super) fn heap_bytes_of(write: &Write) -> u64 {
+    write.as_ref().map_or(0, |value| value.bytes.heap_bytes())
 }
 
 fn record<'a>((key, write): (&'a Key, &'a Write)) -> Record<'a> {

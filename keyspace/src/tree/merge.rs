@@ -1,35 +1,48 @@
 //! Reads several tables as one: in order, each key once, with the last write to it.
 
-use std::iter::Peekable;
-
 use crate::key::Record;
 
 /// The records of one table, in order.
-pub(crate) type Source<'a> = Box<dyn Iterator<Item = Record<'a>> + 'a>;
-
-/// The records of several tables.
-pub(crate) struct Merged<'a> {
-    /// Newest first.
-    sources: Vec<Peekable<Source<'a>>>,
+#[derive(Clone)]
+pub(super) enum Source<M, S> {
+    MemTable(M),
+    Section(S),
 }
 
-impl<'a> Merged<'a> {
-    /// Merges `sources`, newest first.
-    pub(crate) fn new(sources: impl Iterator<Item = Source<'a>>) -> Self {
-        Self { sources: sources.map(Iterator::peekable).collect() }
+impl<M: Iterator, S: Iterator<Item = M::Item>> Iterator for Source<M, S> {
+    type Item = M::Item;
+
+    fn next(&mut self) -> Option<M::Item> {
+        match self {
+            Self::MemTable(records) => records.next(),
+            Self::Section(records) => records.next(),
+        }
     }
 }
 
-impl<'a> Iterator for Merged<'a> {
+/// The records of several tables.
+#[derive(Clone)]
+pub(super) struct Merged<'a, I> {
+    /// For each table that has records left, the next one and those after it. Newest table first.
+    sources: Vec<(Record<'a>, I)>,
+}
+
+impl<'a, I: Iterator<Item = Record<'a>>> Merged<'a, I> {
+    /// Merges `sources`, newest first.
+    pub(super) fn new(sources: impl Iterator<Item = I>) -> Self {
+        Self { sources: sources.filter_map(|mut rest| Some((rest.next()?, rest))).collect() }
+    }
+}
+
+impl<'a, I: Iterator<Item = Record<'a>>> Iterator for Merged<'a, I> {
     type Item = Record<'a>;
 
     fn next(&mut self) -> Option<Record<'a>> {
-        let heads = self.sources.iter_mut().filter_map(|source| source.peek().copied());
         // Among equal keys `min_by_key` takes the first, which is that of the newest table.
-        let newest = heads.min_by_key(|record| record.key)?;
-        for source in &mut self.sources {
-            source.next_if(|record| record.key == newest.key);
-        }
+        let newest = *self.sources.iter().map(|(head, _)| head).min_by_key(|head| head.key)?;
+        self.sources.retain_mut(|(head, rest)| {
+            head.key != newest.key || rest.next().map(|next| *head = next).is_some()
+        });
         Some(newest)
     }
 }

@@ -3,12 +3,14 @@
 //! - `memtable`: the newest writes, in memory.
 //! - [`section`]: older writes, which are read in place from the last snapshot, through an `index`.
 //! - `merge`: reads several tables as one.
+//! - `gaps`: skips runs of tombstones.
 //! - `older`: the tables that do not change until the next snapshot.
 //! - [`lsm`]: the tree, which holds all tables together.
 //! - [`totals`]: the counts of records and bytes.
 //! - [`compaction`]: decides how much of the last snapshot the next one writes again.
 
 pub mod compaction;
+mod gaps;
 mod index;
 pub mod lsm;
 mod memtable;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use oarlock_storage::{Part, Snapshot};
 
+use crate::bytes::Bytes;
 use crate::key::{Key, Record, Value, space_of};
 use crate::tree::compaction::{Policy, SECTIONS_MAX};
 use crate::tree::memtable::MemTable;
@@ -33,6 +34,17 @@ impl OlderTables {
         in_frozen.or_else(in_sections)?.value
     }
 
+    /// The bytes of the value of `key`, which are `bytes`. They are shared if they are mapped from a
+    /// file, and copied otherwise: they must not keep an entry of the log in memory.
+    pub(super) fn share(&self, key: &Key, bytes: &[u8]) -> Bytes {
+        let in_frozen = self.frozen.as_ref().and_then(|table| table[key.space()].bytes_of(key));
+        if let Some(mapped) = in_frozen.filter(|bytes| bytes.is_mapped()) {
+            return mapped.clone();
+        }
+        let in_section = self.part_files().find_map(|part| part.share(bytes));
+        in_section.map_or_else(|| bytes.into(), Bytes::mapped)
+    }
+
     /// The sections that may hold live records of `space`, newest first. A table that has cleared the
     /// space hides all older tables.
     pub(super) fn sections(&self, space: u8) -> impl Iterator<Item = &Section> {
@@ -51,18 +63,18 @@ impl OlderTables {
     pub fn to_write<'a>(
         &'a self,
         damage: &'a OnceCell<io::Error>,
-    ) -> (u64, impl Iterator<Item = Record<'a>>) {
-        let mut sources: Vec<Source<'a>> = Vec::new();
+    ) -> (u64, impl Iterator<Item = Record<'a>> + Clone) {
+        let mut sources = Vec::new();
         let mut cleared_spaces = 0;
         if let Some(table) = &self.frozen {
-            sources.push(Box::new(table.all()));
+            sources.push(Source::MemTable(table.all()));
             cleared_spaces = table.cleared_spaces();
         }
         for section in self.parts[self.kept..].iter().flatten().rev() {
             let hidden = cleared_spaces;
             let is_visible =
                 move |record: &Record<'_>| !has_space(hidden, space_of(record.key.position));
-            sources.push(Box::new(section.verified_records(damage).filter(is_visible)));
+            sources.push(Source::Section(section.verified_records(damage).filter(is_visible)));
             cleared_spaces |= section.cleared_spaces();
         }
 
@@ -100,15 +112,19 @@ impl OlderTables {
         whole_bytes: u64,
         policy: Policy,
     ) {
-        let section_count: usize = self.parts.iter().map(Vec::len).sum();
-        let may_keep =
-            section_count < SECTIONS_MAX && current.is_some_and(|it| self.are_parts_of(it));
+        // A snapshot from a leader may have so many sections in one part that too few could follow.
+        let has_room = self.parts.first().is_none_or(|first| first.len() + 2 < SECTIONS_MAX);
+        let may_keep = has_room && current.is_some_and(|it| self.are_parts_of(it));
         self.kept = if may_keep {
             let part_lens: Vec<u64> = self.part_files().map(|part| part.len() as u64).collect();
             policy(&part_lens, head_bytes + self.frozen_bytes(), whole_bytes)
         } else {
             0
         };
+
+        while self.parts[..self.kept].iter().map(Vec::len).sum::<usize>() >= SECTIONS_MAX {
+            self.kept -= 1;
+        }
     }
 
     /// Whether the sections lie in the very parts of `snapshot`. Only then can storage keep them.

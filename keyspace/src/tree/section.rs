@@ -51,6 +51,9 @@ const RECORD_BYTES_MAX: usize = 64 + KEY_BYTES_MAX + VALUE_BYTES_MAX;
 /// one checksum covers.
 const VERIFIED_AT_ONCE_BYTES: usize = 1 << 20;
 
+/// An index that does not fit in memory is written in pieces of this size.
+const INDEX_PIECE_BYTES: usize = 4 << 10;
+
 /// The reason why a record that storage has verified can be decoded.
 const INTACT: &str = "records are as they were written";
 
@@ -94,32 +97,62 @@ impl Layout {
 
 /// Writes the rest of a section whose head of `head_len` bytes is written: `records`, which are in
 /// order, their index, and the trailer.
+///
+/// The index takes a 64th of the records' length. Up to `index_bytes_max` of it are kept in memory,
+/// and the rest is made by reading the later records a second time.
 pub fn write<'a>(
     out: &mut dyn Write,
     head_len: usize,
     cleared_spaces: u64,
-    records: impl Iterator<Item = Record<'a>>,
+    mut records: impl Iterator<Item = Record<'a>> + Clone,
+    index_bytes_max: usize,
 ) -> io::Result<()> {
     let mut index = IndexBuilder::default();
     let mut prefix = Vec::new();
-    let mut records_end = head_len;
-    for record in records {
-        let value = encode_up_to_value(record, &mut prefix);
-        out.write_all(&prefix)?;
-        out.write_all(value)?;
-
-        let record_len = prefix.len() + value.len();
+    let mut section_len = head_len;
+    while index.bytes().len() < index_bytes_max
+        && let Some(record) = records.next()
+    {
+        let record_len = write_record(out, record, &mut prefix)?;
         index.push(record.key.position, record_len);
-        records_end += record_len;
+        section_len += record_len;
     }
 
-    let index = index.into_bytes();
-    out.write_all(&index)?;
+    let unindexed = (index.bytes().len() >= index_bytes_max).then_some(records);
+    for record in unindexed.clone().into_iter().flatten() {
+        section_len += write_record(out, record, &mut prefix)?;
+    }
 
-    let index_entries = index.len() / ENTRY_BYTES;
-    let section_len = records_end + index.len() + size_of::<u64>() * TRAILER_NUMBERS;
+    let mut index_len = 0;
+    let mut write_entries = |index: &mut IndexBuilder| {
+        index_len += index.bytes().len();
+        out.write_all(&index.take_bytes())
+    };
+    for record in unindexed.into_iter().flatten() {
+        if index.bytes().len() >= INDEX_PIECE_BYTES {
+            write_entries(&mut index)?;
+        }
+        let value = encode_up_to_value(record, &mut prefix);
+        index.push(record.key.position, prefix.len() + value.len());
+    }
+    write_entries(&mut index)?;
+
+    let index_entries = index_len / ENTRY_BYTES;
+    section_len += index_len + size_of::<u64>() * TRAILER_NUMBERS;
     let trailer = [index_entries as u64, head_len as u64, section_len as u64, cleared_spaces];
     out.write_all(trailer.map(u64::to_le_bytes).as_flattened())
+}
+
+/// Writes a record, and returns its length. `prefix` is a buffer.
+fn write_record(
+    out: &mut dyn Write,
+    record: Record<'_>,
+    prefix: &mut Vec<u8>,
+) -> io::Result<usize> {
+    let value = encode_up_to_value(record, prefix);
+    out.write_all(prefix)?;
+    out.write_all(value)?;
+    Ok(prefix.len() + value.len())
 }
 
 /// One section, open for reading.
@@ -207,13 +240,13 @@ impl Section {
     }
 
     /// The records from `position` to the end of its space, in order.
-    pub(crate) fn iter_from(&self, position: u64) -> impl Iterator<Item = Record<'_>> {
+    pub(crate) fn iter_from(&self, position: u64) -> impl Iterator<Item = Record<'_>> + Clone {
         self.raw_records_from(position)
             .take_while(move |raw| space_of(raw.position) == space_of(position))
             .map(|raw| raw.decode().expect(INTACT))
     }
 
-    fn raw_records_from(&self, position: u64) -> impl Iterator<Item = RawRecord<'_>> {
+    fn raw_records_from(&self, position: u64) -> impl Iterator<Item = RawRecord<'_>> + Clone {
         let start = self.index().range_around(position, &self.space_starts).start;
         let mut input = Input(&self.record_bytes()[start..]);
         iter::from_fn(move || {
@@ -230,7 +263,7 @@ impl Section {
     pub(crate) fn verified_records<'a>(
         &'a self,
         damage: &'a OnceCell<io::Error>,
-    ) -> impl Iterator<Item = Record<'a>> {
+    ) -> impl Iterator<Item = Record<'a>> + Clone {
         let Range { start: mut verified_end, end } = self.layout.records;
         let mut input = Input(self.record_bytes());
         iter::from_fn(move || {
@@ -259,6 +292,7 @@ impl Section {
 }
 
 /// A record of which only the position is decoded. A search skips most records in this form.
+#[derive(Clone)]
 struct RawRecord<'a> {
     position: u64,
     rest: &'a [u8],

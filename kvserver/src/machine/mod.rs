@@ -19,7 +19,7 @@ use oarlock_keyspace::{
     Answers, Database, Keyspace, Level, LogEntry, Op, Settings, check_supported, execute,
 };
 use oarlock_raft::{
-    EntryId, Frozen, Part, RestoreError, Room, Snapshot, SnapshotMeta, StateMachine,
+    EntryId, Frozen, Part, RestoreError, Room, Snapshot, SnapshotMeta, Spill, StateMachine,
 };
 use oarlock_rpc::codec::{self, CodecError};
 use oarlock_storage::Payload;
@@ -184,6 +184,7 @@ impl KvMachine {
             }
         }
 
+        self.sessions.lower_bytes_max(self.level().rules().session_bytes_max);
         let result = match self.sessions.admit(index, client, seq, behind, acked_below) {
             Admission::Remembered(answers) => Ok(answers),
             Admission::Refused(reason) => Err(reason),
@@ -250,6 +251,7 @@ impl KvMachine {
             shard_state.restore(&state.extension)?;
             state.keyspace.sharding = shard_state.sharding();
         }
+        state.keyspace.tree.set_spill(self.keyspace.tree.spill());
         self.sessions = state.sessions;
         self.keyspace = state.keyspace;
         self.extension = state.extension;
@@ -349,6 +351,14 @@ impl StateMachine for KvMachine {
 
     fn unsaved_bytes(&self) -> u64 {
         self.keyspace.tree.unsaved_bytes()
+    }
+
+    fn has_incremental_snapshots(&self) -> bool {
+        true
+    }
+
+    fn set_spill(&mut self, spill: Arc<dyn Spill>) {
+        self.keyspace.tree.set_spill(Some(spill));
     }
 
     fn state_bytes(&self) -> Option<u64> {

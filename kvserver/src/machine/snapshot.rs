@@ -26,7 +26,7 @@ use oarlock_keyspace::encoding::{Input, length};
 use oarlock_keyspace::key::{Record, Value};
 use oarlock_keyspace::tree::section::{self, Section};
 use oarlock_keyspace::{Answers, Keyspace, Level, snapshot};
-use oarlock_raft::{Part, Snapshot};
+use oarlock_raft::{Part, Snapshot, memory};
 
 use super::version_4;
 use crate::sessions::encoding;
@@ -41,6 +41,9 @@ const VERSION: u8 = 6;
 
 /// The longest name of a release.
 const RELEASE_BYTES_MAX: usize = 64;
+
+/// The index of a section that is being written may take this fraction of the process's memory.
+const MEMORY_PER_INDEX_BYTE: u64 = 256;
 
 /// The content of a snapshot.
 pub(super) struct State {
@@ -84,18 +87,19 @@ impl Head {
         &self,
         out: &mut dyn Write,
         cleared_spaces: u64,
-        records: impl Iterator<Item = Record<'a>>,
+        records: impl Iterator<Item = Record<'a>> + Clone,
     ) -> io::Result<()> {
         out.write_all(&self.before_sessions)?;
         let sessions_len = encoding::write(out, self.horizon, &self.sessions)?;
         out.write_all(&self.behind_sessions)?;
 
         let head_len = self.before_sessions.len() + sessions_len + self.behind_sessions.len();
-        section::write(out, head_len, cleared_spaces, records)
+        let index_bytes_max = (memory::limit().bytes / MEMORY_PER_INDEX_BYTE) as usize;
+        section::write(out, head_len, cleared_spaces, records, index_bytes_max)
     }
 
     /// A snapshot of one section, in memory.
-    fn to_snapshot<'a>(&self, records: impl Iterator<Item = Record<'a>>) -> Vec<u8> {
+    fn to_snapshot<'a>(&self, records: impl Iterator<Item = Record<'a>> + Clone) -> Vec<u8> {
         let mut out = Vec::new();
         self.write_section(&mut out, 0, records).expect("a write to memory does not fail");
         out

@@ -249,3 +249,18 @@ fn an_entry_or_snapshot_of_an_unknown_level_names_the_release_that_it_needs() {
     }
     assert_eq!(machine.level(), Level::ONE);
 }
+
+#[test]
+fn sessions_remember_less_from_level_2_on() {
+    for (level, sessions_kept) in [(Level::ONE, 40), (Level::TWO, 31)] {
+        let mut machine = KvMachine::default();
+        machine.keyspace.raise_level(level);
+        machine.apply_at(1, append(1, 1, &"x".repeat(512 << 10))).unwrap();
+        for nonce in 0..40 {
+            let ops = vec![Op::Get { key: Bytes::from(b"k") }];
+            let client = ClientId { born: nonce + 1, nonce };
+            machine.apply_at(nonce + 2, Request { client, seq: 1, acked_below: 1, ops }).unwrap();
+        }
+        assert_eq!(machine.sessions.len_bytes() / (512 << 10), sessions_kept);
+    }
+}

@@ -278,6 +278,11 @@ impl Conversation {
             let name = command.name.replace('|', " ").to_uppercase();
             return reject(CommandError::new(format!("{name} is not available: {why}")));
         }
+        if command.has(Flag::DenyOom)
+            && let Err(error) = self.front.check_address_space()
+        {
+            return reject(error);
+        }
 
         let (Handler::Data(data_command), None) = (command.handler, &self.state.transaction) else {
             return Input::Local(command, arguments);

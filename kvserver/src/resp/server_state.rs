@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use oarlock_keyspace::Protocol;
 use oarlock_keyspace::commands::{CommandError, CommandId};
+use oarlock_raft::memory;
 use parking_lot::Mutex;
 
 use self::account::{MemoryAccount, UNIT_BYTES};
@@ -111,6 +112,20 @@ impl FrontEnd {
         let clients_max = self.options.clients_max;
         let why = format_args!("the node serves at most {clients_max} clients at a time");
         self.stats.drops.record(DropReason::Maxclients, addr, why);
+    }
+
+    /// Fails if `ulimit -v` leaves no room to map the snapshots of more data. Unlike `maxmemory`, this
+    /// limit belongs to one node, so it is checked before a command reaches the log.
+    pub(super) fn check_address_space(&self) -> Result<(), CommandError> {
+        match memory::state_bytes_max() {
+            Some(bytes_max) if self.store.status().data_bytes > bytes_max => {
+                let message = format!(
+                    "ulimit -v leaves this node room for {bytes_max} bytes of data; delete keys, or use ulimit -d instead"
+                );
+                Err(CommandError::with_code("OOM", message))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Whether `given` is the password. The time taken does not reveal where the two differ.

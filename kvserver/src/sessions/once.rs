@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use oarlock_keyspace::encoding::Input;
-use oarlock_raft::{EntryId, Frozen, Index, RestoreError, Room, Snapshot, StateMachine};
+use oarlock_raft::{EntryId, Frozen, Index, RestoreError, Room, Snapshot, Spill, StateMachine};
 use oarlock_rpc::codec::{self, CodecError, Wire};
 use serde::{Deserialize, Serialize};
 
@@ -167,6 +167,10 @@ impl<M: StateMachine<Output: Wire>> StateMachine for Once<M> {
 
     fn unsaved_bytes(&self) -> u64 {
         self.machine.unsaved_bytes()
+    }
+
+    fn set_spill(&mut self, spill: Arc<dyn Spill>) {
+        self.machine.set_spill(spill);
     }
 
     fn state_bytes(&self) -> Option<u64> {

@@ -108,7 +108,8 @@ pub struct Limits {
     pub answers_per_session: usize,
     /// The most bytes of answers kept for one client.
     pub bytes_per_session: usize,
-    /// The most bytes of answers kept for all clients together.
+    /// The most bytes of answers kept for all clients together. From level 2 on, the key-value store
+    /// keeps at most 16 MiB.
     pub bytes: usize,
 }
 
@@ -274,6 +275,11 @@ impl<A: CachedAnswer> SessionTable<A> {
             "a session table needs room for one answer: {limits:?}"
         );
         Self { sessions: BTreeMap::new(), by_use: BTreeMap::new(), horizon: 0, bytes: 0, limits }
+    }
+
+    /// Lowers [`Limits::bytes`] to `bytes_max`, from the next request on.
+    pub(crate) fn lower_bytes_max(&mut self, bytes_max: usize) {
+        self.limits.bytes = self.limits.bytes.min(bytes_max);
     }
 
     /// Decides on the request in the log entry `index`, by the rules at the top of this file.

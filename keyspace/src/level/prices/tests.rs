@@ -2,6 +2,7 @@
 
 use super::Cost;
 use crate::commands::{CommandResult, Context, DATA_COMMANDS, Group};
+use crate::database::SPARE_ROOM_DIVISOR;
 use crate::snapshot::tests::{decode, encode, snapshot_of};
 use crate::{Bytes, Database, Keyspace, Level, Protocol};
 
@@ -69,10 +70,12 @@ fn every_command_pays_for_its_memory_and_its_reply_wherever_the_value_is() {
             let (result, cost) = run(&mut keyspace, &[&line]);
             assert_eq!(run(&mut in_memtable(), &[&line]), (result.clone(), cost), "{line}");
 
+            // A value that has grown also holds spare room, which is not charged.
             let taken = keyspace.tree.unsaved_bytes() as usize;
+            let spare = cost.bytes / SPARE_ROOM_DIVISOR;
             let is_small = taken < LARGE_BYTES / 10;
             assert!(
-                is_small || taken <= cost.bytes + LARGE_BYTES / 10,
+                is_small || taken <= cost.bytes + spare + LARGE_BYTES / 10,
                 "{line}: {taken}, {cost:?}"
             );
             large_writes += usize::from(!is_small);

@@ -303,3 +303,99 @@ fn a_key_that_was_set_and_deleted_takes_no_memory() {
     tree.put(&Key::new(0, b"key", None), None);
     assert!(tree.memtable.is_empty());
 }
+
+fn large(byte: u8) -> Value {
+    Value { bytes: vec![byte; LARGE_VALUE_BYTES].into(), ..Value::default() }
+}
+
+/// Writes the memtable to a snapshot, and returns the memory that is left meanwhile and afterwards.
+fn save(tree: &mut LsmTree) -> (u64, u64) {
+    let frozen = tree.freeze(None, 0, |_, _, _| 0);
+    let meanwhile = tree.unsaved_bytes();
+    let damage = OnceCell::new();
+    let (cleared_spaces, records) = frozen.to_write(&damage);
+    let snapshot = snapshot_of(section_of(&[0], cleared_spaces, records));
+    drop(tree.rebase(Section::of_whole(&snapshot.parts()[0])));
+    (meanwhile, tree.unsaved_bytes())
+}
+
+#[test]
+fn values_count_as_unsaved_until_their_snapshot_is_published() {
+    let mut tree = LsmTree::default();
+    tree.put(&Key::new(0, b"key", None), Some(large(1)));
+    let before = tree.unsaved_bytes();
+    assert!(before > LARGE_VALUE_BYTES as u64);
+    assert_eq!(save(&mut tree), (before, 0));
+}
+
+#[test]
+fn a_new_deadline_copies_no_large_value() {
+    let mut data = Keyspace::default();
+    let key = Key::new(0, b"key", None);
+    data.tree.put(&key, Some(large(1)));
+    for is_saved in [false, true] {
+        if is_saved {
+            save(&mut data.tree);
+        }
+        let place = data.get(&key).unwrap().bytes.as_ptr();
+        let expiry = Expiry::AfterMillis(5 + u64::from(is_saved));
+        assert_eq!(Database::writing(&mut data, 1, None).expire(b"key", expiry), Ok(true));
+
+        let value = data.get(&key).unwrap();
+        assert_eq!((value.bytes.as_ptr(), value.bytes.len()), (place, LARGE_VALUE_BYTES));
+        assert_eq!(value.deadline, Some(5 + u64::from(is_saved)));
+    }
+}
+
+/// Takes every value once the tree holds two of them.
+struct BeyondTwo;
+
+impl Spill for BeyondTwo {
+    fn spill_if_short(&self, held_bytes: u64, value: &[u8]) -> Option<Payload> {
+        (held_bytes >= 2 * LARGE_VALUE_BYTES as u64).then(|| value.into())
+    }
+}
+
+#[test]
+fn large_values_are_spilled_unless_they_keep_changing_in_place() {
+    let mut tree = LsmTree::default();
+    tree.set_spill(Some(Arc::new(BeyondTwo)));
+    let key = |nth: u8| Key::new(0, &[nth], None);
+    let values_in_memory = |tree: &LsmTree| tree.memtable.memory_bytes() / LARGE_VALUE_BYTES as u64;
+
+    (0..10).for_each(|nth| _ = tree.put(&key(nth), Some(large(nth))));
+    assert_eq!(values_in_memory(&tree), 2);
+    assert_eq!(tree.unsaved_bytes(), tree.memtable.memory_bytes() + LARGE_VALUE_BYTES as u64 / 2);
+    assert_eq!(tree.get(&key(9)), Some(large(9).borrowed()));
+
+    for (nth, is_rewritten, expected) in [(0, false, 2), (9, false, 2), (9, true, 3)] {
+        let bytes = tree.take_bytes(&key(nth), is_rewritten).into();
+        tree.put(&key(nth), Some(Value { bytes, ..Value::default() }));
+        assert_eq!(values_in_memory(&tree), expected);
+    }
+}
+
+#[test]
+fn keys_that_are_written_or_restored_after_a_run_of_deletions_are_found() {
+    let mut tree = LsmTree::default();
+    let keys: Vec<Key> = (0..200).map(|nth| Key::new(0, &[nth], None)).collect();
+    for key in &keys {
+        tree.put(key, Some(Value::default()));
+    }
+    save(&mut tree);
+
+    for clears in [false, true] {
+        let savepoint = tree.begin();
+        for key in &keys {
+            tree.put(key, None);
+        }
+        assert_eq!(tree.iter_from(0).count(), 0);
+        tree.put(&keys[7], Some(Value::default()));
+        assert_eq!(tree.iter_from(0).count(), 1);
+        if clears {
+            tree.clear(0);
+        }
+        tree.roll_back(savepoint);
+        assert_eq!(tree.iter_from(0).count(), keys.len());
+    }
+}

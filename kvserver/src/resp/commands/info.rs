@@ -4,6 +4,8 @@ use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
+use oarlock_raft::memory;
+
 use super::cluster;
 use super::connection::REDIS_VERSION;
 use super::prelude::*;
@@ -125,6 +127,9 @@ fn memory_section(context: &Context<'_>, status: &NodeStatus) -> Fields {
         "used_memory": status.data_bytes,
         "used_memory_human": human(status.data_bytes),
         "used_memory_rss": resident_bytes(),
+        "memory_limit": memory::limit().bytes,
+        "memory_limit_human": human(memory::limit().bytes),
+        "memory_limit_source": memory::limit().source,
         "number_of_cached_scripts": context.front.store.key_counts().scripts,
         "maxmemory": settings.maxmemory(),
         "maxmemory_human": human(settings.maxmemory()),
