@@ -93,7 +93,12 @@ fn one_file_names_the_codec() {
 
 #[test]
 fn few_files_are_unsafe() {
-    let files = ["storage/src/fs/mmap.rs", "mapreduce/src/engine/simd.rs", "lua/src/vm"];
+    let files = [
+        "storage/src/fs/mmap.rs",
+        "mapreduce/src/engine/simd.rs",
+        "lua/src/vm",
+        "src/cmd/shared/process/allocator.rs",
+    ];
     let block = ["unsafe", " {"].concat();
     check("only these have it", |path, text| {
         text.contains(&block) && !files.iter().any(|file| path.starts_with(file))

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail, ensure};
 use crossbeam_channel::Receiver;
 use oarlock_kvserver::NodeRole;
+use oarlock_raft::memory;
 use oarlock_rpc::tcp::{EndOptions, Identity, TcpEnd};
 
 use super::group;
@@ -19,8 +20,10 @@ use super::shared::member::Member;
 use super::shared::node_messages;
 use super::shared::node_messages::ClusterStatus;
 use super::shared::node_process::NodeProcess;
+use super::shared::process::memory::NODE_BYTES_MIN;
 use super::shared::process::output::remark;
 use super::shared::process::{self, output, signals, table};
+use super::shared::size;
 
 /// Run a cluster on this machine, with one process for each node. Run it again with the same
 /// directory to go on with the same data.
@@ -46,6 +49,10 @@ pub(crate) struct Args {
     /// 1 is the level of 0.1.0.
     #[arg(long, value_name = "LEVEL", value_parser = clap::value_parser!(u32).range(1..))]
     hold_level: Option<u32>,
+    /// The memory for all nodes together, such as 3G. Without it, they share the machine's memory,
+    /// or the container's. The data may be larger than this.
+    #[arg(long, value_name = "SIZE", value_parser = size::parse)]
+    memory: Option<usize>,
 }
 
 /// How long the nodes may take to elect their first leader.
@@ -57,12 +64,18 @@ const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let stop_requests = signals::stop_requests().context("cannot listen for signals")?;
+    let node_memory_bytes = node_memory_bytes(args)?;
     let mut file = ClusterFile::open_or_create(&args.dir, args.nodes)?;
     let first_address = format!("127.0.0.1:{}/127.0.0.1:{}", args.peer_port, args.client_port);
     lost_directories::replace(&args.dir, &mut file, &first_address)?;
 
     let members = members(args, &file.ids())?;
-    let mut cluster = Cluster { hold_level: args.hold_level, ..Cluster::default() };
+    let node_flags = [
+        args.hold_level.map(|level| ["--hold-level".to_owned(), level.to_string()]),
+        node_memory_bytes.map(|bytes| ["--memory".to_owned(), format!("{}M", bytes >> 20)]),
+    ];
+    let node_flags = node_flags.into_iter().flatten().flatten().collect();
+    let mut cluster = Cluster { node_flags, ..Cluster::default() };
     for member in members.iter().filter(|member| !file.joins(member.id)) {
         cluster.start_node(&args.dir, member, &members, &file)?;
     }
@@ -86,6 +99,21 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
 /// Prints a line, and ignores errors: the nodes keep running even if standard output is closed.
 fn say(message: impl Display) {
     let _ = output::say(message);
+}
+
+/// Each node's share of the memory. A resource limit applies to each node by itself.
+fn node_memory_bytes(args: &Args) -> anyhow::Result<Option<u64>> {
+    let nodes = args.nodes;
+    let of_machine = memory::shared_bytes().map(|bytes| (bytes / nodes).max(NODE_BYTES_MIN));
+    let Some(given) = args.memory.map(|bytes| bytes as u64 / nodes) else { return Ok(of_machine) };
+
+    let least_mib = NODE_BYTES_MIN >> 20;
+    ensure!(
+        given >= NODE_BYTES_MIN,
+        "each node needs {least_mib} MiB of memory, and --memory is for all {nodes} together: give at least --memory {}M",
+        least_mib * nodes
+    );
+    Ok(Some(given.min(of_machine.unwrap_or(given))))
 }
 
 /// Assigns consecutive ports to the nodes `ids`, from the ports on the command line.
@@ -119,8 +147,8 @@ struct Cluster {
     ends: BTreeMap<u64, TcpEnd>,
     /// The id and the term of the leader that was seen last.
     leader: Option<(u64, u64)>,
-    /// The `--hold-level` of every node.
-    hold_level: Option<u32>,
+    /// Further arguments for every node.
+    node_flags: Vec<String>,
 }
 
 impl Cluster {
@@ -132,7 +160,7 @@ impl Cluster {
         members: &[Member],
         file: &ClusterFile,
     ) -> anyhow::Result<()> {
-        let node = NodeProcess::start(dir, member, members, file, self.hold_level)?;
+        let node = NodeProcess::start(dir, member, members, file, &self.node_flags)?;
         // Insist on the identity: a node of another cluster may hold the port, and ours has then
         // ended.
         let identity = Identity { cluster_id: file.cluster_id, node_id: member.id };

@@ -25,8 +25,9 @@ use super::member::reach::Prober;
 use super::shared::join;
 use super::shared::member::{Member, check_address, check_host};
 use super::shared::node_service::NodeService;
-use super::shared::process::{logging, open_files, signals};
+use super::shared::process::{logging, memory, open_files, signals};
 use super::shared::secret::{first_line_of, read_secret};
+use super::shared::size;
 use super::shared::unauthenticated::{StatusOnly, is_from_here};
 
 /// How long a stopping leader tries to transfer its leadership. A transfer that can succeed takes
@@ -84,6 +85,10 @@ pub(crate) struct Args {
     #[arg(long, value_name = "BYTES", default_value_t = 8 << 20,
           value_parser = clap::value_parser!(u64).range(64 << 10..))]
     snapshot_log_bytes: u64,
+    /// The memory that this node may use, such as 2G. Without it, the node takes the least of the
+    /// machine's memory, its container's limit and `ulimit`. The data may be larger than this.
+    #[arg(long, value_name = "SIZE", value_parser = size::parse)]
+    memory: Option<usize>,
     /// Has no effect: a leader always confirms its leadership with a majority before it answers a
     /// read. Accepted so that existing command lines keep working.
     #[arg(long, value_name = "MAX_DRIFT_PERCENT",
@@ -130,6 +135,7 @@ fn check_memory_for_scripts() {
 }
 
 pub(crate) fn run(args: Args) -> anyhow::Result<()> {
+    memory::settle(args.memory)?;
     let _logging = logging::start().context("cannot start the thread that logs")?;
     backup::refuse_to_serve(&args.dir)?;
     check_memory_for_scripts();
@@ -147,6 +153,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<()> {
     // Bind both addresses first: if one is in use, nothing on disk is touched.
     let client_listener = oarlock::listen_on_all(&args.client_addr, args.listen_host.as_deref())?;
     let (cluster, persister, peer_listener) = Site::prepare(&site)?.split();
+    memory::log_limit();
     // Up to here a signal ends the process at once, so that a hanging name lookup cannot delay a
     // stop.
     let stop_requests = signals::stop_requests().context("cannot listen for signals")?;
@@ -281,7 +288,7 @@ fn rpc_on_client_address(
     let to_unauthenticated = Router::new().with("Node", Arc::new(StatusOnly(node)));
     let servers = [to_clients, to_unauthenticated].map(|service| {
         let mut options = ServerOptions::new(identity).serve_clients(Arc::new(service));
-        options.connections_max = connections_max;
+        options.connections_max = connections_max.min(memory::rpc_connections_max());
         Arc::new(TcpServer::unbound(options))
     });
 
@@ -314,10 +321,7 @@ fn linger_if_removed(reason: Option<&Stopped>, groups: &ShardedNode, stop_reques
 
 fn resp_options(clients_max: usize, password: Option<String>) -> RespOptions {
     let defaults = RespOptions::default();
-    // Clients' buffers may take at most a quarter of the machine's memory.
-    let memory = rustix::system::sysinfo();
-    let memory = (memory.totalram as usize).saturating_mul(memory.mem_unit as usize);
-    let clients_bytes_max = defaults.clients_bytes_max.min(memory / 4);
+    let clients_bytes_max = defaults.clients_bytes_max.min(memory::clients_bytes_max());
     RespOptions { clients_max, clients_bytes_max, password, ..defaults }
 }
 

@@ -11,4 +11,5 @@ pub(crate) mod process;
 pub(crate) mod progress;
 pub(crate) mod secret;
 pub(crate) mod servers;
+pub(crate) mod size;
 pub(crate) mod unauthenticated;

@@ -37,7 +37,7 @@ impl NodeProcess {
         member: &Member,
         others: &[Member],
         cluster: &ClusterFile,
-        hold_level: Option<u32>,
+        flags: &[String],
     ) -> anyhow::Result<Self> {
         let node_dir = node_dir(dir, member.id);
         let log = dir.join(format!("node-{}.log", member.id));
@@ -61,9 +61,7 @@ impl NodeProcess {
         if cluster.founded && !cluster.joins(member.id) {
             args.push("--no-bootstrap".to_owned());
         }
-        if let Some(level) = hold_level {
-            args.extend(["--hold-level".to_owned(), level.to_string()]);
-        }
+        args.extend_from_slice(flags);
 
         let stderr = OpenOptions::new().create(true).append(true).open(&log);
         let stderr = stderr.with_context(|| format!("cannot write {}", log.display()))?;

@@ -1,7 +1,6 @@
 //! `oarlock mr count`: its options, and its steps from the files to the result.
 
 mod keys;
-mod memory;
 mod output;
 mod timeline;
 
@@ -24,6 +23,7 @@ use super::inputs::{self, ENCODING_HELP};
 use super::spelling::SpellingArgs;
 use crate::cmd::shared::process::output::remark;
 use crate::cmd::shared::progress::{ProgressReporter, Stream};
+use crate::cmd::shared::size;
 
 /// Count words, lines or fields, as `sort | uniq -c` does, and faster.
 ///
@@ -71,7 +71,7 @@ pub(crate) struct Args {
     threads: Option<NonZeroUsize>,
     /// How much memory to take, such as `256M` or `4G`; counts that do not fit go through temporary
     /// files [default: half of what is free]
-    #[arg(long, value_name = "SIZE", value_parser = memory::parse)]
+    #[arg(long, value_name = "SIZE", value_parser = size::parse)]
     memory: Option<usize>,
     /// The folder for those temporary files [default: $TMPDIR, or /tmp]
     #[arg(long, value_name = "FOLDER")]

@@ -1,7 +1,11 @@
-//! The process's interface to its environment: output, exit codes, signals, logging and open files.
+//! The process's interface to its environment: output, exit codes, signals, logging, memory and
+//! open files.
 
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod allocator;
 pub(crate) mod exit;
 pub(crate) mod logging;
+pub(crate) mod memory;
 pub(crate) mod open_files;
 pub(crate) mod output;
 pub(crate) mod signals;

@@ -1,0 +1,91 @@
+//! Settles how much memory a node has, and derives from it what the node's clients may hold.
+//! [`oarlock_raft::memory`] has the shares of the log and the state.
+
+use oarlock_raft::memory::{self, Limit, Source};
+
+use super::exit::UselessToRestart;
+
+const MIB: u64 = 1 << 20;
+
+/// A node does not start with less memory.
+pub(crate) const NODE_BYTES_MIN: u64 = 128 * MIB;
+
+/// With less memory, the largest transactions and scripts may not fit beside the rest.
+const NODE_BYTES_ADVISED: u64 = 512 * MIB;
+
+/// Clients' buffers may take this fraction of the memory, and so may the stacks of the threads for
+/// RPC connections.
+const CLIENTS_FRACTION: u64 = 8;
+
+/// The stacks of the two threads of an RPC connection.
+const RPC_CONNECTION_BYTES: u64 = 4 * MIB;
+
+/// Fixes the node's memory, which is at most `given_bytes`, and fails if that is too little. Call it
+/// before the process starts a thread.
+pub(crate) fn settle(given_bytes: Option<usize>) -> Result<(), UselessToRestart> {
+    if let Some(bytes) = given_bytes {
+        memory::set_limit(bytes as u64);
+    }
+
+    let limit = memory::limit();
+    if limit.bytes < NODE_BYTES_MIN {
+        return Err(UselessToRestart(format!(
+            "this node has {}, but needs at least {} MiB and should have {} MiB: {}",
+            describe(limit),
+            NODE_BYTES_MIN / MIB,
+            NODE_BYTES_ADVISED / MIB,
+            remedy(limit.source)
+        )));
+    }
+
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    super::allocator::economise(limit.bytes, memory::has_address_limit());
+    Ok(())
+}
+
+/// Logs how much memory the node has, and what follows from that.
+pub(crate) fn log_limit() {
+    let limit = memory::limit();
+    log::info!("this node has {}", describe(limit));
+    if limit.bytes < NODE_BYTES_ADVISED {
+        log::warn!(
+            "with less than {} MiB of memory, the largest transactions and scripts can end this node: {}",
+            NODE_BYTES_ADVISED / MIB,
+            remedy(limit.source)
+        );
+    }
+    if let Some(bytes) = memory::state_bytes_max() {
+        log::warn!(
+            "ulimit -v counts mapped snapshots too, so this node can hold only {} MiB of data: use ulimit -d instead",
+            bytes / MIB
+        );
+    }
+}
+
+/// The most bytes that the buffers of all clients may hold.
+pub(crate) fn clients_bytes_max() -> usize {
+    usize::try_from(memory::limit().bytes / CLIENTS_FRACTION).unwrap_or(usize::MAX)
+}
+
+/// The most RPC connections. Only a resource limit counts the unused part of their threads' stacks.
+pub(crate) fn rpc_connections_max() -> usize {
+    if memory::reservable().is_none() {
+        return usize::MAX;
+    }
+    clients_bytes_max() / RPC_CONNECTION_BYTES as usize
+}
+
+fn describe(Limit { bytes, source, .. }: Limit) -> String {
+    let source = if source == Source::Given { "--memory".to_owned() } else { source.to_string() };
+    format!("{} MiB of memory ({source})", bytes / MIB)
+}
+
+fn remedy(source: Source) -> &'static str {
+    match source {
+        Source::Given => "raise --memory",
+        Source::DataSize => "raise ulimit -d",
+        Source::AddressSpace => "raise ulimit -v to three times that",
+        Source::ControlGroup => "raise the memory limit of its container or service",
+        _ => "use a larger machine",
+    }
+}
