@@ -1,0 +1,48 @@
+//! Times the restart of all nodes: at several moments of a load of expiring keys, and after scripts.
+
+use std::time::Instant;
+
+use anyhow::ensure;
+
+use crate::nodes::Nodes;
+
+const CLIENTS: usize = 4;
+const KEYS_AT_ONCE: usize = 1000;
+const TIME_TO_LIVE_SECONDS: u64 = 24 * 3600;
+const ENDLESS_SCRIPTS: usize = 10;
+
+pub(crate) fn run(nodes: &mut Nodes, keys: usize, kills: usize) -> anyhow::Result<()> {
+    for round in 0..kills {
+        let written = keys * round / kills;
+        let end = keys * (round + 1) / kills;
+        let began = Instant::now();
+        let (tally, peak_mib) = nodes.run_clients(CLIENTS, |nth, client| {
+            (written + nth * KEYS_AT_ONCE..end).step_by(CLIENTS * KEYS_AT_ONCE).try_for_each(
+                |first| {
+                    let mut pipeline = redis::pipe();
+                    for key in first..end.min(first + KEYS_AT_ONCE) {
+                        let key = format!("session:{key}");
+                        pipeline.set_ex(key, "0123456789abcdef", TIME_TO_LIVE_SECONDS).ignore();
+                    }
+                    client.insist(&pipeline)
+                },
+            )
+        })?;
+        let took = began.elapsed();
+        let restart = nodes.restart()?;
+        println!(
+            "{end} keys: serving again after {restart:.1?}; written in {took:.1?}, at most {peak_mib} MiB: {tally}"
+        );
+    }
+
+    let mut client = nodes.client(0);
+    for _ in 0..ENDLESS_SCRIPTS {
+        // Each fails when it has used up its steps.
+        _ = client.send::<()>(redis::pipe().cmd("EVAL").arg("while true do end").arg(0));
+    }
+    println!("{ENDLESS_SCRIPTS} endless scripts: serving again after {:.1?}", nodes.restart()?);
+
+    let (found,): (usize,) = nodes.client(0).insist(redis::pipe().cmd("DBSIZE"))?;
+    ensure!(found == keys + 1, "{found} keys are there, not {keys} and the one that probes");
+    Ok(())
+}
