@@ -57,7 +57,6 @@ pub(crate) struct Cost {
 
 /// What one `redis.call` of a script has done.
 #[derive(Clone, Copy, Debug)]
-#[cfg_attr(not(feature = "scripts"), expect(dead_code, reason = "this build runs no script"))]
 pub(crate) struct Call {
     /// The name in the command's row; empty if it is no command on data.
     pub(crate) command: &'static str,
