@@ -101,3 +101,29 @@ fn a_node_that_meets_an_unknown_level_ends_with_3_and_names_the_version() {
     let log = nodes.last_words(new);
     assert!(status.code() == Some(3) && log.contains("run Oarlock 9.1.0 or later"), "{log}");
 }
+
+#[test]
+fn settings_reach_a_group_that_is_added_later_and_each_change_reaches_all_groups() {
+    let nodes = Nodes::start();
+    let set_maxmemory = |id, size| {
+        let mut command = redis::cmd("CONFIG");
+        command.arg(&["SET", "maxmemory", size]).exec(&mut nodes.redis(id)).unwrap();
+    };
+    // The slots of these two keys are in different groups once there are two.
+    let refusals = |id| {
+        ["a", "b"].map(|key| {
+            let result = redis::cmd("SET").arg(&[key, "value"]).exec(&mut nodes.redis(id));
+            result.is_err_and(|error| error.code() == Some("OOM"))
+        })
+    };
+
+    assert_eq!(refusals(1), [false; 2]);
+    set_maxmemory(1, "1");
+    run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
+    assert_eq!(refusals(2), [true; 2]);
+
+    set_maxmemory(2, "1mb");
+    assert_eq!(refusals(3), [false; 2]);
+    set_maxmemory(3, "1");
+    assert_eq!(refusals(1), [true; 2]);
+}
