@@ -19,8 +19,8 @@
 //! | `OARLOCK_TWICE=1` | runs each seed twice, and fails if the two runs differ |
 //! | `OARLOCK_TIME=real` | runs in real time, without the checks of [`LabRaft::inspect`] |
 //! | `OARLOCK_TRACE=VOTE,TEST` | prints the lines of [`trace!`] with these topics, or `all` |
-//! | `OARLOCK_PAGE` | when a run's [record] is written: at a `failure` (the default), `always`, or `never` |
-//! | `OARLOCK_PAGE_DIR` | where it is written; `lab-logs` by default |
+//! | `OARLOCK_PAGE` | when a run's [record] and [page] are written: at a `failure` (the default), `always`, or `never` |
+//! | `OARLOCK_PAGE_DIR` | where they are written; `lab-logs` by default |
 //!
 //! # The parts
 //!
@@ -33,6 +33,7 @@ pub mod harness;
 mod kv;
 mod macros;
 mod net;
+pub mod page;
 mod persister;
 mod plain;
 mod raft;

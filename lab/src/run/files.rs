@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::{env, fs, io, path};
 
+use crate::page;
 use crate::record::Record;
 
 /// The folder for records and pages.
@@ -12,12 +13,15 @@ pub(crate) fn page_folder() -> PathBuf {
     path::absolute(&folder).unwrap_or(folder)
 }
 
-/// Writes `record`, and returns the path to show.
+/// Writes `record` and its page, and returns the page's path.
 pub(super) fn write_files(record: &Record) -> io::Result<PathBuf> {
     let folder = page_folder();
     fs::create_dir_all(&folder)?;
     let short_name = record.test.rsplit("::").next().unwrap_or_default();
     let path = folder.join(format!("{short_name}-{}.jsonl", record.seed));
     fs::write(&path, record.to_json_lines())?;
+
+    let path = path.with_extension("html");
+    fs::write(&path, page::render(record))?;
     Ok(path)
 }

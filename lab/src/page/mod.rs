@@ -1,0 +1,69 @@
+//! Draws the record of a run as one HTML file, which needs no network.
+//!
+//! The file holds the record as JSON lines, and the scripts that draw it: `record.js` reads the
+//! lines, `layout.js` places the events, `chart.js` and `panels.js` show them, and `main.js` has
+//! the controls.
+
+#[cfg(test)]
+mod tests;
+
+use crate::record::{Event, Kind, Record};
+
+/// How many events of calls and of the student's trace a page holds. The oldest are left out.
+const DETAILS_MAX: usize = 100_000;
+
+/// Forbids the page to load anything.
+const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'";
+const STYLE: &str = include_str!("style.css");
+const BODY: &str = include_str!("body.html");
+const SCRIPT: &str = concat!(
+    include_str!("record.js"),
+    include_str!("layout.js"),
+    include_str!("chart.js"),
+    include_str!("panels.js"),
+    include_str!("main.js"),
+);
+
+/// The page of `record`, as the text of an HTML file.
+pub fn render(record: &Record) -> String {
+    // JSON has `<` only inside strings. Without it, no text can end the element that holds it.
+    let lines = shortened(record, DETAILS_MAX).to_json_lines().replace('<', "\\u003c");
+    format!(
+        "<!DOCTYPE html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\n\
+         <meta http-equiv=\"Content-Security-Policy\" content=\"{POLICY}\">\n\
+         <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
+         <title>A run of the labs</title>\n<style>\n{STYLE}</style></head>\n<body>\n{BODY}\
+         <script id=\"record\" type=\"application/jsonl\">\n{lines}</script>\n\
+         <script>\n'use strict';\n{SCRIPT}</script>\n</body></html>\n"
+    )
+}
+
+/// The record with only its last `details_max` details, and a line that says where they begin.
+/// Roles, logs and faults stay for the whole run.
+fn shortened(record: &Record, details_max: usize) -> Record {
+    let details = record.events.iter().filter(|event| is_detail(event)).count();
+    let mut to_drop = details.saturating_sub(details_max);
+    let mut events = Vec::new();
+    for event in &record.events {
+        if to_drop == 0 || !is_detail(event) {
+            events.push(event.clone());
+            continue;
+        }
+
+        to_drop -= 1;
+        if to_drop == 0 {
+            let text = "earlier messages are left out".to_owned();
+            let kind = Kind::Log { server: None, topic: "TEST".to_owned(), text };
+            events.push(Event { t: event.t, kind });
+        }
+    }
+    Record { test: record.test.clone(), seed: record.seed, failure: record.failure.clone(), events }
+}
+
+fn is_detail(event: &Event) -> bool {
+    match &event.kind {
+        Kind::Call { .. } | Kind::Deliver { .. } | Kind::Reply { .. } | Kind::Return { .. } => true,
+        Kind::Log { topic, .. } => topic != "TEST",
+        _ => false,
+    }
+}
