@@ -21,7 +21,7 @@
 //! - `lost_directories`: nodes that restart without their data.
 //! - `locks`: `oarlock lock`, and locks that Redis clients make of scripts.
 //! - `logs`: a standard error that is not read.
-//! - `lab`: `oarlock lab run`, on a script that acts like a test binary.
+//! - `lab`: `oarlock lab`, on a script that acts like a test binary, and on a student's crate.
 
 mod addresses;
 mod backups;

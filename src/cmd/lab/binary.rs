@@ -7,8 +7,9 @@ use anyhow::{Context as _, bail, ensure};
 use serde_json::Value;
 
 use super::choose::Test;
+use super::student::files::current_crate;
 
-/// The test target of the suites.
+/// The test target of the suites. The library of a student's crate has the same name.
 const TARGET: &str = "labs";
 /// The feature that puts known mistakes into Raft.
 const MISTAKES: &str = "mistakes";
@@ -18,16 +19,8 @@ const MISTAKES: &str = "mistakes";
 ///
 /// Cargo's messages go to standard error.
 pub(crate) fn build(mistakes: bool) -> anyhow::Result<PathBuf> {
-    // Cargo sets `CARGO` for the programs that it starts.
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let mut command = Command::new(cargo);
-    command.args([
-        "test",
-        "--test",
-        TARGET,
-        "--no-run",
-        "--message-format=json-render-diagnostics",
-    ]);
+    let mut command = cargo_test();
+    command.arg("--message-format=json-render-diagnostics");
     if mistakes {
         command.args(["--features", MISTAKES]);
     }
@@ -36,14 +29,66 @@ pub(crate) fn build(mistakes: bool) -> anyhow::Result<PathBuf> {
         .stderr(Stdio::inherit())
         .output()
         .context("cargo does not start; name a test binary with --binary")?;
-    ensure!(
-        output.status.success(),
-        "cargo cannot build the suites here: run this in a checkout of Oarlock, or name a test \
-         binary with --binary"
-    );
+    if !output.status.success() {
+        ensure!(current_crate().is_none(), "cargo cannot build your crate; its messages are above");
+        bail!(
+            "cargo cannot build the suites here: run this in a checkout of Oarlock or in a crate \
+             that `oarlock lab new` wrote, or name a test binary with --binary"
+        );
+    }
 
     let messages = String::from_utf8_lossy(&output.stdout);
     executable(&messages).context("cargo built the suites and named no binary")
+}
+
+/// The result of building a student's crate.
+pub(crate) enum Built {
+    Binary(PathBuf),
+    /// The compiler's errors in the student's code.
+    Refused(String),
+}
+
+/// Builds the student's crate in `folder`. It shares no build with another crate, because two
+/// submissions would write the same test binary.
+///
+/// # Errors
+///
+/// If the build fails for a reason other than the student's code, such as a missing network.
+pub(crate) fn build_apart(folder: &Path) -> anyhow::Result<Built> {
+    let output = cargo_test()
+        .args(["--message-format=json", "--target-dir", "target"])
+        .current_dir(folder)
+        .env("CARGO_BUILD_BUILD_DIR", "target")
+        .env("CARGO_INCREMENTAL", "0")
+        .output()
+        .context("cargo does not start; install Rust, and put cargo on the PATH")?;
+    let messages = String::from_utf8_lossy(&output.stdout);
+    if output.status.success() {
+        return executable(&messages).map(Built::Binary).context("cargo named no test binary");
+    }
+
+    let errors = errors_in(&messages, |target| target == TARGET);
+    let others = errors_in(&messages, |_| true) + &String::from_utf8_lossy(&output.stderr);
+    ensure!(!errors.is_empty(), "cargo cannot build the suites:\n{}", others.trim_end());
+    Ok(Built::Refused(errors))
+}
+
+fn cargo_test() -> Command {
+    // Cargo sets `CARGO` for the programs that it starts.
+    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    command.args(["test", "--test", TARGET, "--no-run"]);
+    command
+}
+
+/// The compiler's errors in cargo's output, for the targets whose names are wanted.
+fn errors_in(messages: &str, is_wanted: impl Fn(&str) -> bool) -> String {
+    messages
+        .lines()
+        .filter_map(|line| serde_json::from_str::<Value>(line).ok())
+        .filter(|message| message["target"]["name"].as_str().is_some_and(&is_wanted))
+        .filter(|message| message["message"]["level"] == "error")
+        .filter_map(|message| message["message"]["rendered"].as_str().map(str::to_owned))
+        .collect()
 }
 
 /// Finds the test target's executable in cargo's output, which has one JSON object on each line.

@@ -57,6 +57,15 @@ impl Test {
         self.short().rsplit('_').next()?.parse().ok()
     }
 
+    /// Whether the test runs on a Raft alone, and so on the one that `--raft` names.
+    pub(crate) fn is_raft(&self) -> bool {
+        self.part().is_some_and(|part| part.lab == 2 && part.letter.is_some())
+    }
+
+    pub(crate) fn is_mapreduce(&self) -> bool {
+        self.part().is_some_and(|part| part.lab == 1)
+    }
+
     fn matches(&self, wanted: &str) -> bool {
         if wanted.eq_ignore_ascii_case("all") {
             return self.part().is_some();

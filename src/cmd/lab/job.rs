@@ -5,7 +5,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{BufReader, Write as _};
-use std::os::unix::process::CommandExt as _;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
@@ -14,10 +14,15 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use crossbeam_channel::{Receiver, after, bounded, select};
 use rustix::io::retry_on_intr;
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
+use rustix::process::{
+    Pid, Resource, Rlimit, Signal, WaitId, WaitIdOptions, kill_process_group, prlimit, waitid,
+};
 
 use super::choose::Test;
 use super::output::Output;
+
+/// The size at which a file of a graded run, such as its log, ends the run.
+const GRADED_FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// The storage for the servers' durable state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
@@ -46,6 +51,11 @@ pub(crate) struct Case {
 }
 
 impl Case {
+    /// A test of a student's crate, whose persister is always in memory.
+    pub(crate) fn in_memory(test: Test) -> Self {
+        Self { test, persister: Persister::Memory, mistake: None }
+    }
+
     fn variables(&self) -> impl Iterator<Item = (&str, &str)> {
         let mistake = self.mistake.map(|mistake| ("OARLOCK_MISTAKE", mistake));
         [("OARLOCK_PERSISTER", self.persister.name())].into_iter().chain(mistake)
@@ -70,6 +80,11 @@ pub(crate) struct RunSettings {
     pub(crate) limit: Duration,
     /// Start no more runs once one has failed.
     pub(crate) fail_fast: bool,
+    /// The seed of round 1; each further round takes the next one.
+    pub(crate) first_seed: Option<u64>,
+    /// Set for graded runs: the processor time at which a run is killed. Unlike the real time, it
+    /// does not depend on the machine's load. A graded run inherits no `OARLOCK_` variable.
+    pub(crate) graded_cpu_limit: Option<Duration>,
 }
 
 /// A finished run.
@@ -105,6 +120,26 @@ enum Waited {
 }
 
 impl RunSettings {
+    /// Settings without variables, with a fresh seed for each run.
+    pub(crate) fn new(binary: PathBuf, logs: PathBuf, limit: Duration) -> Self {
+        let variables = Vec::new();
+        Self {
+            binary,
+            variables,
+            logs,
+            limit,
+            fail_fast: false,
+            first_seed: None,
+            graded_cpu_limit: None,
+        }
+    }
+
+    /// Settings for the tests of a student's crate, which write their pages beside the logs.
+    pub(crate) fn for_student(binary: PathBuf, logs: PathBuf, limit: Duration) -> Self {
+        let variables = vec![("OARLOCK_PAGE_DIR", logs.display().to_string())];
+        Self { variables, ..Self::new(binary, logs, limit) }
+    }
+
     /// Runs `case` in round `round`. Returns `None` if `stop` is disconnected before the run has
     /// ended.
     ///
@@ -122,8 +157,8 @@ impl RunSettings {
         let name = format!("{}-{round}", case.file_name());
         let log = self.logs.join(format!("{name}.{runner_pid}.running"));
         let scratch = Scratch::make(&format!("oarlock-lab-{runner_pid}-{name}"))?;
-        let mut command = self.command(case);
-        let out = create_log(&log, &self.shell_line(case))
+        let mut command = self.command(case, round);
+        let out = create_log(&log, &self.shell_line(case, round))
             .with_context(|| format!("{} cannot be written", log.display()))?;
 
         let began = Instant::now();
@@ -137,6 +172,9 @@ impl RunSettings {
             .process_group(0)
             .spawn()
             .with_context(|| format!("{} does not start", self.binary.display()))?;
+        if let Some(cpu_limit) = self.graded_cpu_limit {
+            confine(&child, cpu_limit);
+        }
         let (waited, status) = wait(&mut child, self.limit, stop)?;
         let took = began.elapsed();
 
@@ -145,7 +183,8 @@ impl RunSettings {
             return Ok(None);
         }
 
-        let output = Output::read(BufReader::new(File::open(&log)?))?;
+        let mut output = Output::read(BufReader::new(File::open(&log)?))?;
+        output.seed = self.seed(round).or(output.seed);
         let Some(why) = self.why_failed(&waited, status, &output) else {
             fs::remove_file(&log)?;
             return Ok(Some(Run { verdict: Verdict::Passed, took, output }));
@@ -154,20 +193,35 @@ impl RunSettings {
         Ok(Some(Run { verdict: Verdict::Failed { why, log: kept }, took, output }))
     }
 
-    fn command(&self, case: &Case) -> Command {
+    fn seed(&self, round: u32) -> Option<u64> {
+        self.first_seed.map(|first| first + u64::from(round - 1))
+    }
+
+    fn all_variables<'a>(&'a self, case: &'a Case, round: u32) -> Vec<(&'a str, String)> {
+        let of_case = case.variables().map(|(name, value)| (name, value.to_owned()));
+        let seed = self.seed(round).map(|seed| ("OARLOCK_SEED", seed.to_string()));
+        of_case.chain(seed).chain(self.variables.iter().cloned()).collect()
+    }
+
+    fn command(&self, case: &Case, round: u32) -> Command {
         let mut command = Command::new(&self.binary);
+        if self.graded_cpu_limit.is_some() {
+            let names = std::env::vars_os().map(|(name, _)| name);
+            for name in names.filter(|name| name.as_encoded_bytes().starts_with(b"OARLOCK_")) {
+                command.env_remove(name);
+            }
+        }
         command
             .args(["--exact", &case.test.name, "--nocapture", "--test-threads=1"])
-            .envs(case.variables())
-            .envs(self.variables.iter().map(|(name, value)| (name, value)));
+            .envs(self.all_variables(case, round));
         command
     }
 
     /// The command as a user would type it, for the first line of the log.
-    fn shell_line(&self, case: &Case) -> String {
-        let variables = case
-            .variables()
-            .chain(self.variables.iter().map(|(name, value)| (*name, value.as_str())))
+    fn shell_line(&self, case: &Case, round: u32) -> String {
+        let variables = self
+            .all_variables(case, round)
+            .into_iter()
             .map(|(name, value)| format!("{name}={value} "));
         format!(
             "{}{} --exact {} --nocapture --test-threads=1",
@@ -181,10 +235,36 @@ impl RunSettings {
         if matches!(waited, Waited::TimedOut) {
             return Some(format!("timed out: killed after {:?}", self.limit));
         }
+        if let Some(cpu_limit) = self.graded_cpu_limit {
+            if status.signal() == Some(Signal::XCPU.as_raw()) {
+                return Some(format!("timed out: killed after {cpu_limit:?} of processor time"));
+            }
+            if status.signal() == Some(Signal::XFSZ.as_raw()) {
+                let mebibytes = GRADED_FILE_BYTES_MAX >> 20;
+                return Some(format!("killed after {mebibytes} MiB of output; print less"));
+            }
+        }
         if !status.success() {
             return Some(output.why.clone().unwrap_or_else(|| status.to_string()));
         }
         (!output.passed).then(|| "the test binary ended well without running the test".to_owned())
+    }
+}
+
+/// Lets the kernel end `child` when it has computed for `cpu_limit`, or has written too large a
+/// file. The child leaves no core file.
+fn confine(child: &Child, cpu_limit: Duration) {
+    let seconds = cpu_limit.as_secs();
+    // The soft limit of time sends SIGXCPU, which tells the reason; the hard one sends SIGKILL.
+    let limits = [
+        (Resource::Cpu, seconds, seconds + 1),
+        (Resource::Fsize, GRADED_FILE_BYTES_MAX, GRADED_FILE_BYTES_MAX),
+        (Resource::Core, 0, 0),
+    ];
+    for (resource, soft, hard) in limits {
+        let limit = Rlimit { current: Some(soft), maximum: Some(hard) };
+        // This fails only if the child has inherited a lower limit, which then holds.
+        let _ = prlimit(Some(Pid::from_child(child)), resource, limit);
     }
 }
 

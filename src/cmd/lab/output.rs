@@ -6,6 +6,7 @@
 //! ```
 
 use std::io::{self, BufRead};
+use std::path::PathBuf;
 
 const SEED: &str = "OARLOCK_SEED=";
 const PASSED: &str = "... Passed --";
@@ -13,6 +14,8 @@ const UNKNOWN: &str = "... Unknown --";
 const PANICKED: &str = "panicked at ";
 /// The harness prints this when it ends a test that hangs.
 const ABORTED: &str = "aborted by the watchdog";
+/// A run in virtual time names its HTML page on a line that begins so.
+const PAGE: &str = "page: ";
 /// libtest prints this if it really ran the test, and the test passed.
 const RESULT: &str = "test result: ok. 1 passed";
 
@@ -51,6 +54,8 @@ pub(crate) struct Output {
     pub(crate) undecided: u32,
     /// The first line of the first panic, or the message of the harness's watchdog.
     pub(crate) why: Option<String>,
+    /// The HTML page that the run wrote of itself.
+    pub(crate) page: Option<PathBuf>,
     /// Whether libtest says that one test ran, and passed.
     pub(crate) passed: bool,
 }
@@ -84,6 +89,9 @@ impl Output {
         }
         if self.why.is_none() && line.contains(ABORTED) {
             self.why = Some(line.trim().to_owned());
+        }
+        if let Some(page) = line.trim().strip_prefix(PAGE) {
+            self.page = Some(page.into());
         }
         self.undecided += u32::from(line.contains(UNKNOWN));
         self.passed |= line.starts_with(RESULT);

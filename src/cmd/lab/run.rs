@@ -2,17 +2,21 @@
 
 use std::fs;
 use std::num::{NonZeroU32, NonZeroUsize};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use crossbeam_channel::Receiver;
 
 use super::choose::{Test, choose};
 use super::job::{Case, Persister, RunSettings};
 use super::page::{Provenance, page, write_part};
 use super::pool::{Ended, run_all};
+use super::report::{self, Points, Report, check_folder_of, points_table};
 use super::schedule::Schedule;
+use super::seeds::Seeds;
+use super::student::files::current_crate;
 use super::summary::{failure_message, show_progress, summary};
 use super::tally::Tally;
 use super::{binary, course};
@@ -25,6 +29,8 @@ const EXPECTED_SECONDS: f64 = 10.0;
 
 /// Run tests of the lab suites, repeatedly and in parallel.
 ///
+/// Run this in a crate that `oarlock lab new` wrote, or in a checkout of Oarlock.
+///
 /// Each run of a test is a process of its own. Only the logs of failed runs are kept. Every test
 /// runs once before any runs twice. Ctrl-C stops the runs and prints the results so far.
 ///
@@ -34,6 +40,8 @@ const EXPECTED_SECONDS: f64 = 10.0;
 Examples:
   oarlock lab run 2A                             each test of part 2A once
   oarlock lab run 2C --times 100 --jobs 4        part 2C a hundred times, four tests at a time
+  oarlock lab run 2B --seeds 1..100              each test of 2B with each of these seeds
+  oarlock lab run all --points points.txt        everything, and the points that it earns
   oarlock lab run figure_8 --trace VOTE,LEAD     tests by a piece of their name, with a trace
   oarlock lab run all --persister both           everything, on disk and in memory
   oarlock lab run all --table results.md         … and a page of it, beside the course's figures
@@ -49,17 +57,19 @@ pub(crate) struct Args {
     /// How many tests run at the same time [default: the number of processor cores].
     #[arg(long, value_name = "J")]
     jobs: Option<NonZeroUsize>,
-    /// The storage for the servers' durable state.
-    #[arg(long, value_enum, default_value = "disk")]
-    persister: Persisters,
+    /// The storage for the servers' durable state; a student's crate has only memory [default: disk].
+    #[arg(long, value_enum)]
+    persister: Option<Persisters>,
     /// The seed of every run's random choices [default: a fresh one for each run].
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
+    /// Run each test with each of these seeds; both ends count.
+    #[arg(long, value_name = "FIRST..LAST", conflicts_with_all = ["seed", "times"])]
+    seeds: Option<Seeds>,
     /// Topics to trace into the logs: `VOTE,LEAD`, or `all`.
     #[arg(long, value_name = "TOPICS")]
     trace: Option<String>,
-    /// The Raft implementation for the tests of 2A to 2D: `oarlock`, `toy`, or the name of your
-    /// own.
+    /// The Raft implementation for the tests of 2A to 2D: `oarlock` or `toy`. Only in a checkout.
     #[arg(long, value_name = "NAME")]
     raft: Option<String>,
     /// Plant this bug in Raft, to see whether the suites find it.
@@ -83,6 +93,11 @@ pub(crate) struct Args {
     /// Write the results and the course's figures into this Markdown file.
     #[arg(long, value_name = "FILE")]
     table: Option<PathBuf>,
+    /// Give points by this file, which has a line such as `2A 10` for each part.
+    #[arg(long, value_name = "FILE")]
+    points: Option<PathBuf>,
+    #[command(flatten)]
+    files: report::Files,
     /// A test binary to run, instead of building the one of the current directory.
     #[arg(long, value_name = "PATH")]
     binary: Option<PathBuf>,
@@ -106,6 +121,47 @@ impl Persisters {
 }
 
 impl Args {
+    /// Finds the mistakes that need no build, so that they fail now and not after hours of runs.
+    fn check(&self, is_student: bool) -> anyhow::Result<()> {
+        let on_disk = matches!(self.persister, Some(Persisters::Disk | Persisters::Both));
+        let checkout_only = [
+            ("--raft", self.raft.is_some()),
+            ("--mistake", self.mistake.is_some()),
+            ("--persister", on_disk),
+        ];
+        for (flag, is_given) in checkout_only {
+            ensure!(
+                !(is_student && is_given),
+                "this crate's tests run on your own code, in memory; leave out {flag}"
+            );
+        }
+
+        self.table.iter().try_for_each(|table| check_folder_of(table, "page"))?;
+        self.files.check()
+    }
+
+    /// Refuses a test that would pass on Oarlock's Raft although another Raft was asked for.
+    fn check_raft_is_used(&self, tests: &[Test]) -> anyhow::Result<()> {
+        let raft = self.raft.clone().or_else(|| std::env::var("OARLOCK_RAFT").ok());
+        let Some(raft) = raft.filter(|raft| raft != "oarlock") else { return Ok(()) };
+        let Some(test) = tests.iter().find(|test| !test.is_raft()) else { return Ok(()) };
+        bail!(
+            "{} does not use the Raft {raft:?}; only 2A to 2D do. To test a service on your own \
+             Raft, use a crate that `oarlock lab new` writes",
+            test.short()
+        )
+    }
+
+    fn settings(&self, binary: PathBuf, is_student: bool) -> RunSettings {
+        let make = if is_student { RunSettings::for_student } else { RunSettings::new };
+        let limit = Duration::from_secs(self.limit.get().into());
+        let mut settings = make(binary, self.logs.clone(), limit);
+        settings.variables.extend(self.variables());
+        settings.fail_fast = self.fail_fast;
+        settings.first_seed = self.seeds.map(|seeds| seeds.first);
+        settings
+    }
+
     fn variables(&self) -> Vec<(&'static str, String)> {
         let strict = self.strict.then(|| "1".to_owned());
         [
@@ -133,10 +189,12 @@ impl Args {
         options.chain(self.strict.then(|| " --strict".to_owned())).collect()
     }
 
-    fn cases(&self, tests: &[Test]) -> Vec<Case> {
+    fn cases(&self, tests: &[Test], is_student: bool) -> Vec<Case> {
+        let usual = if is_student { Persisters::Memory } else { Persisters::Disk };
+        let persisters = self.persister.unwrap_or(usual).each();
         let on_each = |test: &Test| {
             let test = test.clone();
-            self.persister.each().iter().map(move |&persister| Case {
+            persisters.iter().map(move |&persister| Case {
                 test: test.clone(),
                 persister,
                 mistake: None,
@@ -148,38 +206,68 @@ impl Args {
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let stop_requests = stop_requests()?;
+    let is_student = args.binary.is_none() && current_crate().is_some();
+    args.check(is_student)?;
+    let points = args.points.as_deref().map(Points::read).transpose()?.unwrap_or_default();
+
     let binary = match &args.binary {
         Some(binary) => binary.clone(),
         None => binary::build(args.mistake.is_some())?,
     };
-    if let Some(folder) = args.table.as_deref().and_then(Path::parent) {
-        // Fail now, and not after hours of runs.
-        let is_there = folder.as_os_str().is_empty() || folder.is_dir();
-        ensure!(is_there, "there is no folder {} for the page", folder.display());
+    let all = binary::tests(&binary)?;
+    points.check(&all)?;
+    let tests = choose(&all, &args.patterns)?;
+    args.check_raft_is_used(&tests)?;
+
+    let jobs = jobs_or_cores(args.jobs)?;
+    let rounds = args.seeds.map_or(args.times, |seeds| seeds.count).get();
+    let settings = args.settings(binary, is_student);
+    let cases = args.cases(&tests, is_student);
+    let total = rounds.saturating_mul(cases.len() as u32);
+    let Runs { tally, ended, elapsed } = run_cases(&settings, cases, rounds, jobs, &stop_requests)?;
+
+    let report = Report::new(&tally, rounds, ended, &all, &points);
+    args.files.write(&report)?;
+    let summary = summary(&tally, elapsed, &args.repeated_options()) + &points_table(&report);
+    output::write(summary.as_bytes())?;
+    if let Some(table) = args.table.as_ref().filter(|_| ended == Ended::Done) {
+        let cores = thread::available_parallelism()?.get();
+        let command = command_line();
+        let page = page(&tally, &Provenance { command, jobs: jobs.get(), cores, elapsed });
+        write_part(table, "lab run", &page)?;
     }
 
-    let cases = args.cases(&choose(&binary::tests(&binary)?, &args.patterns)?);
-    let jobs = match args.jobs {
-        Some(jobs) => jobs,
-        None => thread::available_parallelism()?,
-    };
+    let done = tally.runs();
+    match (ended, tally.failed()) {
+        (Ended::Interrupted, _) => bail!("interrupted after {done} of {total} runs"),
+        (Ended::Done, 0) => Ok(()),
+        (Ended::Done, failed) => bail!("{failed} of {done} runs failed"),
+    }
+}
 
-    let logs = &args.logs;
+/// What [`run_cases`] has found.
+pub(super) struct Runs {
+    pub(super) tally: Tally,
+    pub(super) ended: Ended,
+    pub(super) elapsed: Duration,
+}
+
+/// Runs each case `rounds` times, and prints the progress and each failure.
+pub(super) fn run_cases(
+    settings: &RunSettings,
+    cases: Vec<Case>,
+    rounds: u32,
+    jobs: NonZeroUsize,
+    stop_requests: &Receiver<()>,
+) -> anyhow::Result<Runs> {
+    let logs = &settings.logs;
     fs::create_dir_all(logs).with_context(|| format!("{} cannot be made", logs.display()))?;
-    let limit = Duration::from_secs(args.limit.get().into());
-    let settings = RunSettings {
-        binary,
-        variables: args.variables(),
-        logs: logs.clone(),
-        limit,
-        fail_fast: args.fail_fast,
-    };
-    let schedule = Schedule::new(cases.iter().map(expected).collect(), args.times.get());
+    let schedule = Schedule::new(cases.iter().map(expected).collect(), rounds);
 
-    let total = args.times.get().saturating_mul(cases.len() as u32);
+    let total = rounds.saturating_mul(cases.len() as u32);
     let progress = ProgressReporter::new(Stream::Stdout);
     let mut tally = Tally::new(cases.clone());
-    let ended = run_all(&settings, &cases, &schedule, jobs, &stop_requests, |next, run| {
+    let ended = run_all(settings, &cases, &schedule, jobs, stop_requests, |next, run| {
         tally.add(next, run);
         if let Some(message) = failure_message(&cases[next.case], next.round, run) {
             progress.print(&message);
@@ -188,24 +276,13 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     })?;
     progress.erase();
 
-    let summary = summary(&tally, progress.elapsed(), &args.repeated_options());
-    output::write(summary.as_bytes())?;
-    if let Some(table) = args.table.as_ref().filter(|_| ended == Ended::Done) {
-        let cores = thread::available_parallelism()?.get();
-        let command = command_line();
-        let elapsed = progress.elapsed();
-        let page = page(&tally, &Provenance { command, jobs: jobs.get(), cores, elapsed });
-        write_part(table, "lab run", &page)?;
-    }
-
     // This removes the folder only if it is empty.
     drop(fs::remove_dir(logs));
-    let done = tally.passed() + tally.failed();
-    match (ended, tally.failed()) {
-        (Ended::Interrupted, _) => bail!("interrupted after {done} of {total} runs"),
-        (Ended::Done, 0) => Ok(()),
-        (Ended::Done, failed) => bail!("{failed} of {done} runs failed"),
-    }
+    Ok(Runs { tally, ended, elapsed: progress.elapsed() })
+}
+
+pub(super) fn jobs_or_cores(jobs: Option<NonZeroUsize>) -> std::io::Result<NonZeroUsize> {
+    jobs.map_or_else(thread::available_parallelism, Ok)
 }
 
 /// Checks that `text` is a number of seconds, with or without a fraction.

@@ -27,8 +27,10 @@ pub(crate) fn failure_message(case: &Case, round: u32, run: &Run) -> Option<Stri
     let name = case.test.short();
     let persister = case.persister.name();
     let seconds = run.took.as_secs_f64();
-    let log = log.display();
-    Some(format!("FAILED {name} ({persister}, run {round}, {seconds:.1} s): {why}\n       {log}"))
+    let files = [log].into_iter().chain(&run.output.page);
+    let files: Vec<_> = files.map(|file| format!("\n       {}", file.display())).collect();
+    let files = files.concat();
+    Some(format!("FAILED {name} ({persister}, run {round}, {seconds:.1} s): {why}{files}"))
 }
 
 /// The summary: a line for each test, a line for each part, and the logs of failed runs. `options`
@@ -126,10 +128,12 @@ fn failure_lines(tally: &Tally, failure: &Failure, options: &str) -> String {
     let name = case.test.short();
     let persister = case.persister.name();
     let seed = failure.seed.map(|seed| format!(" --seed {seed}")).unwrap_or_default();
+    let page = failure.page.as_ref().map(|page| format!("  {}\n", page.display()));
     format!(
-        "  {}\n    {name} on {persister}, run {}: {}\n    oarlock lab run {name} --persister \
+        "  {}\n{}    {name} on {persister}, run {}: {}\n    oarlock lab run {name} --persister \
          {persister}{seed}{options}\n",
         failure.log.display(),
+        page.unwrap_or_default(),
         failure.round,
         failure.why
     )

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use super::choose::Part;
 use super::job::{Case, Persister, Run, Verdict};
@@ -16,6 +17,8 @@ pub(crate) struct CaseTally {
     pub(crate) failed: u32,
     /// Runs that passed although a check of linearizability ran out of time.
     pub(crate) undecided: u32,
+    /// The real time of all runs together.
+    pub(crate) took: Duration,
     // The measurements come from passed runs only.
     pub(crate) seconds: Measurements,
     pub(crate) cpu_seconds: Measurements,
@@ -35,6 +38,8 @@ pub(crate) struct Failure {
     pub(crate) why: String,
     pub(crate) seed: Option<u64>,
     pub(crate) log: PathBuf,
+    /// The HTML page that the run wrote of itself.
+    pub(crate) page: Option<PathBuf>,
 }
 
 /// All runs.
@@ -68,6 +73,7 @@ impl CaseTally {
 
     fn add(&mut self, round: u32, run: &Run) {
         self.rounds.insert(round, !run.has_failed());
+        self.took += run.took;
         if run.has_failed() {
             self.failed += 1;
             return;
@@ -115,6 +121,7 @@ impl Tally {
                 why: why.clone(),
                 seed: run.output.seed,
                 log: log.clone(),
+                page: run.output.page.clone(),
             });
         }
     }
@@ -162,8 +169,6 @@ fn part_tally(part: Part, persister: Persister, cases: Vec<&CaseTally>) -> PartT
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use std::time::Duration;
-
     use super::super::choose::Test;
     use super::super::output::{Figures, Output};
     use super::*;

@@ -1,5 +1,8 @@
 //! `oarlock lab run`, on a script that acts like the suites' test binary, with tests that pass,
-//! fail and hang.
+//! fail and hang. The other subcommands of `oarlock lab` are tested in the modules.
+
+mod grading;
+mod student;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -28,9 +31,8 @@ impl Playground {
     }
 
     fn command(&self, args: &[&str]) -> Command {
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/server/fake_suite.sh");
         let mut command = oarlock(["lab", "run"]);
-        command.args(args).arg("--binary").arg(script).arg("--logs").arg(self.path("logs"));
+        command.args(args).arg("--binary").arg(script()).arg("--logs").arg(self.path("logs"));
         for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("OARLOCK_")) {
             command.env_remove(name);
         }
@@ -57,6 +59,10 @@ impl Playground {
         assert!(!Path::new("/proc").join(pid.trim()).exists(), "{pid} lives on");
         assert_eq!(fs::read_dir(self.path("tmp")).unwrap().count(), 0, "temporary files");
     }
+}
+
+fn script() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/server/fake_suite.sh")
 }
 
 fn stdout(output: &Output) -> String {

@@ -102,8 +102,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let logs = std::env::temp_dir().join(format!("oarlock-mistakes-{}", std::process::id()));
     fs::create_dir_all(&logs).with_context(|| format!("{} cannot be made", logs.display()))?;
     let limit = Duration::from_secs(args.limit.get().into());
-    let settings =
-        RunSettings { binary, variables: Vec::new(), logs: logs.clone(), limit, fail_fast: false };
+    let settings = RunSettings::new(binary, logs.clone(), limit);
     let schedule = Schedule::new(cases.iter().map(expected).collect(), args.times.get());
 
     let total = args.times.get().saturating_mul(cases.len() as u32);

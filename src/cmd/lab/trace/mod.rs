@@ -22,7 +22,8 @@ const DEFAULT_WIDTH: usize = 160;
 /// and a description.
 #[derive(clap::Args)]
 #[command(after_help = "\
-Topics: TIMR VOTE TERM LEAD REPL CMIT APLY PERS SNAP READ CONF NETW CLNT TEST
+Topics of Oarlock: VOTE TERM LEAD REPL CMIT PERS SNAP CONF MOVE NETW CLNT TEST
+In your own crate: TEST, and those that you pass to `trace!`
 
 Examples:
   oarlock lab trace lab-logs/figure_8_2c-disk-3-seed-7.log --topics VOTE,LEAD,TEST | less

@@ -1,0 +1,94 @@
+//! Puts the files of a student's crate into the program, for `oarlock lab new`, `answer`, `show`
+//! and `grade`: the skeleton, the suites with their sources, and the answers.
+
+use std::path::{Path, PathBuf};
+use std::{env, fs, io};
+
+/// Files and folders of the repository, each with its place in a student's crate.
+const PLACES: [(&str, &str); 5] = [
+    ("lab/skeleton", ""),
+    ("lab/answers/src", "answers"),
+    ("LICENSE-APACHE", "suites/LICENSE-APACHE"),
+    ("LICENSE-MIT", "suites/LICENSE-MIT"),
+    // Cargo keeps the versions of the crates that it needs, and drops the other entries.
+    ("Cargo.lock", "Cargo.lock"),
+];
+
+/// The crates of the suites: the folder of each, and its name without `oarlock-`.
+const CRATES: [(&str, &str); 2] = [("lab", "lab"), ("testing/linearizability", "linearizability")];
+
+/// Each file's place in a student's crate, and its text.
+type Files = Vec<(String, String)>;
+
+fn main() -> io::Result<()> {
+    println!("cargo::rerun-if-changed=build.rs");
+    if env::var_os("CARGO_FEATURE_CLI").is_none() {
+        return Ok(());
+    }
+
+    let mut files = Files::new();
+    for (source, place) in PLACES {
+        add(Path::new(source), Path::new(place), &mut files)?;
+    }
+    for (folder, name) in CRATES {
+        let (folder, place) = (Path::new(folder), Path::new("suites").join(name));
+        add(&folder.join("src"), &place.join("src"), &mut files)?;
+        files.push((format!("suites/{name}/Cargo.toml"), manifest(folder, name)?));
+    }
+
+    let out = PathBuf::from(env::var_os("OUT_DIR").expect("cargo names the folder"));
+    fs::write(out.join("lab_files.rs"), format!("&{files:#?}"))
+}
+
+/// Adds the file `source`, or each file in the folder `source`. Hidden files in a folder, such as
+/// an editor's, are left out unless they end in `.in`.
+fn add(source: &Path, place: &Path, files: &mut Files) -> io::Result<()> {
+    if !source.is_dir() {
+        // The ending `.in` keeps cargo and git from obeying a file while it is in this repository.
+        let place = place.to_string_lossy();
+        files.push((place.strip_suffix(".in").unwrap_or(&place).to_owned(), read(source)?));
+        return Ok(());
+    }
+
+    println!("cargo::rerun-if-changed={}", source.display());
+    let entries = fs::read_dir(source)?.map(|entry| Ok(entry?.file_name()));
+    let mut names = entries.collect::<io::Result<Vec<_>>>()?;
+    names.retain(|name| {
+        let name = name.as_encoded_bytes();
+        !name.starts_with(b".") || name.ends_with(b".in")
+    });
+    names.sort();
+    names.iter().try_for_each(|name| add(&source.join(name), &place.join(name), files))
+}
+
+fn read(file: &Path) -> io::Result<String> {
+    println!("cargo::rerun-if-changed={}", file.display());
+    fs::read_to_string(file)
+        .map_err(|error| io::Error::other(format!("{}: {error}", file.display())))
+}
+
+/// A manifest for the crate in `folder` that needs no workspace.
+fn manifest(folder: &Path, name: &str) -> io::Result<String> {
+    let workspace = read(Path::new("Cargo.toml"))?;
+    let own = read(&folder.join("Cargo.toml"))?;
+
+    let resolve = |line: &str| {
+        let wanted = line.strip_suffix(".workspace = true").expect("the workspace has the version");
+        if let Some(sibling) = wanted.strip_prefix("oarlock-") {
+            return format!("{wanted} = {{ path = \"../{sibling}\" }}\n");
+        }
+        let mut lines = section(&workspace, "[workspace.dependencies]");
+        let line = lines.find(|line| line.split(' ').next() == Some(wanted));
+        format!("{}\n", line.expect("the workspace lists the crate"))
+    };
+    let package = section(&workspace, "[workspace.package]").collect::<Vec<_>>().join("\n");
+    let dependencies: String = section(&own, "[dependencies]").map(resolve).collect();
+    Ok(format!("[package]\nname = \"oarlock-{name}\"\n{package}\n\n[dependencies]\n{dependencies}"))
+}
+
+/// The lines of a manifest's section, without comments and blank lines.
+fn section<'a>(manifest: &'a str, header: &'a str) -> impl Iterator<Item = &'a str> {
+    let lines = manifest.lines().skip_while(move |line| *line != header).skip(1);
+    let lines = lines.take_while(|line| !line.starts_with('['));
+    lines.filter(|line| !line.is_empty() && !line.starts_with('#'))
+}

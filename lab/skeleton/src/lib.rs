@@ -1,0 +1,9 @@
+//! Your solutions to the labs. README.md says where to begin.
+//!
+//! Add files and modules as you like, but keep the types that `tests/labs.rs` names.
+
+// The skeleton has fields and arguments that nothing uses yet. Remove this line once they are used.
+#![allow(dead_code, unused_variables)]
+
+pub mod kv;
+pub mod raft;

@@ -1,0 +1,44 @@
+//! `oarlock lab answer`: writes the answer to a lab beside the student's own code.
+
+use anyhow::{Context as _, ensure};
+
+use super::files;
+use crate::cmd::shared::process::output;
+
+/// Each module of the answers, and the parts that it solves.
+const MODULES: [(&str, &[&str]); 2] = [("raft", &["2A", "2B", "2C", "2D"]), ("kv", &["3A", "3B"])];
+
+/// Write the answer to a lab into the folder `answers` of your crate.
+///
+/// An answer covers its whole lab: that to 2A also solves 2B, 2C and 2D. Your own code stays as it
+/// is, and the tests keep running on your code.
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// A part of the lab, such as 2A.
+    part: String,
+}
+
+pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
+    let part = args.part.to_ascii_uppercase();
+    let found = MODULES.iter().find(|(_, parts)| parts.contains(&part.as_str()));
+    let (module, parts) = found.with_context(|| {
+        let all = MODULES.map(|(_, parts)| parts.join(", ")).join(", ");
+        format!("there is no answer to {:?}; name one of {all}", args.part)
+    })?;
+    let root =
+        files::current_crate().context("run this in a crate that `oarlock lab new` wrote")?;
+
+    let folder = format!("answers/{module}");
+    ensure!(
+        root.join(&folder).symlink_metadata().is_err(),
+        "{folder} exists, and nothing was written; move it away to get a fresh copy"
+    );
+    files::write(&root.join(&folder), files::below(&folder))?;
+
+    output::say(format_args!(
+        "The answer to {} is in {folder}. To build on it, put your own code aside:\n\n    \
+         mv src/{module} my-{module} && cp -r {folder} src/{module}",
+        parts.join(", ")
+    ))?;
+    Ok(())
+}
