@@ -6,6 +6,8 @@
 //!
 //! | lab | implement | and write in `tests/labs.rs` |
 //! |---|---|---|
+//! | 1 | [`LabMapReduce`] | [`mapreduce_tests!`] |
+//! | 2 of 2025 | [`LabVersionedServer`], [`LabVersionedClerk`], [`LabLock`] | [`versioned_tests!`] |
 //! | 2A to 2D | [`LabRaft`] | [`raft_tests!`] |
 //! | 3A, 3B | [`LabKvServer`], [`LabKvClerk`] | [`kv_tests!`] |
 //!
@@ -32,6 +34,7 @@ mod codec;
 pub mod harness;
 mod kv;
 mod macros;
+mod mapreduce;
 mod net;
 pub mod page;
 mod persister;
@@ -44,10 +47,15 @@ pub mod run;
 pub mod scenes;
 pub mod simulated;
 pub mod suites;
+mod versioned;
 
 pub use codec::{decode, encode};
 pub use kv::{LabKvClerk, LabKvServer};
+pub use mapreduce::{LabApplication, LabMapReduce, Programs};
 pub use net::{End, Handlers, Rpc};
 pub use persister::Persister;
 pub use raft::{ApplyMsg, Index, Inspection, LabRaft, Term};
 pub use record::Role;
+#[doc(hidden)]
+pub use stats_alloc;
+pub use versioned::{LabLock, LabVersionedClerk, LabVersionedServer, PutError};

@@ -36,6 +36,74 @@ macro_rules! kv_tests {
     };
 }
 
+/// The tests of lab 2 of 2025, for types that implement
+/// [`LabVersionedServer`](crate::LabVersionedServer), [`LabVersionedClerk`](crate::LabVersionedClerk)
+/// and [`LabLock`](crate::LabLock): `versioned_tests!(Server, Clerk, Lock);`.
+#[macro_export]
+macro_rules! versioned_tests {
+    ($server:ty, $clerk:ty, $lock:ty) => {
+        fn run_versioned_test(test: $crate::run::Test<$crate::harness::Versioned>) {
+            test.run($crate::simulated::versioned::<$server, $clerk, $lock>);
+        }
+        $crate::versioned_suite!(run_versioned_test);
+    };
+}
+
+/// The tests of lab 1, for a type that implements [`LabMapReduce`](crate::LabMapReduce):
+/// `mapreduce_tests!(labs::mr::MapReduce);`.
+#[macro_export]
+macro_rules! mapreduce_tests {
+    ($mapreduce:ty) => {
+        fn run_mapreduce_test(test: $crate::run::Test<$crate::Programs>) {
+            test.run_in_processes::<$mapreduce>();
+        }
+        $crate::mapreduce_suite!(run_mapreduce_test);
+    };
+}
+
+/// The tests of lab 1. Each passes its [`Test`](crate::run::Test) to the function `$run`.
+#[macro_export]
+macro_rules! mapreduce_suite {
+    ($run:ident) => {
+        $crate::suite! { $run, mapreduce_1 in suites:
+            wc_1,
+            indexer_1,
+            map_parallel_1,
+            reduce_parallel_1,
+            job_count_1,
+            job_count_2022_1,
+            early_exit_1,
+            early_exit_2022_1,
+            crash_worker_1,
+            crash_worker_2022_1,
+            crash_in_output_1,
+        }
+    };
+}
+
+/// The tests of lab 2 of 2025, on any platform. Each passes its [`Test`](crate::run::Test) to the
+/// function `$run`. One of them measures the heap, so this also sets the program's allocator.
+#[macro_export]
+macro_rules! versioned_suite {
+    ($run:ident) => {
+        #[global_allocator]
+        static MEASURED_HEAP: &$crate::stats_alloc::StatsAlloc<::std::alloc::System> =
+            &$crate::stats_alloc::INSTRUMENTED_SYSTEM;
+
+        $crate::suite! { $run, kvsrv_2 in suites:
+            reliable_put_2,
+            put_concurrent_reliable_2,
+            mem_put_many_clients_reliable_2 alone,
+            unreliable_net_2,
+            lock_reliable_nested_2,
+            lock_one_client_reliable_2,
+            lock_many_clients_reliable_2,
+            lock_one_client_unreliable_2,
+            lock_many_clients_unreliable_2,
+        }
+    };
+}
+
 /// The course's tests of 2A to 2D, on any platform. Each passes its [`Test`](crate::run::Test) to
 /// the function `$run`.
 #[macro_export]
@@ -151,8 +219,8 @@ macro_rules! suite {
                 #[test]
                 fn $test() {
                     super::$run($crate::run::Test {
-                        name: concat!(stringify!($module), "::", stringify!($test)),
-                        measures_time: !stringify!($($alone)?).is_empty(),
+                        name: $crate::run::without_crate(concat!(module_path!(), "::", stringify!($test))),
+                        runs_alone: !stringify!($($alone)?).is_empty(),
                         body: $crate::suite!(@body $parent $module $test),
                     });
                 }

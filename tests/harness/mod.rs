@@ -3,7 +3,8 @@
 //!
 //! - [`bench`] is the platform: `oarlock-labrpc`, and real time. [`durable`] keeps a server's state
 //!   across a crash, in memory or on disk.
-//! - [`rafts`] and [`stores`] run Oarlock's Raft and key-value service for the library's suites.
+//! - [`mapreduce`], [`rafts`], [`stores`] and [`versioned`] are Oarlock's parts as the subjects of
+//!   the library's suites.
 //! - [`rsm_cluster`] runs counters that are replicated through the `StateMachine` interface.
 //! - [`shards`] runs groups with a controller of either form, or one group with versioned puts.
 //! - [`own_process`] gives each test a process, and [`seed`] repeats its random choices.
@@ -13,6 +14,7 @@
 mod bench;
 mod cpu;
 mod durable;
+mod mapreduce;
 mod own_process;
 mod rafts;
 mod rsm_cluster;
@@ -22,10 +24,13 @@ mod stores;
 mod threads;
 mod trace;
 mod traced_end;
+mod versioned;
 mod watchdog;
 
+pub(crate) use mapreduce::OarlockMapReduce;
 pub(crate) use oarlock_lab::harness::KvSetup;
 pub(crate) use own_process::{Company, in_own_process, is_own_process, own_process, run_again};
 pub(crate) use rafts::rafts;
 pub(crate) use rsm_cluster::{Op, RsmCluster};
 pub(crate) use stores::stores;
+pub(crate) use versioned::versioned;

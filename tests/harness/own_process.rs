@@ -59,11 +59,11 @@ pub(crate) fn run_again(here: &str, company: Company) {
 }
 
 /// Runs a test of the library's suites on `subject`, in a process of its own.
-pub(crate) fn in_own_process<S>(test: Test<S>, subject: fn() -> S) {
+pub(crate) fn in_own_process<S>(test: Test<S>, subject: impl FnOnce() -> S) {
     if is_own_process() {
         return (test.body)(subject());
     }
-    run_by_name(test.name, if test.measures_time { Company::Disturbs } else { Company::Welcome });
+    run_by_name(test.name, if test.runs_alone { Company::Disturbs } else { Company::Welcome });
 }
 
 fn run_by_name(test: &str, company: Company) {

@@ -14,12 +14,10 @@
 //! | `OARLOCK_CHECK_SECONDS` | how long the linearizability check of a test may take (1) |
 //! | `OARLOCK_CHECK_STRICT` | `1`: a check that runs out of time fails the test |
 //! | `OARLOCK_RAFT` | what 2A to 2D test: `oarlock` (unless said otherwise), or `toy`, the answer in `lab/answers` |
-//! | `OARLOCK_MAPREDUCE` | what lab 1's checks test: `oarlock`, or [your own](mapreduce) |
+//! | `OARLOCK_MAPREDUCE` | what lab 1's checks test: `oarlock` (unless said otherwise), or `toy` |
 
 #[path = "../harness/mod.rs"]
 mod harness;
-mod mapreduce;
-mod mapreduce_1;
 mod rsm_4a;
 mod shards;
 mod versioned;
@@ -29,11 +27,24 @@ use std::thread::sleep;
 
 use oarlock_lab::harness::{Rafts, Stores};
 use oarlock_lab::run::Test;
-use oarlock_lab::simulated;
 use oarlock_lab::suites::{ELECTION_TIMEOUT, StopOnDrop, kv_scenario};
+use oarlock_lab::{Programs, simulated};
 
+oarlock_lab::mapreduce_suite!(run_on_mapreduce);
 oarlock_lab::raft_suites!(run_on_raft);
 oarlock_lab::kv_suites!(run_on_store);
+
+fn run_on_mapreduce(test: Test<Programs>) {
+    let programs = match env::var("OARLOCK_MAPREDUCE").as_deref() {
+        Ok("oarlock") | Err(_) => Programs::of::<harness::OarlockMapReduce>(test.name),
+        Ok("toy") => Programs::of::<oarlock_lab_answers::mr::MapReduce>(test.name),
+        Ok(other) => panic!(
+            "OARLOCK_MAPREDUCE={other}: there is no such MapReduce; there are oarlock, toy. To \
+             test your own, make a crate with `oarlock lab new`"
+        ),
+    };
+    harness::in_own_process(test, || programs);
+}
 
 fn run_on_raft(test: Test<Rafts>) {
     match env::var("OARLOCK_RAFT").as_deref() {

@@ -11,7 +11,7 @@ use std::{env, fs, io};
 use self::patches::PATCHES;
 
 /// The folders of `src` that are copied.
-const MODULES: [&str; 2] = ["kv", "raft"];
+const MODULES: [&str; 4] = ["kv", "mr", "raft", "versioned"];
 
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=src");

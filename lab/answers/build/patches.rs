@@ -183,4 +183,31 @@ pub(crate) const PATCHES: &[(&str, &str, &str)] = &[
         "let (sender, answer) =",
         r#"if made("ReadsWithoutRound") && matches!(request.operation, super::request::Operation::Get) && self.raft.get_state().1 { return Reply::Done(self.copy.lock().get(&request.key).cloned().unwrap_or_default()); } $"#,
     ),
+    // Versioned puts, and the lock.
+    (
+        "versioned/clerk.rs",
+        "if is_repeat =>",
+        r#"if (is_repeat || made("AlwaysMaybe")) && !made("NeverMaybe") =>"#,
+    ),
+    (
+        "versioned/server.rs",
+        "data.insert(put.key,",
+        r#"if made("LeaksForEachPut") { put.key.repeat(8).leak(); } $"#,
+    ),
+    (
+        "versioned/server.rs",
+        ".get(&get.key).cloned()",
+        r#"$.filter(|found| !made("EmptyIsMissing") || !found.0.is_empty())"#,
+    ),
+    (
+        "versioned/lock.rs",
+        "if holder.is_empty() {",
+        r#"if holder.is_empty() || made("StealsLock") {"#,
+    ),
+    // MapReduce.
+    (
+        "mr/worker.rs",
+        "let temporary =",
+        r#"if made("WritesInPlace") { return fs::write(name, bytes); } $"#,
+    ),
 ];

@@ -5,4 +5,6 @@
 //! (`build/patches.rs`), and check that a test finds each one.
 
 pub mod kv;
+pub mod mr;
 pub mod raft;
+pub mod versioned;

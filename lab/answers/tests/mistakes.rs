@@ -10,15 +10,17 @@ mod catalogue;
 #[path = "labs/planted.rs"]
 mod planted;
 
-use oarlock_lab::harness::{Rafts, Stores};
+use oarlock_lab::harness::{Rafts, Stores, Versioned};
 use oarlock_lab::run::Test;
 use oarlock_lab::scenes::Theatre;
 use oarlock_lab::scenes::kv_scenes::KvTheatre;
-use oarlock_lab::simulated::{rafts, stores};
+use oarlock_lab::simulated::{rafts, stores, versioned};
 
 use self::planted::kv::{Clerk, Server};
 use self::planted::raft::Raft;
+use self::planted::versioned;
 
+oarlock_lab::versioned_suite!(run_on_versioned);
 oarlock_lab::raft_suites!(run_on_raft);
 oarlock_lab::scene_suite!(run_scene);
 oarlock_lab::kv_suites!(run_on_store);
@@ -27,6 +29,11 @@ oarlock_lab::suite! { run_kv_scene, kv_scenes in scenes: repeat_after_restart_3b
 fn run_kv_scene(test: Test<KvTheatre>) {
     make_the_chosen_mistake();
     test.run_in_virtual_time(KvTheatre::of::<Server, Clerk>);
+}
+
+fn run_on_versioned(test: Test<Versioned>) {
+    make_the_chosen_mistake();
+    test.run(versioned::<versioned::Server, versioned::Clerk, versioned::Lock>);
 }
 
 fn run_on_raft(test: Test<Rafts>) {

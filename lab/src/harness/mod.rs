@@ -3,6 +3,7 @@
 //!
 //! [`Servers`] starts, crashes and connects the servers of a [`Platform`]. [`RaftCluster`] adds the
 //! readers of the apply channels, and [`KvCluster`] adds clerks and the history of their calls.
+//! [`VersionedCluster`] does the same for one server with versioned puts.
 
 mod applied;
 mod command;
@@ -14,6 +15,8 @@ mod raft_cluster;
 mod random;
 mod report;
 mod servers;
+mod versioned_cluster;
+mod versioned_history;
 
 pub use applied::Applier;
 pub use command::Command;
@@ -24,3 +27,7 @@ pub use raft_cluster::{RaftCluster, RaftPeer, Rafts, Setup, Start};
 pub use random::Random;
 pub use report::{Counters, Report};
 pub use servers::{Peer, Servers};
+pub use versioned_cluster::{
+    Contender, Versioned, VersionedClerk, VersionedClient, VersionedCluster,
+};
+pub use versioned_history::{CallKind, VersionedCall, VersionedHistory};

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
+use std::time::Duration;
 
 use super::platform::{EndId, Origin, Platform};
 use super::random::Random;
@@ -15,6 +16,9 @@ use crate::plain::Plain;
 use crate::record::Kind;
 use crate::rt::current::record;
 use crate::trace;
+
+/// A clerk may give an attempt up after this long, even if nothing has failed.
+const ATTEMPT_MIN: Duration = Duration::from_millis(500);
 
 /// The instance that runs at a server.
 pub trait Peer: Send + Sync + 'static {
@@ -48,6 +52,8 @@ pub struct Servers<P: Peer + Clone> {
     places: Arc<Plain<Vec<Place<P>>>>,
     /// Only a test's first cluster begins and ends the platform.
     is_first: bool,
+    /// The test has caused no fault so far.
+    is_calm: AtomicBool,
     ended: AtomicBool,
 }
 
@@ -75,6 +81,7 @@ impl<P: Peer + Clone> Servers<P> {
         };
         servers.platform.begin(name, n, Box::new(describe));
         servers.platform.set_reliable(reliable);
+        servers.is_calm.store(reliable, Ordering::SeqCst);
         servers
     }
 
@@ -93,6 +100,7 @@ impl<P: Peer + Clone> Servers<P> {
             platform,
             places: Arc::new(Plain::new((0..n).map(place).collect())),
             is_first: false,
+            is_calm: AtomicBool::new(true),
             ended: AtomicBool::new(false),
         }
     }
@@ -130,6 +138,7 @@ impl<P: Peer + Clone> Servers<P> {
         let Some(Running { peer, ends }) = running else { return };
         trace!("TEST", "crash1({server})");
         record(Kind::Crash { server }, None);
+        self.is_calm.store(false, Ordering::SeqCst);
         peer.kill();
         for (end, _) in ends {
             self.platform.delete_end(end);
@@ -196,6 +205,7 @@ impl<P: Peer + Clone> Servers<P> {
                 if rule(from, to) == Some(!*is_enabled) {
                     *is_enabled = !*is_enabled;
                     self.platform.enable(*end, *is_enabled);
+                    self.is_calm.fetch_and(*is_enabled, Ordering::SeqCst);
                     has_changed = true;
                 }
                 reach[from].extend(is_enabled.then_some(to));
@@ -215,6 +225,18 @@ impl<P: Peer + Clone> Servers<P> {
     pub fn set_reliable(&self, reliable: bool) {
         trace!("TEST", "set_reliable({reliable})");
         self.platform.set_reliable(reliable);
+        self.is_calm.fetch_and(reliable, Ordering::SeqCst);
+    }
+
+    /// Checks that a put of `key`, which ended with "maybe" after the time `took`, had a reason for
+    /// its doubt: a fault, or an attempt that took long.
+    #[track_caller]
+    pub fn check_doubt(&self, key: &str, took: Duration) {
+        assert!(
+            !self.is_calm.load(Ordering::SeqCst) || took >= ATTEMPT_MIN,
+            "Put({key:?}) ended with \"maybe\" after {took:?}, though no message was lost: only a \
+             repeated put can be in doubt"
+        );
     }
 
     /// Whether replies are held back for up to 2.2 s, from here on.

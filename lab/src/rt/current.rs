@@ -200,6 +200,22 @@ pub(crate) fn unwatched<T>(compute: impl FnOnce() -> T) -> T {
     result
 }
 
+/// Runs `body`, and leaves all events out of the record meanwhile, so that they take no memory.
+/// Outside a run, the events are those of the `log` crate.
+pub(crate) fn unrecorded<T>(body: impl FnOnce() -> T) -> T {
+    let Some(world) = Current::get().world else {
+        let level = log::max_level();
+        log::set_max_level(log::LevelFilter::Off);
+        let result = body();
+        log::set_max_level(level);
+        return result;
+    };
+    world.state.lock().journal.is_paused = true;
+    let result = body();
+    world.state.lock().journal.is_paused = false;
+    result
+}
+
 /// Has `inspector` called whenever all threads of the run wait, in virtual time.
 pub(crate) fn set_inspector(inspector: impl Fn() + Send + Sync + 'static) {
     if let Some(world) = Current::get().world {

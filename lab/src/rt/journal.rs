@@ -29,11 +29,16 @@ pub(crate) struct Message {
 pub(crate) struct Journal {
     events: Vec<(Event, Option<Message>)>,
     large_bytes: usize,
+    /// Events are dropped.
+    pub(super) is_paused: bool,
 }
 
 impl Journal {
     /// Adds an event. `message` will be the `args` of a call, or the `reply` of a reply.
     pub(super) fn push(&mut self, time: Duration, kind: Kind, message: Option<&Message>) {
+        if self.is_paused {
+            return;
+        }
         let message = message.filter(|message| self.has_room_for(message.bytes.len()));
         self.events.push((Event { t: time.as_micros() as u64, kind }, message.cloned()));
     }

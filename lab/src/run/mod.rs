@@ -6,9 +6,12 @@
 mod choices;
 mod files;
 
+use std::sync::{PoisonError, RwLock};
+
 use self::choices::{Choices, Page};
 pub(crate) use self::files::page_folder;
 use self::files::write_files;
+use crate::mapreduce::{LabMapReduce, Programs};
 use crate::record::Record;
 use crate::rt::supervisor::{Outcome, supervise};
 use crate::rt::world::Settings;
@@ -20,12 +23,15 @@ const DOES_NOT_REPEAT: &str = "The same seed went another way in a second run. S
 /// How many failing seeds a report lists.
 const SEEDS_LISTED_MAX: usize = 20;
 
+/// Every running test holds this lock: exclusively if it runs alone, and otherwise shared.
+static PROCESS: RwLock<()> = RwLock::new(());
+
 /// One test of a suite. `S` is what it tests, such as [`Rafts`](crate::harness::Rafts).
 pub struct Test<S> {
     /// The full name: `raft_2b::rejoin_2b`.
     pub name: &'static str,
-    /// The test measures how long calls take, so in real time it should have the machine to itself.
-    pub measures_time: bool,
+    /// The test measures real time or memory, so no other test may run beside it.
+    pub runs_alone: bool,
     /// The test's code.
     pub body: fn(S),
 }
@@ -37,19 +43,29 @@ impl<S: 'static> Test<S> {
     /// If a run fails. The first line of the message is the cause.
     #[track_caller]
     pub fn run(&self, subject: fn(u64) -> S) {
+        let _company = self.await_company();
         self.run_as(&choices(), subject);
     }
 
     /// Like [`run`](Self::run), but in virtual time whatever the environment asks.
     #[track_caller]
     pub fn run_in_virtual_time(&self, subject: fn(u64) -> S) {
+        let _company = self.await_company();
         self.run_as(&Choices { is_real_time: false, ..choices() }, subject);
     }
 
     /// Makes one run in virtual time, without any output, and returns its record.
     pub fn record(&self, subject: fn(u64) -> S, seed: u64) -> Record {
+        let _company = self.await_company();
         let outcome = self.once(subject, Settings { seed, is_quiet: true, ..Settings::default() });
         self.record_of(seed, outcome)
+    }
+
+    /// Waits until the test may run beside the others. It may while it keeps the result.
+    fn await_company(&self) -> impl Sized + use<S> {
+        let shared =
+            (!self.runs_alone).then(|| PROCESS.read().unwrap_or_else(PoisonError::into_inner));
+        (shared, self.runs_alone.then(|| PROCESS.write().unwrap_or_else(PoisonError::into_inner)))
     }
 
     #[track_caller]
@@ -143,6 +159,20 @@ impl<S: 'static> Test<S> {
             ),
         }
     }
+}
+
+impl Test<Programs> {
+    /// Runs a test of lab 1 on `M`, once and in real time.
+    pub fn run_in_processes<M: LabMapReduce>(&self) {
+        let _company = self.await_company();
+        (self.body)(Programs::of::<M>(self.name));
+    }
+}
+
+/// The name that the test framework has for the function at `path`.
+#[doc(hidden)]
+pub fn without_crate(path: &'static str) -> &'static str {
+    path.split_once("::").map_or(path, |(_, name)| name)
 }
 
 #[track_caller]

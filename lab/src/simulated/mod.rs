@@ -7,9 +7,11 @@ mod inspector;
 mod kv;
 mod platform;
 mod raft;
+mod versioned;
 
 pub use kv::stores;
 pub(crate) use kv::stores_on;
 pub(crate) use platform::Simulated;
 pub use raft::rafts;
 pub(crate) use raft::rafts_on;
+pub use versioned::versioned;

@@ -47,8 +47,12 @@ impl Simulated {
         Arc::new(Self { seed, network, persisters: Plain::default(), inspector: OnceLock::new() })
     }
 
+    pub(super) fn end_of(&self, end: EndId) -> End {
+        End::new(&self.network, end.0)
+    }
+
     pub(super) fn ends(&self, ends: &[EndId]) -> Vec<End> {
-        ends.iter().map(|end| End::new(&self.network, end.0)).collect()
+        ends.iter().map(|&end| self.end_of(end)).collect()
     }
 
     /// Has `start` make a server in a new process, and puts the server on the network.

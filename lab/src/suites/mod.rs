@@ -5,6 +5,8 @@ mod common;
 pub mod kv_3a;
 pub mod kv_3b;
 pub mod kv_scenario;
+pub mod kvsrv_2;
+pub mod mapreduce_1;
 pub mod raft_2a;
 pub mod raft_2b;
 pub mod raft_2c;

@@ -7,14 +7,28 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use oarlock_lab::harness::{CallKind, VersionedCall};
 use oarlock_linearizability::{Action, Operation};
 use oarlock_shards::{Clerk, Directory, Error};
 
 use super::client_ends::ClientEnds;
 use super::cluster::{RootKind, ShardCluster};
-use super::versioned_history::{CallKind, VersionedCall};
 
 static NEXT_CLIENT_NUMBER: AtomicUsize = AtomicUsize::new(0);
+
+/// A burst of racing clients begins this often, and lasts this long.
+const BURST_EVERY_MS: u128 = 100;
+const BURST_MS: u128 = 20;
+
+/// How racing clients choose their keys and their moments.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Pace {
+    /// Each takes a random key, and never pauses.
+    Steady,
+    /// All race for one key without a pause, as in the labs, but only in short bursts. Otherwise
+    /// they would keep a core busy for up to a minute. Each burst is for the next key.
+    Bursts,
+}
 
 /// A client in a test. Its methods panic on any error that the test does not expect.
 pub(crate) struct Client<'a> {
@@ -93,15 +107,21 @@ impl<'a> Client<'a> {
     /// The value and the version of `key`; the empty string and 0 if the key does not exist.
     pub(crate) fn get_versioned(&mut self, key: &str) -> (String, u64) {
         let called = self.begin_call();
-        let (value, version) = self
+        let found = self
             .clerk
             .get_versioned(&self.cluster.tagged(key), self.cluster.deadline())
-            .unwrap_or_else(|error| panic!("Get({key:?}): {error}"))
-            .unwrap_or_default();
+            .unwrap_or_else(|error| panic!("Get({key:?}): {error}"));
+        assert!(!matches!(found, Some((_, 0))), "Get({key:?}) found a key of version 0");
+        let (value, version) = found.unwrap_or_default();
 
         let value = into_text(value);
         self.record_versioned(key, CallKind::Get, &value, version, called);
         (value, version)
+    }
+
+    /// Whether a get of `key` is answered within `patience`. The call is not recorded.
+    pub(crate) fn is_served(&mut self, key: &str, patience: Duration) -> bool {
+        self.clerk.get_versioned(&self.cluster.tagged(key), Instant::now() + patience).is_ok()
     }
 
     pub(crate) fn put_versioned(
@@ -125,6 +145,9 @@ impl<'a> Client<'a> {
             Err(Error::WrongVersion | Error::NoKey) => CallKind::RefusedPut,
             Err(error) => panic!("Put({key:?}, {version}): {error}"),
         };
+        if kind == CallKind::MaybePut && self.cluster.root_kind == RootKind::Standalone {
+            self.cluster.check_doubt(key, self.cluster.began.elapsed().saturating_sub(called));
+        }
         self.record_versioned(key, kind, value, version, called);
         result
     }
@@ -153,18 +176,16 @@ impl<'a> Client<'a> {
         version + 1
     }
 
-    /// Competes with other clients until `done` is set. Each round puts a random one of `keys` at
-    /// the version that this client read last, reads the key again, and pauses.
-    pub(crate) fn race(
-        &mut self,
-        keys: &[String],
-        pause: Duration,
-        done: &AtomicBool,
-    ) -> PutCounts {
+    /// Competes with other clients until `done` is set. Each round puts one of `keys` at the
+    /// version that this client read last, and reads the key again.
+    pub(crate) fn race(&mut self, keys: &[String], pace: Pace, done: &AtomicBool) -> PutCounts {
         let mut counts = PutCounts::default();
         let mut versions = vec![0; keys.len()];
         while !done.load(Ordering::SeqCst) {
-            let chosen = self.cluster.random.below(keys.len());
+            let chosen = match pace {
+                Pace::Steady => self.cluster.random.below(keys.len()),
+                Pace::Bursts => self.await_burst() % keys.len(),
+            };
             let key = &keys[chosen];
             let version = versions[chosen];
 
@@ -176,9 +197,19 @@ impl<'a> Client<'a> {
             }
 
             (_, versions[chosen]) = self.get_versioned(key);
-            thread::sleep(pause);
         }
         counts
+    }
+
+    /// Waits for the next burst unless one is under way, and returns the burst's number.
+    fn await_burst(&self) -> usize {
+        let now_ms = self.cluster.began.elapsed().as_millis();
+        let (burst, into_ms) = ((now_ms / BURST_EVERY_MS) as usize, now_ms % BURST_EVERY_MS);
+        if into_ms < BURST_MS {
+            return burst;
+        }
+        thread::sleep(Duration::from_millis((BURST_EVERY_MS - into_ms) as u64));
+        burst + 1
     }
 
     /// Checks that the versions of `keys` add up to the number of puts that took effect.

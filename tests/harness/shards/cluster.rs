@@ -12,7 +12,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use oarlock_kvserver::{KvOptions, key_slot};
-use oarlock_lab::harness::{Counters, KvSetup, Peer, Platform as _, Report, Servers, linearizable};
+use oarlock_lab::harness::{
+    Counters, KvSetup, Peer, Platform as _, Report, Servers, VersionedHistory, linearizable,
+};
 use oarlock_linearizability::History;
 use oarlock_raft::{Cluster, PeerId, Raft, ReplicatedOptions, StateMachine as _};
 use oarlock_rpc::{End, Service};
@@ -23,7 +25,7 @@ use oarlock_shards::{
 use parking_lot::Mutex;
 
 use super::client_ends::ClientEnds;
-use super::versioned_history::VersionedHistory;
+use super::tap::Tap;
 use crate::harness::bench::{Bench, Boot, PATIENCE};
 
 pub(crate) const ROOT: u64 = 0;
@@ -314,6 +316,13 @@ impl ShardCluster {
     /// A controller of 2025, which keeps its state in the root.
     pub(crate) fn stored_controller(&self, ends: &Arc<ClientEnds>) -> StoredController {
         StoredController::new(self.shards(), self.root_ends(ends), ends.connect()).unwrap()
+    }
+
+    /// A controller of 2025 whose calls to the groups go through `tap`.
+    pub(crate) fn tapped_controller(&self, tap: &Arc<Tap>) -> StoredController {
+        let ends = self.new_client_ends();
+        StoredController::new(self.shards(), self.root_ends(&ends), tap.around(ends.connect()))
+            .unwrap()
     }
 }
 

@@ -11,7 +11,7 @@ use oarlock_shards::{Change, Config, Directory, Error, GroupId, StoredController
 
 use super::checks::served_without;
 use crate::harness::KvSetup;
-use crate::harness::shards::{Client, ClientEnds, RootKind, ShardCluster};
+use crate::harness::shards::{Client, ClientEnds, Pace, RootKind, ShardCluster};
 use crate::sleep;
 use crate::versioned::scenario::{keys, race};
 
@@ -22,13 +22,13 @@ const KEYS: usize = 60;
 /// This many clients share the work of putting or checking all keys.
 const PARALLEL_CLIENTS: usize = 6;
 const PAUSE_AFTER_CHANGE: Duration = Duration::from_millis(200);
-/// Racing clients pause between rounds, or they would keep a core busy for up to a minute.
-const RACE_PAUSE: Duration = Duration::from_millis(20);
 
 pub(super) struct Lab {
     cluster: ShardCluster,
-    /// The keys with their values. Every key has version 1.
+    /// The keys with their values.
     data: Vec<(String, String)>,
+    /// The version of every key.
+    version: AtomicU64,
     next_group: AtomicU64,
 }
 
@@ -51,14 +51,22 @@ impl Lab {
         let cluster = ShardCluster::new(RootKind::Store, setup);
         let data =
             keys(KEYS).into_iter().map(|key| (key, cluster.random.text(value_len))).collect();
-        let lab = Self { cluster, data, next_group: AtomicU64::new(FIRST) };
+        let lab =
+            Self { cluster, data, version: AtomicU64::new(0), next_group: AtomicU64::new(FIRST) };
         lab.join_new(1);
-        lab.each_key(|client, key, value| client.put_uncontended(key, value, 0));
+        lab.put_all();
         lab
     }
 
+    /// Puts each key's value again, which raises its version.
+    pub(super) fn put_all(&self) {
+        let version = self.version.fetch_add(1, Ordering::SeqCst);
+        self.each_key(|client, key, value| client.put_uncontended(key, value, version));
+    }
+
     /// Calls `act` with each key and its value, from several clients in parallel.
-    fn each_key(&self, act: fn(&mut Client<'_>, &str, &str)) {
+    fn each_key(&self, act: impl Fn(&mut Client<'_>, &str, &str) + Sync) {
+        let act = &act;
         thread::scope(|scope| {
             for share in self.data.chunks(KEYS / PARALLEL_CLIENTS) {
                 scope.spawn(move || {
@@ -72,12 +80,21 @@ impl Lab {
     }
 
     pub(super) fn check_all(&self) {
-        self.each_key(|client, key, value| client.check_versioned(key, value, 1));
+        let version = self.version.load(Ordering::SeqCst);
+        self.each_key(|client, key, value| client.check_versioned(key, value, version));
+    }
+
+    /// Like [`check_all`](Self::check_all), but fails after a few seconds if no group serves a key.
+    pub(super) fn check_all_are_served(&self) {
+        self.each_key(|client, key, _| {
+            assert!(client.is_served(key, 5 * SECOND), "no group serves {key:?}")
+        });
+        self.check_all();
     }
 
     pub(super) fn check(&self, client: &mut Client<'_>, key: usize) {
         let (key, value) = &self.data[key];
-        client.check_versioned(key, value, 1);
+        client.check_versioned(key, value, self.version.load(Ordering::SeqCst));
     }
 
     /// The indexes of the keys that one of `groups` owns in `config`.
@@ -162,7 +179,7 @@ impl Lab {
         }
     }
 
-    /// Runs `meanwhile` while `clients` clients race on one key in each shard. The race lasts at
+    /// Runs `meanwhile` while `clients` clients race on one key of each shard in turn. The race lasts at
     /// least `time`.
     pub(super) fn race_during(&self, clients: usize, time: Duration, meanwhile: impl FnOnce()) {
         let key_in =
@@ -170,7 +187,7 @@ impl Lab {
         let keys: Vec<String> = (0..).map_while(key_in).collect();
 
         let began = Instant::now();
-        let puts = race(self, clients, &keys, RACE_PAUSE, |_| {
+        let puts = race(self, clients, &keys, Pace::Bursts, |_| {
             meanwhile();
             sleep(time.saturating_sub(began.elapsed()));
         });

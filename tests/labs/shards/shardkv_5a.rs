@@ -62,17 +62,23 @@ fn join_basic_5a() {
 /// `TestDeleteBasic5A`: the old group deletes the keys that have moved.
 ///
 /// In the lab, gets fill the log and so cause new snapshots. Our gets do not touch the log, so this
-/// test asks for the size that a snapshot would have.
+/// test puts all keys again. It measures the snapshots that the groups have stored.
 #[test]
 fn delete_basic_5a() {
     own_process!();
     let setup =
         KvSetup { name: "(5A): delete", servers: 1, reliable: true, maxraftstate: Some(10_000) };
     let lab = Lab::with(setup, 1000);
-    let before = lab.state_size(FIRST);
+    let stored = |groups: &[u64]| -> u64 {
+        (0..2).for_each(|_| lab.put_all());
+        let size = |group| Some(lab.group(group).snapshot_size()).filter(|&bytes| bytes > 0);
+        groups.iter().map(|&group| lab.wait_for("a snapshot", || size(group))).sum()
+    };
+    let before = stored(&[FIRST]);
+    assert!(before >= 60_000, "a snapshot of {before} bytes cannot hold all keys");
     let second = lab.join_new(1)[0];
-    (0..5).for_each(|_| lab.check_all());
-    let after = lab.state_size(FIRST) + lab.state_size(second);
+    lab.check_all();
+    let after = stored(&[FIRST, second]);
     assert!(after <= before + 10_000, "{before} bytes became {after}");
     lab.end();
 }

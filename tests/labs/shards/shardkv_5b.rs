@@ -1,11 +1,13 @@
 //! Lab 5B of 2025: a change continues after a group or the controller has failed.
 
+use std::sync::Arc;
 use std::thread;
 
 use crossbeam_channel::bounded;
 
 use super::lab_2025::{FIRST, Lab, SECOND};
-use crate::harness::own_process;
+use crate::harness::shards::{ShardCluster, Tap};
+use crate::harness::{KvSetup, own_process};
 
 /// Checks that `change` waits while `group` is down, and ends soon after it is back.
 fn check_waits_for(lab: &Lab, group: u64, change: impl FnOnce() + Send) {
@@ -36,6 +38,35 @@ fn join_leave_5b() {
     let second = lab.new_group();
     check_waits_for(&lab, FIRST, || lab.join(second));
     check_waits_for(&lab, second, || lab.leave(FIRST));
+    lab.check_all();
+    lab.end();
+}
+
+/// A scene that the course does not have: the old group restarts from a snapshot in the middle of a
+/// move, after clients have changed keys that were already copied.
+#[test]
+fn restart_in_a_move_5b() {
+    /// So large that the keys of a shard need several pages.
+    const VALUE_BYTES: usize = 10_000;
+    own_process!();
+    let name = "(5B, scene): a restart in the middle of a move";
+    let setup = KvSetup { name, servers: 1, reliable: true, maxraftstate: Some(10_000) };
+    let lab = Lab::with(setup, VALUE_BYTES);
+    let tap = Arc::new(Tap::default());
+    let group = lab.new_group();
+
+    // Only a page on its way to the new group is this large.
+    tap.hold_from(Some(VALUE_BYTES));
+    thread::scope(|scope| {
+        let join = ShardCluster::joining(&[group]);
+        let (lab, tap) = (&lab, &tap);
+        scope.spawn(move || lab.change(&mut lab.tapped_controller(tap), &join).unwrap());
+        lab.wait_for("the first page", || tap.is_holding().then_some(()));
+        lab.put_all();
+        lab.crash_group(FIRST);
+        lab.start_group(FIRST);
+        tap.hold_from(None);
+    });
     lab.check_all();
     lab.end();
 }

@@ -1,5 +1,6 @@
 //! Lab 5C of 2025: several controllers at once, and old ones that come back.
 
+use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
 
@@ -7,7 +8,7 @@ use oarlock_shards::Error;
 
 use super::lab_2025::{Lab, SECOND};
 use crate::harness::own_process;
-use crate::harness::shards::ShardCluster;
+use crate::harness::shards::{ShardCluster, Tap};
 use crate::sleep;
 
 /// `TestPartitionControllerJoin5C`: a controller that was superseded does no harm when it comes
@@ -39,6 +40,30 @@ fn partition_controller_join_5c() {
     });
     sleep(SECOND);
     lab.check_all();
+    lab.end();
+}
+
+/// A scene that the course does not have: the steps of an old controller arrive late. Its tests cut
+/// a controller off, which loses its calls, so none of them ever arrives.
+///
+/// The steps arrive once after their own change, and once after the next change has undone it. The
+/// keys have newer versions by then.
+#[test]
+fn late_steps_5c() {
+    own_process!();
+    let lab = Lab::new("(5C, scene): late steps of an old controller", true);
+    let tap = Arc::new(Tap::default());
+    let group = lab.new_group();
+    lab.change(&mut lab.tapped_controller(&tap), &ShardCluster::joining(&[group])).unwrap();
+    lab.put_all();
+    tap.repeat_all();
+    lab.check_all();
+
+    lab.leave(group);
+    lab.put_all();
+    tap.repeat_all();
+    lab.crash_group(group);
+    lab.check_all_are_served();
     lab.end();
 }
 

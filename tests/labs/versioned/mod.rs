@@ -4,5 +4,16 @@
 
 mod kvraft_4b;
 mod kvraft_4c;
-mod kvsrv_2;
 pub(crate) mod scenario;
+
+use oarlock_lab::harness::Versioned;
+use oarlock_lab::run::Test;
+
+use crate::harness;
+
+oarlock_lab::versioned_suite!(run_on_one_server);
+
+fn run_on_one_server(test: Test<Versioned>) {
+    // The test that measures memory has its process to itself, so it needs no quiet machine.
+    harness::in_own_process(Test { runs_alone: false, ..test }, harness::versioned);
+}

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::harness::KvSetup;
-use crate::harness::shards::{Client, PutCounts, ROOT, RootKind, ShardCluster};
+use crate::harness::shards::{Client, Pace, PutCounts, ROOT, RootKind, ShardCluster};
 use crate::kv_scenario::{SPEED_CALL_MAX, SPEED_CALLS, Scenario, check_sizes, partition_at_random};
 use crate::{ELECTION_TIMEOUT, StopOnDrop, sleep};
 
@@ -27,13 +27,13 @@ pub(crate) fn race(
     cluster: &ShardCluster,
     clients: usize,
     keys: &[String],
-    pause: Duration,
+    pace: Pace,
     meanwhile: impl FnOnce(&AtomicBool),
 ) -> PutCounts {
     let done = &AtomicBool::new(false);
     thread::scope(|scope| {
         let stop = StopOnDrop(done);
-        let spawn_client = |_| scope.spawn(move || Client::new(cluster).race(keys, pause, done));
+        let spawn_client = |_| scope.spawn(move || Client::new(cluster).race(keys, pace, done));
         let clients: Vec<_> = (0..clients).map(spawn_client).collect();
 
         meanwhile(done);
@@ -55,7 +55,7 @@ pub(super) fn run(scenario: Scenario) {
     for _ in 0..ITERATIONS {
         // Wait for a leader first, so that the race is not spent on an election.
         cluster.leader(ROOT);
-        puts.push(race(cluster, scenario.clients, &keys, Duration::ZERO, |done| {
+        puts.push(race(cluster, scenario.clients, &keys, Pace::Steady, |done| {
             sleep(RACE_TIME);
             if scenario.partitions {
                 thread::scope(|scope| {

@@ -4,11 +4,12 @@ use oarlock_lab::record::Record;
 use oarlock_lab::run::Test;
 use oarlock_lab::scenes::kv_scenes::{self, KvTheatre};
 use oarlock_lab::scenes::{self, Theatre};
-use oarlock_lab::simulated::{rafts, stores};
-use oarlock_lab::suites::{kv_3a, raft_2a, raft_2b, raft_2d};
+use oarlock_lab::simulated::{rafts, stores, versioned};
+use oarlock_lab::suites::{kv_3a, kvsrv_2, raft_2a, raft_2b, raft_2d};
 
 use crate::planted::kv::{Clerk, Server};
 use crate::planted::raft::Raft;
+use crate::planted::versioned;
 
 pub(crate) struct Mistake {
     pub(crate) name: &'static str,
@@ -23,7 +24,8 @@ macro_rules! mistakes {
         pub(crate) const MISTAKES: &[Mistake] = &[$($(Mistake {
             name: stringify!($name),
             test: |seed| {
-                let test = Test { name: stringify!($test), measures_time: false, body: $test };
+                let name = stringify!($test);
+                let test = Test { name, runs_alone: name.contains("mem_"), body: $test };
                 test.record($subject, seed)
             },
             says: $says,
@@ -70,6 +72,13 @@ mistakes! {
     stores::<Server, Clerk> => {
         AppliesDuplicates: kv_3a::unreliable_one_key_3a, "took effect twice";
         ReadsWithoutRound: kv_3a::one_partition_3a, "a get in the minority is done";
+    }
+    versioned::<versioned::Server, versioned::Clerk, versioned::Lock> => {
+        EmptyIsMissing: kvsrv_2::reliable_put_2, "an empty value is not a missing key";
+        AlwaysMaybe: kvsrv_2::put_concurrent_reliable_2, "though no message was lost";
+        NeverMaybe: kvsrv_2::unreliable_net_2, "the result is `Maybe`";
+        LeaksForEachPut: kvsrv_2::mem_put_many_clients_reliable_2, "the heap grew";
+        StealsLock: kvsrv_2::lock_many_clients_reliable_2, "two clients hold the lock";
     }
     KvTheatre::of::<Server, Clerk> => {
         SnapshotWithoutSessions: kv_scenes::repeat_after_restart_3b, "took effect again";

@@ -5,19 +5,58 @@ mod catalogue;
 mod planted;
 
 use std::env;
+use std::path::Path;
+use std::sync::Mutex;
 
 use oarlock_lab::run::Test;
 use oarlock_lab::simulated::rafts;
+use oarlock_lab::suites::mapreduce_1::crash_in_output_1;
 use oarlock_lab::suites::raft_2d::snapshot_install_un_crash_2d;
+use oarlock_lab::{LabApplication, LabMapReduce, Programs};
 use oarlock_lab_answers::kv::{Clerk, Server};
+use oarlock_lab_answers::mr::MapReduce;
 use oarlock_lab_answers::raft::Raft;
+use oarlock_lab_answers::versioned;
 
 oarlock_lab::raft_tests!(Raft);
 oarlock_lab::kv_tests!(Server, Clerk);
+oarlock_lab::versioned_tests!(versioned::Server, versioned::Clerk, versioned::Lock);
+
+// The other checks of lab 1 wait for minutes. `OARLOCK_MAPREDUCE=toy` runs them in the root package.
+oarlock_lab::suite! { run_mapreduce_test, mapreduce_1 in suites: indexer_1, crash_in_output_1, }
+
+fn run_mapreduce_test(test: Test<Programs>) {
+    test.run_in_processes::<MapReduce>();
+}
+
+#[test]
+#[should_panic(expected = "rename it when it is complete")]
+fn output_that_is_written_in_place_is_found() {
+    struct WritesInPlace;
+
+    impl LabMapReduce for WritesInPlace {
+        fn coordinate(socket: &Path, files: &[String], n_reduce: usize) {
+            planted::mr::MapReduce::coordinate(socket, files, n_reduce);
+        }
+
+        fn work(socket: &Path, application: LabApplication) {
+            planted::make("WritesInPlace");
+            planted::mr::MapReduce::work(socket, application);
+        }
+    }
+
+    let name = "output_that_is_written_in_place_is_found";
+    Test { name, runs_alone: false, body: crash_in_output_1 }.run_in_processes::<WritesInPlace>();
+}
+
+/// Held by the two tests that keep records. Records that one of them frees would hide a leak from
+/// the other.
+static RECORDS: Mutex<()> = Mutex::new(());
 
 /// `OARLOCK_MISTAKE_SEEDS=100` tries that many seeds, and prints how many found each mistake.
 #[test]
 fn each_known_mistake_is_found_and_explained() {
+    let _alone = RECORDS.lock();
     let seeds = env::var("OARLOCK_MISTAKE_SEEDS").map_or(1, |count| count.parse().unwrap());
     let mut missed = Vec::new();
     for mistake in catalogue::MISTAKES {
@@ -40,7 +79,8 @@ fn each_known_mistake_is_found_and_explained() {
 
 #[test]
 fn a_seed_is_the_same_run_event_for_event() {
-    let test = Test { name: "", measures_time: false, body: snapshot_install_un_crash_2d };
+    let _alone = RECORDS.lock();
+    let test = Test { name: "", runs_alone: false, body: snapshot_install_un_crash_2d };
     let [first, second, other] = [1, 1, 2].map(|seed| test.record(rafts::<Raft>, seed));
     assert_eq!(first.failure, None);
     assert!(first == second, "seed 1 went two ways");

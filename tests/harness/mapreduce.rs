@@ -5,21 +5,20 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use oarlock_lab::{LabApplication, LabMapReduce};
 use oarlock_mapreduce::engine::input::{self, Split};
 use oarlock_mapreduce::job::{
     Application, Emit, Files, Input, Intermediate, JobLog, JobOptions, Recipe, RunningJob, Values,
     WorkerOptions, program, work,
 };
 
-use super::{LabApplication, LabMapReduce};
-
 /// How long a worker whose coordinator is gone waits for another one.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-pub(super) struct Ours;
+pub(crate) struct OarlockMapReduce;
 
-impl LabMapReduce for Ours {
-    fn coordinate(&self, socket: &Path, files: &[String], n_reduce: usize) {
+impl LabMapReduce for OarlockMapReduce {
+    fn coordinate(socket: &Path, files: &[String], n_reduce: usize) {
         let files: Vec<_> = files.iter().map(Into::into).collect();
         let files = input::expand(&files).expect("the input is there");
         // A task for each file, however short it is.
@@ -37,7 +36,11 @@ impl LabMapReduce for Ours {
         };
         let log = JobLog::alone(Some(Path::new("job-log"))).expect("a new log");
         // This process has no workers, so the program is never used.
-        let idle = program(Plugin(super::applications::APPLICATIONS[0]));
+        let idle = program(Plugin(LabApplication {
+            name: "idle",
+            map: |_, _| Vec::new(),
+            reduce: |_, _| String::new(),
+        }));
         let job = RunningJob::start(log, splits.collect(), Recipe::Own, idle, &options);
         let mut job = job.expect("the job begins");
         let address = job.listen("127.0.0.1:0").expect("there is a free port");
@@ -48,7 +51,7 @@ impl LabMapReduce for Ours {
         fs::remove_file(socket).expect("it is there");
     }
 
-    fn work(&self, socket: &Path, application: LabApplication) {
+    fn work(socket: &Path, application: LabApplication) {
         // The coordinator removes this file when the job is done.
         let Ok(address) = fs::read_to_string(socket) else { return };
         let files = Files::Shared(".".into());

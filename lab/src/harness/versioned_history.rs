@@ -13,9 +13,12 @@ use std::time::Duration;
 /// The creation time of a version that was never created.
 const NEVER: Duration = Duration::MAX;
 
+/// No test makes this many puts.
+const VERSIONS_MAX: usize = 1 << 22;
+
 /// The kind of a call, with its result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum CallKind {
+pub enum CallKind {
     /// A get that returned the call's value and version.
     Get,
     /// A put of the call's value at the call's version, which took effect.
@@ -26,23 +29,31 @@ pub(super) enum CallKind {
     RefusedPut,
 }
 
+/// One call of a client.
 #[derive(Debug)]
-pub(super) struct VersionedCall {
-    pub(super) kind: CallKind,
-    pub(super) value: String,
-    pub(super) version: u64,
-    pub(super) called: Duration,
-    pub(super) returned: Duration,
+pub struct VersionedCall {
+    /// What the call was, and how it ended.
+    pub kind: CallKind,
+    /// The value that was put or found.
+    pub value: String,
+    /// The version that was named or found.
+    pub version: u64,
+    /// When the call began.
+    pub called: Duration,
+    /// When the call returned.
+    pub returned: Duration,
 }
 
 /// The calls on each key, indexed by the version that they name.
 #[derive(Default)]
-pub(super) struct VersionedHistory(BTreeMap<String, Vec<Vec<VersionedCall>>>);
+pub struct VersionedHistory(BTreeMap<String, Vec<Vec<VersionedCall>>>);
 
 impl VersionedHistory {
-    pub(super) fn push(&mut self, key: &str, call: VersionedCall) {
+    /// Adds a call on `key`.
+    pub fn push(&mut self, key: &str, call: VersionedCall) {
         let by_version = self.0.entry(key.to_owned()).or_default();
         let version = call.version as usize;
+        assert!(version < VERSIONS_MAX, "{key:?} has version {version}, but each put adds only 1");
 
         // A put may have created the next version, so that one is checked too.
         by_version.resize_with(by_version.len().max(version + 2), Vec::new);
@@ -50,7 +61,7 @@ impl VersionedHistory {
     }
 
     /// An error names the first key whose history is not linearizable, and the reason.
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), String> {
         for (key, by_version) in &self.0 {
             check_key(by_version).map_err(|reason| format!("{key:?}: {reason}"))?;
         }

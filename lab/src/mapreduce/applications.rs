@@ -2,15 +2,14 @@
 //! one crashes its process.
 
 use std::fs;
-use std::path::Path;
 use std::process;
 use std::thread;
 use std::time::Duration;
 
-use super::LabApplication;
+use super::programs::LabApplication;
 
-/// The course's plug-ins, with their names.
-pub(super) const APPLICATIONS: [LabApplication; 8] = [
+/// The course's plug-ins, with their names, and one whose output is large.
+pub(super) const APPLICATIONS: [LabApplication; 9] = [
     LabApplication { name: "wc", map: words, reduce: count },
     LabApplication { name: "indexer", map: index, reduce: list },
     LabApplication { name: "mtiming", map: map_beside_others, reduce: join },
@@ -29,6 +28,7 @@ pub(super) const APPLICATIONS: [LabApplication; 8] = [
         },
     },
     LabApplication { name: "nocrash", map: lengths, reduce: join },
+    LabApplication { name: "large", map: ten_letters, reduce: |key, _| key.repeat(1 << 20) },
 ];
 
 fn split(content: &str) -> impl Iterator<Item = &str> {
@@ -66,11 +66,7 @@ fn count_beside(phase: &str) -> usize {
     let prefix = format!("mr-worker-{phase}-");
     let own = format!("{prefix}{}", process::id());
     fs::write(&own, "x").expect("the folder can be written");
-    let is_alive = |name: &str| {
-        let pid = name.strip_prefix(&prefix);
-        pid.is_some_and(|pid| Path::new("/proc").join(pid).exists())
-    };
-    let count = names().iter().filter(|name| is_alive(name)).count();
+    let count = names().iter().filter(|name| name.starts_with(&prefix)).count();
     thread::sleep(Duration::from_secs(1));
     fs::remove_file(own).expect("it is there");
     count

@@ -1,11 +1,12 @@
 //! Lab 1, MapReduce: the seven checks of `test-mr.sh` (2022), and the variants in the Go tests of
 //! 2026.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use crate::harness::own_process;
-use crate::mapreduce::{Check, wait_for_first};
+use super::common::StopOnDrop;
+use crate::mapreduce::{Check, Programs, wait_for_first};
 
 /// The time limit of a check, as in the labs from 2023 on.
 const LIMIT: Duration = Duration::from_secs(45);
@@ -24,10 +25,8 @@ fn run(check: &Check, workers: usize) {
 /// `wc test`, `TestWc`
 ///
 /// Goal: three workers count words as one process does.
-#[test]
-fn wc_1() {
-    own_process!();
-    let check = Check::begin("wc", LIMIT);
+pub fn wc_1(programs: Programs) {
+    let check = Check::begin(programs, "wc", LIMIT);
     run(&check, 3);
     check.compare_with_sequential("wc");
 }
@@ -35,10 +34,8 @@ fn wc_1() {
 /// `indexer test`, `TestIndexer`
 ///
 /// Goal: an index, whose values are the names of the input files.
-#[test]
-fn indexer_1() {
-    own_process!();
-    let check = Check::begin("indexer", LIMIT);
+pub fn indexer_1(programs: Programs) {
+    let check = Check::begin(programs, "indexer", LIMIT);
     run(&check, 2);
     check.compare_with_sequential("indexer");
 }
@@ -46,10 +43,8 @@ fn indexer_1() {
 /// `map parallelism test`, `TestMapParallel`
 ///
 /// Goal: two workers do map tasks at the same time. Each task counts the processes that do one.
-#[test]
-fn map_parallel_1() {
-    own_process!();
-    let check = Check::begin("mtiming", LIMIT);
+pub fn map_parallel_1(programs: Programs) {
+    let check = Check::begin(programs, "mtiming", LIMIT);
     run(&check, 2);
     let output = check.output();
     let times = output.iter().filter(|line| line.starts_with("times-")).count();
@@ -61,10 +56,8 @@ fn map_parallel_1() {
 /// `reduce parallelism test`, `TestReduceParallel`
 ///
 /// Goal: two workers do reduce tasks at the same time.
-#[test]
-fn reduce_parallel_1() {
-    own_process!();
-    let check = Check::begin("rtiming", LIMIT);
+pub fn reduce_parallel_1(programs: Programs) {
+    let check = Check::begin(programs, "rtiming", LIMIT);
     run(&check, 2);
     let output = check.output();
     let beside = output.iter().filter(|line| line.ends_with(" 2")).count();
@@ -74,10 +67,8 @@ fn reduce_parallel_1() {
 /// `TestJobCount`
 ///
 /// Goal: each map task is done once as long as no worker fails, though some take seconds.
-#[test]
-fn job_count_1() {
-    own_process!();
-    let check = Check::begin("jobcount", LIMIT);
+pub fn job_count_1(programs: Programs) {
+    let check = Check::begin(programs, "jobcount", LIMIT);
     run(&check, 4);
     assert_eq!(check.output(), ["a 8"]);
 }
@@ -86,10 +77,8 @@ fn job_count_1() {
 ///
 /// Goal: like `job_count_1`, but two of four workers start only after the second has ended, and
 /// find nothing to do.
-#[test]
-fn job_count_2022_1() {
-    own_process!();
-    let check = Check::begin("jobcount", LIMIT);
+pub fn job_count_2022_1(programs: Programs) {
+    let check = Check::begin(programs, "jobcount", LIMIT);
     let coordinator = check.coordinator();
     let first = check.worker();
     check.worker().wait();
@@ -101,11 +90,9 @@ fn job_count_2022_1() {
     assert_eq!(check.output(), ["a 8"]);
 }
 
-/// `early exit test` (three workers), `TestEarlyExit` (four)
-///
 /// Goal: no process ends before the whole output is there, though two reduce tasks take long.
-fn early_exit(workers: usize) {
-    let check = Check::begin("early_exit", LIMIT);
+fn early_exit(programs: Programs, workers: usize) {
+    let check = Check::begin(programs, "early_exit", LIMIT);
     let mut processes = vec![check.coordinator()];
     processes.extend((0..workers).map(|_| check.worker()));
     wait_for_first(&mut processes);
@@ -117,29 +104,28 @@ fn early_exit(workers: usize) {
     check.compare_with_sequential("early_exit");
 }
 
-#[test]
-fn early_exit_1() {
-    own_process!();
-    early_exit(4);
+/// `TestEarlyExit`, with four workers.
+pub fn early_exit_1(programs: Programs) {
+    early_exit(programs, 4);
 }
 
-#[test]
-fn early_exit_2022_1() {
-    own_process!();
-    early_exit(3);
+/// `early exit test`, with three workers.
+pub fn early_exit_2022_1(programs: Programs) {
+    early_exit(programs, 3);
 }
 
-/// `crash test` (a second later), `TestCrashWorker` (at once)
-///
 /// Goal: the output is right although workers keep crashing and stalling. Each crashed worker is
 /// replaced after `pause`.
-fn crash_worker(pause: Duration) {
-    let check = Check::begin("crash", CRASH_LIMIT);
+fn crash_worker(programs: Programs, pause: Duration) {
+    let check = Check::begin(programs, "crash", CRASH_LIMIT);
     let mut coordinator = check.coordinator();
+    // A coordinator may leave its socket behind, so only this flag tells that it has ended.
+    let done = AtomicBool::new(false);
     thread::scope(|scope| {
+        let _stop = StopOnDrop(&done);
         for _ in 0..3 {
             scope.spawn(|| {
-                while check.is_listening() {
+                while check.is_listening() && !done.load(Ordering::SeqCst) {
                     check.worker().wait();
                     thread::sleep(pause);
                 }
@@ -153,14 +139,25 @@ fn crash_worker(pause: Duration) {
     check.compare_with_sequential("nocrash");
 }
 
-#[test]
-fn crash_worker_1() {
-    own_process!();
-    crash_worker(Duration::ZERO);
+/// `TestCrashWorker`: a crashed worker is replaced at once.
+pub fn crash_worker_1(programs: Programs) {
+    crash_worker(programs, Duration::ZERO);
 }
 
-#[test]
-fn crash_worker_2022_1() {
-    own_process!();
-    crash_worker(Duration::from_secs(1));
+/// `crash test`: a crashed worker is replaced a second later.
+pub fn crash_worker_2022_1(programs: Programs) {
+    crash_worker(programs, Duration::from_secs(1));
+}
+
+/// A scene that the course does not have. Its crash test ends a worker only between two writes, and
+/// the next worker then replaces the file.
+///
+/// Goal: an output file is complete or absent, also if its worker dies while it writes the file.
+pub fn crash_in_output_1(programs: Programs) {
+    let check = Check::begin(programs, "large", LIMIT);
+    let _coordinator = check.coordinator();
+    let status = check.worker_that_dies_in_a_write().wait();
+    // A process that a signal has ended has no exit code.
+    assert!(status.code().is_none(), "a worker ended before it wrote any output ({status})");
+    check.check_nothing_is_half_written();
 }

@@ -1,0 +1,13 @@
+//! One server with versioned puts, and a lock on top of it (lab 2 of 2025).
+//!
+//! A put names the version that it replaces, so a repeat of it finds another version and does
+//! nothing. The server therefore needs no record of its clerks. The price is that a clerk cannot
+//! always tell whether its put took effect.
+
+mod clerk;
+mod lock;
+mod server;
+
+pub use clerk::Clerk;
+pub use lock::Lock;
+pub use server::Server;
