@@ -228,6 +228,14 @@ impl Fs for ForgetfulFs {
             mem::take(&mut undo_log.names).into_iter().partition(|change| change.is_in(dir));
         undo_log.names = left;
         let settled: Vec<NameChange> = settled;
+        for change in &settled {
+            // A file that is gone for good has no writes to undo, and must not stay open.
+            if let NameChange::Removed { path, .. } = change
+                && !path.exists()
+            {
+                undo_log.files.remove(path);
+            }
+        }
         settled.into_iter().try_for_each(NameChange::settle)
     }
 
