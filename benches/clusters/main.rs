@@ -34,6 +34,7 @@ const PARTS: &[Part] = &[
     ("shapes", parts::shapes::values_and_sizes),
     ("failover", parts::failover::pauses),
     ("expiry", parts::expiry::waits),
+    ("scripts", parts::scripts::waits),
     ("groups", parts::groups::tables),
     ("distance", parts::distance::far_apart),
     ("state", parts::state::tables),

@@ -6,6 +6,7 @@
 //! - `addresses`: usual and wrong spellings, names with several addresses, nodes that move.
 //! - `crashes`: `kill -9` of one node or all, with a writer that counts acknowledged writes.
 //! - `expiry`: keys and locks that expire while leaders are killed and clocks are wrong.
+//! - `long_commands`: large and long commands of several clients, which share entries of the log.
 //! - `crowds`: thousands of clients at once.
 //! - `members`: a broken node is replaced by a new one; a removed node cannot come back.
 //! - `full_disks`: file systems of 64 MiB that fill up under load, and are freed again.
@@ -40,6 +41,7 @@ mod lab;
 mod levels;
 mod locks;
 mod logs;
+mod long_commands;
 mod lost_directories;
 mod members;
 mod mistakes;

@@ -6,6 +6,7 @@ pub(crate) mod failover;
 pub(crate) mod groups;
 mod large_state;
 pub(crate) mod reads;
+pub(crate) mod scripts;
 pub(crate) mod shapes;
 #[cfg(feature = "stages")]
 pub(crate) mod stages;
