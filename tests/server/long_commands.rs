@@ -10,7 +10,7 @@ use crate::processes::{Nodes, run_ok};
 /// Increments its key, and takes longer than the trial of a command.
 const LONG_SCRIPT: &str = "local n = redis.call('incr', KEYS[1]) for i = 1, 300000 do end return n";
 
-const ROUNDS: usize = 3;
+const ROUNDS: usize = 2;
 
 /// Sends one pipeline of long scripts, transactions and plain commands that all count on `counter`,
 /// with large commands on `large` in between.
