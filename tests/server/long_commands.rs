@@ -24,7 +24,7 @@ fn count_in_one_pipeline(redis: &mut Connection, counter: &str, large: &str) {
         pipeline.incr(counter, 1);
     }
     let counts: Vec<usize> = pipeline.query(redis).unwrap();
-    assert_eq!(counts, Vec::from_iter(1..=2 * ROUNDS), "{counter}");
+    assert_eq!(counts, (1..=2 * ROUNDS).collect::<Vec<_>>(), "{counter}");
 
     redis::cmd("WATCH").arg(counter).exec(redis).unwrap();
     let mut transaction = redis::pipe();

@@ -25,7 +25,7 @@ pub(crate) fn waits(plan: &Plan) -> String {
     let client = redis::Client::open(format!("redis://{follower}/"));
     let probe = &mut client.and_then(|client| client.get_connection()).expect("the node listens");
 
-    let phase = Duration::from_secs_f64(plan.seconds * plan.rounds as f64);
+    let phase = Duration::from_secs_f64(plan.seconds) * plan.rounds as u32;
     let script = if plan.is_test { "for i = 1, 400000 do end" } else { "while true do end" };
     let mut table =
         "| longest wait in ms | `GET` | `SET` | pairs answered |\n|---|---|---|---|\n".to_owned();

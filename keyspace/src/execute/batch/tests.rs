@@ -134,7 +134,9 @@ fn random_commands_of_one_batch_draw_differently() {
 #[test]
 fn selecting_operations_keeps_them_with_their_clients() {
     let mut batch = Batch::default();
-    [(2, false), (1, false), (3, true)].into_iter().for_each(|(ops, is)| batch.push(ops, is));
+    batch.push(2, false);
+    batch.push(1, false);
+    batch.push(3, true);
     let parts: Vec<_> = batch.select(&[1, 3, 4, 5]).parts().collect();
     assert_eq!(parts, [(0..1, false), (1..4, true)]);
 }

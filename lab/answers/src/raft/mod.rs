@@ -1,6 +1,6 @@
 //! Raft, as in Figures 2 and 13 of the paper (labs 2A to 2D).
 //!
-//! One lock guards the [`State`]. Its methods are the paper's rules, and none of them waits:
+//! One lock guards the `State`. Its methods are the paper's rules, and none of them waits:
 //! `election.rs` has 2A, `replication.rs` 2B, `state.rs` the persistence of 2C, and `snapshots.rs`
 //! 2D. This file has the threads:
 //!
