@@ -67,6 +67,10 @@ pub(crate) fn in_own_process<S>(test: Test<S>, subject: impl FnOnce() -> S) {
 }
 
 fn run_by_name(test: &str, company: Company) {
+    if let Some(raft) = env::var("OARLOCK_RAFT").ok().filter(|raft| raft != "oarlock") {
+        panic!("OARLOCK_RAFT={raft}: only 2A to 2D use that Raft, and {test} does not; unset it");
+    }
+
     // A test that waits to be alone does not keep others from starting: it runs when they are done.
     let _turns = match company {
         Company::Welcome => (Some(MACHINE.read_recursive()), None),

@@ -6,4 +6,8 @@
 #![allow(dead_code, unused_variables)]
 
 pub mod kv;
+// Lab 1 runs in real time, so it may use what `clippy.toml` forbids.
+#[allow(clippy::disallowed_methods, clippy::disallowed_types)]
+pub mod mr;
 pub mod raft;
+pub mod versioned;

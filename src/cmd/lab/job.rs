@@ -314,7 +314,8 @@ fn keep(log: &Path, logs: &Path, name: &str, seed: Option<u64>) -> std::io::Resu
     unreachable!("there is always another number")
 }
 
-/// Waits for the child to end, and kills it after `limit` or when `stop` is disconnected.
+/// Waits for the child to end, and kills it after `limit` or when `stop` is disconnected. No
+/// process of its group is left.
 fn wait(
     child: &mut Child,
     limit: Duration,
@@ -335,10 +336,9 @@ fn wait(
         recv(after(limit)) -> _ => Waited::TimedOut,
         recv(stop) -> _ => Waited::Stopped,
     };
-    if !matches!(waited, Waited::Exited) {
-        // The child may have just ended, but it is not reaped yet, so its pid is still valid.
-        kill_process_group(pid, Signal::KILL)?;
-    }
+    // Even a child that has ended may have left processes, such as the workers of lab 1. It is not
+    // reaped yet, so its pid is still valid.
+    kill_process_group(pid, Signal::KILL)?;
     thread.join().expect("the waiter does not panic");
     Ok((waited, child.wait()?))
 }

@@ -12,8 +12,10 @@ const SEED: &str = "OARLOCK_SEED=";
 const PASSED: &str = "... Passed --";
 const UNKNOWN: &str = "... Unknown --";
 const PANICKED: &str = "panicked at ";
-/// The harness prints this when it ends a test that hangs.
-const ABORTED: &str = "aborted by the watchdog";
+/// Pieces of the lines that tell why a process aborts: the harness ends a test that hangs, and
+/// Rust's runtime ends one that has no stack or no memory left.
+const ABORTED: [&str; 3] =
+    ["aborted by the watchdog", "has overflowed its stack", "memory allocation of "];
 /// A run in virtual time names its HTML page on a line that begins so.
 const PAGE: &str = "page: ";
 /// libtest prints this if it really ran the test, and the test passed.
@@ -52,7 +54,7 @@ pub(crate) struct Output {
     pub(crate) figures: Option<Figures>,
     /// The number of linearizability checks that ran out of time.
     pub(crate) undecided: u32,
-    /// The first line of the first panic, or the message of the harness's watchdog.
+    /// The first line of the first panic, or the line that tells why the process aborted.
     pub(crate) why: Option<String>,
     /// The HTML page that the run wrote of itself.
     pub(crate) page: Option<PathBuf>,
@@ -87,7 +89,7 @@ impl Output {
                 None => figures,
             });
         }
-        if self.why.is_none() && line.contains(ABORTED) {
+        if self.why.is_none() && ABORTED.iter().any(|piece| line.contains(piece)) {
             self.why = Some(line.trim().to_owned());
         }
         if let Some(page) = line.trim().strip_prefix(PAGE) {
@@ -209,6 +211,12 @@ test result: FAILED. 0 passed; 1 failed; 0 ignored
         assert_eq!(output.seed, Some(5));
         let expected = "(2A): x: aborted by the watchdog after 120s (OARLOCK_SEED=5)";
         assert_eq!(output.why.as_deref(), Some(expected));
+    }
+
+    #[test]
+    fn a_test_that_recursed_without_end() {
+        let output = read("\nthread 'S0' has overflowed its stack\nfatal runtime error\n");
+        assert_eq!(output.why.as_deref(), Some("thread 'S0' has overflowed its stack"));
     }
 
     #[test]

@@ -6,7 +6,12 @@ use super::files;
 use crate::cmd::shared::process::output;
 
 /// Each module of the answers, and the parts that it solves.
-const MODULES: [(&str, &[&str]); 2] = [("raft", &["2A", "2B", "2C", "2D"]), ("kv", &["3A", "3B"])];
+const MODULES: [(&str, &[&str]); 4] = [
+    ("mr", &["1"]),
+    ("versioned", &["2"]),
+    ("raft", &["2A", "2B", "2C", "2D"]),
+    ("kv", &["3A", "3B"]),
+];
 
 /// Write the answer to a lab into the folder `answers` of your crate.
 ///

@@ -26,6 +26,7 @@ const REAL_TIME_FACTOR: u32 = 10;
 ///
 /// Only the folder `src` is taken from it. The suites, the manifest and the points are fresh
 /// copies. A test earns its share of its part's points if it passes with every seed.
+/// The machine's load does not change the grade, but for that of lab 1, which runs in real time.
 ///
 /// The exit code is 0 whenever a grade was given, also if the submission does not compile. The
 /// submission's code runs with your rights, so grade in a container or under a spare account.
