@@ -87,7 +87,7 @@ impl Lab {
     /// Like [`check_all`](Self::check_all), but fails after a few seconds if no group serves a key.
     pub(super) fn check_all_are_served(&self) {
         self.each_key(|client, key, _| {
-            assert!(client.is_served(key, 5 * SECOND), "no group serves {key:?}")
+            assert!(client.is_served(key, 5 * SECOND), "no group serves {key:?}");
         });
         self.check_all();
     }
