@@ -2,7 +2,8 @@
 //!
 //! A request costs one log entry, one sync on a majority of disks and one message to each follower,
 //! however many commands it holds. While two requests are in flight, further commands wait and go
-//! with the next request, after 10 ms at the latest. Reads and writes are batched separately.
+//! with the next request, after 10 ms at the latest. Reads, writes and postponed commands are
+//! batched separately.
 //!
 //! Clients that were answered together usually send their next command within 150 µs. The batch
 //! waits that long for them (1 ms at most), so that they share a request again. A single client
@@ -59,7 +60,7 @@ pub(super) struct Batches {
     /// The event loop's queue, which receives the store's answers.
     pub(super) events: Arc<EventQueue>,
     /// Indexed by [`RequestKind`].
-    queues: [CommandQueue; 2],
+    queues: [CommandQueue; 3],
 }
 
 impl Batches {
@@ -77,6 +78,32 @@ impl Batches {
     ) -> Result<(), ExecuteError> {
         let is_read = request.ops.iter().all(Op::is_read);
         let kind = if is_read { RequestKind::Reads } else { RequestKind::Writes };
+        self.push_as(kind, token, request, forecast, now)
+    }
+
+    /// Like [`push`](Self::push), for commands that the store has postponed.
+    pub(super) fn push_again(
+        &mut self,
+        token: u64,
+        request: StoreRequest,
+        forecast: Forecast,
+        now: Instant,
+    ) -> Result<(), ExecuteError> {
+        // The wait for a turn is bounded by the leader, and must not begin in a long queue.
+        if request.sharing == Sharing::Turn {
+            return self.push(token, request, forecast, now);
+        }
+        self.push_as(RequestKind::Repeats, token, request, forecast, now)
+    }
+
+    fn push_as(
+        &mut self,
+        kind: RequestKind,
+        token: u64,
+        request: StoreRequest,
+        forecast: Forecast,
+        now: Instant,
+    ) -> Result<(), ExecuteError> {
         let queue = &mut self.queues[kind as usize];
         if queue.bytes > WAITING_BYTES_MAX {
             return Err(ExecuteError::Busy);
@@ -112,7 +139,7 @@ impl Batches {
 
     /// Sends all requests that are due to the store.
     pub(super) fn submit(&mut self, now: Instant) {
-        for kind in [RequestKind::Writes, RequestKind::Reads] {
+        for kind in [RequestKind::Writes, RequestKind::Reads, RequestKind::Repeats] {
             while let Some(due) = self.queues[kind as usize].pop_due_request(now) {
                 let DueRequest { ops, batch, parts, charge } = due;
                 let delivery = Delivery {

@@ -76,6 +76,9 @@ impl AnsweredBatch {
 pub(super) enum RequestKind {
     Reads,
     Writes,
+    /// Commands that an earlier request had no room for. Their answers are large, so other commands
+    /// must not wait behind them.
+    Repeats,
 }
 
 /// The events of one event loop, and the poller in which that loop waits.

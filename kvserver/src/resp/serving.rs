@@ -16,7 +16,6 @@ use oarlock_keyspace::{Answer, Op, OpError};
 use self::memory::{ClientMemory, LoopHandle};
 use self::permits::{LARGE_BYTES_MIN, Permits};
 use super::batch::Batches;
-use super::batch::closed_loop::Forecast;
 use super::connection::permit::{Permit, Purpose};
 use super::connection::{ClientSocket, Phase, SILENCE_MAX, addr_of, is_transient, request_bytes};
 use super::conversation::{Conversation, Next};
@@ -145,7 +144,7 @@ impl Driver {
         socket.request.closed_loop.on_answer(self.now, took);
         let answers = result.unwrap_or_default();
         let bytes: usize = answers.iter().map(Answer::cost_bytes).sum();
-        let deferred = (!self.may_keep_answers(token, socket, bytes))
+        let deferred = (!self.may_keep_answers(token, socket, answers, bytes))
             .then(|| vec![Answer::Error(OpError::Deferred); answers.len()]);
         if let Some(retry) = socket.answer(deferred.as_deref().map_or(result, Ok), took, self.now) {
             let earlier = socket.request.retry.replace(retry);
@@ -300,7 +299,9 @@ impl Driver {
 
             if let Some(retry) = socket.request.retry.take() {
                 let forecast = socket.request.closed_loop.forecast_for_retry();
-                self.enqueue(token, socket, retry, forecast);
+                self.enqueue(token, socket, retry, |batches, retry, now| {
+                    batches.push_again(token, retry, forecast, now)
+                });
             }
 
             match socket.advance(self.now) {
@@ -313,7 +314,9 @@ impl Driver {
                 Some(Next::NeedsAnswers) | None => return Ok(Disposition::Keep),
                 Some(Next::Ask(request)) => {
                     let forecast = socket.request.closed_loop.on_command(self.now);
-                    self.enqueue(token, socket, request, forecast);
+                    self.enqueue(token, socket, request, |batches, request, now| {
+                        batches.push(token, request, forecast, now)
+                    });
                 }
 
                 // From here on the conversation needs input or is over. Its last replies go first.
@@ -358,18 +361,18 @@ impl Driver {
         socket.start_write_timeout(&self.port.front, self.now);
     }
 
-    /// Queues `request` for the next batch. If the queue is full, answers it with that error.
+    /// Lets `push` queue `request` for a batch. If there is no room, answers it with that error.
     fn enqueue(
         &mut self,
         token: u64,
         socket: &mut ClientSocket,
         request: StoreRequest,
-        forecast: Forecast,
+        push: impl FnOnce(&mut Batches, StoreRequest, Instant) -> Result<(), ExecuteError>,
     ) {
         socket.request.only_reads = request.ops.iter().all(Op::is_read);
         let has_room = self.memory.begin_request(token, request_bytes(&request));
         let queued = if has_room {
-            self.batches.push(token, request, forecast, self.now)
+            push(&mut self.batches, request, self.now)
         } else {
             Err(ExecuteError::Busy)
         };

@@ -313,7 +313,7 @@ fn client_in_a_closed_loop_is_expected_until_it_is_late_twice() {
 #[test]
 fn reads_wait_for_room_for_their_answers_and_fail_if_the_store_stays_silent() {
     let mut fixture = Fixture::new();
-    fixture.batches.set_room(20 << 20);
+    fixture.batches.set_room(30 << 20);
     for token in 1..=3 {
         fixture.push(token, request(Op::Get { key: "k".into() }, 100, Sharing::None));
     }
@@ -329,4 +329,16 @@ fn reads_wait_for_room_for_their_answers_and_fail_if_the_store_stays_silent() {
     fixture.now += Duration::from_secs(2);
     fixture.submit();
     assert_eq!(fixture.answered(), [(3, Err(ExecuteError::Busy))]);
+}
+
+#[test]
+fn new_commands_do_not_wait_behind_postponed_ones() {
+    let mut fixture = Fixture::new();
+    fixture.batches.set_room(0);
+    for token in 1..=3 {
+        fixture.batches.push_again(token, reads(1000), UNEXPECTED, fixture.now).unwrap();
+    }
+    fixture.push(4, reads(1));
+    fixture.submit();
+    assert_eq!(fixture.store.requests(), [1, 1000]);
 }

@@ -4,6 +4,8 @@
 use std::io;
 use std::time::Duration;
 
+use oarlock_keyspace::Answer;
+
 use super::permits::LARGE_BYTES_MIN;
 use super::{Disposition, Driver, LINGER_MAX, READ_BYTES};
 use crate::resp::connection::evicted::EvictionStep;
@@ -47,17 +49,21 @@ impl Driver {
         is_granted
     }
 
-    /// Whether the connection may keep answers of `bytes`. Otherwise it waits for a permit, and then
+    /// Whether the connection may keep `answers` of `bytes`. Otherwise it waits for a permit, and then
     /// repeats its request. That is possible only for reads.
     pub(super) fn may_keep_answers(
         &mut self,
         token: u64,
         socket: &mut ClientSocket,
+        answers: &[Answer],
         bytes: usize,
     ) -> bool {
-        if bytes < LARGE_BYTES_MIN || socket.is_evicted() {
+        let is_awaited = socket.permit == Permit::Granted(Purpose::Answers);
+        if is_awaited && answers.first().is_some_and(Answer::is_postponed) {
+            // The answers that the permit is for are still to come.
+        } else if bytes < LARGE_BYTES_MIN || socket.is_evicted() {
             self.end_permit(token, socket);
-        } else if socket.permit == Permit::Granted(Purpose::Answers) {
+        } else if is_awaited {
             socket.permit = Permit::Granted(Purpose::Replies);
         } else if !self.try_permit(token, socket, Purpose::Replies, bytes)
             && socket.request.only_reads
