@@ -320,9 +320,13 @@ fn linger_if_removed(reason: Option<&Stopped>, groups: &ShardedNode, stop_reques
 }
 
 fn resp_options(clients_max: usize, password: Option<String>) -> RespOptions {
+    /// Each event loop has its own requests in flight, whose answers need room.
+    const CLIENTS_BYTES_PER_EVENT_LOOP: usize = 64 << 20;
+
     let defaults = RespOptions::default();
     let clients_bytes_max = defaults.clients_bytes_max.min(memory::clients_bytes_max());
-    RespOptions { clients_max, clients_bytes_max, password, ..defaults }
+    let threads = defaults.threads.min(clients_bytes_max / CLIENTS_BYTES_PER_EVENT_LOOP).max(1);
+    RespOptions { clients_max, clients_bytes_max, password, threads, ..defaults }
 }
 
 fn read_password(file: &Path) -> anyhow::Result<String> {
