@@ -112,7 +112,7 @@ fn take(args: &Args, nodes: &mut Nodes) -> anyhow::Result<Held> {
                 return Err(Failure(exit::LOCK_TAKEN, message).into());
             }
             None => {
-                // The wait is a series of short ones, between which the clerk learns of new members.
+                // Between these short waits, the clerk learns of new members.
                 let asked = Moment::now();
                 let deadline = asked.instant + left().min(ASK_INTERVAL);
                 let lock = nodes.clerk().lock_until(&key, args.ttl, deadline).unwrap_or(None);

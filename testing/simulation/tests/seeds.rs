@@ -9,7 +9,7 @@ use oarlock_simulation::{
 const THREADS: usize = 2;
 
 /// Runs `default_count` seeds, or as many as `OARLOCK_SIM_SEEDS` says. All must pass, and every
-/// invariant must have been checked.
+/// invariant of its own must have been checked.
 fn run_clean_seeds(subject: Subject, default_count: u64) -> Counters {
     let count = std::env::var("OARLOCK_SIM_SEEDS")
         .map_or(default_count, |count| count.parse().expect("OARLOCK_SIM_SEEDS is a number"));
@@ -23,7 +23,9 @@ fn run_clean_seeds(subject: Subject, default_count: u64) -> Counters {
     });
 
     assert_eq!(campaign.failures, []);
-    for &invariant in subject.invariants() {
+    // An upgrade shares the cluster's invariants, whose rare checks take the cluster's many seeds.
+    let shared = if subject == Subject::Upgrade { Subject::Cluster.invariants() } else { &[] };
+    for &invariant in subject.invariants().iter().filter(|invariant| !shared.contains(invariant)) {
         assert!(campaign.checks.of(invariant) > 0, "{invariant:?} was never checked");
     }
     println!("{}", campaign.counters);

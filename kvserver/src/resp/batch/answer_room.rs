@@ -1,7 +1,7 @@
 //! Limits the requests in flight by the memory that their answers may take.
 //!
-//! The size of an answer is known only once it has arrived, and many requests may be answered at the
-//! same moment. So each request in flight is charged the most that it can bring, and further
+//! The size of an answer is known only once it has arrived, and many requests may be answered at
+//! the same moment. So each request in flight is charged the most that it can bring, and further
 //! commands wait while the charges fill the room.
 
 use std::time::{Duration, Instant};

@@ -1,9 +1,9 @@
 //! The end of a connection whose client held the most when the clients' memory was used up.
 //!
 //! A client that loses its connection sends its whole pipeline again, and so has commands executed
-//! twice. So an evicted client keeps its connection until each of its commands has a reply. The node
-//! reads on, but only counts the commands, and answers each with an error. The errors are made as
-//! the client reads them, and take no memory until then.
+//! twice. So an evicted client keeps its connection until each of its commands has a reply. The
+//! node reads on, but only counts the commands, and answers each with an error. The errors are made
+//! as the client reads them, and take no memory until then.
 //!
 //! The connection is closed afterwards, because the client's next commands could depend on a
 //! `SELECT` or a `MULTI` that was refused.

@@ -2,8 +2,8 @@
 //!
 //! Two hundred clients that each send or fetch 4 MiB at the same moment may not fit into the
 //! clients' share, though none of them is at fault. So a connection needs a *permit* before it
-//! receives a large argument or a long pipeline, or takes a large reply. A permit reserves room, and
-//! connections wait for it in the order of their arrival. Small commands need none.
+//! receives a large argument or a long pipeline, or takes a large reply. A permit reserves room,
+//! and connections wait for it in the order of their arrival. Small commands need none.
 //!
 //! A client may keep its permit and stop sending or reading. If no permit ends for a while, all
 //! waiting connections therefore go on, and eviction decides among them.

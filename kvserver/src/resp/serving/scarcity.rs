@@ -49,8 +49,8 @@ impl Driver {
         is_granted
     }
 
-    /// Whether the connection may keep `answers` of `bytes`. Otherwise it waits for a permit, and then
-    /// repeats its request. That is possible only for reads.
+    /// Whether the connection may keep `answers` of `bytes`. Otherwise it waits for a permit, and
+    /// then repeats its request. That is possible only for reads.
     pub(super) fn may_keep_answers(
         &mut self,
         token: u64,

@@ -27,8 +27,10 @@ impl Cluster {
         let mut raises = self.upgrade.raises.iter().copied();
         let raise = raises.find(|entry| peer.id_at(entry.index) == Some(*entry));
         let level = peer.machine().level();
-        self.engine.require(Invariant::NothingAboveItsLevel, raise.is_none() && level <= known, || {
-            format!("S{id} knows level {known}, but has the raise {raise:?} and a state of level {level}")
-        });
+        self.engine.require(
+            Invariant::NothingAboveItsLevel,
+            raise.is_none() && level <= known,
+            || format!("S{id} knows level {known}, but has the raise {raise:?} and level {level}"),
+        );
     }
 }
