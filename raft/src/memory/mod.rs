@@ -7,6 +7,7 @@
 //! |---|---|
 //! | 1/4 | applied entries, and changes of the state, that are in no snapshot yet |
 //! | 1/16 | entries that are not applied yet |
+//! | 1/16 | at a leader, older entries for a follower that is away |
 //!
 //! The rest is for the program: its threads, its clients, and the command that is being applied.
 //!
@@ -18,6 +19,7 @@
 //! assert!(memory::limit().bytes <= 256 << 20);
 //! ```
 
+pub(crate) mod spill;
 mod system;
 
 use std::fmt;

@@ -1,11 +1,20 @@
 //! A copy of a running peer's committed state, for backups.
 
 use crate::error::Stopped;
+use crate::log::memory_bytes;
+use crate::memory::{self, spill::spill_entries};
 use crate::raft::Raft;
 use crate::types::{Entry, EntryId, Index, Snapshot, Term};
 
 /// The most entries that are cloned while the peer's lock is held once.
 const ENTRIES_PER_LOCK: usize = 4096;
+
+/// The most bytes of entries that are cloned, or spilled, at a time.
+const BYTES_PER_LOCK: usize = 4 << 20;
+
+/// A copy keeps its entries alive after the log has dropped them. Those beyond this fraction of the
+/// process's memory are spilled to the disk.
+const MEMORY_FRACTION: u64 = 32;
 
 /// A peer's snapshot and committed entries. The value shares the peer's memory and files, and keeps
 /// them alive until it is dropped.
@@ -44,14 +53,20 @@ impl Raft {
         }
 
         let mut last = base.index;
+        let mut held_bytes = 0;
         while last < through {
             let count = usize::try_from(through - last)
                 .map_or(ENTRIES_PER_LOCK, |count| count.min(ENTRIES_PER_LOCK));
             let more = shared.look(|rules, _| {
-                (rules.log().base() == base).then(|| rules.log().slice(last + 1, count, usize::MAX))
+                (rules.log().base() == base)
+                    .then(|| rules.log().slice(last + 1, count, BYTES_PER_LOCK))
             });
             // The log was compacted meanwhile.
-            let Some(more) = more else { return Ok(None) };
+            let Some(mut more) = more else { return Ok(None) };
+            held_bytes += more.iter().map(memory_bytes).sum::<u64>();
+            if held_bytes > memory::limit().bytes / MEMORY_FRACTION {
+                spill_entries(&*self.inner.stage, &mut more);
+            }
             last += more.len() as Index;
             state.entries.extend(more);
         }

@@ -10,11 +10,11 @@ use oarlock_rpc::codec;
 
 use crate::error::{self, SnapshotError, Stopped};
 use crate::log::memory_bytes;
+use crate::memory::spill::{Spiller, spill_entries};
 use crate::peer::Shared;
 use crate::peer::applier::{ServiceGone, Sink, Taken};
 use crate::peer::jobs::{FrozenState, Job};
 use crate::replicated::applied_state::{AppliedState, Waiting};
-use crate::replicated::spill::Spiller;
 use crate::replicated::state_machine::{Frozen, Room, StateMachine};
 use crate::rules::{Allowance, ApplyWork, Bounds, Cost, SnapshotReason, WORK_MAX};
 use crate::types::{Entry, Index, PeerId, Snapshot, SnapshotMeta};
@@ -103,7 +103,7 @@ impl<M: StateMachine> MachineSink<M> {
         mut entries: Vec<Entry>,
         shared: &Shared,
     ) -> Result<(Index, Cost), ServiceGone> {
-        if self.allowance.spills && self.spiller.spill_entries(&mut entries) {
+        if self.allowance.spills && spill_entries(&*self.spiller.stage, &mut entries) {
             drop(shared.step(|rules, _| rules.replace_by_spilled(&entries)));
         }
 

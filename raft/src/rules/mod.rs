@@ -14,6 +14,7 @@
 //! 4. A leader has `match_index < next_index` for every follower.
 //! 5. A peer counts its own copy of an entry towards a majority only once the copy is on disk.
 //! 6. A leader's followers are the other members of the configuration in force.
+//! 7. Entries that are kept for a follower end at the log's base.
 
 mod apply;
 mod commands;
@@ -57,6 +58,7 @@ use self::state::configurations::Configurations;
 use self::state::disk_space::DiskSpace;
 use self::state::election_timer::ElectionTimer;
 use self::state::group_commit::GroupCommit;
+use self::state::kept_log::KeptLog;
 use self::state::read_queue::ReadQueue;
 use self::state::role::{LeadershipTransfer, MustStop};
 use self::state::snapshots::Snapshots;
@@ -88,6 +90,7 @@ pub(crate) struct Rules {
     commit_index: Index,
     applied: Applied,
     unsaved: Unsaved,
+    kept: KeptLog,
     role: Role,
     election_timer: ElectionTimer,
     reads: ReadQueue,
@@ -140,6 +143,7 @@ impl Rules {
             commit_index: base.index,
             applied: Applied::up_to(base.index),
             unsaved: Unsaved::default(),
+            kept: KeptLog::default(),
             role: Role::Follower { leader: None },
             election_timer: ElectionTimer::start(me, &options, now),
             reads: ReadQueue::default(),
@@ -381,6 +385,7 @@ impl Rules {
             self.applied.index,
             self.commit_index
         );
+        assert!(self.kept.log().is_none_or(|kept| kept.last() == base), "7: base {base}");
         assert!(last.term <= self.current_term, "2: last {last} in term {}", self.current_term);
         assert!(self.mutations.durable_index() <= last.index, "5: durable beyond {last}");
         if let Role::Leader { progress } = &self.role {

@@ -7,6 +7,7 @@ use oarlock_sync::stages::{self, Stage};
 
 use super::state::progress::{LeaderView, NextMessage};
 use super::{Due, Role, Rules, SentAppend, SentChunk};
+use crate::log::Log;
 use crate::message::{AppendEntriesArgs, AppendEntriesReply, AppendOutcome, TimeoutNowArgs};
 use crate::mistake;
 use crate::mutation::AfterDurable;
@@ -59,7 +60,8 @@ impl Rules {
         let Role::Leader { progress } = &self.role else { return None };
         let follower = progress.get(&peer).filter(|follower| follower.is_ready(&view))?;
         let sent_last = follower.next_index - 1;
-        let is_short = view.last_index - sent_last <= QUICK_ENTRIES_MAX
+        let is_short = sent_last >= self.log.base().index
+            && view.last_index - sent_last <= QUICK_ENTRIES_MAX
             && self.log.bytes_between(sent_last, view.last_index) <= QUICK_BYTES_MAX;
         is_short.then(|| self.append_to(peer, false, &view))
     }
@@ -354,8 +356,11 @@ impl Rules {
         let prev_index = self.progress_of(peer).next_index - 1;
         let bytes_max =
             if probe { self.options.probe_bytes_max } else { self.options.append_bytes_max };
-        let mut entries =
-            self.log.slice(prev_index + 1, self.options.append_entries_max, bytes_max);
+        let mut entries = self.log_after(prev_index).slice(
+            prev_index + 1,
+            self.options.append_entries_max,
+            bytes_max,
+        );
         if probe && entries.first().is_some_and(|entry| entry.data.len() > bytes_max) {
             // The entry is too large to resend with every probe to a follower that may be down.
             entries.clear();
@@ -379,7 +384,10 @@ impl Rules {
         entries: Vec<Entry>,
         view: &LeaderView,
     ) -> Outgoing {
-        let prev_log = self.log.id_at(prev_index).expect("the log reaches back to prev_index");
+        let prev_log = self
+            .log_after(prev_index)
+            .id_at(prev_index)
+            .expect("the log reaches back to prev_index");
         let sent = self.progress_of(peer).on_send(prev_log, &entries, view);
         if sent.with_entries {
             stages::mark(Stage::Sent, sent.last_index, view.now);
@@ -396,11 +404,16 @@ impl Rules {
         Outgoing::Append(args, sent, self.header_for(peer))
     }
 
+    /// The log that has the entry after `index`: this peer's own, or the older entries that it keeps.
+    pub(super) fn log_after(&self, index: Index) -> &Log {
+        self.kept.log().filter(|_| index < self.log.base().index).unwrap_or(&self.log)
+    }
+
     /// Collects the leader's state that decides what each follower is sent.
     pub(super) fn leader_view(&self, now: Instant) -> LeaderView {
         LeaderView {
             now,
-            base: self.log.base(),
+            base: self.log_after(0).base(),
             last_index: self.log.last().index,
             taken_index: self.group_commit.taken_index,
             gathers: self.group_commit.gathers(),

@@ -1,9 +1,11 @@
 //! Snapshots (section 7): log compaction, and both sides of `InstallSnapshot`.
 
+use std::mem::take;
 use std::time::Instant;
 
 use oarlock_storage::{Snapshot, SnapshotMeta, StagedSnapshot};
 
+use super::state::kept_log::KeptLog;
 use super::state::progress::{LeaderView, ReplicationMode};
 use super::state::snapshots::Incoming;
 use super::{Due, Outgoing, Role, Rules, SentChunk, SnapshotReason};
@@ -36,21 +38,47 @@ impl Rules {
     /// Returns the discarded entries as garbage, or `staged` itself if a newer snapshot has arrived
     /// in the meantime.
     pub(crate) fn compact(&mut self, staged: StagedSnapshot) -> AfterDurable<Garbage> {
+        self.compact_keeping(staged, 0)
+    }
+
+    /// Like [`compact`](Self::compact), but a leader keeps up to `kept_bytes_max` of covered entries
+    /// while a follower needs them.
+    fn compact_keeping(
+        &mut self,
+        staged: StagedSnapshot,
+        kept_bytes_max: u64,
+    ) -> AfterDurable<Garbage> {
         let last_included = staged.meta.last_included;
         if last_included.index <= self.log.base().index || mistake!(NeverCompacts) {
             return self.mutations.after_durable(Box::new(staged));
         }
 
-        let (held, discarded) = self.log.compact(last_included);
+        let old_base = self.log.base();
+        let may_keep = kept_bytes_max > 0 && self.is_needed_by_a_follower(last_included.index);
+        let (held, mut discarded) = self.log.compact(last_included);
         assert!(held, "the snapshot at {last_included} is of another log");
         self.applied.on_compacted(&self.log);
+        if may_keep {
+            self.kept.extend(old_base, take(&mut discarded));
+        }
+        let memory_bytes_max = self.unsaved.bounds.unsaved_bytes_max / 4;
+        let is_kept = may_keep && !self.kept.exceeds(kept_bytes_max, memory_bytes_max);
+        let unkept = (!is_kept).then(|| take(&mut self.kept));
+
         self.configurations.compacted(last_included.index);
         self.space.log_bytes = 0;
         self.abandon_incoming();
         self.mutations.push(WriteStep::Compact(staged));
         self.wake.log_writer = true;
         crate::trace!(self, "SNAP", "compacts up to {last_included}");
-        self.mutations.after_durable(Box::new(discarded))
+        self.mutations.after_durable(Box::new((discarded, unkept)))
+    }
+
+    /// Whether a follower needs entries up to `index`, and none that this leader has dropped.
+    fn is_needed_by_a_follower(&self, index: Index) -> bool {
+        let Role::Leader { progress } = &self.role else { return false };
+        let sendable = self.log_after(0).base().index..index;
+        progress.values().any(|follower| sendable.contains(&follower.needs_entries_after()))
     }
 
     /// Handles one chunk of a leader's snapshot (Figure 13, receiver).
@@ -115,6 +143,7 @@ impl Rules {
         self.snapshots.incoming = None;
         let (log_kept, replaced) = self.log.compact(last_included);
         self.applied.on_compacted(&self.log);
+        self.kept = KeptLog::default();
         if mistake!(InstallDropsTail) && self.log.last().index > last_included.index {
             self.log.truncate_from(last_included.index + 1);
             self.mutations.truncate_from(last_included.index + 1);
@@ -243,7 +272,13 @@ impl Rules {
         if !is_wanted {
             return Box::new(staged);
         }
-        let AfterDurable { value, .. } = self.compact(staged);
+
+        // A snapshot that came before the log was long must not shorten what followers may miss.
+        let kept_bytes_max = match why {
+            SnapshotReason::Costly { limit, .. } => limit.saturating_mul(LOG_LIMIT_FACTOR_MAX),
+            _ => 0,
+        };
+        let AfterDurable { value, .. } = self.compact_keeping(staged, kept_bytes_max);
         value
     }
 

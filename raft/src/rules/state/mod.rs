@@ -7,6 +7,7 @@ pub(crate) mod disk_space;
 pub(crate) mod election_timer;
 pub(crate) mod group_commit;
 pub(crate) mod health;
+pub(crate) mod kept_log;
 pub(crate) mod progress;
 pub(crate) mod read_queue;
 pub(crate) mod role;

@@ -28,6 +28,7 @@ pub(crate) enum ReplicationMode {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeaderView {
     pub(crate) now: Instant,
+    /// The entry before the oldest one that the leader can send.
     pub(crate) base: EntryId,
     pub(crate) last_index: Index,
     /// The last entry that the log writer has taken.
@@ -150,6 +151,15 @@ impl Progress {
     /// Whether entries are withheld because the follower's disk has no room.
     pub(crate) fn is_held_back(&self, view: &LeaderView) -> bool {
         self.room == Some(false) && self.next_index < view.sent_without_room
+    }
+
+    /// The follower will need the entries after this index, as far as the leader knows.
+    pub(crate) fn needs_entries_after(&self) -> Index {
+        match &self.mode {
+            ReplicationMode::Snapshot(transfer) => transfer.snapshot.meta.last_included.index,
+            _ if self.match_index == 0 => self.next_index - 1,
+            _ => self.match_index,
+        }
     }
 
     /// Whether the limit of unanswered messages or bytes is reached.

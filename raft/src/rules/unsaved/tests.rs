@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use oarlock_storage::{Payload, Recovered};
+use oarlock_storage::{Payload, Recovered, StagedSnapshot};
 
 use super::*;
 use crate::configuration::Configuration;
@@ -11,7 +11,7 @@ use crate::message::{AppendEntriesArgs, AppendEntriesReply, AppendOutcome};
 use crate::options::Options;
 use crate::rules::elected::{answer, leader_of, send, write};
 use crate::rules::state::snapshots::RETRY_AFTER_FAILURE;
-use crate::rules::{ApplyWork, WORK_MAX};
+use crate::rules::{ApplyWork, Outgoing, SentAppend, WORK_MAX};
 use crate::types::{EntryId, EntryKind, PeerId};
 
 const BOUNDS: Bounds = Bounds {
@@ -180,4 +180,37 @@ fn a_leader_offers_refused_entries_again_after_a_pause() {
 
     let again = send(&mut rules, follower, now + Duration::from_millis(10)).unwrap();
     assert_eq!((again.prev, again.last_index), (sent.prev, sent.last_index));
+}
+
+#[test]
+fn a_follower_that_was_away_gets_the_entries_behind_early_snapshots_while_they_fit() {
+    let (present, away) = (PeerId(1), PeerId(2));
+    for (snapshots, is_kept) in [(2, true), (3, false)] {
+        let (mut rules, mut now) = leader_of(3);
+        for _ in 0..snapshots {
+            now += Duration::from_secs(1);
+            for _ in 0..2 {
+                rules.start(&mut (0..5).map(|_| command()), now).unwrap();
+                now += Duration::from_millis(100);
+                write(&mut rules, now);
+                let sent = send(&mut rules, present, now).unwrap();
+                let sent = SentAppend { last_index: rules.log().last().index, ..sent };
+                answer(&mut rules, present, &sent, now);
+                rules.apply_due(rules.commit_index(), now);
+            }
+
+            report(&mut rules, 0, WORK_MAX * 2, now);
+            let why = rules.costly_reason().unwrap();
+            let (meta, _) = rules.begin_snapshot(rules.commit_index(), why, now).unwrap();
+            drop(rules.snapshot_written(StagedSnapshot { meta, handle: Box::new(()) }, why, false));
+            assert_eq!(rules.log().base(), rules.log().last());
+            rules.check_invariants();
+        }
+
+        let Due::Now(Outgoing::Append(args, ..)) = rules.replication_due(away, now) else {
+            panic!("neither a probe nor a heartbeat");
+        };
+        let first = args.entries.first().map(|entry| entry.id.index);
+        assert_eq!(first, is_kept.then_some(1), "after {snapshots} snapshots");
+    }
 }

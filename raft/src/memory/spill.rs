@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use oarlock_storage::{Payload, SnapshotStage, Spill};
 
-use crate::memory::{self, Share};
+use super::{Share, has_address_limit};
 use crate::types::Entry;
 
 /// Fewer bytes are not worth a file of their own.
@@ -24,33 +24,13 @@ pub(crate) struct Spiller {
 }
 
 impl Spiller {
-    pub(super) fn new(share: Share, stage: Arc<dyn SnapshotStage>) -> Self {
+    pub(crate) fn new(share: Share, stage: Arc<dyn SnapshotStage>) -> Self {
         let state_bytes_max = AtomicU64::new(share.unsaved_bytes_max() / 2);
         Self { share, stage, state_bytes_max }
     }
 
-    pub(super) fn set_state_bytes_max(&self, bytes: u64) {
+    pub(crate) fn set_state_bytes_max(&self, bytes: u64) {
         self.state_bytes_max.store(bytes, Ordering::Relaxed);
-    }
-
-    /// Replaces the payloads of `entries` by mapped copies. Returns whether it did.
-    pub(super) fn spill_entries(&self, entries: &mut [Entry]) -> bool {
-        let in_memory = entries.iter_mut().map(|entry| &mut entry.data);
-        let in_memory: Vec<&mut Payload> = in_memory.filter(|data| !data.is_mapped()).collect();
-        let pieces: Vec<&[u8]> = in_memory.iter().map(|data| &data[..]).collect();
-        let Some(copies) = self.spill(&pieces) else { return false };
-
-        in_memory.into_iter().zip(copies).for_each(|(data, copy)| *data = copy);
-        true
-    }
-
-    fn spill(&self, pieces: &[&[u8]]) -> Option<Vec<Payload>> {
-        let len: usize = pieces.iter().map(|piece| piece.len()).sum();
-        // `ulimit -v` counts a mapped file as it counts memory.
-        if len < SPILLED_BYTES_MIN || memory::has_address_limit() {
-            return None;
-        }
-        self.stage.spill(pieces)
     }
 }
 
@@ -59,6 +39,26 @@ impl Spill for Spiller {
         if held_bytes <= self.state_bytes_max.load(Ordering::Relaxed) {
             return None;
         }
-        self.spill(&[value])?.pop()
+        spill(&*self.stage, &[value])?.pop()
     }
+}
+
+/// Replaces the payloads of `entries` by mapped copies. Returns whether it did.
+pub(crate) fn spill_entries(stage: &dyn SnapshotStage, entries: &mut [Entry]) -> bool {
+    let in_memory = entries.iter_mut().map(|entry| &mut entry.data);
+    let in_memory: Vec<&mut Payload> = in_memory.filter(|data| !data.is_mapped()).collect();
+    let pieces: Vec<&[u8]> = in_memory.iter().map(|data| &data[..]).collect();
+    let Some(copies) = spill(stage, &pieces) else { return false };
+
+    in_memory.into_iter().zip(copies).for_each(|(data, copy)| *data = copy);
+    true
+}
+
+fn spill(stage: &dyn SnapshotStage, pieces: &[&[u8]]) -> Option<Vec<Payload>> {
+    let len: usize = pieces.iter().map(|piece| piece.len()).sum();
+    // `ulimit -v` counts a mapped file as it counts memory.
+    if len < SPILLED_BYTES_MIN || has_address_limit() {
+        return None;
+    }
+    stage.spill(pieces)
 }
