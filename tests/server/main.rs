@@ -44,6 +44,7 @@ mod logs;
 mod long_commands;
 mod lost_directories;
 mod members;
+mod memory;
 mod mistakes;
 mod ports;
 mod processes;
