@@ -142,12 +142,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<()> {
     let password = args.password_file.as_deref().map(read_password).transpose()?;
     let secret = args.secret_file.as_deref().map(read_secret).transpose()?;
 
-    let own = Member {
-        id: args.id,
-        peer_addr: args.peer_addr.clone(),
-        client_addr: Some(args.client_addr.clone()),
-    };
-    let list = MemberList::new(own, args.listen_host.clone(), &args.peers)?;
+    let list = MemberList::new(own_member(&args), args.listen_host.clone(), &args.peers)?;
     let site = site_options(&args, &list, secret.clone())?;
 
     // Bind both addresses first: if one is in use, nothing on disk is touched.
@@ -252,6 +247,11 @@ fn wait_for_end(
             }
         }
     }
+}
+
+fn own_member(args: &Args) -> Member {
+    let client_addr = Some(args.client_addr.clone());
+    Member { id: args.id, peer_addr: args.peer_addr.clone(), client_addr }
 }
 
 fn site_options(
