@@ -1,4 +1,4 @@
-//! The known mistakes, as changes to the text of the answers.
+//! The known mistakes, and some harmless habits, as changes to the text of the answers.
 
 /// A file of `src`, a piece of its text, and what replaces that piece. In the replacement, `$` is
 /// the piece itself, and `made("Name")` tells whether that mistake is switched on.
@@ -7,7 +7,7 @@ pub(crate) const PATCHES: &[(&str, &str, &str)] = &[
     (
         "raft/state.rs",
         "rt::random(ELECTION_TIMEOUT_MS)",
-        r#"if made("SameTimeouts") { 500 } else { $ }"#,
+        r#"if made("SameTimeouts") { 500 } else if made("ShortTimeouts") { rt::random(200..350) } else if made("LongTimeouts") { rt::random(900..1500) } else { $ }"#,
     ),
     ("raft/state.rs", "self.observe_term(reply_term);", r#"if !made("IgnoresHigherTerm") { $ }"#),
     (
@@ -62,12 +62,12 @@ pub(crate) const PATCHES: &[(&str, &str, &str)] = &[
     (
         "raft/replication.rs",
         "progress.is_awaited = true;",
-        r#"let is_empty = made("CommitsBeyondMatch") && progress.is_awaited; $"#,
+        r#"let is_empty = (made("CommitsBeyondMatch") || made("EmptyHeartbeats")) && progress.is_awaited; $"#,
     ),
     (
         "raft/replication.rs",
         "self.log.from(prev_log_index + 1).to_vec()",
-        "if is_empty { Vec::new() } else { $ }",
+        r#"if is_empty { Vec::new() } else { let mut entries = $; if made("SendsFewEntries") { entries.truncate(50); } entries }"#,
     ),
     (
         "raft/replication.rs",
@@ -151,6 +151,28 @@ pub(crate) const PATCHES: &[(&str, &str, &str)] = &[
         "raft/state.rs",
         "self.persister.save_raft_state(self.encode());",
         r#"if made("PersistLosesSnapshot") { self.persister.save(self.encode(), Vec::new()) } else { $ }"#,
+    ),
+    // Habits that are no mistakes.
+    ("raft/replication.rs", "let has_news =", r#"$ !made("SendsOnlyHeartbeats") &&"#),
+    (
+        "raft/replication.rs",
+        "if !is_current || !matches {",
+        r#"$ if made("TruncatesOnMismatch") && is_current && self.log.term_at(prev).is_some() { let try_from = self.first_to_try(prev); self.log.truncate(prev); self.persist(); return AppendEntriesReply { term, success: false, try_from }; }"#,
+    ),
+    (
+        "raft/state.rs",
+        "if term > self.current_term {",
+        r#"$ if made("ResetsTimerInNewTerm") { self.reset_election_timer(); }"#,
+    ),
+    (
+        "raft/mod.rs",
+        "rt::sleep(left);",
+        r#"if made("Polls") { rt::sleep(std::time::Duration::from_millis(30)) } else { $ }"#,
+    ),
+    (
+        "raft/mod.rs",
+        "state = self.0.appliable.wait(state);",
+        r#"if made("Polls") { drop(state); rt::sleep(std::time::Duration::from_millis(10)); state = self.0.state.lock(); } else { $ }"#,
     ),
     // The key-value service.
     ("kv/store.rs", "_ if is_repeat", r#"$ && !made("AppliesDuplicates")"#),

@@ -53,7 +53,8 @@ fn run_on_store(test: Test<Stores>) {
 
 fn make_the_chosen_mistake() {
     let Ok(chosen) = std::env::var("OARLOCK_MISTAKE") else { return };
-    let names: Vec<_> = catalogue::MISTAKES.iter().map(|mistake| mistake.name).collect();
+    let names: Vec<_> =
+        catalogue::MISTAKES.iter().map(|mistake| mistake.name).chain(catalogue::HABITS).collect();
     let name = names.iter().find(|name| **name == chosen);
     planted::make(name.unwrap_or_else(|| panic!("OARLOCK_MISTAKE={chosen}: there are {names:?}")));
 }

@@ -182,3 +182,35 @@ fn choices() -> Choices {
         Err(why) => panic!("{why}"),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering};
+    use std::time::Duration;
+
+    use super::*;
+    use crate::rt::sleep;
+
+    fn message_of(body: fn(())) -> String {
+        let choices = Choices {
+            seeds: 1..=1,
+            is_real_time: false,
+            runs_twice: false,
+            topics: Vec::new(),
+            page: Page::Never,
+        };
+        let test = Test { name: "a::b", runs_alone: false, body };
+        test.judge(&choices, |_| (), 1, true).failure.unwrap().message
+    }
+
+    #[test]
+    fn a_failure_that_does_not_repeat_says_so() {
+        static RUNS: AtomicU64 = AtomicU64::new(1);
+        let differs = message_of(|()| {
+            sleep(Duration::from_secs(RUNS.fetch_add(1, Ordering::SeqCst)));
+            panic!("wrong");
+        });
+        assert!(differs.starts_with("wrong") && differs.ends_with(DOES_NOT_REPEAT), "{differs}");
+        assert!(!message_of(|()| panic!("wrong")).contains(DOES_NOT_REPEAT));
+    }
+}

@@ -1,4 +1,5 @@
-//! The known mistakes, each with a test that finds it and with what that test then says.
+//! The known mistakes, each with a test that finds it and with what that test then says; and the
+//! habits of other right Rafts, which no test may take for mistakes.
 
 use oarlock_lab::record::Record;
 use oarlock_lab::run::Test;
@@ -11,8 +12,20 @@ use crate::planted::kv::{Clerk, Server};
 use crate::planted::raft::Raft;
 use crate::planted::versioned;
 
+pub(crate) const HABITS: [&str; 8] = [
+    "Polls",
+    "ShortTimeouts",
+    "LongTimeouts",
+    "ResetsTimerInNewTerm",
+    "SendsOnlyHeartbeats",
+    "EmptyHeartbeats",
+    "SendsFewEntries",
+    "TruncatesOnMismatch",
+];
+
 pub(crate) struct Mistake {
     pub(crate) name: &'static str,
+    pub(crate) test_name: &'static str,
     /// Makes the run of a seed.
     pub(crate) test: fn(u64) -> Record,
     /// A piece of the failure's message.
@@ -23,6 +36,7 @@ macro_rules! mistakes {
     ($($subject:expr => { $($name:ident: $test:path, $says:literal;)+ })+) => {
         pub(crate) const MISTAKES: &[Mistake] = &[$($(Mistake {
             name: stringify!($name),
+            test_name: stringify!($test),
             test: |seed| {
                 let name = stringify!($test);
                 let test = Test { name, runs_alone: name.contains("mem_"), body: $test };

@@ -49,8 +49,8 @@ fn output_that_is_written_in_place_is_found() {
     Test { name, runs_alone: false, body: crash_in_output_1 }.run_in_processes::<WritesInPlace>();
 }
 
-/// Held by the two tests that keep records. Records that one of them frees would hide a leak from
-/// the other.
+/// Held by the tests that plant a mistake or keep records. Only one mistake can be on at a time,
+/// and records that one test frees would hide a leak from another.
 static RECORDS: Mutex<()> = Mutex::new(());
 
 /// `OARLOCK_MISTAKE_SEEDS=100` tries that many seeds, and prints how many found each mistake.
@@ -75,6 +75,22 @@ fn each_known_mistake_is_found_and_explained() {
         }
     }
     assert!(missed.is_empty(), "the seeds from 1 to {seeds} miss {missed:?}");
+}
+
+#[test]
+fn no_scene_takes_a_harmless_habit_for_a_mistake() {
+    let _alone = RECORDS.lock();
+    let mut scenes: Vec<_> = catalogue::MISTAKES
+        .iter()
+        .filter(|mistake| mistake.test_name.starts_with("scenes"))
+        .collect();
+    scenes.dedup_by_key(|scene| scene.test_name);
+    for habit in catalogue::HABITS {
+        planted::make(habit);
+        for scene in &scenes {
+            assert_eq!((scene.test)(1).failure, None, "{habit} in {}, seed 1", scene.test_name);
+        }
+    }
 }
 
 #[test]
