@@ -190,6 +190,7 @@ fn rows_without_data_are_named_and_can_be_left_out() {
     for (above, between, below, warning) in [
         ("", "", "Total,,1000\r\n", "line 202: this looks like a row of totals"),
         ("", "", ",\"Итого:\",1000\n\nBy Eve,,\n", "a row of totals"),
+        ("", "", "(200 rows)\n", "line 202: this looks like a comment or an end mark"),
         (",,(kg)\r\n", "", "", "`,,(kg)` looks like units"),
         ("---,---,---\r\n", "", "", "line 2: this looks like a ruled line"),
         ("", "id,city,n\r\n", "", "`city`, is also among its values (1)"),
@@ -210,6 +211,41 @@ fn rows_without_data_are_named_and_can_be_left_out() {
         &["--data-only"],
         "Oslo\t100\n",
     );
+}
+
+#[test]
+fn a_later_header_that_moves_the_column_draws_a_warning() {
+    let rows = "1,Oslo,Ann\n".repeat(100);
+    for (header, is_moved) in [
+        ("id,name,city", true),
+        ("\u{feff}\"city\",\"id\",\"name\"\r", true),
+        ("id,country,city,name", true),
+        ("2,name,city", false),
+        ("x,Oslo,city", false),
+    ] {
+        let table = format!("id,city,name\n{rows}{header}\n{rows}");
+        let folder = folder_with(&[("in", table.as_bytes())]);
+        let args = ["count", "in", "--csv", "city", "--data-only"];
+        for args in [&args[..4], &args] {
+            let said = printed_and_said(folder.path(), args).1;
+            assert_eq!(said.contains("line 102: this looks like a header"), is_moved, "{said}");
+        }
+    }
+}
+
+#[test]
+fn totals_that_could_be_data_are_not_left_out_in_silence() {
+    for row in ["Total,Paris,2", "Shell Total,,1"] {
+        let table = format!("name,city,n\nShell,Oslo,1\n{row}\n");
+        let folder = folder_with(&[("in", table.as_bytes())]);
+        let args = ["count", "in", "--csv", "city", "--data-only"];
+        let said = printed_and_said(folder.path(), &args[..4]).1;
+        assert!(said.contains("line 3: this looks like a row of totals"), "{said}");
+
+        let (counts, said) = printed_and_said(folder.path(), &args);
+        assert_eq!(counts, "Oslo\t1\n");
+        assert!(said.contains("line 3: this row was left out"), "{said}");
+    }
 }
 
 #[test]

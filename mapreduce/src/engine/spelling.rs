@@ -66,10 +66,13 @@ pub(crate) fn fold<'a>(key: &'a [u8], ignored: &[Difference]) -> Cow<'a, [u8]> {
     }
     if ignored.contains(&Difference::FinalDot) && key.ends_with(b".") && key.len() > 1 {
         key.to_mut().pop();
+        if ignored.contains(&Difference::Spaces) && may_have_extra_spaces(&key) {
+            key = trimmed(&key).into();
+        }
     }
     if ignored.contains(&Difference::Case) {
         if !key.is_ascii() {
-            key = map_text(&key, str::to_lowercase).into();
+            key = map_text(&key, lower_case).into();
         } else if key.iter().any(u8::is_ascii_uppercase) {
             key.to_mut().make_ascii_lowercase();
         }
@@ -91,6 +94,11 @@ fn map_text(key: &[u8], change: impl Fn(&str) -> String) -> Vec<u8> {
         changed.extend_from_slice(chunk.invalid());
     }
     changed
+}
+
+/// `text` in lower case. Unicode's own rule would leave a combining dot after the `i` of `İzmir`.
+fn lower_case(text: &str) -> String {
+    if text.contains('İ') { text.replace('İ', "i").to_lowercase() } else { text.to_lowercase() }
 }
 
 /// `text` in NFC, with plain characters for their typographic variants. NFKC would go too far: it
@@ -235,10 +243,12 @@ mod tests {
             (Spaces, "\u{a0}São  Paulo\t", "São Paulo"),
             (FinalDot, "St. Olav.", "St. Olav"),
             (FinalDot, ".", "."),
+            (Case, "İzmir", "izmir"),
             (Form, "\u{feff}Ｚoe\u{308}’s\u{a0}ﬁsh, 2 m²", "Zoë's fish, 2 m²"),
         ] {
             assert_eq!(fold(key.as_bytes(), &[difference]), folded.as_bytes(), "{key}");
         }
+        assert_eq!(fold(b"Oslo . ", &[Spaces, FinalDot]), &b"Oslo"[..]);
         assert_eq!(fold(b" A\xffB ", &[Form, Spaces, Case]), &b"a\xffb"[..]);
     }
 

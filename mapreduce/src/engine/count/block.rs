@@ -33,6 +33,19 @@ pub(super) struct CsvLayout {
 pub(super) struct HeaderMark {
     pub(super) bytes: usize,
     pub(super) checksum: u32,
+    pub(super) names: NamesMark,
+}
+
+/// Enough of a header's names to recognise them in another order.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct NamesMark {
+    /// The beginning of the counted column's name, in the first `prefix_bytes` bytes.
+    pub(super) prefix: [u8; 16],
+    pub(super) prefix_bytes: usize,
+    /// The checksum of that column's whole name.
+    pub(super) checksum: u32,
+    /// A Bloom filter of all names.
+    pub(super) filter: u128,
 }
 
 /// How the records of JSON are separated.

@@ -5,7 +5,7 @@
 //! data only.
 
 use super::dialect::{NO_DELIMITER, Row};
-use crate::engine::count::block::{CsvLayout, HeaderMark};
+use crate::engine::count::block::{CsvLayout, HeaderMark, NamesMark};
 
 const TOTALS: &str =
     "this looks like a row of totals, and was counted; --data-only leaves such rows out";
@@ -14,6 +14,9 @@ const RULE: &str =
 
 const COMMENT: &str =
     "this looks like a comment or an end mark, and was counted; --data-only leaves such rows out";
+
+const DOUBTFUL_TOTALS: &str = "this row was left out as a row of totals, but could be data; without \
+                               --data-only such rows are counted";
 
 /// The byte with which programs of DOS end a file.
 const END_MARK: u8 = 0x1a;
@@ -46,8 +49,8 @@ const TOTAL_LABELS: [&str; 24] = [
     "合計",
 ];
 
-/// No label of a row of totals is longer, with its quotes and blanks.
-const LABEL_BYTES_MAX: usize = 20;
+/// Spreadsheets label the subtotal of a group with the group's name and one of these endings.
+const SUBTOTAL_ENDINGS: [&str; 2] = [" Total", " Ergebnis"];
 
 /// In each block, this many lines at the beginning and at the end are searched for totals and ruled
 /// lines. Searching all rows would slow the count down.
@@ -75,19 +78,56 @@ fn classify(row: &[u8], layout: CsvLayout) -> Option<&'static str> {
     let is_comment = row.starts_with(b"# ")
         && layout.delimiter != NO_DELIMITER
         && !row.contains(&layout.delimiter);
-    if is_comment || row == [END_MARK] {
+    if is_comment || row == [END_MARK] || is_row_count(row) {
         return Some(COMMENT);
     }
 
-    let label_end = filled.iter().take(LABEL_BYTES_MAX + 1).position(|&b| b == layout.delimiter)?;
-    let (label, values) = filled.split_at(label_end);
-    let label = str::from_utf8(label).ok()?.trim_end_matches([' ', '"', ':']);
-    let is_label = if label.is_ascii() {
+    let (label, values) = split_label(row, layout)?;
+    let is_subtotal = SUBTOTAL_ENDINGS.iter().any(|ending| label.ends_with(ending));
+    let is_label = is_total_label(label) || (is_subtotal && !has_text(values, layout));
+    (is_label && values.iter().any(u8::is_ascii_digit)).then_some(TOTALS)
+}
+
+/// The first filled cell of `row`, and the cells after it.
+fn split_label(row: &[u8], layout: CsvLayout) -> Option<(&str, &[u8])> {
+    let start = row.iter().position(|byte| *byte != layout.delimiter && !b" \"".contains(byte))?;
+    let filled = &row[start..];
+    let (label, values) = filled.split_at(memchr::memchr(layout.delimiter, filled)?);
+    Some((str::from_utf8(label).ok()?.trim_end_matches([' ', '"', ':']), values))
+}
+
+fn is_total_label(label: &str) -> bool {
+    if label.is_ascii() {
         TOTAL_LABELS.iter().any(|known| label.eq_ignore_ascii_case(known))
     } else {
         TOTAL_LABELS.contains(&&*label.to_lowercase())
-    };
-    (is_label && values.iter().any(u8::is_ascii_digit)).then_some(TOTALS)
+    }
+}
+
+/// Whether one of `cells` has letters and no digit.
+fn has_text(cells: &[u8], layout: CsvLayout) -> bool {
+    cells.split(|&byte| byte == layout.delimiter).any(|cell| {
+        !cell.iter().any(u8::is_ascii_digit)
+            && String::from_utf8_lossy(cell).contains(char::is_alphabetic)
+    })
+}
+
+/// Whether `row` is the line with which a database's client ends a result, such as `(2 rows)`.
+fn is_row_count(row: &[u8]) -> bool {
+    let Some(rest) = row.strip_prefix(b"(") else { return false };
+    let digits = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
+    let words = &rest[digits..];
+    digits > 0 && matches!(words, b" row)" | b" rows)" | b" row affected)" | b" rows affected)")
+}
+
+/// The warning if `row`, which is left out, could well be data, as that of a company named Total.
+pub(super) fn doubt_about(row: &[u8], layout: CsvLayout) -> Option<&'static str> {
+    let is_header = layout.header.is_some_and(|header| header.matches(row));
+    if is_header || classify(row, layout) != Some(TOTALS) {
+        return None;
+    }
+    let (label, values) = split_label(row, layout)?;
+    (!is_total_label(label) || has_text(values, layout)).then_some(DOUBTFUL_TOTALS)
 }
 
 /// Whether `row`, which has no line end, holds no data.
@@ -112,9 +152,9 @@ pub(super) fn find_near_ends(text: &[u8], layout: CsvLayout) -> Option<(usize, &
 
 impl HeaderMark {
     /// The mark of the header `row`.
-    pub(super) fn of(row: &[u8]) -> Self {
+    pub(super) fn of(row: &[u8], names: NamesMark) -> Self {
         let row = row.trim_ascii_end();
-        Self { bytes: row.len(), checksum: crc32fast::hash(row) }
+        Self { bytes: row.len(), checksum: crc32fast::hash(row), names }
     }
 
     /// Whether `row` is the header. Files that were joined by `cat` bring their byte-order marks.
@@ -124,7 +164,7 @@ impl HeaderMark {
     }
 }
 
-const BOM: &[u8] = "\u{feff}".as_bytes();
+pub(super) const BOM: &[u8] = "\u{feff}".as_bytes();
 
 /// Whether `row` has names above columns of numbers, and no numbers itself.
 pub(super) fn looks_like_header(row: &Row, rows_below: &[Row]) -> bool {
@@ -158,7 +198,7 @@ fn has_numbers(rows: &[Row], column: usize) -> bool {
 }
 
 /// Whether `cell` is a number, a date or a time, in any country's notation.
-fn is_number(cell: &str) -> bool {
+pub(super) fn is_number(cell: &str) -> bool {
     cell.contains(|c: char| c.is_ascii_digit())
         && cell.chars().all(|c| c.is_ascii_digit() || "+-.,:/' ".contains(c))
 }

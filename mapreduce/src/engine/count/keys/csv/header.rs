@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use super::dialect::{self, NO_DELIMITER, Row, Sample};
 use super::extra_rows::{continues_header, looks_like_header};
-use crate::engine::count::block::{CsvLayout, Flaw, HeaderMark};
+use crate::engine::count::block::{CsvLayout, Flaw, HeaderMark, NamesMark};
 use crate::engine::count::keys::lines::{DELIMITERS, delimiter_option, excerpt};
 use crate::engine::spelling::is_same_name;
 
@@ -249,7 +249,8 @@ impl<'a> Samples<'a> {
     fn skip_header(&self, table: &mut Table, rows: &[Row]) {
         let header = &rows[0];
         table.rows_start = header.end;
-        table.layout.header = Some(HeaderMark::of(self.text_of(header)));
+        let names = NamesMark::of(header, table.layout.column);
+        table.layout.header = Some(HeaderMark::of(self.text_of(header), names));
         let name = header.cells().nth(table.layout.column).map(Cow::into_owned);
         table.column_name = name.filter(|name| !name.is_empty() && !self.is_data_only);
 

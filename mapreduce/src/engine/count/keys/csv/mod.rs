@@ -2,11 +2,13 @@
 //!
 //! - `dialect` detects the delimiter from the first rows, and `header` finds the column there.
 //! - `split` cuts text into fields, and `extra_rows` recognises rows without data.
+//! - `moved_column` finds a later header that orders the columns differently.
 //! - This file picks the column from each row, and takes off quotes and padding.
 
 mod dialect;
 mod extra_rows;
 mod header;
+mod moved_column;
 mod split;
 
 pub use self::header::Column;
@@ -89,6 +91,9 @@ pub(super) fn find(block: &mut Block, spans: &mut Vec<u32>) -> Option<Flaw> {
         odd_row = extra_row.into_iter().chain(odd_row).min_by_key(|(at, _)| *at);
     }
 
+    // This warning comes first, because it concerns all the rows below.
+    let odd_row = moved_column::find(text, layout).or(odd_row);
+
     if layout.is_padded {
         trim(text, spans);
     }
@@ -153,6 +158,11 @@ impl<'a> ColumnPicker<'a> {
 
     /// Ends the current row at the line feed `end`, and keeps only the first `span_numbers`.
     fn skip_row(&mut self, end: usize, span_numbers: usize) {
+        let row = self.text[self.row_start..end].trim_ascii_end();
+        if let Some(doubt) = extra_rows::doubt_about(row, self.layout) {
+            self.odd_row.get_or_insert((self.row_start, doubt));
+        }
+
         self.spans.truncate(span_numbers);
         self.column = 0;
         self.row_start = end + 1;
