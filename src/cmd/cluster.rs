@@ -23,7 +23,7 @@ use super::shared::node_process::NodeProcess;
 use super::shared::process::memory::NODE_BYTES_MIN;
 use super::shared::process::output::remark;
 use super::shared::process::{self, output, signals, table};
-use super::shared::size;
+use super::shared::{level, size};
 
 /// Run a cluster on this machine, with one process for each node. Run it again with the same
 /// directory to go on with the same data.
@@ -47,7 +47,7 @@ pub(crate) struct Args {
     peer_port: u16,
     /// Keep the cluster from rising above this level, so that an earlier version can run it again:
     /// 1 is the level of 0.1.0.
-    #[arg(long, value_name = "LEVEL", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "LEVEL", value_parser = level::parse)]
     hold_level: Option<u32>,
     /// The memory for all nodes together, such as 3G. Without it, they share the machine's memory,
     /// or the container's. The data may be larger than this.

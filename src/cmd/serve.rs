@@ -27,8 +27,8 @@ use super::shared::member::{Member, check_address, check_host};
 use super::shared::node_service::NodeService;
 use super::shared::process::{logging, memory, open_files, signals};
 use super::shared::secret::{first_line_of, read_secret};
-use super::shared::size;
 use super::shared::unauthenticated::{StatusOnly, is_from_here};
+use super::shared::{level, size};
 
 /// How long a stopping leader tries to transfer its leadership. A transfer that can succeed takes
 /// far less.
@@ -106,7 +106,7 @@ pub(crate) struct Args {
     secret_file: Option<PathBuf>,
     /// Keep the cluster from rising above this level, so that its nodes can go back to an earlier
     /// version: 1 is the level of 0.1.0. The cluster rises once no node has this flag.
-    #[arg(long, value_name = "LEVEL", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "LEVEL", value_parser = level::parse)]
     hold_level: Option<u32>,
     /// Stop when standard input closes, which happens when the parent process ends.
     #[arg(long, hide = true)]

@@ -9,7 +9,7 @@ use std::thread;
 
 use redis::{Commands as _, Connection, FromRedisValue, RedisResult, Value};
 
-use crate::processes::{Nodes, oarlock, run_err, run_ok, wait_for};
+use crate::processes::{Nodes, Start, oarlock, run_err, run_ok, wait_for};
 
 /// The number of keys that [`filled_cluster`] writes.
 const KEYS: usize = 500;
@@ -287,4 +287,13 @@ fn new_cluster_merges_the_groups_of_a_backup_or_of_one_node() {
         run_at(&nodes, new, "group add");
         check_keys(redis);
     }
+}
+
+#[test]
+fn a_group_is_refused_if_the_node_lacks_the_memory_for_it() {
+    let limited = ["sh", "-c", r#"ulimit -d 195584 && exec "$0" "$@""#].map(str::to_owned).to_vec();
+    let start = Start { through: [limited, Vec::new(), Vec::new()], ..Start::default() };
+    let nodes = Nodes::start_in(tempfile::tempdir().unwrap(), start);
+    run_at(&nodes, 1, "group add");
+    assert_fails_at(&nodes, 1, "group add", "enough for 2 groups but not for 3");
 }

@@ -37,6 +37,9 @@ const SHARE_BYTES_MIN: u64 = 16 << 20;
 /// The stacks of the threads that each peer adds. Only a resource limit counts their unused part.
 const PEER_STACKS_BYTES: u64 = 24 << 20;
 
+/// What a resource limit must allow for each peer: its stacks, its buffers and its share.
+const PEER_RESERVED_BYTES: u64 = 64 << 20;
+
 static FOUND: LazyLock<Limit> = LazyLock::new(find_limit);
 static ADDRESS_BYTES: LazyLock<Option<u64>> =
     LazyLock::new(|| Some(system::address_space()?.limit));
@@ -128,6 +131,14 @@ pub fn available() -> Option<u64> {
 /// that is only reserved, too, and an allocation beyond them aborts the process.
 pub fn reservable() -> Option<u64> {
     system::data().into_iter().chain(system::address_space()).map(Quota::left).min()
+}
+
+/// How many peers this process has memory for. Under a resource limit each needs much more, because
+/// its threads' stacks count in full.
+pub fn peers_max() -> u64 {
+    let Limit { bytes, source } = limit();
+    let is_reserved = matches!(source, Source::DataSize | Source::AddressSpace);
+    (bytes / if is_reserved { PEER_RESERVED_BYTES } else { SHARE_BYTES_MIN }).max(1)
 }
 
 /// Whether `ulimit -v` is set, so that mapped files are limited too.

@@ -7,9 +7,11 @@ use oarlock_rpc::{ReplySlot, Service, UnknownMethod, codec};
 
 use super::local_groups::LocalGroups;
 use super::messages::{
-    FIRST, GROUPS_CALL, GroupReport, GroupsCall, GroupsReply, Report, ShardCommand, ShardOutput,
+    FIRST, GROUPS_CALL, GroupChange, GroupReport, GroupsCall, GroupsReply, Report, ShardCommand,
+    ShardOutput,
 };
 use super::supervisor::membership::encode_voters;
+use super::supervisor::memory;
 use super::view::View;
 use crate::error::Error;
 use crate::placement::Placement;
@@ -24,6 +26,15 @@ impl Service for OperatorService {
             return Err(UnknownMethod(method.to_owned()));
         }
         let Ok(GroupsCall(change)) = codec::decode(args) else { return Ok(()) };
+
+        // Only this node's memory is known here. The nodes of a cluster usually have the same.
+        if let Some((_, GroupChange::Add(count))) = change {
+            let groups = self.groups.view.get().groups().len() + usize::from(count);
+            if let Err(reason) = memory::check(self.groups.me, groups) {
+                slot.complete(codec::encode(&GroupsReply(Err(Error::Invalid(reason)))).ok());
+                return Ok(());
+            }
+        }
 
         let command = match change {
             None => ShardCommand::Placement,

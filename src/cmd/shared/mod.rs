@@ -2,6 +2,7 @@
 
 pub(crate) mod cluster_file;
 pub(crate) mod join;
+pub(crate) mod level;
 pub(crate) mod lost_directories;
 pub(crate) mod member;
 pub(crate) mod node_messages;

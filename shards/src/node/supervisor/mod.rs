@@ -6,6 +6,7 @@
 
 pub(super) mod directories;
 pub(super) mod membership;
+pub(super) mod memory;
 mod moves;
 
 use std::collections::BTreeMap;
@@ -123,6 +124,10 @@ impl Supervisor {
         for group in placement.groups() {
             if self.groups.server(group).is_some() || failed_at.contains_key(&group) {
                 continue;
+            }
+
+            if let Err(reason) = memory::check(self.groups.me, placement.groups().len()) {
+                log::warn!(target: "MOVE", "{group} may end this node: {reason}");
             }
 
             let is_new = !placement.settled.groups().contains_key(&group);
