@@ -185,7 +185,8 @@ fn filled_snapshot() -> Snapshot {
     let mut bytes = Vec::new();
     keyspace.write_head(&mut bytes);
     let head_len = bytes.len();
-    section::write(&mut bytes, head_len, 0, keyspace.records()).expect("memory takes every write");
+    section::write(&mut bytes, head_len, 0, keyspace.records(), usize::MAX)
+        .expect("memory takes every write");
     Snapshot::new(SnapshotMeta::default(), Arc::new(bytes))
 }
 

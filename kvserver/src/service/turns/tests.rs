@@ -38,7 +38,9 @@ fn a_request_is_refused_before_its_client_would_time_out() {
 fn a_full_queue_refuses_at_once_and_an_abandoned_one_is_free() {
     let at = clock();
     let mut turns = Turns::default();
-    (0..=WAITING_MAX).for_each(|request| drop(turns.arrive(request, at(0))));
+    for request in 0..=WAITING_MAX {
+        turns.arrive(request, at(0));
+    }
     assert_eq!(turns.arrive(999, at(0)), Arrival::Refused(999));
     assert_eq!(turns.abandon().len(), WAITING_MAX);
     assert_eq!(turns.arrive(7, at(0)), Arrival::Begins(7));
