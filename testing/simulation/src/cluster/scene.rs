@@ -18,7 +18,7 @@ use crate::engine::network::NetworkConfig;
 use crate::engine::random::{Draw, micros, millis, secs};
 
 /// The client of a scene's writes.
-const SCENE_CLIENT: ClientId = ClientId { born: 0, nonce: 2 };
+const SCENE_CLIENT: ClientId = ClientId { born: 0, nonce: 3 };
 /// Longer than any scene.
 const FOR_EVER: Duration = secs(24 * 3600);
 const SEGMENT_BYTES: u64 = 64 << 10;
