@@ -21,7 +21,7 @@ use super::connection::{ClientSocket, Phase, SILENCE_MAX, addr_of, is_transient,
 use super::conversation::{Conversation, Next};
 use super::event_queue::ClientHandle;
 use super::event_queue::poller::Ready;
-use super::pipeline::StoreRequest;
+use super::pipeline::{Sharing, StoreRequest};
 use super::server_state::FrontEnd;
 use super::server_state::drops::DropReason;
 use crate::error::ExecuteError;
@@ -31,6 +31,9 @@ const READ_BYTES: usize = 64 << 10;
 
 /// How long a connection lingers at most while its client keeps sending.
 const LINGER_MAX: Duration = Duration::from_secs(60);
+
+/// A store that takes this long to try a command is busy with the long commands of others.
+const BUSY_STORE_DELAY: Duration = Duration::from_millis(200);
 
 const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 
@@ -146,7 +149,14 @@ impl Driver {
         let bytes: usize = answers.iter().map(Answer::cost_bytes).sum();
         let deferred = (!self.may_keep_answers(token, socket, answers, bytes))
             .then(|| vec![Answer::Error(OpError::Deferred); answers.len()]);
-        if let Some(retry) = socket.answer(deferred.as_deref().map_or(result, Ok), took, self.now) {
+        let mut retry = socket.answer(deferred.as_deref().map_or(result, Ok), took, self.now);
+
+        // A client that has closed its side has probably left. It takes no turn from those who wait.
+        let has_left_busy_store = socket.input.has_ended && took >= BUSY_STORE_DELAY;
+        if has_left_busy_store && retry.as_ref().is_some_and(|it| it.sharing == Sharing::Turn) {
+            retry = socket.answer(Err(&ExecuteError::Busy), took, self.now);
+        }
+        if let Some(retry) = retry {
             let earlier = socket.request.retry.replace(retry);
             assert!(earlier.is_none(), "a connection has one request in flight at a time");
         }

@@ -195,3 +195,23 @@ fn error_does_not_spread_to_a_command_that_is_sent_after_its_reply() {
         exchange(&mut stream, "SET k v\r\n", "+OK\r\n");
     }
 }
+
+#[test]
+fn a_client_that_has_left_a_busy_store_takes_no_turn() {
+    let port = Port::open(RespOptions::default(), None);
+    let postpone_slowly = || {
+        let mut state = port.store.state.lock();
+        state.needs_turn = true;
+        state.delay = Some(Duration::from_millis(300));
+    };
+
+    postpone_slowly();
+    let mut leaving = port.connect();
+    leaving.write_all(b"INCR n\r\n").unwrap();
+    leaving.shutdown(Shutdown::Write).unwrap();
+    let reply = read_all(leaving);
+    assert!(reply.starts_with("-TRYAGAIN this is a long"), "{reply}");
+
+    postpone_slowly();
+    exchange(&mut port.connect(), "INCR n\r\n", ":1\r\n");
+}

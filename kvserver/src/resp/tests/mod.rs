@@ -42,6 +42,8 @@ struct TestState {
     requests: Vec<usize>,
     /// The errors with which the next requests fail.
     failures: VecDeque<ExecuteError>,
+    /// Whether the next request, which has one operation, is told that it needs a turn.
+    needs_turn: bool,
     /// Delays the answer to every request.
     delay: Option<Duration>,
     /// Withholds the answer to the next request until the test waits at this barrier too.
@@ -139,6 +141,9 @@ impl TestStore {
         let mut state = self.state.lock();
         if let Some(error) = state.failures.pop_front() {
             return Err(error);
+        }
+        if std::mem::take(&mut state.needs_turn) {
+            return Ok(vec![crate::Answer::Error(crate::OpError::NeedsTurn)].into());
         }
         state.requests.push(ops.len());
 
