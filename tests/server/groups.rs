@@ -294,6 +294,8 @@ fn a_group_is_refused_if_the_node_lacks_the_memory_for_it() {
     let limited = ["sh", "-c", r#"ulimit -d 195584 && exec "$0" "$@""#].map(str::to_owned).to_vec();
     let start = Start { through: [limited, Vec::new(), Vec::new()], ..Start::default() };
     let nodes = Nodes::start_in(tempfile::tempdir().unwrap(), start);
+    nodes.leader();
+    wait_for("node 1 answers", || nodes.status(1));
     run_at(&nodes, 1, "group add");
     assert_fails_at(&nodes, 1, "group add", "enough for 2 groups but not for 3");
 }

@@ -23,6 +23,10 @@ use crate::types::{Entry, Index, PeerId, Snapshot, SnapshotMeta};
 /// notifying the state machine would cost more.
 const SMALL_SNAPSHOT_BYTES_MAX: usize = 64 << 10;
 
+/// A snapshot is taken early when the state machine's unsaved bytes exceed, by this margin, the
+/// longest log that a leader keeps for a follower.
+const UNSAVED_MARGIN_BYTES: u64 = 32 << 20;
+
 /// The applier ends a batch of entries after this time, to serve reads and to begin a snapshot.
 const BATCH_TIME_MAX: Duration = Duration::from_millis(10);
 
@@ -171,7 +175,7 @@ impl<M: StateMachine> MachineSink<M> {
         let bounds = self.bounds();
         let state_bytes = self.served.machine.unsaved_bytes();
         let watches_log = self.snapshot_log_bytes.is_some() && !self.served.is_replaying();
-        let log_is_long = SnapshotReason::LogIsLong { limit: bounds.log_bytes_max };
+        let log_is_long = log_is_long(bounds.log_bytes_max, state_bytes);
         let step = shared.step(|rules, now| {
             rules.count_applied(cost, state_bytes, bounds, now);
             let why = why.or(rules.costly_reason()).or(watches_log.then_some(log_is_long));
@@ -215,6 +219,13 @@ impl<M: StateMachine> MachineSink<M> {
             Err(error) => report_failed_snapshot(shared, &meta, &error.into()),
         }
     }
+}
+
+/// The reason for a snapshot once the log exceeds `limit`. Short commands can make long values, so any
+/// log counts as long if its changes of the state, `unsaved_bytes`, are much larger than that.
+fn log_is_long(limit: u64, unsaved_bytes: u64) -> SnapshotReason {
+    let unsaved_max = limit.saturating_mul(3).saturating_add(UNSAVED_MARGIN_BYTES);
+    SnapshotReason::LogIsLong { limit: if unsaved_bytes > unsaved_max { 0 } else { limit } }
 }
 
 /// Reports that a snapshot could not be written. The log is kept, and a later attempt follows.
