@@ -272,7 +272,8 @@ impl Database<'_> {
     pub(crate) fn append(&mut self, key: &[u8], suffix: &[u8]) -> Result<usize, OpError> {
         let key = self.key(key);
         let old = self.keyspace().get(&key).unwrap_or_default();
-        let (old_len, deadline) = (old.bytes.len(), old.deadline);
+        let old_len = old.bytes.len();
+        let deadline = old.deadline;
         let len = old_len + suffix.len();
         check_lengths(key.bytes(), len)?;
         if old_len == 0 {

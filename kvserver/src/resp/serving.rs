@@ -151,7 +151,8 @@ impl Driver {
             .then(|| vec![Answer::Error(OpError::Deferred); answers.len()]);
         let mut retry = socket.answer(deferred.as_deref().map_or(result, Ok), took, self.now);
 
-        // A client that has closed its side has probably left. It takes no turn from those who wait.
+        // A client that has closed its side has probably left, so its command must not take a turn
+        // from the connected clients.
         let has_left_busy_store = socket.input.has_ended && took >= BUSY_STORE_DELAY;
         if has_left_busy_store && retry.as_ref().is_some_and(|it| it.sharing == Sharing::Turn) {
             retry = socket.answer(Err(&ExecuteError::Busy), took, self.now);
