@@ -7,6 +7,8 @@
 //! In a [`Batch`](crate::Batch) each command or transaction has a budget of its own. The operations of
 //! any other request share one.
 
+use std::cell::Cell;
+
 use crate::level::Rules;
 use crate::level::prices::{Cost, Work};
 use crate::operation::{ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, OpError};
@@ -53,13 +55,15 @@ pub(crate) enum Allowance {
 }
 
 /// The room and the work that a request, or a unit of a batch, has left.
+///
+/// A command charges through a shared reference, so that it can do so while it borrows stored values.
 #[derive(Clone, Debug)]
 pub(crate) struct Budget {
     pub(crate) allowance: Allowance,
     /// How many more bytes the answers may have.
-    pub(crate) answer_bytes_left: usize,
+    pub(crate) answer_bytes_left: Cell<usize>,
     /// The cost of the commands' work so far, also of those that scripts have called.
-    pub(crate) spent: Cost,
+    pub(crate) spent: Cell<Cost>,
     /// The steps that scripts have taken.
     pub(crate) script_steps: u64,
     /// Whether a script has ended, or could not begin, for want of steps.
@@ -83,9 +87,9 @@ impl Spent {
     /// Adds the charges to one unit's budget.
     pub(crate) fn add(&mut self, budget: &Budget) {
         // The steps of a script include those of its commands.
-        self.steps += budget.script_steps.max(budget.spent.steps as u64);
-        self.work_bytes += budget.spent.bytes;
-        self.answer_bytes += budget.answer_bytes_max - budget.answer_bytes_left;
+        self.steps += budget.script_steps.max(budget.spent().steps as u64);
+        self.work_bytes += budget.spent().bytes;
+        self.answer_bytes += budget.answer_bytes_max - budget.answer_bytes_left.get();
     }
 
     /// Whether the batch has done enough, so that further units get the minimal allowance.
@@ -111,8 +115,8 @@ impl Budget {
         };
         Self {
             allowance,
-            answer_bytes_left: answer_bytes_max,
-            spent: Cost::default(),
+            answer_bytes_left: answer_bytes_max.into(),
+            spent: Cell::default(),
             script_steps: 0,
             is_out_of_steps: false,
             answer_bytes_max,
@@ -134,6 +138,11 @@ impl Budget {
         total.saturating_sub(self.script_steps).max(least).min(steps_max)
     }
 
+    /// The cost of the work so far.
+    pub(crate) fn spent(&self) -> Cost {
+        self.spent.get()
+    }
+
     /// A part of a random seed. It differs between the units of a batch, and grows with `used`: a
     /// measure of what the same budget has paid for so far.
     pub(crate) fn seed(&self, used: u64) -> u64 {
@@ -145,66 +154,62 @@ impl Budget {
     ///
     /// The function behind a typed operation calls this before it has any effect. So an operation
     /// fails as a whole if the request has no room left for its answer.
-    pub(crate) fn charge_operation(&mut self) -> Result<(), OpError> {
+    pub(crate) fn charge_operation(&self) -> Result<(), OpError> {
         self.charge_answer(0)
     }
 
     /// Charges an item of `len` bytes in an answer.
-    pub(crate) fn charge_answer(&mut self, len: usize) -> Result<(), OpError> {
+    pub(crate) fn charge_answer(&self, len: usize) -> Result<(), OpError> {
         if !self.has_room_for_answer(len) {
             return Err(OpError::AnswerTooLarge);
         }
-        self.answer_bytes_left -= len + ANSWER_ITEM_BYTES;
+        self.answer_bytes_left.update(|left| left - len - ANSWER_ITEM_BYTES);
         Ok(())
     }
 
     /// Charges the room and the time for copying `len` bytes of a value into a reply.
-    pub(crate) fn charge_reply(&mut self, len: usize) -> Result<(), OpError> {
+    pub(crate) fn charge_reply(&self, len: usize) -> Result<(), OpError> {
         self.charge_answer(len)?;
         self.charge(Work::Reply { len })
     }
 
     /// Whether [`charge_answer`](Self::charge_answer) would succeed.
     pub(crate) fn has_room_for_answer(&self, len: usize) -> bool {
-        len.saturating_add(ANSWER_ITEM_BYTES) <= self.answer_bytes_left
+        len.saturating_add(ANSWER_ITEM_BYTES) <= self.answer_bytes_left.get()
     }
 
     /// Charges for `work`, or fails if that would exceed a limit. A command calls this before any
     /// work that can be much larger than the command itself, and before its first write.
-    pub(crate) fn charge(&mut self, work: Work) -> Result<(), OpError> {
+    pub(crate) fn charge(&self, work: Work) -> Result<(), OpError> {
         let spent = self.spent_with(work);
         self.check(spent)?;
-        self.spent = spent;
+        self.spent.set(spent);
         Ok(())
     }
 
     /// Charges for `work` even if that exceeds a limit, so that the next [`charge`](Self::charge)
     /// fails. It is for writes: a command must not stop between two of them.
-    pub(crate) fn count(&mut self, work: Work) {
-        self.spent = self.spent_with(work);
+    pub(crate) fn count(&self, work: Work) {
+        self.spent.set(self.spent_with(work));
     }
 
     /// Fails if [counted](Self::count) work has exceeded a limit.
-    #[cfg_attr(
-        not(feature = "scripts"),
-        allow(dead_code, reason = "only scripts loop over writes")
-    )]
     pub(crate) fn check_spent(&self) -> Result<(), OpError> {
-        self.check(self.spent)
+        self.check(self.spent())
     }
 
     /// Fails if the request may begin no further scan.
     pub(crate) fn check_scan_allowed(&self) -> Result<(), OpError> {
-        if self.spent.steps >= self.rules.scan_begin_steps_max {
+        if self.spent().steps >= self.rules.scan_begin_steps_max {
             return Err(self.exceeded(OpError::TooManySteps));
         }
         Ok(())
     }
 
     /// Charges for one key that a scan has looked at.
-    pub(crate) fn charge_scanned_key(&mut self, work: Work) -> Result<(), OpError> {
+    pub(crate) fn charge_scanned_key(&self, work: Work) -> Result<(), OpError> {
         self.count(work);
-        if self.spent.steps > self.work_max.steps.min(self.rules.scan_steps_max) {
+        if self.spent().steps > self.work_max.steps.min(self.rules.scan_steps_max) {
             return Err(self.exceeded(OpError::TooManySteps));
         }
         Ok(())
@@ -213,8 +218,8 @@ impl Budget {
     fn spent_with(&self, work: Work) -> Cost {
         let cost = (self.rules.cost_of)(work);
         Cost {
-            steps: self.spent.steps.saturating_add(cost.steps),
-            bytes: self.spent.bytes.saturating_add(cost.bytes),
+            steps: self.spent().steps.saturating_add(cost.steps),
+            bytes: self.spent().bytes.saturating_add(cost.bytes),
         }
     }
 

@@ -9,11 +9,13 @@ use std::mem;
 use crate::budget::Budget;
 use crate::bytes::{Bytes, LogEntry};
 use crate::clock::Clock;
-use crate::key::{Key, KeyRef, Value, space_begin};
+use crate::events::EventClass;
+use crate::key::{Key, KeyRef, Kind, Value, space_begin};
 use crate::keyspace::{Keyspace, Savepoint};
 use crate::level::prices::Work;
 use crate::level::{Level, Rules};
-use crate::operation::{Expiry, KEY_BYTES_MAX, OpError, VALUE_BYTES_MAX};
+use crate::operation::{Condition, Expiry, KEY_BYTES_MAX, OpError, VALUE_BYTES_MAX};
+use crate::reply::Reply;
 
 /// A value that grows gets this fraction of its length as spare room, for the next `APPEND`.
 pub(crate) const SPARE_ROOM_DIVISOR: usize = 8;
@@ -37,6 +39,8 @@ pub struct Database<'a> {
     /// The keys whose values this request has changed in place since its latest savepoint. The next
     /// such change needs no copy, at any peer.
     edited: BTreeSet<Key>,
+    /// The work of freeing the chunks that this request has written, counted in chunks.
+    pub(crate) garbage_work: usize,
     is_bound_by_maxmemory: bool,
 }
 
@@ -67,6 +71,7 @@ impl<'a> Database<'a> {
             clock,
             budget,
             edited: BTreeSet::new(),
+            garbage_work: 0,
             is_bound_by_maxmemory: true,
         }
     }
@@ -84,6 +89,7 @@ impl<'a> Database<'a> {
             clock,
             budget,
             edited: BTreeSet::new(),
+            garbage_work: 0,
             is_bound_by_maxmemory: true,
         }
     }
@@ -133,53 +139,70 @@ impl<'a> Database<'a> {
         result
     }
 
-    fn key(&self, key: &[u8]) -> Key {
+    pub(crate) fn key(&self, key: &[u8]) -> Key {
         Key::new(self.db, key, self.entry)
     }
 }
 
 /// Reading.
 impl Database<'_> {
-    /// The value of `key`, with its deadline.
+    /// The value of `key`, of any type, with its deadline.
     pub(crate) fn value(&self, key: &[u8]) -> Option<Value<&[u8]>> {
         self.keyspace().get(&self.key(key))
     }
 
-    /// The bytes of the value of `key`.
-    pub(crate) fn get(&self, key: &[u8]) -> Option<&[u8]> {
-        self.value(key).map(|value| value.bytes)
+    pub(crate) fn exists(&self, key: &[u8]) -> bool {
+        self.value(key).is_some()
     }
 
-    /// The bytes of the value of `key`; no bytes for a missing key.
-    pub(crate) fn get_or_empty(&self, key: &[u8]) -> &[u8] {
-        self.get(key).unwrap_or_default()
+    /// The string at `key`, with its deadline. Fails if the key holds another type.
+    pub(crate) fn string(&self, key: &[u8]) -> Result<Option<Value<&[u8]>>, OpError> {
+        only_string(self.value(key))
     }
 
-    /// A copy of the value of `key` for a reply. Fails if the request's answers have no room for it.
-    pub(crate) fn get_for_reply(&mut self, key: &[u8]) -> Result<Option<Bytes>, OpError> {
-        let value = self.access.keyspace().get(&self.key(key)).map(|value| value.bytes);
+    /// The bytes of the string at `key`.
+    pub(crate) fn get(&self, key: &[u8]) -> Result<Option<&[u8]>, OpError> {
+        Ok(self.string(key)?.map(|value| value.bytes))
+    }
+
+    /// The bytes of the string at `key`; no bytes for a missing key.
+    pub(crate) fn get_or_empty(&self, key: &[u8]) -> Result<&[u8], OpError> {
+        Ok(self.get(key)?.unwrap_or_default())
+    }
+
+    /// Whether `condition` holds for `key`. Only a comparison needs the key to hold a string.
+    pub(crate) fn meets(
+        &self,
+        key: &[u8],
+        condition: &Condition<impl AsRef<[u8]>>,
+    ) -> Result<bool, OpError> {
+        Ok(match condition {
+            // A write without a condition saves the search for the old value.
+            Condition::Always => true,
+            Condition::Equals(_) | Condition::Differs(_) => condition.holds(self.get(key)?),
+            _ => condition.holds(self.value(key).map(|value| value.bytes)),
+        })
+    }
+
+    /// A copy of `bytes` as an item of a reply. Fails if the request's answers have no room for it.
+    pub(crate) fn bulk(&self, bytes: &[u8]) -> Result<Reply, OpError> {
+        self.budget.charge_reply(bytes.len())?;
+        Ok(Reply::bulk(bytes))
+    }
+
+    /// A copy of the string at `key` for a reply. Fails if the request's answers have no room for it.
+    pub(crate) fn get_for_reply(&self, key: &[u8]) -> Result<Option<Bytes>, OpError> {
+        let value = self.get(key)?;
         self.budget.charge_reply(value.map_or(0, <[u8]>::len))?;
         Ok(value.map(Bytes::from))
     }
 
-    /// A copy of the value of `key`, to be written again. The copy is charged as work.
-    pub(crate) fn get_for_rewrite(&mut self, key: &[u8]) -> Result<Option<Value>, OpError> {
-        let Some(value) = self.access.keyspace().get(&self.key(key)) else { return Ok(None) };
-        self.budget.charge(Work::Duplicate { len: value.bytes.len() })?;
-        Ok(Some(value.to_owned_value()))
-    }
-
     /// The keys in order, starting at the database's first position plus `offset`. Each comes with
     /// whether it is alive, which is to say not expired. The caller charges the budget for each key.
-    pub(crate) fn keys_from(
-        &mut self,
-        offset: u64,
-    ) -> (impl Iterator<Item = (KeyRef<'_>, bool)>, &mut Budget) {
-        let keyspace = self.access.keyspace();
+    pub(crate) fn keys_from(&self, offset: u64) -> impl Iterator<Item = (KeyRef<'_>, bool)> {
+        let keyspace = self.keyspace();
         let records = keyspace.tree.iter_from(space_begin(self.db) + offset);
-        let keys =
-            records.filter_map(|record| Some((record.key, keyspace.is_alive(&record.value?))));
-        (keys, &mut self.budget)
+        records.filter_map(|record| Some((record.key, keyspace.is_alive(&record.value?))))
     }
 
     /// How many keys there are. As in Redis, expired keys count until they are removed.
@@ -211,9 +234,15 @@ impl Database<'_> {
         deadline: Option<u64>,
     ) -> Result<(), OpError> {
         check_lengths(key, value.len())?;
-        self.budget.count(Work::Write { len: key.len() + value.len() });
-        self.write(self.key(key), Bytes::in_entry(value, self.entry), deadline);
+        let bytes = Bytes::in_entry(value, self.entry);
+        self.put_value(self.key(key), Value::new(Kind::String, bytes, deadline));
         Ok(())
+    }
+
+    /// Gives `key` a value of any type. The caller has checked the lengths.
+    pub(crate) fn put_value(&mut self, key: Key, value: Value) {
+        self.budget.count(Work::Write { len: key.bytes().len() + value.bytes.len() });
+        self.write(key, value);
     }
 
     /// Sets the value and the expiry of `key`. A time that has come already deletes the key instead.
@@ -228,7 +257,8 @@ impl Database<'_> {
 
     /// Gives `key` another expiry. Returns whether the key existed.
     pub(crate) fn expire(&mut self, key: &[u8], expiry: Expiry) -> Result<bool, OpError> {
-        let Some(len) = self.get(key).map(<[u8]>::len) else { return Ok(false) };
+        let Some(Value { kind, bytes, .. }) = self.value(key) else { return Ok(false) };
+        let len = bytes.len();
         let deadline = self.deadline_for(key, expiry);
         if self.is_due(expiry, deadline) {
             self.budget.charge(Work::Expire { len, copied: 0 })?;
@@ -239,7 +269,7 @@ impl Database<'_> {
         self.budget.charge(Work::Expire { len, copied: self.bytes_to_copy(&key, len) })?;
         let is_rewritten = self.edited.contains(&key);
         let bytes = self.keyspace_mut().tree.take_value(&key, is_rewritten);
-        self.write_edited(key, bytes, 0, deadline);
+        self.write_edited(key, Value::new(kind, bytes, deadline), 0);
         Ok(true)
     }
 
@@ -253,7 +283,7 @@ impl Database<'_> {
     ) -> Result<T, OpError> {
         check_lengths(key, len_min)?;
         let key = self.key(key);
-        let old = self.access.keyspace().get(&key);
+        let old = only_string(self.keyspace().get(&key))?;
         let exists = old.is_some();
         let Value { bytes: old_bytes, deadline, .. } = old.unwrap_or_default();
         let len = old_bytes.len().max(len_min);
@@ -263,7 +293,7 @@ impl Database<'_> {
         let mut bytes = if exists { self.take_bytes(&key, len) } else { Vec::new() };
         bytes.resize(len, 0);
         let result = change(&mut bytes);
-        self.write_edited(key, bytes, 0, deadline);
+        self.write_edited(key, Value::new(Kind::String, bytes, deadline), 0);
         Ok(result)
     }
 
@@ -271,7 +301,7 @@ impl Database<'_> {
     /// and an existing one keeps its deadline.
     pub(crate) fn append(&mut self, key: &[u8], suffix: &[u8]) -> Result<usize, OpError> {
         let key = self.key(key);
-        let old = self.keyspace().get(&key).unwrap_or_default();
+        let old = only_string(self.keyspace().get(&key))?.unwrap_or_default();
         let old_len = old.bytes.len();
         let deadline = old.deadline;
         let len = old_len + suffix.len();
@@ -283,7 +313,7 @@ impl Database<'_> {
         self.budget.charge(Work::Edit { copied: self.bytes_to_copy(&key, old_len), padded: 0 })?;
         let mut bytes = self.take_bytes(&key, len);
         bytes.extend_from_slice(suffix);
-        self.write_edited(key, bytes, suffix.len(), deadline);
+        self.write_edited(key, Value::new(Kind::String, bytes, deadline), suffix.len());
         Ok(len)
     }
 
@@ -303,6 +333,21 @@ impl Database<'_> {
         let db = self.db;
         self.budget.count(Work::Flush);
         self.keyspace_mut().clear(db);
+    }
+
+    /// Publishes the keyspace notification `event` for `key`, if the settings ask for its class.
+    pub(crate) fn notify(&mut self, class: EventClass, event: &str, key: &[u8]) {
+        let db = self.db;
+        self.keyspace_mut().notify(class, event, db, key);
+    }
+
+    /// Ends a request. It frees as many chunks of deleted collections as it has written, so that no
+    /// client makes garbage faster than it is collected.
+    pub(crate) fn collect_garbage(&mut self) {
+        let limit = mem::take(&mut self.garbage_work);
+        if let Some(keyspace) = self.writable() {
+            keyspace.collect_garbage(limit);
+        }
     }
 
     /// Whether `expiry`, which gives a key this deadline, deletes the key at once.
@@ -329,25 +374,19 @@ impl Database<'_> {
     }
 
     /// Stores a value that was changed in place, and to which `appended` bytes were added.
-    fn write_edited(
-        &mut self,
-        key: Key,
-        bytes: impl Into<Bytes>,
-        appended: usize,
-        deadline: Option<u64>,
-    ) {
+    fn write_edited(&mut self, key: Key, value: Value, appended: usize) {
         self.budget.count(Work::Write { len: key.bytes().len() + appended });
         self.edited.insert(key.clone());
-        self.write(key, bytes.into(), deadline);
+        self.write(key, value);
     }
 
-    fn write(&mut self, key: Key, bytes: Bytes, deadline: Option<u64>) {
+    fn write(&mut self, key: Key, value: Value) {
         // A snapshot of version 4 does not say which entry changed a key, and each peer may have taken
         // its snapshot at another index. All such snapshots end before the first stamp. So a write
         // before that stamp notes no index either, and the peers end up with equal states.
         let is_before_first_stamp = self.clock.term == 0;
         let changed = if is_before_first_stamp { 0 } else { self.index };
-        self.keyspace_mut().write(key, Some(Value { bytes, deadline, changed }));
+        self.keyspace_mut().write(key, Some(Value { changed, ..value }));
     }
 }
 
@@ -358,6 +397,21 @@ impl Database<'_> {
     pub(crate) fn begin(&mut self) -> Option<Savepoint> {
         self.edited.clear();
         Some(self.writable()?.begin())
+    }
+
+    /// Whether a roll-back has the value that `key` had at the latest savepoint, and needs no later one.
+    pub(crate) fn is_rewritten(&self, key: &Key) -> bool {
+        self.keyspace().tree.can_roll_back() && self.edited.contains(key)
+    }
+
+    /// Prepares the next write to `key`, a collection or a chunk. A script may change one very often,
+    /// so only its first version is kept for a roll-back. Returns whether the present one is kept.
+    pub(crate) fn begin_rewrite(&mut self, key: &Key) -> bool {
+        let is_rewritten = self.keyspace().tree.can_roll_back() && !self.edited.insert(key.clone());
+        if is_rewritten {
+            self.keyspace_mut().tree.take_value(key, true);
+        }
+        !is_rewritten
     }
 
     /// Keeps the writes since `savepoint`.
@@ -373,6 +427,13 @@ impl Database<'_> {
             self.edited.clear();
             self.keyspace_mut().roll_back(savepoint);
         }
+    }
+}
+
+fn only_string(value: Option<Value<&[u8]>>) -> Result<Option<Value<&[u8]>>, OpError> {
+    match value {
+        Some(Value { kind: Kind::String, .. }) | None => Ok(value),
+        Some(_) => Err(OpError::WrongType),
     }
 }
 

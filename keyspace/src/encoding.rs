@@ -9,12 +9,26 @@ pub fn length(number: usize) -> [u8; 4] {
 }
 
 /// Appends a number in LEB128: seven bits a byte, the lowest first.
-pub(crate) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
+pub(crate) fn put_varint(out: &mut impl Extend<u8>, mut number: u64) {
     while number >= 0x80 {
-        out.push(number as u8 | 0x80);
+        out.extend([number as u8 | 0x80]);
         number >>= 7;
     }
-    out.push(number as u8);
+    out.extend([number as u8]);
+}
+
+/// Takes a number that [`put_varint`] wrote from the beginning of a value that storage has verified.
+#[inline]
+pub(crate) fn take_varint(bytes: &mut &[u8]) -> u64 {
+    if let [number @ ..0x80, rest @ ..] = *bytes {
+        *bytes = rest;
+        return u64::from(*number);
+    }
+
+    let mut input = Input(bytes);
+    let number = input.varint("number").expect("values are as they were written");
+    *bytes = input.0;
+    number
 }
 
 /// A cursor over bytes: it holds the bytes that have not been read yet.

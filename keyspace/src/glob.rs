@@ -4,6 +4,8 @@
 //! At worst, matching takes time proportional to the pattern's length times the text's length. After a
 //! mismatch it backtracks to the last `*` only: an earlier `*` cannot succeed where a later one failed.
 
+use crate::level::prices::Work;
+
 /// A pattern, parsed once for many texts.
 #[derive(Debug)]
 pub struct Pattern(Vec<Element>);
@@ -35,6 +37,13 @@ impl Pattern {
             rest = behind;
         }
         Self(elements)
+    }
+
+    /// Whether `text` matches `pattern`, and the work of scanning it. Without a pattern all texts match.
+    pub(crate) fn scan(pattern: Option<&Self>, text: &[u8]) -> (bool, Work) {
+        let (is_match, comparisons) = pattern.map_or((true, 0), |pattern| pattern.compare(text));
+        let comparisons_max = pattern.map_or(0, |pattern| pattern.comparisons_max(text));
+        (is_match, Work::ScanKey { len: text.len(), comparisons, comparisons_max })
     }
 
     /// The most comparisons that it takes to match `text`.

@@ -4,6 +4,7 @@
 //! ```text
 //! position of a key:       6 bits database       14 bits slot       44 bits of the key's hash
 //! position of a deadline:  6 bits 32 + database  41 bits deadline   17 bits of the key's hash
+//! position of a chunk:     6 bits 48 + database  14 bits slot       44 bits that name the chunk
 //! ```
 //!
 //! The records that share the first six bits form a *space*. With this order a database is one
@@ -17,6 +18,7 @@ use crc::{CRC_16_XMODEM, Crc, Table};
 use siphasher::sip::SipHasher13;
 
 use crate::bytes::{Bytes, LogEntry};
+use crate::encoding::take_varint;
 
 /// How many databases clients have.
 pub const DATABASES: u8 = 16;
@@ -27,8 +29,14 @@ pub const SLOTS: u16 = 1 << 14;
 /// The space that holds the script cache. Spaces from here to [`DEADLINES`] are for the store's own use.
 pub const SCRIPTS: u8 = DATABASES;
 
+/// The space that lists the deleted collections whose chunks have not all been freed.
+pub const GARBAGE: u8 = SCRIPTS + 1;
+
 /// The space with the deadlines of database 0. Those of database `db` are in space `DEADLINES + db`.
 pub const DEADLINES: u8 = 32;
+
+/// The space with the chunks of the collections of database 0. Those of `db` are in `CHUNKS + db`.
+pub const CHUNKS: u8 = DEADLINES + DATABASES;
 
 pub(crate) const SPACE_BITS: u32 = 6;
 pub(crate) const SPACES: usize = 1 << SPACE_BITS;
@@ -53,6 +61,11 @@ impl Key {
     /// The key `bytes` of database `db`. A long key that lies in `entry` is not copied.
     pub fn new(db: u8, bytes: &[u8], entry: LogEntry<'_>) -> Self {
         Self { position: KeyRef::of(db, bytes).position, bytes: Bytes::in_entry(bytes, entry) }
+    }
+
+    /// The key of a record whose position does not follow from a hash of its bytes.
+    pub(crate) fn at(position: u64, bytes: Bytes) -> Self {
+        Self { position, bytes }
     }
 
     /// The lowest key that has this position: where a search from that position begins.
@@ -85,6 +98,11 @@ impl Key {
         space_of(self.position)
     }
 
+    /// The slot of a key or of a chunk.
+    pub(crate) fn slot(&self) -> u16 {
+        (self.position >> SLOT_SHIFT) as u16 % SLOTS
+    }
+
     /// The same key, copied out of the entry of the log if it lies in one.
     pub(crate) fn detached(self) -> Self {
         Self { bytes: self.bytes.detached(), ..self }
@@ -114,10 +132,54 @@ impl<'a> KeyRef<'a> {
     }
 }
 
+/// The type of a value. Snapshots hold these numbers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Kind {
+    /// A string of bytes. The store's own records are strings, too.
+    #[default]
+    String = 1,
+    /// A list.
+    List = 2,
+    /// A hash: fields and their values.
+    Hash = 3,
+    /// A set.
+    Set = 4,
+    /// A sorted set.
+    SortedSet = 5,
+    /// A stream.
+    Stream = 6,
+}
+
+impl Kind {
+    /// Every type.
+    pub const ALL: &[Self] =
+        &[Self::String, Self::List, Self::Hash, Self::Set, Self::SortedSet, Self::Stream];
+
+    /// The type with this number.
+    pub fn from_number(number: u8) -> Option<Self> {
+        Self::ALL.get(usize::from(number.checked_sub(1)?)).copied()
+    }
+
+    /// The name that `TYPE` replies with.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::String => "string",
+            Self::List => "list",
+            Self::Hash => "hash",
+            Self::Set => "set",
+            Self::SortedSet => "zset",
+            Self::Stream => "stream",
+        }
+    }
+}
+
 /// What a key holds. `B` is the type of the bytes, which are owned or borrowed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Value<B = Bytes> {
-    /// The string.
+    /// The type.
+    pub kind: Kind,
+    /// The string, or the header and the roots of a collection.
     pub bytes: B,
     /// The key is gone once the keyspace's clock is beyond this time, in milliseconds.
     pub deadline: Option<u64>,
@@ -126,14 +188,29 @@ pub struct Value<B = Bytes> {
 }
 
 impl Value {
+    /// A value that no entry has written yet.
+    pub(crate) fn new(kind: Kind, bytes: impl Into<Bytes>, deadline: Option<u64>) -> Self {
+        Self { kind, bytes: bytes.into(), deadline, changed: 0 }
+    }
+
     pub(crate) fn borrowed(&self) -> Value<&[u8]> {
-        Value { bytes: &self.bytes, deadline: self.deadline, changed: self.changed }
+        let Self { kind, deadline, changed, .. } = *self;
+        Value { kind, bytes: &self.bytes, deadline, changed }
     }
 }
 
 impl Value<&[u8]> {
     pub(crate) fn to_owned_value(self) -> Value {
-        Value { bytes: self.bytes.into(), deadline: self.deadline, changed: self.changed }
+        let Self { kind, bytes, deadline, changed } = self;
+        Value { kind, bytes: bytes.into(), deadline, changed }
+    }
+
+    /// The number of a collection that has chunks. Its value begins with that number.
+    pub(crate) fn collection_number(self) -> Option<u64> {
+        // A value whose bytes were taken out of the memtable is empty.
+        let mut bytes = self.bytes;
+        let is_collection = self.kind != Kind::String && !bytes.is_empty();
+        is_collection.then(|| take_varint(&mut bytes)).filter(|number| *number != 0)
     }
 }
 

@@ -5,14 +5,19 @@
 //! rebuild them.
 //!
 //! A key is gone for all operations as soon as the clock is beyond its deadline. Its two records are
-//! removed later: each entry that moves the clock [sweeps](Keyspace::sweep) some expired keys.
+//! removed later: each entry that moves the clock [sweeps](Keyspace::sweep) some expired keys. It
+//! also frees some chunks of deleted collections.
 
 use std::ops::Range;
 
 use crate::bytes::Bytes;
 use crate::clock::{Clock, Timing};
+use crate::collection::garbage::Garbage;
+use crate::collection::header::CollectionId;
+use crate::events::{EventClass, Message};
 use crate::key::{
-    DATABASES, DEADLINES, Key, KeyRef, Record, SLOTS, Value, deadline_of, slot_begin, space_begin,
+    CHUNKS, DATABASES, DEADLINES, GARBAGE, Key, KeyRef, Record, SLOTS, Value, deadline_of,
+    slot_begin, space_begin,
 };
 use crate::level::Level;
 use crate::settings::Settings;
@@ -44,6 +49,10 @@ pub struct Keyspace {
     level: Level,
     pub(crate) settings: Settings,
     pub(crate) watches: Watches,
+    /// The highest number that a collection has had.
+    pub(crate) last_collection_number: u64,
+    /// The messages since the last [`take_messages`](Self::take_messages).
+    messages: Vec<Message>,
     /// With several groups: the keys of database 0 that were written or swept since the last
     /// [`take_written_keys`](Self::take_written_keys).
     written_keys: Vec<Bytes>,
@@ -51,7 +60,7 @@ pub struct Keyspace {
     is_sweep_cut_short: bool,
     /// For each database, a position that none of its deadline records lies before. It only shortens
     /// the search, so it may differ between peers.
-    first_deadline_position: [u64; DEADLINES as usize],
+    first_deadline_position: [u64; DATABASES as usize],
 }
 
 /// A state of the keyspace to which it can be rolled back, within one entry of the log.
@@ -60,6 +69,8 @@ pub(crate) struct Savepoint {
     tree: lsm::Savepoint,
     watches: watches::Savepoint,
     settings: Settings,
+    last_collection_number: u64,
+    message_count: usize,
 }
 
 impl Keyspace {
@@ -97,23 +108,33 @@ impl Keyspace {
         value.deadline.is_none_or(|deadline| self.clock.millis() <= deadline)
     }
 
-    /// Sets or deletes a key, and keeps its deadline record in step.
+    /// Sets or deletes a key. The chunks of the old value become garbage, unless the new one has them.
     pub(crate) fn write(&mut self, key: Key, value: Option<Value>) {
+        let kept = value.as_ref().and_then(|value| value.borrowed().collection_number());
+        if let Some(number) = self.write_keeping_chunks(&key, value).filter(|it| Some(*it) != kept)
+        {
+            self.discard_chunks(&key, number);
+        }
+    }
+
+    /// Sets or deletes a key, and keeps its deadline record in step. Returns the number of the old
+    /// value's chunks, which the caller is then responsible for.
+    pub(crate) fn write_keeping_chunks(&mut self, key: &Key, value: Option<Value>) -> Option<u64> {
         let db = key.space();
         self.note_written(db, key.bytes());
         self.watches.remove(key.position());
 
-        // The old deadline is needed below, and the tree looks for the old value only while it counts.
+        // The tree looks for the old value only while it counts.
         let new_deadline = value.as_ref().and_then(|value| value.deadline);
-        if new_deadline.is_some() || self.has_deadlines(db) {
+        if new_deadline.is_some() || self.has_deadlines(db) || self.has_chunks(db) {
             self.tree.set_counting(true);
         }
-        let old_deadline = self.tree.put(&key, value);
-        if old_deadline == new_deadline {
-            return;
+        let old = self.tree.put(key, value);
+        if old.deadline == new_deadline {
+            return old.collection_number;
         }
 
-        if let Some(deadline) = old_deadline {
+        if let Some(deadline) = old.deadline {
             self.tree.put(&key.deadline_record(deadline), None);
         }
         if let Some(deadline) = new_deadline {
@@ -122,6 +143,7 @@ impl Keyspace {
             *first = record.position().min(*first);
             self.tree.put(&record, Some(Value::default()));
         }
+        old.collection_number
     }
 
     /// The exact totals. From now on the tree keeps counting, so that the next call takes no time.
@@ -133,7 +155,73 @@ impl Keyspace {
     /// Deletes all keys of a database. That takes the same short time however many they are.
     pub(crate) fn clear(&mut self, db: u8) {
         self.tree.clear(db);
-        self.tree.clear(DEADLINES + db);
+        if db < DATABASES {
+            self.tree.clear(DEADLINES + db);
+        }
+        if self.has_chunks(db) {
+            self.tree.clear(CHUNKS + db);
+        }
+    }
+}
+
+/// The chunks of collections.
+impl Keyspace {
+    pub(crate) fn next_collection_number(&mut self) -> u64 {
+        self.last_collection_number += 1;
+        self.last_collection_number
+    }
+
+    /// Sets or frees a chunk.
+    pub(crate) fn write_chunk(&mut self, key: &Key, content: Option<Bytes>) {
+        self.tree.set_counting(true);
+        self.tree.put(key, content.map(|bytes| Value { bytes, ..Value::default() }));
+    }
+
+    /// Whether any collection of the database has chunks.
+    fn has_chunks(&self, db: u8) -> bool {
+        // This count is exact, because `write_chunk` turns counting on.
+        db < DATABASES && self.tree.counted()[CHUNKS + db].records > 0
+    }
+
+    /// Puts the collection with this number, which was at `key`, on the garbage list.
+    fn discard_chunks(&mut self, key: &Key, number: u64) {
+        let garbage = Garbage::new(CollectionId::at(key, number));
+        self.tree.put(&garbage.key(), Some(garbage.value()));
+    }
+
+    /// Whether any deleted collection may still have chunks.
+    pub fn has_garbage(&self) -> bool {
+        self.tree.counted()[GARBAGE].records > 0
+    }
+
+    /// Frees about `limit` chunks of deleted collections.
+    pub(crate) fn collect_garbage(&mut self, limit: usize) {
+        let mut work = 0;
+        while work < limit
+            && self.has_garbage()
+            && let Some(garbage) = Garbage::first(&self.tree)
+        {
+            let slice = garbage.next_slice(&self.tree, limit - work);
+            for chunk in &slice.chunks {
+                self.write_chunk(chunk, None);
+            }
+            self.tree.set_counting(true);
+            self.tree.put(&garbage.key(), slice.rest.map(Garbage::value));
+            work += slice.work;
+        }
+    }
+}
+
+/// Messages for subscribers.
+impl Keyspace {
+    /// Publishes that `event` has happened to `key`, if the settings ask for events of its class.
+    pub(crate) fn notify(&mut self, class: EventClass, event: &str, db: u8, key: &[u8]) {
+        self.messages.extend(self.settings.notifications().messages(class, event, db, key));
+    }
+
+    /// The messages that were published since the last call, in their order.
+    pub fn take_messages(&mut self) -> Vec<Message> {
+        std::mem::take(&mut self.messages)
     }
 }
 
@@ -163,7 +251,7 @@ impl Keyspace {
 
         let slots = if self.sharding.is_on { self.sharding.slots_held } else { SLOTS };
         let share = u128::from(limit) * u128::from(slots) / u128::from(SLOTS);
-        u128::from(self.totals().sum(0..DATABASES).bytes) > share
+        u128::from(self.totals().data_bytes()) > share
     }
 }
 
@@ -174,6 +262,8 @@ impl Keyspace {
             tree: self.tree.begin(),
             watches: self.watches.begin(),
             settings: self.settings.clone(),
+            last_collection_number: self.last_collection_number,
+            message_count: self.messages.len(),
         }
     }
 
@@ -187,6 +277,8 @@ impl Keyspace {
     pub(crate) fn roll_back(&mut self, savepoint: Savepoint) {
         self.tree.roll_back(savepoint.tree);
         self.settings = savepoint.settings;
+        self.last_collection_number = savepoint.last_collection_number;
+        self.messages.truncate(savepoint.message_count);
         if self.level.rules().rolls_back_watches {
             self.watches.restore_marks(savepoint.watches);
         }
@@ -196,13 +288,15 @@ impl Keyspace {
 
 /// Expiry.
 impl Keyspace {
-    /// Removes the records of up to `limit` expired keys, and returns of how many keys it did.
+    /// Removes the records of up to `limit` expired keys, and returns of how many keys it did. Then it
+    /// frees about as many chunks of deleted collections.
     pub fn sweep(&mut self, limit: usize) -> usize {
         let mut swept = 0;
-        for db in 0..DEADLINES {
+        for db in 0..DATABASES {
             swept += self.sweep_database(db, limit - swept);
         }
         self.is_sweep_cut_short = swept == limit;
+        self.collect_garbage(limit);
         swept
     }
 
@@ -231,7 +325,10 @@ impl Keyspace {
         self.tree.set_counting(true);
         for deadline_record in &expired {
             self.note_written(db, deadline_record.bytes());
-            self.tree.put(&Key::new(db, deadline_record.bytes(), None), None);
+            let key = Key::new(db, deadline_record.bytes(), None);
+            if let Some(number) = self.tree.put(&key, None).collection_number {
+                self.discard_chunks(&key, number);
+            }
             self.tree.put(deadline_record, None);
         }
         expired.len()
@@ -242,18 +339,19 @@ impl Keyspace {
         self.is_sweep_cut_short
     }
 
-    /// The keyspace's time, and a time before which no key expires.
+    /// The keyspace's time, and a time before which a sweep has nothing to do.
     pub fn timing(&self) -> Timing {
-        let with_deadlines = (0..DEADLINES).filter(|db| self.has_deadlines(*db));
+        let with_deadlines = (0..DATABASES).filter(|db| self.has_deadlines(*db));
         let first_deadlines =
             with_deadlines.map(|db| deadline_of(self.first_deadline_position[usize::from(db)]));
-        Timing { clock: self.clock, next_deadline: first_deadlines.min() }
+        let next_deadline = if self.has_garbage() { Some(0) } else { first_deadlines.min() };
+        Timing { clock: self.clock, next_deadline }
     }
 
     /// Whether any key of the database has a deadline.
     pub fn has_deadlines(&self, db: u8) -> bool {
         // This count is exact, because `write` turns counting on before it writes a deadline.
-        self.tree.counted()[DEADLINES + db].records > 0
+        db < DATABASES && self.tree.counted()[DEADLINES + db].records > 0
     }
 }
 

@@ -9,6 +9,7 @@
 //! - [`Keyspace`] adds the [`clock`] by which keys expire, the keys that clients watch, and the
 //!   [`Settings`]. [`snapshot`] writes and reads it.
 //! - [`Database`] is one database as a request sees it, within that request's budget.
+//! - `collection` keeps lists, hashes, sets, sorted sets and streams in trees of records.
 //! - [`commands`] has the Redis commands, by data type. Their [`reply`] is encoded here, too.
 //! - [`execute`] runs the operations ([`Op`]) of one request, by the rules of the keyspace's [`Level`].
 //!
@@ -29,9 +30,11 @@
 mod budget;
 mod bytes;
 pub mod clock;
+mod collection;
 pub mod commands;
 mod database;
 pub mod encoding;
+mod events;
 mod execute;
 pub mod glob;
 pub mod key;
@@ -49,12 +52,13 @@ pub use commands::generic::dump::DUMP_OVERHEAD_BYTES;
 pub use commands::generic::scan::CURSORS_PER_SLOT;
 pub use commands::parse_integer;
 pub use database::Database;
+pub use events::Message;
 pub use execute::{Unsupported, check_supported, execute, keys_of, merge_rule_of, scope_of};
 pub use key::{DATABASES, SLOTS, key_slot};
 pub use keyspace::{Keyspace, Sharding};
 pub use level::{Level, Rules, UnknownLevel};
 pub use operation::{
-    ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Answers, Batch, Condition, Expiry, KEY_BYTES_MAX,
-    Op, OpError, PATTERN_BYTES_MAX, Protocol, VALUE_BYTES_MAX, Watched,
+    ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Answers, Batch, Condition, ELEMENT_BYTES_MAX,
+    Expiry, KEY_BYTES_MAX, Op, OpError, PATTERN_BYTES_MAX, Protocol, VALUE_BYTES_MAX, Watched,
 };
 pub use settings::Settings;

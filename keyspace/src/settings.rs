@@ -11,6 +11,7 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 
 use crate::encoding::{Input, put_varint};
+use crate::events::Notifications;
 use crate::level::Level;
 
 /// The row of one setting. Every value is kept as a number.
@@ -34,10 +35,12 @@ enum Kind {
     Integer(RangeInclusive<u64>),
     /// One of these words, kept as its position. `why` explains that there are no others.
     Choice { words: &'static [&'static str], why: &'static str },
+    /// Letters for the classes of keyspace notifications, kept as bits.
+    Notifications,
 }
 
 /// All settings.
-pub(crate) static SETTINGS: [Setting; 3] = [
+pub(crate) static SETTINGS: [Setting; 4] = [
     Setting { name: "maxmemory", kind: Kind::Bytes, default: 0, level: Level::TWO },
     Setting {
         name: "maxmemory-policy",
@@ -55,12 +58,19 @@ pub(crate) static SETTINGS: [Setting; 3] = [
         default: 30_000_000,
         level: Level::TWO,
     },
+    Setting {
+        name: "notify-keyspace-events",
+        kind: Kind::Notifications,
+        default: 0,
+        level: Level::TWO,
+    },
 ];
 
 /// Positions in [`SETTINGS`].
 const MAXMEMORY: usize = 0;
 const MAXMEMORY_POLICY: usize = 1;
 pub(crate) const SCRIPT_MAX_STEPS: usize = 2;
+const NOTIFY_KEYSPACE_EVENTS: usize = 3;
 
 /// Redis's units of memory.
 const UNITS: [(&str, u64); 8] = [
@@ -76,8 +86,8 @@ const UNITS: [(&str, u64); 8] = [
 
 impl Setting {
     /// The value that `text` stands for. An error says what the setting takes, in Redis's words.
-    pub(crate) fn parse(&self, text: &[u8]) -> Result<u64, String> {
-        let text = str::from_utf8(text).unwrap_or_default();
+    pub(crate) fn parse(&self, bytes: &[u8]) -> Result<u64, String> {
+        let text = str::from_utf8(bytes).unwrap_or_default();
         match &self.kind {
             Kind::Bytes => {
                 parse_bytes(text).ok_or_else(|| "argument must be a memory value".into())
@@ -97,6 +107,9 @@ impl Setting {
                     format!("argument(s) must be one of the following: {}. {why}", words.join(", "))
                 })
             }
+            Kind::Notifications => Notifications::parse(bytes)
+                .map(|notifications| notifications.0)
+                .ok_or_else(|| "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.".into()),
         }
     }
 
@@ -105,6 +118,7 @@ impl Setting {
             Kind::Bytes => true,
             Kind::Integer(range) => range.contains(&value),
             Kind::Choice { words, .. } => value < words.len() as u64,
+            Kind::Notifications => Notifications(value).is_valid(),
         }
     }
 
@@ -112,6 +126,7 @@ impl Setting {
         match &self.kind {
             Kind::Bytes | Kind::Integer(_) => value.to_string(),
             Kind::Choice { words, .. } => words[value as usize].to_owned(),
+            Kind::Notifications => Notifications(value).show(),
         }
     }
 }
@@ -147,6 +162,11 @@ impl Settings {
     /// The most steps that one script may take.
     pub fn script_max_steps(&self) -> u64 {
         self.value(SCRIPT_MAX_STEPS)
+    }
+
+    /// The keyspace notifications that are switched on.
+    pub(crate) fn notifications(&self) -> Notifications {
+        Notifications(self.value(NOTIFY_KEYSPACE_EVENTS))
     }
 
     /// The name and the value of each setting, as `CONFIG GET` shows them.

@@ -9,6 +9,7 @@
 //! var  number of spaces with records; for each: space, records, bytes of keys and values
 //! var  number of watches so far, number of marks; for each: position, first and last watch
 //! var  from level 2 on: number of changes of the settings, number of values; each value
+//! var  from level 2 on: the highest number that a collection has had
 //!      more bytes of the service
 //!      the records, their index and the section's trailer (`tree::section`)
 //! ```
@@ -49,6 +50,9 @@ impl Keyspace {
 
         self.watches.write(out);
         self.settings.write(self.level(), out);
+        if self.level().rules().has_collections {
+            put_varint(out, self.last_collection_number);
+        }
     }
 
     /// The keyspace of `level` whose records are in `sections`, and whose head comes next in `head`.
@@ -77,6 +81,9 @@ impl Keyspace {
         let mut keyspace = Self::new(LsmTree::new(sections, totals), clock, watches);
         keyspace.raise_level(level);
         keyspace.settings = Settings::read(level, head)?;
+        if level.rules().has_collections {
+            keyspace.last_collection_number = head.varint("number of a collection")?;
+        }
         Ok(keyspace)
     }
 

@@ -49,6 +49,11 @@ impl<'a> Args<'a> {
         self.rest.split_off_first()
     }
 
+    /// Takes the next `count` arguments.
+    pub fn take_many(&mut self, count: usize) -> Result<&'a [Bytes], CommandError> {
+        self.rest.split_off(..count).ok_or(CommandError::Syntax)
+    }
+
     /// Takes the next argument in upper case, if there is one: for a `match` on a command's options.
     pub fn take_keyword(&mut self) -> Option<Vec<u8>> {
         self.take_optional().map(|keyword| keyword.to_ascii_uppercase())

@@ -17,6 +17,9 @@ const SHORT_REPLY_BYTES: usize = 1024;
 /// The room that a request reserves for the reply of a script. A longer reply may find room, too.
 pub(crate) const SCRIPT_REPLY_BYTES: usize = 128 << 10;
 
+/// The room that a request reserves for the elements of a collection in one reply.
+const ELEMENTS_REPLY_BYTES: usize = 16 << 10;
+
 /// The result of every command.
 pub type CommandResult<T = Reply> = Result<T, CommandError>;
 
@@ -100,6 +103,7 @@ impl DataCommand {
             ReplySize::ValuePerKey => {
                 self.keys_in(arguments).count().saturating_mul(VALUE_BYTES_MAX)
             }
+            ReplySize::Elements => ELEMENTS_REPLY_BYTES,
             ReplySize::Script => SCRIPT_REPLY_BYTES,
             ReplySize::Unbounded => ANSWER_BYTES_MAX,
         };

@@ -14,8 +14,10 @@ mod args;
 mod bitmap;
 mod config;
 pub(crate) mod context;
+mod elements;
 pub(crate) mod error;
 pub(crate) mod generic;
+mod list;
 mod prelude;
 pub(crate) mod routing;
 pub(crate) mod scripting;
@@ -48,6 +50,10 @@ pub static DATA_COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
         generic::keys::COMMANDS,
         generic::object::COMMANDS,
         generic::scan::COMMANDS,
+        list::edit::COMMANDS,
+        list::pop::COMMANDS,
+        list::push::COMMANDS,
+        list::read::COMMANDS,
         scripting::COMMANDS,
         server::COMMANDS,
         string::counter::COMMANDS,
@@ -61,4 +67,4 @@ pub static DATA_COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
 });
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

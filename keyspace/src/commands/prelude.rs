@@ -10,6 +10,8 @@ pub(crate) use crate::commands::spec::Flag::*;
 pub(crate) use crate::commands::spec::KeyFlag::*;
 pub(crate) use crate::commands::spec::{Category, Group, Keys, ReplySize};
 pub(crate) use crate::database::{Database, check_lengths};
+pub(crate) use crate::events::EventClass;
+pub(crate) use crate::key::Kind;
 pub(crate) use crate::level::Level;
 pub(crate) use crate::level::prices::Work;
 pub(crate) use crate::operation::{Condition, Expiry, Op, OpError};

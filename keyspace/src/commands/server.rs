@@ -1,7 +1,8 @@
 //! The commands on whole databases, and `TIME`.
 
+use crate::collection::Copied;
 use crate::commands::prelude::*;
-use crate::key::{DATABASES, Value};
+use crate::key::{CHUNKS, DATABASES};
 
 pub(crate) static COMMANDS: &[DataCommand] = &[
     DataCommand {
@@ -120,7 +121,8 @@ fn swapdb(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let data = &mut context.data;
     let totals = data.keyspace_mut().totals();
     let keys = totals[first].records + totals[second].records;
-    let bytes = totals[first].bytes + totals[second].bytes;
+    let spaces = [first, second, CHUNKS + first, CHUNKS + second];
+    let bytes: u64 = spaces.into_iter().map(|space| totals[space].bytes).sum();
     if keys > SWAP_KEYS_MAX || bytes > SWAP_BYTES_MAX {
         return Err(CommandError::new(format!(
             "SWAPDB takes at most {SWAP_KEYS_MAX} keys of {SWAP_BYTES_MAX} bytes; use SCAN and MOVE"
@@ -129,28 +131,25 @@ fn swapdb(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     data.budget.charge(Work::BeginScan { pattern_len: 0 })?;
     data.budget.charge(Work::Swap { keys: keys as usize, len: bytes as usize })?;
 
-    let from_first = data.in_database(first, take_all);
-    let from_second = data.in_database(second, take_all);
-    data.in_database(second, |data| put_all(data, from_first))?;
-    data.in_database(first, |data| put_all(data, from_second))?;
+    let from_first = data.in_database(first, |data| copy_all(data))?;
+    let from_second = data.in_database(second, |data| copy_all(data))?;
+    data.in_database(second, |data| replace_all(data, from_first))?;
+    data.in_database(first, |data| replace_all(data, from_second))?;
     Ok(Reply::ok())
 }
 
-/// Empties the selected database, and returns the keys that had not expired with their values.
-fn take_all(data: &mut Database<'_>) -> Vec<(Bytes, Value)> {
-    let (keys, _) = data.keys_from(0);
-    let keys: Vec<Bytes> = keys.map(|(key, _)| key.bytes.into()).collect();
-    let with_value = |key: Bytes| {
-        let value = data.value(&key)?.to_owned_value();
-        Some((key, value))
-    };
-    let taken = keys.into_iter().filter_map(with_value).collect();
-    data.clear();
-    taken
+/// The keys of the selected database that have not expired, with copies of their values.
+fn copy_all(data: &Database<'_>) -> Result<Vec<(Bytes, Copied)>, OpError> {
+    let mut copies = Vec::new();
+    for (key, _) in data.keys_from(0) {
+        copies.extend(data.copy_of(key.bytes)?.map(|copied| (key.bytes.into(), copied)));
+    }
+    Ok(copies)
 }
 
-fn put_all(data: &mut Database<'_>, pairs: Vec<(Bytes, Value)>) -> Result<(), OpError> {
-    pairs.iter().try_for_each(|(key, value)| data.put(key, &value.bytes, value.deadline))
+fn replace_all(data: &mut Database<'_>, copies: Vec<(Bytes, Copied)>) -> Result<(), OpError> {
+    data.clear();
+    copies.into_iter().try_for_each(|(key, copied)| data.put_copy(&key, copied))
 }
 
 /// `TIME`

@@ -79,6 +79,13 @@ pub enum Keys {
     },
     /// The argument at this position says how many keys follow it, as in `EVAL`.
     CountedAt(usize),
+    /// The first argument is a key, and the second says how many more follow it, as in `ZUNIONSTORE`.
+    FirstAndCounted,
+    /// Every argument but the last is a key, as in `BLPOP`.
+    AllButLast,
+    /// The keys are the first half of the arguments after `STREAMS`, which stands at this position or
+    /// later.
+    Streams(usize),
 }
 
 impl Keys {
@@ -109,6 +116,9 @@ pub enum ReplySize {
     ValueWithOption(&'static str),
     /// One value for each key.
     ValuePerKey,
+    /// Elements of a collection. Little room is reserved for them: such a command exists only at levels
+    /// that postpone it when its batch has no room left.
+    Elements,
     /// The room that is reserved for a script's reply.
     Script,
     /// All the room that a request has.
@@ -147,9 +157,16 @@ named_enum! {
         Connection = "connection",
         /// Commands on keys of any type.
         Generic = "generic",
+        Hash = "hash",
+        HyperLogLog = "hyperloglog",
+        List = "list",
+        PubSub = "pubsub",
         /// A script cannot call these commands, and a build without the feature `scripts` lacks them.
         Scripting = "scripting",
         Server = "server",
+        Set = "set",
+        SortedSet = "sorted-set",
+        Stream = "stream",
         String = "string",
         Transactions = "transactions",
     }
@@ -166,8 +183,10 @@ named_enum! {
         /// The command may add to the data, so it is refused above `maxmemory`.
         DenyOom = "denyoom",
         Admin = "admin",
+        PubSub = "pubsub",
         /// A script cannot call the command.
         NoScript = "noscript",
+        Blocking = "blocking",
         Loading = "loading",
         Stale = "stale",
         /// The front end does not measure how long such a command of its own takes.
@@ -207,11 +226,19 @@ named_enum! {
         Keyspace = "@keyspace",
         Read = "@read",
         Write = "@write",
+        Set = "@set",
+        SortedSet = "@sortedset",
+        List = "@list",
+        Hash = "@hash",
         String = "@string",
         Bitmap = "@bitmap",
+        HyperLogLog = "@hyperloglog",
+        Stream = "@stream",
+        PubSub = "@pubsub",
         Admin = "@admin",
         Fast = "@fast",
         Slow = "@slow",
+        Blocking = "@blocking",
         Dangerous = "@dangerous",
         Connection = "@connection",
         Transaction = "@transaction",
@@ -300,6 +327,14 @@ impl<H> Spec<H> {
             Category::Keyspace => self.group == Group::Generic && !self.has(Flag::NoScript),
             Category::Read => self.has(Flag::ReadOnly),
             Category::Write => self.has(Flag::Write),
+            Category::Set => self.group == Group::Set,
+            Category::SortedSet => self.group == Group::SortedSet,
+            Category::List => self.group == Group::List,
+            Category::Hash => self.group == Group::Hash,
+            Category::HyperLogLog => self.group == Group::HyperLogLog,
+            Category::Stream => self.group == Group::Stream,
+            Category::PubSub => self.has(Flag::PubSub),
+            Category::Blocking => self.has(Flag::Blocking),
             Category::String => self.group == Group::String,
             Category::Bitmap => self.group == Group::Bitmap,
             Category::Admin | Category::Dangerous => self.has(Flag::Admin),
@@ -318,16 +353,26 @@ impl<H> Spec<H> {
         &self,
         arguments: &'a [Bytes],
     ) -> impl Iterator<Item = &'a Bytes> + use<'a, H> {
+        let counted_at = |position: usize| {
+            let count = arguments.get(position).and_then(|count| str::from_utf8(count).ok());
+            (position + 1, count.and_then(|count| count.parse().ok()).unwrap_or(0), 1)
+        };
         let (first, span, step) = match self.keys {
             Keys::None => (0, 0, 1),
             Keys::Range { first, last: Some(last), step } => (first, last + 1 - first, step),
             Keys::Range { first, last: None, step } => (first, usize::MAX, step),
-            Keys::CountedAt(position) => {
-                let count = arguments.get(position).and_then(|count| str::from_utf8(count).ok());
-                (position + 1, count.and_then(|count| count.parse().ok()).unwrap_or(0), 1)
+            Keys::CountedAt(position) => counted_at(position),
+            Keys::FirstAndCounted => counted_at(2),
+            Keys::AllButLast => (1, arguments.len().saturating_sub(2), 1),
+            Keys::Streams(earliest) => {
+                let is_keyword = |at: &usize| arguments[*at].eq_ignore_ascii_case(b"STREAMS");
+                let keyword = (earliest..arguments.len()).find(is_keyword);
+                keyword.map_or((0, 0, 1), |at| (at + 1, (arguments.len() - at - 1) / 2, 1))
             }
         };
-        arguments.iter().skip(first).take(span).step_by(step)
+
+        let destination = arguments.get(1).filter(|_| self.keys == Keys::FirstAndCounted);
+        destination.into_iter().chain(arguments.iter().skip(first).take(span).step_by(step))
     }
 
     /// Whether `option` is among the arguments that follow the required ones.

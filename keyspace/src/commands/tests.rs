@@ -10,7 +10,7 @@ use crate::operation::{Answer, Op, OpError, Protocol, VALUE_BYTES_MAX};
 
 /// Valid and almost valid arguments of commands.
 const ARGUMENTS: &str = "k j 0 1 -1 7 99 9223372036854775807 -9223372036854775808 1e4932 1e-4950 \
-    .e nan EX PXAT NX GT GET SET INCRBY i64 u63 #3 BIT NOT AND DB IDX COUNT ";
+    .e nan EX PXAT NX GT GET SET INCRBY i64 u63 #3 BIT NOT AND DB IDX COUNT LEFT RIGHT BEFORE RANK ";
 
 fn arguments(line: &str) -> Arguments {
     line.split(' ').map(Bytes::from).collect()
@@ -42,6 +42,7 @@ fn no_arguments_make_a_command_panic_or_write_in_a_read() {
     let commands = supported_commands();
     let choices = arguments(ARGUMENTS);
     let mut keyspace = Keyspace::default();
+    keyspace.raise_level(crate::Level::HIGHEST);
     let mut random = fastrand::Rng::with_seed(1);
     for index in 1..50_000 {
         let command = random.choice(&commands).unwrap();
@@ -74,6 +75,7 @@ fn no_reply_is_larger_than_its_row_says() {
             let planned = command.plan(arguments, 1, Protocol::Resp2).unwrap();
 
             let mut keyspace = Keyspace::default();
+            keyspace.raise_level(crate::Level::HIGHEST);
             let mut data = Database::writing(&mut keyspace, 1, None);
             data.in_database(1, |data| data.put(b"k", &vec![b'x'; LARGE_BYTES], None)).unwrap();
             let answers = execute(data, &[planned.op]);
@@ -129,6 +131,8 @@ fn keys_follow_from_the_row() {
     assert_eq!(keys("COPY a b REPLACE"), "a b");
     assert_eq!(keys("OBJECT ENCODING a"), "a");
     assert_eq!(keys("EVAL script 2 a b c"), "a b");
+    assert_eq!(keys("BLPOP a b 0"), "a b");
+    assert_eq!(keys("BLMPOP 0 2 a b LEFT"), "a b");
     assert_eq!(keys("TIME"), "");
 }
 

@@ -77,16 +77,21 @@ pub fn execute<B: AsRef<[u8]>>(data: Database<'_>, ops: &[Op<B>]) -> Answers {
         protocol: Protocol::Resp2,
         is_over_maxmemory: false,
     };
-    if let (ops, Some(batch)) = Batch::split(ops) {
-        return batch::execute(&mut context, ops, batch).into();
-    }
+    let answers = match Batch::split(ops) {
+        (ops, Some(batch)) => batch::execute(&mut context, ops, batch),
+        (ops, None) => execute_all(&mut context, ops),
+    };
+    context.data.collect_garbage();
+    answers.into()
+}
 
+fn execute_all<B: AsRef<[u8]>>(context: &mut Context<'_>, ops: &[Op<B>]) -> Vec<Answer> {
     let mut answers = Vec::with_capacity(ops.len());
-    execute_in_order(&mut context, ops, |answer, _| {
+    execute_in_order(context, ops, |answer, _| {
         answers.push(answer);
         true
     });
-    answers.into()
+    answers
 }
 
 /// Executes `ops`, and passes each answer to `take` for as long as that returns true.
@@ -144,7 +149,7 @@ fn answer_command(
     arguments: &[Bytes],
     may_write: bool,
 ) -> Result<Answer, OpError> {
-    let room_before = context.data.budget.answer_bytes_left;
+    let room_before = context.data.budget.answer_bytes_left.get();
     context.data.budget.charge_operation()?;
 
     let reply = match run_command(context, arguments, may_write) {
@@ -162,12 +167,12 @@ fn answer_command(
     let encoded = reply.encode(context.protocol);
 
     // In the end only the reply counts, not the values that the command has read to make it.
-    let budget = &mut context.data.budget;
-    budget.answer_bytes_left = room_before;
+    let budget = &context.data.budget;
+    budget.answer_bytes_left.set(room_before);
     match budget.charge_answer(encoded.len()) {
         Ok(()) => {}
         // The write has taken effect, so it must be answered. The operations after it are refused.
-        Err(_) if may_write => budget.answer_bytes_left = 0,
+        Err(_) if may_write => budget.answer_bytes_left.set(0),
         Err(too_large) => return Err(too_large),
     }
     Ok(Answer::Reply(encoded.into()))

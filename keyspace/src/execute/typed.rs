@@ -61,7 +61,7 @@ fn execute_without_command<B: AsRef<[u8]>>(
     data.budget.charge_operation()?;
     Ok(match op {
         Op::Expire { key, condition, expiry } => {
-            let holds = condition.holds(data.get(key.as_ref()));
+            let holds = data.meets(key.as_ref(), condition)?;
             integer(holds && data.expire(key.as_ref(), *expiry)?)
         }
         Op::Index => integer(data.index.saturating_add(data.keyspace().sharding.index_offset)),

@@ -8,6 +8,7 @@ use super::rules::Rules;
 
 pub(super) const RULES: Rules = Rules {
     state_version: 5,
+    has_collections: false,
     #[cfg(feature = "scripts")]
     script_dialect: oarlock_lua::Dialect::One,
     session_bytes_max: usize::MAX,
@@ -47,11 +48,8 @@ fn cost_of(work: Work) -> Cost {
         Work::CompareAll { cells } => cells,
         Work::AddFloats { digits } => digits * digits / 8,
         Work::Swap { keys, len } => len + keys * SWAP_BYTES_PER_KEY,
-        Work::Write { .. }
-        | Work::Reply { .. }
-        | Work::Decode { .. }
-        | Work::BeginScan { .. }
-        | Work::Flush => 0,
+        // All other work is free, or belongs to commands that this level lacks.
+        _ => 0,
     };
     let steps = bytes / BYTES_PER_KEY * STEPS_PER_KEY;
     Cost { steps, bytes: if bytes > FREE_BYTES { bytes } else { 0 } }

@@ -44,6 +44,22 @@ pub(crate) enum Work {
     Flush,
     /// Taking all keys out of two databases.
     Swap { keys: usize, len: usize },
+    /// Finding a collection, or one of its chunks.
+    FindChunk,
+    /// Going through so many elements of one node of a tree.
+    SearchNode { elements: usize },
+    /// Taking the next element of a range.
+    NextElement,
+    /// Hashing a field or a member.
+    HashField { len: usize },
+    /// Keeping one more element, in a tree or in a command's own memory.
+    NewElement { len: usize },
+    /// Changing the nodes of a tree from a leaf to the root, and going through the removed elements.
+    EditTree { height: usize, removed: usize },
+    /// Copying a chunk or a collection's value, and writing it. The old one may have to be kept as well.
+    CopyChunk { len: usize, is_kept: bool },
+    /// Writing a new chunk, whose elements have been charged.
+    NewChunk,
 }
 
 /// What some work takes.
@@ -91,6 +107,13 @@ const SCAN_KEY_STEPS: usize = 5;
 const FLUSH_STEPS: usize = 10;
 const FLOAT_STEPS: usize = 200;
 
+const FIND_CHUNK_STEPS: usize = 15;
+const SEARCHED_ELEMENTS_PER_STEP: usize = 4;
+const EDIT_NODE_STEPS: usize = 10;
+
+/// The memory of an element's lengths, and its share of the branches.
+const ELEMENT_BYTES: usize = 4;
+
 /// Parsing and printing take time in the square of the number of digits.
 const SQUARED_DIGITS_PER_STEP: usize = 512;
 
@@ -128,6 +151,19 @@ pub(super) fn cost_of(work: Work) -> Cost {
         }
         Work::Flush => time(FLUSH_STEPS),
         Work::Swap { keys, len } => time(keys * WRITE_STEPS + len / COPIED_BYTES_PER_STEP),
+        Work::FindChunk => time(FIND_CHUNK_STEPS),
+        Work::SearchNode { elements } => time(1 + elements / SEARCHED_ELEMENTS_PER_STEP),
+        Work::NextElement => time(1),
+        Work::HashField { len } => time(2 + len / CHECKSUMMED_BYTES_PER_STEP),
+        Work::NewElement { len } => memory(2, ELEMENT_BYTES + len),
+        Work::EditTree { height, removed } => {
+            time((height + 1) * EDIT_NODE_STEPS + removed / SEARCHED_ELEMENTS_PER_STEP)
+        }
+        Work::CopyChunk { len, is_kept } => Cost {
+            steps: WRITE_STEPS + len / COPIED_BYTES_PER_STEP,
+            bytes: RECORD_BYTES + if is_kept { len } else { 0 },
+        },
+        Work::NewChunk => memory(2 * WRITE_STEPS, RECORD_BYTES),
     }
 }
 

@@ -9,9 +9,12 @@ use crate::operation::{UNIT_WORK_BYTES_MAX, UNIT_WORK_STEPS_MAX};
 /// The prices, limits and behaviours of one [`Level`](super::Level).
 #[derive(Debug)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "each is one difference between levels")]
 pub struct Rules {
     /// The version of the key-value state that snapshots are written in.
     pub state_version: u8,
+    /// Whether keys can hold other types than strings.
+    pub(crate) has_collections: bool,
     /// The results, prices and limits of Lua.
     #[cfg(feature = "scripts")]
     pub(crate) script_dialect: oarlock_lua::Dialect,
@@ -43,6 +46,7 @@ pub struct Rules {
 /// The rules of the highest level.
 pub(super) const RULES: Rules = Rules {
     state_version: 6,
+    has_collections: true,
     #[cfg(feature = "scripts")]
     script_dialect: oarlock_lua::Dialect::Two,
     session_bytes_max: 16 << 20,

@@ -4,8 +4,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::operation::limits::{
-    ANSWER_BYTES_MAX, KEY_BYTES_MAX, PATTERN_BYTES_MAX, UNIT_WORK_BYTES_MAX, UNIT_WORK_STEPS_MAX,
-    VALUE_BYTES_MAX,
+    ANSWER_BYTES_MAX, ELEMENT_BYTES_MAX, KEY_BYTES_MAX, PATTERN_BYTES_MAX, UNIT_WORK_BYTES_MAX,
+    UNIT_WORK_STEPS_MAX, VALUE_BYTES_MAX,
 };
 
 /// Why an operation had no effect. It displays as Redis's message, without the code in front.
@@ -78,6 +78,12 @@ pub enum OpError {
     /// The request has an [`Op::RaiseLevel`](crate::Op::RaiseLevel), so none of it was executed.
     #[error("only the leader raises the level, once all nodes agree; see `oarlock status`")]
     LeaderOnly,
+    /// The key holds another type than the operation works on.
+    #[error("Operation against a key holding the wrong kind of value")]
+    WrongType,
+    /// An element of a collection would be longer than [`ELEMENT_BYTES_MAX`].
+    #[error("element exceeds maximum allowed size ({ELEMENT_BYTES_MAX} bytes)")]
+    ElementTooLong,
 }
 
 impl OpError {
@@ -96,6 +102,7 @@ impl OpError {
         match self {
             Self::CrossSlot => "CROSSSLOT",
             Self::OutOfMemory => "OOM",
+            Self::WrongType => "WRONGTYPE",
             _ => "ERR",
         }
     }

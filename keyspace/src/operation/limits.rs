@@ -6,6 +6,9 @@ pub const KEY_BYTES_MAX: usize = 64 << 10;
 /// The longest value, in bytes.
 pub const VALUE_BYTES_MAX: usize = 4 << 20;
 
+/// The longest element of a collection, in bytes: a field with its value, or an entry of a stream.
+pub const ELEMENT_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX + 1024;
+
 /// The longest pattern of `KEYS` and `SCAN`, in bytes. At worst each of its bytes is compared with each
 /// byte of each key, and all other commands wait meanwhile.
 pub const PATTERN_BYTES_MAX: usize = 1024;

@@ -18,7 +18,8 @@ pub use answer::{Answer, Answers};
 pub use batch::Batch;
 pub use error::OpError;
 pub use limits::{
-    ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, KEY_BYTES_MAX, PATTERN_BYTES_MAX, VALUE_BYTES_MAX,
+    ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, ELEMENT_BYTES_MAX, KEY_BYTES_MAX, PATTERN_BYTES_MAX,
+    VALUE_BYTES_MAX,
 };
 pub(crate) use limits::{UNIT_WORK_BYTES_MAX, UNIT_WORK_STEPS_MAX};
 

@@ -93,6 +93,13 @@ struct UndoLog {
     memory_bytes: u64,
 }
 
+/// The other records that belonged to a value which a write has replaced.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Overwritten {
+    pub(crate) deadline: Option<u64>,
+    pub(crate) collection_number: Option<u64>,
+}
+
 /// What the memtable held before one write.
 #[derive(Clone, Debug)]
 enum Replaced {
@@ -118,8 +125,8 @@ impl LsmTree {
         }
     }
 
-    /// Sets or deletes a key. While the tree counts, it returns the deadline of the replaced value.
-    pub(crate) fn put(&mut self, key: &Key, mut write: Write) -> Option<u64> {
+    /// Sets or deletes a key. Its result tells of the old value only while the tree counts.
+    pub(crate) fn put(&mut self, key: &Key, mut write: Write) -> Overwritten {
         let hot_bytes_max = take(&mut self.memory.hot_bytes_max);
         if let Some(value) = &mut write {
             self.gaps.fill(key.position());
@@ -149,7 +156,10 @@ impl LsmTree {
             None => *older_value,
         };
         self.totals.count(key.borrowed(), old_value, None);
-        let old_deadline = old_value.and_then(|value| value.deadline);
+        let overwritten = Overwritten {
+            deadline: old_value.and_then(|value| value.deadline),
+            collection_number: old_value.and_then(Value::collection_number),
+        };
 
         if let Some(undo_log) = &mut self.undo_log {
             let replaced_bytes = replaced.as_ref().map_or(0, heap_bytes_of);
@@ -157,7 +167,7 @@ impl LsmTree {
             undo_log.replaced.push(Replaced::Key(key.clone(), replaced));
             undo_log.written_bytes += written_bytes;
         }
-        old_deadline
+        overwritten
     }
 
     /// The bytes of the value of `key`, for a caller that writes the key next.
@@ -397,6 +407,11 @@ impl LsmTree {
         let undo_len = self.undo_log.as_ref().map(|undo_log| undo_log.replaced.len());
         self.undo_log.get_or_insert_default();
         Savepoint { undo_len, totals: self.totals.clone(), is_counting_off: self.is_counting_off }
+    }
+
+    /// Whether there is a savepoint.
+    pub(crate) fn can_roll_back(&self) -> bool {
+        self.undo_log.is_some()
     }
 
     /// The sum of the lengths of the keys and values written since the outermost savepoint. It is the

@@ -10,7 +10,7 @@ use crate::key::{Key, Record, SPACES, Value};
 use crate::tree::totals::RECORD_HEAD_BYTES;
 
 /// About how much memory a record takes in the nodes of the map, which are a little over half full.
-pub(super) const RECORD_MEMORY_BYTES: u64 = 140;
+pub(super) const RECORD_MEMORY_BYTES: u64 = 154;
 
 /// A key's new value, or `None` for a tombstone.
 pub(crate) type Write = Option<Value>;

@@ -4,10 +4,10 @@
 //!      the head (`snapshot`)
 //! for each record, in the order of the keys:
 //!        u64 position, u32 length of the rest of the record
-//!        u8  kind: 0 a tombstone, 1 a string; plus 128 if it has a deadline
+//!        u8  0 for a tombstone, or else the value's `Kind`; plus 128 if it has a deadline
 //!        a tombstone: the key
-//!        a string: var deadline if it has one, var index of its last change, var length of the key,
-//!                  the key, the value
+//!        a value: var deadline if it has one, var index of its last change, var length of the key,
+//!                 the key, the value
 //! for each entry of the sparse index (`index`):
 //!        u64 position of a record, u64 its offset from the first record
 //! the trailer:
@@ -27,13 +27,12 @@ use std::ops::Range;
 use oarlock_storage::Part;
 
 use crate::encoding::{Input, length, put_varint};
-use crate::key::{DEADLINES, KeyRef, Record, Value, space_of};
-use crate::operation::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::key::{CHUNKS, DEADLINES, KeyRef, Kind, Record, Value, space_of};
+use crate::operation::{ELEMENT_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::tree::index::{ENTRY_BYTES, IndexBuilder, SparseIndex};
 
-/// The kinds of records.
+/// Stands in the place of a value's kind.
 const TOMBSTONE: u8 = 0;
-const STRING: u8 = 1;
 
 /// The bit that is added to the kind of a record with a deadline.
 const HAS_DEADLINE: u8 = 0x80;
@@ -45,7 +44,7 @@ const TRAILER_NUMBERS: usize = 4;
 const LENGTH_FIELD: Range<usize> = 8..12;
 
 /// No record is longer than this.
-const RECORD_BYTES_MAX: usize = 64 + KEY_BYTES_MAX + VALUE_BYTES_MAX;
+const RECORD_BYTES_MAX: usize = 64 + KEY_BYTES_MAX + ELEMENT_BYTES_MAX;
 
 /// Checksums are verified for at least this many bytes at a time. It is a multiple of the bytes that
 /// one checksum covers.
@@ -206,13 +205,14 @@ impl Section {
             deletes |= record.value.is_none();
 
             let value = encode_up_to_value(record, &mut prefix);
-            if key.bytes.len() > KEY_BYTES_MAX || value.len() > VALUE_BYTES_MAX {
+            let space = space_of(key.position);
+            if key.bytes.len() > KEY_BYTES_MAX || (value.len() > VALUE_BYTES_MAX && space < CHUNKS)
+            {
                 return Err("a key or a value is too long".to_owned());
             }
             if !from_record_on.starts_with(&prefix) {
                 return Err("a record is not in its shortest form".to_owned());
             }
-            let space = space_of(key.position);
             let has_wrong_position = space < DEADLINES && key != KeyRef::of(space, key.bytes);
             if has_wrong_position || previous_key >= Some(key) {
                 return Err("the keys are out of order".to_owned());
@@ -309,19 +309,20 @@ impl<'a> RawRecord<'a> {
     fn decode(self) -> Result<Record<'a>, String> {
         let position = self.position;
         let mut input = Input(self.rest);
-        let deadline = match input.array("kind")? {
-            [TOMBSTONE] => {
-                return Ok(Record { key: KeyRef { position, bytes: input.0 }, value: None });
-            }
-            [STRING] => None,
-            [kind] if kind == STRING | HAS_DEADLINE => Some(input.varint("deadline")?),
-            [kind] => return Err(format!("a record of the unknown kind {kind}")),
-        };
+        let [number] = input.array("kind")?;
+        if number == TOMBSTONE {
+            return Ok(Record { key: KeyRef { position, bytes: input.0 }, value: None });
+        }
+
+        let kind = Kind::from_number(number & !HAS_DEADLINE)
+            .ok_or_else(|| format!("a record of the unknown kind {number}"))?;
+        let has_deadline = number & HAS_DEADLINE != 0;
+        let deadline = has_deadline.then(|| input.varint("deadline")).transpose()?;
         let changed = input.varint("index")?;
         let key_len = input.varint("length")?;
 
         let (key, bytes) = input.0.split_at_checked(key_len as usize).ok_or("a key is cut")?;
-        let value = Value { bytes, deadline, changed };
+        let value = Value { kind, bytes, deadline, changed };
         Ok(Record { key: KeyRef { position, bytes: key }, value: Some(value) })
     }
 }
@@ -333,8 +334,8 @@ fn encode_up_to_value<'a>(Record { key, value }: Record<'a>, prefix: &mut Vec<u8
     prefix.resize(LENGTH_FIELD.end, 0);
     match value {
         None => prefix.push(TOMBSTONE),
-        Some(Value { deadline, changed, .. }) => {
-            prefix.push(if deadline.is_some() { STRING | HAS_DEADLINE } else { STRING });
+        Some(Value { kind, deadline, changed, .. }) => {
+            prefix.push(if deadline.is_some() { kind as u8 | HAS_DEADLINE } else { kind as u8 });
             if let Some(deadline) = deadline {
                 put_varint(prefix, deadline);
             }

@@ -2,7 +2,7 @@
 
 use std::ops::{Index, IndexMut, Range};
 
-use crate::key::{KeyRef, Record, SPACES, Value, space_of};
+use crate::key::{CHUNKS, DATABASES, KeyRef, Record, SPACES, Value, space_of};
 
 /// The fewest bytes that a record takes in a snapshot besides its key and its value.
 pub(crate) const RECORD_HEAD_BYTES: u64 = 15;
@@ -58,6 +58,11 @@ impl Totals {
             records: sum.records + self[space].records,
             bytes: sum.bytes + self[space].bytes,
         })
+    }
+
+    /// The bytes of the clients' keys and values, with the chunks of their collections.
+    pub fn data_bytes(&self) -> u64 {
+        self.sum(0..DATABASES).bytes + self.sum(CHUNKS..CHUNKS + DATABASES).bytes
     }
 
     /// About how many bytes all records take in a snapshot.

@@ -23,9 +23,8 @@ pub struct Gauges {
 
 impl Gauges {
     pub(super) fn set_data(&self, totals: &Totals) {
-        let total = totals.sum(0..DATABASES);
-        self.keys.store(total.records, Ordering::Relaxed);
-        self.data_bytes.store(total.bytes, Ordering::Relaxed);
+        self.keys.store(totals.sum(0..DATABASES).records, Ordering::Relaxed);
+        self.data_bytes.store(totals.data_bytes(), Ordering::Relaxed);
     }
 
     pub(super) fn set_sessions(&self, count: usize) {

@@ -12,8 +12,11 @@ mod independence;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use oarlock_kvserver::sharding::{ShardCall, ShardState, Sharding, scope_of};
-use oarlock_kvserver::{Answer, Answers, Bytes, KvMachine, NodeClock, Now, Op, Request, keys_of};
+use oarlock_keyspace::commands::DATA_COMMANDS;
+use oarlock_kvserver::sharding::{Scope, ShardCall, ShardState, Sharding, scope_of};
+use oarlock_kvserver::{
+    Answer, Answers, Bytes, KvMachine, Level, NodeClock, Now, Op, Request, keys_of,
+};
 use oarlock_sync::random::SplitMix64;
 
 use generator::Generator;
@@ -41,8 +44,7 @@ fn replay(
         let ops = next_entry(&mut generator);
         let answers = machine.execute_at(2 * nth + 1, &ops);
         for (op, answer) in ops.iter().zip(answers.iter()) {
-            let routing = format!("{:?} {:?}", scope_of(op), keys_of(op));
-            writeln!(transcript, "{op:?} {routing} => {}", show(answer)).unwrap();
+            writeln!(transcript, "{op:?} {} => {}", routing_of(op), show(answer)).unwrap();
         }
         if nth % STATE_INTERVAL == 0 {
             writeln!(transcript, "state {:08x}", crc32fast::hash(&machine.to_bytes())).unwrap();
@@ -53,6 +55,16 @@ fn replay(
         print!("{transcript}");
     }
     crc32fast::hash(transcript.as_bytes())
+}
+
+/// How the front end routes `op`. It refuses the commands of later levels, so they need no group.
+fn routing_of(op: &Op) -> String {
+    match op {
+        Op::Command { words, .. } if DATA_COMMANDS.resolve_at(Level::ONE, words).is_err() => {
+            format!("Ok({:?}) []", Scope::Any)
+        }
+        _ => format!("{:?} {:?}", scope_of(op), keys_of(op)),
+    }
 }
 
 fn show(answer: &Answer) -> String {

@@ -74,7 +74,7 @@ fn bitfield(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 
     let writing_steps = steps.iter().filter(|step| step.action != Action::Get);
     let Some(end_bit) = writing_steps.map(|step| step.field.bits.end).max() else {
-        return Ok(read_fields(context.data.get_or_empty(key), &steps));
+        return Ok(read_fields(context.data.get_or_empty(key)?, &steps));
     };
     let run_steps = |value: &mut [u8]| steps.iter().map(|step| step.run(value)).collect();
     Ok(Reply::Array(context.data.edit(key, end_bit.div_ceil(8), run_steps)?))
@@ -87,7 +87,7 @@ fn bitfield_ro(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     if steps.iter().any(|step| step.action != Action::Get) {
         return Err(CommandError::new("BITFIELD_RO only supports the GET subcommand"));
     }
-    Ok(read_fields(context.data.get_or_empty(key), &steps))
+    Ok(read_fields(context.data.get_or_empty(key)?, &steps))
 }
 
 fn read_fields(value: &[u8], steps: &[Step]) -> Reply {

@@ -72,7 +72,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
 fn getbit(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let key = args.take()?;
     let offset = parse_offset(args.take()?, 1)?;
-    Ok(Reply::integer(bit_at(context.data.get_or_empty(key), offset)))
+    Ok(Reply::integer(bit_at(context.data.get_or_empty(key)?, offset)))
 }
 
 /// `SETBIT key offset bit`
@@ -85,7 +85,7 @@ fn setbit(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         _ => return Err(CommandError::new("bit is not an integer or out of range")),
     };
 
-    let value = context.data.get_or_empty(key);
+    let value = context.data.get_or_empty(key)?;
     let previous = bit_at(value, offset);
     let len_needed = offset / 8 + 1;
     // As in Redis, a call that changes nothing does not fail the transactions that watch the key.
@@ -104,11 +104,11 @@ fn bitcount(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         _ => return Err(CommandError::Syntax),
     };
 
-    let value_len = context.data.get_or_empty(key).len();
+    let value_len = context.data.get_or_empty(key)?.len();
     let bits = parse_bit_range(args.rest(), if is_empty_range { 0 } else { value_len });
     let bits = charge_search(&mut context.data, value_len, bits)?;
 
-    let value = context.data.get_or_empty(key);
+    let value = context.data.get_or_empty(key)?;
     Ok(Reply::integer(count_ones(value, bits)))
 }
 
@@ -122,12 +122,12 @@ fn bitpos(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         1 => true,
         _ => return Err(CommandError::new("The bit argument must be 1 or 0.")),
     };
-    let value_len = context.data.get_or_empty(key).len();
+    let value_len = context.data.get_or_empty(key)?.len();
     let bits = parse_bit_range(args.rest(), value_len);
     let bits = charge_search(&mut context.data, value_len, bits)?;
 
     // A missing key counts as an endless string of zeros.
-    let Some(value) = context.data.get(key) else {
+    let Some(value) = context.data.get(key)? else {
         return Ok(if seeks_one { NOT_FOUND } else { Reply::Integer(0) });
     };
     let found = find_bit(value, bits.clone(), seeks_one);
@@ -161,11 +161,14 @@ fn bitop(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 
     // The result is as long as the longest source. Shorter sources are padded with zeros.
     let data = &mut context.data;
-    let len = sources.iter().map(|key| data.get_or_empty(key).len()).max().unwrap_or(0);
+    let mut len = 0;
+    for key in sources {
+        len = len.max(data.get_or_empty(key)?.len());
+    }
     data.budget.charge(Work::CombineBits { len: len.saturating_mul(sources.len()) })?;
     let mut result = vec![initial; len];
     for key in sources {
-        combine(&mut result, data.get_or_empty(key));
+        combine(&mut result, data.get_or_empty(key)?);
     }
 
     if result.is_empty() {

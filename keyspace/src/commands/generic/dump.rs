@@ -95,7 +95,7 @@ fn restore(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         }
     }
 
-    if !replaces && context.data.get(key).is_some() {
+    if !replaces && context.data.exists(key) {
         return Err(CommandError::with_code("BUSYKEY", "Target key name already exists."));
     }
     let expiry = match integer(time)? {

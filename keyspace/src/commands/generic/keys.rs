@@ -126,13 +126,13 @@ pub(crate) fn count_existing(
     keys: &[impl AsRef<[u8]>],
 ) -> Result<usize, OpError> {
     data.budget.charge_operation()?;
-    Ok(keys.iter().filter(|key| data.get(key.as_ref()).is_some()).count())
+    Ok(keys.iter().filter(|key| data.exists(key.as_ref())).count())
 }
 
 /// `TYPE key`
-fn key_type(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
-    let exists = count_existing(&mut context.data, args.rest())? > 0;
-    Ok(Reply::status(if exists { "string" } else { "none" }))
+fn key_type(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    context.data.budget.charge_operation()?;
+    Ok(Reply::status(context.data.value(args.take()?).map_or("none", |value| value.kind.name())))
 }
 
 /// `DEL key [key …]`
@@ -165,10 +165,17 @@ fn rename_key(
 ) -> CommandResult<bool> {
     let source = args.take()?;
     let destination = Destination { db: data.db, key: args.take()?, if_exists };
-    if data.get(source).is_none() {
+    if !data.exists(source) {
         return Err(CommandError::new("no such key"));
     }
-    Ok(source != destination.key && copy_key(data, source, &destination)? && data.remove(source))
+    if source == destination.key {
+        return Ok(false);
+    }
+
+    if destination.is_free(data) && data.rename_in_slot(source, destination.key)? {
+        return Ok(true);
+    }
+    Ok(copy_key(data, source, &destination)? && data.remove(source))
 }
 
 /// `COPY source destination [DB db] [REPLACE]`
@@ -201,6 +208,14 @@ struct Destination<'a> {
     if_exists: IfExists,
 }
 
+impl Destination<'_> {
+    /// Whether the key may be written.
+    fn is_free(&self, data: &mut Database<'_>) -> bool {
+        self.if_exists == IfExists::Replace
+            || !data.in_database(self.db, |data| data.exists(self.key))
+    }
+}
+
 /// What becomes of a destination that has a value already.
 #[derive(Clone, Copy, PartialEq)]
 enum IfExists {
@@ -217,13 +232,13 @@ fn copy_key(
     if destination.db == data.db && destination.key == source {
         return Err(CommandError::new("source and destination objects are the same"));
     }
-    let Some(value) = data.get_for_rewrite(source)? else { return Ok(false) };
+    let Some(value) = data.value(source) else { return Ok(false) };
+    data.budget.charge(Work::Duplicate { len: value.bytes.len() })?;
+    if !destination.is_free(data) {
+        return Ok(false);
+    }
 
-    data.in_database(destination.db, |data| {
-        if destination.if_exists == IfExists::Keep && data.get(destination.key).is_some() {
-            return Ok(false);
-        }
-        data.put(destination.key, &value.bytes, value.deadline)?;
-        Ok(true)
-    })
+    let Some(copied) = data.copy_of(source)? else { return Ok(false) };
+    data.in_database(destination.db, |data| data.put_copy(destination.key, copied))?;
+    Ok(true)
 }

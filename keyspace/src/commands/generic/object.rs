@@ -67,7 +67,7 @@ const EMBEDDED_BYTES_MAX: usize = 44;
 
 /// `OBJECT ENCODING key`
 fn encoding(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
-    Ok(match context.data.get(args.take()?) {
+    Ok(match context.data.get(args.take()?)? {
         None => Reply::Null,
         Some(value) if parse_integer(value).is_some() => Reply::bulk("int"),
         Some(value) if value.len() <= EMBEDDED_BYTES_MAX => Reply::bulk("embstr"),
@@ -77,7 +77,7 @@ fn encoding(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 
 /// `OBJECT FREQ key`
 fn freq(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
-    if context.data.get(args.take()?).is_none() {
+    if !context.data.exists(args.take()?) {
         return Ok(Reply::Null);
     }
     Err(CommandError::new("An LFU maxmemory policy is not selected, access frequency not tracked."))
@@ -85,10 +85,10 @@ fn freq(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 
 /// `OBJECT IDLETIME key`
 fn idletime(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
-    Ok(context.data.get(args.take()?).map_or(Reply::Null, |_| Reply::Integer(0)))
+    Ok(context.data.value(args.take()?).map_or(Reply::Null, |_| Reply::Integer(0)))
 }
 
 /// `OBJECT REFCOUNT key`
 fn refcount(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
-    Ok(context.data.get(args.take()?).map_or(Reply::Null, |_| Reply::Integer(1)))
+    Ok(context.data.value(args.take()?).map_or(Reply::Null, |_| Reply::Integer(1)))
 }

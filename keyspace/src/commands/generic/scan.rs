@@ -3,6 +3,7 @@
 
 use std::mem;
 
+use crate::commands::elements::{parse_cursor, scan_reply};
 use crate::commands::prelude::*;
 use crate::glob::Pattern;
 use crate::key::{SLOTS, SPACE_BITS, hash};
@@ -92,8 +93,7 @@ fn scan(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     let Scan { cursor, count, pattern } = parse_scan(args)?;
     let page = read_page(&mut context.data, cursor, count, pattern.as_deref())?;
 
-    let keys = page.keys.into_iter().map(Reply::bulk).collect();
-    Ok(Reply::Array(vec![Reply::bulk(page.cursor.to_string()), Reply::Array(keys)]))
+    Ok(scan_reply(page.cursor, page.keys.into_iter().map(Reply::bulk).collect()))
 }
 
 fn scan_as_operation(arguments: &mut [Bytes]) -> CommandResult<Option<Op>> {
@@ -102,9 +102,7 @@ fn scan_as_operation(arguments: &mut [Bytes]) -> CommandResult<Option<Op>> {
 }
 
 fn parse_scan(mut args: Args<'_>) -> CommandResult<Scan> {
-    let cursor = str::from_utf8(args.take()?).ok().and_then(|text| text.parse().ok());
-    let cursor = cursor.ok_or_else(|| CommandError::new("invalid cursor"))?;
-
+    let cursor = parse_cursor(args.take()?)?;
     let mut scan = Scan { cursor, count: COUNT_DEFAULT, pattern: None };
     while let Some(option) = args.take_keyword() {
         let value = args.take()?;
@@ -168,8 +166,8 @@ pub(crate) fn read_page(
     }
 
     let mut last_cursor = None;
-    let (keys, budget) = data.keys_from(cursor << CURSOR_SHIFT);
-    for (looked_at, (key, is_alive)) in (0..).zip(keys) {
+    let budget = &data.budget;
+    for (looked_at, (key, is_alive)) in (0..).zip(data.keys_from(cursor << CURSOR_SHIFT)) {
         let key_cursor = (key.position >> CURSOR_SHIFT) % CURSOR_END;
         if looked_at >= count.max(1) && last_cursor != Some(key_cursor) {
             page.cursor = key_cursor;
@@ -177,7 +175,7 @@ pub(crate) fn read_page(
         }
         last_cursor = Some(key_cursor);
 
-        let (is_match, work) = match_key(pattern.as_ref(), key.bytes);
+        let (is_match, work) = Pattern::scan(pattern.as_ref(), key.bytes);
         budget.charge_scanned_key(work)?;
         if is_alive && is_match {
             budget.charge_reply(key.bytes.len())?;
@@ -187,18 +185,11 @@ pub(crate) fn read_page(
     Ok(page)
 }
 
-/// Whether `key` matches `pattern`, and the work of scanning it. Without a pattern every key matches.
-fn match_key(pattern: Option<&Pattern>, key: &[u8]) -> (bool, Work) {
-    let (is_match, comparisons) = pattern.map_or((true, 0), |pattern| pattern.compare(key));
-    let comparisons_max = pattern.map_or(0, |pattern| pattern.comparisons_max(key));
-    (is_match, Work::ScanKey { len: key.len(), comparisons, comparisons_max })
-}
-
 /// `RANDOMKEY`
 fn randomkey(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     // Every peer must choose the same key, so the random number comes from the replicated state.
     let data = &mut context.data;
-    let work_so_far = (data.budget.spent.steps / SEED_STEPS) as u64;
+    let work_so_far = (data.budget.spent().steps / SEED_STEPS) as u64;
     let seed = [data.clock.unix_micros(), data.index, data.budget.seed(work_so_far)];
     let random = hash(seed.map(u64::to_le_bytes).as_flattened());
 
@@ -206,11 +197,11 @@ fn randomkey(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     let mut candidates = Vec::new();
     for offset in [random >> SPACE_BITS, 0] {
         data.budget.charge(Work::BeginScan { pattern_len: 0 })?;
-        let (mut keys, budget) = data.keys_from(offset);
+        let mut keys = data.keys_from(offset);
         while candidates.len() < RANDOM_CANDIDATES
             && let Some((key, is_alive)) = keys.next()
         {
-            budget.charge_scanned_key(match_key(None, key.bytes).1)?;
+            data.budget.charge_scanned_key(Pattern::scan(None, key.bytes).1)?;
             if is_alive {
                 candidates.push(Reply::bulk(key.bytes));
             }

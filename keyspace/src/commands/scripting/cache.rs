@@ -48,7 +48,7 @@ pub(super) fn insert(data: &mut Database<'_>, hash: &str, source: &[u8], origin:
         evict(keyspace);
     }
     let bytes = [&[origin as u8], source].concat().into();
-    keyspace.write(key, Some(Value { bytes, deadline: None, changed }));
+    keyspace.write(key, Some(Value { bytes, changed, ..Value::default() }));
 }
 
 /// Forgets all scripts.

@@ -38,9 +38,9 @@ impl lua::Host for Host<'_, '_> {
         let budget = &mut self.context.data.budget;
         let steps = (level.rules().steps_of)(Call {
             command,
-            steps: budget.spent.steps - budget_before.spent.steps,
+            steps: budget.spent().steps - budget_before.spent().steps,
             written_bytes,
-            answer_bytes: budget_before.answer_bytes_left - budget.answer_bytes_left,
+            answer_bytes: budget_before.answer_bytes_left.get() - budget.answer_bytes_left.get(),
         });
 
         // The reply goes to the script, so it takes no room among the request's answers.

@@ -85,7 +85,7 @@ fn decrby(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 /// keeps its expiry.
 pub(crate) fn add(data: &mut Database<'_>, key: &[u8], increment: i64) -> Result<i64, OpError> {
     data.budget.charge_operation()?;
-    let (number, deadline) = match data.value(key) {
+    let (number, deadline) = match data.string(key)? {
         Some(value) => (parse_integer(value.bytes).ok_or(OpError::NotAnInteger)?, value.deadline),
         None => (0, None),
     };

@@ -40,10 +40,10 @@ fn incrbyfloat(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let key = args.take()?;
     let increment = args.take()?;
 
-    let digits = digit_count(context.data.get_or_empty(key)) + digit_count(increment);
+    let digits = digit_count(context.data.get_or_empty(key)?) + digit_count(increment);
     context.data.budget.charge(Work::AddFloats { digits })?;
 
-    let number = context.data.get(key).map_or(Some(Number::ZERO), parse);
+    let number = context.data.get(key)?.map_or(Some(Number::ZERO), parse);
     let (Some(number), Some(increment)) = (number, parse(increment)) else {
         return Err(CommandError::new("value is not a valid float"));
     };

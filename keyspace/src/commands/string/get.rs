@@ -109,13 +109,17 @@ fn mget(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     Ok(Reply::Array(values.into_iter().map(Reply::from).collect()))
 }
 
-/// The values of `keys`, in their order.
+/// The strings at `keys`, in their order. A key of another type counts as missing.
 pub(crate) fn read_many(
     data: &mut Database<'_>,
     keys: &[impl AsRef<[u8]>],
 ) -> Result<Vec<Option<Bytes>>, OpError> {
     data.budget.charge_operation()?;
-    keys.iter().map(|key| data.get_for_reply(key.as_ref())).collect()
+    let read = |key: &[u8]| match data.get_for_reply(key) {
+        Err(OpError::WrongType) => data.budget.charge_reply(0).map(|()| None),
+        value => value,
+    };
+    keys.iter().map(|key| read(key.as_ref())).collect()
 }
 
 /// `GETDEL key`
@@ -189,5 +193,5 @@ pub(crate) fn delete_if(
     condition: &Condition<impl AsRef<[u8]>>,
 ) -> Result<bool, OpError> {
     data.budget.charge_operation()?;
-    Ok(condition.holds(data.get(key)) && data.remove(key))
+    Ok(data.meets(key, condition)? && data.remove(key))
 }

@@ -44,7 +44,8 @@ fn lcs(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let data = &mut context.data;
     let mut cells: usize = 1;
     for key in [first_key, second_key] {
-        let len = data.get_or_empty(key).len();
+        let no_string = |_| CommandError::new("The specified keys must contain string values");
+        let len = data.get_or_empty(key).map_err(no_string)?.len();
         data.budget.charge(Work::Compare { len })?;
         cells = cells.saturating_mul(len + 1);
     }
@@ -55,8 +56,8 @@ fn lcs(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     }
     data.budget.charge(Work::CompareAll { cells })?;
 
-    let first = data.get_or_empty(first_key);
-    let matches = longest_common_subsequence(first, data.get_or_empty(second_key));
+    let first = data.get_or_empty(first_key)?;
+    let matches = longest_common_subsequence(first, data.get_or_empty(second_key)?);
     Ok(if options.length_only {
         Reply::integer(matches.len())
     } else if options.ranges {

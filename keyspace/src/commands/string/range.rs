@@ -81,7 +81,7 @@ fn strlen(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 /// The length of the value of `key`; 0 for a missing key.
 pub(crate) fn length(data: &mut Database<'_>, key: &[u8]) -> Result<usize, OpError> {
     data.budget.charge_operation()?;
-    Ok(data.get_or_empty(key).len())
+    Ok(data.get_or_empty(key)?.len())
 }
 
 /// `APPEND key value`
@@ -103,10 +103,9 @@ fn getrange(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let first = args.take_integer()?;
     let last = args.take_integer()?;
 
-    let len = if is_reversed(first, last) { 0 } else { context.data.get_or_empty(key).len() };
-    let range = clamp_range(first, last, len);
-    context.data.budget.charge_reply(range.len())?;
-    Ok(Reply::bulk(&context.data.get_or_empty(key)[range]))
+    let value = context.data.get_or_empty(key)?;
+    let len = if is_reversed(first, last) { 0 } else { value.len() };
+    Ok(context.data.bulk(&value[clamp_range(first, last, len)])?)
 }
 
 /// `SETRANGE key offset bytes`
@@ -122,7 +121,7 @@ fn setrange(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         let end = offset.saturating_add(patch.len());
         context.data.edit(key, end, |value| value[offset..end].copy_from_slice(patch))?;
     }
-    Ok(Reply::integer(context.data.get_or_empty(key).len()))
+    Ok(Reply::integer(context.data.get_or_empty(key)?.len()))
 }
 
 /// The positions from `first` to `last`, both included, among `len` items. A negative position counts

@@ -178,9 +178,7 @@ pub(crate) fn write(
     data.budget.charge_operation()?;
     let previous = if options.returns_previous { data.get_for_reply(key)? } else { None };
 
-    // A write without a condition saves the search for the old value.
-    let is_unconditional = matches!(options.condition, Condition::Always);
-    let is_set = is_unconditional || options.condition.holds(data.get(key));
+    let is_set = data.meets(key, options.condition)?;
     if is_set {
         data.set(key, value, options.expiry)?;
     }
@@ -254,7 +252,7 @@ pub(crate) fn write_many_if_absent<'a>(
     pairs: impl Iterator<Item = (&'a [u8], &'a [u8])> + Clone,
 ) -> Result<bool, OpError> {
     data.budget.charge_operation()?;
-    if pairs.clone().any(|(key, _)| data.get(key).is_some()) {
+    if pairs.clone().any(|(key, _)| data.exists(key)) {
         return Ok(false);
     }
     put_all_or_none(data, pairs)?;

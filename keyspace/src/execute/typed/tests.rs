@@ -30,7 +30,7 @@ fn db(data: &mut Keyspace) -> Database<'_> {
 }
 
 fn with_room_for(answer_bytes_left: usize) -> Budget {
-    budget_with(|budget| budget.answer_bytes_left = answer_bytes_left)
+    budget_with(|budget| budget.answer_bytes_left.set(answer_bytes_left))
 }
 
 fn within(data: &mut Keyspace, op: &Op, budget: &mut Budget) -> Answer {
@@ -62,7 +62,11 @@ fn run(data: &mut Keyspace, op: Op) -> Answer {
 fn check(op: Op, answer: Answer, key: &str, after: Option<&str>) {
     let mut data = store(&[("a", "1"), ("n", "10"), ("t", "text")]);
     assert_eq!(run(&mut data, op.clone()), answer, "{op:?}");
-    assert_eq!(db(&mut data).get(key.as_bytes()), after.map(str::as_bytes), "{key} after {op:?}");
+    assert_eq!(
+        db(&mut data).get(key.as_bytes()),
+        Ok(after.map(str::as_bytes)),
+        "{key} after {op:?}"
+    );
 }
 
 fn whole_budget() -> Budget {
@@ -79,7 +83,7 @@ fn budget_with(change: impl FnOnce(&mut Budget)) -> Budget {
 const SCAN_BEGIN_KEYS_MAX: usize = 1 << 20;
 
 fn after_scanning(keys: usize) -> Budget {
-    budget_with(|budget| budget.spent.steps = 10 * keys)
+    budget_with(|budget| budget.spent.get_mut().steps = 10 * keys)
 }
 
 #[test]
@@ -178,7 +182,7 @@ fn an_answer_too_large_has_no_effect() {
     for op in [Op::GetDel { key: b("a") }, set, Op::Get { key: b("a") }] {
         let answer = within(&mut data, &op, &mut with_room_for(2 * ANSWER_ITEM_BYTES + 9));
         assert_eq!(answer, Answer::Error(OpError::AnswerTooLarge));
-        assert_eq!(db(&mut data).get(b"a"), Some(b"0123456789".as_slice()));
+        assert_eq!(db(&mut data).get(b"a"), Ok(Some(b"0123456789".as_slice())));
     }
 }
 
@@ -209,10 +213,10 @@ fn long_patterns_use_up_the_budget_sooner() {
         within(&mut data, &keys(&format!("*{}b", "a".repeat(1000))), budget),
         Answer::List(Vec::new())
     );
-    assert!(budget.spent.steps > 10 * KEY_BYTES_MAX, "{:?}", budget.spent);
+    assert!(budget.spent().steps > 10 * KEY_BYTES_MAX, "{:?}", budget.spent);
     let budget = &mut after_scanning(SCAN_BEGIN_KEYS_MAX - 1);
     assert!(matches!(within(&mut data, &keys("a*"), budget), Answer::List(_)));
-    let mut budget = after_scanning(16 * SCAN_BEGIN_KEYS_MAX);
+    let budget = after_scanning(16 * SCAN_BEGIN_KEYS_MAX);
     let work = Work::ScanKey { len: 1, comparisons: 0, comparisons_max: 0 };
     assert_eq!(budget.charge_scanned_key(work), Err(OpError::AnswerTooLarge));
 }
@@ -310,7 +314,7 @@ fn a_value_stays_in_its_entry_and_an_answer_is_a_copy() {
     let budget = &mut whole_budget();
     let put = Op::Put { key: &b"k"[..], value: &entry[..] };
     assert_eq!(execute(&mut Database::writing(&mut data, 1, Some(&entry)), &put), Ok(Answer::Ok));
-    assert!(entry.position_of(db(&mut data).get(b"k").unwrap()).is_some());
+    assert!(entry.position_of(db(&mut data).get_or_empty(b"k").unwrap()).is_some());
     let Answer::Bytes(answer) = within(&mut data, &Op::Get { key: b("k") }, budget) else {
         panic!("none")
     };

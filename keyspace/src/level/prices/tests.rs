@@ -56,7 +56,7 @@ fn run(keyspace: &mut Keyspace, lines: &[&str]) -> (CommandResult, Cost) {
     });
     let last = results.collect::<Vec<_>>().pop().unwrap();
     context.data.commit(savepoint);
-    (last, context.data.budget.spent)
+    (last, context.data.budget.spent())
 }
 
 #[test]

@@ -61,7 +61,7 @@ fn compare(tree: &LsmTree, model: &Model) {
     for ((position, key), (bytes, deadline)) in model {
         let key = KeyRef { position: *position, bytes: key }.to_key();
         expected.extend(deadline.map(|at| (key.deadline_record(at), Value::default())));
-        expected.insert(key, Value { bytes: &bytes[..], deadline: *deadline, changed: 0 });
+        expected.insert(key, Value { bytes: &bytes[..], deadline: *deadline, ..Value::default() });
     }
     let expected =
         expected.iter().map(|(key, value)| Record { key: key.borrowed(), value: Some(*value) });

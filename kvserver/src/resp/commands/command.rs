@@ -275,9 +275,15 @@ struct KeyPositions {
 impl KeyPositions {
     /// `None` if the command has no keys at fixed positions.
     fn of(command: &Command) -> Option<Self> {
-        let Keys::Range { first, last, step } = command.keys else { return None };
         let signed = |position: usize| i64::try_from(position).expect("a position is small");
-        Some(Self { first: signed(first), last: last.map_or(-1, signed), step: signed(step) })
+        Some(match command.keys {
+            Keys::Range { first, last, step } => {
+                Self { first: signed(first), last: last.map_or(-1, signed), step: signed(step) }
+            }
+            Keys::FirstAndCounted => Self { first: 1, last: 1, step: 1 },
+            Keys::AllButLast => Self { first: 1, last: -2, step: 1 },
+            _ => return None,
+        })
     }
 }
 

@@ -1,0 +1,211 @@
+//! Changes one leaf, and then keeps the nodes above it in shape.
+//!
+//! - A node that is too long is split in the middle.
+//! - An element for the edge of the tree begins a new leaf if the old one is full, so that queues and
+//!   streams fill their leaves. So does a neighbour of a very long element, which is then not copied.
+//! - An empty node is freed, and one below a quarter of its room joins a neighbour if they fit.
+//! - A root with one child is replaced by that child.
+
+use std::ops::Range;
+
+use super::search::{Path, Place};
+use crate::collection::chunks::Chunks;
+use crate::collection::node::{
+    self, Child, Element, Elements, LEAF_BYTES_MAX, Located, element_at,
+};
+use crate::level::prices::Work;
+
+/// A change to neighbouring elements of one leaf.
+pub(super) struct Edit<'e> {
+    path: Path,
+    /// The bytes of the leaf that are replaced, and how many elements they hold.
+    span: Range<usize>,
+    removed: usize,
+    inserted: Option<Element<'e>>,
+    /// Whether the new element gets a leaf of its own, before or after the one at the end of the path.
+    begins_leaf: bool,
+}
+
+impl<'e> Edit<'e> {
+    pub(super) fn inserting(place: Place<'_>, element: Element<'e>) -> Self {
+        let overflows = place.leaf.len() + element.len() > LEAF_BYTES_MAX;
+        let begins_leaf = (overflows && place.is_at_edge) || place.leaf.len() > LEAF_BYTES_MAX;
+        let span = place.offset..place.offset;
+        Self { path: place.path, span, removed: 0, inserted: Some(element), begins_leaf }
+    }
+
+    pub(super) fn replacing(place: Place<'_>, element: Element<'e>) -> Self {
+        Self { inserted: Some(element), ..Self::removing(place, 1) }
+    }
+
+    /// Removes `count` elements from `place` on, or as many as its leaf has.
+    pub(super) fn removing(place: Place<'_>, count: usize) -> Self {
+        let elements = Elements::at(place.leaf, place.offset).take(count);
+        let (last, located) = elements.enumerate().last().expect("the place has an element");
+        let span = place.offset..located.span.end;
+        Self { path: place.path, span, removed: last + 1, inserted: None, begins_leaf: false }
+    }
+
+    /// How many elements are below a node on the path, if it had `len` before.
+    pub(super) fn len_after(&self, len: usize) -> usize {
+        len + usize::from(self.inserted.is_some()) - self.removed
+    }
+
+    /// Applies the change to the tree with this root, and returns the tree's new height.
+    pub(super) fn apply(&self, chunks: &mut Chunks<'_>, root: &mut Vec<u8>) -> usize {
+        chunks.budget().count(Work::EditTree { height: self.path.len(), removed: self.removed });
+        self.apply_below(chunks, root, &self.path);
+
+        let mut height = self.path.len();
+        while root.len() > node::bytes_max(height) {
+            *root = children_of_pieces(chunks, root, height, &[]);
+            height += 1;
+        }
+        while height > 0 && replace_by_only_child(chunks, root) {
+            height -= 1;
+        }
+        height
+    }
+
+    fn apply_below(&self, chunks: &mut Chunks<'_>, node: &mut Vec<u8>, path: &[usize]) {
+        let Some((&offset, path_below)) = path.split_first() else {
+            match self.inserted {
+                Some(element) => element.replace(node, self.span.clone()),
+                None => node::splice(node, self.span.clone(), &[]),
+            }
+            return;
+        };
+
+        let height = path_below.len();
+        if let Some(element) = self.inserted.filter(|_| self.begins_leaf && height == 0) {
+            let is_before = self.span.start == 0;
+            return begin_leaf(chunks, node, offset, element, is_before);
+        }
+
+        let located = element_at(node, offset);
+        let child = Child { len: self.len_after(located.child().len), ..located.child() };
+        let span = located.span;
+        if child.len == 0 {
+            free_emptied(chunks, child.chunk, height);
+            return node::splice(node, span, &[]);
+        }
+
+        let mut content = chunks.take(child.chunk);
+        self.apply_below(chunks, &mut content, path_below);
+        if content.len() > node::bytes_max(height) && (height > 0 || child.len > 1) {
+            let children = children_of_pieces(chunks, &content, height, located.element.key);
+            chunks.free(child.chunk);
+            return node::splice(node, span, &[&children]);
+        }
+
+        let is_underfull = self.removed > 0 && content.len() < node::bytes_max(height) / 4;
+        chunks.put(child.chunk, content);
+        child.overwrite(node, &span);
+        if is_underfull {
+            join_neighbour(chunks, node, offset, height);
+        }
+    }
+}
+
+/// Frees a node that loses its last elements. They are in one leaf, so each branch has one child.
+fn free_emptied(chunks: &mut Chunks<'_>, chunk: u64, height: usize) {
+    if height > 0 {
+        let child = element_at(chunks.get(chunk), 0).child();
+        free_emptied(chunks, child.chunk, height - 1);
+    }
+    chunks.free(chunk);
+}
+
+/// Makes a leaf of `element`, before or after the child at `offset` of `branch`.
+fn begin_leaf(
+    chunks: &mut Chunks<'_>,
+    branch: &mut Vec<u8>,
+    offset: usize,
+    element: Element<'_>,
+    is_before: bool,
+) {
+    let mut leaf = Vec::new();
+    element.write(&mut leaf);
+    let new = Child { chunk: chunks.add(leaf), len: 1 };
+
+    let located = element_at(branch, offset);
+    let old = located.child();
+    let mut children = Vec::new();
+    let new_offset = if is_before {
+        new.write(located.element.key, &mut children);
+        old.write(element_at(chunks.get(old.chunk), 0).element.key, &mut children);
+        offset
+    } else {
+        old.write(located.element.key, &mut children);
+        new.write(element.key, &mut children);
+        located.span.end
+    };
+
+    let span = located.span;
+    node::splice(branch, span, &[&children]);
+    join_neighbour(chunks, branch, new_offset, 0);
+}
+
+/// Splits `node` into new chunks, and returns them as the elements of a branch. The first one gets
+/// `separator`.
+fn children_of_pieces(
+    chunks: &mut Chunks<'_>,
+    node: &[u8],
+    height: usize,
+    separator: &[u8],
+) -> Vec<u8> {
+    let mut pieces = Vec::new();
+    node::split(node, height, &mut pieces);
+
+    let mut children = Vec::new();
+    for piece in pieces {
+        let child = Child { chunk: chunks.add(piece.to_vec()), len: node::count(piece, height) };
+        let lowest = if children.is_empty() { separator } else { element_at(piece, 0).element.key };
+        child.write(lowest, &mut children);
+    }
+    children
+}
+
+/// Joins the child at `offset` of `branch` with its next or its previous neighbour, if both together
+/// take at most three quarters of a node. So the next few changes do not split them again.
+fn join_neighbour(chunks: &mut Chunks<'_>, branch: &mut Vec<u8>, offset: usize, height: usize) {
+    let pairs = Elements::of(branch).zip(Elements::of(branch).skip(1));
+    let up_to_child = pairs.take_while(|(left, _)| left.span.start <= offset);
+    let len_of = |located: &Located<'_>| chunks.get(located.child().chunk).len();
+    let mut with_child = up_to_child.filter(|(_, right)| right.span.start >= offset);
+    let Some((left, right)) = with_child
+        .find(|(left, right)| len_of(left) + len_of(right) <= node::bytes_max(height) / 4 * 3)
+    else {
+        return;
+    };
+
+    let joined = Child { len: left.child().len + right.child().len, ..left.child() };
+    let mut content = chunks.take(joined.chunk);
+    let mut appended = chunks.get(right.child().chunk);
+    if height > 0 {
+        // The first separator of a branch means nothing. The one that counts is in its parent.
+        let first = element_at(appended, 0);
+        first.child().write(right.element.key, &mut content);
+        appended = &appended[first.span.end..];
+    }
+    let end = content.len();
+    node::splice(&mut content, end..end, &[appended]);
+    chunks.put(joined.chunk, content);
+    chunks.free(right.child().chunk);
+
+    let [left_span, right_span] = [left.span, right.span];
+    joined.overwrite(branch, &left_span);
+    node::splice(branch, right_span, &[]);
+}
+
+/// Takes a level off the tree if `root`, a branch, has no child or a single short one.
+fn replace_by_only_child(chunks: &mut Chunks<'_>, root: &mut Vec<u8>) -> bool {
+    let Some(first) = Elements::of(root).next() else { return true };
+    let chunk = first.child().chunk;
+    if first.span.end < root.len() || chunks.get(chunk).len() > LEAF_BYTES_MAX {
+        return false;
+    }
+    *root = chunks.take(chunk);
+    chunks.free(chunk);
+    true
+}

@@ -1,0 +1,211 @@
+//! A counted B+tree. Each branch knows how many elements are below each of its children, so an element
+//! is found by its *rank*, its position from 0, as quickly as by its key.
+//!
+//! A tree is either *sorted* by the bytes of its keys, or a *sequence* in the order that its user
+//! chooses. Only a sorted tree may be searched by key, and only a sequence takes an element at a rank.
+//!
+//! Every operation takes logarithmic time, and fails before it begins if the command's budget is spent.
+//!
+//! ```text
+//! var  the height: 0 if the root is a leaf
+//! var  the number of elements
+//! var  the length of the root
+//!      the root (`node`)
+//! ```
+
+mod edit;
+mod iter;
+mod search;
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use crate::collection::chunks::Chunks;
+use crate::collection::node::{Element, Elements};
+use crate::encoding::{put_varint, take_varint};
+use crate::level::prices::Work;
+use crate::operation::{ELEMENT_BYTES_MAX, OpError};
+use edit::Edit;
+pub(crate) use iter::Iter;
+use search::{Root, Target};
+
+/// The root of a tree. Its other nodes are among the [`Chunks`] that each method takes.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct BTree<'a> {
+    root: Cow<'a, [u8]>,
+    height: usize,
+    len: usize,
+}
+
+impl<'a> BTree<'a> {
+    /// Takes a tree from the beginning of `input`, where [`write`](Self::write) has put it.
+    pub(crate) fn take(input: &mut &'a [u8]) -> Self {
+        let [height, len, root_len] = [(); 3].map(|()| take_varint(input) as usize);
+        let root = input.split_off(..root_len).expect("values are as they were written");
+        Self { root: root.into(), height, len }
+    }
+
+    pub(crate) fn write(&self, out: &mut Vec<u8>) {
+        for field in [self.height, self.len, self.root.len()] {
+            put_varint(out, field as u64);
+        }
+        out.extend_from_slice(&self.root);
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// Whether all elements are in the root, so that going through them takes little time.
+    pub(crate) fn is_small(&self) -> bool {
+        self.height == 0
+    }
+
+    fn root(&self) -> Root<'_> {
+        Root { node: &self.root, height: self.height, len: self.len }
+    }
+
+    fn apply(&mut self, chunks: &mut Chunks<'_>, edit: &Edit<'_>) {
+        self.height = edit.apply(chunks, self.root.to_mut());
+        self.len = edit.len_after(self.len);
+    }
+}
+
+/// By rank.
+impl BTree<'_> {
+    /// The element at `rank`, if the tree has so many.
+    pub(crate) fn at<'s>(
+        &'s self,
+        chunks: &'s Chunks<'_>,
+        rank: usize,
+    ) -> Result<Option<Element<'s>>, OpError> {
+        if rank >= self.len {
+            return Ok(None);
+        }
+        Ok(self.root().find(chunks, Target::Rank(rank))?.found.map(|found| found.element))
+    }
+
+    /// The elements at `ranks`, as far as the tree has them. The iterator works from both ends.
+    pub(crate) fn range<'s>(&'s self, chunks: &'s Chunks<'_>, ranks: Range<usize>) -> Iter<'s> {
+        Iter::new(self.root(), chunks, ranks.start..ranks.end.min(self.len))
+    }
+
+    /// All elements.
+    pub(crate) fn iter<'s>(&'s self, chunks: &'s Chunks<'_>) -> Iter<'s> {
+        self.range(chunks, 0..self.len)
+    }
+
+    /// Inserts an element into a sequence, so that it has this `rank`.
+    pub(crate) fn insert_at(
+        &mut self,
+        chunks: &mut Chunks<'_>,
+        rank: usize,
+        element: Element<'_>,
+    ) -> Result<(), OpError> {
+        assert!(rank <= self.len, "rank {rank} in a tree of {}", self.len);
+        charge_element(chunks, element)?;
+        let edit = Edit::inserting(self.root().find(chunks, Target::Rank(rank))?, element);
+        self.apply(chunks, &edit);
+        Ok(())
+    }
+
+    /// Replaces the element at `rank`. In a sorted tree the new element must have the same key.
+    pub(crate) fn replace_at(
+        &mut self,
+        chunks: &mut Chunks<'_>,
+        rank: usize,
+        element: Element<'_>,
+    ) -> Result<(), OpError> {
+        assert!(rank < self.len, "rank {rank} in a tree of {}", self.len);
+        charge_element(chunks, element)?;
+        let edit = Edit::replacing(self.root().find(chunks, Target::Rank(rank))?, element);
+        self.apply(chunks, &edit);
+        Ok(())
+    }
+
+    /// Removes the elements at `ranks`, as far as the tree has them, a leaf at a time.
+    pub(crate) fn remove_range(
+        &mut self,
+        chunks: &mut Chunks<'_>,
+        ranks: Range<usize>,
+    ) -> Result<(), OpError> {
+        let len_after = self.len - ranks.end.min(self.len).saturating_sub(ranks.start);
+        while self.len > len_after {
+            let place = self.root().find(chunks, Target::Rank(ranks.start))?;
+            let edit = Edit::removing(place, self.len - len_after);
+            self.apply(chunks, &edit);
+        }
+        Ok(())
+    }
+}
+
+/// By key, in a sorted tree.
+impl BTree<'_> {
+    /// The value of the element with this key.
+    pub(crate) fn get<'s>(
+        &'s self,
+        chunks: &'s Chunks<'_>,
+        key: &[u8],
+    ) -> Result<Option<&'s [u8]>, OpError> {
+        Ok(self.root().find(chunks, Target::Key(key))?.found.map(|found| found.element.value))
+    }
+
+    /// How many elements have a lower key. That is the rank of `key`, if the tree has it.
+    pub(crate) fn rank_of(&self, chunks: &Chunks<'_>, key: &[u8]) -> Result<usize, OpError> {
+        Ok(self.root().find(chunks, Target::Key(key))?.rank)
+    }
+
+    /// Inserts an element, or replaces the one with the same key. Returns whether the key is new.
+    pub(crate) fn insert(
+        &mut self,
+        chunks: &mut Chunks<'_>,
+        element: Element<'_>,
+    ) -> Result<bool, OpError> {
+        charge_element(chunks, element)?;
+        let place = self.root().find(chunks, Target::Key(element.key))?;
+        let is_new = place.found.is_none();
+
+        let edit =
+            if is_new { Edit::inserting(place, element) } else { Edit::replacing(place, element) };
+        self.apply(chunks, &edit);
+        Ok(is_new)
+    }
+
+    /// Removes the element with this key. Returns whether there was one.
+    pub(crate) fn remove(&mut self, chunks: &mut Chunks<'_>, key: &[u8]) -> Result<bool, OpError> {
+        let place = self.root().find(chunks, Target::Key(key))?;
+        if place.found.is_none() {
+            return Ok(false);
+        }
+        let edit = Edit::removing(place, 1);
+        self.apply(chunks, &edit);
+        Ok(true)
+    }
+}
+
+/// By key, in a sequence that [is small](Self::is_small).
+impl BTree<'_> {
+    /// The rank and the value of the first element with this key.
+    pub(crate) fn find_in_root(
+        &self,
+        chunks: &Chunks<'_>,
+        key: &[u8],
+    ) -> Result<Option<(usize, &[u8])>, OpError> {
+        assert!(self.is_small(), "a tree of height {}", self.height);
+        chunks.budget().charge(Work::SearchNode { elements: self.len })?;
+        let mut elements = Elements::of(&self.root).map(|located| located.element).enumerate();
+        let found = elements.find(|(_, element)| element.key == key);
+        Ok(found.map(|(rank, element)| (rank, element.value)))
+    }
+}
+
+fn charge_element(chunks: &Chunks<'_>, element: Element<'_>) -> Result<(), OpError> {
+    if element.len() > ELEMENT_BYTES_MAX {
+        return Err(OpError::ElementTooLong);
+    }
+    chunks.budget().charge(Work::NewElement { len: element.len() })
+}

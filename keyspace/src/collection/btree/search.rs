@@ -1,0 +1,158 @@
+//! Finds the place of a rank or of a key, from the root down to a leaf.
+
+use std::cmp::Ordering;
+
+use smallvec::SmallVec;
+
+use crate::collection::chunks::Chunks;
+use crate::collection::node::{Elements, Located, SEPARATOR_BYTES_MAX, element_at};
+use crate::level::prices::Work;
+use crate::operation::OpError;
+
+/// For each branch from the root down, the offset of the child that leads to a leaf.
+pub(super) type Path = SmallVec<[usize; 6]>;
+
+/// What a search looks for.
+#[derive(Clone, Copy)]
+pub(super) enum Target<'k> {
+    /// The element at this rank, or the end of the tree.
+    Rank(usize),
+    /// The element with this key, or the place where it belongs.
+    Key(&'k [u8]),
+}
+
+/// A node from which a search begins.
+#[derive(Clone, Copy)]
+pub(super) struct Root<'s> {
+    pub(super) node: &'s [u8],
+    pub(super) height: usize,
+    /// How many elements the leaves at or below it have.
+    pub(super) len: usize,
+}
+
+/// The result of a search.
+pub(super) struct Place<'s> {
+    pub(super) path: Path,
+    pub(super) leaf: &'s [u8],
+    /// Where in the leaf the target is, or belongs.
+    pub(super) offset: usize,
+    pub(super) found: Option<Located<'s>>,
+    /// How many elements of the tree come before the place.
+    pub(super) rank: usize,
+    /// How many of them are in the same leaf.
+    pub(super) rank_in_leaf: usize,
+    /// Whether the place is before the first element of the tree, or after the last.
+    pub(super) is_at_edge: bool,
+}
+
+impl<'s> Root<'s> {
+    pub(super) fn find(
+        self,
+        chunks: &'s Chunks<'_>,
+        target: Target<'_>,
+    ) -> Result<Place<'s>, OpError> {
+        chunks.budget().check_spent()?;
+
+        let mut path = Path::new();
+        let mut subtree = self;
+        let mut rank = 0;
+        while subtree.height > 0 {
+            let (located, passed) = match target {
+                Target::Rank(wanted) => subtree.child_with_rank(chunks, wanted - rank),
+                Target::Key(key) => subtree.child_with_key(chunks, key),
+            };
+            path.push(located.span.start);
+            rank += passed;
+            subtree = subtree.below(chunks, &located);
+        }
+
+        let (rank_in_leaf, next) = match target {
+            Target::Rank(wanted) => (wanted - rank, subtree.element_with_rank(wanted - rank)),
+            Target::Key(key) => subtree.first_element_from(key),
+        };
+        let is_walked = next.is_some() || matches!(target, Target::Key(_));
+        chunks.budget().count(Work::SearchNode { elements: usize::from(is_walked) * rank_in_leaf });
+        rank += rank_in_leaf;
+
+        let offset = next.as_ref().map_or(subtree.node.len(), |next| next.span.start);
+        let found = next.filter(|next| match target {
+            Target::Rank(_) => true,
+            Target::Key(key) => next.element.key == key,
+        });
+        let is_at_edge = rank == 0 || rank == self.len;
+        Ok(Place { path, leaf: subtree.node, offset, found, rank, rank_in_leaf, is_at_edge })
+    }
+
+    fn below(self, chunks: &'s Chunks<'_>, located: &Located<'_>) -> Self {
+        let child = located.child();
+        Self { node: chunks.get(child.chunk), height: self.height - 1, len: child.len }
+    }
+
+    /// The child that has this rank, or else the last one; and how many elements come before it.
+    fn child_with_rank(self, chunks: &Chunks<'_>, rank: usize) -> (Located<'s>, usize) {
+        let mut passed = 0;
+        for (elements, located) in Elements::of(self.node).enumerate() {
+            let len = located.child().len;
+            if rank < passed + len || located.span.end == self.node.len() {
+                chunks.budget().count(Work::SearchNode { elements });
+                return (located, passed);
+            }
+            passed += len;
+        }
+        unreachable!("a branch has a child")
+    }
+
+    /// The child in which `key` belongs, and how many elements come before it.
+    fn child_with_key(self, chunks: &'s Chunks<'_>, key: &[u8]) -> (Located<'s>, usize) {
+        let children: SmallVec<[Located<'s>; 128]> = Elements::of(self.node).collect();
+        chunks.budget().count(Work::SearchNode { elements: children.len() });
+
+        // The first child takes all keys below the second, so its own separator means nothing.
+        let nth =
+            children[1..].partition_point(|child| self.begins_at_or_below(chunks, child, key));
+        let passed = children[..nth].iter().map(|located| located.child().len).sum();
+        (children[nth].clone(), passed)
+    }
+
+    /// Whether `key` belongs in `child` or in a later one.
+    fn begins_at_or_below(self, chunks: &'s Chunks<'_>, child: &Located<'_>, key: &[u8]) -> bool {
+        let separator = child.element.key;
+        if separator.len() < SEPARATOR_BYTES_MAX || !key.starts_with(separator) {
+            return compare(separator, key).is_le();
+        }
+
+        // The separator may have been cut, so the child's first element decides.
+        let mut subtree = self.below(chunks, child);
+        while subtree.height > 0 {
+            subtree = subtree.below(chunks, &element_at(subtree.node, 0));
+        }
+        let first_key = element_at(subtree.node, 0).element.key;
+        chunks.budget().count(Work::Compare { len: first_key.len().min(key.len()) });
+        first_key <= key
+    }
+
+    fn element_with_rank(self, rank: usize) -> Option<Located<'s>> {
+        // A push at the end of a list need not go through the leaf.
+        if rank == self.len { None } else { Elements::of(self.node).nth(rank) }
+    }
+
+    /// The first element of a leaf whose key is not below `key`, and how many elements come before it.
+    fn first_element_from(self, key: &[u8]) -> (usize, Option<Located<'s>>) {
+        let mut elements = Elements::of(self.node).enumerate();
+        match elements.find(|(_, located)| compare(located.element.key, key).is_ge()) {
+            Some((passed, located)) => (passed, Some(located)),
+            None => (self.len, None),
+        }
+    }
+}
+
+/// Compares two keys. Nearly all keys begin with a hash, a score or a time, which decides by itself.
+#[inline]
+fn compare(left: &[u8], right: &[u8]) -> Ordering {
+    match (left.first_chunk(), right.first_chunk()) {
+        (Some(left), Some(right)) if left != right => {
+            u64::from_be_bytes(*left).cmp(&u64::from_be_bytes(*right))
+        }
+        _ => left.cmp(right),
+    }
+}

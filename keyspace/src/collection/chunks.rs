@@ -1,0 +1,97 @@
+//! The chunks of an open collection: those in the keyspace, below the changes of the present command.
+//!
+//! Reading and changing chunks is counted on the command's budget. It never fails, so that a tree is
+//! not left half changed. The tree checks the budget before each of its operations instead.
+
+use std::collections::BTreeMap;
+
+use crate::budget::Budget;
+use crate::collection::header::{CollectionId, Header};
+use crate::database::Database;
+use crate::key::Key;
+use crate::level::prices::Work;
+
+/// A copy of a chunk gets this much spare room, so that a short element fits in without another copy.
+const SPARE_BYTES: usize = 64;
+
+/// The new content of chunks, by their numbers; `None` for a chunk that was freed.
+pub(super) type Changes = BTreeMap<u64, Option<Vec<u8>>>;
+
+/// The chunks of one collection. All trees of the collection share them.
+pub(crate) struct Chunks<'a> {
+    data: &'a Database<'a>,
+    /// The collection's key.
+    pub(super) key: Key,
+    pub(super) header: Header,
+    /// The chunks from this number on are not in the keyspace.
+    first_new: u64,
+    pub(super) changes: Changes,
+}
+
+impl<'a> Chunks<'a> {
+    pub(super) fn new(data: &'a Database<'a>, key: Key, header: Header) -> Self {
+        Self { data, key, header, first_new: header.next_chunk, changes: Changes::new() }
+    }
+
+    /// The budget of the command.
+    pub(crate) fn budget(&self) -> &'a Budget {
+        &self.data.budget
+    }
+
+    pub(super) fn get(&self, chunk: u64) -> &[u8] {
+        match self.changes.get(&chunk) {
+            Some(content) => content.as_deref().expect("no node points to a freed chunk"),
+            None => self.stored(&self.key_of(chunk)),
+        }
+    }
+
+    /// The content of a chunk, for a caller that [puts](Self::put) or [frees](Self::free) it next.
+    pub(super) fn take(&mut self, chunk: u64) -> Vec<u8> {
+        if let Some(content) = self.changes.get_mut(&chunk) {
+            return content.take().expect("no node points to a freed chunk");
+        }
+
+        let key = self.key_of(chunk);
+        let stored = self.stored(&key);
+        let is_kept = !self.data.is_rewritten(&key);
+        self.budget().count(Work::CopyChunk { len: stored.len(), is_kept });
+
+        let mut content = Vec::with_capacity(stored.len() + SPARE_BYTES);
+        content.extend_from_slice(stored);
+        content
+    }
+
+    pub(super) fn put(&mut self, chunk: u64, content: Vec<u8>) {
+        self.changes.insert(chunk, Some(content));
+    }
+
+    /// Makes a new chunk, and returns its number.
+    pub(super) fn add(&mut self, content: Vec<u8>) -> u64 {
+        self.budget().count(Work::NewChunk);
+        let chunk = self.header.next_chunk;
+        self.header.next_chunk += 1;
+        self.header.chunk_count += 1;
+        self.put(chunk, content);
+        chunk
+    }
+
+    pub(super) fn free(&mut self, chunk: u64) {
+        self.header.chunk_count -= 1;
+        if chunk < self.first_new {
+            self.budget().count(Work::Write { len: 0 });
+            self.changes.insert(chunk, None);
+        } else {
+            self.changes.remove(&chunk);
+        }
+    }
+
+    fn key_of(&self, chunk: u64) -> Key {
+        CollectionId::at(&self.key, self.header.number).key_of(chunk)
+    }
+
+    fn stored(&self, key: &Key) -> &'a [u8] {
+        self.budget().count(Work::FindChunk);
+        let value = self.data.keyspace().tree.get(key);
+        value.unwrap_or_else(|| panic!("{:?} lacks its chunk {key:?}", self.key)).bytes
+    }
+}

@@ -1,0 +1,180 @@
+//! A dictionary of fields and their values: a hash, a set, or the members of a sorted set.
+//!
+//! A small dictionary is a sequence in the order of insertion, as in Redis. A larger one is sorted by
+//! the hash of each field, which stands in front of the field in its key. That hash also serves as the
+//! cursor of a scan, which so means the same at every peer, whichever fields come and go.
+//!
+//! ```text
+//! u8  1 if it is sorted by hash, else 0
+//!     the tree (`btree`)
+//! ```
+
+use std::mem;
+use std::ops::Range;
+
+use smallvec::SmallVec;
+
+use crate::collection::btree::BTree;
+use crate::collection::chunks::Chunks;
+use crate::collection::node::Element;
+use crate::key::hash;
+use crate::level::prices::Work;
+use crate::operation::OpError;
+
+/// A dictionary of more fields, or of more than one leaf, is sorted by hash. It then stays so.
+const SMALL_LEN_MAX: usize = 128;
+
+const HASH_BYTES: usize = 8;
+
+/// A cursor is a hash without this many low bits, since some clients keep it in a floating-point number.
+const CURSOR_SHIFT: u32 = 11;
+
+/// Fields and their values. In each [`Element`] that it returns, the key is the field.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Dict<'a> {
+    tree: BTree<'a>,
+    is_hashed: bool,
+}
+
+impl<'a> Dict<'a> {
+    /// Takes a dictionary from the beginning of `input`, where [`write`](Self::write) has put it.
+    pub(crate) fn take(input: &mut &'a [u8]) -> Self {
+        let is_hashed = input.split_off_first() == Some(&1);
+        Self { tree: BTree::take(input), is_hashed }
+    }
+
+    pub(crate) fn write(&self, out: &mut Vec<u8>) {
+        out.push(self.is_hashed.into());
+        self.tree.write(out);
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.tree.len()
+    }
+
+    /// Whether the fields are in the order of their insertion.
+    pub(crate) fn is_small(&self) -> bool {
+        !self.is_hashed
+    }
+
+    pub(crate) fn get<'s>(
+        &'s self,
+        chunks: &'s Chunks<'_>,
+        field: &[u8],
+    ) -> Result<Option<&'s [u8]>, OpError> {
+        if self.is_hashed {
+            return self.tree.get(chunks, &hashed_key(chunks, field));
+        }
+        Ok(self.tree.find_in_root(chunks, field)?.map(|(_, value)| value))
+    }
+
+    /// Sets the value of `field`. Returns whether the field is new.
+    pub(crate) fn insert(
+        &mut self,
+        chunks: &mut Chunks<'_>,
+        field: &[u8],
+        value: &[u8],
+    ) -> Result<bool, OpError> {
+        if self.is_hashed {
+            return self.tree.insert(chunks, Element { key: &hashed_key(chunks, field), value });
+        }
+
+        let element = Element { key: field, value };
+        let rank = self.tree.find_in_root(chunks, field)?.map(|(rank, _)| rank);
+        match rank {
+            Some(rank) => self.tree.replace_at(chunks, rank, element)?,
+            None => self.tree.insert_at(chunks, self.len(), element)?,
+        }
+        if self.len() > SMALL_LEN_MAX || !self.tree.is_small() {
+            self.sort_by_hash(chunks)?;
+        }
+        Ok(rank.is_none())
+    }
+
+    /// Removes `field`. Returns whether it was there.
+    pub(crate) fn remove(
+        &mut self,
+        chunks: &mut Chunks<'_>,
+        field: &[u8],
+    ) -> Result<bool, OpError> {
+        if self.is_hashed {
+            return self.tree.remove(chunks, &hashed_key(chunks, field));
+        }
+        let Some((rank, _)) = self.tree.find_in_root(chunks, field)? else { return Ok(false) };
+        self.tree.remove_range(chunks, rank..rank + 1)?;
+        Ok(true)
+    }
+
+    /// The fields at `ranks`, as far as there are any. A rank holds until the next change.
+    pub(crate) fn range<'s>(
+        &'s self,
+        chunks: &'s Chunks<'_>,
+        ranks: Range<usize>,
+    ) -> impl ExactSizeIterator<Item = Result<Element<'s>, OpError>> {
+        let hash_bytes = if self.is_hashed { HASH_BYTES } else { 0 };
+        let without_hash =
+            move |element: Element<'s>| Element { key: &element.key[hash_bytes..], ..element };
+        self.tree.range(chunks, ranks).map(move |element| element.map(without_hash))
+    }
+
+    /// All fields.
+    pub(crate) fn iter<'s>(
+        &'s self,
+        chunks: &'s Chunks<'_>,
+    ) -> impl ExactSizeIterator<Item = Result<Element<'s>, OpError>> {
+        self.range(chunks, 0..self.len())
+    }
+
+    /// The ranks of about `count` fields from `cursor` on, and the next cursor: 0 after the last field.
+    /// As in Redis, a small dictionary is one page.
+    pub(crate) fn page(
+        &self,
+        chunks: &Chunks<'_>,
+        cursor: u64,
+        count: usize,
+    ) -> Result<(Range<usize>, u64), OpError> {
+        if !self.is_hashed {
+            return Ok((0..self.len(), 0));
+        }
+        let start = self.rank_of_cursor(chunks, cursor)?;
+        let Some(last) = self.tree.at(chunks, start.saturating_add(count.max(1) - 1))? else {
+            return Ok((start..self.len(), 0));
+        };
+
+        // The next page cannot begin among fields that have the same cursor.
+        let last_hash = last.key.first_chunk().copied().map_or(0, u64::from_be_bytes);
+        let next_cursor = (last_hash >> CURSOR_SHIFT) + 1;
+        let end = self.rank_of_cursor(chunks, next_cursor)?;
+        Ok((start..end, if end == self.len() { 0 } else { next_cursor }))
+    }
+
+    fn rank_of_cursor(&self, chunks: &Chunks<'_>, cursor: u64) -> Result<usize, OpError> {
+        match cursor.checked_mul(1 << CURSOR_SHIFT) {
+            Some(hash) => self.tree.rank_of(chunks, &hash.to_be_bytes()),
+            None => Ok(self.len()),
+        }
+    }
+
+    fn sort_by_hash(&mut self, chunks: &mut Chunks<'_>) -> Result<(), OpError> {
+        let mut sequence = mem::take(&mut self.tree);
+        let mut fields = Vec::new();
+        for element in sequence.iter(chunks) {
+            let Element { key, value } = element?;
+            fields.push((hashed_key(chunks, key), value.to_vec()));
+        }
+        sequence.remove_range(chunks, 0..fields.len())?;
+
+        self.is_hashed = true;
+        for (key, value) in &fields {
+            self.tree.insert(chunks, Element { key, value })?;
+        }
+        Ok(())
+    }
+}
+
+fn hashed_key(chunks: &Chunks<'_>, field: &[u8]) -> SmallVec<[u8; 64]> {
+    chunks.budget().count(Work::HashField { len: field.len() });
+    let mut key = SmallVec::from_slice(&hash(field).to_be_bytes());
+    key.extend_from_slice(field);
+    key
+}

@@ -1,0 +1,193 @@
+//! The bytes of a node of a tree: its elements, one after the other.
+//!
+//! ```text
+//! var  twice the length of the value, plus 1 if there is a key
+//! var  the length of the key, if there is one
+//!      the key, the value
+//! ```
+//!
+//! An element of a branch stands for a child. Its key is the child's *separator*, and its value is the
+//! number of the child's chunk and the number of elements below it, as two `u64`.
+//!
+//! A node has no index, so a short element of a list takes one byte more than its value. A node is
+//! small enough to be searched from its beginning.
+
+use std::ops::Range;
+
+use smallvec::SmallVec;
+
+use crate::encoding::{put_varint, take_varint};
+
+/// A leaf is split beyond this length. Only a leaf of one element may be longer.
+pub(super) const LEAF_BYTES_MAX: usize = 4096;
+
+/// A branch is split beyond this length. Branches are shorter, since each change copies several.
+const BRANCH_BYTES_MAX: usize = 2048;
+
+/// A separator is the child's lowest key when the child was made, cut to this length.
+pub(super) const SEPARATOR_BYTES_MAX: usize = 64;
+
+const CHILD_BYTES: usize = 16;
+
+/// One element of a tree. Either part may be empty.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Element<'a> {
+    /// In a sorted tree, the bytes by which it is sorted.
+    pub(crate) key: &'a [u8],
+    pub(crate) value: &'a [u8],
+}
+
+impl Element<'_> {
+    /// The length of its key and its value together.
+    pub(super) fn len(self) -> usize {
+        self.key.len() + self.value.len()
+    }
+
+    fn lengths(self) -> SmallVec<[u8; 16]> {
+        let has_key = !self.key.is_empty();
+        let mut lengths = SmallVec::new();
+        put_varint(&mut lengths, 2 * self.value.len() as u64 + u64::from(has_key));
+        if has_key {
+            put_varint(&mut lengths, self.key.len() as u64);
+        }
+        lengths
+    }
+
+    /// Appends the element to `node`.
+    pub(super) fn write(self, node: &mut Vec<u8>) {
+        self.replace(node, node.len()..node.len());
+    }
+
+    /// Puts the element in the place of the bytes `span` of `node`.
+    pub(super) fn replace(self, node: &mut Vec<u8>, span: Range<usize>) {
+        splice(node, span, &[&self.lengths(), self.key, self.value]);
+    }
+}
+
+/// An element, and where it is in its node.
+#[derive(Clone, Debug)]
+pub(super) struct Located<'a> {
+    pub(super) element: Element<'a>,
+    pub(super) span: Range<usize>,
+}
+
+impl Located<'_> {
+    /// The child that this element of a branch stands for.
+    pub(super) fn child(&self) -> Child {
+        let ([chunk, len], []) = self.element.value.as_chunks() else {
+            unreachable!("the elements of a branch have {CHILD_BYTES} bytes")
+        };
+        Child { chunk: u64::from_le_bytes(*chunk), len: u64::from_le_bytes(*len) as usize }
+    }
+}
+
+/// A node, as its parent knows it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Child {
+    pub(super) chunk: u64,
+    /// How many elements the leaves below it have.
+    pub(super) len: usize,
+}
+
+impl Child {
+    fn encode(self) -> [[u8; 8]; 2] {
+        [self.chunk, self.len as u64].map(u64::to_le_bytes)
+    }
+
+    /// Appends the child to `branch`. `lowest_key` becomes its separator.
+    pub(super) fn write(self, lowest_key: &[u8], branch: &mut Vec<u8>) {
+        let separator = &lowest_key[..lowest_key.len().min(SEPARATOR_BYTES_MAX)];
+        Element { key: separator, value: self.encode().as_flattened() }.write(branch);
+    }
+
+    /// Writes the child over the one at `span` of `branch`. The separator stays.
+    pub(super) fn overwrite(self, branch: &mut [u8], span: &Range<usize>) {
+        branch[span.end - CHILD_BYTES..span.end].copy_from_slice(self.encode().as_flattened());
+    }
+}
+
+/// The elements of a node, from some offset on.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Elements<'a> {
+    rest: &'a [u8],
+    offset: usize,
+}
+
+impl<'a> Elements<'a> {
+    pub(super) fn of(node: &'a [u8]) -> Self {
+        Self::at(node, 0)
+    }
+
+    pub(super) fn at(node: &'a [u8], offset: usize) -> Self {
+        Self { rest: &node[offset..], offset }
+    }
+}
+
+impl<'a> Iterator for Elements<'a> {
+    type Item = Located<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Located<'a>> {
+        let mut input = self.rest;
+        if input.is_empty() {
+            return None;
+        }
+
+        let lengths = take_varint(&mut input) as usize;
+        let key_len = if lengths % 2 == 1 { take_varint(&mut input) as usize } else { 0 };
+        let (bytes, rest) = input.split_at(key_len + lengths / 2);
+        let (key, value) = bytes.split_at(key_len);
+
+        let span = self.offset..self.offset + self.rest.len() - rest.len();
+        *self = Self { rest, offset: span.end };
+        Some(Located { element: Element { key, value }, span })
+    }
+}
+
+/// The element that begins at `offset` of `node`.
+pub(super) fn element_at(node: &[u8], offset: usize) -> Located<'_> {
+    Elements::at(node, offset).next().expect("an element begins at this offset")
+}
+
+/// The length beyond which a node is split. A leaf has the height 0.
+pub(super) fn bytes_max(height: usize) -> usize {
+    if height == 0 { LEAF_BYTES_MAX } else { BRANCH_BYTES_MAX }
+}
+
+/// How many elements the leaves at or below `node` have.
+pub(super) fn count(node: &[u8], height: usize) -> usize {
+    Elements::of(node).map(|located| if height == 0 { 1 } else { located.child().len }).sum()
+}
+
+/// Cuts `node` in the middle, again and again, until each piece is short enough or is one element.
+pub(super) fn split<'a>(node: &'a [u8], height: usize, pieces: &mut Vec<&'a [u8]>) {
+    let boundaries = Elements::of(node).skip(1).map(|located| located.span.start);
+    let is_too_long = node.len() > bytes_max(height);
+    let middle = is_too_long.then(|| boundaries.min_by_key(|at| at.abs_diff(node.len() / 2)));
+    match middle.flatten() {
+        Some(middle) => {
+            split(&node[..middle], height, pieces);
+            split(&node[middle..], height, pieces);
+        }
+        None => pieces.push(node),
+    }
+}
+
+/// Puts `parts` in the place of the bytes `span` of `node`. The node does not double its memory.
+pub(super) fn splice(node: &mut Vec<u8>, span: Range<usize>, parts: &[&[u8]]) {
+    let old_len = node.len();
+    let inserted: usize = parts.iter().map(|part| part.len()).sum();
+    let new_len = old_len - span.len() + inserted;
+    if new_len > old_len {
+        node.reserve_exact(new_len - old_len);
+        node.resize(new_len, 0);
+    }
+    node.copy_within(span.end..old_len, span.start + inserted);
+    node.truncate(new_len);
+
+    let mut offset = span.start;
+    for part in parts {
+        node[offset..offset + part.len()].copy_from_slice(part);
+        offset += part.len();
+    }
+}

@@ -1,0 +1,141 @@
+//! Writes collections to the keyspace, and copies and renames the values of keys of any type.
+
+use crate::collection::chunks::Changes;
+use crate::collection::garbage::SEARCH_CHUNKS;
+use crate::collection::header::{CollectionId, Header};
+use crate::collection::open::{Closed, Origin};
+use crate::database::{Database, check_lengths};
+use crate::events::EventClass;
+use crate::key::{Key, Kind, Value};
+use crate::level::prices::Work;
+use crate::operation::OpError;
+
+/// The longest header.
+const HEADER_BYTES_MAX: usize = 30;
+
+/// A copy of all that a key holds.
+pub(crate) struct Copied {
+    value: Value,
+    chunks: Changes,
+}
+
+impl Database<'_> {
+    /// Makes the changes to a collection take effect. It never fails, so a command can save several.
+    ///
+    /// `event` names the keyspace notification, such as `lpush`. A collection that is gone deletes its
+    /// key, which adds the notification `del`. As in Redis, a command saves only what it has changed.
+    pub(crate) fn save(&mut self, closed: Closed, event: impl Into<Option<&'static str>>) {
+        let Closed { key, kind, origin, header, body, changes } = closed;
+        let is_stored = matches!(origin, Origin::Stored { .. });
+        if let Some(body) = &body {
+            self.write_collection(&key, kind, origin, (header, body), changes);
+        }
+
+        if let Some(event) = event.into().filter(|_| is_stored || body.is_some()) {
+            self.notify(EventClass::Of(kind), event, key.bytes());
+        }
+        // The key still has its old value, whose chunks so become garbage.
+        if body.is_none() && self.remove(key.bytes()) {
+            self.notify(EventClass::Generic, "del", key.bytes());
+        }
+    }
+
+    fn write_collection(
+        &mut self,
+        key: &Key,
+        kind: Kind,
+        origin: Origin,
+        (header, body): (Header, &[u8]),
+        changes: Changes,
+    ) {
+        let header = self.write_chunks(key, header, changes);
+        let bytes = encode(header, body);
+        match origin {
+            Origin::New => self.put_value(key.clone(), Value::new(kind, bytes, None)),
+            Origin::Stored { deadline } => {
+                let is_kept = self.begin_rewrite(key);
+                self.budget.count(Work::CopyChunk { len: bytes.len(), is_kept });
+                let value = Value { changed: self.index, ..Value::new(kind, bytes, deadline) };
+                self.keyspace_mut().write_keeping_chunks(key, Some(value));
+            }
+        }
+    }
+
+    /// Writes the changed chunks of the collection at `key`. Returns its header, with its number.
+    fn write_chunks(&mut self, key: &Key, mut header: Header, changes: Changes) -> Header {
+        if header.number == 0 && header.chunk_count > 0 {
+            header.number = self.keyspace_mut().next_collection_number();
+            self.garbage_work += 2 * SEARCH_CHUNKS;
+        }
+
+        let id = CollectionId::at(key, header.number);
+        for (chunk, content) in changes {
+            let chunk_key = id.key_of(chunk);
+            self.begin_rewrite(&chunk_key);
+            self.keyspace_mut().write_chunk(&chunk_key, content.map(Into::into));
+            self.garbage_work += 1;
+        }
+        header
+    }
+
+    /// A copy of what `key` holds. It charges for the chunks, and the caller for the value.
+    pub(crate) fn copy_of(&self, key: &[u8]) -> Result<Option<Copied>, OpError> {
+        let key = self.key(key);
+        let Some(value) = self.keyspace().get(&key) else { return Ok(None) };
+
+        let mut chunks = Changes::new();
+        if let Some(number) = value.collection_number() {
+            self.budget.charge(Work::BeginScan { pattern_len: 0 })?;
+            let id = CollectionId::at(&key, number);
+            for record in self.keyspace().tree.iter_range(id.positions()) {
+                self.budget.charge(Work::FindChunk)?;
+                let Some((chunk, content)) = id.chunk_of(record.key).zip(record.value) else {
+                    continue;
+                };
+                self.budget.charge(Work::CopyChunk { len: content.bytes.len(), is_kept: true })?;
+                chunks.insert(chunk, Some(content.bytes.to_vec()));
+            }
+        }
+        Ok(Some(Copied { value: value.to_owned_value(), chunks }))
+    }
+
+    /// Gives `key` the value and the deadline of a copy.
+    pub(crate) fn put_copy(&mut self, key: &[u8], copied: Copied) -> Result<(), OpError> {
+        let Copied { mut value, chunks } = copied;
+        check_lengths(key, value.bytes.len())?;
+
+        let key = self.key(key);
+        if !chunks.is_empty() {
+            let mut body = &*value.bytes;
+            let header = Header { number: 0, ..Header::take(&mut body) };
+            value.bytes = encode(self.write_chunks(&key, header, chunks), body).into();
+        }
+        self.put_value(key, value);
+        Ok(())
+    }
+
+    /// Renames a collection without touching its chunks, if it has some and they can stay in their
+    /// slot. Returns whether it did.
+    pub(crate) fn rename_in_slot(&mut self, from: &[u8], to: &[u8]) -> Result<bool, OpError> {
+        let from = self.key(from);
+        let to = self.key(to);
+        let with_chunks = self.keyspace().get(&from).filter(|it| it.collection_number().is_some());
+        let Some(value) = with_chunks.filter(|_| from.slot() == to.slot()) else {
+            return Ok(false);
+        };
+        let value = value.to_owned_value();
+        check_lengths(to.bytes(), 0)?;
+
+        self.budget.count(Work::Write { len: from.bytes().len() });
+        self.keyspace_mut().write_keeping_chunks(&from, None);
+        self.put_value(to, value);
+        Ok(true)
+    }
+}
+
+fn encode(header: Header, body: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(HEADER_BYTES_MAX + body.len());
+    header.write(&mut bytes);
+    bytes.extend_from_slice(body);
+    bytes
+}

@@ -1,0 +1,118 @@
+//! A store for the tests of collections and their commands.
+
+mod keys;
+mod model;
+
+use std::collections::BTreeMap;
+
+use crate::bytes::Bytes;
+use crate::collection::header::{CollectionId, Header};
+use crate::database::Database;
+use crate::execute::execute;
+use crate::key::{CHUNKS, DATABASES, Kind, space_begin};
+use crate::keyspace::Keyspace;
+use crate::level::Level;
+use crate::operation::{Answer, Op, Protocol};
+use crate::reply::Writer;
+use crate::snapshot::tests::{decode, encode, snapshot_of};
+
+/// A keyspace of the highest level, to which each command is one entry.
+pub(crate) struct TestStore {
+    pub(crate) keyspace: Keyspace,
+    pub(crate) db: u8,
+    pub(crate) protocol: Protocol,
+    index: u64,
+}
+
+impl TestStore {
+    pub(crate) fn new() -> Self {
+        let mut keyspace = Keyspace::default();
+        keyspace.raise_level(Level::HIGHEST);
+        Self { keyspace, db: 0, protocol: Protocol::Resp2, index: 0 }
+    }
+
+    /// The database, for the next entry.
+    pub(crate) fn data(&mut self) -> Database<'_> {
+        self.index += 1;
+        Database::writing(&mut self.keyspace, self.index, None)
+    }
+
+    /// The reply to a command, with spaces for line breaks.
+    pub(crate) fn call<W: AsRef<[u8]>>(&mut self, words: impl IntoIterator<Item = W>) -> String {
+        let words = words.into_iter().map(|word| Bytes::from(word.as_ref())).collect();
+        let op = Op::Command { db: self.db, protocol: self.protocol, writes: true, words };
+        let answer: Answer = execute(self.data(), &[op])[0].clone();
+
+        let mut reply = Vec::new();
+        Writer { out: &mut reply, protocol: self.protocol }.answer(&answer);
+        String::from_utf8_lossy(&reply).replace("\r\n", " ").trim_end().to_owned()
+    }
+
+    /// The reply to a command whose words are separated by spaces.
+    pub(crate) fn send(&mut self, line: &str) -> String {
+        self.call(line.split_whitespace())
+    }
+
+    /// Runs a dialogue. Each line has commands, separated by `;`. After an optional `=>` follows the
+    /// expected end of their replies. A number in place of a command lets so many milliseconds pass.
+    #[track_caller]
+    pub(crate) fn check(&mut self, dialogue: &str) {
+        for line in dialogue.lines() {
+            let (commands, expected) = line.split_once("=>").unwrap_or((line, ""));
+            let mut replies = Vec::new();
+            for command in commands.split(';') {
+                match command.trim().parse::<i64>() {
+                    Ok(millis) => self.pass_millis(millis),
+                    Err(_) => replies.push(self.send(command)),
+                }
+            }
+            let replies = replies.join(" ");
+            assert!(replies.ends_with(expected.trim()), "{}, but: {replies}", line.trim());
+        }
+        self.check_chunks();
+    }
+
+    fn pass_millis(&mut self, millis: i64) {
+        self.keyspace.clock.micros += 1000 * millis;
+        self.keyspace.sweep(512);
+    }
+
+    /// Moves all records into a snapshot, as a restart does.
+    pub(crate) fn restart(&mut self) {
+        self.keyspace = decode(&snapshot_of(encode(&self.keyspace)));
+    }
+
+    /// The keyspace notifications since the last call, each as `channel payload`.
+    pub(crate) fn messages(&mut self) -> Vec<String> {
+        let messages = self.keyspace.take_messages().into_iter();
+        messages
+            .map(|it| format!("{} {}", it.channel.escape_ascii(), it.payload.escape_ascii()))
+            .collect()
+    }
+
+    pub(crate) fn chunk_count(&self) -> u64 {
+        self.keyspace.tree.totals().sum(CHUNKS..CHUNKS + DATABASES).records
+    }
+
+    /// Collects the garbage, and checks that the collections have exactly the chunks that are left.
+    #[track_caller]
+    pub(crate) fn check_chunks(&mut self) {
+        self.keyspace.collect_garbage(usize::MAX);
+        let tree = &self.keyspace.tree;
+
+        let mut counts = BTreeMap::new();
+        for record in (0..DATABASES).flat_map(|db| tree.iter_from(space_begin(db))) {
+            let Some(mut value) = record.value.filter(|it| it.kind != Kind::String) else {
+                continue;
+            };
+            let header = Header::take(&mut value.bytes);
+            let id = CollectionId::at(&record.key.to_key(), header.number);
+
+            let chunks = tree.iter_range(id.positions()).filter_map(|chunk| id.chunk_of(chunk.key));
+            assert_eq!(chunks.count() as u64, header.chunk_count, "{:?}", record.key);
+            let earlier = counts.insert(header.number, header.chunk_count);
+            assert!(header.number == 0 || earlier.is_none(), "two keys have {id:?}");
+        }
+        assert_eq!(self.chunk_count(), counts.values().sum(), "chunks have leaked");
+    }
+}

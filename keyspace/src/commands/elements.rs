@@ -1,0 +1,207 @@
+//! What the commands of several collection types have in common: ranks, counts, time-outs, scans and
+//! random picks.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+
+use crate::bytes::Bytes;
+use crate::collection::{Chunks, Dict, Element};
+use crate::commands::args::{Args, integer, parse_integer};
+use crate::commands::context::CommandResult;
+use crate::commands::error::CommandError;
+use crate::database::Database;
+use crate::glob::Pattern;
+use crate::key::hash;
+use crate::level::prices::Work;
+use crate::operation::{OpError, PATTERN_BYTES_MAX};
+use crate::reply::Reply;
+
+const SCAN_COUNT_DEFAULT: usize = 10;
+
+/// A larger `COUNT` is reduced to this.
+const SCAN_COUNT_MAX: i64 = 100_000;
+
+/// A longer text is no number.
+const NUMBER_BYTES_MAX: usize = 5 << 10;
+
+/// The rank that a client's index means among `len` elements. A negative index counts from the end.
+pub(crate) fn rank_of(index: i64, len: usize) -> Option<usize> {
+    let distance = index.unsigned_abs() as usize;
+    if index < 0 { len.checked_sub(distance) } else { (distance < len).then_some(distance) }
+}
+
+/// The ranks from index `first` to index `last`, as far as there are `len` elements.
+pub(crate) fn ranks_between(first: i64, last: i64, len: usize) -> Range<usize> {
+    let start = rank_of(first, len).unwrap_or(if first < 0 { 0 } else { len });
+    let end = rank_of(last, len).map_or(if last < 0 { 0 } else { len }, |rank| rank + 1);
+    start.min(end)..end
+}
+
+/// Parses an integer of at least `min`. Any other argument fails with `message`.
+pub(crate) fn parse_count(
+    argument: &[u8],
+    min: usize,
+    message: &'static str,
+) -> CommandResult<usize> {
+    let count = parse_integer(argument).and_then(|count| usize::try_from(count).ok());
+    count.filter(|count| *count >= min).ok_or_else(|| CommandError::new(message))
+}
+
+/// Parses an integer whose sign only says from which end it counts, or whether repeats are wanted.
+pub(crate) fn negatable_integer(argument: &[u8]) -> CommandResult<i64> {
+    match integer(argument)? {
+        i64::MIN => Err(CommandError::new(format!(
+            "value is out of range, value must between {} and {}",
+            -i64::MAX,
+            i64::MAX
+        ))),
+        number => Ok(number),
+    }
+}
+
+/// Parses a floating-point number, or infinity. A number that is too large or too small is refused.
+pub(crate) fn parse_double(argument: &[u8]) -> Option<f64> {
+    if argument.len() >= NUMBER_BYTES_MAX {
+        return None;
+    }
+    let text = str::from_utf8(argument).ok()?;
+    if let Some(digits) = text.strip_prefix("0x").filter(|digits| !digits.starts_with('+')) {
+        return u64::from_str_radix(digits, 16).ok()?.to_string().parse().ok();
+    }
+
+    let number: f64 = text.parse().ok()?;
+    let digits = text.split(['e', 'E']).next().unwrap_or(text);
+    let is_too_large = number.is_infinite() && !text.contains(['i', 'I']);
+    let is_too_small = number == 0.0 && digits.contains(|digit| matches!(digit, '1'..='9'));
+    (!number.is_nan() && !is_too_large && !is_too_small).then_some(number)
+}
+
+/// Parses the seconds for which a blocking command waits; `None` is for ever.
+pub(crate) fn parse_timeout(argument: &[u8]) -> CommandResult<Option<Duration>> {
+    let seconds = parse_double(argument)
+        .ok_or_else(|| CommandError::new("timeout is not a float or out of range"))?;
+    if seconds < 0.0 {
+        return Err(CommandError::new("timeout is negative"));
+    }
+    match Duration::try_from_secs_f64(seconds) {
+        Ok(timeout) if i64::try_from(timeout.as_millis()).is_ok() => {
+            Ok((seconds > 0.0).then_some(timeout))
+        }
+        _ => Err(CommandError::new("timeout is out of range")),
+    }
+}
+
+/// The arguments of `LMPOP` and `ZMPOP`: `key-count key [key …] end [COUNT count]`.
+pub(crate) struct MultiPop<'a, End> {
+    pub(crate) keys: &'a [Bytes],
+    pub(crate) end: End,
+    pub(crate) count: usize,
+}
+
+impl<'a, End> MultiPop<'a, End> {
+    pub(crate) fn parse(
+        mut args: Args<'a>,
+        parse_end: fn(&[u8]) -> CommandResult<End>,
+    ) -> CommandResult<Self> {
+        let key_count = parse_count(args.take()?, 1, "numkeys should be greater than 0")?;
+        let keys = args.take_many(key_count)?;
+        let end = parse_end(args.take()?)?;
+        let count = match args.take_keyword().as_deref() {
+            None => 1,
+            Some(b"COUNT") => parse_count(args.take()?, 1, "count should be greater than 0")?,
+            Some(_) => return Err(CommandError::Syntax),
+        };
+        args.finish()?;
+        Ok(Self { keys, end, count })
+    }
+}
+
+/// Parses the cursor of a scan.
+pub(crate) fn parse_cursor(argument: &[u8]) -> CommandResult<u64> {
+    let cursor = str::from_utf8(argument).ok().and_then(|text| text.parse().ok());
+    cursor.ok_or_else(|| CommandError::new("invalid cursor"))
+}
+
+/// The reply to `HSCAN`, `SSCAN` or `ZSCAN`. `args` are `[MATCH pattern] [COUNT count]`, and `add` puts
+/// the items for one field into the reply.
+pub(crate) fn scan_dict(
+    (dict, chunks): (&Dict<'_>, &Chunks<'_>),
+    cursor: u64,
+    mut args: Args<'_>,
+    mut add: impl FnMut(Element<'_>, &mut Vec<Reply>) -> Result<(), OpError>,
+) -> CommandResult {
+    let mut count = SCAN_COUNT_DEFAULT;
+    let mut pattern = None;
+    while let Some(option) = args.take_keyword() {
+        match (option.as_slice(), args.take()?) {
+            (b"MATCH", text) if text.len() > PATTERN_BYTES_MAX => Err(OpError::PatternTooLong)?,
+            (b"MATCH", text) => pattern = Some(text),
+            (b"COUNT", text) => match integer(text)? {
+                wanted @ 1.. => count = wanted.min(SCAN_COUNT_MAX).unsigned_abs() as usize,
+                _ => return Err(CommandError::Syntax),
+            },
+            _ => return Err(CommandError::Syntax),
+        }
+    }
+
+    let budget = chunks.budget();
+    budget.charge(Work::BeginScan { pattern_len: pattern.map_or(0, |text| text.len()) })?;
+    let pattern = pattern.map(|text| Pattern::new(text));
+
+    let (ranks, next_cursor) = dict.page(chunks, cursor, count)?;
+    let mut items = Vec::new();
+    for element in dict.range(chunks, ranks) {
+        let element = element?;
+        let (is_match, work) = Pattern::scan(pattern.as_ref(), element.key);
+        budget.charge(work)?;
+        if is_match {
+            add(element, &mut items)?;
+        }
+    }
+    Ok(scan_reply(next_cursor, items))
+}
+
+/// A page of a scan.
+pub(crate) fn scan_reply(next_cursor: u64, items: Vec<Reply>) -> Reply {
+    Reply::Array(vec![Reply::bulk(next_cursor.to_string()), Reply::Array(items)])
+}
+
+/// Random ranks that are the same at every peer. Two commands of one request get different ones.
+pub(crate) struct RandomRanks<'a> {
+    data: &'a Database<'a>,
+    seed: [u64; 4],
+}
+
+impl<'a> RandomRanks<'a> {
+    pub(crate) fn new(data: &'a Database<'a>) -> Self {
+        let work_so_far = data.budget.spent().steps as u64;
+        Self {
+            data,
+            seed: [data.clock.unix_micros(), data.index, data.budget.seed(work_so_far), 0],
+        }
+    }
+
+    /// A rank below `len`, which is not 0.
+    pub(crate) fn below(&mut self, len: usize) -> Result<usize, OpError> {
+        self.data.budget.charge(Work::HashField { len: size_of_val(&self.seed) })?;
+        self.seed[3] += 1;
+        Ok((hash(self.seed.map(u64::to_le_bytes).as_flattened()) % len as u64) as usize)
+    }
+
+    /// `count` different ranks below `len`, or all if there are no more. This is Floyd's algorithm.
+    pub(crate) fn distinct(
+        &mut self,
+        count: usize,
+        len: usize,
+    ) -> Result<BTreeSet<usize>, OpError> {
+        let mut ranks = BTreeSet::new();
+        for highest in len.saturating_sub(count)..len {
+            self.data.budget.charge(Work::NewElement { len: size_of::<usize>() })?;
+            if !ranks.insert(self.below(highest + 1)?) {
+                ranks.insert(highest);
+            }
+        }
+        Ok(ranks)
+    }
+}

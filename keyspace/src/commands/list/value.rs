@@ -1,0 +1,142 @@
+//! A list is one tree: a sequence of elements without keys.
+
+use std::ops::Range;
+
+use crate::collection::{BTree, Body, Collection, Element};
+use crate::commands::prelude::*;
+
+/// The fields that the rows of all commands on lists share.
+pub(super) const LIST: DataCommand =
+    DataCommand { level: Level::TWO, group: Group::List, keys: Keys::FIRST, ..DEFAULTS };
+
+/// An open list.
+pub(crate) type List<'a> = Collection<'a, ListBody<'a>>;
+
+/// The root of a list.
+#[derive(Default)]
+pub(crate) struct ListBody<'a>(BTree<'a>);
+
+impl<'a> Body<'a> for ListBody<'a> {
+    const KIND: Kind = Kind::List;
+
+    fn take(input: &mut &'a [u8]) -> Self {
+        Self(BTree::take(input))
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        self.0.write(out);
+    }
+
+    fn is_gone(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+/// One end of a list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum End {
+    /// The head, at rank 0.
+    Left,
+    /// The tail.
+    Right,
+}
+
+impl End {
+    pub(crate) fn parse(argument: &[u8]) -> CommandResult<Self> {
+        match argument.to_ascii_uppercase().as_slice() {
+            b"LEFT" => Ok(Self::Left),
+            b"RIGHT" => Ok(Self::Right),
+            _ => Err(CommandError::Syntax),
+        }
+    }
+
+    /// The keyspace notification of a push at this end.
+    pub(crate) fn push_event(self) -> &'static str {
+        if self == Self::Left { "lpush" } else { "rpush" }
+    }
+
+    /// The keyspace notification of a pop at this end.
+    pub(crate) fn pop_event(self) -> &'static str {
+        if self == Self::Left { "lpop" } else { "rpop" }
+    }
+}
+
+impl List<'_> {
+    pub(crate) fn len(&self) -> usize {
+        self.body.0.len()
+    }
+
+    /// The elements at `ranks`, as far as the list has them.
+    pub(crate) fn range(
+        &self,
+        ranks: Range<usize>,
+    ) -> impl DoubleEndedIterator<Item = Result<&[u8], OpError>> + ExactSizeIterator {
+        self.body.0.range(&self.chunks, ranks).map(|element| Ok(element?.value))
+    }
+
+    /// The ranks of the elements that equal `wanted`, among the first `count` from `end`.
+    pub(crate) fn ranks_of<'s>(
+        &'s self,
+        wanted: &'s [u8],
+        end: End,
+        count: usize,
+    ) -> impl Iterator<Item = Result<usize, OpError>> {
+        let ranks = self.ranks_at(end, count);
+        let mut elements = ranks.clone().zip(self.range(ranks));
+        let from_end = std::iter::from_fn(move || match end {
+            End::Left => elements.next(),
+            End::Right => elements.next_back(),
+        });
+
+        let rank_if_equal = move |(rank, element): (usize, Result<&[u8], OpError>)| {
+            let element = element?;
+            if element.len() == wanted.len() {
+                self.chunks.budget().charge(Work::Compare { len: wanted.len() })?;
+            }
+            Ok((element == wanted).then_some(rank))
+        };
+        from_end.map(rank_if_equal).filter_map(Result::transpose)
+    }
+
+    pub(crate) fn insert(&mut self, rank: usize, value: &[u8]) -> Result<(), OpError> {
+        self.body.0.insert_at(&mut self.chunks, rank, Element { key: &[], value })
+    }
+
+    pub(crate) fn replace(&mut self, rank: usize, value: &[u8]) -> Result<(), OpError> {
+        self.body.0.replace_at(&mut self.chunks, rank, Element { key: &[], value })
+    }
+
+    pub(crate) fn remove(&mut self, ranks: Range<usize>) -> Result<(), OpError> {
+        self.body.0.remove_range(&mut self.chunks, ranks)
+    }
+
+    pub(crate) fn push(&mut self, end: End, value: &[u8]) -> Result<(), OpError> {
+        self.insert(if end == End::Left { 0 } else { self.len() }, value)
+    }
+
+    /// Removes up to `count` elements at `end`, and returns them, the outermost first. They are charged
+    /// as a reply, so a pop whose reply has no room fails.
+    pub(crate) fn pop(&mut self, end: End, count: usize) -> Result<Vec<Vec<u8>>, OpError> {
+        let ranks = self.ranks_at(end, count);
+        let mut popped = Vec::new();
+        for element in self.range(ranks.clone()) {
+            let element = element?;
+            self.chunks.budget().charge_reply(element.len())?;
+            popped.push(element.to_vec());
+        }
+        if end == End::Right {
+            popped.reverse();
+        }
+
+        self.remove(ranks)?;
+        Ok(popped)
+    }
+
+    /// The ranks of up to `count` elements at `end`.
+    fn ranks_at(&self, end: End, count: usize) -> Range<usize> {
+        match end {
+            End::Left => 0..count.min(self.len()),
+            End::Right => self.len().saturating_sub(count)..self.len(),
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! The messages that an entry of the log publishes: those of `PUBLISH`, and keyspace notifications.
+//!
+//! Every peer makes the same messages as it applies an entry, and hands them to its own subscribers.
+//! They are no part of the state. A script or a transaction that is rolled back takes its messages back.
+
+use crate::bytes::Bytes;
+use crate::key::Kind;
+
+/// The letters of the setting `notify-keyspace-events`, in the order in which Redis shows them. Each
+/// is one bit of the setting's value, the lowest first.
+const LETTERS: &[u8] = b"g$lshzxetdnKEm";
+
+/// The letter `A` stands for these.
+const ALL_CLASSES: &[u8] = b"g$lshzxetd";
+
+/// A message for the subscribers of a channel.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Message {
+    /// The channel.
+    pub channel: Bytes,
+    /// The text.
+    pub payload: Bytes,
+    /// Whether it is for `SSUBSCRIBE`, whose channels are apart from the others.
+    pub is_sharded: bool,
+}
+
+/// The kind of a keyspace notification, by which an operator switches it on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum EventClass {
+    /// From a command on keys of any type.
+    Generic,
+    /// From a command on this type.
+    Of(Kind),
+}
+
+impl EventClass {
+    fn letter(self) -> u8 {
+        match self {
+            Self::Generic => b'g',
+            Self::Of(Kind::String) => b'$',
+            Self::Of(Kind::List) => b'l',
+            Self::Of(Kind::Set) => b's',
+            Self::Of(Kind::Hash) => b'h',
+            Self::Of(Kind::SortedSet) => b'z',
+            Self::Of(Kind::Stream) => b't',
+        }
+    }
+}
+
+/// The value of the setting `notify-keyspace-events`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Notifications(pub(crate) u64);
+
+impl Notifications {
+    /// The notifications that `letters` switch on; `None` if a letter is unknown.
+    pub(crate) fn parse(letters: &[u8]) -> Option<Self> {
+        let bits_of = |letter: &u8| match letter {
+            b'A' => Some(Self::parse(ALL_CLASSES)?.0),
+            _ => Some(1 << LETTERS.iter().position(|known| known == letter)?),
+        };
+        letters.iter().try_fold(0, |bits, letter| Some(bits | bits_of(letter)?)).map(Self)
+    }
+
+    pub(crate) fn is_valid(self) -> bool {
+        self.0 >> LETTERS.len() == 0
+    }
+
+    /// The letters, as `CONFIG GET` shows them.
+    pub(crate) fn show(self) -> String {
+        let letters = LETTERS.iter().filter(|letter| self.has(**letter));
+        let letters: Vec<u8> = letters.copied().collect();
+        let (all, others) = match letters.strip_prefix(ALL_CLASSES) {
+            Some(others) => ("A", others),
+            None => ("", &*letters),
+        };
+        format!("{all}{}", others.escape_ascii())
+    }
+
+    fn has(self, letter: u8) -> bool {
+        LETTERS.iter().position(|known| *known == letter).is_some_and(|bit| self.0 >> bit & 1 == 1)
+    }
+
+    /// The messages which say that `event` has happened to `key` of database `db`.
+    pub(crate) fn messages(
+        self,
+        class: EventClass,
+        event: &str,
+        db: u8,
+        key: &[u8],
+    ) -> Vec<Message> {
+        if self.0 == 0 || !self.has(class.letter()) {
+            return Vec::new();
+        }
+        let forms =
+            [(b'K', "keyspace", key, event.as_bytes()), (b'E', "keyevent", event.as_bytes(), key)];
+        let wanted = forms.into_iter().filter(|(letter, ..)| self.has(*letter));
+        wanted
+            .map(|(_, prefix, subject, payload)| Message {
+                channel: [format!("__{prefix}@{db}__:").as_bytes(), subject].concat().into(),
+                payload: payload.into(),
+                is_sharded: false,
+            })
+            .collect()
+    }
+}
