@@ -59,6 +59,28 @@ pub const FIXED_PARAMETERS: [&str; 12] = [
     "timeout",
 ];
 
+/// The parameters that choose between Redis's encodings of a value, with their defaults. Tools and test
+/// suites set them. Oarlock has one encoding for each type, so it accepts any number and changes nothing.
+pub const ENCODING_PARAMETERS: [(&str, &str); 17] = [
+    ("hash-max-listpack-entries", "128"),
+    ("hash-max-listpack-value", "64"),
+    ("hash-max-ziplist-entries", "128"),
+    ("hash-max-ziplist-value", "64"),
+    ("hll-sparse-max-bytes", "3000"),
+    ("list-compress-depth", "0"),
+    ("list-max-listpack-size", "-2"),
+    ("list-max-ziplist-size", "-2"),
+    ("set-max-intset-entries", "512"),
+    ("set-max-listpack-entries", "128"),
+    ("set-max-listpack-value", "64"),
+    ("stream-node-max-bytes", "4096"),
+    ("stream-node-max-entries", "100"),
+    ("zset-max-listpack-entries", "128"),
+    ("zset-max-listpack-value", "64"),
+    ("zset-max-ziplist-entries", "128"),
+    ("zset-max-ziplist-value", "64"),
+];
+
 /// `CONFIG GET pattern [pattern …]`
 fn config_get(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     let pattern_len = args.rest().iter().map(|pattern| pattern.len()).sum();
@@ -83,10 +105,13 @@ pub fn parameter_filter(patterns: &[Bytes]) -> CommandResult<impl Fn(&str) -> bo
 /// `CONFIG SET name value [name value …]`
 fn config_set(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     let pairs = args.pairs().map_err(|_| CommandError::Syntax)?;
+    let (ignored, pairs): (Vec<_>, Vec<_>) = pairs.iter().partition(|[name, _]| {
+        ENCODING_PARAMETERS.iter().any(|(known, _)| known.as_bytes().eq_ignore_ascii_case(name))
+    });
 
     // As in Redis, a wrong name is reported before a wrong value.
     let mut positions = Vec::new();
-    for [name, _] in pairs {
+    for [name, _] in &pairs {
         let position = position_of(name, context.data.level())?;
         if positions.contains(&position) {
             return Err(failed(name, "duplicate parameter"));
@@ -101,7 +126,13 @@ fn config_set(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
         new_values.push((position, value));
     }
 
-    context.data.keyspace_mut().settings.change(&new_values);
+    if let Some([name, _]) = ignored.iter().find(|[_, text]| parse_integer(text).is_none()) {
+        return Err(failed(name, "argument couldn't be parsed into an integer"));
+    }
+
+    if !new_values.is_empty() {
+        context.data.keyspace_mut().settings.change(&new_values);
+    }
     Ok(Reply::ok())
 }
 

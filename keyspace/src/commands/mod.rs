@@ -30,7 +30,7 @@ mod time;
 use std::sync::LazyLock;
 
 pub use args::{Args, Arguments, database, integer, parse_integer};
-pub use config::{FIXED_PARAMETERS, parameter_filter};
+pub use config::{ENCODING_PARAMETERS, FIXED_PARAMETERS, parameter_filter};
 pub use context::{CommandResult, Context, DataCommand, Handler, Planned};
 pub use error::CommandError;
 pub use routing::{Merge, Routing, Scope};

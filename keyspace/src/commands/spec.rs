@@ -163,6 +163,7 @@ named_enum! {
         PubSub = "pubsub",
         /// A script cannot call these commands, and a build without the feature `scripts` lacks them.
         Scripting = "scripting",
+        Sentinel = "sentinel",
         Server = "server",
         Set = "set",
         SortedSet = "sorted-set",

@@ -58,6 +58,8 @@ pub struct KeyCounts {
     pub expired: u64,
     /// How many scripts are cached.
     pub scripts: u64,
+    /// The most bytes that the keys and values have had since this process began.
+    pub data_bytes_peak: u64,
 }
 
 impl KeyCounts {
@@ -65,5 +67,6 @@ impl KeyCounts {
         self.keys = array::from_fn(|db| totals[db as u8].records);
         self.expiring = array::from_fn(|db| totals[DEADLINES + db as u8].records);
         self.scripts = totals[SCRIPTS].records;
+        self.data_bytes_peak = self.data_bytes_peak.max(totals.data_bytes());
     }
 }

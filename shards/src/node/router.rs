@@ -457,6 +457,7 @@ impl Store for Router {
             counts.keys[0] += other.keys[0];
             counts.expiring[0] += other.expiring[0];
             counts.expired += other.expired;
+            counts.data_bytes_peak += other.data_bytes_peak;
         }
         counts
     }

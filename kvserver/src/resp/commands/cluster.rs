@@ -131,10 +131,19 @@ pub(super) static COMMANDS: &[Command] = &[
 ];
 
 /// A member whose address for clients is known.
-struct Node<'a> {
-    id: PeerId,
-    host: &'a str,
-    port: u16,
+pub(super) struct Node<'a> {
+    pub(super) id: PeerId,
+    pub(super) host: &'a str,
+    pub(super) port: u16,
+}
+
+impl<'a> Node<'a> {
+    /// The member `id` at `address`, which is `host:port`.
+    pub(super) fn at(id: PeerId, address: &'a str) -> Option<Self> {
+        let (host, port) = address.rsplit_once(':')?;
+        let host = host.trim_start_matches('[').trim_end_matches(']');
+        Some(Self { id, host, port: port.parse().ok()? })
+    }
 }
 
 /// A shard in Redis's sense: a master, its replicas, and its slots.
@@ -157,7 +166,7 @@ fn accept(_: &mut Context<'_>, _: Args<'_>) -> CommandResult {
 }
 
 /// `CLUSTER MYID`
-fn myid(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+pub(super) fn myid(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     Ok(Reply::bulk(member_name(context.front.store.status().id)))
 }
 
@@ -294,13 +303,9 @@ fn shards_of<'a>(context: &Context<'_>, status: &'a NodeStatus) -> Vec<Shard<'a>
     shards
 }
 
-fn nodes_of(status: &NodeStatus) -> Vec<Node<'_>> {
-    let nodes = status.members.iter().filter_map(|member| {
-        let (host, port) = member.client_addr.as_deref()?.rsplit_once(':')?;
-        let host = host.trim_start_matches('[').trim_end_matches(']');
-        Some(Node { id: member.id, host, port: port.parse().ok()? })
-    });
-    nodes.collect()
+pub(super) fn nodes_of(status: &NodeStatus) -> Vec<Node<'_>> {
+    let members = status.members.iter();
+    members.filter_map(|member| Node::at(member.id, member.client_addr.as_deref()?)).collect()
 }
 
 fn first_and_last(slots: &Range<u16>) -> [Reply; 2] {

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use oarlock_keyspace::commands::{FIXED_PARAMETERS, parameter_filter};
+use oarlock_keyspace::commands::{ENCODING_PARAMETERS, FIXED_PARAMETERS, parameter_filter};
 use oarlock_keyspace::{Answer, Bytes, DATABASES, Level, Op, Protocol, VALUE_BYTES_MAX};
 
 use super::command::help;
@@ -94,8 +94,11 @@ pub(super) fn parameters(
     let from_store = answer.and_then(names_and_values).unwrap_or_default();
 
     let fixed = FIXED_PARAMETERS.map(|name| (name, fixed_value(front, name)));
+    let encodings = ENCODING_PARAMETERS.map(|(name, value)| (name, value.to_owned()));
     let mut wanted = BTreeMap::new();
-    for (name, own_value) in fixed.into_iter().chain(front.store.settings().pairs()) {
+    for (name, own_value) in
+        fixed.into_iter().chain(encodings).chain(front.store.settings().pairs())
+    {
         if is_wanted(name) {
             let current = from_store.get(name.as_bytes()).cloned();
             wanted.insert(name, current.map_or_else(|| Reply::bulk(own_value), Reply::bulk));

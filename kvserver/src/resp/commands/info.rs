@@ -123,9 +123,12 @@ fn clients_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
 
 fn memory_section(context: &Context<'_>, status: &NodeStatus) -> Fields {
     let settings = context.front.store.settings();
+    let peak_bytes = context.front.store.key_counts().data_bytes_peak.max(status.data_bytes);
     fields! {
         "used_memory": status.data_bytes,
         "used_memory_human": human(status.data_bytes),
+        "used_memory_peak": peak_bytes,
+        "used_memory_peak_human": human(peak_bytes),
         "used_memory_rss": resident_bytes(),
         "memory_limit": memory::limit().bytes,
         "memory_limit_human": human(memory::limit().bytes),

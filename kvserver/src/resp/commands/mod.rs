@@ -12,6 +12,7 @@ mod connection;
 pub(super) mod context;
 mod info;
 mod prelude;
+mod sentinel;
 mod server;
 pub(super) mod table;
 pub(super) mod transactions;

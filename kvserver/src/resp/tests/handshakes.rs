@@ -187,6 +187,23 @@ fn members_are_shown_as_a_redis_cluster() {
 }
 
 #[test]
+fn a_node_is_a_sentinel_that_names_itself_while_it_has_a_leader() {
+    let mut client = TestClient::new();
+    client.check_dialogue(
+        "SENTINEL get-master-addr-by-name any => *2 $8 10.0.0.2 $4 6379
+         SENTINEL REPLICAS any => *0",
+    );
+    let masters = client.send_lines("SENTINEL MASTERS").replace("\r\n", " ");
+    assert!(masters.contains("mymaster $2 ip $8 10.0.0.2") && masters.contains("flags $6 master"));
+    let others = client.send_lines("SENTINEL SENTINELS any");
+    assert!(others.starts_with("*2") && others.contains("10.0.0.1") && others.contains("10.0.0.3"));
+
+    client.store.state.lock().has_no_leader = true;
+    client.check_dialogue("SENTINEL get-master-addr-by-name any => *-1");
+    assert!(client.send_lines("SENTINEL MASTER any").contains("s_down,o_down,master"));
+}
+
+#[test]
 fn number_of_clients_is_limited() {
     let client = TestClient::with(RespOptions { clients_max: 2, ..RespOptions::default() });
     let second = client.front.connect().unwrap();

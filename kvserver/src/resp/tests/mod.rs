@@ -55,6 +55,7 @@ struct TestState {
     callers: Vec<String>,
     /// Whether this node has not applied any change of the settings yet.
     is_lagging: bool,
+    has_no_leader: bool,
     /// What keeps the store at its level.
     level_obstacle: Option<String>,
 }
@@ -118,7 +119,7 @@ impl Store for TestStore {
             id: PeerId(2),
             role: NodeRole::Follower,
             term: 7,
-            leader: Some(PeerId(3)),
+            leader: (!state.has_no_leader).then_some(PeerId(3)),
             commit_index: state.index,
             last_applied: state.index,
             last_index: state.index,

@@ -58,6 +58,15 @@ fn settings_take_the_units_and_give_the_errors_of_redis() {
 }
 
 #[test]
+fn the_limits_of_encodings_are_accepted_and_change_nothing() {
+    client().check_dialogue(
+        "CONFIG SET List-max-ziplist-size 5 maxmemory 7; CONFIG GET list-max-zip* => size $2 -2
+         CONFIG SET maxmemory 8 list-compress-depth deep => couldn't be parsed into an integer
+         CONFIG GET maxmemory => $1 7",
+    );
+}
+
+#[test]
 fn config_get_asks_the_store_for_settings_and_answers_without_it_if_need_be() {
     let mut client = client();
     client.store.state.lock().is_lagging = true;
