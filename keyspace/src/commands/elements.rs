@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
+use crate::budget::Budget;
 use crate::bytes::Bytes;
 use crate::collection::{Chunks, Dict, Element};
 use crate::commands::args::{Args, integer, parse_integer};
@@ -123,39 +124,54 @@ pub(crate) fn parse_cursor(argument: &[u8]) -> CommandResult<u64> {
     cursor.ok_or_else(|| CommandError::new("invalid cursor"))
 }
 
-/// The reply to `HSCAN`, `SSCAN` or `ZSCAN`. `args` are `[MATCH pattern] [COUNT count]`, and `add` puts
-/// the items for one field into the reply.
+/// The options of `HSCAN`, `SSCAN` and `ZSCAN`: `[MATCH pattern] [COUNT count]`.
+pub(crate) struct ScanOptions {
+    count: usize,
+    pattern: Option<Pattern>,
+}
+
+impl ScanOptions {
+    pub(crate) fn parse(mut args: Args<'_>, budget: &Budget) -> CommandResult<Self> {
+        let mut count = SCAN_COUNT_DEFAULT;
+        let mut pattern = None;
+        while let Some(option) = args.take_keyword() {
+            match (option.as_slice(), args.take()?) {
+                (b"MATCH", text) if text.len() > PATTERN_BYTES_MAX => Err(OpError::PatternTooLong)?,
+                (b"MATCH", text) => pattern = Some(text),
+                (b"COUNT", text) => match integer(text)? {
+                    wanted @ 1.. => count = wanted.min(SCAN_COUNT_MAX).unsigned_abs() as usize,
+                    _ => return Err(CommandError::Syntax),
+                },
+                _ => return Err(CommandError::Syntax),
+            }
+        }
+
+        budget.charge(Work::BeginScan { pattern_len: pattern.map_or(0, |text| text.len()) })?;
+        Ok(Self { count, pattern: pattern.map(|text| Pattern::new(text)) })
+    }
+
+    /// Whether the client wants this field.
+    pub(crate) fn matches(&self, field: &[u8], budget: &Budget) -> Result<bool, OpError> {
+        let (is_match, work) = Pattern::scan(self.pattern.as_ref(), field);
+        budget.charge(work)?;
+        Ok(is_match)
+    }
+}
+
+/// The reply to `HSCAN`, `SSCAN` or `ZSCAN`. `args` are the [`ScanOptions`], and `add` puts the
+/// items for one field into the reply.
 pub(crate) fn scan_dict(
     (dict, chunks): (&Dict<'_>, &Chunks<'_>),
     cursor: u64,
-    mut args: Args<'_>,
+    args: Args<'_>,
     mut add: impl FnMut(Element<'_>, &mut Vec<Reply>) -> Result<(), OpError>,
 ) -> CommandResult {
-    let mut count = SCAN_COUNT_DEFAULT;
-    let mut pattern = None;
-    while let Some(option) = args.take_keyword() {
-        match (option.as_slice(), args.take()?) {
-            (b"MATCH", text) if text.len() > PATTERN_BYTES_MAX => Err(OpError::PatternTooLong)?,
-            (b"MATCH", text) => pattern = Some(text),
-            (b"COUNT", text) => match integer(text)? {
-                wanted @ 1.. => count = wanted.min(SCAN_COUNT_MAX).unsigned_abs() as usize,
-                _ => return Err(CommandError::Syntax),
-            },
-            _ => return Err(CommandError::Syntax),
-        }
-    }
-
-    let budget = chunks.budget();
-    budget.charge(Work::BeginScan { pattern_len: pattern.map_or(0, |text| text.len()) })?;
-    let pattern = pattern.map(|text| Pattern::new(text));
-
-    let (ranks, next_cursor) = dict.page(chunks, cursor, count)?;
+    let options = ScanOptions::parse(args, chunks.budget())?;
+    let (ranks, next_cursor) = dict.page(chunks, cursor, options.count)?;
     let mut items = Vec::new();
     for element in dict.range(chunks, ranks) {
         let element = element?;
-        let (is_match, work) = Pattern::scan(pattern.as_ref(), element.key);
-        budget.charge(work)?;
-        if is_match {
+        if options.matches(element.key, chunks.budget())? {
             add(element, &mut items)?;
         }
     }
@@ -203,5 +219,26 @@ impl<'a> RandomRanks<'a> {
             }
         }
         Ok(ranks)
+    }
+}
+
+/// Calls `add` with random fields of `dict`: with `count` different ones, or with all if it has no more.
+/// For a negative `count` the fields are drawn one by one, and may repeat.
+pub(crate) fn pick_from_dict<'s>(
+    data: &Database<'_>,
+    (dict, chunks): (&'s Dict<'_>, &'s Chunks<'_>),
+    count: i64,
+    mut add: impl FnMut(Element<'s>) -> Result<(), OpError>,
+) -> Result<(), OpError> {
+    let mut add_range = |ranks| dict.range(chunks, ranks).try_for_each(|element| add(element?));
+    let mut random = RandomRanks::new(data);
+    let wanted = count.unsigned_abs() as usize;
+
+    if count < 0 {
+        (0..wanted).try_for_each(|_| random.below(dict.len()).and_then(|it| add_range(it..it + 1)))
+    } else if wanted >= dict.len() {
+        add_range(0..dict.len())
+    } else {
+        random.distinct(wanted, dict.len())?.into_iter().try_for_each(|it| add_range(it..it + 1))
     }
 }

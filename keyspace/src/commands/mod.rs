@@ -17,11 +17,13 @@ pub(crate) mod context;
 mod elements;
 pub(crate) mod error;
 pub(crate) mod generic;
+mod hash;
 mod list;
 mod prelude;
 pub(crate) mod routing;
 pub(crate) mod scripting;
 pub(crate) mod server;
+mod set;
 mod spec;
 pub(crate) mod string;
 mod table;
@@ -50,12 +52,17 @@ pub static DATA_COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
         generic::keys::COMMANDS,
         generic::object::COMMANDS,
         generic::scan::COMMANDS,
+        hash::read::COMMANDS,
+        hash::write::COMMANDS,
         list::edit::COMMANDS,
         list::pop::COMMANDS,
         list::push::COMMANDS,
         list::read::COMMANDS,
         scripting::COMMANDS,
         server::COMMANDS,
+        set::combine::COMMANDS,
+        set::read::COMMANDS,
+        set::write::COMMANDS,
         string::counter::COMMANDS,
         string::float::COMMANDS,
         string::get::COMMANDS,

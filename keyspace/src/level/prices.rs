@@ -50,6 +50,10 @@ pub(crate) enum Work {
     SearchNode { elements: usize },
     /// Taking the next element of a range.
     NextElement,
+    /// Parsing and sorting the members of a small set of integers.
+    SortIntegers { count: usize },
+    /// Searching for a member in a command's own hash table.
+    FindSeen { len: usize },
     /// Hashing a field or a member.
     HashField { len: usize },
     /// Keeping one more element, in a tree or in a command's own memory.
@@ -110,6 +114,8 @@ const FLOAT_STEPS: usize = 200;
 const FIND_CHUNK_STEPS: usize = 15;
 const SEARCHED_ELEMENTS_PER_STEP: usize = 4;
 const EDIT_NODE_STEPS: usize = 10;
+const SORTED_INTEGER_STEPS: usize = 4;
+const FIND_SEEN_STEPS: usize = 6;
 
 /// The memory of an element's lengths, and its share of the branches.
 const ELEMENT_BYTES: usize = 4;
@@ -154,6 +160,8 @@ pub(super) fn cost_of(work: Work) -> Cost {
         Work::FindChunk => time(FIND_CHUNK_STEPS),
         Work::SearchNode { elements } => time(1 + elements / SEARCHED_ELEMENTS_PER_STEP),
         Work::NextElement => time(1),
+        Work::SortIntegers { count } => time(count * SORTED_INTEGER_STEPS),
+        Work::FindSeen { len } => time(FIND_SEEN_STEPS + len / CHECKSUMMED_BYTES_PER_STEP),
         Work::HashField { len } => time(2 + len / CHECKSUMMED_BYTES_PER_STEP),
         Work::NewElement { len } => memory(2, ELEMENT_BYTES + len),
         Work::EditTree { height, removed } => {

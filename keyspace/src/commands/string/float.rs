@@ -40,21 +40,30 @@ fn incrbyfloat(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let key = args.take()?;
     let increment = args.take()?;
 
-    let digits = digit_count(context.data.get_or_empty(key)?) + digit_count(increment);
-    context.data.budget.charge(Work::AddFloats { digits })?;
+    charge_addition(&context.data, [context.data.get_or_empty(key)?, increment])?;
 
     let number = context.data.get(key)?.map_or(Some(Number::ZERO), parse);
     let (Some(number), Some(increment)) = (number, parse(increment)) else {
         return Err(CommandError::new("value is not a valid float"));
     };
+
+    let text = add(number, increment)?;
+    context.data.set(key, text.as_bytes(), Expiry::Keep)?;
+    Ok(Reply::bulk(text))
+}
+
+/// Charges for parsing two numbers, and for printing their sum.
+pub(crate) fn charge_addition(data: &Database<'_>, numbers: [&[u8]; 2]) -> Result<(), OpError> {
+    data.budget.charge(Work::AddFloats { digits: numbers.into_iter().map(digit_count).sum() })
+}
+
+/// The sum as text.
+pub(crate) fn add(number: Number, increment: Number) -> CommandResult<String> {
     let sum = (number + increment).value;
     if !sum.is_finite() {
         return Err(CommandError::new("increment would produce NaN or Infinity"));
     }
-
-    let text = print(sum);
-    context.data.set(key, text.as_bytes(), Expiry::Keep)?;
-    Ok(Reply::bulk(text))
+    Ok(print(sum))
 }
 
 /// About how many digits a number has when it is written without an exponent.
@@ -70,7 +79,7 @@ fn decimal_exponent(text: &str) -> Option<i16> {
 }
 
 /// Parses a decimal number, or infinity.
-fn parse(text: &[u8]) -> Option<Number> {
+pub(crate) fn parse(text: &[u8]) -> Option<Number> {
     let text = str::from_utf8(text).ok().filter(|text| text.len() < TEXT_BYTES_MAX)?;
 
     // The standard library checks the form, because it is stricter than the 80-bit parser.

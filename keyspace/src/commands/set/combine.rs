@@ -1,0 +1,270 @@
+//! The intersection, the union and the difference of sets.
+
+use std::collections::HashSet;
+
+use super::value::{SET, Set, sort_if_few_integers};
+use crate::budget::Budget;
+use crate::commands::elements::parse_count;
+use crate::commands::prelude::*;
+
+pub(crate) static COMMANDS: &[DataCommand] = &[
+    DataCommand {
+        name: "sinter",
+        summary: "Returns the members that all of some sets have",
+        since: "1.0.0",
+        arity: AtLeast(2),
+        flags: &[ReadOnly],
+        keys: Keys::ALL,
+        key_flags: &[Ro, Access],
+        reply_size: ReplySize::Elements,
+        handler: sinter,
+        ..SET
+    },
+    DataCommand {
+        name: "sinterstore",
+        summary: "Stores the members that all of some sets have",
+        since: "1.0.0",
+        arity: AtLeast(3),
+        flags: &[Write, DenyOom],
+        keys: Keys::ALL,
+        key_flags: &[Rw, Update],
+        handler: sinterstore,
+        ..SET
+    },
+    DataCommand {
+        name: "sintercard",
+        summary: "Counts the members that all of some sets have",
+        since: "7.0.0",
+        arity: AtLeast(3),
+        flags: &[ReadOnly, MovableKeys],
+        keys: Keys::CountedAt(1),
+        key_flags: &[Ro, Access],
+        handler: sintercard,
+        ..SET
+    },
+    DataCommand {
+        name: "sunion",
+        summary: "Returns the members that any of some sets has",
+        since: "1.0.0",
+        arity: AtLeast(2),
+        flags: &[ReadOnly],
+        keys: Keys::ALL,
+        key_flags: &[Ro, Access],
+        reply_size: ReplySize::Elements,
+        handler: sunion,
+        ..SET
+    },
+    DataCommand {
+        name: "sunionstore",
+        summary: "Stores the members that any of some sets has",
+        since: "1.0.0",
+        arity: AtLeast(3),
+        flags: &[Write, DenyOom],
+        keys: Keys::ALL,
+        key_flags: &[Ow, Update],
+        handler: sunionstore,
+        ..SET
+    },
+    DataCommand {
+        name: "sdiff",
+        summary: "Returns the members of a set that no other of some sets has",
+        since: "1.0.0",
+        arity: AtLeast(2),
+        flags: &[ReadOnly],
+        keys: Keys::ALL,
+        key_flags: &[Ro, Access],
+        reply_size: ReplySize::Elements,
+        handler: sdiff,
+        ..SET
+    },
+    DataCommand {
+        name: "sdiffstore",
+        summary: "Stores the members of a set that no other of some sets has",
+        since: "1.0.0",
+        arity: AtLeast(3),
+        flags: &[Write, DenyOom],
+        keys: Keys::ALL,
+        key_flags: &[Ow, Update],
+        handler: sdiffstore,
+        ..SET
+    },
+];
+
+/// The memory that a command takes to note one member: a reference, in a table that doubles.
+const NOTED_MEMBER_BYTES: usize = 3 * size_of::<&[u8]>();
+
+/// Finds the members of a result. A missing key is `None` among the sets.
+type Combine = for<'s> fn(&'s [Option<Set<'s>>], &Budget) -> Result<Vec<&'s [u8]>, OpError>;
+
+/// `SINTER key [key …]`
+fn sinter(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    reply_with(&context.data, args.rest(), intersection)
+}
+
+/// `SUNION key [key …]`
+fn sunion(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    reply_with(&context.data, args.rest(), union)
+}
+
+/// `SDIFF key [key …]`
+fn sdiff(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    reply_with(&context.data, args.rest(), difference)
+}
+
+/// `SINTERSTORE destination key [key …]`
+fn sinterstore(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    store(&mut context.data, args, intersection)
+}
+
+/// `SUNIONSTORE destination key [key …]`
+fn sunionstore(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    store(&mut context.data, args, union)
+}
+
+/// `SDIFFSTORE destination key [key …]`
+fn sdiffstore(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    store(&mut context.data, args, difference)
+}
+
+/// `SINTERCARD key-count key [key …] [LIMIT limit]`
+fn sintercard(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    let key_count = parse_count(args.take()?, 1, "numkeys should be greater than 0")?;
+    let keys = args
+        .take_many(key_count)
+        .map_err(|_| CommandError::new("Number of keys can't be greater than number of args"))?;
+    let mut limit = 0;
+    while let Some(option) = args.take_keyword() {
+        if option != b"LIMIT" {
+            return Err(CommandError::Syntax);
+        }
+        limit = parse_count(args.take()?, 0, "LIMIT can't be negative")?;
+    }
+
+    let sets = open_all(&context.data, keys)?;
+    let mut common = common_members(&sets).take(if limit == 0 { usize::MAX } else { limit });
+    Ok(Reply::integer(common.try_fold(0_usize, |count, member| member.map(|_| count + 1))?))
+}
+
+fn reply_with(data: &Database<'_>, keys: &[Bytes], combine: Combine) -> CommandResult {
+    let sets = open_all(data, keys)?;
+    let mut members = combine(&sets, &data.budget)?;
+    sort_if_few_integers(&mut members, &data.budget)?;
+
+    let replies = members.into_iter().map(|member| data.bulk(member));
+    Ok(Reply::Set(replies.collect::<Result<_, _>>()?))
+}
+
+fn store(data: &mut Database<'_>, mut args: Args<'_>, combine: Combine) -> CommandResult {
+    let mut result = Set::new(data, args.take()?)?;
+    for member in combine(&open_all(data, args.rest())?, &data.budget)? {
+        result.insert(member)?;
+    }
+
+    let len = result.len();
+    data.save(result.close(), args.command());
+    Ok(Reply::integer(len))
+}
+
+fn open_all<'a>(data: &'a Database<'a>, keys: &[Bytes]) -> Result<Vec<Option<Set<'a>>>, OpError> {
+    let open = |key: &Bytes| {
+        data.budget.charge(Work::NewElement { len: size_of::<Set<'_>>() })?;
+        Set::open(data, key)
+    };
+    keys.iter().map(open).collect()
+}
+
+fn intersection<'s>(
+    sets: &'s [Option<Set<'s>>],
+    budget: &Budget,
+) -> Result<Vec<&'s [u8]>, OpError> {
+    common_members(sets).map(|member| noted(member?, budget)).collect()
+}
+
+/// The members of the smallest set that all others have.
+fn common_members<'s>(
+    sets: &'s [Option<Set<'s>>],
+) -> impl Iterator<Item = Result<&'s [u8], OpError>> {
+    let mut others: Vec<&Set<'_>> =
+        sets.iter().map(Option::as_ref).collect::<Option<_>>().unwrap_or_default();
+    others.sort_by_key(|set| set.len());
+    let smallest = (!others.is_empty()).then(|| others.remove(0));
+
+    let if_common = move |member: Result<&'s [u8], OpError>| {
+        let member = member?;
+        for other in &others {
+            if !other.contains(member)? {
+                return Ok(None);
+            }
+        }
+        Ok(Some(member))
+    };
+    smallest.into_iter().flat_map(Set::members).map(if_common).filter_map(Result::transpose)
+}
+
+fn union<'s>(sets: &'s [Option<Set<'s>>], budget: &Budget) -> Result<Vec<&'s [u8]>, OpError> {
+    let mut seen = Seen::default();
+    let mut members = Vec::new();
+    for member in sets.iter().flatten().flat_map(Set::members) {
+        let member = member?;
+        if seen.insert(member, budget)? {
+            members.push(noted(member, budget)?);
+        }
+    }
+    Ok(members)
+}
+
+fn difference<'s>(sets: &'s [Option<Set<'s>>], budget: &Budget) -> Result<Vec<&'s [u8]>, OpError> {
+    let [Some(first), others @ ..] = sets else { return Ok(Vec::new()) };
+
+    // Each of the other sets is read whole or asked for single members, whichever is less work.
+    let (smaller, larger): (Vec<_>, Vec<_>) =
+        others.iter().flatten().partition(|other| other.len() <= first.len());
+    let mut excluded = Seen::default();
+    for member in smaller.into_iter().flat_map(Set::members) {
+        excluded.insert(member?, budget)?;
+    }
+
+    let mut members = Vec::new();
+    'members: for member in first.members() {
+        let member = member?;
+        if excluded.contains(member, budget)? {
+            continue;
+        }
+        for other in &larger {
+            if other.contains(member)? {
+                continue 'members;
+            }
+        }
+        members.push(noted(member, budget)?);
+    }
+    Ok(members)
+}
+
+/// Charges for keeping a reference to `member`.
+fn noted<'s>(member: &'s [u8], budget: &Budget) -> Result<&'s [u8], OpError> {
+    budget.charge(Work::NewElement { len: NOTED_MEMBER_BYTES })?;
+    Ok(member)
+}
+
+/// The members that a command has met. The table's order differs between peers, so it is only searched.
+#[derive(Default)]
+struct Seen<'s>(HashSet<&'s [u8]>);
+
+impl<'s> Seen<'s> {
+    fn contains(&self, member: &[u8], budget: &Budget) -> Result<bool, OpError> {
+        budget.charge(Work::FindSeen { len: member.len() })?;
+        Ok(self.0.contains(member))
+    }
+
+    /// Returns whether `member` is new.
+    fn insert(&mut self, member: &'s [u8], budget: &Budget) -> Result<bool, OpError> {
+        budget.charge(Work::FindSeen { len: member.len() })?;
+        let is_new = self.0.insert(member);
+        if is_new {
+            // The table hashes its members again as it grows.
+            budget.charge(Work::FindSeen { len: member.len() })?;
+            noted(member, budget)?;
+        }
+        Ok(is_new)
+    }
+}
