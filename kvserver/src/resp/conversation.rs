@@ -8,27 +8,30 @@
 //! commands that arrive meanwhile go with its next request.
 
 mod in_flight;
+mod input;
+mod local;
 mod memory;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::commands::{Args, Arguments, CommandError, CommandResult, Flag, Planned};
+use oarlock_keyspace::Answer;
+use oarlock_keyspace::commands::{CommandError, CommandResult, Planned};
 use oarlock_keyspace::reply::{Reply, Writer};
-use oarlock_keyspace::{Answer, Level, OpError};
 
 use self::in_flight::{InFlight, Sent, TransactionCopy};
+use self::input::Input;
 use super::commands::context::{ClientState, Command, Context, Handler, Mute};
 use super::commands::table::COMMANDS;
-use super::commands::transactions::{self, SentTransaction, TransactionStep};
-use super::parse::{ParseLimits, Parsed, Parser, TooLarge, memory_bytes};
+use super::commands::transactions;
+use super::parse::{ParseLimits, Parser};
 use super::pipeline::{Pipeline, Sharing, StoreRequest};
 use super::rejection::RejectedPipeline;
+use super::server_state::clients::Client;
 use super::server_state::drops::DropReason;
-use super::server_state::{Client, FrontEnd, is_retried_by_clients};
+use super::server_state::{FrontEnd, is_retried_by_clients};
 use crate::error::ExecuteError;
-use crate::service::messages::REQUEST_BYTES_MAX;
 
 /// A turn ends once this many bytes of replies are waiting to be sent, even if more commands have come.
 const TURN_REPLY_BYTES_MAX: usize = 1 << 20;
@@ -50,18 +53,6 @@ pub(super) enum Next {
     Ask(StoreRequest),
     /// Send the replies, then close the connection.
     Close,
-}
-
-/// The next thing that the client has sent.
-enum Input {
-    /// A command for the store, which takes about `bytes` of memory.
-    Data { command: &'static Command, planned: Planned, bytes: usize },
-    /// A command that the front end answers itself, or that is queued for `EXEC`.
-    Local(&'static Command, Arguments),
-    /// A command on data that fails without reaching the store.
-    Failed(&'static Command, CommandError),
-    /// Bytes that are no command, or a command that this client may not give.
-    Rejected { command: Option<&'static Command>, error: CommandError, closes: bool },
 }
 
 /// One client's conversation.
@@ -238,63 +229,6 @@ impl Conversation {
         }
     }
 
-    /// Parses the next command, if all of it has arrived.
-    fn next_input(&mut self) -> Option<Input> {
-        // Only an authenticated client may go on after a command that is too large.
-        let (error, closes) = match self.parser.next() {
-            Ok(None) => return None,
-            Ok(Some(Parsed::Command(arguments))) => return Some(self.classify(arguments)),
-            Ok(Some(Parsed::TooLarge(reason))) if !self.state.is_authenticated => {
-                (CommandError::new(reason.protocol_error().to_string()), true)
-            }
-            Ok(Some(Parsed::TooLarge(TooLarge::Argument))) => (OpError::ValueTooLong.into(), false),
-            Ok(Some(Parsed::TooLarge(_))) => {
-                let message = format!("the command exceeds {REQUEST_BYTES_MAX} bytes; split it up");
-                (CommandError::new(message), false)
-            }
-            Err(error) => (CommandError::new(error.to_string()), true),
-        };
-        Some(Input::Rejected { command: None, error, closes })
-    }
-
-    /// Finds the command's row, checks that the client may give it, and decides who executes it.
-    fn classify(&mut self, arguments: Arguments) -> Input {
-        let command = match COMMANDS.resolve(&arguments) {
-            Ok(command) => command,
-            Err(error) => {
-                return Input::Rejected { command: None, error, closes: is_http(&arguments[0]) };
-            }
-        };
-        let reject = |error| Input::Rejected { command: Some(command), error, closes: false };
-        if !command.accepts(arguments.len()) {
-            return reject(CommandError::WrongArity(command.name));
-        }
-        if !self.state.is_authenticated && !command.has(Flag::NoAuth) {
-            return reject(CommandError::with_code("NOAUTH", "Authentication required."));
-        }
-        if command.level > Level::ONE
-            && let Err(why) = self.front.store.check_level(command.level)
-        {
-            let name = command.name.replace('|', " ").to_uppercase();
-            return reject(CommandError::new(format!("{name} is not available: {why}")));
-        }
-        if command.has(Flag::DenyOom)
-            && let Err(error) = self.front.check_address_space()
-        {
-            return reject(error);
-        }
-
-        let (Handler::Data(data_command), None) = (command.handler, &self.state.transaction) else {
-            return Input::Local(command, arguments);
-        };
-        self.unreported_command = Some(command);
-        let bytes = memory_bytes(&arguments);
-        match data_command.plan(arguments, self.state.db, self.state.protocol) {
-            Ok(planned) => Input::Data { command, planned, bytes },
-            Err(error) => Input::Failed(command, error),
-        }
-    }
-
     /// Adds a command on data to the pipeline. If it cannot join the commands there, they are sent first.
     fn add_to_pipeline(
         &mut self,
@@ -349,100 +283,6 @@ impl Conversation {
         self.reply(Err(error), out);
     }
 
-    /// Handles a command that is not on data, or any command inside `MULTI`.
-    fn handle_locally(
-        &mut self,
-        command: &'static Command,
-        arguments: Arguments,
-        out: &mut Vec<u8>,
-    ) -> Option<StoreRequest> {
-        let step = match (command.handler, &mut self.state.transaction) {
-            (Handler::Exec, _) => transactions::exec(&mut self.state),
-            (Handler::Watch, _) => transactions::watch(&mut self.state, &arguments),
-            (Handler::ConfigGet(_), None) => Ok(transactions::config_get(&self.front, &arguments)),
-            (
-                Handler::Data(_) | Handler::Local(_) | Handler::Select(_) | Handler::ConfigGet(_),
-                Some(transaction),
-            ) => {
-                let queued =
-                    transactions::queue(transaction, command, arguments, self.state.protocol);
-                self.reply(queued, out);
-                return None;
-            }
-            _ => {
-                self.run_local(command, &arguments, out);
-                return None;
-            }
-        };
-
-        let error_code = step.as_ref().err().map(CommandError::code);
-        self.front.stats.count_call(command.id, Duration::ZERO, error_code);
-        match step {
-            Ok(step) => self.send_transaction(step, out),
-            Err(error) => {
-                self.reply(Err(error), out);
-                None
-            }
-        }
-    }
-
-    fn run_local(&mut self, command: &'static Command, arguments: &Arguments, out: &mut Vec<u8>) {
-        // The command may be `CLIENT LIST`, which must show this client as it is now.
-        if !command.has(Flag::Fast) {
-            self.unreported_command = Some(command);
-            let query_bytes = self.parser.fed() - self.parser.begun();
-            self.report_to_client_list(
-                Instant::now(),
-                query_bytes.try_into().unwrap_or(usize::MAX),
-            );
-        }
-
-        let (result, took) = self.context().run(command, Args::new(command, arguments));
-        self.turn_time += took;
-        self.reply(result, out);
-    }
-
-    /// Returns the request for a `WATCH` or an `EXEC`. If the step needs no request, or belongs to a
-    /// rejected pipeline, it is answered at once instead.
-    fn send_transaction(
-        &mut self,
-        step: TransactionStep,
-        out: &mut Vec<u8>,
-    ) -> Option<StoreRequest> {
-        let TransactionStep { request, sent } = step;
-        let is_muted = self.state.mute.take();
-        let result = match (request, self.rejection_at(self.parser.begun())) {
-            (Some(request), None) => {
-                let copy = TransactionCopy { sent, is_muted, request: request.clone() };
-                return Some(self.send(request, Sent::Transaction(copy)));
-            }
-            (Some(_), Some(error)) => Err(error.clone()),
-            (None, _) => Ok(&[][..]),
-        };
-        self.reply_to_transaction(sent, is_muted, result, Duration::ZERO, out);
-        None
-    }
-
-    fn reply_to_transaction(
-        &mut self,
-        sent: SentTransaction,
-        is_muted: bool,
-        result: CommandResult<&[Answer]>,
-        took: Duration,
-        out: &mut Vec<u8>,
-    ) {
-        // Even a muted transaction is answered, since that executes its local commands.
-        let mut discarded = Vec::new();
-        let out = if is_muted { &mut discarded } else { out };
-        let mut writer = Writer { out, protocol: self.state.protocol };
-        sent.answer(result, took, &mut self.context(), &mut writer);
-
-        // A `CLIENT REPLY SKIP` inside the transaction has had its reply, as part of that of `EXEC`.
-        if self.state.mute == Mute::ThisAndNext {
-            self.state.mute = Mute::This;
-        }
-    }
-
     /// Appends a command's reply to `out`, unless the client has turned it off.
     fn reply(&mut self, result: CommandResult, out: &mut Vec<u8>) {
         if !self.state.mute.take() {
@@ -480,10 +320,4 @@ impl Drop for Conversation {
 
 fn parse_limits(state: &ClientState) -> ParseLimits {
     if state.is_authenticated { ParseLimits::NORMAL } else { ParseLimits::UNAUTHENTICATED }
-}
-
-/// Whether an unknown command is the beginning of an HTTP request. A web page can make a browser send
-/// one to this port, with commands in its body. The connection is closed before these are read.
-fn is_http(name: &[u8]) -> bool {
-    name.eq_ignore_ascii_case(b"POST") || name.eq_ignore_ascii_case(b"Host:")
 }

@@ -8,7 +8,7 @@ use oarlock_keyspace::{Bytes, parse_integer};
 use super::command::help;
 use super::context::Mute;
 use super::prelude::*;
-use crate::resp::server_state::Client;
+use crate::resp::server_state::clients::Client;
 use crate::resp::server_state::drops::DropReason;
 
 pub(super) static COMMANDS: &[Command] = &[

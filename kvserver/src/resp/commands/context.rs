@@ -9,7 +9,8 @@ use oarlock_keyspace::commands::{
 use oarlock_keyspace::{Protocol, Watched};
 
 use crate::resp::pipeline::Ops;
-use crate::resp::server_state::{Client, FrontEnd};
+use crate::resp::server_state::FrontEnd;
+use crate::resp::server_state::clients::Client;
 
 /// The row of a command in the front end's table.
 pub(crate) type Command = Spec<Handler>;

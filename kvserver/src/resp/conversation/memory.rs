@@ -2,8 +2,9 @@
 
 use std::mem;
 
+use super::Conversation;
 use super::in_flight::Sent;
-use super::{Conversation, Input};
+use super::input::Input;
 use crate::resp::commands::context::Watching;
 use crate::resp::parse::{ParseLimits, Parser, memory_bytes};
 use crate::resp::pipeline::Unanswered;

@@ -1,0 +1,87 @@
+//! Takes the next command from a client's bytes, checks it, and decides who executes it.
+
+use oarlock_keyspace::commands::{Arguments, CommandError, Flag, Planned};
+use oarlock_keyspace::{Level, OpError};
+
+use super::Conversation;
+use crate::resp::commands::context::{Command, Handler};
+use crate::resp::commands::table::COMMANDS;
+use crate::resp::parse::{Parsed, TooLarge, memory_bytes};
+use crate::service::messages::REQUEST_BYTES_MAX;
+
+/// The next thing that the client has sent.
+pub(super) enum Input {
+    /// A command for the store, which takes about `bytes` of memory.
+    Data { command: &'static Command, planned: Planned, bytes: usize },
+    /// A command that the front end answers itself, or that is queued for `EXEC`.
+    Local(&'static Command, Arguments),
+    /// A command on data that fails without reaching the store.
+    Failed(&'static Command, CommandError),
+    /// Bytes that are no command, or a command that this client may not give.
+    Rejected { command: Option<&'static Command>, error: CommandError, closes: bool },
+}
+
+impl Conversation {
+    /// Parses the next command, if all of it has arrived.
+    pub(super) fn next_input(&mut self) -> Option<Input> {
+        // Only an authenticated client may go on after a command that is too large.
+        let (error, closes) = match self.parser.next() {
+            Ok(None) => return None,
+            Ok(Some(Parsed::Command(arguments))) => return Some(self.classify(arguments)),
+            Ok(Some(Parsed::TooLarge(reason))) if !self.state.is_authenticated => {
+                (CommandError::new(reason.protocol_error().to_string()), true)
+            }
+            Ok(Some(Parsed::TooLarge(TooLarge::Argument))) => (OpError::ValueTooLong.into(), false),
+            Ok(Some(Parsed::TooLarge(_))) => {
+                let message = format!("the command exceeds {REQUEST_BYTES_MAX} bytes; split it up");
+                (CommandError::new(message), false)
+            }
+            Err(error) => (CommandError::new(error.to_string()), true),
+        };
+        Some(Input::Rejected { command: None, error, closes })
+    }
+
+    /// Finds the command's row, checks that the client may give it, and decides who executes it.
+    fn classify(&mut self, arguments: Arguments) -> Input {
+        let command = match COMMANDS.resolve(&arguments) {
+            Ok(command) => command,
+            Err(error) => {
+                return Input::Rejected { command: None, error, closes: is_http(&arguments[0]) };
+            }
+        };
+        let reject = |error| Input::Rejected { command: Some(command), error, closes: false };
+        if !command.accepts(arguments.len()) {
+            return reject(CommandError::WrongArity(command.name));
+        }
+        if !self.state.is_authenticated && !command.has(Flag::NoAuth) {
+            return reject(CommandError::with_code("NOAUTH", "Authentication required."));
+        }
+        if command.level > Level::ONE
+            && let Err(why) = self.front.store.check_level(command.level)
+        {
+            let name = command.name.replace('|', " ").to_uppercase();
+            return reject(CommandError::new(format!("{name} is not available: {why}")));
+        }
+        if command.has(Flag::DenyOom)
+            && let Err(error) = self.front.check_address_space()
+        {
+            return reject(error);
+        }
+
+        let (Handler::Data(data_command), None) = (command.handler, &self.state.transaction) else {
+            return Input::Local(command, arguments);
+        };
+        self.unreported_command = Some(command);
+        let bytes = memory_bytes(&arguments);
+        match data_command.plan(arguments, self.state.db, self.state.protocol) {
+            Ok(planned) => Input::Data { command, planned, bytes },
+            Err(error) => Input::Failed(command, error),
+        }
+    }
+}
+
+/// Whether an unknown command is the beginning of an HTTP request. A web page can make a browser send
+/// one to this port, with commands in its body. The connection is closed before these are read.
+fn is_http(name: &[u8]) -> bool {
+    name.eq_ignore_ascii_case(b"POST") || name.eq_ignore_ascii_case(b"Host:")
+}
