@@ -255,7 +255,7 @@ impl Rules {
 
     /// Whether this peer is still asking the voters if it was rolled back. It grants no vote until
     /// the check ends.
-    pub(super) fn is_checking_rollback(&self) -> bool {
+    pub(crate) fn is_checking_rollback(&self) -> bool {
         self.identity.rollback_check.is_some()
     }
 

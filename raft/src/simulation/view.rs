@@ -100,6 +100,12 @@ impl<M: StateMachine> Peer<M> {
         self.rules.election_timer().0
     }
 
+    /// Whether the peer still asks the voters if its directory was rolled back. The end of that check
+    /// starts its election timer anew.
+    pub fn is_checking_rollback(&self) -> bool {
+        self.rules.is_checking_rollback()
+    }
+
     /// The peer's current random election time-out.
     pub fn election_timeout(&self) -> Duration {
         self.rules.election_timer().1

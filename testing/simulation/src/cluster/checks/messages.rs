@@ -17,6 +17,7 @@ pub(crate) struct BeforeRequest {
     role: RoleName,
     term: Term,
     election_deadline: Instant,
+    is_checking_rollback: bool,
 }
 
 impl BeforeRequest {
@@ -25,6 +26,7 @@ impl BeforeRequest {
             role: callee.role(),
             term: callee.current_term(),
             election_deadline: callee.election_deadline(),
+            is_checking_rollback: callee.is_checking_rollback(),
         }
     }
 }
@@ -107,8 +109,11 @@ impl Cluster {
             });
         }
 
-        // A new term, a new role or an expired timer explains a new deadline by itself.
-        let is_unchanged = peer.current_term() == before.term && peer.role() == before.role;
+        // A new term, a new role, the end of the rollback check or an expired timer explains a new
+        // deadline by itself. After a pause, the last two can fall into the step of a request.
+        let is_unchanged = peer.current_term() == before.term
+            && peer.role() == before.role
+            && peer.is_checking_rollback() == before.is_checking_rollback;
         let was_expired = before.election_deadline <= self.engine.now;
         if !is_unchanged || was_expired || before.role == RoleName::Leader {
             return false;
