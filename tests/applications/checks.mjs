@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
+import { createServer } from 'node:http';
 import { setTimeout } from 'node:timers/promises';
 
 const [name, url] = process.argv.slice(2);
@@ -120,6 +121,27 @@ const checks = {
     }
     const client = await ioredis();
     await expires((millis) => cache.set('short', 1, millis), () => client.exists('short'));
+  },
+
+  // Two servers share their clients, by publish and subscribe.
+  async 'socket-io'() {
+    const { Server } = await import('socket.io');
+    const { createAdapter } = await import('@socket.io/redis-adapter');
+    const { io } = await import('socket.io-client');
+    const [first, second] = await atOnce(2, async () => {
+      const http = createServer().listen(0, '127.0.0.1');
+      await once(http, 'listening');
+      const server = new Server(http, { adapter: createAdapter(await nodeRedis(), await nodeRedis()) });
+      const browser = io(`http://127.0.0.1:${http.address().port}`);
+      await once(server.of('/'), 'connection');
+      return { server, browser };
+    });
+    for (const key of rounds()) {
+      const heard = new Promise((resolve) => second.browser.once('news', resolve));
+      first.server.emit('news', key);
+      assert.equal(await heard, key);
+      assert.equal((await first.server.fetchSockets()).length, 2);
+    }
   },
 };
 

@@ -168,8 +168,7 @@ def celery_once(url):
     from celery import Celery
     from celery_once import AlreadyQueued, QueueOnce
 
-    # Redis as Celery's broker needs lists.
-    app = Celery(broker="memory://")
+    app = Celery(broker=url)
     app.conf.ONCE = {"backend": "celery_once.backends.Redis", "settings": {"url": url}}
 
     @app.task(base=QueueOnce)
@@ -189,8 +188,31 @@ def celery_once(url):
     expires(lambda seconds: is_refused("short", timeout=seconds), lambda: is_refused("short"))
 
 
+def django_channels(url):
+    import asyncio
+
+    from channels_redis.core import RedisChannelLayer
+    from channels_redis.pubsub import RedisPubSubChannelLayer
+
+    async def chat():
+        members = []
+        for kind in (RedisChannelLayer, RedisPubSubChannelLayer):
+            for _ in range(2):
+                layer = kind(hosts=[url])
+                channel = await layer.new_channel()
+                await layer.group_add("room", channel)
+                members.append((layer, channel))
+        for key in rounds():
+            for layer, _ in members[::2]:
+                await layer.group_send("room", {"type": "chat", "text": key})
+            for layer, channel in members:
+                assert (await layer.receive(channel))["text"] == key
+
+    asyncio.run(chat())
+
+
 CHECKS = [redis_py_lock, pottery_redlock, django_cache, django_sessions, django_redis]
-CHECKS += [flask_limiter, flask_session, flask_caching, dogpile_cache, celery_once]
+CHECKS += [flask_limiter, flask_session, flask_caching, dogpile_cache, celery_once, django_channels]
 BY_NAME = {check.__name__.replace("_", "-"): check for check in CHECKS}
 
 if len(sys.argv) == 1:

@@ -1,10 +1,11 @@
 """Runs each check at a follower, and kills the leader meanwhile. The library must see no error.
 
 A check prints a line after each round, and ends when its input is closed. Then it tests that its keys expire.
+The libraries for job queues are run by `jobs.py`.
 """
 
-import json
-import socket
+import argparse
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -12,43 +13,10 @@ import threading
 import time
 from pathlib import Path
 
-PATIENCE_SECONDS = 120
+import jobs
+from cluster import PATIENCE_SECONDS, Cluster
+
 ROUNDS = 3  # before the kill, and again after it
-NODES = (1, 2, 3)
-
-
-class Cluster:
-    def __init__(self, program, folder):
-        self.program, self.folder, self.processes = program, folder, {}
-        sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(6)]
-        addresses = [f"127.0.0.1:{each.getsockname()[1]}" for each in sockets]
-        self.clients, self.peers = dict(zip(NODES, addresses)), dict(zip(NODES, addresses[3:]))
-        for each in sockets:
-            each.close()
-
-    def __enter__(self):
-        for node in NODES:
-            words = [self.program, "serve", "--stop-with-stdin", f"--id={node}", f"--dir={self.folder}/{node}"]
-            words += [f"--client-addr={self.clients[node]}", f"--peer-addr={self.peers[node]}"]
-            words += [f"--peer={other}={self.peers[other]}" for other in NODES if other != node]
-            self.processes[node] = subprocess.Popen(words, stdin=subprocess.PIPE, stderr=subprocess.DEVNULL)
-        return self
-
-    def __exit__(self, *_):
-        for process in self.processes.values():
-            process.kill()
-            process.wait()
-
-    def leader(self):
-        deadline = time.monotonic() + PATIENCE_SECONDS
-        while time.monotonic() < deadline:
-            status = subprocess.run([self.program, "status", "--json", "--addr", self.clients[1]], capture_output=True)
-            members = json.loads(status.stdout)["members"] if status.returncode == 0 else []
-            roles = {member["id"]: (member.get("status") or {}).get("role") for member in members}
-            if list(roles.values()).count("Follower") == 2 and "Leader" in roles.values():
-                return next(node for node in roles if roles[node] == "Leader")
-            time.sleep(0.05)
-        sys.exit("the nodes have elected no leader")
 
 
 def passes(cluster, command):
@@ -63,8 +31,7 @@ def passes(cluster, command):
         for line in check.stdout:
             rounds += float(line) > killed_at
             if rounds == ROUNDS and not killed_at:
-                cluster.processes[leader].kill()
-                cluster.processes[leader].wait()
+                cluster.kill(leader)
                 killed_at = time.time()
             if rounds == 2 * ROUNDS:
                 check.stdin.close()
@@ -72,18 +39,34 @@ def passes(cluster, command):
     return check.returncode == 0 and rounds >= 2 * ROUNDS
 
 
-def main(program, work, *wanted):
+def main(program, work):
     runners = [[sys.executable, Path(__file__).with_name("checks.py")], ["node", f"{work}/checks.mjs"]]
     checks = {name: runner for runner in runners for name in subprocess.check_output(runner, text=True).split()}
-    if set(wanted) - set(checks):
-        sys.exit(f"the checks are: {' '.join(checks)}")
+    queues = jobs.commands(work)
+    names = [*checks, *queues]
+
+    parser = argparse.ArgumentParser(prog="tests/applications/run")
+    parser.add_argument("names", nargs="*", metavar="NAME", help=f"all by default: {' '.join(names)}")
+    parser.add_argument("--jobs", type=int, default=200, help="how many jobs go through each queue")
+    parser.add_argument("--kills", type=int, default=1, help="how often a node is killed meanwhile")
+    options = parser.parse_args(sys.argv[3:])
+    if set(options.names) - set(names):
+        sys.exit(f"the checks are: {' '.join(names)}")
+
     failed = []
-    for name in wanted or checks:
-        with tempfile.TemporaryDirectory() as folder, Cluster(program, folder) as cluster:
-            if not passes(cluster, [*checks[name], name]):
-                failed.append(name)
-        print(f"{name:24}{'FAILED' if name in failed else 'ok'}", flush=True)
+    for name in options.names or names:
+        folder = tempfile.mkdtemp(prefix=f"{name}-", dir=work)
+        with Cluster(program, folder) as cluster:
+            if name in queues:
+                is_ok, report = jobs.passes(cluster, queues[name], options.jobs, options.kills)
+            else:
+                is_ok, report = passes(cluster, [*checks[name], name]), ""
+        if is_ok:
+            shutil.rmtree(folder)
+        else:
+            failed.append(name)
+        print(f"{name:24}{'ok' if is_ok else f'FAILED, see {folder}'}  {report}".rstrip(), flush=True)
     sys.exit(f"failed: {' '.join(failed)}" if failed else 0)
 
 
-main(*sys.argv[1:])
+main(*sys.argv[1:3])

@@ -1,0 +1,52 @@
+"""Three nodes on this machine, which can be killed and started again."""
+
+import json
+import socket
+import subprocess
+import sys
+import time
+
+PATIENCE_SECONDS = 120
+NODES = (1, 2, 3)
+
+
+class Cluster:
+    def __init__(self, program, folder):
+        self.program, self.folder, self.processes = program, folder, {}
+        sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(6)]
+        addresses = [f"127.0.0.1:{each.getsockname()[1]}" for each in sockets]
+        self.clients, self.peers = dict(zip(NODES, addresses)), dict(zip(NODES, addresses[3:]))
+        for each in sockets:
+            each.close()
+
+    def __enter__(self):
+        for node in NODES:
+            self.start(node)
+        return self
+
+    def __exit__(self, *_):
+        for node in NODES:
+            self.kill(node)
+
+    def start(self, node):
+        words = [self.program, "serve", "--stop-with-stdin", f"--id={node}", f"--dir={self.folder}/{node}"]
+        words += [f"--client-addr={self.clients[node]}", f"--peer-addr={self.peers[node]}"]
+        words += [f"--peer={other}={self.peers[other]}" for other in NODES if other != node]
+        with open(f"{self.folder}/{node}.log", "a") as log:
+            self.processes[node] = subprocess.Popen(words, stdin=subprocess.PIPE, stderr=log)
+
+    def kill(self, node):
+        self.processes[node].kill()
+        self.processes[node].wait()
+
+    def leader(self):
+        """Waits until one node leads and the other two follow it."""
+        deadline = time.monotonic() + PATIENCE_SECONDS
+        while time.monotonic() < deadline:
+            status = subprocess.run([self.program, "status", "--json", "--addr", self.clients[1]], capture_output=True)
+            members = json.loads(status.stdout)["members"] if status.returncode == 0 else []
+            roles = {member["id"]: (member.get("status") or {}).get("role") for member in members}
+            if list(roles.values()).count("Follower") == 2 and "Leader" in roles.values():
+                return next(node for node in roles if roles[node] == "Leader")
+            time.sleep(0.05)
+        sys.exit("the nodes have elected no leader")

@@ -1,0 +1,147 @@
+"""Sends numbered jobs through a queue library while nodes are killed, and counts the jobs that never ran.
+
+Each library has a file in `queues`, with the configuration of docs/queues.md. As a producer, the file reads a number, enqueues
+that job, and prints `ok` or an error. A job appends its number to the file that `DONE_FILE` names.
+"""
+
+import collections
+import itertools
+import os
+import signal
+import subprocess
+import sys
+import threading
+import time
+from pathlib import Path
+
+import redis
+from cluster import NODES, PATIENCE_SECONDS
+
+QUEUES = Path(__file__).with_name("queues")
+PRODUCERS = 3
+BACKLOG_MAX = 1000  # so that workers are sometimes busy and sometimes wait when a node dies
+
+
+def commands(work):
+    """For each library: the command of a producer, that of a worker, and how many workers run."""
+    def python(*words):
+        return [sys.executable, *words]
+
+    def produce(library):
+        return python("-c", f"import {library}_app as app, common; common.produce(app.enqueue)")
+
+    bullmq = ["node", f"{work}/bullmq.mjs"]
+    return {
+        "bullmq": ([*bullmq, "produce"], [*bullmq, "work"], 1),
+        "celery": (produce("celery"), python("-m", "celery", "-A", "celery_app", "worker", "--concurrency=2"), 1),
+        "rq": (produce("rq"), python("-c", "import rq_app; rq_app.work()"), 4),
+        "sidekiq": (["ruby", "sidekiq_app.rb", "produce"], ["sidekiq", "--require", "./sidekiq_app.rb"], 1),
+        "dramatiq": (produce("dramatiq"), python("-m", "dramatiq", "dramatiq_app", "--processes=1"), 1),
+        "huey": (produce("huey"), python("-m", "huey.bin.huey_consumer", "huey_app.huey", "--workers=4"), 1),
+    }
+
+
+class Run:
+    """The producers and workers of one library, and what they have done so far."""
+
+    def __init__(self, cluster, commands, job_count):
+        self.cluster, self.job_count = cluster, job_count
+        self.produce, self.work, worker_count = commands
+        self.numbers = itertools.count()
+        self.acknowledged, self.errors, self.runs, self.restarts = set(), [], collections.Counter(), 0
+
+        # Clients connect to the first node that answers. At the start that is a follower.
+        leader = cluster.leader()
+        self.order = [node for node in NODES if node != leader] + [leader]
+        done = Path(cluster.folder, "done")
+        done.touch()
+        self.done = done.open()
+        addresses = ",".join(cluster.clients[node] for node in self.order)
+        self.environment = os.environ | {"NODES": addresses, "DONE_FILE": str(done), "PYTHONDONTWRITEBYTECODE": "1"}
+        self.log = open(f"{cluster.folder}/clients.log", "a")
+
+        self.workers = [self.start(self.work, stdout=self.log) for _ in range(worker_count)]
+        self.producers = [self.start(self.produce, stdin=subprocess.PIPE, stdout=subprocess.PIPE) for _ in range(PRODUCERS)]
+        self.feeders = [threading.Thread(target=self.feed, args=[each], daemon=True) for each in self.producers]
+        for feeder in self.feeders:
+            feeder.start()
+
+    def start(self, command, **streams):
+        return subprocess.Popen(command, cwd=QUEUES, env=self.environment, stderr=self.log, text=True, bufsize=1,
+                                start_new_session=True, **streams)
+
+    def stop(self):
+        for process in self.workers + self.producers:
+            if process.poll() is None:
+                os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+
+    def feed(self, producer):
+        while len(self.acknowledged) < self.job_count:
+            if len(self.acknowledged) - len(self.runs) > min(BACKLOG_MAX, self.job_count // 4):
+                time.sleep(0.01)
+                continue
+            number = next(self.numbers)
+            print(number, file=producer.stdin)
+            reply = producer.stdout.readline().strip()
+            if not reply:
+                return
+            if reply == "ok":
+                self.acknowledged.add(number)
+            else:
+                self.errors.append(reply)
+
+    def wait_until(self, condition):
+        """Gives up once no job has run for long. Like a service manager, it restarts a worker that has ended."""
+        progress_at = time.monotonic()
+        while not condition() and time.monotonic() < progress_at + PATIENCE_SECONDS:
+            time.sleep(0.02)
+            for line in self.done:
+                self.runs[int(line)] += 1
+                progress_at = time.monotonic()
+            for nth, worker in enumerate(self.workers):
+                if worker.poll() is not None:
+                    self.restarts += 1
+                    self.workers[nth] = self.start(self.work, stdout=self.log)
+        return condition()
+
+    def is_complete(self):
+        return not any(feeder.is_alive() for feeder in self.feeders) and self.acknowledged <= self.runs.keys()
+
+    def busiest_node(self):
+        def client_count(node):
+            with redis.from_url(f"redis://{self.cluster.clients[node]}") as client:
+                return client.info("clients")["connected_clients"]
+
+        return max(self.order, key=client_count)
+
+
+def passes(cluster, commands, job_count, kills):
+    """Returns whether every acknowledged job ran, and a line that says what happened.
+
+    Kills take turns between the leader and the node with the most clients. With one kill, the clients keep their node, and
+    so they must see no error.
+    """
+    run = Run(cluster, commands, job_count)
+    began = time.monotonic()
+    try:
+        killed = 0
+        while killed < kills and run.wait_until(lambda: len(run.runs) >= job_count * (killed + 1) // (kills + 1)):
+            leader = cluster.leader()
+            node = run.busiest_node() if killed % 2 else leader
+            cluster.kill(node)
+            killed += 1
+            time.sleep(0.5)
+            cluster.start(node)
+            if sys.stderr.isatty():
+                print(f"{len(run.runs)} jobs, {killed} kills", end="\r", file=sys.stderr)
+        run.wait_until(run.is_complete)
+    finally:
+        run.stop()
+
+    lost = sorted(run.acknowledged - run.runs.keys())
+    repeated = sum(count > 1 for count in run.runs.values())
+    report = (f"{len(run.acknowledged)} jobs acknowledged, {len(lost)} lost, {repeated} ran twice; {killed} kills, "
+              f"{len(run.errors)} errors of producers, {run.restarts} restarts of workers, {time.monotonic() - began:.0f} s")
+    is_undisturbed = not run.errors and not run.restarts
+    return len(run.acknowledged) >= job_count and not lost and (kills > 1 or is_undisturbed), report

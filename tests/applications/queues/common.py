@@ -1,0 +1,20 @@
+"""What the applications of all Python libraries share: the nodes, the job, and the producer's loop."""
+
+import os
+import sys
+
+NODES = [(host, int(port)) for host, port in (node.split(":") for node in os.environ["NODES"].split(","))]
+
+
+def note(number):
+    with open(os.environ["DONE_FILE"], "a") as done:
+        done.write(f"{number}\n")
+
+
+def produce(enqueue):
+    for line in sys.stdin:
+        try:
+            enqueue(int(line))
+            print("ok", flush=True)
+        except Exception as error:
+            print(repr(error), flush=True)
