@@ -33,7 +33,7 @@ pub(crate) use btree::BTree;
 pub(crate) use chunks::Chunks;
 pub(crate) use dict::Dict;
 pub(crate) use node::Element;
-pub(crate) use open::{Body, Collection};
+pub(crate) use open::{Body, Closed, Collection};
 pub(crate) use save::Copied;
 
 #[cfg(test)]

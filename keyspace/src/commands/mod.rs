@@ -24,6 +24,7 @@ pub(crate) mod routing;
 pub(crate) mod scripting;
 pub(crate) mod server;
 mod set;
+pub(crate) mod sorted_set;
 mod spec;
 pub(crate) mod string;
 mod table;
@@ -63,6 +64,12 @@ pub static DATA_COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
         set::combine::COMMANDS,
         set::read::COMMANDS,
         set::write::COMMANDS,
+        sorted_set::add::COMMANDS,
+        sorted_set::combine::COMMANDS,
+        sorted_set::pop::COMMANDS,
+        sorted_set::range::COMMANDS,
+        sorted_set::read::COMMANDS,
+        sorted_set::remove::COMMANDS,
         string::counter::COMMANDS,
         string::float::COMMANDS,
         string::get::COMMANDS,

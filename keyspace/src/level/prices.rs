@@ -30,6 +30,12 @@ pub(crate) enum Work {
     CompareAll { cells: usize },
     /// Adding two floating-point numbers that have this many digits together.
     AddFloats { digits: usize },
+    /// Parsing a 64-bit floating-point number from a text of this length.
+    ParseDouble { len: usize },
+    /// Printing a 64-bit floating-point number.
+    PrintDouble,
+    /// Sorting `count` items, whose keys have `len` bytes together.
+    Sort { count: usize, len: usize },
     /// Making the payload of `DUMP` from a value, with its checksum.
     Dump { len: usize },
     /// Decoding a payload of `RESTORE` that may hold a value of up to this length.
@@ -111,6 +117,12 @@ const SCAN_KEY_STEPS: usize = 5;
 const FLUSH_STEPS: usize = 10;
 const FLOAT_STEPS: usize = 200;
 
+/// A number of up to 19 digits is parsed in 64-bit arithmetic. A longer one may need long division.
+const QUICK_DOUBLE_BYTES_MAX: usize = 20;
+const SLOW_DOUBLE_STEPS: usize = 200;
+const STEPS_PER_SLOW_DIGIT: usize = 2;
+const PRINT_DOUBLE_STEPS: usize = 5;
+
 const FIND_CHUNK_STEPS: usize = 15;
 const SEARCHED_ELEMENTS_PER_STEP: usize = 4;
 const EDIT_NODE_STEPS: usize = 10;
@@ -145,6 +157,13 @@ pub(super) fn cost_of(work: Work) -> Cost {
         Work::CompareAll { cells } => time(cells / LCS_CELLS_PER_STEP),
         Work::AddFloats { digits } => {
             time(FLOAT_STEPS + digits + digits * digits / SQUARED_DIGITS_PER_STEP)
+        }
+        Work::ParseDouble { len } if len <= QUICK_DOUBLE_BYTES_MAX => Cost::default(),
+        Work::ParseDouble { len } => time(SLOW_DOUBLE_STEPS + len * STEPS_PER_SLOW_DIGIT),
+        Work::PrintDouble => time(PRINT_DOUBLE_STEPS),
+        Work::Sort { count, len } => {
+            let rounds = count.checked_ilog2().unwrap_or(0) as usize;
+            time(rounds * (count + len / COPIED_BYTES_PER_STEP))
         }
         Work::Dump { len } => time(len / CHECKSUMMED_BYTES_PER_STEP),
         Work::Decode { len_max } => time(len_max / DECODED_BYTES_PER_STEP),

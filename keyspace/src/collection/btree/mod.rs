@@ -187,7 +187,7 @@ impl BTree<'_> {
     }
 }
 
-/// By key, in a sequence that [is small](Self::is_small).
+/// By going through a tree that [is small](Self::is_small).
 impl BTree<'_> {
     /// The rank and the value of the first element with this key.
     pub(crate) fn find_in_root(
@@ -195,11 +195,20 @@ impl BTree<'_> {
         chunks: &Chunks<'_>,
         key: &[u8],
     ) -> Result<Option<(usize, &[u8])>, OpError> {
+        let found = self.find_in_root_by(chunks, |candidate| candidate == key)?;
+        Ok(found.map(|(rank, element)| (rank, element.value)))
+    }
+
+    /// The first element whose key `is_wanted`, with its rank.
+    pub(crate) fn find_in_root_by(
+        &self,
+        chunks: &Chunks<'_>,
+        is_wanted: impl Fn(&[u8]) -> bool,
+    ) -> Result<Option<(usize, Element<'_>)>, OpError> {
         assert!(self.is_small(), "a tree of height {}", self.height);
         chunks.budget().charge(Work::SearchNode { elements: self.len })?;
         let mut elements = Elements::of(&self.root).map(|located| located.element).enumerate();
-        let found = elements.find(|(_, element)| element.key == key);
-        Ok(found.map(|(rank, element)| (rank, element.value)))
+        Ok(elements.find(|(_, element)| is_wanted(element.key)))
     }
 }
 

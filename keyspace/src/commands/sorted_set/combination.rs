@@ -1,0 +1,217 @@
+//! Computes the union, the intersection or the difference of sorted sets.
+//!
+//! The hash tables here differ from peer to peer. No result and no charge depends on their order.
+
+use std::collections::hash_map::Entry;
+use std::collections::{HashMap, HashSet};
+
+use super::score;
+use super::value::{Scored, SortedSet};
+use crate::budget::Budget;
+use crate::commands::prelude::*;
+use crate::commands::set::value::Set;
+
+/// The memory of one member in a table or a list that may have just doubled.
+const SLOT_BYTES: usize = 2 * size_of::<Scored<'_>>();
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Operation {
+    Union,
+    Intersection,
+    /// The members of the first input that no other one has.
+    Difference,
+}
+
+/// How the scores that a member has in two inputs become one.
+#[derive(Clone, Copy)]
+pub(super) enum Aggregate {
+    Sum,
+    Min,
+    Max,
+}
+
+impl Aggregate {
+    fn of(self, so_far: f64, next: f64) -> f64 {
+        match self {
+            Self::Sum => zero_if_nan(so_far + next),
+            Self::Min if next < so_far => next,
+            Self::Max if next > so_far => next,
+            Self::Min | Self::Max => so_far,
+        }
+    }
+}
+
+/// One of the keys that are combined.
+pub(super) struct Input<'a> {
+    source: Source<'a>,
+    /// The factor for its scores.
+    pub(super) weight: f64,
+}
+
+enum Source<'a> {
+    Missing,
+    Sorted(SortedSet<'a>),
+    /// Each member of a plain set has the score 1.
+    Plain(Set<'a>),
+}
+
+impl<'a> Input<'a> {
+    pub(super) fn open(data: &'a Database<'a>, key: &[u8]) -> Result<Self, OpError> {
+        data.budget.charge(Work::NewElement { len: size_of::<Self>() })?;
+        let source = match SortedSet::open(data, key) {
+            Err(OpError::WrongType) => Set::open(data, key)?.map_or(Source::Missing, Source::Plain),
+            sorted => sorted?.map_or(Source::Missing, Source::Sorted),
+        };
+        Ok(Self { source, weight: 1.0 })
+    }
+
+    fn len(&self) -> usize {
+        match &self.source {
+            Source::Missing => 0,
+            Source::Sorted(set) => set.len(),
+            Source::Plain(set) => set.len(),
+        }
+    }
+
+    /// Its members, with their weighted scores.
+    fn iter(&self) -> impl Iterator<Item = Result<Scored<'_>, OpError>> {
+        let members: Box<dyn Iterator<Item = Result<Scored<'_>, OpError>>> = match &self.source {
+            Source::Missing => Box::new(std::iter::empty()),
+            Source::Sorted(set) => Box::new(set.iter()),
+            Source::Plain(set) => {
+                Box::new(set.members().map(|member| Ok(Scored { member: member?, score: 1.0 })))
+            }
+        };
+        members.map(|scored| {
+            scored.map(|scored| Scored { score: zero_if_nan(self.weight * scored.score), ..scored })
+        })
+    }
+
+    /// The weighted score of `member`. It is NaN for infinity times zero.
+    fn score(&self, member: &[u8]) -> Result<Option<f64>, OpError> {
+        let score = match &self.source {
+            Source::Missing => None,
+            Source::Sorted(set) => set.score(member)?,
+            Source::Plain(set) => set.contains(member)?.then_some(1.0),
+        };
+        Ok(score.map(|score| self.weight * score))
+    }
+}
+
+/// An operation with its inputs, of which there is at least one.
+pub(super) struct Combination<'a> {
+    budget: &'a Budget,
+    operation: Operation,
+    inputs: Vec<Input<'a>>,
+    aggregate: Aggregate,
+}
+
+impl<'a> Combination<'a> {
+    pub(super) fn new(
+        budget: &'a Budget,
+        operation: Operation,
+        mut inputs: Vec<Input<'a>>,
+        aggregate: Aggregate,
+    ) -> Self {
+        // An intersection goes through its smallest input. Sums are rounded in this order, as in Redis.
+        if operation != Operation::Difference {
+            budget.count(Work::Sort {
+                count: inputs.len(),
+                len: inputs.len() * size_of::<Input<'_>>(),
+            });
+            inputs.sort_by_key(Input::len);
+        }
+        Self { budget, operation, inputs, aggregate }
+    }
+
+    /// The members of the result, in the order of a sorted set.
+    pub(super) fn sorted(&self) -> Result<Vec<Scored<'_>>, OpError> {
+        let mut members = match self.operation {
+            Operation::Union => self.union()?,
+            Operation::Intersection => self.keep_all(self.intersection())?,
+            Operation::Difference => self.difference()?,
+        };
+
+        let len = members.iter().map(|scored| scored.member.len()).sum();
+        self.budget.charge(Work::Sort { count: members.len(), len })?;
+        members.sort_unstable_by_key(|scored| (score::to_ordinal(scored.score), scored.member));
+        Ok(members)
+    }
+
+    /// The members that all inputs have.
+    pub(super) fn intersection(&self) -> impl Iterator<Item = Result<Scored<'_>, OpError>> {
+        let in_all = |scored| {
+            let Scored { member, mut score } = scored?;
+            for input in &self.inputs[1..] {
+                let Some(next) = input.score(member)? else { return Ok(None) };
+                score = self.aggregate.of(score, next);
+            }
+            Ok(Some(Scored { member, score }))
+        };
+        self.inputs[0].iter().map(in_all).filter_map(Result::transpose)
+    }
+
+    fn union(&self) -> Result<Vec<Scored<'_>>, OpError> {
+        let mut scores = HashMap::new();
+        for scored in self.inputs.iter().flat_map(Input::iter) {
+            let Scored { member, score } = scored?;
+            self.budget.charge(Work::FindSeen { len: member.len() })?;
+            match scores.entry(member) {
+                Entry::Occupied(mut so_far) => {
+                    so_far.insert(self.aggregate.of(*so_far.get(), score));
+                }
+                Entry::Vacant(slot) => {
+                    self.budget.charge(Work::NewElement { len: SLOT_BYTES })?;
+                    slot.insert(score);
+                }
+            }
+        }
+        self.keep_all(scores.into_iter().map(|(member, score)| Ok(Scored { member, score })))
+    }
+
+    /// Goes through the inputs that are smaller than the first, and searches the larger ones. So each
+    /// costs no more than its own length, and no more than that of the first.
+    fn difference(&self) -> Result<Vec<Scored<'_>>, OpError> {
+        let first = &self.inputs[0];
+        let (smaller, larger): (Vec<_>, Vec<_>) =
+            self.inputs[1..].iter().partition(|input| input.len() < first.len());
+
+        let mut excluded = HashSet::new();
+        for scored in smaller.into_iter().flat_map(Input::iter) {
+            let member = scored?.member;
+            self.budget.charge(Work::FindSeen { len: member.len() })?;
+            if excluded.insert(member) {
+                self.budget.charge(Work::NewElement { len: SLOT_BYTES })?;
+            }
+        }
+
+        let in_no_other = |scored| {
+            let scored: Scored<'_> = scored?;
+            self.budget.charge(Work::FindSeen { len: scored.member.len() })?;
+            if excluded.contains(scored.member) {
+                return Ok(None);
+            }
+            for input in &larger {
+                if input.score(scored.member)?.is_some() {
+                    return Ok(None);
+                }
+            }
+            Ok(Some(scored))
+        };
+        self.keep_all(first.iter().map(in_no_other).filter_map(Result::transpose))
+    }
+
+    /// Collects `members`, and charges for the list.
+    fn keep_all<'s>(
+        &self,
+        members: impl Iterator<Item = Result<Scored<'s>, OpError>>,
+    ) -> Result<Vec<Scored<'s>>, OpError> {
+        let charge = || self.budget.charge(Work::NewElement { len: size_of::<Scored<'_>>() });
+        members.map(|scored| charge().and(scored)).collect()
+    }
+}
+
+/// Redis takes infinity times zero, and the sum of the two infinities, for 0.
+fn zero_if_nan(score: f64) -> f64 {
+    if score.is_nan() { 0.0 } else { score }
+}

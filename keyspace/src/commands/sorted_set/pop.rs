@@ -1,0 +1,181 @@
+//! The commands that take the members with the lowest or the highest scores from a sorted set.
+//!
+//! The function of a blocking command tries once, which is all that it does in a transaction or in a
+//! script. The waiting is the front end's part.
+
+use super::replies::Layout;
+use super::value::{End, SORTED_SET, SortedSet};
+use crate::commands::elements::{MultiPop, parse_count, parse_timeout};
+use crate::commands::prelude::*;
+
+pub(crate) static COMMANDS: &[DataCommand] = &[
+    DataCommand {
+        name: "zpopmin",
+        summary: "Takes the members with the lowest scores from a sorted set",
+        since: "5.0.0",
+        arity: AtLeast(2),
+        flags: &[Write, Fast],
+        key_flags: &[Rw, Access, Delete],
+        reply_size: ReplySize::Elements,
+        handler: zpopmin,
+        ..SORTED_SET
+    },
+    DataCommand {
+        name: "zpopmax",
+        summary: "Takes the members with the highest scores from a sorted set",
+        since: "5.0.0",
+        arity: AtLeast(2),
+        flags: &[Write, Fast],
+        key_flags: &[Rw, Access, Delete],
+        reply_size: ReplySize::Elements,
+        handler: zpopmax,
+        ..SORTED_SET
+    },
+    DataCommand {
+        name: "bzpopmin",
+        summary: "Takes the lowest member of one of several sorted sets, or waits for one",
+        since: "5.0.0",
+        arity: AtLeast(3),
+        flags: &[Write, Blocking, Fast],
+        keys: Keys::AllButLast,
+        key_flags: &[Rw, Access, Delete],
+        reply_size: ReplySize::Elements,
+        handler: bzpopmin,
+        ..SORTED_SET
+    },
+    DataCommand {
+        name: "bzpopmax",
+        summary: "Takes the highest member of one of several sorted sets, or waits for one",
+        since: "5.0.0",
+        arity: AtLeast(3),
+        flags: &[Write, Blocking, Fast],
+        keys: Keys::AllButLast,
+        key_flags: &[Rw, Access, Delete],
+        reply_size: ReplySize::Elements,
+        handler: bzpopmax,
+        ..SORTED_SET
+    },
+    DataCommand {
+        name: "zmpop",
+        summary: "Takes members from one of several sorted sets",
+        since: "7.0.0",
+        arity: AtLeast(4),
+        flags: &[Write, MovableKeys],
+        keys: Keys::CountedAt(1),
+        key_flags: &[Rw, Access, Delete],
+        reply_size: ReplySize::Elements,
+        handler: zmpop,
+        ..SORTED_SET
+    },
+    DataCommand {
+        name: "bzmpop",
+        summary: "Takes members from one of several sorted sets, or waits for some",
+        since: "7.0.0",
+        arity: AtLeast(5),
+        flags: &[Write, Blocking, MovableKeys],
+        keys: Keys::CountedAt(2),
+        key_flags: &[Rw, Access, Delete],
+        reply_size: ReplySize::Elements,
+        handler: bzmpop,
+        ..SORTED_SET
+    },
+];
+
+/// `ZPOPMIN key [count]`
+fn zpopmin(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    pop(context, args, End::Min)
+}
+
+/// `ZPOPMAX key [count]`
+fn zpopmax(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    pop(context, args, End::Max)
+}
+
+fn pop(context: &mut Context<'_>, mut args: Args<'_>, end: End) -> CommandResult {
+    let keys = args.take_many(1)?;
+    let (count, layout) = match args.rest() {
+        [] => (1, Layout::Flat),
+        [count] => (
+            parse_count(count, 0, "value is out of range, must be positive")?,
+            Layout::of(true, context.protocol),
+        ),
+        _ => return Err(CommandError::Syntax),
+    };
+
+    let popped = pop_first(&mut context.data, MultiPop { keys, end, count }, layout)?;
+    Ok(Reply::Array(popped.map_or_else(Vec::new, |popped| popped.items)))
+}
+
+/// `BZPOPMIN key [key …] timeout`
+fn bzpopmin(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    pop_one_of(&mut context.data, args, End::Min)
+}
+
+/// `BZPOPMAX key [key …] timeout`
+fn bzpopmax(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    pop_one_of(&mut context.data, args, End::Max)
+}
+
+fn pop_one_of(data: &mut Database<'_>, mut args: Args<'_>, end: End) -> CommandResult {
+    let keys = args.take_many(args.rest().len() - 1)?;
+    parse_timeout(args.take()?)?;
+
+    let popped = pop_first(data, MultiPop { keys, end, count: 1 }, Layout::Flat)?;
+    let Some(Popped { key, mut items }) = popped else { return Ok(Reply::NullArray) };
+    items.insert(0, Reply::bulk(&**key));
+    Ok(Reply::Array(items))
+}
+
+/// `ZMPOP key-count key [key …] MIN | MAX [COUNT count]`
+fn zmpop(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    pop_many(&mut context.data, MultiPop::parse(args, parse_end)?)
+}
+
+/// `BZMPOP timeout key-count key [key …] MIN | MAX [COUNT count]`
+fn bzmpop(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    let timeout = args.take()?;
+    let pop = MultiPop::parse(args, parse_end)?;
+    parse_timeout(timeout)?;
+    pop_many(&mut context.data, pop)
+}
+
+fn parse_end(argument: &[u8]) -> CommandResult<End> {
+    match argument.to_ascii_uppercase().as_slice() {
+        b"MIN" => Ok(End::Min),
+        b"MAX" => Ok(End::Max),
+        _ => Err(CommandError::Syntax),
+    }
+}
+
+fn pop_many(data: &mut Database<'_>, pop: MultiPop<'_, End>) -> CommandResult {
+    Ok(match pop_first(data, pop, Layout::Pairs)? {
+        Some(Popped { key, items }) => Reply::Array(vec![Reply::bulk(&**key), Reply::Array(items)]),
+        None => Reply::NullArray,
+    })
+}
+
+/// The members that a pop has taken, as items of its reply, and the key of their set.
+struct Popped<'a> {
+    key: &'a Bytes,
+    items: Vec<Reply>,
+}
+
+/// Takes members from the first of the keys that exists. A pop whose reply has no room takes nothing.
+fn pop_first<'a>(
+    data: &mut Database<'_>,
+    MultiPop { keys, end, count }: MultiPop<'a, End>,
+    layout: Layout,
+) -> Result<Option<Popped<'a>>, OpError> {
+    for key in keys {
+        let Some(set) = SortedSet::open(data, key)? else { continue };
+        let ranks = end.within(0..set.len(), 0, count);
+        let items = layout.items(data, set.range(ranks.clone(), end))?;
+
+        if count > 0 {
+            let event = if end == End::Min { "zpopmin" } else { "zpopmax" };
+            data.save(set.close_without(ranks)?, event);
+        }
+        return Ok(Some(Popped { key, items }));
+    }
+    Ok(None)
+}

@@ -1,0 +1,147 @@
+//! The three ways to name neighbouring members: by index, by score and by the members' own bytes.
+//!
+//! Each comes down to a range of ranks, so counting members and skipping them takes logarithmic time.
+
+use std::ops::Range;
+
+use super::score;
+use super::value::{Scored, SortedSet};
+use crate::budget::Budget;
+use crate::commands::elements::{parse_double, ranks_between};
+use crate::commands::prelude::*;
+
+/// What the two bounds of a span are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum By {
+    Rank,
+    Score,
+    Lex,
+}
+
+/// The members between two bounds.
+pub(super) enum Span<'a> {
+    /// The indexes of the first and of the last member.
+    Indexes(i64, i64),
+    /// The members after the first cut and before the second.
+    Between(Cut<'a>, Cut<'a>),
+}
+
+/// A place between two members, or at an end of the set.
+#[derive(Clone, Copy)]
+pub(super) enum Cut<'a> {
+    Start,
+    End,
+    /// Before the members whose score has at least this [ordinal](score::to_ordinal).
+    BeforeOrdinal(u64),
+    BeforeMember(&'a [u8]),
+    AfterMember(&'a [u8]),
+}
+
+impl<'a> Span<'a> {
+    pub(super) fn parse(
+        budget: &Budget,
+        by: By,
+        min: &'a [u8],
+        max: &'a [u8],
+    ) -> CommandResult<Self> {
+        let (cuts, message) = match by {
+            By::Rank => return Ok(Self::Indexes(integer(min)?, integer(max)?)),
+            By::Score => {
+                budget.charge(Work::ParseDouble { len: min.len() })?;
+                budget.charge(Work::ParseDouble { len: max.len() })?;
+                (
+                    Cut::at_score(min, false).zip(Cut::at_score(max, true)),
+                    "min or max is not a float",
+                )
+            }
+            By::Lex => (
+                Cut::at_member(min, false).zip(Cut::at_member(max, true)),
+                "min or max not valid string range item",
+            ),
+        };
+        cuts.map(|(min, max)| Self::Between(min, max)).ok_or_else(|| CommandError::new(message))
+    }
+
+    /// The ranks of its members in `set`.
+    pub(super) fn ranks(&self, set: &SortedSet<'_>) -> Result<Range<usize>, OpError> {
+        match *self {
+            Self::Indexes(first, last) => Ok(ranks_between(first, last, set.len())),
+            Self::Between(min, max) => {
+                let end = max.rank(set)?;
+                Ok(min.rank(set)?.min(end)..end)
+            }
+        }
+    }
+}
+
+impl<'a> Cut<'a> {
+    /// Parses a score, which the span includes unless `(` stands before it.
+    fn at_score(argument: &[u8], is_max: bool) -> Option<Self> {
+        let excluded = argument.strip_prefix(b"(");
+        let score = parse_bound(excluded.unwrap_or(argument))?;
+        let is_after = is_max == excluded.is_none();
+        Some(match (score, is_after) {
+            (f64::NEG_INFINITY, false) => Self::Start,
+            (f64::INFINITY, true) => Self::End,
+            _ => Self::BeforeOrdinal(score::to_ordinal(score) + u64::from(is_after)),
+        })
+    }
+
+    /// Parses `-`, `+`, `[included` or `(excluded`.
+    fn at_member(argument: &'a [u8], is_max: bool) -> Option<Self> {
+        match (argument, is_max) {
+            (b"-", _) => Some(Self::Start),
+            (b"+", _) => Some(Self::End),
+            ([b'[', member @ ..], false) | ([b'(', member @ ..], true) => {
+                Some(Self::BeforeMember(member))
+            }
+            ([b'[' | b'(', member @ ..], _) => Some(Self::AfterMember(member)),
+            _ => None,
+        }
+    }
+
+    /// How many members of `set` come before it.
+    fn rank(self, set: &SortedSet<'_>) -> Result<usize, OpError> {
+        match self {
+            Self::Start => Ok(0),
+            Self::End => Ok(set.len()),
+            Self::BeforeOrdinal(ordinal) => set.count_below(&ordinal.to_be_bytes()),
+            Self::BeforeMember(member) => count_members_below(set, member),
+            // No bytes lie between a member and the same member with a zero after it.
+            Self::AfterMember(member) => count_members_below(set, &[member, &[0]].concat()),
+        }
+    }
+}
+
+/// Parses the score of a bound. Unlike in `ZADD`, Redis takes an empty text for 0, skips spaces in
+/// front, and rounds a number that is too large or too small.
+fn parse_bound(argument: &[u8]) -> Option<f64> {
+    if argument.is_empty() {
+        return Some(0.0);
+    }
+    let text = argument.trim_ascii_start();
+    let rounded = str::from_utf8(text).ok()?.parse().ok();
+    rounded.filter(|score: &f64| !score.is_nan()).or_else(|| parse_double(text))
+}
+
+/// How many members are below `member`, if the set is in the order of its members' bytes. As in Redis,
+/// the result means nothing in any other set.
+fn count_members_below(set: &SortedSet<'_>, member: &[u8]) -> Result<usize, OpError> {
+    let score = set.at(0)?.score;
+    if set.at(set.len() - 1)?.score <= score {
+        return set.count_below(&Scored { member, score }.key());
+    }
+
+    // The scores differ, so the tree cannot search by key.
+    let mut candidates = 0..set.len();
+    while !candidates.is_empty() {
+        let middle = candidates.start.midpoint(candidates.end);
+        set.chunks.budget().charge(Work::Compare { len: member.len() })?;
+        if set.at(middle)?.member < member {
+            candidates.start = middle + 1;
+        } else {
+            candidates.end = middle;
+        }
+    }
+    Ok(candidates.start)
+}

@@ -1,0 +1,211 @@
+//! A sorted set is a tree that is sorted by score and member, and a dictionary that finds the score of
+//! a member.
+//!
+//! A small set has no dictionary. To go through its one leaf is as quick as to go through a small
+//! dictionary, and each change then copies half as many bytes.
+//!
+//! ```text
+//! the tree:        each key is a score (`score::to_bytes`) and a member; the values are empty
+//! the dictionary:  each field is a member, and its value the score; it is empty in a small set
+//! ```
+
+use std::ops::Range;
+
+use smallvec::SmallVec;
+
+use super::score::{self, SCORE_BYTES};
+use crate::collection::{BTree, Body, Closed, Collection, Dict, Element};
+use crate::commands::prelude::*;
+
+/// The fields that the rows of all commands on sorted sets share.
+pub(super) const SORTED_SET: DataCommand =
+    DataCommand { level: Level::TWO, group: Group::SortedSet, keys: Keys::FIRST, ..DEFAULTS };
+
+/// A set of more members, or of more than one leaf, gets a dictionary. It then keeps it.
+pub(super) const SMALL_LEN_MAX: usize = 128;
+
+/// An open sorted set.
+pub(crate) type SortedSet<'a> = Collection<'a, SortedSetBody<'a>>;
+
+/// The roots of a sorted set.
+#[derive(Default)]
+pub(crate) struct SortedSetBody<'a> {
+    order: BTree<'a>,
+    scores: Dict<'a>,
+}
+
+impl<'a> Body<'a> for SortedSetBody<'a> {
+    const KIND: Kind = Kind::SortedSet;
+
+    fn take(input: &mut &'a [u8]) -> Self {
+        Self { order: BTree::take(input), scores: Dict::take(input) }
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        self.order.write(out);
+        self.scores.write(out);
+    }
+
+    fn is_gone(&self) -> bool {
+        self.order.is_empty()
+    }
+}
+
+/// A member with its score.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Scored<'a> {
+    pub(crate) member: &'a [u8],
+    pub(crate) score: f64,
+}
+
+impl<'a> Scored<'a> {
+    fn from_key(key: &'a [u8]) -> Self {
+        Self { member: &key[SCORE_BYTES..], score: score::from_bytes(key) }
+    }
+
+    /// Its key in the tree.
+    pub(super) fn key(self) -> SmallVec<[u8; 64]> {
+        let mut key = SmallVec::with_capacity(SCORE_BYTES + self.member.len());
+        key.extend_from_slice(&score::to_bytes(self.score));
+        key.extend_from_slice(self.member);
+        key
+    }
+}
+
+/// One end of a sorted set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum End {
+    /// The lowest score, at rank 0.
+    Min,
+    /// The highest score.
+    Max,
+}
+
+impl End {
+    /// The ranks of up to `count` members of `ranks`, after the first `offset` from this end.
+    pub(super) fn within(self, ranks: Range<usize>, offset: usize, count: usize) -> Range<usize> {
+        let offset = offset.min(ranks.len());
+        let count = count.min(ranks.len() - offset);
+        match self {
+            Self::Min => ranks.start + offset..ranks.start + offset + count,
+            Self::Max => ranks.end - offset - count..ranks.end - offset,
+        }
+    }
+}
+
+/// Reading.
+impl SortedSet<'_> {
+    pub(crate) fn len(&self) -> usize {
+        self.body.order.len()
+    }
+
+    /// The dictionary from members to scores, unless the set is small.
+    pub(crate) fn scores(&self) -> Option<&Dict<'_>> {
+        (self.body.scores.len() > 0).then_some(&self.body.scores)
+    }
+
+    pub(crate) fn score(&self, member: &[u8]) -> Result<Option<f64>, OpError> {
+        if let Some(scores) = self.scores() {
+            return Ok(scores.get(&self.chunks, member)?.map(score::from_bytes));
+        }
+        let is_wanted = |key: &[u8]| key[SCORE_BYTES..] == *member;
+        let found = self.body.order.find_in_root_by(&self.chunks, is_wanted)?;
+        Ok(found.map(|(_, element)| score::from_bytes(element.key)))
+    }
+
+    /// How many members have a lower key in the tree.
+    pub(super) fn count_below(&self, key: &[u8]) -> Result<usize, OpError> {
+        self.body.order.rank_of(&self.chunks, key)
+    }
+
+    /// The member at `rank`, which is below the set's length.
+    pub(super) fn at(&self, rank: usize) -> Result<Scored<'_>, OpError> {
+        let element = self.body.order.at(&self.chunks, rank)?;
+        Ok(Scored::from_key(element.expect("the set has this rank").key))
+    }
+
+    /// The members at `ranks`, as far as the set has them, beginning with the one nearest to `from`.
+    pub(crate) fn range(
+        &self,
+        ranks: Range<usize>,
+        from: End,
+    ) -> impl Iterator<Item = Result<Scored<'_>, OpError>> {
+        let mut elements = self.body.order.range(&self.chunks, ranks);
+        let from_end = std::iter::from_fn(move || match from {
+            End::Min => elements.next(),
+            End::Max => elements.next_back(),
+        });
+        from_end.map(|element| Ok(Scored::from_key(element?.key)))
+    }
+
+    /// All members, from the lowest score on.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Result<Scored<'_>, OpError>> {
+        self.range(0..self.len(), End::Min)
+    }
+}
+
+/// Changing.
+impl SortedSet<'_> {
+    /// Adds a member that the set does not have.
+    pub(crate) fn insert_new(&mut self, new: Scored<'_>) -> Result<(), OpError> {
+        let has_scores = self.scores().is_some();
+        let SortedSetBody { order, scores } = &mut self.body;
+        order.insert(&mut self.chunks, Element { key: &new.key(), value: &[] })?;
+
+        if has_scores {
+            scores.insert(&mut self.chunks, new.member, &score::to_bytes(new.score))?;
+        } else if order.len() > SMALL_LEN_MAX || !order.is_small() {
+            for key in self.copy_keys(0..self.len())? {
+                let (score, member) = key.split_at(SCORE_BYTES);
+                self.body.scores.insert(&mut self.chunks, member, score)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives a member of the set another score.
+    pub(super) fn rescore(&mut self, old: Scored<'_>, score: f64) -> Result<(), OpError> {
+        self.body.order.remove(&mut self.chunks, &old.key())?;
+        self.insert_new(Scored { score, ..old })
+    }
+
+    /// Removes `member`. Returns whether the set had it.
+    pub(super) fn remove(&mut self, member: &[u8]) -> Result<bool, OpError> {
+        let Some(score) = self.score(member)? else { return Ok(false) };
+        self.body.order.remove(&mut self.chunks, &Scored { member, score }.key())?;
+        if self.scores().is_some() {
+            self.body.scores.remove(&mut self.chunks, member)?;
+        }
+        Ok(true)
+    }
+
+    /// Removes the members at `ranks`, which the set has, and closes the set.
+    pub(super) fn close_without(mut self, ranks: Range<usize>) -> Result<Closed, OpError> {
+        if ranks.len() == self.len() {
+            // This deletes the key, and so leaves its chunks to the garbage list.
+            self.body = SortedSetBody::default();
+            return Ok(self.close());
+        }
+
+        if self.scores().is_some() {
+            for key in self.copy_keys(ranks.clone())? {
+                self.body.scores.remove(&mut self.chunks, &key[SCORE_BYTES..])?;
+            }
+        }
+        self.body.order.remove_range(&mut self.chunks, ranks)?;
+        Ok(self.close())
+    }
+
+    /// The tree's keys at `ranks`, for a caller that changes chunks while it goes through them.
+    fn copy_keys(&self, ranks: Range<usize>) -> Result<Vec<Vec<u8>>, OpError> {
+        let mut keys = Vec::new();
+        for element in self.body.order.range(&self.chunks, ranks) {
+            let key = element?.key;
+            self.chunks
+                .budget()
+                .charge(Work::NewElement { len: size_of::<Vec<u8>>() + key.len() })?;
+            keys.push(key.to_vec());
+        }
+        Ok(keys)
+    }
+}
