@@ -9,6 +9,7 @@ use std::mem;
 use crate::budget::Budget;
 use crate::bytes::{Bytes, LogEntry};
 use crate::clock::Clock;
+use crate::deliveries::record::Noting;
 use crate::events::EventClass;
 use crate::key::{Key, KeyRef, Kind, Value, space_begin};
 use crate::keyspace::{Keyspace, Savepoint};
@@ -41,6 +42,7 @@ pub struct Database<'a> {
     edited: BTreeSet<Key>,
     /// The work of freeing the chunks that this request has written, counted in chunks.
     pub(crate) garbage_work: usize,
+    pub(crate) noting: Noting,
     is_bound_by_maxmemory: bool,
 }
 
@@ -61,35 +63,26 @@ impl Access<'_> {
 impl<'a> Database<'a> {
     /// Database 0, for a read outside the log at the time of `clock`. A write through it panics.
     pub fn reading(keyspace: &'a Keyspace, clock: Clock) -> Self {
-        let budget = Budget::shared(keyspace.level().rules());
-        let access = Access::Read(keyspace);
-        Self {
-            access,
-            entry: None,
-            db: 0,
-            index: 0,
-            clock,
-            budget,
-            edited: BTreeSet::new(),
-            garbage_work: 0,
-            is_bound_by_maxmemory: true,
-        }
+        Self::new(Access::Read(keyspace), 0, None, clock)
     }
 
     /// Database 0, for the entry at `index` of the log.
     pub fn writing(keyspace: &'a mut Keyspace, index: u64, entry: LogEntry<'a>) -> Self {
         let clock = keyspace.clock;
-        let budget = Budget::shared(keyspace.level().rules());
-        let access = Access::Write(keyspace);
+        Self::new(Access::Write(keyspace), index, entry, clock)
+    }
+
+    fn new(access: Access<'a>, index: u64, entry: LogEntry<'a>, clock: Clock) -> Self {
         Self {
+            budget: Budget::shared(access.keyspace().level().rules()),
             access,
             entry,
             db: 0,
             index,
             clock,
-            budget,
             edited: BTreeSet::new(),
             garbage_work: 0,
+            noting: Noting::Off,
             is_bound_by_maxmemory: true,
         }
     }
@@ -245,28 +238,41 @@ impl Database<'_> {
         self.write(key, value);
     }
 
-    /// Sets the value and the expiry of `key`. A time that has come already deletes the key instead.
-    pub(crate) fn set(&mut self, key: &[u8], value: &[u8], expiry: Expiry) -> Result<(), OpError> {
+    /// Sets the value and the expiry of `key`. A time that has come already deletes the key instead,
+    /// with the notification `del`. Returns whether the key was set.
+    pub(crate) fn set(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        expiry: Expiry,
+    ) -> Result<bool, OpError> {
         let deadline = self.deadline_for(key, expiry);
         if self.is_due(expiry, deadline) {
-            self.remove(key);
-            return Ok(());
+            self.delete(key);
+            return Ok(false);
         }
-        self.put(key, value, deadline)
+        self.put(key, value, deadline).map(|()| true)
     }
 
-    /// Gives `key` another expiry. Returns whether the key existed.
+    /// Gives `key` another expiry, with the notification. Returns whether the key existed.
     pub(crate) fn expire(&mut self, key: &[u8], expiry: Expiry) -> Result<bool, OpError> {
-        let Some(Value { kind, bytes, .. }) = self.value(key) else { return Ok(false) };
+        let Some(Value { kind, bytes, deadline: old, .. }) = self.value(key) else {
+            return Ok(false);
+        };
         let len = bytes.len();
         let deadline = self.deadline_for(key, expiry);
         if self.is_due(expiry, deadline) {
             self.budget.charge(Work::Expire { len, copied: 0 })?;
-            return Ok(self.remove(key));
+            return Ok(self.delete(key));
         }
 
         let key = self.key(key);
         self.budget.charge(Work::Expire { len, copied: self.bytes_to_copy(&key, len) })?;
+        if expiry != Expiry::Keep && deadline.or(old).is_some() {
+            let event = if deadline.is_some() { "expire" } else { "persist" };
+            self.notify(EventClass::Generic, event, key.bytes());
+        }
+
         let is_rewritten = self.edited.contains(&key);
         let bytes = self.keyspace_mut().tree.take_value(&key, is_rewritten);
         self.write_edited(key, Value::new(kind, bytes, deadline), 0);
@@ -317,7 +323,16 @@ impl Database<'_> {
         Ok(len)
     }
 
-    /// Deletes `key`. Returns whether it existed.
+    /// Deletes `key`, with the notification `del`. Returns whether it existed.
+    pub(crate) fn delete(&mut self, key: &[u8]) -> bool {
+        let existed = self.remove(key);
+        if existed {
+            self.notify(EventClass::Generic, "del", key);
+        }
+        existed
+    }
+
+    /// Deletes `key` without a notification. Returns whether it existed.
     pub(crate) fn remove(&mut self, key: &[u8]) -> bool {
         let key = self.key(key);
         let exists = self.keyspace().get(&key).is_some();
@@ -386,6 +401,7 @@ impl Database<'_> {
         // before that stamp notes no index either, and the peers end up with equal states.
         let is_before_first_stamp = self.clock.term == 0;
         let changed = if is_before_first_stamp { 0 } else { self.index };
+        self.keyspace_mut().notify_if_new(&key);
         self.keyspace_mut().write(key, Some(Value { changed, ..value }));
     }
 }

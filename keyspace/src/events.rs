@@ -32,12 +32,20 @@ pub(crate) enum EventClass {
     Generic,
     /// From a command on this type.
     Of(Kind),
+    /// A key has expired.
+    Expired,
+    /// A write has created a key.
+    New,
 }
 
 impl EventClass {
+    pub(crate) const STRING: Self = Self::Of(Kind::String);
+
     fn letter(self) -> u8 {
         match self {
             Self::Generic => b'g',
+            Self::Expired => b'x',
+            Self::New => b'n',
             Self::Of(Kind::String) => b'$',
             Self::Of(Kind::List) => b'l',
             Self::Of(Kind::Set) => b's',
@@ -60,6 +68,11 @@ impl Notifications {
             _ => Some(1 << LETTERS.iter().position(|known| known == letter)?),
         };
         letters.iter().try_fold(0, |bits, letter| Some(bits | bits_of(letter)?)).map(Self)
+    }
+
+    /// Whether any letter is set.
+    pub(crate) fn is_on(self) -> bool {
+        self.0 != 0
     }
 
     pub(crate) fn is_valid(self) -> bool {
@@ -89,7 +102,7 @@ impl Notifications {
         db: u8,
         key: &[u8],
     ) -> Vec<Message> {
-        if self.0 == 0 || !self.has(class.letter()) {
+        if !self.has(class.letter()) {
             return Vec::new();
         }
         let forms =
@@ -104,3 +117,6 @@ impl Notifications {
             .collect()
     }
 }
+
+#[cfg(test)]
+mod tests;

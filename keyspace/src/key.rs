@@ -32,6 +32,9 @@ pub const SCRIPTS: u8 = DATABASES;
 /// The space that lists the deleted collections whose chunks have not all been freed.
 pub const GARBAGE: u8 = SCRIPTS + 1;
 
+/// The space with the elements that pops have taken, and that may not have reached their clients.
+pub const DELIVERIES: u8 = GARBAGE + 1;
+
 /// The space with the deadlines of database 0. Those of database `db` are in space `DEADLINES + db`.
 pub const DEADLINES: u8 = 32;
 

@@ -16,13 +16,13 @@ use crate::collection::garbage::Garbage;
 use crate::collection::header::CollectionId;
 use crate::events::{EventClass, Message};
 use crate::key::{
-    CHUNKS, DATABASES, DEADLINES, GARBAGE, Key, KeyRef, Record, SLOTS, Value, deadline_of,
-    slot_begin, space_begin,
+    CHUNKS, DATABASES, DEADLINES, DELIVERIES, GARBAGE, Key, KeyRef, Record, SLOTS, Value,
+    deadline_of, slot_begin, space_begin,
 };
 use crate::level::Level;
 use crate::settings::Settings;
 use crate::tree::lsm::{self, LsmTree};
-use crate::tree::totals::Totals;
+use crate::tree::totals::{Total, Totals};
 use crate::watches::{self, Watches};
 
 /// What a keyspace must know if it belongs to one of several groups.
@@ -49,10 +49,10 @@ pub struct Keyspace {
     level: Level,
     pub(crate) settings: Settings,
     pub(crate) watches: Watches,
-    /// The highest number that a collection has had.
+    /// The highest number that a collection or a delivery has had.
     pub(crate) last_collection_number: u64,
     /// The messages since the last [`take_messages`](Self::take_messages).
-    messages: Vec<Message>,
+    pub(crate) messages: Vec<Message>,
     /// With several groups: the keys of database 0 that were written or swept since the last
     /// [`take_written_keys`](Self::take_written_keys).
     written_keys: Vec<Bytes>,
@@ -61,6 +61,8 @@ pub struct Keyspace {
     /// For each database, a position that none of its deadline records lies before. It only shortens
     /// the search, so it may differ between peers.
     first_deadline_position: [u64; DATABASES as usize],
+    /// Likewise, a time that no delivery's deadline lies before.
+    pub(crate) first_delivery_deadline: u64,
 }
 
 /// A state of the keyspace to which it can be rolled back, within one entry of the log.
@@ -216,7 +218,24 @@ impl Keyspace {
 impl Keyspace {
     /// Publishes that `event` has happened to `key`, if the settings ask for events of its class.
     pub(crate) fn notify(&mut self, class: EventClass, event: &str, db: u8, key: &[u8]) {
-        self.messages.extend(self.settings.notifications().messages(class, event, db, key));
+        let notifications = self.settings.notifications();
+        if notifications.is_on() {
+            self.messages.extend(notifications.messages(class, event, db, key));
+        }
+    }
+
+    /// Publishes `new` if `key`, which is written next, does not exist. If it has expired and no sweep
+    /// has removed it yet, `expired` goes first.
+    pub(crate) fn notify_if_new(&mut self, key: &Key) {
+        if !self.settings.notifications().is_on() {
+            return;
+        }
+        match self.tree.get(key).map(|old| self.is_alive(&old)) {
+            Some(true) => return,
+            Some(false) => self.notify(EventClass::Expired, "expired", key.space(), key.bytes()),
+            None => {}
+        }
+        self.notify(EventClass::New, "new", key.space(), key.bytes());
     }
 
     /// The messages that were published since the last call, in their order.
@@ -330,6 +349,7 @@ impl Keyspace {
                 self.discard_chunks(&key, number);
             }
             self.tree.put(deadline_record, None);
+            self.notify(EventClass::Expired, "expired", db, key.bytes());
         }
         expired.len()
     }
@@ -344,8 +364,20 @@ impl Keyspace {
         let with_deadlines = (0..DATABASES).filter(|db| self.has_deadlines(*db));
         let first_deadlines =
             with_deadlines.map(|db| deadline_of(self.first_deadline_position[usize::from(db)]));
-        let next_deadline = if self.has_garbage() { Some(0) } else { first_deadlines.min() };
+        let first_deadline = first_deadlines.chain(self.next_delivery_deadline()).min();
+        let next_deadline = if self.has_garbage() { Some(0) } else { first_deadline };
         Timing { clock: self.clock, next_deadline }
+    }
+
+    /// A time before which no delivery is due; `None` if none is pending.
+    pub(crate) fn next_delivery_deadline(&self) -> Option<u64> {
+        (self.pending_deliveries().records > 0).then_some(self.first_delivery_deadline)
+    }
+
+    /// The size of the deliveries that no node has confirmed yet.
+    pub(crate) fn pending_deliveries(&self) -> Total {
+        // This count is exact, because `write_delivery` turns counting on.
+        self.tree.counted()[DELIVERIES]
     }
 
     /// Whether any key of the database has a deadline.

@@ -11,6 +11,7 @@
 //! - [`Database`] is one database as a request sees it, within that request's budget.
 //! - `collection` keeps lists, hashes, sets, sorted sets and streams in trees of records.
 //! - [`commands`] has the Redis commands, by data type. Their [`reply`] is encoded here, too.
+//! - `deliveries` keeps what a pop has taken until its client has received it.
 //! - [`execute`] runs the operations ([`Op`]) of one request, by the rules of the keyspace's [`Level`].
 //!
 //! ```
@@ -33,6 +34,7 @@ pub mod clock;
 mod collection;
 pub mod commands;
 mod database;
+mod deliveries;
 pub mod encoding;
 mod events;
 mod execute;
@@ -58,7 +60,8 @@ pub use key::{DATABASES, SLOTS, key_slot};
 pub use keyspace::{Keyspace, Sharding};
 pub use level::{Level, Rules, UnknownLevel};
 pub use operation::{
-    ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Answers, Batch, Condition, ELEMENT_BYTES_MAX,
-    Expiry, KEY_BYTES_MAX, Op, OpError, PATTERN_BYTES_MAX, Protocol, VALUE_BYTES_MAX, Watched,
+    ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Answers, Batch, Condition, Delivered,
+    ELEMENT_BYTES_MAX, Expiry, KEY_BYTES_MAX, Op, OpError, PATTERN_BYTES_MAX, Protocol, Receipt,
+    Settlement, VALUE_BYTES_MAX, Watched,
 };
 pub use settings::Settings;

@@ -151,6 +151,7 @@ impl Writer<'_> {
     pub fn answer(&mut self, answer: &Answer) {
         match answer {
             Answer::Reply(encoded) => self.out.extend_from_slice(encoded),
+            Answer::Delivered(delivered) => self.out.extend_from_slice(&delivered.reply),
             Answer::Nil => self.null(),
             Answer::Ok => self.line(b'+', b"OK"),
             Answer::Integer(number) => self.integer(*number),

@@ -40,7 +40,7 @@ enum Kind {
 }
 
 /// All settings.
-pub(crate) static SETTINGS: [Setting; 4] = [
+pub(crate) static SETTINGS: [Setting; 5] = [
     Setting { name: "maxmemory", kind: Kind::Bytes, default: 0, level: Level::TWO },
     Setting {
         name: "maxmemory-policy",
@@ -64,6 +64,15 @@ pub(crate) static SETTINGS: [Setting; 4] = [
         default: 0,
         level: Level::TWO,
     },
+    Setting {
+        name: "redeliver-pops",
+        kind: Kind::Choice {
+            words: &["blocking", "all", "none"],
+            why: "It says which pops are undone if their reply may not have arrived",
+        },
+        default: 0,
+        level: Level::TWO,
+    },
 ];
 
 /// Positions in [`SETTINGS`].
@@ -71,6 +80,11 @@ const MAXMEMORY: usize = 0;
 const MAXMEMORY_POLICY: usize = 1;
 pub(crate) const SCRIPT_MAX_STEPS: usize = 2;
 const NOTIFY_KEYSPACE_EVENTS: usize = 3;
+const REDELIVER_POPS: usize = 4;
+
+/// Positions among the words of `redeliver-pops`.
+const BLOCKING_POPS: u64 = 0;
+const ALL_POPS: u64 = 1;
 
 /// Redis's units of memory.
 const UNITS: [(&str, u64); 8] = [
@@ -167,6 +181,12 @@ impl Settings {
     /// The keyspace notifications that are switched on.
     pub(crate) fn notifications(&self) -> Notifications {
         Notifications(self.value(NOTIFY_KEYSPACE_EVENTS))
+    }
+
+    /// Whether a pop that is blocking, or one that is not, notes a delivery.
+    pub(crate) fn redelivers(&self, is_blocking: bool) -> bool {
+        let pops = self.value(REDELIVER_POPS);
+        pops == ALL_POPS || (pops == BLOCKING_POPS && is_blocking)
     }
 
     /// The name and the value of each setting, as `CONFIG GET` shows them.

@@ -35,8 +35,8 @@ impl Database<'_> {
             self.notify(EventClass::Of(kind), event, key.bytes());
         }
         // The key still has its old value, whose chunks so become garbage.
-        if body.is_none() && self.remove(key.bytes()) {
-            self.notify(EventClass::Generic, "del", key.bytes());
+        if body.is_none() {
+            self.delete(key.bytes());
         }
     }
 

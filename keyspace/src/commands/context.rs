@@ -44,6 +44,8 @@ pub struct Context<'a> {
     pub(crate) protocol: Protocol,
     /// Whether the data was larger than `maxmemory` when this command or transaction began.
     pub(crate) is_over_maxmemory: bool,
+    /// Whether the command stands outside a transaction, and its sender settles deliveries.
+    pub(crate) notes_deliveries: bool,
 }
 
 impl Context<'_> {

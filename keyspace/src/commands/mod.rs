@@ -18,7 +18,7 @@ mod elements;
 pub(crate) mod error;
 pub(crate) mod generic;
 mod hash;
-mod list;
+pub(crate) mod list;
 mod prelude;
 pub(crate) mod routing;
 pub(crate) mod scripting;

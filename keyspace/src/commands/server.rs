@@ -85,6 +85,7 @@ pub(crate) fn count_keys(data: &mut Database<'_>) -> Result<u64, OpError> {
 /// `FLUSHDB [SYNC | ASYNC]`
 fn flushdb(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     check_flush_mode(args)?;
+    context.data.drop_deliveries()?;
     context.data.clear();
     Ok(Reply::ok())
 }
@@ -92,6 +93,7 @@ fn flushdb(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 /// `FLUSHALL [SYNC | ASYNC]`
 fn flushall(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     check_flush_mode(args)?;
+    context.data.drop_all_deliveries();
     for db in 0..DATABASES {
         context.data.in_database(db, Database::clear);
     }
@@ -133,8 +135,12 @@ fn swapdb(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 
     let from_first = data.in_database(first, |data| copy_all(data))?;
     let from_second = data.in_database(second, |data| copy_all(data))?;
+
+    // As in Redis, the keys do not count as new.
+    let message_count = data.keyspace().messages.len();
     data.in_database(second, |data| replace_all(data, from_first))?;
     data.in_database(first, |data| replace_all(data, from_second))?;
+    data.keyspace_mut().messages.truncate(message_count);
     Ok(Reply::ok())
 }
 

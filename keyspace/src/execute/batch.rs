@@ -28,10 +28,12 @@ pub(super) fn execute<B: AsRef<[u8]>>(
     let mut rest = ops;
     for (positions, is_transaction) in batch.parts() {
         let Some((part, later)) = rest.split_at_checked(positions.len()) else { break };
+        run.context.notes_deliveries = batch.notes_deliveries && !is_transaction;
         run.execute_part(part, is_transaction);
         rest = later;
     }
     // Operations that the batch does not describe must stay atomic.
+    run.context.notes_deliveries = false;
     run.execute_part(rest, true);
     run.answers
 }

@@ -12,13 +12,18 @@ mod typed;
 
 pub use scope::{keys_of, merge_rule_of, scope_of};
 
+use std::mem;
+
 use crate::budget::Budget;
 use crate::bytes::Bytes;
-use crate::commands::{Arguments, CommandError, CommandResult, Context, DATA_COMMANDS};
+use crate::commands::{
+    Arguments, CommandError, CommandResult, Context, DATA_COMMANDS, DataCommand, Flag, Group,
+};
 use crate::database::Database;
+use crate::deliveries::record::Noting;
 use crate::key::DATABASES;
 use crate::level::UnknownLevel;
-use crate::operation::{Answer, Answers, Batch, Op, OpError, Protocol};
+use crate::operation::{Answer, Answers, Batch, Delivered, Op, OpError, Protocol};
 use crate::reply::Reply;
 
 /// Why this build cannot execute an entry of the log.
@@ -76,6 +81,7 @@ pub fn execute<B: AsRef<[u8]>>(data: Database<'_>, ops: &[Op<B>]) -> Answers {
         commands: &DATA_COMMANDS,
         protocol: Protocol::Resp2,
         is_over_maxmemory: false,
+        notes_deliveries: false,
     };
     let answers = match Batch::split(ops) {
         (ops, Some(batch)) => batch::execute(&mut context, ops, batch),
@@ -140,7 +146,13 @@ fn execute_one<B: AsRef<[u8]>>(context: &mut Context<'_>, op: &Op<B>) -> Result<
     context.data.db = *db;
     let answer = answer_command(context, &arguments, *writes);
     context.data.db = 0;
-    answer
+
+    match (answer, mem::take(&mut context.data.noting)) {
+        (Ok(Answer::Reply(reply)), Noting::Done(receipt)) => {
+            Ok(Answer::Delivered(Box::new(Delivered { reply, receipt })))
+        }
+        (answer, _) => answer,
+    }
 }
 
 /// Runs a command, encodes its reply, and charges the reply to the request's budget.
@@ -184,5 +196,14 @@ fn run_command(context: &mut Context<'_>, arguments: &[Bytes], may_write: bool) 
         let name = command.name;
         return Err(CommandError::new(format!("'{name}' may write, but was sent as a read")));
     }
+    if context.notes_deliveries && is_redelivered(&context.data, command) {
+        context.data.noting = Noting::Wanted;
+    }
     context.run(command, arguments)
+}
+
+/// Whether the settings ask for a delivery of what `command` pops. A script's pops have none.
+fn is_redelivered(data: &Database<'_>, command: &DataCommand) -> bool {
+    matches!(command.group, Group::List | Group::SortedSet)
+        && data.keyspace().settings().redelivers(command.has(Flag::Blocking))
 }

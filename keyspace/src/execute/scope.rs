@@ -35,6 +35,7 @@ pub fn keys_of(op: &Op) -> Vec<&[u8]> {
         | Op::Index
         | Op::Stamp(_)
         | Op::Batch(_)
+        | Op::Settle { .. }
         | Op::RaiseLevel { .. }
         | Op::Sharded { .. } => Vec::new(),
     }
@@ -57,6 +58,7 @@ pub fn scope_of(op: &Op) -> Result<Scope, OpError> {
             Ok(Scope::Slot(slot as u16))
         }
         Op::Watch { db: 1.., .. } | Op::Sharded { .. } => Err(OpError::NeedsOneGroup),
+        Op::Settle { receipt, .. } => Ok(Scope::Slot(receipt.slot())),
         Op::RaiseLevel { .. } => Err(OpError::LeaderOnly),
         _ => Scope::of_keys(keys_of(op)),
     }

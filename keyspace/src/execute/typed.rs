@@ -64,6 +64,9 @@ fn execute_without_command<B: AsRef<[u8]>>(
             let holds = data.meets(key.as_ref(), condition)?;
             integer(holds && data.expire(key.as_ref(), *expiry)?)
         }
+        Op::Settle { receipt, settlement } => {
+            integer(data.keyspace_mut().settle(*receipt, *settlement))
+        }
         Op::Index => integer(data.index.saturating_add(data.keyspace().sharding.index_offset)),
         Op::Watch { db: DATABASES.., .. } => return Err(OpError::NoSuchDatabase),
         Op::Watch { db, key } => {

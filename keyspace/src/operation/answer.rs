@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bytes::Bytes;
 use crate::operation::error::OpError;
+use crate::operation::receipt::Delivered;
 
 /// The answer to one operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +35,8 @@ pub enum Answer {
     Error(OpError),
     /// The reply to a command, in the Redis protocol.
     Reply(Bytes),
+    /// The reply to a pop in a batch that [notes deliveries](crate::Batch::notes_deliveries).
+    Delivered(Box<Delivered>),
 }
 
 impl Answer {
@@ -58,6 +61,7 @@ impl Answer {
             + match self {
                 Self::Nil | Self::Ok | Self::Integer(_) | Self::Error(_) => 0,
                 Self::Bytes(bytes) | Self::Reply(bytes) => bytes.len(),
+                Self::Delivered(delivered) => OVERHEAD + delivered.reply.len(),
                 Self::List(items) => {
                     items.iter().map(|item| OVERHEAD + item.as_deref().map_or(0, <[u8]>::len)).sum()
                 }

@@ -20,6 +20,9 @@ pub struct Batch {
     parts: Vec<Part>,
     /// Whether the request may work for long. The leader admits such requests one at a time.
     pub takes_turn: bool,
+    /// Whether pops outside transactions note deliveries, as far as the setting `redeliver-pops` asks
+    /// for them. The sender must then [settle](Op::Settle) each, or its elements return to their key.
+    pub notes_deliveries: bool,
 }
 
 /// The consecutive operations of one client.
@@ -56,7 +59,7 @@ impl Batch {
     /// The batch of the operations at `positions`, which ascend.
     #[must_use]
     pub fn select(&self, mut positions: &[usize]) -> Self {
-        let mut selected = Self { parts: Vec::new(), takes_turn: self.takes_turn };
+        let mut selected = Self { parts: Vec::new(), ..*self };
         for (part, is_transaction) in self.parts() {
             let count = positions.iter().take_while(|position| **position < part.end).count();
             positions = &positions[count..];

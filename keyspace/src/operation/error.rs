@@ -84,6 +84,11 @@ pub enum OpError {
     /// An element of a collection would be longer than [`ELEMENT_BYTES_MAX`].
     #[error("element exceeds maximum allowed size ({ELEMENT_BYTES_MAX} bytes)")]
     ElementTooLong,
+    /// A pop would note a delivery, and too many are waiting to be confirmed.
+    #[error(
+        "too many popped elements have not reached their clients yet; nothing was done. Send it again in a second"
+    )]
+    TooManyDeliveries,
 }
 
 impl OpError {
@@ -102,6 +107,7 @@ impl OpError {
         match self {
             Self::CrossSlot => "CROSSSLOT",
             Self::OutOfMemory => "OOM",
+            Self::TooManyDeliveries => "TRYAGAIN",
             Self::WrongType => "WRONGTYPE",
             _ => "ERR",
         }

@@ -9,6 +9,7 @@ mod answer;
 mod batch;
 mod error;
 mod limits;
+mod receipt;
 
 use std::time::Duration;
 
@@ -21,7 +22,10 @@ pub use limits::{
     ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, ELEMENT_BYTES_MAX, KEY_BYTES_MAX, PATTERN_BYTES_MAX,
     VALUE_BYTES_MAX,
 };
-pub(crate) use limits::{UNIT_WORK_BYTES_MAX, UNIT_WORK_STEPS_MAX};
+pub(crate) use limits::{
+    DELIVERIES_MAX, DELIVERY_BYTES_MAX, UNIT_WORK_BYTES_MAX, UNIT_WORK_STEPS_MAX,
+};
+pub use receipt::{Delivered, Receipt, Settlement};
 
 use crate::bytes::Bytes;
 use crate::clock::Stamp;
@@ -213,6 +217,14 @@ pub enum Op<B = Bytes> {
     },
     /// As the last operation of a request, marks the others as the commands of independent clients.
     Batch(Batch),
+    /// Ends a delivery: [`Answer::Integer`], 1 if it was still pending and otherwise 0. So the operation
+    /// may be sent any number of times. No limit of a [`Batch`] or of `maxmemory` refuses it.
+    Settle {
+        /// From [`Answer::Delivered`].
+        receipt: Receipt,
+        /// What becomes of the elements.
+        settlement: Settlement,
+    },
 }
 
 /// When a key expires. A time that has come deletes the key.
@@ -311,7 +323,7 @@ impl<B> Op<B> {
     /// A put costs no more than its own bytes, so the front end need not keep a copy to send again.
     #[doc(hidden)]
     pub fn can_be_postponed(&self) -> bool {
-        !matches!(self, Self::Put { .. })
+        !matches!(self, Self::Put { .. } | Self::Settle { .. })
     }
 
     /// Whether the leader must add a stamp to this operation's request, even if no key has a deadline.

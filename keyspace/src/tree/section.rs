@@ -27,7 +27,7 @@ use std::ops::Range;
 use oarlock_storage::Part;
 
 use crate::encoding::{Input, length, put_varint};
-use crate::key::{CHUNKS, DEADLINES, KeyRef, Kind, Record, Value, space_of};
+use crate::key::{CHUNKS, DEADLINES, DELIVERIES, KeyRef, Kind, Record, Value, space_of};
 use crate::operation::{ELEMENT_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::tree::index::{ENTRY_BYTES, IndexBuilder, SparseIndex};
 
@@ -44,7 +44,7 @@ const TRAILER_NUMBERS: usize = 4;
 const LENGTH_FIELD: Range<usize> = 8..12;
 
 /// No record is longer than this.
-const RECORD_BYTES_MAX: usize = 64 + KEY_BYTES_MAX + ELEMENT_BYTES_MAX;
+const RECORD_BYTES_MAX: usize = 128 + KEY_BYTES_MAX + ELEMENT_BYTES_MAX;
 
 /// Checksums are verified for at least this many bytes at a time. It is a multiple of the bytes that
 /// one checksum covers.
@@ -206,14 +206,15 @@ impl Section {
 
             let value = encode_up_to_value(record, &mut prefix);
             let space = space_of(key.position);
-            if key.bytes.len() > KEY_BYTES_MAX || (value.len() > VALUE_BYTES_MAX && space < CHUNKS)
-            {
+            let has_elements = space >= CHUNKS || space == DELIVERIES;
+            if key.bytes.len() > KEY_BYTES_MAX || (value.len() > VALUE_BYTES_MAX && !has_elements) {
                 return Err("a key or a value is too long".to_owned());
             }
             if !from_record_on.starts_with(&prefix) {
                 return Err("a record is not in its shortest form".to_owned());
             }
-            let has_wrong_position = space < DEADLINES && key != KeyRef::of(space, key.bytes);
+            let is_hashed = space < DEADLINES && space != DELIVERIES;
+            let has_wrong_position = is_hashed && key != KeyRef::of(space, key.bytes);
             if has_wrong_position || previous_key >= Some(key) {
                 return Err("the keys are out of order".to_owned());
             }

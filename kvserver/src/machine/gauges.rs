@@ -3,7 +3,7 @@
 use std::array;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
-use oarlock_keyspace::key::{DEADLINES, SCRIPTS};
+use oarlock_keyspace::key::{DEADLINES, DELIVERIES, SCRIPTS};
 use oarlock_keyspace::tree::totals::Totals;
 use oarlock_keyspace::{DATABASES, Level};
 
@@ -58,6 +58,10 @@ pub struct KeyCounts {
     pub expired: u64,
     /// How many scripts are cached.
     pub scripts: u64,
+    /// How many deliveries no node has confirmed yet. A pop of many elements counts several times.
+    pub pending_deliveries: u64,
+    /// How many elements of unconfirmed deliveries this process has returned to their keys.
+    pub returned_elements: u64,
     /// The most bytes that the keys and values have had since this process began.
     pub data_bytes_peak: u64,
 }
@@ -67,6 +71,7 @@ impl KeyCounts {
         self.keys = array::from_fn(|db| totals[db as u8].records);
         self.expiring = array::from_fn(|db| totals[DEADLINES + db as u8].records);
         self.scripts = totals[SCRIPTS].records;
+        self.pending_deliveries = totals[DELIVERIES].records;
         self.data_bytes_peak = self.data_bytes_peak.max(totals.data_bytes());
     }
 }

@@ -176,7 +176,7 @@ impl KvMachine {
         }
 
         if let Some(Op::Stamp(stamp)) = ops.pop_if(|op| matches!(op, Op::Stamp(_))) {
-            self.advance_clock(&stamp, ops.len())?;
+            self.advance_clock(index, &stamp, ops.len())?;
             let is_tick = seq == 0 && ops.is_empty();
             if is_tick {
                 self.publish();
@@ -200,14 +200,19 @@ impl KvMachine {
         result
     }
 
-    /// Moves the clock to `stamp`, and removes some expired keys.
-    fn advance_clock(&mut self, stamp: &Stamp, op_count: usize) -> Result<(), Refused> {
+    /// Moves the clock to `stamp`, removes some expired keys, and returns some overdue deliveries.
+    fn advance_clock(&mut self, index: u64, stamp: &Stamp, op_count: usize) -> Result<(), Refused> {
         // The stamp of an earlier leader cannot move the clock. A time to live that began at the old
         // time would end too early, so the request is refused, and comes again with a new stamp.
         self.keyspace.clock = self.keyspace.clock.after(stamp).ok_or(Refused::TooEarly)?;
 
         let swept = self.keyspace.sweep(SWEPT_KEYS_PER_ENTRY + op_count);
-        self.key_counts.lock().expired += swept as u64;
+        let returned = self.keyspace.return_deliveries(index, SWEPT_KEYS_PER_ENTRY);
+        if swept + returned > 0 {
+            let mut counts = self.key_counts.lock();
+            counts.expired += swept as u64;
+            counts.returned_elements += returned as u64;
+        }
         self.report_written_keys();
         Ok(())
     }

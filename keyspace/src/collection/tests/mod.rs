@@ -75,6 +75,7 @@ impl TestStore {
     fn pass_millis(&mut self, millis: i64) {
         self.keyspace.clock.micros += 1000 * millis;
         self.keyspace.sweep(512);
+        self.keyspace.return_deliveries(self.index, 512);
     }
 
     /// Moves all records into a snapshot, as a restart does.

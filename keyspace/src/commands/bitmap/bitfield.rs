@@ -76,8 +76,22 @@ fn bitfield(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let Some(end_bit) = writing_steps.map(|step| step.field.bits.end).max() else {
         return Ok(read_fields(context.data.get_or_empty(key)?, &steps));
     };
-    let run_steps = |value: &mut [u8]| steps.iter().map(|step| step.run(value)).collect();
-    Ok(Reply::Array(context.data.edit(key, end_bit.div_ceil(8), run_steps)?))
+
+    let len = end_bit.div_ceil(8);
+    let mut is_changed = context.data.get(key).is_ok_and(|old| old.unwrap_or_default().len() < len);
+    let mut run_step = |step: &Step, value: &mut [u8]| {
+        let old = step.field.read(value);
+        let reply = step.run(value);
+        is_changed |= step.field.read(value) != old;
+        reply
+    };
+    let run_steps = |value: &mut [u8]| steps.iter().map(|step| run_step(step, value)).collect();
+    let replies = context.data.edit(key, len, run_steps)?;
+
+    if is_changed {
+        context.data.notify(EventClass::STRING, "setbit", key);
+    }
+    Ok(Reply::Array(replies))
 }
 
 /// `BITFIELD_RO key [GET type offset] …`

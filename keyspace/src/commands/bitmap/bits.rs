@@ -91,6 +91,7 @@ fn setbit(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     // As in Redis, a call that changes nothing does not fail the transactions that watch the key.
     if previous != bit || value.len() < len_needed {
         context.data.edit(key, len_needed, |value| set_bit(value, offset, bit))?;
+        context.data.notify(EventClass::STRING, "setbit", key);
     }
     Ok(Reply::integer(previous))
 }
@@ -172,9 +173,10 @@ fn bitop(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     }
 
     if result.is_empty() {
-        data.remove(destination);
+        data.delete(destination);
     } else {
         data.put(destination, &result, None)?;
+        data.notify(EventClass::STRING, "set", destination);
     }
     Ok(Reply::integer(len))
 }

@@ -143,7 +143,7 @@ fn del(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 /// Deletes `keys`, and returns how many of them existed.
 pub(crate) fn delete(data: &mut Database<'_>, keys: &[impl AsRef<[u8]>]) -> Result<usize, OpError> {
     data.budget.charge_operation()?;
-    Ok(keys.iter().filter(|key| data.remove(key.as_ref())).count())
+    Ok(keys.iter().filter(|key| data.delete(key.as_ref())).count())
 }
 
 /// `RENAME key new-key`
@@ -172,10 +172,13 @@ fn rename_key(
         return Ok(false);
     }
 
-    if destination.is_free(data) && data.rename_in_slot(source, destination.key)? {
-        return Ok(true);
+    let is_renamed = (destination.is_free(data) && data.rename_in_slot(source, destination.key)?)
+        || (copy_key(data, source, &destination)? && data.remove(source));
+    if is_renamed {
+        data.notify(EventClass::Generic, "rename_from", source);
+        destination.notify(data, "rename_to");
     }
-    Ok(copy_key(data, source, &destination)? && data.remove(source))
+    Ok(is_renamed)
 }
 
 /// `COPY source destination [DB db] [REPLACE]`
@@ -190,7 +193,12 @@ fn copy(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
             _ => return Err(CommandError::Syntax),
         }
     }
-    copy_key(&mut context.data, source, &destination).map(Reply::integer)
+
+    let is_copied = copy_key(&mut context.data, source, &destination)?;
+    if is_copied {
+        destination.notify(&mut context.data, "copy_to");
+    }
+    Ok(Reply::integer(is_copied))
 }
 
 /// `MOVE key db`
@@ -198,6 +206,10 @@ fn move_key(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let key = args.take()?;
     let destination = Destination { db: args.take_database()?, key, if_exists: IfExists::Keep };
     let is_moved = copy_key(&mut context.data, key, &destination)? && context.data.remove(key);
+    if is_moved {
+        context.data.notify(EventClass::Generic, "move_from", key);
+        destination.notify(&mut context.data, "move_to");
+    }
     Ok(Reply::integer(is_moved))
 }
 
@@ -213,6 +225,10 @@ impl Destination<'_> {
     fn is_free(&self, data: &mut Database<'_>) -> bool {
         self.if_exists == IfExists::Replace
             || !data.in_database(self.db, |data| data.exists(self.key))
+    }
+
+    fn notify(&self, data: &mut Database<'_>, event: &str) {
+        data.in_database(self.db, |data| data.notify(EventClass::Generic, event, self.key));
     }
 }
 

@@ -6,6 +6,7 @@
 use super::value::{End, LIST, List};
 use crate::commands::elements::{MultiPop, parse_count, parse_timeout};
 use crate::commands::prelude::*;
+use crate::deliveries::record::Origin;
 
 pub(crate) static COMMANDS: &[DataCommand] = &[
     DataCommand {
@@ -210,9 +211,13 @@ fn pop_first<'a>(
 ) -> Result<Option<Popped<'a>>, OpError> {
     for key in keys {
         let Some(mut list) = List::open(data, key)? else { continue };
+        data.check_room_for_delivery()?;
         let elements = list.pop(end, count)?;
         if count > 0 {
-            data.save(list.close(), end.pop_event());
+            let list = list.close();
+            let origin = if end == End::Left { Origin::ListHead } else { Origin::ListTail };
+            data.deliver(key, origin, elements.iter());
+            data.save(list, end.pop_event());
         }
         return Ok(Some(Popped { key, elements: elements.into_iter().map(Reply::bulk).collect() }));
     }

@@ -7,6 +7,7 @@ use super::replies::Layout;
 use super::value::{End, SORTED_SET, SortedSet};
 use crate::commands::elements::{MultiPop, parse_count, parse_timeout};
 use crate::commands::prelude::*;
+use crate::deliveries::record::Origin;
 
 pub(crate) static COMMANDS: &[DataCommand] = &[
     DataCommand {
@@ -168,12 +169,17 @@ fn pop_first<'a>(
 ) -> Result<Option<Popped<'a>>, OpError> {
     for key in keys {
         let Some(set) = SortedSet::open(data, key)? else { continue };
+        data.check_room_for_delivery()?;
         let ranks = end.within(0..set.len(), 0, count);
         let items = layout.items(data, set.range(ranks.clone(), end))?;
 
         if count > 0 {
             let event = if end == End::Min { "zpopmin" } else { "zpopmax" };
-            data.save(set.close_without(ranks)?, event);
+            let taken =
+                if data.wants_delivery() { set.copy_keys(ranks.clone())? } else { Vec::new() };
+            let set = set.close_without(ranks)?;
+            data.deliver(key, Origin::SortedSet, taken.iter());
+            data.save(set, event);
         }
         return Ok(Some(Popped { key, items }));
     }

@@ -59,7 +59,8 @@ pub(crate) struct Scored<'a> {
 }
 
 impl<'a> Scored<'a> {
-    fn from_key(key: &'a [u8]) -> Self {
+    /// The member that has this key in the tree.
+    pub(crate) fn from_key(key: &'a [u8]) -> Self {
         Self { member: &key[SCORE_BYTES..], score: score::from_bytes(key) }
     }
 
@@ -197,7 +198,7 @@ impl SortedSet<'_> {
     }
 
     /// The tree's keys at `ranks`, for a caller that changes chunks while it goes through them.
-    fn copy_keys(&self, ranks: Range<usize>) -> Result<Vec<Vec<u8>>, OpError> {
+    pub(super) fn copy_keys(&self, ranks: Range<usize>) -> Result<Vec<Vec<u8>>, OpError> {
         let mut keys = Vec::new();
         for element in self.body.order.range(&self.chunks, ranks) {
             let key = element?.key;

@@ -92,5 +92,6 @@ pub(crate) fn add(data: &mut Database<'_>, key: &[u8], increment: i64) -> Result
 
     let sum = number.checked_add(increment).ok_or(OpError::Overflow)?;
     data.put(key, itoa::Buffer::new().format(sum).as_bytes(), deadline)?;
+    data.notify(EventClass::STRING, "incrby", key);
     Ok(sum)
 }

@@ -49,6 +49,7 @@ fn incrbyfloat(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 
     let text = add(number, increment)?;
     context.data.set(key, text.as_bytes(), Expiry::Keep)?;
+    context.data.notify(EventClass::STRING, "incrbyfloat", key);
     Ok(Reply::bulk(text))
 }
 

@@ -135,7 +135,7 @@ pub(crate) fn read_and_delete(
 ) -> Result<Option<Bytes>, OpError> {
     // The read comes first: if the reply has no room for the value, the key must stay.
     let value = read(data, key)?;
-    data.remove(key);
+    data.delete(key);
     Ok(value)
 }
 
@@ -158,7 +158,9 @@ fn getex(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let Some(value) = context.data.get_for_reply(key)? else { return Ok(Reply::Null) };
     if let Some((form, time)) = new_time {
         let expiry = form.parse_positive(time, args.command())?;
-        context.data.set(key, &value, expiry)?;
+        if context.data.set(key, &value, expiry)? {
+            context.data.notify(EventClass::Generic, "expire", key);
+        }
     } else if persists {
         remove_expiry(&mut context.data, key)?;
     }
@@ -193,5 +195,5 @@ pub(crate) fn delete_if(
     condition: &Condition<impl AsRef<[u8]>>,
 ) -> Result<bool, OpError> {
     data.budget.charge_operation()?;
-    Ok(data.meets(key, condition)? && data.remove(key))
+    Ok(data.meets(key, condition)? && data.delete(key))
 }

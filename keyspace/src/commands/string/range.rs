@@ -94,7 +94,9 @@ fn append(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 /// Appends `suffix` to the value of `key`, and returns the new length.
 pub(crate) fn extend(data: &mut Database<'_>, key: &[u8], suffix: &[u8]) -> Result<usize, OpError> {
     data.budget.charge_operation()?;
-    data.append(key, suffix)
+    let len = data.append(key, suffix)?;
+    data.notify(EventClass::STRING, "append", key);
+    Ok(len)
 }
 
 /// `GETRANGE key first last`
@@ -120,6 +122,7 @@ fn setrange(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     if !patch.is_empty() {
         let end = offset.saturating_add(patch.len());
         context.data.edit(key, end, |value| value[offset..end].copy_from_slice(patch))?;
+        context.data.notify(EventClass::STRING, "setrange", key);
     }
     Ok(Reply::integer(context.data.get_or_empty(key)?.len()))
 }

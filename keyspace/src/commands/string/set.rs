@@ -179,8 +179,11 @@ pub(crate) fn write(
     let previous = if options.returns_previous { data.get_for_reply(key)? } else { None };
 
     let is_set = data.meets(key, options.condition)?;
-    if is_set {
-        data.set(key, value, options.expiry)?;
+    if is_set && data.set(key, value, options.expiry)? {
+        data.notify(EventClass::STRING, "set", key);
+        if !matches!(options.expiry, Expiry::Never | Expiry::Keep) {
+            data.notify(EventClass::Generic, "expire", key);
+        }
     }
     Ok(Written { is_set, previous })
 }
@@ -262,8 +265,12 @@ pub(crate) fn write_many_if_absent<'a>(
 /// Checks all lengths before the first write, so that a failed command changes nothing.
 fn put_all_or_none<'a>(
     data: &mut Database<'_>,
-    mut pairs: impl Iterator<Item = (&'a [u8], &'a [u8])> + Clone,
+    pairs: impl Iterator<Item = (&'a [u8], &'a [u8])> + Clone,
 ) -> Result<(), OpError> {
     pairs.clone().try_for_each(|(key, value)| check_lengths(key, value.len()))?;
-    pairs.try_for_each(|(key, value)| data.put(key, value, None))
+    for (key, value) in pairs {
+        data.put(key, value, None)?;
+        data.notify(EventClass::STRING, "set", key);
+    }
+    Ok(())
 }

@@ -46,8 +46,13 @@ fn in_snapshot() -> Keyspace {
 fn run(keyspace: &mut Keyspace, lines: &[&str]) -> (CommandResult, Cost) {
     let data = Database::writing(keyspace, 2, None);
     let protocol = Protocol::Resp2;
-    let mut context =
-        Context { data, commands: &DATA_COMMANDS, protocol, is_over_maxmemory: false };
+    let mut context = Context {
+        data,
+        commands: &DATA_COMMANDS,
+        protocol,
+        is_over_maxmemory: false,
+        notes_deliveries: false,
+    };
 
     let savepoint = context.data.begin();
     let results = lines.iter().map(|line| {

@@ -157,6 +157,7 @@ fn persistence_section(_: &Context<'_>, status: &NodeStatus) -> Fields {
 
 fn stats_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
     let stats = &context.front.stats;
+    let key_counts = context.front.store.key_counts();
     let calls = stats.commands.iter().map(|command| count(&command.calls));
     let drops = DropReason::ALL.map(|reason| (reason.field(), stats.drops.count(reason)));
     let mut fields = fields! {
@@ -165,7 +166,9 @@ fn stats_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
         "total_net_input_bytes": count(&stats.bytes_in),
         "total_net_output_bytes": count(&stats.bytes_out),
         "rejected_connections": stats.drops.count(DropReason::Maxclients),
-        "expired_keys": context.front.store.key_counts().expired,
+        "expired_keys": key_counts.expired,
+        "pending_deliveries": key_counts.pending_deliveries,
+        "returned_elements": key_counts.returned_elements,
         "evicted_keys": 0,
         "evicted_clients": stats.drops.count(DropReason::Memory),
         "total_error_replies": stats.errors().values().sum::<u64>(),

@@ -1,0 +1,75 @@
+//! Notes the delivery of what a pop has taken, and drops deliveries for a flush.
+
+use super::pending::CONFIRM_WITHIN_MILLIS;
+use super::record::{Noting, Origin, Source, keys_of};
+use crate::database::Database;
+use crate::key::{DELIVERIES, Kind, Value, key_slot};
+use crate::level::prices::Work;
+use crate::operation::{DELIVERIES_MAX, DELIVERY_BYTES_MAX, Expiry, OpError, Receipt};
+
+impl Database<'_> {
+    /// Whether this command is to note a delivery if it pops.
+    pub(crate) fn wants_delivery(&self) -> bool {
+        self.noting == Noting::Wanted
+    }
+
+    /// Fails if this command is to note a delivery, and too many are pending. A pop calls this before
+    /// it takes elements.
+    pub(crate) fn check_room_for_delivery(&self) -> Result<(), OpError> {
+        let pending = self.keyspace().pending_deliveries();
+        let is_full = pending.records >= DELIVERIES_MAX || pending.bytes >= DELIVERY_BYTES_MAX;
+        if self.wants_delivery() && is_full {
+            return Err(OpError::TooManyDeliveries);
+        }
+        Ok(())
+    }
+
+    /// Notes the delivery of `elements` from `key`, if this command is to note one. A pop calls this
+    /// just before it saves the key, with the elements in the order in which it has taken them.
+    pub(crate) fn deliver(
+        &mut self,
+        key: &[u8],
+        origin: Origin,
+        elements: impl Iterator<Item = impl AsRef<[u8]>>,
+    ) {
+        if !self.wants_delivery() {
+            return;
+        }
+        let now = self.clock.millis();
+        let millis_to_live = self.deadline_for(key, Expiry::Keep).map(|it| it.saturating_sub(now));
+        let values = Source { key, origin, millis_to_live }.encode(elements);
+
+        let first = self.keyspace().last_collection_number + 1;
+        let records = values.len() as u32;
+        let receipt = Receipt { db: self.db, slot: key_slot(key), first, records };
+        self.keyspace_mut().last_collection_number += u64::from(records);
+
+        for (key, value) in keys_of(receipt).zip(values) {
+            self.budget.count(Work::Write { len: value.len() });
+            let value = Value::new(Kind::String, value, Some(now + CONFIRM_WITHIN_MILLIS));
+            self.keyspace_mut().write_delivery(&key, Some(value));
+        }
+        self.noting = Noting::Done(receipt);
+    }
+
+    /// Drops the deliveries from the selected database, so that no element returns after a flush.
+    pub(crate) fn drop_deliveries(&mut self) -> Result<(), OpError> {
+        let pending = self.keyspace().pending_deliveries().records as usize;
+        if pending == 0 {
+            return Ok(());
+        }
+        self.budget.charge(Work::Swap { keys: pending, len: 0 })?;
+
+        for key in self.keyspace().deliveries_of(self.db) {
+            self.keyspace_mut().write_delivery(&key, None);
+        }
+        Ok(())
+    }
+
+    /// Drops the deliveries from all databases.
+    pub(crate) fn drop_all_deliveries(&mut self) {
+        if self.keyspace().pending_deliveries().records > 0 {
+            self.keyspace_mut().tree.clear(DELIVERIES);
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! The deliveries that no node has confirmed yet.
+
+use super::record::{database_of, keys_of};
+use crate::key::{DELIVERIES, Key, Kind, Record, Value, space_begin};
+use crate::keyspace::Keyspace;
+use crate::operation::{Receipt, Settlement};
+
+/// The time that a node has to confirm a delivery.
+pub(super) const CONFIRM_WITHIN_MILLIS: u64 = 10_000;
+
+/// An overdue delivery takes along those that are due within this time. A node that died has left
+/// deliveries of slightly different ages, and their elements keep their order only if they return together.
+const TAKEN_ALONG_MILLIS: u64 = 1000;
+
+impl Keyspace {
+    /// Sets or deletes the record of a delivery.
+    pub(crate) fn write_delivery(&mut self, key: &Key, value: Option<Value>) {
+        if let Some(deadline) = value.as_ref().and_then(|value| value.deadline) {
+            self.first_delivery_deadline = self.first_delivery_deadline.min(deadline);
+        }
+        self.tree.set_counting(true);
+        self.tree.put(key, value);
+    }
+
+    /// Ends the delivery of `receipt`. Returns whether it was still pending.
+    pub(crate) fn settle(&mut self, receipt: Receipt, settlement: Settlement) -> bool {
+        // The last records of a delivery return first, so no record follows a missing one.
+        let is_pending = |key: &Key| self.tree.get(key).is_some();
+        let keys: Vec<Key> = keys_of(receipt).take_while(is_pending).collect();
+        for key in &keys {
+            match settlement {
+                Settlement::Confirm => self.write_delivery(key, None),
+                // The sweep returns the elements, in order and within its limit of work.
+                Settlement::HandBack => self.make_overdue(key),
+            }
+        }
+        !keys.is_empty()
+    }
+
+    fn make_overdue(&mut self, key: &Key) {
+        self.tree.set_counting(true);
+        let bytes = self.tree.take_value(key, false);
+        self.write_delivery(key, Some(Value::new(Kind::String, bytes, Some(0))));
+    }
+
+    /// The keys of the deliveries from database `db`.
+    pub(super) fn deliveries_of(&self, db: u8) -> Vec<Key> {
+        let of_database = self.deliveries().filter(|record| database_of(record.key.bytes) == db);
+        of_database.map(|record| record.key.to_key()).collect()
+    }
+
+    /// The keys of the deliveries that must return now. Those of one slot are oldest first.
+    pub(super) fn overdue_deliveries(&mut self) -> Vec<Key> {
+        let now = self.clock.millis();
+        if self.next_delivery_deadline().is_none() {
+            self.first_delivery_deadline = u64::MAX;
+        }
+        if self.first_delivery_deadline >= now {
+            return Vec::new();
+        }
+
+        let deadline_of = |record: &Record<'_>| record.value.and_then(|value| value.deadline);
+        let first = self.deliveries().filter_map(|record| deadline_of(&record)).min();
+        self.first_delivery_deadline = first.unwrap_or(u64::MAX);
+        if self.first_delivery_deadline >= now {
+            return Vec::new();
+        }
+
+        let is_due = |deadline: u64| deadline < now + TAKEN_ALONG_MILLIS;
+        let due = self.deliveries().filter(|record| deadline_of(record).is_some_and(is_due));
+        due.map(|record| record.key.to_key()).collect()
+    }
+
+    fn deliveries(&self) -> impl Iterator<Item = Record<'_>> {
+        self.tree.iter_from(space_begin(DELIVERIES))
+    }
+}

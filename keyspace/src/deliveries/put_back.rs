@@ -1,0 +1,86 @@
+//! Returns the elements of overdue deliveries to their keys.
+//!
+//! The newest delivery returns first, and its last element first, so a list gets its old order back.
+//! Elements return to the name that they came from, whatever has happened to that key since. Only a key
+//! of another type drops them. `maxmemory` refuses none.
+
+use super::record::{Origin, Source, database_of};
+use crate::commands::list::value::{End, List};
+use crate::commands::sorted_set::value::{Scored, SortedSet};
+use crate::database::Database;
+use crate::keyspace::Keyspace;
+use crate::operation::{Expiry, OpError};
+
+/// Copying this many bytes is as much work as returning one short element.
+const BYTES_PER_ELEMENT: usize = 4096;
+
+impl Keyspace {
+    /// Returns about `limit` elements of overdue deliveries to their keys, for the entry at `index`.
+    /// The result is how many have returned.
+    pub fn return_deliveries(&mut self, index: u64, limit: usize) -> usize {
+        let mut overdue = self.overdue_deliveries();
+        let mut returned = 0;
+        let mut work = 0;
+        while work < limit
+            && let Some(key) = overdue.pop()
+        {
+            let value = self.tree.get(&key).unwrap_or_default().bytes.to_vec();
+            let (source, elements) = Source::decode(&value);
+            work += elements.len() + value.len() / BYTES_PER_ELEMENT;
+            self.write_delivery(&key, None);
+
+            // One record takes far less than a new budget, so only the key's type can fail it.
+            let mut data = Database::writing(self, index, None);
+            data.db = database_of(key.bytes());
+            if put_back(&mut data, source, &elements).is_ok() {
+                returned += elements.len();
+            }
+        }
+        returned
+    }
+}
+
+fn put_back(
+    data: &mut Database<'_>,
+    source: Source<'_>,
+    elements: &[&[u8]],
+) -> Result<(), OpError> {
+    let Source { key, origin, millis_to_live } = source;
+    let is_new = !data.exists(key);
+    match origin {
+        Origin::ListHead => push(data, key, End::Left, elements)?,
+        Origin::ListTail => push(data, key, End::Right, elements)?,
+        Origin::SortedSet => add_absent(data, key, elements)?,
+    }
+
+    // A key that was meant to expire must not come back for ever.
+    if let Some(millis) = millis_to_live.filter(|_| is_new) {
+        data.expire(key, Expiry::AfterMillis(millis.max(1)))?;
+    }
+    Ok(())
+}
+
+fn push(data: &mut Database<'_>, key: &[u8], end: End, elements: &[&[u8]]) -> Result<(), OpError> {
+    let mut list = List::open_or_new(data, key)?;
+    for element in elements.iter().rev() {
+        list.push(end, element)?;
+    }
+    data.save(list.close(), end.push_event());
+    Ok(())
+}
+
+/// A member that was added again since the pop keeps its new score.
+fn add_absent(data: &mut Database<'_>, key: &[u8], elements: &[&[u8]]) -> Result<(), OpError> {
+    let mut set = SortedSet::open_or_new(data, key)?;
+    let old_len = set.len();
+    for scored in elements.iter().map(|element| Scored::from_key(element)) {
+        if set.score(scored.member)?.is_none() {
+            set.insert_new(scored)?;
+        }
+    }
+
+    if set.len() > old_len {
+        data.save(set.close(), "zadd");
+    }
+    Ok(())
+}

@@ -1,0 +1,115 @@
+//! The records of deliveries.
+//!
+//! ```text
+//! position:  6 bits 18, 14 bits slot, 44 bits of the number
+//! key:       u8 database, u64 number, big-endian
+//! value:     u8   the origin
+//!            var  0, or 1 + the milliseconds that the key had to live
+//!            var  a length, and the key
+//!            for each element: var a length, and the element
+//! deadline:  when the elements return
+//! ```
+//!
+//! A pop of many elements writes several records with consecutive numbers. The numbers come from the
+//! counter of collections, so within a slot they ascend, also when the slot moves to another group.
+
+use std::iter;
+
+use crate::encoding::{put_varint, take_varint};
+use crate::key::{DELIVERIES, Key, slot_begin};
+use crate::operation::Receipt;
+
+/// A record takes further elements as long as they have at most this many bytes together.
+const ELEMENTS_BYTES_MAX: usize = 4096;
+
+/// The bits of a number that a position has.
+const NUMBER_MASK: u64 = (1 << 44) - 1;
+
+/// Whether the command that is being executed notes a delivery.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Noting {
+    #[default]
+    Off,
+    /// It does if it pops.
+    Wanted,
+    Done(Receipt),
+}
+
+/// Where the elements of a delivery came from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    ListHead = 0,
+    ListTail = 1,
+    /// Each element is a score and a member, as in the set's tree.
+    SortedSet = 2,
+}
+
+impl Origin {
+    const ALL: [Self; 3] = [Self::ListHead, Self::ListTail, Self::SortedSet];
+}
+
+/// The beginning of a record's value: where its elements return to.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Source<'a> {
+    pub(super) key: &'a [u8],
+    pub(super) origin: Origin,
+    /// How long the key had to live at the pop.
+    pub(super) millis_to_live: Option<u64>,
+}
+
+impl<'a> Source<'a> {
+    /// The values of the records for `elements`.
+    pub(super) fn encode(self, elements: impl Iterator<Item = impl AsRef<[u8]>>) -> Vec<Vec<u8>> {
+        let mut head = vec![self.origin as u8];
+        put_varint(&mut head, self.millis_to_live.map_or(0, |millis| millis.saturating_add(1)));
+        put_item(&mut head, self.key);
+
+        // Each record repeats the key, so a long key gets longer records.
+        let len_max = head.len() + ELEMENTS_BYTES_MAX.max(head.len());
+        let mut values: Vec<Vec<u8>> = Vec::new();
+        for element in elements {
+            let element = element.as_ref();
+            let open = values.pop_if(|value| value.len() + element.len() < len_max);
+            let mut value = open.unwrap_or_else(|| head.clone());
+            put_item(&mut value, element);
+            values.push(value);
+        }
+        values
+    }
+
+    /// The source and the elements in a record's value, in the order in which they were taken.
+    pub(super) fn decode(mut value: &'a [u8]) -> (Self, Vec<&'a [u8]>) {
+        let origin = Origin::ALL[take_varint(&mut value) as usize];
+        let millis_to_live = take_varint(&mut value).checked_sub(1);
+        let key = take_item(&mut value);
+
+        let elements = iter::from_fn(|| (!value.is_empty()).then(|| take_item(&mut value)));
+        (Self { key, origin, millis_to_live }, elements.collect())
+    }
+}
+
+fn put_item(out: &mut Vec<u8>, item: &[u8]) {
+    put_varint(out, item.len() as u64);
+    out.extend_from_slice(item);
+}
+
+fn take_item<'a>(value: &mut &'a [u8]) -> &'a [u8] {
+    let len = take_varint(value) as usize;
+    value.split_off(..len).expect("values are as they were written")
+}
+
+/// The keys of the records that `receipt` stands for.
+pub(super) fn keys_of(receipt: Receipt) -> impl Iterator<Item = Key> {
+    let numbers = (receipt.first..=u64::MAX).take(receipt.records as usize);
+    numbers.map(move |number| {
+        let position = slot_begin(DELIVERIES, receipt.slot()) | (number & NUMBER_MASK);
+        let mut bytes = [receipt.db; 9];
+        bytes[1..].copy_from_slice(&number.to_be_bytes());
+        Key::at(position, (&bytes).into())
+    })
+}
+
+/// The database of the record that has `key`.
+pub(super) fn database_of(key: &[u8]) -> u8 {
+    key[0]
+}

@@ -1,0 +1,218 @@
+//! Deliveries, from the pop to their confirmation or return. A number in a dialogue is time that passes.
+
+use crate::bytes::Bytes;
+use crate::collection::tests::TestStore;
+use crate::commands::Scope;
+use crate::execute::{execute, scope_of};
+use crate::key::key_slot;
+use crate::operation::Settlement::{Confirm, HandBack};
+use crate::operation::{
+    Answer, Batch, ELEMENT_BYTES_MAX, KEY_BYTES_MAX, Op, OpError, Receipt, Settlement,
+};
+
+impl TestStore {
+    fn command<W: AsRef<[u8]>>(&self, words: impl IntoIterator<Item = W>) -> Op {
+        let words = words.into_iter().map(|word| Bytes::from(word.as_ref())).collect();
+        Op::Command { db: self.db, protocol: self.protocol, writes: true, words }
+    }
+
+    /// Executes a batch of the front end, in which each operation is one client's.
+    fn batch(&mut self, mut ops: Vec<Op>, is_transaction: bool) -> Vec<Answer> {
+        let mut batch = Batch::default();
+        batch.notes_deliveries = true;
+        batch.takes_turn = true;
+        ops.iter().for_each(|_| batch.push(1, is_transaction));
+        ops.push(Op::Batch(batch));
+        execute(self.data(), &ops).to_vec()
+    }
+
+    fn try_pop(&mut self, line: &str) -> Answer {
+        self.batch(vec![self.command(line.split(' '))], false).remove(0)
+    }
+
+    #[track_caller]
+    fn pop(&mut self, line: &str) -> Receipt {
+        match self.try_pop(line) {
+            Answer::Delivered(delivered) => delivered.receipt,
+            other => panic!("{line} has noted no delivery: {other:?}"),
+        }
+    }
+
+    fn settle(&mut self, receipt: Receipt, settlement: Settlement) -> bool {
+        self.batch(vec![Op::Settle { receipt, settlement }], false) == [Answer::Integer(1)]
+    }
+
+    fn pending(&self) -> u64 {
+        self.keyspace.pending_deliveries().records
+    }
+}
+
+fn store_with(dialogue: &str) -> TestStore {
+    let mut store = TestStore::new();
+    store.check(dialogue);
+    store
+}
+
+#[test]
+fn a_confirmed_delivery_never_returns_and_needs_no_more_ticks() {
+    let mut store = store_with("RPUSH q a b; 1");
+    let Answer::Delivered(delivered) = store.try_pop("BLPOP none q 0") else { panic!() };
+    assert_eq!(&*delivered.reply, b"*2\r\n$1\r\nq\r\n$1\r\na\r\n");
+    assert_eq!(store.keyspace.timing().next_deadline, Some(10_001));
+
+    let confirmation = Op::Settle { receipt: delivered.receipt, settlement: Confirm };
+    assert_eq!(scope_of(&confirmation), Ok(Scope::Slot(key_slot(b"q"))));
+    assert!(store.settle(delivered.receipt, Confirm));
+    assert!(!store.settle(delivered.receipt, Confirm));
+    assert!(!store.settle(delivered.receipt, HandBack));
+    assert_eq!(store.keyspace.timing().next_deadline, None);
+    store.check("20000; LRANGE q 0 -1 => *1 $1 b");
+}
+
+#[test]
+fn unconfirmed_elements_return_after_ten_seconds_to_their_ends_in_order() {
+    let mut store = store_with("RPUSH q a b c d e f g");
+    let first = store.pop("BLPOP q 0");
+    for line in ["BRPOP q 0", "BLMPOP 0 1 q LEFT COUNT 2", "BLMPOP 0 1 q RIGHT COUNT 2"] {
+        store.check("20");
+        store.pop(line);
+    }
+    store.restart();
+
+    store.check("9940; LRANGE q 0 -1 => *1 $1 d");
+    store.check("1; LRANGE q 0 -1 => *7 $1 a $1 b $1 c $1 d $1 e $1 f $1 g");
+    assert!(!store.settle(first, Confirm));
+    assert_eq!(store.pending(), 0);
+}
+
+#[test]
+fn a_delivery_that_is_handed_back_returns_alone_with_the_next_tick() {
+    let mut store = store_with("RPUSH q a b; CONFIG SET notify-keyspace-events Kl; 1");
+    let first = store.pop("BLPOP q 0");
+    store.pop("BLPOP q 0");
+    store.messages();
+
+    assert!(store.settle(first, HandBack));
+    assert_eq!(store.keyspace.timing().next_deadline, Some(0));
+    store.check("1; LRANGE q 0 -1 => *1 $1 a");
+    assert_eq!(store.messages(), ["__keyspace@0__:q lpush"]);
+}
+
+#[test]
+fn a_member_returns_with_its_score_unless_it_was_added_again() {
+    let mut store = store_with("ZADD z 1.5 a 2 b 3 c");
+    store.pop("BZPOPMIN z 0");
+    store.pop("BZMPOP 0 1 z MAX COUNT 2");
+    store
+        .check("ZADD z 9 b; 10001; ZRANGE z 0 -1 WITHSCORES => *6 $1 a $3 1.5 $1 c $1 3 $1 b $1 9");
+}
+
+#[test]
+fn the_setting_says_which_pops_note_a_delivery() {
+    let mut store = store_with("RPUSH q 1 2 3 4 5 6 7 8 9 10 11 12");
+    for (setting, expected) in
+        [("blocking", [true, false]), ("all", [true; 2]), ("none", [false; 2])]
+    {
+        store.check(&format!("CONFIG SET redeliver-pops {setting} => +OK"));
+        let answers = ["BRPOP q 0", "RPOP q"].map(|line| store.try_pop(line));
+        assert_eq!(answers.map(|it| matches!(it, Answer::Delivered(_))), expected, "{setting}");
+    }
+
+    store.check("CONFIG SET redeliver-pops all");
+    let pending = store.pending();
+    store.send("BLPOP q 0");
+    store.batch(vec![store.command(["BLPOP", "q", "0"])], true);
+    for line in ["BLPOP none 0", "LPOP q 0", "BLMOVE q r LEFT LEFT 0"] {
+        store.try_pop(line);
+    }
+    #[cfg(feature = "scripts")]
+    store.try_pop("EVAL return(redis.call('blpop','q',0)) 0");
+    assert_eq!(store.pending(), pending);
+}
+
+#[test]
+fn elements_return_to_their_name_unless_it_has_another_type() {
+    let mut store = store_with("RPUSH deleted a b; RPUSH renamed a b; RPUSH replaced a");
+    for key in ["deleted", "renamed", "replaced"] {
+        store.pop(&format!("BLPOP {key} 0"));
+    }
+    store.check(
+        "DEL deleted; RENAME renamed other; SET replaced text; CONFIG SET maxmemory 1; 10001
+         LRANGE deleted 0 -1; LRANGE renamed 0 -1; GET replaced => *1 $1 a *1 $1 a $4 text",
+    );
+    assert_eq!(store.pending(), 0);
+}
+
+#[test]
+fn a_key_that_returns_gets_the_time_that_it_had_to_live() {
+    let mut store =
+        store_with("RPUSH q a; PEXPIRE q 3000; RPUSH kept a b; PEXPIRE kept 3000; 1000");
+    store.pop("BLPOP q 0");
+    store.pop("BLPOP kept 0");
+    store.check("PERSIST kept; 10001; PTTL q; PTTL kept => :2000 :-1");
+}
+
+#[test]
+fn a_flush_drops_the_deliveries_of_its_databases() {
+    let mut store = TestStore::new();
+    for db in [2, 1] {
+        store.db = db;
+        store.check("RPUSH q a b");
+        store.pop("BLPOP q 0");
+    }
+    store.check("FLUSHDB; 10001; LLEN q => :0");
+    store.db = 2;
+    store.check("LLEN q => :2");
+
+    store.pop("BLPOP q 0");
+    store.check("FLUSHALL; 10001; LLEN q => :0");
+}
+
+#[test]
+fn a_long_pop_returns_over_several_entries_in_order() {
+    let mut store = TestStore::new();
+    store.call(["RPUSH".into(), "q".into()].into_iter().chain((0..3000).map(|it| it.to_string())));
+    let before = store.send("LRANGE q 0 -1");
+
+    store.pop("BLMPOP 0 1 q RIGHT COUNT 2900");
+    store.check("10001");
+    assert!(store.pending() > 0, "one entry has returned all elements");
+    store.check("1; 1; 1; 1");
+    assert_eq!(store.send("LRANGE q 0 -1"), before);
+
+    let receipt = store.pop("BLMPOP 0 1 q LEFT COUNT 3000");
+    assert!(store.settle(receipt, Confirm));
+    assert_eq!(store.pending(), 0);
+}
+
+#[test]
+fn the_longest_element_of_the_longest_key_survives_a_restart() {
+    let key = "k".repeat(KEY_BYTES_MAX);
+    let mut store = TestStore::new();
+    assert_eq!(store.call(["RPUSH", &key, &"e".repeat(ELEMENT_BYTES_MAX)]), ":1");
+    store.pop(&format!("BLPOP {key} 0"));
+    store.restart();
+    store.check(&format!("10001; LLEN {key} => :1"));
+}
+
+#[test]
+fn pops_are_refused_while_too_much_is_pending_but_confirmations_never() {
+    let element = "e".repeat(4 << 20);
+    let mut store = TestStore::new();
+    let mut receipts = Vec::new();
+    for _ in 0..16 {
+        store.call(["RPUSH", "q", &element]);
+        receipts.push(store.pop("BLPOP q 0"));
+    }
+    store.call(["RPUSH", "q", &element]);
+    store.check("CONFIG SET maxmemory 1");
+    let Answer::Reply(refusal) = store.try_pop("BLPOP q 0") else { panic!() };
+    assert!(refusal.starts_with(b"-TRYAGAIN too many"));
+
+    // The replies to the first two reads end the batch.
+    let mut ops = vec![store.command(["LINDEX", "q", "0"]); 3];
+    ops.push(Op::Settle { receipt: receipts[0], settlement: Confirm });
+    let answers = store.batch(ops, false);
+    assert!(answers[2..] == [Answer::Error(OpError::Deferred), Answer::Integer(1)]);
+    store.pop("BLPOP q 0");
+}
