@@ -26,6 +26,7 @@ pub(crate) mod server;
 mod set;
 pub(crate) mod sorted_set;
 mod spec;
+pub(crate) mod stream;
 pub(crate) mod string;
 mod table;
 mod time;
@@ -70,6 +71,13 @@ pub static DATA_COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
         sorted_set::range::COMMANDS,
         sorted_set::read::COMMANDS,
         sorted_set::remove::COMMANDS,
+        stream::claim::COMMANDS,
+        stream::edit::COMMANDS,
+        stream::info::COMMANDS,
+        stream::pending::COMMANDS,
+        stream::range::COMMANDS,
+        stream::read::COMMANDS,
+        stream::xgroup::COMMANDS,
         string::counter::COMMANDS,
         string::float::COMMANDS,
         string::get::COMMANDS,

@@ -365,10 +365,9 @@ impl<H> Spec<H> {
             Keys::CountedAt(position) => counted_at(position),
             Keys::FirstAndCounted => counted_at(2),
             Keys::AllButLast => (1, arguments.len().saturating_sub(2), 1),
-            Keys::Streams(earliest) => {
-                let is_keyword = |at: &usize| arguments[*at].eq_ignore_ascii_case(b"STREAMS");
-                let keyword = (earliest..arguments.len()).find(is_keyword);
-                keyword.map_or((0, 0, 1), |at| (at + 1, (arguments.len() - at - 1) / 2, 1))
+            Keys::Streams(_) => {
+                let first = after_streams_keyword(arguments);
+                (first, arguments.len().saturating_sub(first) / 2, 1)
             }
         };
 
@@ -399,4 +398,16 @@ impl<H> Spec<H> {
             Routing::AllScripts(_) => Ok(Scope::AllScripts),
         }
     }
+}
+
+/// The position after `STREAMS` in `XREAD` or `XREADGROUP`. A group or a consumer may have that name too.
+fn after_streams_keyword(arguments: &[Bytes]) -> usize {
+    let mut position = 1;
+    while let Some(option) = arguments.get(position) {
+        position += if option.eq_ignore_ascii_case(b"GROUP") { 3 } else { 1 };
+        if option.eq_ignore_ascii_case(b"STREAMS") {
+            break;
+        }
+    }
+    position
 }

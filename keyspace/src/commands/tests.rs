@@ -133,6 +133,7 @@ fn keys_follow_from_the_row() {
     assert_eq!(keys("EVAL script 2 a b c"), "a b");
     assert_eq!(keys("BLPOP a b 0"), "a b");
     assert_eq!(keys("BLMPOP 0 2 a b LEFT"), "a b");
+    assert_eq!(keys("XREADGROUP COUNT 1 GROUP streams streams STREAMS a b > >"), "a b");
     assert_eq!(keys("TIME"), "");
 }
 

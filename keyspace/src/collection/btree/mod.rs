@@ -99,7 +99,8 @@ impl BTree<'_> {
         self.range(chunks, 0..self.len)
     }
 
-    /// Inserts an element into a sequence, so that it has this `rank`.
+    /// Inserts an element into a sequence, so that it has this `rank`. A sorted tree takes an element
+    /// in this way only at its end, and only with a key above all others.
     pub(crate) fn insert_at(
         &mut self,
         chunks: &mut Chunks<'_>,

@@ -4,7 +4,7 @@ use std::iter;
 
 use oarlock_keyspace::commands::{Keys, Table};
 use oarlock_keyspace::glob::Pattern;
-use oarlock_keyspace::{Bytes, OpError, PATTERN_BYTES_MAX};
+use oarlock_keyspace::{Bytes, Level, OpError, PATTERN_BYTES_MAX};
 
 use super::context::Handler;
 use super::prelude::*;
@@ -113,6 +113,28 @@ pub(super) static COMMANDS: &[Command] = &[
         summary: "Returns this text",
         since: "5.0.0",
         group: Group::Server,
+        arity: Exactly(2),
+        flags: &[Loading, Stale],
+        handler: Local(help),
+        ..DEFAULTS
+    },
+    Command {
+        name: "xgroup|help",
+        summary: "Returns this text",
+        since: "5.0.0",
+        level: Level::TWO,
+        group: Group::Stream,
+        arity: Exactly(2),
+        flags: &[Loading, Stale],
+        handler: Local(help),
+        ..DEFAULTS
+    },
+    Command {
+        name: "xinfo|help",
+        summary: "Returns this text",
+        since: "5.0.0",
+        level: Level::TWO,
+        group: Group::Stream,
         arity: Exactly(2),
         flags: &[Loading, Stale],
         handler: Local(help),

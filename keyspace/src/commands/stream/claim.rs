@@ -1,0 +1,250 @@
+//! The commands by which a consumer takes over pending entries, usually from a consumer that has died.
+
+use super::groups::{Consumer, ConsumerGroup, Pending, no_such_key_or_group};
+use super::id::StreamId;
+use super::value::{STREAM, Stream, charged, now_millis};
+use crate::commands::elements::parse_count;
+use crate::commands::error::quoted;
+use crate::commands::prelude::*;
+
+pub(crate) static COMMANDS: &[DataCommand] = &[
+    DataCommand {
+        name: "xclaim",
+        summary: "Gives pending entries to another consumer",
+        since: "5.0.0",
+        arity: AtLeast(6),
+        flags: &[Write, Fast],
+        key_flags: &[Rw, Update],
+        reply_size: ReplySize::Elements,
+        handler: xclaim,
+        ..STREAM
+    },
+    DataCommand {
+        name: "xautoclaim",
+        summary: "Finds idle pending entries, and gives them to another consumer",
+        since: "6.2.0",
+        arity: AtLeast(6),
+        flags: &[Write, Fast],
+        key_flags: &[Rw, Delete],
+        reply_size: ReplySize::Elements,
+        handler: xautoclaim,
+        ..STREAM
+    },
+];
+
+const AUTOCLAIM_COUNT_DEFAULT: usize = 100;
+
+/// The highest `COUNT` that Redis accepts.
+const AUTOCLAIM_COUNT_MAX: usize = (1 << 59) - 1;
+
+/// `XAUTOCLAIM` looks at so many pending entries for each that it may claim.
+const ATTEMPTS_PER_CLAIM: usize = 10;
+
+/// Which entries a command claims, and what becomes of them.
+#[derive(Default)]
+struct Terms {
+    idle_millis_min: u64,
+    /// The time of delivery to note, in place of the present.
+    delivered_millis: Option<u64>,
+    /// The number of deliveries to note, in place of one more.
+    delivery_count: Option<u64>,
+    /// `JUSTID`: the reply has only ids, so it counts as no delivery.
+    is_id_only: bool,
+}
+
+/// A consumer that claims entries. The time at which it was seen is the present.
+struct Claimer<'a> {
+    stream: Stream<'a>,
+    group: ConsumerGroup<'a>,
+    consumer: Consumer<'a>,
+    terms: Terms,
+    /// The items of the reply.
+    claimed: Vec<Reply>,
+}
+
+/// What became of a pending entry.
+#[derive(PartialEq, Eq)]
+enum Outcome {
+    Claimed,
+    /// It has not been idle for long enough.
+    Left,
+    /// The stream has lost the entry, so it is pending no longer.
+    Dropped,
+}
+
+impl Claimer<'_> {
+    fn claim(&mut self, pending: Pending) -> Result<Outcome, OpError> {
+        let Some(entry) = self.stream.entry(pending.id)? else {
+            self.stream.acknowledge(&self.group, pending.id)?;
+            return Ok(Outcome::Dropped);
+        };
+        let now_millis = self.consumer.seen_millis;
+        if pending.idle_millis(now_millis) < self.terms.idle_millis_min {
+            return Ok(Outcome::Left);
+        }
+
+        let budget = self.stream.chunks.budget();
+        let is_id_only = self.terms.is_id_only;
+        let item = if is_id_only { charged(budget, entry.id.into()) } else { entry.reply(budget) };
+        self.claimed.push(item?);
+
+        let counted = pending.delivery_count.saturating_add(u64::from(!is_id_only));
+        let claimed = Pending {
+            id: pending.id,
+            owner: self.consumer.number,
+            delivered_millis: self.terms.delivered_millis.unwrap_or(now_millis),
+            delivery_count: self.terms.delivery_count.unwrap_or(counted),
+        };
+        self.stream.put_pending(&self.group, claimed)?;
+        self.consumer.active_millis = Some(now_millis);
+        Ok(Outcome::Claimed)
+    }
+}
+
+/// Takes the integer that an error message calls `what`.
+fn take_number(args: &mut Args<'_>, what: &str) -> CommandResult<i64> {
+    parse_integer(args.take()?).ok_or_else(|| {
+        let command = args.command().to_uppercase();
+        CommandError::new(format!("Invalid {what} argument for {command}"))
+    })
+}
+
+fn take_idle_millis_min(args: &mut Args<'_>) -> CommandResult<u64> {
+    Ok(u64::try_from(take_number(args, "min-idle-time")?).unwrap_or(0))
+}
+
+/// The options of `XCLAIM`.
+#[derive(Default)]
+struct ClaimOptions {
+    terms: Terms,
+    /// `FORCE`: entries that are not pending are claimed too.
+    is_forced: bool,
+    /// `LASTID`: the group's last id is raised to this one.
+    last_id: StreamId,
+}
+
+impl ClaimOptions {
+    fn parse(mut args: Args<'_>, now_millis: u64) -> CommandResult<Self> {
+        let mut options = Self::default();
+        let terms = &mut options.terms;
+        while let Some(option) = args.take_optional() {
+            let has_value = !args.rest().is_empty();
+            match option.to_ascii_uppercase().as_slice() {
+                b"FORCE" => options.is_forced = true,
+                b"JUSTID" => terms.is_id_only = true,
+                b"IDLE" if has_value => {
+                    let idle = u64::try_from(take_number(&mut args, "IDLE option")?).ok();
+                    terms.delivered_millis = idle.and_then(|idle| now_millis.checked_sub(idle));
+                }
+                b"TIME" if has_value => {
+                    let time = u64::try_from(take_number(&mut args, "TIME option")?).ok();
+                    terms.delivered_millis = time.filter(|time| *time <= now_millis);
+                }
+                b"RETRYCOUNT" if has_value => {
+                    let count = take_number(&mut args, "RETRYCOUNT option")?;
+                    terms.delivery_count = u64::try_from(count).ok();
+                }
+                b"LASTID" if has_value => options.last_id = StreamId::parse(args.take()?)?,
+                _ => {
+                    let option = quoted(option);
+                    return Err(CommandError::new(format!(
+                        "Unrecognized XCLAIM option '{option}'"
+                    )));
+                }
+            }
+        }
+        Ok(options)
+    }
+}
+
+/// `XCLAIM key group consumer min-idle-millis id [id …] [IDLE millis] [TIME unix-millis]
+/// [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID id]`
+fn xclaim(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    let now_millis = now_millis(&context.data);
+    let [key, group_name, consumer_name] = [args.take()?, args.take()?, args.take()?];
+    let opened = Stream::open_group(&context.data, key, group_name)?;
+    let (mut stream, mut group) =
+        opened.ok_or_else(|| no_such_key_or_group(key, group_name, ""))?;
+
+    let idle_millis_min = take_idle_millis_min(&mut args)?;
+    let ids: Vec<_> = args.rest().iter().map_while(|id| StreamId::parse(id).ok()).collect();
+    args.take_many(ids.len())?;
+    let ClaimOptions { terms, is_forced, last_id } = ClaimOptions::parse(args, now_millis)?;
+
+    if last_id > group.last_id {
+        group.last_id = last_id;
+        stream.put_group(&group)?;
+    }
+    let (consumer, event) = stream.see_consumer(&group, consumer_name, now_millis)?;
+    let mut claimer = Claimer { stream, group, consumer, terms, claimed: Vec::new() };
+    for id in ids {
+        let pending = claimer.stream.pending(&group, id)?;
+        let forced =
+            Pending { id, owner: consumer.number, delivered_millis: now_millis, delivery_count: 1 };
+
+        // An entry that no consumer has need not be idle.
+        claimer.terms.idle_millis_min = if pending.is_some() { idle_millis_min } else { 0 };
+        if let Some(pending) = pending.or(is_forced.then_some(forced)) {
+            claimer.claim(pending)?;
+        }
+    }
+
+    let Claimer { mut stream, consumer, claimed, .. } = claimer;
+    stream.put_consumer(&group, &consumer)?;
+    context.data.save(stream.close(), event);
+    Ok(Reply::Array(claimed))
+}
+
+/// `XAUTOCLAIM key group consumer min-idle-millis start [COUNT count] [JUSTID]`
+fn xautoclaim(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    const BAD_COUNT: &str = "COUNT must be > 0";
+
+    let [key, group_name, consumer_name] = [args.take()?, args.take()?, args.take()?];
+    let mut terms = Terms { idle_millis_min: take_idle_millis_min(&mut args)?, ..Terms::default() };
+    let start = StreamId::parse_start(args.take()?)?;
+    let mut count = AUTOCLAIM_COUNT_DEFAULT;
+    while let Some(option) = args.take_keyword() {
+        match option.as_slice() {
+            b"COUNT" => count = parse_count(args.take()?, 1, BAD_COUNT)?,
+            b"JUSTID" => terms.is_id_only = true,
+            _ => return Err(CommandError::Syntax),
+        }
+        if count > AUTOCLAIM_COUNT_MAX {
+            return Err(CommandError::new(BAD_COUNT));
+        }
+    }
+
+    let data = &context.data;
+    let opened = Stream::open_group(data, key, group_name)?;
+    let (mut stream, group) = opened.ok_or_else(|| no_such_key_or_group(key, group_name, ""))?;
+    let (consumer, event) = stream.see_consumer(&group, consumer_name, now_millis(data))?;
+    let mut claimer = Claimer { stream, group, consumer, terms, claimed: Vec::new() };
+
+    let mut dropped = Vec::new();
+    let mut next = claimer.stream.first_pending_from(&group, Some(start))?;
+    for _ in 0..count * ATTEMPTS_PER_CLAIM {
+        let has_room = claimer.claimed.len() + dropped.len() < count;
+        let Some(pending) = next.filter(|_| has_room) else { break };
+        if claimer.claim(pending)? == Outcome::Dropped {
+            dropped.push(charged(&data.budget, pending.id.into())?);
+        }
+        next = claimer.stream.first_pending_from(&group, pending.id.next())?;
+    }
+    let cursor = next.map_or(StreamId::MIN, |pending| pending.id);
+
+    let Claimer { mut stream, consumer, claimed, .. } = claimer;
+    stream.put_consumer(&group, &consumer)?;
+    context.data.save(stream.close(), event);
+    Ok(Reply::Array(vec![cursor.into(), Reply::Array(claimed), Reply::Array(dropped)]))
+}
+
+impl Stream<'_> {
+    fn first_pending_from(
+        &self,
+        group: &ConsumerGroup<'_>,
+        start: Option<StreamId>,
+    ) -> Result<Option<Pending>, OpError> {
+        let Some(start) = start else { return Ok(None) };
+        self.pending_in(group, None, start..=StreamId::MAX)?.next().transpose()
+    }
+}

@@ -1,0 +1,60 @@
+//! How many entries a consumer group has read, and how many it has yet to read.
+//!
+//! Both count all entries that were ever added, so they are unknown where deleted entries may lie
+//! between. The rules are those of Redis, since clients scale their workers by these numbers.
+
+use super::groups::ConsumerGroup;
+use super::id::StreamId;
+use super::value::{History, Stream};
+use crate::operation::OpError;
+
+/// What the counts of all groups of one stream follow from.
+pub(super) struct Extent {
+    history: History,
+    len: u64,
+    /// `None` if the stream is empty.
+    first_id: Option<StreamId>,
+}
+
+impl Extent {
+    pub(super) fn of(stream: &Stream<'_>) -> Result<Self, OpError> {
+        let first_id = stream.first_entry()?.map(|entry| entry.id);
+        Ok(Self { history: stream.body.history, len: stream.len() as u64, first_id })
+    }
+
+    /// Notes that `group` has read its next entry, which has this `id`.
+    pub(super) fn advance(&self, group: &mut ConsumerGroup<'_>, id: StreamId) {
+        let counted = group.entries_read.filter(|_| !self.has_gap_from(id));
+        group.entries_read =
+            counted.map(|read| read.saturating_add(1)).or_else(|| self.added_up_to(id));
+        group.last_id = id;
+    }
+
+    /// How many entries `group` has yet to read, if that is known.
+    pub(super) fn lag(&self, group: &ConsumerGroup<'_>) -> Option<i64> {
+        if self.history.entries_added == 0 {
+            return Some(0);
+        }
+        let counted = group.entries_read.filter(|_| !self.has_gap_from(group.last_id));
+        let read = counted.or_else(|| self.added_up_to(group.last_id))?;
+        Some(self.history.entries_added.wrapping_sub(read).cast_signed())
+    }
+
+    /// Whether an entry was deleted that lay after the first one, and at `id` or later.
+    fn has_gap_from(&self, id: StreamId) -> bool {
+        self.first_id.is_some_and(|first_id| first_id.max(id) <= self.history.max_deleted_id)
+    }
+
+    /// How many entries were ever added with an id up to `id`. It is known at the ends of the stream.
+    fn added_up_to(&self, id: StreamId) -> Option<u64> {
+        let History { last_id, entries_added, .. } = self.history;
+        if entries_added == 0 || id == last_id {
+            return Some(entries_added);
+        }
+        let Some(first_id) = self.first_id else { return (id < last_id).then_some(entries_added) };
+
+        let trimmed = entries_added.saturating_sub(self.len);
+        let is_known = id <= first_id && !self.has_gap_from(first_id);
+        is_known.then(|| trimmed + u64::from(id == first_id))
+    }
+}

@@ -1,0 +1,283 @@
+//! `XREAD` and `XREADGROUP`, which read several streams from an id on.
+//!
+//! Their functions try once. The waiting is the front end's part, for which `wait` has the means.
+
+use std::collections::btree_map::{BTreeMap, Entry};
+use std::time::Duration;
+
+use super::groups::{Consumer, ConsumerGroup, Pending, no_such_key_or_group};
+use super::id::StreamId;
+use super::lag::Extent;
+use super::value::{STREAM, Stream, charged_array, now_millis, parse_limit};
+use crate::commands::prelude::*;
+use crate::operation::Protocol;
+
+pub(crate) static COMMANDS: &[DataCommand] = &[
+    DataCommand {
+        name: "xread",
+        summary: "Returns the entries of several streams after some ids, or waits for some",
+        since: "5.0.0",
+        arity: AtLeast(4),
+        flags: &[ReadOnly, Blocking, MovableKeys],
+        keys: Keys::Streams(1),
+        key_flags: &[Ro, Access],
+        reply_size: ReplySize::Elements,
+        handler: xread,
+        ..STREAM
+    },
+    DataCommand {
+        name: "xreadgroup",
+        summary: "Delivers entries to a consumer of a group, or waits for some",
+        since: "5.0.0",
+        arity: AtLeast(7),
+        flags: &[Write, Blocking, MovableKeys],
+        keys: Keys::Streams(4),
+        key_flags: &[Ro, Access],
+        reply_size: ReplySize::Elements,
+        handler: xreadgroup,
+        ..STREAM
+    },
+];
+
+/// Redis refuses a time-out whose end does not fit into 63 bits of Unix milliseconds. This limit leaves
+/// room for any present time, so that the arguments alone decide.
+const BLOCK_MILLIS_MAX: i64 = i64::MAX - (1 << 42);
+
+/// The arguments of `XREAD` or `XREADGROUP`.
+pub(super) struct Request<'a> {
+    /// The option `BLOCK`, in which zero is for ever.
+    pub(super) block: Option<Duration>,
+    /// The names of the group and of the consumer.
+    pub(super) reader: Option<[&'a Bytes; 2]>,
+    pub(super) keys: &'a [Bytes],
+    /// One for each key.
+    pub(super) ids: &'a [Bytes],
+    count: usize,
+    /// Whether delivered entries become pending, which they do without `NOACK`.
+    needs_ack: bool,
+}
+
+impl<'a> Request<'a> {
+    pub(super) fn parse(mut args: Args<'a>) -> CommandResult<Self> {
+        let has_group = args.command() == "xreadgroup";
+        let mut block = None;
+        let mut reader = None;
+        let mut count = usize::MAX;
+        let mut needs_ack = true;
+        loop {
+            let option = args.take_keyword().ok_or(CommandError::Syntax)?;
+            match option.as_slice() {
+                b"BLOCK" => block = Some(parse_block(args.take()?)?),
+                b"COUNT" => count = parse_limit(args.take()?)?,
+                b"GROUP" => reader = Some([args.take()?, args.take()?]),
+                b"NOACK" => needs_ack = false,
+                b"STREAMS" if !args.rest().is_empty() => break,
+                _ => return Err(CommandError::Syntax),
+            }
+            if !has_group && (reader.is_some() || !needs_ack) {
+                let option = option.escape_ascii();
+                return Err(CommandError::new(format!(
+                    "The {option} option is only supported by XREADGROUP. You called XREAD instead."
+                )));
+            }
+        }
+
+        let (keys, ids) = args.rest().split_at(args.rest().len() / 2);
+        if keys.len() != ids.len() {
+            let command = args.command();
+            let newest = if has_group { '>' } else { '$' };
+            return Err(CommandError::new(format!(
+                "Unbalanced '{command}' list of streams: for each stream key an ID or '{newest}' must \
+                 be specified."
+            )));
+        }
+        if has_group && reader.is_none() {
+            return Err(CommandError::new("Missing GROUP option for XREADGROUP"));
+        }
+        Ok(Self { block, reader, keys, ids, count, needs_ack })
+    }
+}
+
+fn parse_block(argument: &[u8]) -> CommandResult<Duration> {
+    let problem = match parse_integer(argument) {
+        Some(millis @ 0..=BLOCK_MILLIS_MAX) => {
+            return Ok(Duration::from_millis(millis.unsigned_abs()));
+        }
+        Some(..0) => "timeout is negative",
+        Some(_) => "timeout is out of range",
+        None => "timeout is not an integer or out of range",
+    };
+    Err(CommandError::new(problem))
+}
+
+/// Parses the id after which `XREAD` reads `stream`.
+pub(super) fn parse_read_id(
+    argument: &[u8],
+    stream: Option<&Stream<'_>>,
+) -> CommandResult<StreamId> {
+    match argument {
+        b"$" => Ok(stream.map_or(StreamId::MIN, |stream| stream.body.history.last_id)),
+        b">" => Err(CommandError::new(
+            "The > ID can be specified only when calling XREADGROUP using the GROUP <group> \
+             <consumer> option.",
+        )),
+        _ => StreamId::parse(argument),
+    }
+}
+
+/// Parses the id after which `XREADGROUP` reads a consumer's pending entries, and returns the next id.
+/// `None` asks for new entries, and so does the highest id, as in Redis.
+fn parse_pending_start(argument: &[u8]) -> CommandResult<Option<StreamId>> {
+    match argument {
+        b">" => Ok(None),
+        b"$" => Err(CommandError::new(
+            "The $ ID is meaningless in the context of XREADGROUP: you want to read the history of \
+             this consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID \
+             would just return an empty result set.",
+        )),
+        _ => Ok(StreamId::parse(argument)?.next()),
+    }
+}
+
+/// `XREAD [COUNT count] [BLOCK millis] STREAMS key [key …] id [id …]`
+fn xread(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    let request = Request::parse(args)?;
+    let data = &context.data;
+
+    let mut found = Vec::new();
+    for (key, id) in request.keys.iter().zip(request.ids) {
+        let stream = Stream::open(data, key)?;
+        let after = parse_read_id(id, stream.as_ref())?;
+        let Some(stream) = stream else { continue };
+
+        let entries = stream.entries(stream.ranks_after(after)?).take(request.count);
+        if entries.len() > 0 {
+            found.push((data.bulk(key)?, stream.reply_of(entries)?));
+        }
+    }
+    Ok(reply_by_key(found, context.protocol))
+}
+
+/// `XREADGROUP GROUP group consumer [COUNT count] [BLOCK millis] [NOACK] STREAMS key [key …] id [id …]`
+fn xreadgroup(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    let request = Request::parse(args)?;
+    let [group_name, consumer_name] = request.reader.ok_or(CommandError::Syntax)?;
+    let data = &context.data;
+
+    // A key may be named twice, and no stream is saved before all have been read.
+    let mut streams = BTreeMap::new();
+    let mut events = Vec::new();
+    let mut found = Vec::new();
+    for (key, id) in request.keys.iter().zip(request.ids) {
+        let missing = || no_such_key_or_group(key, group_name, " in XREADGROUP with GROUP option");
+        let stream = match streams.entry(key) {
+            Entry::Occupied(open) => open.into_mut(),
+            Entry::Vacant(place) => place.insert(open_charged(data, key)?.ok_or_else(missing)?),
+        };
+        let group = stream.group(group_name)?.ok_or_else(missing)?;
+        let pending_start = parse_pending_start(id)?;
+
+        let (consumer, event) = stream.see_consumer(&group, consumer_name, now_millis(data))?;
+        events.extend(event.map(|event| (event, key)));
+        let mut reader = Reader { stream, group, consumer };
+        let entries = match pending_start {
+            Some(start) => Some(reader.read_pending(start, request.count)?),
+            None => reader.read_new(&request)?,
+        };
+        reader.stream.put_consumer(&reader.group, &reader.consumer)?;
+
+        if let Some(entries) = entries {
+            found.push((data.bulk(key)?, entries));
+        }
+    }
+
+    let closed: Vec<_> = streams.into_values().map(Stream::close).collect();
+    for stream in closed {
+        context.data.save(stream, None);
+    }
+    for (event, key) in events {
+        context.data.notify(EventClass::Of(Kind::Stream), event, key);
+    }
+    Ok(reply_by_key(found, context.protocol))
+}
+
+/// Opens one of many streams that a command changes, and charges for the copy of its value.
+fn open_charged<'a>(data: &'a Database<'a>, key: &[u8]) -> Result<Option<Stream<'a>>, OpError> {
+    let stream = Stream::open(data, key)?;
+    let value_len = data.value(key).map_or(0, |value| value.bytes.len());
+    data.budget.charge(Work::NewElement { len: size_of_val(&stream) + value_len })?;
+    Ok(stream)
+}
+
+/// A consumer that reads a stream. The time at which it was seen is the present.
+struct Reader<'s, 'a> {
+    stream: &'s mut Stream<'a>,
+    group: ConsumerGroup<'s>,
+    consumer: Consumer<'s>,
+}
+
+impl Reader<'_, '_> {
+    /// Delivers entries that the group has not read yet, if there are any.
+    fn read_new(&mut self, request: &Request<'_>) -> Result<Option<Reply>, OpError> {
+        let ranks = self.stream.ranks_after(self.group.last_id)?;
+        if ranks.is_empty() {
+            return Ok(None);
+        }
+
+        let mut ids = Vec::new();
+        let entries = self.stream.entries(ranks).take(request.count);
+        let entries = entries.inspect(|entry| ids.extend(entry.as_ref().map(|entry| entry.id)));
+        let reply = self.stream.reply_of(entries)?;
+
+        let extent = Extent::of(self.stream)?;
+        let now_millis = self.consumer.seen_millis;
+        let owner = self.consumer.number;
+        for id in ids {
+            extent.advance(&mut self.group, id);
+            if request.needs_ack {
+                let pending =
+                    Pending { id, owner, delivered_millis: now_millis, delivery_count: 1 };
+                self.stream.put_pending(&self.group, pending)?;
+                self.consumer.active_millis = Some(now_millis);
+            }
+        }
+        self.stream.put_group(&self.group)?;
+        Ok(Some(reply))
+    }
+
+    /// Delivers the consumer's pending entries again. One that the stream has lost comes without fields.
+    fn read_pending(&mut self, start: StreamId, count: usize) -> Result<Reply, OpError> {
+        let budget = self.stream.chunks.budget();
+        let ids = start..=StreamId::MAX;
+
+        let mut replies = Vec::new();
+        let mut delivered = Vec::new();
+        for pending in self.stream.pending_in(&self.group, Some(&self.consumer), ids)?.take(count) {
+            let pending = pending?;
+            let Some(entry) = self.stream.entry(pending.id)? else {
+                replies.push(charged_array(budget, [pending.id.into(), Reply::NullArray])?);
+                continue;
+            };
+            replies.push(entry.reply(budget)?);
+            delivered.push(pending);
+        }
+
+        for mut pending in delivered {
+            pending.delivered_millis = self.consumer.seen_millis;
+            pending.delivery_count = pending.delivery_count.saturating_add(1);
+            self.stream.put_pending(&self.group, pending)?;
+        }
+        Ok(Reply::Array(replies))
+    }
+}
+
+/// The reply of keys with their entries. RESP2 has an array for each pair, unlike in other maps.
+fn reply_by_key(found: Vec<(Reply, Reply)>, protocol: Protocol) -> Reply {
+    if found.is_empty() {
+        return Reply::NullArray;
+    }
+    if protocol == Protocol::Resp3 {
+        return Reply::Map(found);
+    }
+    Reply::Array(found.into_iter().map(|(key, entries)| Reply::Array(vec![key, entries])).collect())
+}
