@@ -258,7 +258,7 @@ pub fn key_slot(key: &[u8]) -> u16 {
 }
 
 /// The bytes between the first `{` and the next `}`, unless there are none.
-fn hash_tag(key: &[u8]) -> Option<&[u8]> {
+pub(crate) fn hash_tag(key: &[u8]) -> Option<&[u8]> {
     let open = key.iter().position(|byte| *byte == b'{')?;
     let behind_open = &key[open + 1..];
     let len = behind_open.iter().position(|byte| *byte == b'}')?;

@@ -54,6 +54,7 @@ pub static DATA_COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
         generic::keys::COMMANDS,
         generic::object::COMMANDS,
         generic::scan::COMMANDS,
+        generic::sort::COMMANDS,
         hash::read::COMMANDS,
         hash::write::COMMANDS,
         list::edit::COMMANDS,

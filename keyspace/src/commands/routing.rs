@@ -4,7 +4,7 @@
 //! The rules are those of Redis Cluster: there is database 0 only, and the keys of a command must
 //! share a slot.
 
-use crate::key::key_slot;
+use crate::key::{hash_tag, key_slot};
 use crate::operation::{ANSWER_BYTES_MAX, Answer, OpError};
 
 /// The rule by which a command finds its groups.
@@ -27,6 +27,9 @@ pub enum Routing {
     /// [`OneGroupOnly`](Self::OneGroupOnly) if the client gives this option, and otherwise
     /// [`ByKeys`](Self::ByKeys).
     OneGroupOnlyWithOption(&'static str),
+    /// Like [`ByKeys`](Self::ByKeys), for `SORT`. The keys that its patterns name must be in the same
+    /// slot, whatever takes the place of their `*`.
+    ByKeysAndPatterns,
 }
 
 /// The groups that an operation needs.
@@ -61,6 +64,15 @@ impl Scope {
     ) -> Result<Self, OpError> {
         let mut scopes = keys.into_iter().map(|key| Self::Slot(key_slot(key.as_ref())));
         scopes.try_fold(Self::Any, Self::with)
+    }
+
+    /// Fails unless all keys that a pattern of `SORT` can name are in this scope. Without a `*` it
+    /// names none.
+    pub(crate) fn check_pattern(self, pattern: &[u8]) -> Result<(), OpError> {
+        let Some(star) = pattern.iter().position(|byte| *byte == b'*') else { return Ok(()) };
+        let prefix = &pattern[..star];
+        let stays = hash_tag(prefix).is_some() && self == Self::Slot(key_slot(prefix));
+        if stays { Ok(()) } else { Err(OpError::PatternLeavesSlot) }
     }
 }
 

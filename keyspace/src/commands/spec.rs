@@ -86,6 +86,8 @@ pub enum Keys {
     /// The keys are the first half of the arguments after `STREAMS`, which stands at this position or
     /// later.
     Streams(usize),
+    /// The first argument is a key, and so is the value of the last option `STORE`, as in `SORT`.
+    FirstAndStored,
 }
 
 impl Keys {
@@ -364,6 +366,9 @@ impl<H> Spec<H> {
             Keys::Range { first, last: None, step } => (first, usize::MAX, step),
             Keys::CountedAt(position) => counted_at(position),
             Keys::FirstAndCounted => counted_at(2),
+            Keys::FirstAndStored => {
+                sort_values(arguments, "STORE").last().map_or((0, 0, 1), |at| (at, 1, 1))
+            }
             Keys::AllButLast => (1, arguments.len().saturating_sub(2), 1),
             Keys::Streams(_) => {
                 let first = after_streams_keyword(arguments);
@@ -371,8 +376,9 @@ impl<H> Spec<H> {
             }
         };
 
-        let destination = arguments.get(1).filter(|_| self.keys == Keys::FirstAndCounted);
-        destination.into_iter().chain(arguments.iter().skip(first).take(span).step_by(step))
+        let has_leading = matches!(self.keys, Keys::FirstAndCounted | Keys::FirstAndStored);
+        let leading = arguments.get(1).filter(|_| has_leading);
+        leading.into_iter().chain(arguments.iter().skip(first).take(span).step_by(step))
     }
 
     /// Whether `option` is among the arguments that follow the required ones.
@@ -394,6 +400,12 @@ impl<H> Spec<H> {
             Routing::ByKeys | Routing::OneGroupOnlyWithOption(_) => {
                 Scope::of_keys(self.keys_in(arguments))
             }
+            Routing::ByKeysAndPatterns => {
+                let scope = Scope::of_keys(self.keys_in(arguments))?;
+                let mut patterns =
+                    sort_values(arguments, "BY").chain(sort_values(arguments, "GET"));
+                patterns.try_for_each(|at| scope.check_pattern(&arguments[at])).map(|()| scope)
+            }
             Routing::AllKeys(_) | Routing::AllKeysAsOperation => Ok(Scope::AllKeys),
             Routing::AllScripts(_) => Ok(Scope::AllScripts),
         }
@@ -410,4 +422,20 @@ fn after_streams_keyword(arguments: &[Bytes]) -> usize {
         }
     }
     position
+}
+
+/// The positions of the values of one option of `SORT`: of `BY`, `GET` or `STORE`.
+fn sort_values<'a>(arguments: &'a [Bytes], option: &'a str) -> impl Iterator<Item = usize> + 'a {
+    let is = |at: usize, name: &str| arguments[at].eq_ignore_ascii_case(name.as_bytes());
+    let mut positions = 2..arguments.len();
+    std::iter::from_fn(move || {
+        loop {
+            let at =
+                positions.find(|at| ["BY", "GET", "STORE"].iter().any(|name| is(*at, name)))?;
+            let value = positions.next()?;
+            if is(at, option) {
+                return Some(value);
+            }
+        }
+    })
 }

@@ -89,6 +89,12 @@ pub enum OpError {
         "too many popped elements have not reached their clients yet; nothing was done. Send it again in a second"
     )]
     TooManyDeliveries,
+    /// There are several groups, and a pattern of `SORT` could name keys of other slots.
+    #[error(
+        "BY and GET options of SORT denied in Cluster mode, unless the pattern has the {{tag}} of the \
+         key before its *"
+    )]
+    PatternLeavesSlot,
 }
 
 impl OpError {

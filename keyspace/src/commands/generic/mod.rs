@@ -5,3 +5,4 @@ pub(crate) mod expire;
 pub(crate) mod keys;
 pub(crate) mod object;
 pub(crate) mod scan;
+pub(crate) mod sort;
