@@ -43,7 +43,6 @@ pub struct Database<'a> {
     /// The work of freeing the chunks that this request has written, counted in chunks.
     pub(crate) garbage_work: usize,
     pub(crate) noting: Noting,
-    is_bound_by_maxmemory: bool,
 }
 
 enum Access<'a> {
@@ -83,19 +82,12 @@ impl<'a> Database<'a> {
             edited: BTreeSet::new(),
             garbage_work: 0,
             noting: Noting::Off,
-            is_bound_by_maxmemory: true,
         }
-    }
-
-    /// The same database, for keys that another group has accepted already. None of them is refused.
-    #[must_use]
-    pub fn ignoring_maxmemory(self) -> Self {
-        Self { is_bound_by_maxmemory: false, ..self }
     }
 
     /// Whether this request may not add to the data, because that is larger than `maxmemory`.
     pub(crate) fn is_over_maxmemory(&mut self) -> bool {
-        self.is_bound_by_maxmemory && self.writable().is_some_and(Keyspace::is_over_maxmemory)
+        self.writable().is_some_and(Keyspace::is_over_maxmemory)
     }
 
     pub(crate) fn keyspace(&self) -> &Keyspace {
@@ -396,11 +388,7 @@ impl Database<'_> {
     }
 
     fn write(&mut self, key: Key, value: Value) {
-        // A snapshot of version 4 does not say which entry changed a key, and each peer may have taken
-        // its snapshot at another index. All such snapshots end before the first stamp. So a write
-        // before that stamp notes no index either, and the peers end up with equal states.
-        let is_before_first_stamp = self.clock.term == 0;
-        let changed = if is_before_first_stamp { 0 } else { self.index };
+        let changed = self.keyspace().index_to_note(self.index);
         self.keyspace_mut().notify_if_new(&key);
         self.keyspace_mut().write(key, Some(Value { changed, ..value }));
     }

@@ -14,7 +14,10 @@
 //! A position also serves as the cursor of `SCAN`. The Redis protocol has room for one number only,
 //! and this number means the same at every peer and after a restart, whichever keys come and go.
 
+use std::ops::{Range, RangeInclusive};
+
 use crc::{CRC_16_XMODEM, Crc, Table};
+use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
 
 use crate::bytes::{Bytes, LogEntry};
@@ -35,6 +38,9 @@ pub const GARBAGE: u8 = SCRIPTS + 1;
 /// The space with the elements that pops have taken, and that may not have reached their clients.
 pub const DELIVERIES: u8 = GARBAGE + 1;
 
+/// The space that lists the collections which have expired while their slot was moving.
+pub const OVERDUE: u8 = DELIVERIES + 1;
+
 /// The space with the deadlines of database 0. Those of database `db` are in space `DEADLINES + db`.
 pub const DEADLINES: u8 = 32;
 
@@ -46,7 +52,7 @@ pub(crate) const SPACES: usize = 1 << SPACE_BITS;
 
 /// Where the fields of a position begin, counted from its lowest bit.
 const SPACE_SHIFT: u32 = u64::BITS - SPACE_BITS;
-const SLOT_SHIFT: u32 = 44;
+pub(crate) const SLOT_SHIFT: u32 = 44;
 const DEADLINE_SHIFT: u32 = 17;
 
 /// The latest deadline that a position can hold: 69 years after the clock began. All later deadlines
@@ -54,7 +60,7 @@ const DEADLINE_SHIFT: u32 = 17;
 const DEADLINE_MAX: u64 = (1 << (SPACE_SHIFT - DEADLINE_SHIFT)) - 1;
 
 /// A key with its position.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Key {
     position: u64,
     bytes: Bytes,
@@ -84,11 +90,18 @@ impl Key {
         Self { position, bytes: self.bytes.clone() }
     }
 
+    /// The key with the same bytes, at the same place of another space.
+    pub(crate) fn in_space(&self, space: u8) -> Self {
+        let position = self.position - space_begin(self.space()) + space_begin(space);
+        Self { position, bytes: self.bytes.clone() }
+    }
+
     pub(crate) fn position(&self) -> u64 {
         self.position
     }
 
-    pub(crate) fn bytes(&self) -> &[u8] {
+    /// The key without its position.
+    pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
@@ -101,9 +114,14 @@ impl Key {
         space_of(self.position)
     }
 
-    /// The slot of a key or of a chunk.
-    pub(crate) fn slot(&self) -> u16 {
-        (self.position >> SLOT_SHIFT) as u16 % SLOTS
+    /// Whether this is a key of a client, and not that of one of the store's own records.
+    pub fn is_of_client(&self) -> bool {
+        self.space() < DATABASES
+    }
+
+    /// The slot of a key, or of a record that belongs to one.
+    pub fn slot(&self) -> u16 {
+        self.borrowed().slot()
     }
 
     /// The same key, copied out of the entry of the log if it lies in one.
@@ -130,13 +148,27 @@ impl<'a> KeyRef<'a> {
         Self { position: slot_begin(db, key_slot(bytes)) | hash_bits, bytes }
     }
 
-    pub(crate) fn to_key(self) -> Key {
+    pub(crate) fn space(self) -> u8 {
+        space_of(self.position)
+    }
+
+    pub(crate) fn slot(self) -> u16 {
+        (self.position >> SLOT_SHIFT) as u16 % SLOTS
+    }
+
+    /// The bytes of a client's key; `None` for one of the store's own records.
+    pub fn of_client(self) -> Option<&'a [u8]> {
+        (self.space() < DATABASES).then_some(self.bytes)
+    }
+
+    /// A copy that owns its bytes.
+    pub fn to_key(self) -> Key {
         Key { position: self.position, bytes: self.bytes.into() }
     }
 }
 
-/// The type of a value. Snapshots hold these numbers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// The type of a value. Snapshots hold these numbers, and the pages of a move depend on their order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Kind {
     /// A string of bytes. The store's own records are strings, too.
@@ -244,6 +276,12 @@ pub(crate) fn space_last(space: u8) -> u64 {
 /// The lowest position of a slot.
 pub(crate) fn slot_begin(db: u8, slot: u16) -> u64 {
     space_begin(db) | (u64::from(slot) << SLOT_SHIFT)
+}
+
+/// The positions of `slots` in a space; `None` if there are no such slots.
+pub(crate) fn slot_positions(space: u8, slots: &Range<u16>) -> Option<RangeInclusive<u64>> {
+    let last = slots.end.min(SLOTS).checked_sub(1).filter(|last| *last >= slots.start)?;
+    Some(slot_begin(space, slots.start)..=slot_begin(space, last) | ((1 << SLOT_SHIFT) - 1))
 }
 
 /// The deadline in the position of a deadline record.

@@ -8,6 +8,8 @@
 //! removed later: each entry that moves the clock [sweeps](Keyspace::sweep) some expired keys. It
 //! also frees some chunks of deleted collections.
 
+pub(crate) mod moves;
+
 use std::ops::Range;
 
 use crate::bytes::Bytes;
@@ -17,7 +19,7 @@ use crate::collection::header::CollectionId;
 use crate::events::{EventClass, Message};
 use crate::key::{
     CHUNKS, DATABASES, DEADLINES, DELIVERIES, GARBAGE, Key, KeyRef, Record, SLOTS, Value,
-    deadline_of, slot_begin, space_begin,
+    deadline_of, space_begin,
 };
 use crate::level::Level;
 use crate::settings::Settings;
@@ -26,7 +28,7 @@ use crate::tree::totals::{Total, Totals};
 use crate::watches::{self, Watches};
 
 /// What a keyspace must know if it belongs to one of several groups.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Sharding {
     /// Whether there are several groups.
     pub is_on: bool,
@@ -35,6 +37,8 @@ pub struct Sharding {
     pub index_offset: u64,
     /// With several groups: how many slots this one owns, or has keys of while they move.
     pub slots_held: u16,
+    /// The slots of which this group has only some records, because they arrive or are being deleted.
+    pub foreign_slots: Vec<Range<u16>>,
 }
 
 /// The replicated state of the store, except for the sessions.
@@ -45,7 +49,7 @@ pub struct Keyspace {
     /// The time by which keys expire.
     pub clock: Clock,
     /// The keyspace's place among several groups.
-    pub sharding: Sharding,
+    pub(crate) sharding: Sharding,
     level: Level,
     pub(crate) settings: Settings,
     pub(crate) watches: Watches,
@@ -53,9 +57,9 @@ pub struct Keyspace {
     pub(crate) last_collection_number: u64,
     /// The messages since the last [`take_messages`](Self::take_messages).
     pub(crate) messages: Vec<Message>,
-    /// With several groups: the keys of database 0 that were written or swept since the last
+    /// With several groups: the records that were written or swept since the last
     /// [`take_written_keys`](Self::take_written_keys).
-    written_keys: Vec<Bytes>,
+    written_keys: Vec<Key>,
     /// Whether the last sweep stopped at its limit.
     is_sweep_cut_short: bool,
     /// For each database, a position that none of its deadline records lies before. It only shortens
@@ -123,7 +127,7 @@ impl Keyspace {
     /// value's chunks, which the caller is then responsible for.
     pub(crate) fn write_keeping_chunks(&mut self, key: &Key, value: Option<Value>) -> Option<u64> {
         let db = key.space();
-        self.note_written(db, key.bytes());
+        self.note_written(key);
         self.watches.remove(key.position());
 
         // The tree looks for the old value only while it counts.
@@ -146,6 +150,22 @@ impl Keyspace {
             self.tree.put(&record, Some(Value::default()));
         }
         old.collection_number
+    }
+
+    /// Sets or deletes one of the store's own records, whose counts are always exact.
+    pub(crate) fn write_own(&mut self, key: &Key, value: Option<Value>) {
+        self.note_written(key);
+        self.tree.set_counting(true);
+        self.tree.put(key, value);
+    }
+
+    /// The index that a key remembers when the entry at `index` changes it.
+    pub(crate) fn index_to_note(&self, index: u64) -> u64 {
+        // A snapshot of version 4 does not say which entry changed a key, and each peer may have taken
+        // its snapshot at another index. All such snapshots end before the first stamp. So a write
+        // before that stamp notes no index either, and the peers end up with equal states.
+        let is_before_first_stamp = self.clock.term == 0;
+        if is_before_first_stamp { 0 } else { index }
     }
 
     /// The exact totals. From now on the tree keeps counting, so that the next call takes no time.
@@ -175,40 +195,37 @@ impl Keyspace {
 
     /// Sets or frees a chunk.
     pub(crate) fn write_chunk(&mut self, key: &Key, content: Option<Bytes>) {
-        self.tree.set_counting(true);
-        self.tree.put(key, content.map(|bytes| Value { bytes, ..Value::default() }));
+        self.write_own(key, content.map(|bytes| Value { bytes, ..Value::default() }));
     }
 
     /// Whether any collection of the database has chunks.
     fn has_chunks(&self, db: u8) -> bool {
-        // This count is exact, because `write_chunk` turns counting on.
+        // This count is exact, because `write_own` turns counting on.
         db < DATABASES && self.tree.counted()[CHUNKS + db].records > 0
     }
 
     /// Puts the collection with this number, which was at `key`, on the garbage list.
     fn discard_chunks(&mut self, key: &Key, number: u64) {
         let garbage = Garbage::new(CollectionId::at(key, number));
-        self.tree.put(&garbage.key(), Some(garbage.value()));
+        self.write_own(&garbage.key(), Some(garbage.value()));
     }
 
-    /// Whether any deleted collection may still have chunks.
+    /// Whether any deleted collection may still have chunks that this group can free.
     pub fn has_garbage(&self) -> bool {
-        self.tree.counted()[GARBAGE].records > 0
+        self.first_outside_foreign_slots(GARBAGE).is_some()
     }
 
     /// Frees about `limit` chunks of deleted collections.
     pub(crate) fn collect_garbage(&mut self, limit: usize) {
         let mut work = 0;
         while work < limit
-            && self.has_garbage()
-            && let Some(garbage) = Garbage::first(&self.tree)
+            && let Some(garbage) = self.first_outside_foreign_slots(GARBAGE).map(Garbage::of)
         {
             let slice = garbage.next_slice(&self.tree, limit - work);
             for chunk in &slice.chunks {
                 self.write_chunk(chunk, None);
             }
-            self.tree.set_counting(true);
-            self.tree.put(&garbage.key(), slice.rest.map(Garbage::value));
+            self.write_own(&garbage.key(), slice.rest.map(Garbage::value));
             work += slice.work;
         }
     }
@@ -314,6 +331,7 @@ impl Keyspace {
         for db in 0..DATABASES {
             swept += self.sweep_database(db, limit - swept);
         }
+        swept += self.sweep_overdue(limit - swept);
         self.is_sweep_cut_short = swept == limit;
         self.collect_garbage(limit);
         swept
@@ -343,20 +361,29 @@ impl Keyspace {
 
         self.tree.set_counting(true);
         for deadline_record in &expired {
-            self.note_written(db, deadline_record.bytes());
             let key = Key::new(db, deadline_record.bytes(), None);
-            if let Some(number) = self.tree.put(&key, None).collection_number {
-                self.discard_chunks(&key, number);
+            if !self.postpone_expiry(&key) {
+                self.remove_expired(&key);
             }
             self.tree.put(deadline_record, None);
-            self.notify(EventClass::Expired, "expired", db, key.bytes());
         }
         expired.len()
     }
 
+    /// Removes an expired key. The caller removes its deadline record.
+    fn remove_expired(&mut self, key: &Key) {
+        self.note_written(key);
+        if let Some(number) = self.tree.put(key, None).collection_number {
+            self.discard_chunks(key, number);
+        }
+        if !self.is_foreign(key.slot()) {
+            self.notify(EventClass::Expired, "expired", key.space(), key.bytes());
+        }
+    }
+
     /// Whether the last sweep may have left expired keys behind.
     pub fn has_unswept_keys(&self) -> bool {
-        self.is_sweep_cut_short
+        self.is_sweep_cut_short || self.has_overdue_keys()
     }
 
     /// The keyspace's time, and a time before which a sweep has nothing to do.
@@ -365,7 +392,8 @@ impl Keyspace {
         let first_deadlines =
             with_deadlines.map(|db| deadline_of(self.first_deadline_position[usize::from(db)]));
         let first_deadline = first_deadlines.chain(self.next_delivery_deadline()).min();
-        let next_deadline = if self.has_garbage() { Some(0) } else { first_deadline };
+        let is_due = self.has_garbage() || self.has_overdue_keys();
+        let next_deadline = if is_due { Some(0) } else { first_deadline };
         Timing { clock: self.clock, next_deadline }
     }
 
@@ -403,47 +431,5 @@ impl Keyspace {
         let key = Key::new(db, key, None);
         let mark = self.watches.mark(key.position())?;
         Some((mark.cast_signed() << 1) | i64::from(self.get(&key).is_some()))
-    }
-}
-
-/// What the migration of slots between groups needs. With several groups there is database 0 only.
-impl Keyspace {
-    /// The live keys of `slots` with their values, in an order that is the same at every peer. With
-    /// `after`, only the keys after that one.
-    pub fn pairs_in_slots<'a>(
-        &'a self,
-        slots: Range<u16>,
-        after: Option<&'a [u8]>,
-    ) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
-        let after = after.map(|key| KeyRef::of(0, key));
-        let begin = slot_begin(0, slots.start).max(after.map_or(0, |after| after.position));
-        let end = slot_begin(0, slots.end).min(space_begin(1));
-
-        let records = end.checked_sub(1).map(|last| self.tree.iter_range(begin..=last));
-        records
-            .into_iter()
-            .flatten()
-            .skip_while(move |record| Some(record.key) <= after)
-            .filter_map(|record| {
-                let value = record.value.filter(|value| self.is_alive(value))?;
-                Some((record.key.bytes, value.bytes))
-            })
-    }
-
-    /// Fails the transactions that watch keys of `slots`, and numbers further watches from `first`
-    /// at least.
-    pub fn reset_watches(&mut self, slots: Range<u16>, first: u64) {
-        self.watches.reset(slot_begin(0, slots.start)..slot_begin(0, slots.end), first);
-    }
-
-    /// The keys that were written or swept since the last call. Empty if there is only one group.
-    pub fn take_written_keys(&mut self) -> Vec<Bytes> {
-        std::mem::take(&mut self.written_keys)
-    }
-
-    fn note_written(&mut self, db: u8, key: &[u8]) {
-        if self.sharding.is_on && db == 0 {
-            self.written_keys.push(key.into());
-        }
     }
 }

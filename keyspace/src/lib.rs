@@ -57,6 +57,7 @@ pub use database::Database;
 pub use events::Message;
 pub use execute::{Unsupported, check_supported, execute, keys_of, merge_rule_of, scope_of};
 pub use key::{DATABASES, SLOTS, key_slot};
+pub use keyspace::moves::{MovingRecord, MovingValue};
 pub use keyspace::{Keyspace, Sharding};
 pub use level::{Level, Rules, UnknownLevel};
 pub use operation::{

@@ -50,7 +50,10 @@ pub use status::{MemberRole, MemberStatus, NodeRole, NodeStatus};
 pub mod sharding {
     pub use crate::machine::sharded::{ShardCall, ShardState};
     pub use oarlock_keyspace::commands::{Merge, Scope};
-    pub use oarlock_keyspace::{CURSORS_PER_SLOT, Sharding, merge_rule_of, scope_of};
+    pub use oarlock_keyspace::key::{Key, Kind};
+    pub use oarlock_keyspace::{
+        CURSORS_PER_SLOT, MovingRecord, MovingValue, Sharding, merge_rule_of, scope_of,
+    };
 }
 
 /// Joins a thread that is about to end; if it has panicked, so does the caller.

@@ -1,9 +1,8 @@
 //! Dirty keys: a set of keys, ordered by the time of their last change.
 //!
-//! During a move, the old group looks up here which keys have changed since the last page that it
+//! During a move, the old group looks up here which records have changed since the last page that it
 //! exported. The session table tracks its changed clients in the same way.
 
-use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 
@@ -11,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 /// Holds each key once, with the *stamp* of its last change. Stamps are sequence numbers that
 /// count from 1.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(from = "(u64, BTreeMap<u64, K>)")]
 pub(crate) struct DirtyKeys<K: Ord + Clone> {
     last_stamp: u64,
@@ -19,6 +18,12 @@ pub(crate) struct DirtyKeys<K: Ord + Clone> {
     /// The inverse of `by_stamp`. It is not stored in snapshots, but rebuilt when one is read.
     #[serde(skip_serializing)]
     stamps: BTreeMap<K, u64>,
+}
+
+impl<K: Ord + Clone> Default for DirtyKeys<K> {
+    fn default() -> Self {
+        (0, BTreeMap::new()).into()
+    }
 }
 
 impl<K: Ord + Clone> From<(u64, BTreeMap<u64, K>)> for DirtyKeys<K> {
@@ -38,11 +43,15 @@ impl<K: Ord + Clone> DirtyKeys<K> {
         self.by_stamp.insert(self.last_stamp, key.clone());
     }
 
-    pub(crate) fn contains<Q: Ord + ?Sized>(&self, key: &Q) -> bool
-    where
-        K: Borrow<Q>,
-    {
-        self.stamps.contains_key(key)
+    /// The stamp of the last change of `key`, if it is dirty.
+    pub(crate) fn stamp_of(&self, key: &K) -> Option<u64> {
+        self.stamps.get(key).copied()
+    }
+
+    /// The same set, with keys of another type.
+    pub(crate) fn map<T: Ord + Clone>(&self, convert: impl Fn(&K) -> T) -> DirtyKeys<T> {
+        let by_stamp = self.by_stamp.iter().map(|(stamp, key)| (*stamp, convert(key))).collect();
+        (self.last_stamp, by_stamp).into()
     }
 
     pub(crate) fn remove(&mut self, key: &K) {

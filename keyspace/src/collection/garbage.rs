@@ -4,13 +4,14 @@
 //! the space [`GARBAGE`], and later entries of the log free the chunks, a few each.
 //!
 //! ```text
-//! key:    u8 database, u16 slot, u64 the collection's number
-//! value:  u64 the position from which on it may still have chunks
+//! position: 6 bits space, 14 bits slot, the low 44 bits of the collection's number
+//! key:      u8 database, u16 slot, u64 the collection's number
+//! value:    u64 the position from which on it may still have chunks
 //! ```
 
 use crate::collection::header::CollectionId;
 use crate::encoding::Input;
-use crate::key::{GARBAGE, Key, Record, Value, space_begin};
+use crate::key::{GARBAGE, Key, KeyRef, Record, SLOT_SHIFT, Value, slot_begin};
 use crate::tree::lsm::LsmTree;
 
 /// Finding the chunks of a collection takes about as long as freeing this many.
@@ -19,7 +20,7 @@ pub(super) const SEARCH_CHUNKS: usize = 4;
 /// One collection on the list.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Garbage {
-    id: CollectionId,
+    pub(super) id: CollectionId,
     next_position: u64,
 }
 
@@ -37,10 +38,14 @@ impl Garbage {
         Self { id, next_position: *id.positions().start() }
     }
 
-    /// The first collection on the list.
-    pub(crate) fn first(tree: &LsmTree) -> Option<Self> {
-        let record = tree.iter_from(space_begin(GARBAGE)).next()?;
-        Some(Self::decode(record).expect("records are as they were written"))
+    /// The collection that a record of the list stands for.
+    pub(crate) fn of(record: Record<'_>) -> Self {
+        Self::decode(record).expect("records are as they were written")
+    }
+
+    /// The database of the collection whose record has `key`.
+    pub(crate) fn database_of(key: KeyRef<'_>) -> u8 {
+        key.bytes[0]
     }
 
     fn decode(record: Record<'_>) -> Result<Self, String> {
@@ -55,7 +60,8 @@ impl Garbage {
 
     pub(crate) fn key(self) -> Key {
         let CollectionId { db, slot, number } = self.id;
-        Key::new(GARBAGE, &[&[db], &slot.to_le_bytes()[..], &number.to_le_bytes()].concat(), None)
+        let position = slot_begin(GARBAGE, slot) | (number % (1 << SLOT_SHIFT));
+        Key::at(position, [&[db], &slot.to_le_bytes()[..], &number.to_le_bytes()].concat().into())
     }
 
     pub(crate) fn value(self) -> Value {

@@ -53,7 +53,7 @@ impl Header {
 }
 
 /// Says where the chunks of one collection are.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CollectionId {
     pub(crate) db: u8,
     pub(crate) slot: u16,
@@ -64,6 +64,12 @@ impl CollectionId {
     /// The collection with this number, at `key`.
     pub(crate) fn at(key: &Key, number: u64) -> Self {
         Self { db: key.space(), slot: key.slot(), number }
+    }
+
+    /// The collection to which the chunk with `key` belongs.
+    pub(crate) fn of_chunk(key: KeyRef<'_>) -> Option<Self> {
+        let number = u64::from_be_bytes(*key.bytes.first_chunk()?);
+        Some(Self { db: key.space().checked_sub(CHUNKS)?, slot: key.slot(), number })
     }
 
     pub(crate) fn key_of(self, chunk: u64) -> Key {

@@ -17,10 +17,12 @@
 //! - `dict`: a tree of fields and values, for hashes, sets and the members of sorted sets.
 //! - `open`: a collection of some type, as a command has it.
 //! - `save`: writes, copies and renames collections.
+//! - `check`: finds chunks that are missing or have leaked.
 //!
 //! Prices depend on where nodes are split. So all of this belongs to a [level](crate::Level).
 
 mod btree;
+mod check;
 mod chunks;
 mod dict;
 pub(crate) mod garbage;

@@ -18,8 +18,7 @@ impl Keyspace {
         if let Some(deadline) = value.as_ref().and_then(|value| value.deadline) {
             self.first_delivery_deadline = self.first_delivery_deadline.min(deadline);
         }
-        self.tree.set_counting(true);
-        self.tree.put(key, value);
+        self.write_own(key, value);
     }
 
     /// Ends the delivery of `receipt`. Returns whether it was still pending.
@@ -44,7 +43,7 @@ impl Keyspace {
     }
 
     /// The keys of the deliveries from database `db`.
-    pub(super) fn deliveries_of(&self, db: u8) -> Vec<Key> {
+    pub(crate) fn deliveries_of(&self, db: u8) -> Vec<Key> {
         let of_database = self.deliveries().filter(|record| database_of(record.key.bytes) == db);
         of_database.map(|record| record.key.to_key()).collect()
     }
@@ -71,7 +70,9 @@ impl Keyspace {
         due.map(|record| record.key.to_key()).collect()
     }
 
+    /// The deliveries that this group may return.
     fn deliveries(&self) -> impl Iterator<Item = Record<'_>> {
-        self.tree.iter_from(space_begin(DELIVERIES))
+        let all = self.tree.iter_from(space_begin(DELIVERIES));
+        all.filter(|record| !self.is_foreign(record.key.slot()))
     }
 }

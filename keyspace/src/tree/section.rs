@@ -27,7 +27,7 @@ use std::ops::Range;
 use oarlock_storage::Part;
 
 use crate::encoding::{Input, length, put_varint};
-use crate::key::{CHUNKS, DEADLINES, DELIVERIES, KeyRef, Kind, Record, Value, space_of};
+use crate::key::{CHUNKS, DELIVERIES, KeyRef, Kind, Record, SCRIPTS, Value, space_of};
 use crate::operation::{ELEMENT_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::tree::index::{ENTRY_BYTES, IndexBuilder, SparseIndex};
 
@@ -213,7 +213,7 @@ impl Section {
             if !from_record_on.starts_with(&prefix) {
                 return Err("a record is not in its shortest form".to_owned());
             }
-            let is_hashed = space < DEADLINES && space != DELIVERIES;
+            let is_hashed = space <= SCRIPTS;
             let has_wrong_position = is_hashed && key != KeyRef::of(space, key.bytes);
             if has_wrong_position || previous_key >= Some(key) {
                 return Err("the keys are out of order".to_owned());

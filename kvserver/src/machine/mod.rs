@@ -254,7 +254,7 @@ impl KvMachine {
     fn replace(&mut self, mut state: snapshot::State) -> Result<(), String> {
         if let Some(shard_state) = &mut self.shard_state {
             shard_state.restore(&state.extension)?;
-            state.keyspace.sharding = shard_state.sharding();
+            state.keyspace.set_sharding(shard_state.sharding());
         }
         state.keyspace.tree.set_spill(self.keyspace.tree.spill());
         self.sessions = state.sessions;

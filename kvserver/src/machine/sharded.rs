@@ -1,6 +1,6 @@
 //! The hooks with which `oarlock-shards` makes the store one of several groups.
 //!
-//! A group needs to list the keys of a slot, to write without the store's sessions, and to keep its own
+//! A group needs to list the records of a slot, to write without the store's sessions, and to keep its own
 //! state in the store's snapshots. A server's group also puts a [`ShardState`] in front of the store,
 //! which decides whether the group owns the keys of a request.
 
@@ -9,9 +9,10 @@ use std::ops::Range;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 
 use oarlock_keyspace::clock::Clock;
-use oarlock_keyspace::key::Key;
+use oarlock_keyspace::key::{Key, Kind};
 use oarlock_keyspace::{
-    Answer, Answers, Batch, Bytes, DATABASES, Database, Op, OpError, Settings, Sharding, execute,
+    Answer, Answers, Batch, Database, Keyspace, MovingRecord, Op, OpError, Settings, Sharding,
+    execute,
 };
 
 use super::{KvMachine, snapshot};
@@ -46,8 +47,8 @@ pub trait ShardState: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
         call: ShardCall<'_>,
     ) -> Answer;
 
-    /// Is told the keys that were written, or removed after they had expired.
-    fn note(&mut self, keys: &[Bytes]);
+    /// Is told the records that were written, or removed after they had expired.
+    fn note(&mut self, keys: &[Key]);
 
     /// What the keyspace must know of the groups now.
     fn sharding(&self) -> Sharding;
@@ -60,19 +61,23 @@ pub trait ShardState: Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
 }
 
 impl KvMachine {
-    /// The value of `key` in database 0.
+    /// The string at `key` in database 0; `None` also if the key holds another type.
     pub fn value(&self, key: &[u8]) -> Option<&[u8]> {
-        self.keyspace.get(&Key::new(0, key, None)).map(|value| value.bytes)
+        let value = self.keyspace.get(&Key::new(0, key, None))?;
+        (value.kind == Kind::String).then_some(value.bytes)
     }
 
-    /// The keys and values of `slots` in database 0, in an order that is the same at every peer. With
-    /// `after`, only the keys after that one.
+    /// The keys of `slots` in database 0 that hold strings, with their values, in an order that is the
+    /// same at every peer. With `after`, only the keys after that one.
     pub fn records<'a>(
         &'a self,
         slots: Range<u16>,
         after: Option<&'a [u8]>,
     ) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
-        self.keyspace.pairs_in_slots(slots, after)
+        self.keyspace
+            .moving_records(slots, after.map(|key| Key::new(0, key, None)))
+            .map_while(|(key, value)| Some((key.of_client()?, value)))
+            .filter_map(|(key, value)| (value.kind == Kind::String).then_some((key, value.bytes)))
     }
 }
 
@@ -86,11 +91,22 @@ impl KvMachine {
         answers
     }
 
-    /// Writes keys that come from another group, for the entry at `index`. `maxmemory` refuses none
-    /// of them, since the other group deletes its copies.
-    pub fn install_at(&mut self, index: u64, writes: &[Op]) {
-        execute(Database::writing(&mut self.keyspace, index, None).ignoring_maxmemory(), writes);
+    /// The data, from which a move takes its records.
+    pub fn keyspace(&self) -> &Keyspace {
+        &self.keyspace
+    }
+
+    /// Writes or deletes the records of a move, for the entry at `index`.
+    pub fn install_at(&mut self, index: u64, records: Vec<MovingRecord>) {
+        for record in records {
+            self.keyspace.install(index, record);
+        }
         self.publish();
+    }
+
+    /// Skips the numbers up to `last`, which another group has given to collections and deliveries.
+    pub fn skip_collection_numbers(&mut self, last: u64) {
+        self.keyspace.skip_collection_numbers(last);
     }
 
     /// Takes over the settings of the first group, if they are newer than this group's.
@@ -101,7 +117,7 @@ impl KvMachine {
 
     /// Puts `shard_state` in front of this store.
     pub fn set_shard_state(&mut self, shard_state: Box<dyn ShardState>) {
-        self.keyspace.sharding = shard_state.sharding();
+        self.keyspace.set_sharding(shard_state.sharding());
         self.shard_state = Some(shard_state);
     }
 
@@ -126,26 +142,6 @@ impl KvMachine {
     /// Like [`to_bytes`](Self::to_bytes), with another extension.
     pub fn to_bytes_with(&self, extension: &[u8]) -> Vec<u8> {
         snapshot::encode(&self.sessions, &self.keyspace, extension)
-    }
-
-    /// How many milliseconds `key` has to live, rounded up; `None` if it does not expire.
-    pub fn millis_left(&self, key: &[u8]) -> Option<u64> {
-        if !self.keyspace.has_deadlines(0) {
-            return None;
-        }
-        let deadline = self.keyspace.get(&Key::new(0, key, None))?.deadline?;
-        Some((deadline - self.keyspace.clock.millis()).saturating_add(1))
-    }
-
-    /// Whether expired keys may be left after the sweep of the entry that is being applied.
-    pub fn has_unswept_keys(&self) -> bool {
-        self.keyspace.has_unswept_keys()
-    }
-
-    /// The first database other than 0 that holds keys.
-    pub fn other_database(&self) -> Option<u8> {
-        let totals = self.keyspace.tree.totals();
-        (1..DATABASES).find(|db| totals[*db].records > 0)
     }
 
     /// Fails the transactions that watch keys of `slots`, and numbers further watches from `first` at least.
@@ -186,13 +182,13 @@ impl KvMachine {
     /// The second answer is the index of the entry. The node then routes the operations, and uses that
     /// index as their request id for deduplication.
     fn refuse_unrouted<B>(&self, index: u64, ops: &[Op<B>]) -> Option<Answers> {
-        if !self.keyspace.sharding.is_on || ops.is_empty() {
+        if !self.keyspace.sharding().is_on || ops.is_empty() {
             return None;
         }
         Some(vec![Answer::Error(OpError::NotRouted), Answer::Integer(index.cast_signed())].into())
     }
 
-    /// Tells the shard state which keys have changed, so that a migration copies them again.
+    /// Tells the shard state which records have changed, so that a migration copies them again.
     pub(super) fn report_written_keys(&mut self) {
         if let Some(shard_state) = &mut self.shard_state {
             shard_state.note(&self.keyspace.take_written_keys());

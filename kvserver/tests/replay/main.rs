@@ -13,10 +13,8 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use oarlock_keyspace::commands::DATA_COMMANDS;
-use oarlock_kvserver::sharding::{Scope, ShardCall, ShardState, Sharding, scope_of};
-use oarlock_kvserver::{
-    Answer, Answers, Bytes, KvMachine, Level, NodeClock, Now, Op, Request, keys_of,
-};
+use oarlock_kvserver::sharding::{Key, Scope, ShardCall, ShardState, Sharding, scope_of};
+use oarlock_kvserver::{Answer, Answers, KvMachine, Level, NodeClock, Now, Op, Request, keys_of};
 use oarlock_sync::random::SplitMix64;
 
 use generator::Generator;
@@ -89,10 +87,10 @@ impl ShardState for OneOfSeveral {
         Answer::Nil
     }
 
-    fn note(&mut self, _: &[Bytes]) {}
+    fn note(&mut self, _: &[Key]) {}
 
     fn sharding(&self) -> Sharding {
-        Sharding { is_on: true, index_offset: 0, slots_held: 1 }
+        Sharding { is_on: true, slots_held: 1, ..Sharding::default() }
     }
 
     fn snapshot_extension(&self) -> Vec<u8> {

@@ -4,6 +4,7 @@
 //! Ownership and sessions are saved as an extension of the store's snapshot. So a group's snapshots
 //! work like the store's: they are written in the background and in parts, and are read in place.
 
+use oarlock_kvserver::sharding::Key;
 use oarlock_kvserver::{KvMachine, Op};
 use oarlock_raft::{EntryId, Frozen, Index, RestoreError, Room, Snapshot, StateMachine};
 use oarlock_rpc::codec::{self, Wire};
@@ -95,7 +96,7 @@ impl Group {
 
         if let Some(dirty_keys) = self.extension.ownership.dirty_keys_of(slot) {
             for key in request.keys().unwrap_or_default() {
-                dirty_keys.mark(key);
+                dirty_keys.mark(&Key::new(0, key, None));
             }
         }
 

@@ -1,8 +1,9 @@
 //! The commands that clerks and migrators send to a group, and the group's answers.
 //!
 //! Commands are also the entries of the group's log, so the order of variants and fields is part of
-//! the format on disk.
+//! the format on disk. `formats` encodes the steps of a move and their answers.
 
+use oarlock_kvserver::sharding::{Key, Kind, MovingRecord};
 use oarlock_kvserver::{Answers, Bytes, Op, REQUEST_BYTES_MAX, key_slot};
 use oarlock_rpc::codec::{self, Wire};
 use serde::{Deserialize, Serialize};
@@ -124,7 +125,7 @@ pub enum Response {
 }
 
 /// One step of a move. Any step may arrive late, twice, or from several migrators.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug)]
 pub enum Step {
     /// Tells the new group to take slots that never had an owner.
     Create,
@@ -158,7 +159,7 @@ pub enum Release {
 }
 
 /// The answer to a [`Step`].
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug)]
 pub enum MoveProgress {
     /// The old group has exported this page.
     Exported(Box<Page>),
@@ -174,26 +175,44 @@ pub enum MoveProgress {
 
 /// A position in the data of a move. Every page that is not empty advances it.
 ///
-/// A move first sends the *initial copy* of the keys, in the store's order. Then it sends the dirty
-/// keys, in the order of their last change. Changed sessions travel with any page.
+/// A move first sends the *initial copy* of the records, in the store's order. Then it sends the
+/// dirty ones, in the order of their last change. Changed sessions travel with any page.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cursor {
-    /// The last key of the initial copy that has been sent.
-    pub(crate) copied_through: Option<Bytes>,
+    /// The last record of the initial copy that has been sent.
+    pub(crate) copied_through: Option<Key>,
     /// Whether the initial copy is finished.
     pub(crate) is_copied: bool,
     /// The stamp of the last dirty key that has been sent.
     pub(crate) keys_stamp: u64,
     /// The stamp of the last session that has been sent.
     pub(crate) sessions_stamp: u64,
+    /// The last record that has been sent, if it has further pieces.
+    pub(crate) unfinished: Option<Unfinished>,
 }
 
-/// The keys and sessions between two cursors.
+impl Cursor {
+    /// Whether the formats of level 1 can hold this cursor.
+    pub(crate) fn fits_level_one(&self) -> bool {
+        self.unfinished.is_none() && self.copied_through.as_ref().is_none_or(Key::is_of_client)
+    }
+}
+
+/// A long record of which only the first pieces have been sent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Unfinished {
+    pub(crate) key: Key,
+    pub(crate) sent_bytes: u64,
+    /// The record's stamp among the dirty keys at that time.
+    pub(crate) stamp: Option<u64>,
+}
+
+/// The records and sessions between two cursors.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Page {
     pub(crate) from: Cursor,
     pub(crate) to: Cursor,
-    pub(crate) records: Vec<Record>,
+    pub(crate) records: Vec<MovingRecord>,
     pub(crate) sessions: SessionPage,
     /// The number of dirty keys that did not fit into the page; 0 during the initial copy.
     pub(crate) backlog: u64,
@@ -201,14 +220,19 @@ pub struct Page {
     pub(crate) is_last: bool,
     /// An upper bound of the fencing numbers that the old group has given to holders of locks.
     pub(crate) fencing_number: u64,
+    /// The highest number that a collection or a delivery has had in the old group.
+    pub(crate) last_collection_number: u64,
 }
 
-/// One key in a [`Page`].
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Record {
-    pub(crate) key: Bytes,
-    /// `None` if the key was deleted during the move.
-    pub(crate) value: Option<Bytes>,
-    /// The remaining time to live, if the key expires.
-    pub(crate) millis_left: Option<u64>,
+impl Page {
+    /// Whether a group at level 1 can install this page, and its formats can hold it.
+    pub(crate) fn fits_level_one(&self) -> bool {
+        let is_string = |MovingRecord { key, value, .. }: &MovingRecord| {
+            key.is_of_client() && value.as_ref().is_none_or(|value| value.kind == Kind::String)
+        };
+        self.last_collection_number == 0
+            && self.from.fits_level_one()
+            && self.to.fits_level_one()
+            && self.records.iter().all(is_string)
+    }
 }

@@ -2,6 +2,7 @@
 //!
 //! `ownership` and `pages` implement the steps of a move. The groups of `crate::node` use them too.
 
+mod formats;
 pub(crate) mod machine;
 pub(crate) mod messages;
 pub(crate) mod ownership;

@@ -20,7 +20,8 @@
 
 use std::collections::BTreeMap;
 
-use oarlock_kvserver::Bytes;
+use oarlock_kvserver::Level;
+use oarlock_kvserver::sharding::Key;
 use serde::{Deserialize, Serialize};
 
 use crate::config::GroupId;
@@ -31,14 +32,14 @@ use crate::mistake::mistake;
 use crate::placement::Move;
 use crate::slots::{SLOTS, SlotSet, Slots};
 
-/// How far a move has come at this group.
-#[derive(Debug, Serialize, Deserialize)]
-enum Phase {
-    /// The old group exports pages, and tracks the keys that have changed since the move began.
-    Leaving { dirty_keys: DirtyKeys<Bytes>, is_released: bool },
-    /// The old group has deleted its keys up to and including `through`.
-    Deleting { through: Bytes },
-    /// The old group has deleted all keys of the slots.
+/// How far a move has come at this group. `formats` encodes it.
+#[derive(Debug)]
+pub(super) enum Phase {
+    /// The old group exports pages, and tracks the records that have changed since the move began.
+    Leaving { dirty_keys: DirtyKeys<Key>, is_released: bool },
+    /// The old group has deleted its records up to and including `through`.
+    Deleting { through: Key },
+    /// The old group has deleted all records of the slots.
     Left,
     /// The new group has installed the pages up to this cursor.
     Arriving(Cursor),
@@ -84,6 +85,13 @@ impl Ownership {
         self.moves.values().filter(|state| !state.is_finished()).map(|state| &state.slots)
     }
 
+    /// The slots of which the group has only some records, because they arrive or are being deleted.
+    pub(crate) fn foreign(&self) -> impl Iterator<Item = &Slots> {
+        let is_foreign =
+            |state: &&MoveState| matches!(state.phase, Phase::Arriving(_) | Phase::Deleting { .. });
+        self.moves.values().filter(is_foreign).map(|state| &state.slots)
+    }
+
     /// How many slots the group has keys of: those that it owns, and those that are moving.
     pub(crate) fn slots_held(&self) -> u16 {
         let foreign = self.moving().filter(|slots| self.owned.contains_none(slots)).cloned();
@@ -104,7 +112,7 @@ impl Ownership {
     }
 
     /// If `slot` is leaving this group, the set in which writes to its keys must be marked.
-    pub(crate) fn dirty_keys_of(&mut self, slot: u16) -> Option<&mut DirtyKeys<Bytes>> {
+    pub(crate) fn dirty_keys_of(&mut self, slot: u16) -> Option<&mut DirtyKeys<Key>> {
         let (_, state) = self.moves.range_mut(..=slot).next_back()?;
         match &mut state.phase {
             Phase::Leaving { dirty_keys, .. } if state.slots.contains(&slot) => Some(dirty_keys),
@@ -131,6 +139,14 @@ impl Ownership {
         // A later configuration has begun, so all moves of the step's configuration are done.
         if slot_move.num < self.config_num && !mistake!(ObeysOldSteps) {
             return MoveProgress::Done;
+        }
+
+        // The groups rise to a level one after the other, so the migrator must try again.
+        if let Step::Install(page) = &step
+            && data.store.level() == Level::ONE
+            && !page.fits_level_one()
+        {
+            return MoveProgress::Refused(format!("{} has not reached level 2 yet", self.group));
         }
 
         if !self.has_begun(slot_move)
@@ -285,11 +301,11 @@ impl MoveState {
         }
     }
 
-    /// At the old group: deletes the next page of keys, provided that the slots are released.
+    /// At the old group: deletes the next page of records, provided that the slots are released.
     fn delete(&mut self, page_bytes: u32, data: &mut GroupData<'_>) -> MoveProgress {
         let after = match &self.phase {
             Phase::Leaving { is_released: true, .. } => None,
-            Phase::Deleting { through } => Some(&**through),
+            Phase::Deleting { through } => Some(through.clone()),
             _ => return wrong_phase(),
         };
 

@@ -1,19 +1,23 @@
-//! Exports, installs and deletes the keys of moving slots.
+//! Exports, installs and deletes the records of moving slots: keys, and the chunks of collections.
 //!
-//! Each log entry handles one page of keys, so that no entry blocks the applier for long.
+//! Each log entry handles one page of records, so that no entry blocks the applier for long.
 
-use oarlock_kvserver::{Bytes, Condition, Expiry, KvMachine, Op};
+use oarlock_kvserver::sharding::{Key, MovingRecord, MovingValue};
+use oarlock_kvserver::{KvMachine, VALUE_BYTES_MAX};
 use oarlock_raft::Index;
 
 use crate::dirty_keys::DirtyKeys;
-use crate::group::messages::{Cursor, Page, Record};
+use crate::group::messages::{Cursor, Page, Unfinished};
 use crate::mistake::mistake;
 use crate::sessions::Sessions;
 use crate::slots::Slots;
 
-/// The largest page size that a step can ask for. A page may exceed its size by the longest record,
+/// The largest page size that a step can ask for. A page may exceed its size by the longest piece,
 /// the longest answer and all sessions, and must still fit into a log entry.
 pub(crate) const PAGE_BYTES_MAX: u32 = 1 << 20;
+/// A longer value travels in pieces, because the longest element would not fit into a log entry.
+/// Every string is one piece.
+const PIECE_BYTES_MAX: usize = VALUE_BYTES_MAX;
 /// Added to the size of each record, because even an empty record takes time to apply.
 const RECORD_OVERHEAD_BYTES: usize = 64;
 
@@ -27,15 +31,93 @@ impl PageBudget {
         Self { bytes_left: page_bytes.clamp(1, PAGE_BYTES_MAX) as usize }
     }
 
-    /// Reserves space for a record of `bytes`. Returns `false` if the page was already full.
-    fn reserve(&mut self, bytes: usize) -> bool {
-        let had_space = self.bytes_left > 0;
-        self.bytes_left = self.bytes_left.saturating_sub(RECORD_OVERHEAD_BYTES + bytes);
-        had_space
+    fn is_spent(&self) -> bool {
+        self.bytes_left == 0
+    }
+
+    fn spend(&mut self, record_bytes: usize) {
+        self.bytes_left = self.bytes_left.saturating_sub(RECORD_OVERHEAD_BYTES + record_bytes);
     }
 }
 
-/// The keys and sessions of a group, borrowed while the log entry at `index` is applied.
+/// A page that the old group is filling.
+struct Export<'a> {
+    store: &'a KvMachine,
+    dirty_keys: &'a DirtyKeys<Key>,
+    budget: PageBudget,
+    records: Vec<MovingRecord>,
+    /// Where the page ends so far.
+    to: Cursor,
+}
+
+impl Export<'_> {
+    /// Adds the next piece of the record with which the last page ended. If that record has changed
+    /// since, it is among the dirty keys, and will be sent again from its beginning.
+    fn add_unfinished(&mut self) {
+        if let Some(Unfinished { key, sent_bytes, stamp }) = self.to.unfinished.take()
+            && self.dirty_keys.stamp_of(&key) == stamp
+            && let Some(value) = self.store.keyspace().moving_value(&key)
+        {
+            self.add(key, value, sent_bytes as usize);
+        }
+    }
+
+    /// Continues the initial copy while the budget lasts.
+    fn add_clean(&mut self, slots: &Slots) {
+        let after = self.to.copied_through.clone();
+        let mut last_added = None;
+        self.to.is_copied = true;
+        for (key, value) in self.store.keyspace().moving_records(slots.clone(), after) {
+            let key = key.to_key();
+            if self.dirty_keys.stamp_of(&key).is_some() {
+                continue;
+            }
+            if self.budget.is_spent() {
+                self.to.is_copied = false;
+                break;
+            }
+            last_added = Some(key.clone());
+            self.add(key, value, 0);
+        }
+        self.to.copied_through = last_added;
+    }
+
+    /// Adds the next dirty records while the budget lasts.
+    fn add_dirty(&mut self) {
+        for (stamp, key) in self.dirty_keys.since(self.to.keys_stamp) {
+            if self.budget.is_spent() {
+                break;
+            }
+            self.to.keys_stamp = stamp;
+
+            if let Some(value) = self.store.keyspace().moving_value(key) {
+                self.add(key.clone(), value, 0);
+            } else if !mistake!(SkipsDeletions) {
+                self.budget.spend(key.bytes().len());
+                self.records.push(MovingRecord::deletion(key.clone()));
+            }
+        }
+    }
+
+    /// Adds the piece of `value` that begins at `offset`. A full piece is larger than any budget, so
+    /// an unfinished record is the last of its page.
+    fn add(&mut self, key: Key, value: MovingValue<&[u8]>, offset: usize) {
+        let MovingValue { kind, bytes, millis_left } = value;
+        let rest = bytes.get(offset..).unwrap_or_default();
+        let piece = &rest[..rest.len().min(PIECE_BYTES_MAX)];
+        if piece.len() < rest.len() {
+            let sent_bytes = (offset + piece.len()) as u64;
+            let stamp = self.dirty_keys.stamp_of(&key);
+            self.to.unfinished = Some(Unfinished { key: key.clone(), sent_bytes, stamp });
+        }
+
+        self.budget.spend(key.bytes().len() + piece.len());
+        let value = Some(MovingValue { kind, bytes: piece.into(), millis_left });
+        self.records.push(MovingRecord { key, value, is_continued: offset > 0 });
+    }
+}
+
+/// The records and sessions of a group, borrowed while the log entry at `index` is applied.
 pub(crate) struct GroupData<'a> {
     pub(crate) index: Index,
     pub(crate) store: &'a mut KvMachine,
@@ -46,127 +128,81 @@ impl GroupData<'_> {
     /// Builds the page that begins at `from`. Also returns whether the page is *complete*: whether
     /// it holds everything after `from`.
     ///
-    /// The initial copy sends the keys that are not dirty. That set only shrinks, so the copy ends.
-    /// Then the dirty keys follow, each with its current value. A key that changes again after it
-    /// was sent gets a later stamp, and is sent again.
+    /// The initial copy sends the records that are not dirty. That set only shrinks, so the copy
+    /// ends. Then the dirty records follow, each with its current value. A record that changes again
+    /// after it was sent gets a later stamp, and is sent again.
     pub(crate) fn export(
         &self,
         slots: &Slots,
-        dirty_keys: &DirtyKeys<Bytes>,
+        dirty_keys: &DirtyKeys<Key>,
         from: Cursor,
         page_bytes: u32,
     ) -> (Page, bool) {
-        let mut budget = PageBudget::new(page_bytes);
+        let budget = PageBudget::new(page_bytes);
         let mut to = from.clone();
         let (sessions, has_all_sessions) =
             self.sessions.export(slots, &mut to.sessions_stamp, budget.bytes_left);
 
-        let mut records = Vec::new();
-        if !to.is_copied {
-            records = self.export_clean_keys(slots, dirty_keys, &mut to, &mut budget);
+        let mut export = Export { store: self.store, dirty_keys, budget, records: Vec::new(), to };
+        export.add_unfinished();
+        if !export.to.is_copied && !export.budget.is_spent() {
+            export.add_clean(slots);
         }
-
         let mut backlog = 0;
-        if to.is_copied {
-            records.extend(self.export_dirty_keys(dirty_keys, &mut to, &mut budget));
-            backlog = dirty_keys.since(to.keys_stamp).count() as u64;
+        if export.to.is_copied {
+            export.add_dirty();
+            backlog = dirty_keys.since(export.to.keys_stamp).count() as u64;
         }
+        let Export { records, to, .. } = export;
 
         // A key that has expired here may still be alive in the new group's copy. It becomes dirty
         // only when the store sweeps it, so no page is complete before the sweep is.
-        let is_complete =
-            to.is_copied && backlog == 0 && has_all_sessions && !self.store.has_unswept_keys();
+        let keyspace = self.store.keyspace();
+        let has_all_records = to.is_copied && backlog == 0 && to.unfinished.is_none();
+        let is_complete = has_all_records && has_all_sessions && !keyspace.has_unswept_keys();
 
-        let page = Page { from, to, records, sessions, backlog, is_last: false, fencing_number: 0 };
+        let page = Page {
+            from,
+            to,
+            records,
+            sessions,
+            backlog,
+            is_last: false,
+            fencing_number: 0,
+            last_collection_number: keyspace.last_collection_number(),
+        };
         (page, is_complete)
-    }
-
-    /// Continues the initial copy at `cursor` while `budget` lasts, and advances the cursor.
-    fn export_clean_keys(
-        &self,
-        slots: &Slots,
-        dirty_keys: &DirtyKeys<Bytes>,
-        cursor: &mut Cursor,
-        budget: &mut PageBudget,
-    ) -> Vec<Record> {
-        let mut records = Vec::new();
-        let mut is_copied = true;
-        for (key, value) in self.store.records(slots.clone(), cursor.copied_through.as_deref()) {
-            if dirty_keys.contains(key) {
-                continue;
-            }
-            if !budget.reserve(key.len() + value.len()) {
-                is_copied = false;
-                break;
-            }
-            records.push(self.record(key.into(), Some(value)));
-        }
-
-        cursor.is_copied = is_copied;
-        cursor.copied_through = records.last().map(|record| record.key.clone());
-        records
-    }
-
-    /// Exports the dirty keys after `cursor` while `budget` lasts, and advances the cursor.
-    fn export_dirty_keys(
-        &self,
-        dirty_keys: &DirtyKeys<Bytes>,
-        cursor: &mut Cursor,
-        budget: &mut PageBudget,
-    ) -> Vec<Record> {
-        let mut records = Vec::new();
-        for (stamp, key) in dirty_keys.since(cursor.keys_stamp) {
-            let value = self.store.value(key);
-            if !budget.reserve(key.len() + value.map_or(0, <[u8]>::len)) {
-                break;
-            }
-            if value.is_some() || !mistake!(SkipsDeletions) {
-                records.push(self.record(key.clone(), value));
-            }
-            cursor.keys_stamp = stamp;
-        }
-        records
-    }
-
-    fn record(&self, key: Bytes, value: Option<&[u8]>) -> Record {
-        let millis_left = self.store.millis_left(&key);
-        Record { key, value: value.map(Bytes::from), millis_left }
     }
 
     /// Writes the records of `page` to the store, and imports its sessions.
     pub(crate) fn install(&mut self, page: Page) {
-        let writes: Vec<Op> = page.records.into_iter().map(write_of).collect();
-        self.store.install_at(self.index, &writes);
+        self.store.skip_collection_numbers(page.last_collection_number);
+        self.store.install_at(self.index, page.records);
         self.sessions.import(page.sessions);
     }
 
-    /// Deletes one page of the keys of `slots`, beginning after the key `after`. If keys remain,
-    /// returns the last deleted key, after which the next call continues.
+    /// Deletes one page of the records of `slots`, beginning after the record `after`. If records
+    /// remain, returns the key of the last deleted one, after which the next call continues.
     pub(crate) fn delete(
         &mut self,
         slots: &Slots,
-        after: Option<&[u8]>,
+        after: Option<Key>,
         page_bytes: u32,
-    ) -> Option<Bytes> {
+    ) -> Option<Key> {
         let mut budget = PageBudget::new(page_bytes);
-        let mut keys = Vec::new();
+        let mut deletions: Vec<MovingRecord> = Vec::new();
         let mut continue_after = None;
-        for (key, _) in self.store.records(slots.clone(), after) {
-            if !budget.reserve(key.len()) {
-                continue_after = keys.last().cloned();
+        for (key, _) in self.store.keyspace().moving_records(slots.clone(), after) {
+            if budget.is_spent() {
+                continue_after = deletions.last().map(|deletion| deletion.key.clone());
                 break;
             }
-            keys.push(Bytes::from(key));
+            let key = key.to_key();
+            budget.spend(key.bytes().len());
+            deletions.push(MovingRecord::deletion(key));
         }
 
-        self.store.execute_at(self.index, &[Op::Del { keys }]);
+        self.store.install_at(self.index, deletions);
         continue_after
     }
-}
-
-/// The operation that applies `record` to the new group's store.
-fn write_of(Record { key, value, millis_left }: Record) -> Op {
-    let Some(value) = value else { return Op::Del { keys: vec![key] } };
-    let expiry = millis_left.map_or(Expiry::Never, Expiry::AfterMillis);
-    Op::SetExpiring { key, value, condition: Condition::Always, get: false, expiry }
 }

@@ -52,7 +52,7 @@ impl ControllerState {
         if self.placement.next.is_some() || self.placement.settled.num() != settled {
             return Err(Error::Superseded);
         }
-        if let Some(db) = store.other_database() {
+        if let Some(db) = store.keyspace().other_database() {
             return Err(Error::Invalid(format!(
                 "database {db} holds keys, and several groups have only database 0; \
                  move or delete them first"

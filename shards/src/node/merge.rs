@@ -9,6 +9,7 @@
 
 use std::sync::Arc;
 
+use oarlock_kvserver::sharding::{Kind, MovingRecord};
 use oarlock_kvserver::{KvMachine, Request};
 use oarlock_raft::{Entry, EntryKind, Index, Snapshot, SnapshotMeta, StateMachine as _};
 
@@ -34,7 +35,8 @@ pub struct Replayed {
 pub struct Merged {
     /// A snapshot of the first group, in which it is the only group and holds all keys.
     pub snapshot: Snapshot,
-    /// The slots of which no group had a complete copy. Their keys may be missing or out of date.
+    /// The slots of which no group had a complete copy. Their strings may be missing or out of date,
+    /// and their keys of other types are left out.
     pub incomplete: Vec<Slots>,
 }
 
@@ -45,7 +47,7 @@ struct MergePlan {
     to_delete: SlotSet,
     /// For each of the other groups, the slots to copy from it.
     to_copy: Vec<SlotSet>,
-    /// The slots of which no group has a complete copy. Their keys are taken from every group.
+    /// The slots of which no group has a complete copy. Their strings are taken from every group.
     incomplete: SlotSet,
 }
 
@@ -128,6 +130,9 @@ impl Replayed {
                 other.copy_to(&mut first, &slots);
             }
         }
+        for slots in plan.incomplete.ranges() {
+            keep_only_strings(&mut first, slots);
+        }
 
         // Free the other stores before the snapshot needs memory for all keys once more.
         drop(others);
@@ -143,13 +148,13 @@ impl Replayed {
         self.merge(others)
     }
 
-    /// Copies this group's keys in `slots` to `target`.
+    /// Copies this group's records in `slots` to `target`.
     fn copy_to(&mut self, target: &mut GroupData<'_>, slots: &Slots) {
         let sessions = &mut Sessions::new(SESSIONS_MAX);
         let source = GroupData { index: self.index(), store: &mut self.store, sessions };
 
         let mut cursor = Cursor::default();
-        while !cursor.is_copied {
+        while !cursor.is_copied || cursor.unfinished.is_some() {
             let (page, _) = source.export(slots, &DirtyKeys::default(), cursor, PAGE_BYTES_MAX);
             cursor = page.to.clone();
             target.install(page);
@@ -167,10 +172,20 @@ impl Replayed {
     }
 }
 
-/// Deletes all keys in `slots`.
+/// Deletes the collections in `slots`. Any of them may lack chunks, or have those of another copy.
+fn keep_only_strings(data: &mut GroupData<'_>, slots: Slots) {
+    let records = data.store.keyspace().moving_records(slots, None);
+    let deletions = records
+        .filter(|(key, value)| key.of_client().is_none() || value.kind != Kind::String)
+        .map(|(key, _)| MovingRecord::deletion(key.to_key()))
+        .collect();
+    data.store.install_at(data.index, deletions);
+}
+
+/// Deletes all records in `slots`.
 fn delete_all(data: &mut GroupData<'_>, slots: &Slots) {
     let mut after = None;
-    while let Some(last_deleted) = data.delete(slots, after.as_deref(), PAGE_BYTES_MAX) {
+    while let Some(last_deleted) = data.delete(slots, after, PAGE_BYTES_MAX) {
         after = Some(last_deleted);
     }
 }

@@ -12,7 +12,7 @@ use std::iter;
 use std::sync::Arc;
 
 use oarlock_kvserver::sharding::{
-    CURSORS_PER_SLOT, Scope, ShardCall, ShardState, Sharding, scope_of,
+    CURSORS_PER_SLOT, Key, Scope, ShardCall, ShardState, Sharding, scope_of,
 };
 use oarlock_kvserver::{Answer, Answers, Batch, Bytes, KvMachine, Op, OpError, key_slot};
 use oarlock_rpc::codec::{self, Wire};
@@ -204,7 +204,8 @@ impl GroupState {
         match (op, answer) {
             (Op::DbSize, Answer::Integer(count)) => {
                 for slots in self.ownership.moving().filter(|slots| owned.contains_none(slots)) {
-                    let foreign_keys = store.records(slots.clone(), None).count() as u64;
+                    let records = store.keyspace().moving_records(slots.clone(), None);
+                    let foreign_keys = records.map_while(|(key, _)| key.of_client()).count() as u64;
                     *count -= foreign_keys.cast_signed();
                 }
             }
@@ -344,9 +345,9 @@ impl ShardState for GroupShardState {
         encode_output(&output)
     }
 
-    fn note(&mut self, keys: &[Bytes]) {
+    fn note(&mut self, keys: &[Key]) {
         for key in keys {
-            if let Some(dirty_keys) = self.state.ownership.dirty_keys_of(key_slot(key)) {
+            if let Some(dirty_keys) = self.state.ownership.dirty_keys_of(key.slot()) {
                 dirty_keys.mark(key);
             }
         }
@@ -358,6 +359,7 @@ impl ShardState for GroupShardState {
             is_on: ownership.group != FIRST || controller.placement.groups().len() > 1,
             index_offset: *index_offset,
             slots_held: ownership.slots_held(),
+            foreign_slots: ownership.foreign().cloned().collect(),
         }
     }
 

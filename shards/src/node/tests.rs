@@ -1,5 +1,8 @@
 //! Moves between two groups with their shard states, one log entry at a time and on a fake clock.
 
+mod collections;
+mod level_one;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -63,27 +66,40 @@ struct TwoGroups {
     /// The index of the last entry, counted across both groups.
     index: u64,
     now: Duration,
+    /// Whether a group restarts from a snapshot after each entry.
+    is_restarting: bool,
 }
 
 impl TwoGroups {
     fn new() -> Self {
         let first = TestGroup::new(FIRST);
         let second = TestGroup::new(SECOND);
-        Self { first, second, index: 0, now: Duration::ZERO }
+        Self { first, second, index: 0, now: Duration::ZERO, is_restarting: true }
     }
 
     fn group(&mut self, id: GroupId) -> &mut TestGroup {
         if id == FIRST { &mut self.first } else { &mut self.second }
     }
 
-    /// Applies `ops` as one log entry. Then restarts the group from a snapshot, so that every test
-    /// also shows that snapshots lose nothing.
+    /// Applies `ops` as one log entry, with a stamp.
     fn apply(&mut self, group: GroupId, ops: Vec<Op>) -> Answers {
-        self.index += 1;
-        let index = self.index;
+        let index = self.index + 1;
         let client = ClientId { born: 0, nonce: 1 };
         let mut request = Request { client, seq: index, acked_below: index, ops };
         request.stamp(NodeClock::default().stamp(1, Now { monotonic: self.now, wall: self.now }));
+        self.apply_request(group, request)
+    }
+
+    /// Raises the level of `group` to 2.
+    fn raise(&mut self, group: GroupId) {
+        self.apply_request(group, Request::raise_level(Level::TWO));
+    }
+
+    /// Applies `request` as one log entry. Then restarts the group from a snapshot, so that every test
+    /// also shows that snapshots lose nothing.
+    fn apply_request(&mut self, group: GroupId, request: Request) -> Answers {
+        self.index += 1;
+        let Self { index, is_restarting, .. } = *self;
 
         let group = self.group(group);
         group.log.push(Entry {
@@ -93,9 +109,11 @@ impl TwoGroups {
         });
         let answers = group.machine.apply_at(index, request).unwrap();
 
-        let snapshot = group.machine.to_bytes();
-        group.machine = new_machine(group.id);
-        group.machine.replace_by(&snapshot).unwrap();
+        if is_restarting {
+            let snapshot = group.machine.to_bytes();
+            group.machine = new_machine(group.id);
+            group.machine.replace_by(&snapshot).unwrap();
+        }
         answers
     }
 
@@ -264,13 +282,9 @@ fn value_after_merge(merged: &Merged, deleted_key: &str) -> char {
 fn a_merge_has_the_highest_level_of_any_group() {
     let mut groups = TwoGroups::new();
     groups.add_second_group(|_| {});
-    let TwoGroups { first, mut second, index, .. } = groups;
-    second.log.push(Entry {
-        id: EntryId::new(index + 1, 1),
-        tag: EntryKind::Command.tag(),
-        data: codec::encode(&Request::raise_level(Level::TWO)).unwrap().into(),
-    });
+    groups.raise(SECOND);
 
+    let TwoGroups { first, second, .. } = groups;
     let merged = first.replay(first.log.len()).merge(vec![second.replay(second.log.len())]);
     let mut store = new_machine(FIRST);
     store.replace_by_snapshot(&merged.snapshot).unwrap();
@@ -301,11 +315,8 @@ fn pages_grow_until_the_migrator_keeps_up_with_a_fast_writer() {
 /// Two groups at the highest level. The first has been given this `maxmemory`, and has passed it on.
 fn groups_with_maxmemory(bytes: usize) -> TwoGroups {
     let mut groups = TwoGroups::new();
-    for group in [FIRST, SECOND] {
-        groups.index += 1;
-        let index = groups.index;
-        groups.group(group).machine.apply_at(index, Request::raise_level(Level::HIGHEST)).unwrap();
-    }
+    groups.raise(FIRST);
+    groups.raise(SECOND);
     let settings = set_maxmemory(&mut groups, bytes);
     groups.call(SECOND, &ShardCommand::AdoptSettings(settings));
     groups

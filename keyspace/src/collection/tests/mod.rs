@@ -3,13 +3,10 @@
 mod keys;
 mod model;
 
-use std::collections::BTreeMap;
-
 use crate::bytes::Bytes;
-use crate::collection::header::{CollectionId, Header};
 use crate::database::Database;
 use crate::execute::execute;
-use crate::key::{CHUNKS, DATABASES, Kind, space_begin};
+use crate::key::{CHUNKS, DATABASES};
 use crate::keyspace::Keyspace;
 use crate::level::Level;
 use crate::operation::{Answer, Op, Protocol};
@@ -99,21 +96,6 @@ impl TestStore {
     #[track_caller]
     pub(crate) fn check_chunks(&mut self) {
         self.keyspace.collect_garbage(usize::MAX);
-        let tree = &self.keyspace.tree;
-
-        let mut counts = BTreeMap::new();
-        for record in (0..DATABASES).flat_map(|db| tree.iter_from(space_begin(db))) {
-            let Some(mut value) = record.value.filter(|it| it.kind != Kind::String) else {
-                continue;
-            };
-            let header = Header::take(&mut value.bytes);
-            let id = CollectionId::at(&record.key.to_key(), header.number);
-
-            let chunks = tree.iter_range(id.positions()).filter_map(|chunk| id.chunk_of(chunk.key));
-            assert_eq!(chunks.count() as u64, header.chunk_count, "{:?}", record.key);
-            let earlier = counts.insert(header.number, header.chunk_count);
-            assert!(header.number == 0 || earlier.is_none(), "two keys have {id:?}");
-        }
-        assert_eq!(self.chunk_count(), counts.values().sum(), "chunks have leaked");
+        assert_eq!(self.keyspace.check_chunks(), Ok(()));
     }
 }

@@ -1,0 +1,240 @@
+//! What a keyspace does for the moves of slots between groups. With several groups there is database
+//! 0 only.
+//!
+//! A move copies the *records* of its slots: keys, chunks, deliveries and the garbage list. It knows
+//! no type, and installing or deleting one record never changes another. So the new group ends up with
+//! exactly the records of the old group, in whichever order they travel.
+//!
+//! While a slot arrives or is deleted, a collection may lack chunks, and two keys may point to the same
+//! chunks. Such a slot is *foreign*, and only the move changes its collections:
+//!
+//! - Its garbage is not collected, and its deliveries do not return.
+//! - A collection that expires stays, because the old group may have renamed it or given it a longer
+//!   life. The sweep lists its key in the space [`OVERDUE`], and looks again once the slot has arrived.
+
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Keyspace, Sharding};
+use crate::bytes::Bytes;
+use crate::collection::garbage::Garbage;
+use crate::key::{
+    CHUNKS, DATABASES, DELIVERIES, GARBAGE, Key, KeyRef, Kind, OVERDUE, Record, SLOTS, Value,
+    slot_begin, slot_positions,
+};
+
+/// The spaces whose records move with their slot, in ascending order.
+const MOVING_SPACES: [u8; 4] = [0, GARBAGE, DELIVERIES, CHUNKS];
+
+/// The value of a record on its way to another group. `B` is the type of the bytes.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct MovingValue<B = Bytes> {
+    /// The type.
+    pub kind: Kind,
+    /// The bytes, or one piece of them.
+    pub bytes: B,
+    /// The remaining time to live, rounded up, since the two groups have different clocks.
+    pub millis_left: Option<u64>,
+}
+
+/// A write that brings a record of the new group up to date, or deletes one of the old group.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct MovingRecord {
+    /// The record's key.
+    pub key: Key,
+    /// `None` deletes the record.
+    pub value: Option<MovingValue>,
+    /// Whether the bytes are a further piece of the value that the record has.
+    pub is_continued: bool,
+}
+
+impl MovingRecord {
+    /// The write that deletes the record of `key`.
+    pub fn deletion(key: Key) -> Self {
+        Self { key, value: None, is_continued: false }
+    }
+}
+
+/// Exporting, installing and deleting.
+impl Keyspace {
+    /// The records of `slots`, in an order that is the same at every peer: first the keys, and then the
+    /// store's own records. With `after`, only the records after that one.
+    pub fn moving_records(
+        &self,
+        slots: Range<u16>,
+        after: Option<Key>,
+    ) -> impl Iterator<Item = (KeyRef<'_>, MovingValue<&[u8]>)> {
+        let first_position = after.as_ref().map_or(0, Key::position);
+        let ranges = MOVING_SPACES.map(|space| slot_positions(space, &slots));
+        ranges
+            .into_iter()
+            .flatten()
+            .flat_map(move |it| self.tree.iter_range(first_position.max(*it.start())..=*it.end()))
+            .skip_while(move |record| Some(record.key) <= after.as_ref().map(Key::borrowed))
+            .filter_map(|Record { key, value }| Some((key, self.as_moving(key, value?)?)))
+    }
+
+    /// The value of one of the [`moving_records`](Self::moving_records).
+    pub fn moving_value(&self, key: &Key) -> Option<MovingValue<&[u8]>> {
+        self.as_moving(key.borrowed(), self.tree.get(key)?)
+    }
+
+    /// An expired string is left to the sweep. An expired collection moves like a live one, since its
+    /// key and its chunks must go together.
+    fn as_moving<'a>(
+        &self,
+        key: KeyRef<'_>,
+        value: Value<&'a [u8]>,
+    ) -> Option<MovingValue<&'a [u8]>> {
+        let Value { kind, bytes, deadline, .. } = value;
+        let stays = match key.space() {
+            0 => kind == Kind::String && !self.is_alive(&value),
+            // The list may still have collections from before there were several groups.
+            GARBAGE => Garbage::database_of(key) != 0,
+            _ => false,
+        };
+
+        let now = self.clock.millis();
+        let millis_left = deadline.map(|deadline| deadline.saturating_sub(now).saturating_add(1));
+        (!stays).then_some(MovingValue { kind, bytes, millis_left })
+    }
+
+    /// Writes one record, for the entry at `index`. It frees no chunk and publishes nothing.
+    /// `maxmemory` never refuses it, since the other group deletes its copy.
+    pub fn install(&mut self, index: u64, record: MovingRecord) {
+        let MovingRecord { key, value, is_continued } = record;
+        if !MOVING_SPACES.contains(&key.space())
+            || (value.is_none() && self.moving_value(&key).is_none())
+        {
+            return;
+        }
+
+        let value = value.map(|MovingValue { kind, mut bytes, millis_left }| {
+            if is_continued {
+                bytes = [self.tree.get(&key).unwrap_or_default().bytes, &bytes].concat().into();
+            }
+            let deadline = millis_left.map(|millis| self.clock.millis().saturating_add(millis));
+            Value::new(kind, bytes, deadline)
+        });
+
+        if key.is_of_client() {
+            let changed = self.index_to_note(index);
+            self.write_keeping_chunks(&key, value.map(|value| Value { changed, ..value }));
+        } else if key.space() == DELIVERIES {
+            self.write_delivery(&key, value);
+        } else {
+            self.write_own(&key, value);
+        }
+    }
+
+    /// The highest number that a collection or a delivery has had.
+    pub fn last_collection_number(&self) -> u64 {
+        self.last_collection_number
+    }
+
+    /// Skips the numbers up to `last`, which another group has given to collections and deliveries.
+    pub fn skip_collection_numbers(&mut self, last: u64) {
+        self.last_collection_number = self.last_collection_number.max(last);
+    }
+
+    /// The first database other than 0 that holds keys, or to which a delivery may return.
+    pub fn other_database(&self) -> Option<u8> {
+        let totals = self.tree.totals();
+        (1..DATABASES).find(|db| totals[*db].records > 0 || !self.deliveries_of(*db).is_empty())
+    }
+
+    /// Fails the transactions that watch keys of `slots`, and numbers further watches from `first`
+    /// at least.
+    pub fn reset_watches(&mut self, slots: Range<u16>, first: u64) {
+        self.watches.reset(slot_begin(0, slots.start)..slot_begin(0, slots.end), first);
+    }
+
+    /// The records that were written or swept since the last call. Empty if there is only one group.
+    pub fn take_written_keys(&mut self) -> Vec<Key> {
+        std::mem::take(&mut self.written_keys)
+    }
+
+    pub(super) fn note_written(&mut self, key: &Key) {
+        if self.sharding.is_on && MOVING_SPACES.contains(&key.space()) {
+            self.written_keys.push(key.clone().detached());
+        }
+    }
+}
+
+/// Foreign slots.
+impl Keyspace {
+    /// The keyspace's place among several groups.
+    pub fn sharding(&self) -> &Sharding {
+        &self.sharding
+    }
+
+    /// Tells the keyspace its place among several groups.
+    pub fn set_sharding(&mut self, sharding: Sharding) {
+        // Deliveries that have arrived may be overdue.
+        if sharding.foreign_slots != self.sharding.foreign_slots {
+            self.first_delivery_deadline = 0;
+        }
+        self.sharding = sharding;
+    }
+
+    pub(crate) fn is_foreign(&self, slot: u16) -> bool {
+        self.foreign_range_of(slot).is_some()
+    }
+
+    /// The range of foreign slots that `slot` lies in.
+    fn foreign_range_of(&self, slot: u16) -> Option<&Range<u16>> {
+        self.sharding.foreign_slots.iter().find(|slots| slots.contains(&slot))
+    }
+
+    /// The first record of one of the store's own spaces that is not in a foreign slot.
+    pub(super) fn first_outside_foreign_slots(&self, space: u8) -> Option<Record<'_>> {
+        // This count is exact, because `write_own` turns counting on.
+        if self.tree.counted()[space].records == 0 {
+            return None;
+        }
+
+        let mut slots = 0..SLOTS;
+        loop {
+            let record = self.tree.iter_range(slot_positions(space, &slots)?).next()?;
+            match self.foreign_range_of(record.key.slot()) {
+                Some(foreign) => slots.start = foreign.end,
+                None => return Some(record),
+            }
+        }
+    }
+
+    /// Lists the expired `key` as overdue, if it is a collection in a foreign slot. Returns whether it is.
+    pub(super) fn postpone_expiry(&mut self, key: &Key) -> bool {
+        let is_postponed = self.is_foreign(key.slot())
+            && self.tree.get(key).is_some_and(|value| value.kind != Kind::String);
+        if is_postponed {
+            self.write_own(&key.in_space(OVERDUE), Some(Value::default()));
+        }
+        is_postponed
+    }
+
+    /// Takes up to `limit` keys off the list of overdue keys, and removes those that are still expired.
+    /// Returns how many it took. The caller has swept all keys that have a deadline record.
+    pub(super) fn sweep_overdue(&mut self, limit: usize) -> usize {
+        let mut swept = 0;
+        while swept < limit
+            && let Some(record) = self.first_outside_foreign_slots(OVERDUE)
+        {
+            let listed = record.key.to_key();
+            self.write_own(&listed, None);
+
+            let key = listed.in_space(0);
+            if self.tree.get(&key).is_some_and(|value| !self.is_alive(&value)) {
+                self.remove_expired(&key);
+            }
+            swept += 1;
+        }
+        swept
+    }
+
+    /// Whether the next sweep has overdue keys to look at.
+    pub(super) fn has_overdue_keys(&self) -> bool {
+        self.first_outside_foreign_slots(OVERDUE).is_some()
+    }
+}

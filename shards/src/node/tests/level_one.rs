@@ -1,0 +1,48 @@
+//! A move at level 1 writes what release 0.1.0 wrote.
+
+use super::*;
+
+/// FNV-1a, which no version of Rust changes.
+struct Digest(u64);
+
+impl Digest {
+    fn write(&mut self, bytes: &[u8]) {
+        for byte in bytes {
+            self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
+        }
+    }
+}
+
+/// The entries hold the pages and cursors, and the snapshots hold the phases and the steps' answers.
+#[test]
+fn the_entries_and_snapshots_of_a_move_are_as_released() {
+    let key = |number: u64| format!("{TAG}{}", number % 23).as_str().into();
+    let write = |number: u64| match number % 4 {
+        0 => Op::Del { keys: vec![key(number)] },
+        1 => Op::Put { key: key(number), value: vec![7; number as usize].into() },
+        _ => Op::SetExpiring {
+            key: key(number),
+            value: "v".into(),
+            condition: Condition::Always,
+            get: false,
+            expiry: Expiry::AfterMillis(number * 10),
+        },
+    };
+
+    let mut groups = TwoGroups::new();
+    groups.apply(FIRST, (0..23).map(write).collect());
+    let mut digest = Digest(0);
+    let mut number = 0;
+    groups.migrate(200, |groups, _| {
+        number += 5;
+        groups.now += Duration::from_millis(7);
+        groups.execute_with_id(FIRST, write(number), Some(Numbering::new(number % 3).next(number)));
+        digest.write(&groups.first.machine.to_bytes());
+        digest.write(&groups.second.machine.to_bytes());
+    });
+
+    for entry in groups.first.log.iter().chain(&groups.second.log) {
+        digest.write(&entry.data);
+    }
+    assert_eq!(digest.0, 0x3c42_5795_9db8_9733);
+}
