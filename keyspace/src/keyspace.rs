@@ -12,6 +12,7 @@ pub(crate) mod moves;
 
 use std::ops::Range;
 
+use crate::activity::Activity;
 use crate::bytes::Bytes;
 use crate::clock::{Clock, Timing};
 use crate::collection::garbage::Garbage;
@@ -50,6 +51,8 @@ pub struct Keyspace {
     pub clock: Clock,
     /// The keyspace's place among several groups.
     pub(crate) sharding: Sharding,
+    /// Which keys were written lately.
+    pub activity: Activity,
     level: Level,
     pub(crate) settings: Settings,
     pub(crate) watches: Watches,
@@ -116,6 +119,7 @@ impl Keyspace {
 
     /// Sets or deletes a key. The chunks of the old value become garbage, unless the new one has them.
     pub(crate) fn write(&mut self, key: Key, value: Option<Value>) {
+        self.activity.note_new_value(value.as_ref());
         let kept = value.as_ref().and_then(|value| value.borrowed().collection_number());
         if let Some(number) = self.write_keeping_chunks(&key, value).filter(|it| Some(*it) != kept)
         {
@@ -129,6 +133,7 @@ impl Keyspace {
         let db = key.space();
         self.note_written(key);
         self.watches.remove(key.position());
+        self.activity.note_write(key, value.as_ref());
 
         // The tree looks for the old value only while it counts.
         let new_deadline = value.as_ref().and_then(|value| value.deadline);
@@ -176,6 +181,7 @@ impl Keyspace {
 
     /// Deletes all keys of a database. That takes the same short time however many they are.
     pub(crate) fn clear(&mut self, db: u8) {
+        self.activity.note_flush();
         self.tree.clear(db);
         if db < DATABASES {
             self.tree.clear(DEADLINES + db);
@@ -372,6 +378,7 @@ impl Keyspace {
 
     /// Removes an expired key. The caller removes its deadline record.
     fn remove_expired(&mut self, key: &Key) {
+        self.activity.note_write(key, None);
         self.note_written(key);
         if let Some(number) = self.tree.put(key, None).collection_number {
             self.discard_chunks(key, number);

@@ -28,6 +28,7 @@
 //! assert_eq!(*answers, [Answer::Reply(":7\r\n".into()), Answer::Bytes("7".into())]);
 //! ```
 
+mod activity;
 mod budget;
 mod bytes;
 pub mod clock;
@@ -49,6 +50,7 @@ pub mod snapshot;
 pub mod tree;
 mod watches;
 
+pub use activity::Activity;
 pub use bytes::{Bytes, LogEntry};
 pub use commands::generic::dump::DUMP_OVERHEAD_BYTES;
 pub use commands::generic::scan::CURSORS_PER_SLOT;

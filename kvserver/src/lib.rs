@@ -3,6 +3,7 @@
 //! The data and the commands on it are in `oarlock-keyspace`. This crate replicates them:
 //! - `sessions` remembers which requests have been executed, so that each takes effect once. [`Once`]
 //!   does the same for any other state machine.
+//! - [`Listeners`] wakes the clients of this node that wait for a change.
 //! - `machine` joins the keyspace and the sessions into a replicated state machine, [`KvMachine`].
 //! - `service` carries requests to the leader, and retries them. Its clients are [`LocalClient`] inside
 //!   this process, and [`Clerk`] outside.
@@ -15,6 +16,7 @@ use std::thread::{self, JoinHandle};
 
 mod deprecated;
 mod error;
+mod listeners;
 mod machine;
 pub mod resp;
 mod server;
@@ -26,6 +28,9 @@ mod status;
 pub use deprecated::RequestLine;
 pub use deprecated::session;
 pub use error::{ClerkError, ExecuteError};
+pub use listeners::Listeners;
+#[doc(hidden)]
+pub use listeners::waiters::{WaiterId, Waiters};
 pub use machine::{ApplyResult, FrozenKv, Gauges, KeyCounts, KvMachine, Outcome};
 pub use oarlock_keyspace::clock::{Stamp, Timing};
 pub use oarlock_keyspace::{

@@ -172,6 +172,11 @@ impl KvServer {
             machine.set_shard_state(shard_state);
         }
 
+        if let Some(first) = &extras.first_group {
+            machine.set_listeners(Arc::clone(&first.inner.node.listeners));
+        }
+
+        let listeners = machine.listeners();
         let gauges = machine.gauges();
         let key_counts = Arc::clone(&machine.key_counts);
         let settings = Arc::clone(&machine.published_settings);
@@ -200,6 +205,7 @@ impl KvServer {
             settings,
             level,
             level_keeper,
+            listeners,
             timekeeper,
             turns: Mutex::default(),
             client_addrs: Mutex::new(options.client_addrs),

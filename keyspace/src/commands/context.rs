@@ -91,11 +91,13 @@ impl DataCommand {
         }
 
         let answer_bytes_max = self.reply_bytes_max(&arguments);
-        let op = Op::Command { db, protocol, writes: self.writes(), words: arguments.into_vec() };
+        // Outside the log, a call that may wait would be a probe.
+        let writes = self.writes() || self.wait_of(&arguments).is_some();
+        let op = Op::Command { db, protocol, writes, words: arguments.into_vec() };
         Ok(Planned { op, answer_bytes_max })
     }
 
-    fn reply_bytes_max(&self, arguments: &[Bytes]) -> usize {
+    pub(crate) fn reply_bytes_max(&self, arguments: &[Bytes]) -> usize {
         let values_bytes = match self.reply_size {
             ReplySize::Value => VALUE_BYTES_MAX,
             ReplySize::ValueWithOption(option) if self.has_option(arguments, option) => {

@@ -11,6 +11,7 @@ use crate::collection::{Chunks, Dict, Element};
 use crate::commands::args::{Args, integer, parse_integer};
 use crate::commands::context::CommandResult;
 use crate::commands::error::CommandError;
+use crate::commands::waiting::row::Wait;
 use crate::database::Database;
 use crate::glob::Pattern;
 use crate::key::hash;
@@ -115,6 +116,28 @@ impl<'a, End> MultiPop<'a, End> {
         };
         args.finish()?;
         Ok(Self { keys, end, count })
+    }
+}
+
+impl Wait {
+    /// The wait of `command key [key …] timeout`.
+    pub(crate) fn of_pop(arguments: &[Bytes]) -> Option<Self> {
+        let timeout = parse_timeout(arguments.last()?).ok()?;
+        Some(Self { timeout, keys: 1..arguments.len() - 1, takes: 1, group: None })
+    }
+
+    /// The wait of `command timeout key-count key [key …] end [COUNT count]`.
+    pub(crate) fn of_multi_pop<End>(
+        arguments: &[Bytes],
+        parse_end: fn(&[u8]) -> CommandResult<End>,
+    ) -> Option<Self> {
+        const FIRST_KEY: usize = 3;
+
+        let [_, timeout, rest @ ..] = arguments else { return None };
+        let timeout = parse_timeout(timeout).ok()?;
+        let pop = MultiPop::parse(Args::of("", rest), parse_end).ok()?;
+        let keys = FIRST_KEY..FIRST_KEY + pop.keys.len();
+        Some(Self { timeout, keys, takes: pop.count, group: None })
     }
 }
 

@@ -30,6 +30,7 @@ pub(crate) mod stream;
 pub(crate) mod string;
 mod table;
 mod time;
+pub(crate) mod waiting;
 
 use std::sync::LazyLock;
 
@@ -42,6 +43,8 @@ pub use spec::{
     Arity, Category, CommandId, Flag, Group, KeyFlag, Keys, ReplySize, Spec, ToOperation,
 };
 pub use table::Table;
+pub use waiting::call::{Attempt, Finding, WaitingCall};
+pub use waiting::row::{AwaitedKey, Waiting};
 
 /// All commands that the state machine runs.
 pub static DATA_COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {

@@ -9,6 +9,7 @@ pub(crate) use crate::commands::spec::Arity::{AtLeast, Exactly};
 pub(crate) use crate::commands::spec::Flag::*;
 pub(crate) use crate::commands::spec::KeyFlag::*;
 pub(crate) use crate::commands::spec::{Category, Group, Keys, ReplySize};
+pub(crate) use crate::commands::waiting::row::{Source, Wait, Waiting};
 pub(crate) use crate::database::{Database, check_lengths};
 pub(crate) use crate::events::EventClass;
 pub(crate) use crate::key::Kind;

@@ -120,8 +120,9 @@ impl Merge {
     }
 }
 
-fn is_null(reply: &[u8]) -> bool {
-    matches!(reply, b"$-1\r\n" | b"_\r\n")
+/// Whether an encoded reply is null, or the null array.
+pub(crate) fn is_null(reply: &[u8]) -> bool {
+    matches!(reply, b"$-1\r\n" | b"*-1\r\n" | b"_\r\n")
 }
 
 fn is_array(reply: &[u8]) -> bool {

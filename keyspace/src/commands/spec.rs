@@ -6,6 +6,7 @@
 use crate::bytes::Bytes;
 use crate::commands::error::CommandError;
 use crate::commands::routing::{Routing, Scope};
+use crate::commands::waiting::row::{Wait, Waiting};
 use crate::level::Level;
 use crate::operation::{Op, OpError};
 
@@ -46,6 +47,8 @@ pub struct Spec<H> {
     /// Lets the front end send a typed [`Op`] in place of the arguments. The typed operations are
     /// closed to new commands, and each row that sets this field says why it does.
     pub to_operation: Option<ToOperation>,
+    /// How the command waits for data, if it may.
+    pub waiting: Option<&'static Waiting>,
     /// Executes the command.
     pub handler: H,
     /// Set by the table; rows leave it out.
@@ -266,6 +269,7 @@ impl<H> Spec<H> {
             routing: Routing::ByKeys,
             reply_size: ReplySize::Short,
             to_operation: None,
+            waiting: None,
             handler,
             id: 0,
         }
@@ -287,6 +291,7 @@ impl<H> Spec<H> {
             routing: self.routing,
             reply_size: self.reply_size,
             to_operation: self.to_operation,
+            waiting: self.waiting,
             handler,
             id: self.id,
         }
@@ -317,6 +322,11 @@ impl<H> Spec<H> {
     /// Whether the command may change the state, and so must go through the log.
     pub fn writes(&self) -> bool {
         self.has(Flag::Write) || self.has(Flag::MayReplicate)
+    }
+
+    /// How the call with these `arguments` waits, if it does.
+    pub(crate) fn wait_of(&self, arguments: &[Bytes]) -> Option<Wait> {
+        (self.waiting.filter(|_| self.accepts(arguments.len()))?.parse)(arguments)
     }
 
     /// Whether this is the row of a subcommand.

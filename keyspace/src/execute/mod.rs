@@ -16,6 +16,7 @@ use std::mem;
 
 use crate::budget::Budget;
 use crate::bytes::Bytes;
+use crate::commands::waiting::row::Probe;
 use crate::commands::{
     Arguments, CommandError, CommandResult, Context, DATA_COMMANDS, DataCommand, Flag, Group,
 };
@@ -164,7 +165,12 @@ fn answer_command(
     let room_before = context.data.budget.answer_bytes_left.get();
     context.data.budget.charge_operation()?;
 
-    let reply = match run_command(context, arguments, may_write) {
+    let result = match run_command(context, arguments, may_write) {
+        Ok(Outcome::Probe(probe)) => return Ok(probe.into()),
+        Ok(Outcome::Reply(reply)) => Ok(reply),
+        Err(error) => Err(error),
+    };
+    let reply = match result {
         // A script has checked that its reply fits, before it made its writes final.
         Ok(Reply::Encoded(encoded)) => {
             context.data.budget.charge_answer(encoded.len())?;
@@ -190,8 +196,28 @@ fn answer_command(
     Ok(Answer::Reply(encoded.into()))
 }
 
-fn run_command(context: &mut Context<'_>, arguments: &[Bytes], may_write: bool) -> CommandResult {
+/// What a command has come to, if it has not failed.
+enum Outcome {
+    Reply(Reply),
+    Probe(Probe),
+}
+
+fn run_command(
+    context: &mut Context<'_>,
+    arguments: &[Bytes],
+    may_write: bool,
+) -> CommandResult<Outcome> {
     let command = context.commands.resolve_at(context.data.level(), arguments)?;
+    if !may_write && let Some((waiting, wait)) = command.waiting.zip(command.wait_of(arguments)) {
+        let reply = if command.writes() { Reply::Null } else { context.run(command, arguments)? };
+        return match reply {
+            Reply::Null | Reply::NullArray => {
+                waiting.probe(&context.data, arguments, wait).map(Outcome::Probe)
+            }
+            reply => Ok(Outcome::Reply(reply)),
+        };
+    }
+
     if command.writes() && !may_write {
         let name = command.name;
         return Err(CommandError::new(format!("'{name}' may write, but was sent as a read")));
@@ -199,7 +225,7 @@ fn run_command(context: &mut Context<'_>, arguments: &[Bytes], may_write: bool) 
     if context.notes_deliveries && is_redelivered(&context.data, command) {
         context.data.noting = Noting::Wanted;
     }
-    context.run(command, arguments)
+    context.run(command, arguments).map(Outcome::Reply)
 }
 
 /// Whether the settings ask for a delivery of what `command` pops. A script's pops have none.

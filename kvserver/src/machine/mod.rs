@@ -1,6 +1,7 @@
 //! The replicated state machine: the keyspace, and the sessions that make each request take effect once.
 //! Its state depends on the log alone.
 
+mod audience;
 mod gauges;
 pub(crate) mod sharded;
 mod snapshot;
@@ -28,8 +29,10 @@ use parking_lot::Mutex;
 pub(crate) use gauges::PublishedLevel;
 pub use gauges::{Gauges, KeyCounts};
 
+use crate::listeners::Listeners;
 use crate::service::messages::Request;
 use crate::sessions::table::{Admission, Limits, Refused, SessionTable};
+use audience::Audience;
 use snapshot::Head;
 
 /// The applier writes the snapshot of a state of up to this many bytes itself. That takes less time
@@ -80,6 +83,7 @@ pub struct KvMachine {
     /// The level, for threads that must not wait for the applier.
     pub(crate) published_level: Arc<PublishedLevel>,
     timing_observer: Option<TimingObserver>,
+    audience: Audience,
 }
 
 impl Default for KvMachine {
@@ -91,8 +95,10 @@ impl Default for KvMachine {
 impl KvMachine {
     /// An empty store.
     pub fn new(limits: Limits) -> Self {
+        let mut keyspace = Keyspace::default();
+        keyspace.activity.is_on = true;
         Self {
-            keyspace: Keyspace::default(),
+            keyspace,
             sessions: SessionTable::new(limits),
             limits,
             shard_state: None,
@@ -104,6 +110,7 @@ impl KvMachine {
             published_settings: Arc::default(),
             published_level: Arc::default(),
             timing_observer: None,
+            audience: Audience::default(),
         }
     }
 
@@ -135,6 +142,16 @@ impl KvMachine {
     #[doc(hidden)]
     pub fn set_keep(&mut self, keep: Policy) {
         self.compaction = keep;
+    }
+
+    /// The clients that this machine wakes, for [`Store::listeners`](crate::resp::Store::listeners).
+    pub fn listeners(&self) -> Arc<Listeners> {
+        Arc::clone(&self.audience.listeners)
+    }
+
+    /// Shares the listeners of another group of the same node.
+    pub(crate) fn set_listeners(&mut self, listeners: Arc<Listeners>) {
+        self.audience.listeners = listeners;
     }
 
     /// The numbers that other threads can read.
@@ -259,6 +276,8 @@ impl KvMachine {
         state.keyspace.tree.set_spill(self.keyspace.tree.spill());
         self.sessions = state.sessions;
         self.keyspace = state.keyspace;
+        self.keyspace.activity.is_on = true;
+        self.audience.listeners.wake_all();
         self.extension = state.extension;
         self.has_frozen = false;
         self.publish();
@@ -299,8 +318,9 @@ impl KvMachine {
         Some(self.keyspace.tree.rebase(Section::of_whole(new_part)))
     }
 
-    /// Updates the gauges, and reports a change of the timing.
+    /// Tells the listeners of the changes, updates the gauges, and reports a change of the timing.
     fn publish(&mut self) {
+        self.audience.report(&mut self.keyspace);
         if let Some(observer) = &mut self.timing_observer {
             let timing = self.keyspace.timing();
             if mem::replace(&mut observer.last_reported, timing) != timing {
@@ -399,6 +419,14 @@ impl StateMachine for KvMachine {
 
     fn restore_from(&mut self, snapshot: &Snapshot) -> Result<(), RestoreError> {
         self.replace_by_snapshot(snapshot).map_err(RestoreError)
+    }
+
+    fn take_news(&mut self) -> bool {
+        self.audience.take_news()
+    }
+
+    fn is_watched(&self) -> bool {
+        self.audience.is_watched()
     }
 
     fn set_replaying(&mut self, replaying: bool) {

@@ -54,8 +54,9 @@ impl Connection {
     }
 
     /// Executes the commands received so far, and appends their replies to `out`. May block until
-    /// the store answers.
+    /// the store answers, and for as long as a command such as `BLPOP` waits.
     pub fn advance(&mut self, out: &mut Vec<u8>) -> Flow {
+        let len_before = out.len();
         loop {
             let next = match self.again.take() {
                 Some(request) => Next::Ask(request),
@@ -65,6 +66,11 @@ impl Connection {
                 Next::NeedsInput => return Flow::NeedsInput,
                 Next::More => return Flow::More,
                 Next::Close => return Flow::Close,
+                Next::Sleeps if out.len() > len_before => return Flow::More,
+                Next::Sleeps => {
+                    self.conversation.sleep();
+                    continue;
+                }
                 Next::Ask(request) => request,
                 Next::NeedsAnswers => unreachable!("each request is answered before the next"),
             };

@@ -118,6 +118,8 @@ pub(super) struct ClientSocket {
 pub(super) struct InputState {
     /// Whether the client has closed its side, or the cutoff has been reached.
     pub(super) has_ended: bool,
+    /// Whether the client has closed its side behind bytes that have not been read.
+    pub(super) will_end: bool,
     cutoff: Option<InputCutoff>,
     /// When bytes last arrived or reading last resumed, whichever was later.
     silent_since: Option<Instant>,
@@ -139,7 +141,7 @@ impl ClientSocket {
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_IDLE);
         SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
 
-        let interest = Interest { read: true, write: false };
+        let interest = Interest { read: true, ..Interest::default() };
         Ok(Self {
             phase: Phase::Detecting { is_over_limit },
             addr: addr_of(&stream),
@@ -185,6 +187,9 @@ impl ClientSocket {
             self.input.unanswered_from = conversation.parsed_bytes();
         }
 
+        if self.input.has_ended || self.input.will_end || self.input.cutoff.is_some() {
+            conversation.forbid_sleep();
+        }
         let next = conversation.advance(now, &mut self.out.open);
         if matches!(next, Next::NeedsInput)
             && let Some(piece) = self.input.backlog.pop()
@@ -309,7 +314,8 @@ impl ClientSocket {
 
     /// The earliest time at which the connection needs attention.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
-        self.deadline.into_iter().chain(self.write_deadline).min()
+        let wakes_at = self.conversation().and_then(Conversation::wakes_at);
+        [self.deadline, self.write_deadline, wakes_at].into_iter().flatten().min()
     }
 
     /// Writes as much of the replies as the socket accepts, and starts the write time-out if some
@@ -368,10 +374,11 @@ impl ClientSocket {
         // A connection that has yielded asks for writability, which gives it its next turn at once.
         let write = self.has_replies() || self.has_yielded;
 
+        let is_paused = self.is_paused();
         let may_read = match &self.phase {
             _ if matches!(self.permit, Permit::Awaited(_)) => false,
             _ if self.is_evicted() => self.input.backlog.is_empty(),
-            Phase::Active(conversation) if write || conversation.is_waiting() => {
+            Phase::Active(conversation) if write || conversation.is_waiting() || is_paused => {
                 // Only the client can end this wait, and it may read only after it has sent all.
                 let waits_for_client = self.has_replies() && !self.is_waiting_for_store();
                 let unparsed = conversation.unread_bytes() + self.input.backlog.len();
@@ -379,7 +386,13 @@ impl ClientSocket {
             }
             _ => true,
         };
-        Interest { read: may_read && !self.input.has_ended, write }
+        let end = is_paused && !may_read && !self.input.has_ended && !self.input.will_end;
+        Interest { read: may_read && !self.input.has_ended, write, end }
+    }
+
+    /// See [`Conversation::is_paused`].
+    pub(super) fn is_paused(&self) -> bool {
+        self.conversation().is_some_and(Conversation::is_paused)
     }
 }
 

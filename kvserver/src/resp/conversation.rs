@@ -7,6 +7,7 @@
 //! Commands are executed and answered in order. So a client has at most one request in flight, and the
 //! commands that arrive meanwhile go with its next request.
 
+mod blocked;
 mod in_flight;
 mod input;
 mod local;
@@ -20,6 +21,7 @@ use oarlock_keyspace::Answer;
 use oarlock_keyspace::commands::{CommandError, CommandResult, Planned};
 use oarlock_keyspace::reply::{Reply, Writer};
 
+use self::blocked::Blocked;
 use self::in_flight::{InFlight, Sent, TransactionCopy};
 use self::input::Input;
 use super::commands::context::{ClientState, Command, Context, Handler, Mute};
@@ -46,6 +48,8 @@ pub(super) enum Next {
     NeedsInput,
     /// Wait for the answers to the request in flight. More bytes may be fed meanwhile.
     NeedsAnswers,
+    /// Send the replies. Advance again when the client is woken, or at [`Conversation::wakes_at`].
+    Sleeps,
     /// Send the replies, then advance again.
     More,
     /// Send this request to the store, pass its answers to [`Conversation::answer`], and advance again.
@@ -66,6 +70,12 @@ pub(super) struct Conversation {
     /// The input that followed the pipeline. Its turn comes when the pipeline has been answered.
     held: Option<Input>,
     in_flight: Option<InFlight>,
+    /// The command that waits for data. Later commands wait behind it.
+    blocked: Option<Box<Blocked>>,
+    /// Whether the last such command found data at once.
+    expects_data: bool,
+    /// False once the connection is ending.
+    may_sleep: bool,
     /// The last pipeline that failed with an error which clients retry.
     rejected: Option<RejectedPipeline>,
     /// How long the commands that the front end answers itself have taken in this turn.
@@ -86,6 +96,9 @@ impl Conversation {
             pipeline_offset: 0,
             held: None,
             in_flight: None,
+            blocked: None,
+            expects_data: false,
+            may_sleep: true,
             rejected: None,
             turn_time: Duration::ZERO,
             unreported_command: None,
@@ -125,7 +138,7 @@ impl Conversation {
 
     /// Handles the commands that have been fed, and appends the replies to `out`.
     pub(super) fn advance(&mut self, now: Instant, out: &mut Vec<u8>) -> Next {
-        let next = self.take_turn(out);
+        let next = self.take_turn(now, out);
         self.report_to_client_list(now, self.parser.unread_bytes());
         next
     }
@@ -159,6 +172,11 @@ impl Conversation {
             (Sent::Pipeline(sent), Err(error)) => {
                 sent.fail(&error, took, &self.front.stats, &mut writer);
             }
+            (Sent::Attempt(mut request), Ok([answer])) if answer.is_postponed() => {
+                request.sharing = request.sharing.after(answer);
+                return Some(self.send(request.clone(), Sent::Attempt(request)));
+            }
+            (Sent::Attempt(_), result) => self.on_attempt(result.map(|it| &it[0]), took, out),
             (Sent::Transaction(copy), Ok([first, ..])) if first.is_postponed() => {
                 return Some(self.send(copy.request_after(first), Sent::Transaction(copy)));
             }
@@ -175,10 +193,16 @@ impl Conversation {
         request
     }
 
-    fn take_turn(&mut self, out: &mut Vec<u8>) -> Next {
+    fn take_turn(&mut self, now: Instant, out: &mut Vec<u8>) -> Next {
         loop {
             if self.is_waiting() {
                 return Next::NeedsAnswers;
+            }
+            if let Some(request) = self.continue_wait(now, out) {
+                return Next::Ask(request);
+            }
+            if self.is_paused() {
+                return Next::Sleeps;
             }
             if self.state.is_closing {
                 return Next::Close;
@@ -204,8 +228,11 @@ impl Conversation {
                     request
                 }
                 Some(Input::Failed(command, error)) => {
-                    self.front.stats.count_call(command.id, Duration::ZERO, Some(error.code()));
-                    self.reply(Err(error), out);
+                    self.reply_to_call(command.id, Err(error), out);
+                    None
+                }
+                Some(Input::Waits { command, call, bytes }) => {
+                    self.block(command.id, *call, bytes, now, out);
                     None
                 }
                 Some(Input::Rejected { command, error, closes }) => {

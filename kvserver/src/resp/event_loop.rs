@@ -120,6 +120,9 @@ impl EventLoop {
             stages::answered(batch.write);
         }
 
+        for token in events.woken {
+            self.drive(token, |driver, socket| driver.on_woken(token, socket));
+        }
         for stream in events.streams {
             self.accept(stream);
         }

@@ -1,7 +1,7 @@
 //! The queue through which other threads reach an event loop.
 //!
-//! They queue new connections, answers of the store, and orders to disconnect. The first event that
-//! enters an empty queue wakes the event loop's poller.
+//! They queue new connections, answers of the store, and orders to wake or disconnect. The first event
+//! that enters an empty queue wakes the event loop's poller.
 
 pub(super) mod poller;
 
@@ -23,6 +23,8 @@ pub(super) struct Events {
     /// New connections.
     pub(super) streams: Vec<TcpStream>,
     pub(super) answered: Vec<AnsweredBatch>,
+    /// The tokens of connections whose sleeping conversations may have something to do.
+    pub(super) woken: Vec<u64>,
     /// The tokens of connections to close, once the commands received by now are answered.
     pub(super) to_disconnect: Vec<u64>,
     /// Set when the port is closing. Connections that remain at this time are dropped.
@@ -141,6 +143,12 @@ pub(super) struct ClientHandle {
 }
 
 impl ClientHandle {
+    /// Lets the connection's conversation advance.
+    pub(super) fn wake(&self) {
+        // If the event loop has ended, so has the connection.
+        let _ = self.events.push(|events| events.woken.push(self.token));
+    }
+
     /// Closes the connection once the commands received by now are answered.
     pub(super) fn disconnect(&self) {
         // If the event loop has ended, so has the connection.

@@ -68,6 +68,7 @@ use oarlock_rpc::promise;
 use crate::deprecated::RequestLine;
 pub use crate::error::Done;
 use crate::error::ExecuteError;
+use crate::listeners::Listeners;
 use crate::machine::KeyCounts;
 use crate::service::client::LocalClient;
 use crate::service::level::report::LevelReport;
@@ -151,6 +152,12 @@ pub trait Store: Send + Sync + 'static {
         let _ = needed;
         Ok(())
     }
+
+    /// The [listeners](crate::KvMachine::listeners) of this node's state machines. The front end asks
+    /// once. By default there are none, and the commands that wait are refused.
+    fn listeners(&self) -> Option<Arc<Listeners>> {
+        None
+    }
 }
 
 impl Store for LocalClient {
@@ -180,5 +187,9 @@ impl Store for LocalClient {
 
     fn check_level(&self, needed: Level) -> Result<(), String> {
         LocalClient::check_level(self, needed)
+    }
+
+    fn listeners(&self) -> Option<Arc<Listeners>> {
+        Some(LocalClient::listeners(self))
     }
 }

@@ -22,6 +22,7 @@ use self::drops::{DropReason, Drops};
 use super::Store;
 use super::event_queue::ClientHandle;
 use crate::error::ExecuteError;
+use crate::listeners::Listeners;
 
 /// The clients' memory always allows this many clients.
 const CLIENTS_MIN: usize = 1000;
@@ -65,6 +66,7 @@ impl Default for RespOptions {
 /// The state of a front end that all its connections share.
 pub struct FrontEnd {
     pub(super) store: Arc<dyn Store>,
+    pub(super) listeners: Option<Arc<Listeners>>,
     pub(super) options: RespOptions,
     pub(super) clients: Clients,
     pub(super) stats: Stats,
@@ -79,6 +81,7 @@ impl FrontEnd {
         let affordable = options.clients_bytes_max / 2 / UNIT_BYTES;
         options.clients_max = options.clients_max.min(affordable.max(CLIENTS_MIN));
         Arc::new(Self {
+            listeners: store.listeners(),
             store,
             memory: Arc::new(MemoryAccount::new(options.clients_bytes_max)),
             options,

@@ -121,6 +121,7 @@ impl Driver {
         match socket.phase {
             Phase::Detecting { .. } => self.detect_protocol(ready.token, socket),
             Phase::Active(_) => {
+                socket.input.will_end |= ready.has_ended;
                 if (ready.is_readable || ready.is_gone) && may_read {
                     self.read(ready.token, socket)?;
                 }
@@ -168,6 +169,15 @@ impl Driver {
             return Ok(Disposition::Keep);
         }
         self.make_progress(token, socket)
+    }
+
+    /// Lets a conversation advance that may have been sleeping.
+    pub(super) fn on_woken(
+        &mut self,
+        token: u64,
+        socket: &mut ClientSocket,
+    ) -> io::Result<Disposition> {
+        if socket.is_paused() { self.make_progress(token, socket) } else { Ok(Disposition::Keep) }
     }
 
     /// Records why a connection has ended, unless its client has simply left.
@@ -297,7 +307,11 @@ impl Driver {
 
         loop {
             socket.write(&self.port.front, self.now)?;
-            if socket.has_replies() && !socket.may_run_ahead(&self.port.front) {
+            // Other clients rely on a waiter to take its turn, even if it reads no replies.
+            if socket.has_replies()
+                && !socket.is_paused()
+                && !socket.may_run_ahead(&self.port.front)
+            {
                 return Ok(Disposition::Keep);
             }
             match socket.permit {
@@ -323,6 +337,11 @@ impl Driver {
                 }
                 // Replies keep their order, so none can be written before the store answers.
                 Some(Next::NeedsAnswers) | None => return Ok(Disposition::Keep),
+                Some(Next::Sleeps) => {
+                    socket.write(&self.port.front, self.now)?;
+                    self.end_permit(token, socket);
+                    return Ok(Disposition::Keep);
+                }
                 Some(Next::Ask(request)) => {
                     let forecast = socket.request.closed_loop.on_command(self.now);
                     self.enqueue(token, socket, request, |batches, request, now| {

@@ -259,6 +259,7 @@ pub(crate) fn client_with_ends(
         level: Arc::default(),
         turns: Mutex::default(),
         level_keeper: Arc::clone(&node.level_keeper),
+        listeners: Arc::clone(&node.listeners),
         timekeeper: Arc::clone(&node.timekeeper),
         client_addrs: Mutex::default(),
     });

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 #[expect(deprecated, reason = "`LocalClient::line` returns it")]
 use crate::deprecated::RequestLine;
 use crate::error::{Done, ExecuteError};
+use crate::listeners::Listeners;
 use crate::machine::KeyCounts;
 use crate::service::level::report::LevelReport;
 use crate::service::node::{Node, Route};
@@ -140,6 +141,11 @@ impl LocalClient {
         self.shared.node.settings.lock().clone()
     }
 
+    /// The clients of this node that wait for changes.
+    pub(crate) fn listeners(&self) -> Arc<Listeners> {
+        Arc::clone(&self.shared.node.listeners)
+    }
+
     /// Fails all pending requests, and rejects further ones. A second call does nothing.
     pub(crate) fn close(&self) {
         self.shared.requests.close();
@@ -194,23 +200,31 @@ impl Shared {
     }
 
     /// Tells the timekeeper of each new leader, and sends all pending requests to that leader: the
-    /// previous one may never answer them. When the peer stops, closes client and timekeeper.
+    /// previous one may never answer them. Tells the listeners when the leader is lost. When the peer
+    /// stops, closes client and timekeeper.
     fn watch_leader(&self) {
         /// The wait needs a deadline. When it passes, the loop waits again.
         const IDLE_WAIT: Duration = Duration::from_secs(3600);
 
-        let Node { me, replicated, timekeeper, .. } = &*self.node;
-        let mut known = (0, None);
+        let Node { me, replicated, timekeeper, listeners, .. } = &*self.node;
+        let mut seen = (0, None);
+        let mut last_leader = seen;
         while replicated.raft().stopped().is_none() {
-            let (term, leader) = replicated.wait_for_leader(known, Instant::now() + IDLE_WAIT);
-            if leader.is_some() && (term, leader) != known {
-                known = (term, leader);
+            let had_leader = seen.1.is_some();
+            seen = replicated.wait_for_leader_change(seen, Instant::now() + IDLE_WAIT);
+            let (term, leader) = seen;
+            if leader.is_none() && had_leader {
+                listeners.wake_all();
+            }
+            if leader.is_some() && seen != last_leader {
+                last_leader = seen;
                 timekeeper.set_leader((leader == Some(*me)).then_some(term));
                 self.requests.retry_all();
             }
         }
 
         self.requests.close();
+        listeners.wake_all();
         timekeeper.close();
     }
 

@@ -12,6 +12,7 @@ use oarlock_rpc::codec;
 use oarlock_rpc::{Completion, End};
 use parking_lot::Mutex;
 
+use crate::listeners::Listeners;
 use crate::machine::{ApplyResult, Gauges, KeyCounts, KvMachine, PublishedLevel};
 use crate::service::level::keeper::LevelKeeper;
 use crate::service::messages::{KvCall, KvReply, QueuedCall};
@@ -44,6 +45,7 @@ pub(crate) struct Node {
     pub(crate) settings: Arc<Mutex<Settings>>,
     pub(crate) level: Arc<PublishedLevel>,
     pub(crate) level_keeper: Arc<LevelKeeper>,
+    pub(crate) listeners: Arc<Listeners>,
     pub(crate) timekeeper: Arc<Timekeeper>,
     /// No other lock is taken under this one.
     pub(crate) turns: Mutex<Turns<QueuedCall>>,

@@ -206,6 +206,14 @@ impl<M: StateMachine<Output: Wire>> StateMachine for Once<M> {
         Some(Box::new(FrozenOnce { horizon, sessions, machine }))
     }
 
+    fn take_news(&mut self) -> bool {
+        self.machine.take_news()
+    }
+
+    fn is_watched(&self) -> bool {
+        self.machine.is_watched()
+    }
+
     fn set_replaying(&mut self, replaying: bool) {
         self.machine.set_replaying(replaying);
     }

@@ -185,6 +185,22 @@ impl<M: StateMachine> Replicated<M> {
         self.wait_for_leader_or(other_than, || false, deadline)
     }
 
+    /// Like [`wait_for_leader`](Self::wait_for_leader), but also returns when this peer no longer
+    /// knows a leader, if `other_than` names one.
+    pub fn wait_for_leader_change(
+        &self,
+        other_than: (Term, Option<PeerId>),
+        deadline: Instant,
+    ) -> (Term, Option<PeerId>) {
+        let shared = self.raft.shared();
+        let found = shared.take(&shared.leader, |rules, now| {
+            let known = (rules.current_term(), rules.leader());
+            let is_changed = known != other_than && known.1.or(other_than.1).is_some();
+            Due::by(deadline, now, is_changed.then_some(known))
+        });
+        found.ok().flatten().unwrap_or_else(|| self.leader())
+    }
+
     /// Like [`wait_for_leader`](Self::wait_for_leader), but accepts any leader while `accepts_any`
     /// returns true.
     ///

@@ -16,7 +16,7 @@ use crate::peer::applier::{ServiceGone, Sink, Taken};
 use crate::peer::jobs::{FrozenState, Job};
 use crate::replicated::applied_state::{AppliedState, Waiting};
 use crate::replicated::state_machine::{Frozen, Room, StateMachine};
-use crate::rules::{Allowance, ApplyWork, Bounds, Cost, SnapshotReason, WORK_MAX};
+use crate::rules::{Allowance, ApplyWork, Bounds, Cost, Rules, SnapshotReason, WORK_MAX};
 use crate::types::{Entry, Index, PeerId, Snapshot, SnapshotMeta};
 
 /// The applier writes a snapshot of up to this many bytes itself. Waking the snapshot thread and
@@ -58,6 +58,7 @@ impl<M: StateMachine> Sink for MachineSink<M> {
         match work {
             ApplyWork::Entries(entries) => {
                 let (applied, cost) = self.apply(entries, shared)?;
+                self.hurry_if_awaited(shared);
                 self.snapshot_if_due(applied, cost, None, shared);
                 return Ok(Taken::UpTo(applied));
             }
@@ -126,6 +127,16 @@ impl<M: StateMachine> MachineSink<M> {
             }
         }
         Ok((applied, cost))
+    }
+
+    /// Ends the delays that save messages and wake-ups, if clients wait for changes of the state.
+    fn hurry_if_awaited(&mut self, shared: &Shared) {
+        if self.served.machine.take_news() {
+            drop(shared.step(Rules::announce_commit));
+        }
+        if self.served.machine.is_watched() {
+            drop(shared.step(|rules, _| rules.end_applier_pause()));
+        }
     }
 
     /// The log size at which the next snapshot is due; `None` if automatic snapshots are off.

@@ -176,6 +176,19 @@ pub trait StateMachine: Send + 'static {
     fn set_replaying(&mut self, replaying: bool) {
         let _ = replaying;
     }
+
+    /// Whether clients of other peers may be waiting for the commands that were applied since the last
+    /// call. A leader then tells its followers at once that these are committed, whatever
+    /// [`commit_news_delay`](crate::Options::commit_news_delay) says. The default returns false.
+    fn take_news(&mut self) -> bool {
+        false
+    }
+
+    /// Whether clients of this peer wait for the state to change. A follower then applies each entry
+    /// as soon as it is committed, and not every few milliseconds. The default returns false.
+    fn is_watched(&self) -> bool {
+        false
+    }
 }
 
 /// How much disk space is available for a snapshot.

@@ -99,6 +99,11 @@ impl Rules {
         entries
     }
 
+    /// Lets the applier, which is the caller, take the next entries as soon as they are committed.
+    pub(crate) fn end_applier_pause(&mut self) {
+        self.applied.paused_until = None;
+    }
+
     /// Whether the applier is pausing. It wakes by itself when the pause ends.
     pub(super) fn is_applier_paused(&self, now: Instant) -> bool {
         self.applied.paused_until.is_some_and(|until| now < until)

@@ -409,6 +409,16 @@ impl Rules {
         self.kept.log().filter(|_| index < self.log.base().index).unwrap_or(&self.log)
     }
 
+    /// Sends the commit index to the followers without waiting for entries to carry it.
+    pub(crate) fn announce_commit(&mut self, now: Instant) {
+        let view = self.leader_view(now);
+        let Role::Leader { progress } = &mut self.role else { return };
+        for follower in progress.values_mut() {
+            follower.end_commit_news_delay(now);
+            self.wake.entries_to_send |= follower.has_commit_news(&view);
+        }
+    }
+
     /// Collects the leader's state that decides what each follower is sent.
     pub(super) fn leader_view(&self, now: Instant) -> LeaderView {
         LeaderView {

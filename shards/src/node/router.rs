@@ -20,8 +20,8 @@ use crossbeam_channel::{Receiver, Sender, at, never, select};
 use oarlock_kvserver::resp::{Done, Store};
 use oarlock_kvserver::sharding::{Scope, scope_of};
 use oarlock_kvserver::{
-    Answer, Answers, Batch, ExecuteError, KeyCounts, Level, LevelReport, NodeStatus, Op, OpError,
-    Request, Settings,
+    Answer, Answers, Batch, ExecuteError, KeyCounts, Level, LevelReport, Listeners, NodeStatus, Op,
+    OpError, Request, Settings,
 };
 use oarlock_raft::PeerId;
 use oarlock_rpc::codec;
@@ -471,6 +471,10 @@ impl Store for Router {
     fn check_level(&self, needed: Level) -> Result<(), String> {
         self.groups.first_client.check_level(needed)?;
         self.groups.other_servers().iter().try_for_each(|other| other.client().check_level(needed))
+    }
+
+    fn listeners(&self) -> Option<Arc<Listeners>> {
+        self.groups.first_client.listeners()
     }
 
     fn slot_leaders(&self) -> Option<Vec<(Slots, PeerId)>> {

@@ -40,6 +40,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         keys: Keys::AllButLast,
         key_flags: &[Rw, Access, Delete],
         reply_size: ReplySize::Elements,
+        waiting: Some(&POP),
         handler: blpop,
         ..LIST
     },
@@ -52,6 +53,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         keys: Keys::AllButLast,
         key_flags: &[Rw, Access, Delete],
         reply_size: ReplySize::Elements,
+        waiting: Some(&POP),
         handler: brpop,
         ..LIST
     },
@@ -76,6 +78,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         keys: Keys::CountedAt(2),
         key_flags: &[Rw, Access, Delete],
         reply_size: ReplySize::Elements,
+        waiting: Some(&MULTI_POP),
         handler: blmpop,
         ..LIST
     },
@@ -100,6 +103,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         keys: Keys::FIRST_TWO,
         key_flags: &[Rw, Access, Delete],
         reply_size: ReplySize::Elements,
+        waiting: Some(&MOVE),
         handler: lmove,
         ..LIST
     },
@@ -124,10 +128,28 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         keys: Keys::FIRST_TWO,
         key_flags: &[Rw, Access, Delete],
         reply_size: ReplySize::Elements,
+        waiting: Some(&MOVE),
         handler: rpoplpush,
         ..LIST
     },
 ];
+
+const LISTS: Source = Source::Elements {
+    kind: Kind::List,
+    len: |data, key| Ok(List::open(data, key)?.map_or(0, |list| list.len())),
+};
+
+const POP: Waiting = Waiting { parse: Wait::of_pop, source: LISTS };
+const MULTI_POP: Waiting =
+    Waiting { parse: |arguments| Wait::of_multi_pop(arguments, End::parse), source: LISTS };
+const MOVE: Waiting = Waiting { parse: wait_of_move, source: LISTS };
+
+/// The wait of `command source destination [end end] timeout`, which is for the source only.
+fn wait_of_move(arguments: &[Bytes]) -> Option<Wait> {
+    let [_, _, _, ends @ .., _] = arguments else { return None };
+    let wait = Wait::of_pop(arguments)?;
+    ends.iter().all(|end| End::parse(end).is_ok()).then_some(Wait { keys: 1..2, ..wait })
+}
 
 /// `LPOP key [count]`
 fn lpop(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {

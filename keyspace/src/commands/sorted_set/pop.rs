@@ -41,6 +41,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         keys: Keys::AllButLast,
         key_flags: &[Rw, Access, Delete],
         reply_size: ReplySize::Elements,
+        waiting: Some(&POP),
         handler: bzpopmin,
         ..SORTED_SET
     },
@@ -53,6 +54,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         keys: Keys::AllButLast,
         key_flags: &[Rw, Access, Delete],
         reply_size: ReplySize::Elements,
+        waiting: Some(&POP),
         handler: bzpopmax,
         ..SORTED_SET
     },
@@ -77,10 +79,20 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         keys: Keys::CountedAt(2),
         key_flags: &[Rw, Access, Delete],
         reply_size: ReplySize::Elements,
+        waiting: Some(&MULTI_POP),
         handler: bzmpop,
         ..SORTED_SET
     },
 ];
+
+const SORTED_SETS: Source = Source::Elements {
+    kind: Kind::SortedSet,
+    len: |data, key| Ok(SortedSet::open(data, key)?.map_or(0, |set| set.len())),
+};
+
+const POP: Waiting = Waiting { parse: Wait::of_pop, source: SORTED_SETS };
+const MULTI_POP: Waiting =
+    Waiting { parse: |arguments| Wait::of_multi_pop(arguments, parse_end), source: SORTED_SETS };
 
 /// `ZPOPMIN key [count]`
 fn zpopmin(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {

@@ -1,14 +1,16 @@
 //! `CLIENT`: how clients describe themselves, and how an operator lists and disconnects them.
 
 use std::collections::BTreeSet;
+use std::task::Wake;
 use std::time::Duration;
 
+use oarlock_keyspace::commands::integer;
 use oarlock_keyspace::{Bytes, parse_integer};
 
 use super::command::help;
 use super::context::Mute;
 use super::prelude::*;
-use crate::resp::server_state::clients::Client;
+use crate::resp::server_state::clients::{Blocking, Client};
 use crate::resp::server_state::drops::DropReason;
 
 pub(super) static COMMANDS: &[Command] = &[
@@ -108,6 +110,16 @@ pub(super) static COMMANDS: &[Command] = &[
         arity: AtLeast(3),
         flags: &[Admin, NoScript, Loading, Stale],
         handler: Local(kill),
+        ..DEFAULTS
+    },
+    Command {
+        name: "client|unblock",
+        summary: "Ends the wait of a client of this node, with TIMEOUT or ERROR",
+        since: "5.0.0",
+        group: Group::Connection,
+        arity: AtLeast(3),
+        flags: &[Admin, NoScript, Loading, Stale],
+        handler: Local(unblock),
         ..DEFAULTS
     },
     Command {
@@ -261,6 +273,33 @@ fn is_normal_type(client_type: &[u8]) -> CommandResult<bool> {
             Err(CommandError::new(format!("Unknown client type '{client_type}'")))
         }
     }
+}
+
+/// `CLIENT UNBLOCK id [TIMEOUT | ERROR]`
+fn unblock(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    let id = args.take()?;
+    let is_error = match args.take_keyword().as_deref() {
+        None | Some(b"TIMEOUT") => false,
+        Some(b"ERROR") => true,
+        Some(_) => {
+            return Err(CommandError::new("CLIENT UNBLOCK reason should be TIMEOUT or ERROR"));
+        }
+    };
+    args.finish()?;
+    let id = u64::try_from(integer(id)?).ok();
+    let Some(client) = id.and_then(|id| context.front.clients.get(id)) else {
+        return Ok(Reply::integer(false));
+    };
+
+    let mut was_blocked = false;
+    client.update(|details| {
+        was_blocked = details.blocking == Blocking::Yes;
+        if was_blocked {
+            details.blocking = Blocking::Unblocked { is_error };
+        }
+    });
+    client.wake();
+    Ok(Reply::integer(was_blocked))
 }
 
 /// `CLIENT KILL address`, or `CLIENT KILL option value [option value …]`

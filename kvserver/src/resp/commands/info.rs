@@ -10,6 +10,7 @@ use super::cluster;
 use super::connection::REDIS_VERSION;
 use super::prelude::*;
 use crate::machine::KeyCounts;
+use crate::resp::server_state::clients::Blocking;
 use crate::resp::server_state::drops::DropReason;
 use crate::status::NodeStatus;
 
@@ -115,7 +116,7 @@ fn clients_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
     fields! {
         "connected_clients": context.front.clients.len(),
         "maxclients": context.front.options.clients_max,
-        "blocked_clients": 0,
+        "blocked_clients": context.front.clients.count(|client| client.blocking == Blocking::Yes),
         "mem_clients_normal": context.front.memory.held_bytes(),
         "maxmemory_clients": context.front.memory.bytes_max,
     }

@@ -20,6 +20,8 @@ pub(super) struct InFlight {
 pub(super) enum Sent {
     Pipeline(SentPipeline),
     Transaction(TransactionCopy),
+    /// An attempt of the blocked command, with a copy of its request in case the store postpones it.
+    Attempt(StoreRequest),
 }
 
 /// A `WATCH` or an `EXEC`, with a copy of its request in case the store postpones it.

@@ -1,10 +1,10 @@
 //! Takes the next command from a client's bytes, checks it, and decides who executes it.
 
-use oarlock_keyspace::commands::{Arguments, CommandError, Flag, Planned};
+use oarlock_keyspace::commands::{Arguments, CommandError, Flag, Planned, WaitingCall};
 use oarlock_keyspace::{Level, OpError};
 
 use super::Conversation;
-use crate::resp::commands::context::{Command, Handler};
+use crate::resp::commands::context::{ClientState, Command, Handler};
 use crate::resp::commands::table::COMMANDS;
 use crate::resp::parse::{Parsed, TooLarge, memory_bytes};
 use crate::service::messages::REQUEST_BYTES_MAX;
@@ -13,6 +13,8 @@ use crate::service::messages::REQUEST_BYTES_MAX;
 pub(super) enum Input {
     /// A command for the store, which takes about `bytes` of memory.
     Data { command: &'static Command, planned: Planned, bytes: usize },
+    /// A command on data that waits if it finds nothing.
+    Waits { command: &'static Command, call: Box<WaitingCall>, bytes: usize },
     /// A command that the front end answers itself, or that is queued for `EXEC`.
     Local(&'static Command, Arguments),
     /// A command on data that fails without reaching the store.
@@ -73,7 +75,11 @@ impl Conversation {
         };
         self.unreported_command = Some(command);
         let bytes = memory_bytes(&arguments);
-        match data_command.plan(arguments, self.state.db, self.state.protocol) {
+        let ClientState { db, protocol, .. } = self.state;
+        if let Some(call) = WaitingCall::of(data_command, &arguments, db, protocol) {
+            return Input::Waits { command, call: Box::new(call), bytes };
+        }
+        match data_command.plan(arguments, db, protocol) {
             Ok(planned) => Input::Data { command, planned, bytes },
             Err(error) => Input::Failed(command, error),
         }

@@ -14,7 +14,8 @@ impl Conversation {
     pub(in crate::resp) fn kept_bytes(&self) -> usize {
         let held_bytes = match &self.held {
             Some(Input::Local(_, arguments)) => memory_bytes(arguments),
-            _ => 0,
+            Some(Input::Waits { bytes, .. }) => *bytes,
+            _ => self.blocked.as_ref().map_or(0, |blocked| blocked.kept_bytes()),
         };
         self.parser.kept_bytes() + self.pipeline.bytes() + held_bytes + self.state.kept_bytes()
     }
@@ -45,7 +46,11 @@ impl Conversation {
     pub(in crate::resp) fn abandon_input(&mut self) -> (Parser, usize) {
         self.state.transaction = None;
         self.state.watching = Watching::default();
-        let commands = mem::take(&mut self.pipeline).len() + self.held.take().map_or(0, |_| 1);
+        let mut commands = mem::take(&mut self.pipeline).len() + self.held.take().map_or(0, |_| 1);
+        match &mut self.blocked {
+            Some(blocked) if self.in_flight.is_some() => blocked.is_abandoned = true,
+            _ => commands += self.end_wait().map_or(0, |_| 1),
+        }
         (mem::replace(&mut self.parser, Parser::new(ParseLimits::NORMAL)), commands)
     }
 
@@ -53,7 +58,10 @@ impl Conversation {
     pub(in crate::resp) fn abandon_request(&mut self) -> Unanswered {
         match self.in_flight.take().expect("a request was to be sent again").sent {
             Sent::Pipeline(sent) => sent.unanswered(),
-            Sent::Transaction(_) => Unanswered { commands: 1, is_any_executed: false },
+            Sent::Transaction(_) | Sent::Attempt(_) => {
+                self.end_wait();
+                Unanswered { commands: 1, is_any_executed: false }
+            }
         }
     }
 }

@@ -19,6 +19,8 @@ const EVENTS_MAX: usize = 256;
 pub(in crate::resp) struct Interest {
     pub(in crate::resp) read: bool,
     pub(in crate::resp) write: bool,
+    /// The end of the input, even behind bytes that are not read.
+    pub(in crate::resp) end: bool,
 }
 
 impl Interest {
@@ -26,15 +28,18 @@ impl Interest {
         let mut flags = EventFlags::empty();
         flags.set(EventFlags::IN, self.read);
         flags.set(EventFlags::OUT, self.write);
+        flags.set(EventFlags::RDHUP, self.end);
         flags
     }
 }
 
-/// A socket that is ready. If it is neither readable nor gone, it is writable.
+/// A socket that is ready. If none of the fields says why, it is writable.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::resp) struct Ready {
     pub(in crate::resp) token: u64,
     pub(in crate::resp) is_readable: bool,
+    /// Whether the other side has closed its sending direction, if that was waited for.
+    pub(in crate::resp) has_ended: bool,
     /// Whether both directions are closed, or the socket has an error.
     pub(in crate::resp) is_gone: bool,
 }
@@ -106,6 +111,7 @@ impl Poller {
         let ready = events.into_iter().map(|Event { flags, data }| Ready {
             token: data.u64(),
             is_readable: flags.contains(EventFlags::IN),
+            has_ended: flags.contains(EventFlags::RDHUP),
             is_gone: flags.intersects(EventFlags::HUP | EventFlags::ERR),
         });
         Ok(ready.filter(|ready| ready.token != WAKE_TOKEN).collect())

@@ -21,18 +21,18 @@ fn in_ms(ms: u64) -> Instant {
 fn ready_socket_is_reported_by_every_wait_until_it_is_removed() {
     let poller = Poller::new().unwrap();
     let (mut near, mut far) = pair();
-    poller.add(&near, 7, Interest { read: true, write: false }).unwrap();
+    poller.add(&near, 7, Interest { read: true, write: false, end: false }).unwrap();
     assert_eq!(poller.wait(Some(in_ms(1))).unwrap().len(), 0);
 
     far.write_all(b"x").unwrap();
     for _ in 0..2 {
         let ready = poller.wait(Some(in_ms(5000))).unwrap();
-        assert!(matches!(ready[..], [Ready { token: 7, is_readable: true, is_gone: false }]));
+        assert!(matches!(ready[..], [Ready { token: 7, is_readable: true, is_gone: false, .. }]));
     }
 
-    poller.modify(&near, 7, Interest { read: false, write: true }).unwrap();
+    poller.modify(&near, 7, Interest { read: false, write: true, end: false }).unwrap();
     let ready = poller.wait(Some(in_ms(5000))).unwrap();
-    assert!(matches!(ready[..], [Ready { token: 7, is_readable: false, is_gone: false }]));
+    assert!(matches!(ready[..], [Ready { token: 7, is_readable: false, is_gone: false, .. }]));
 
     near.read_exact(&mut [0]).unwrap();
     poller.remove(&near).unwrap();

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::task::Wake;
 use std::time::Instant;
 
 use oarlock_keyspace::Protocol;
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 
 use super::RespOptions;
 use crate::resp::event_queue::ClientHandle;
@@ -20,6 +21,10 @@ pub(in crate::resp) struct Client {
     /// Reaches the client's connection; `None` if the embedding program owns the socket.
     handle: Option<ClientHandle>,
     details: Mutex<ClientDetails>,
+    /// For a client without a handle: whether it has been woken since it last slept.
+    is_woken: Mutex<bool>,
+    /// Predicate: `is_woken` is true.
+    woken: Condvar,
 }
 
 /// The changing part of a client's entry: its own description, and the state of its conversation.
@@ -40,6 +45,33 @@ pub(in crate::resp) struct ClientDetails {
     pub(in crate::resp) db: u8,
     /// The number of keys that the client watches.
     pub(in crate::resp) watched: usize,
+    pub(in crate::resp) blocking: Blocking,
+}
+
+/// Whether a client waits for data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::resp) enum Blocking {
+    No,
+    Yes,
+    /// `CLIENT UNBLOCK` has told the client to stop, as at its time-out or with an error.
+    Unblocked {
+        is_error: bool,
+    },
+}
+
+/// Lets the client's conversation advance.
+impl Wake for Client {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        if let Some(handle) = &self.handle {
+            return handle.wake();
+        }
+        *self.is_woken.lock() = true;
+        self.woken.notify_one();
+    }
 }
 
 impl Client {
@@ -60,6 +92,21 @@ impl Client {
         }
     }
 
+    /// Blocks until the client, which has no handle, is woken, or until `deadline`.
+    pub(in crate::resp) fn sleep(&self, deadline: Option<Instant>) {
+        let mut is_woken = self.is_woken.lock();
+        match deadline {
+            Some(at) => drop(self.woken.wait_while_until(&mut is_woken, |it| !*it, at)),
+            None => self.woken.wait_while(&mut is_woken, |it| !*it),
+        }
+        *is_woken = false;
+    }
+
+    /// Whether the client waits for data.
+    pub(in crate::resp) fn blocking(&self) -> Blocking {
+        self.details.lock().blocking
+    }
+
     /// The client's line in `CLIENT LIST`. Fields that mean nothing here have fixed values, since
     /// client libraries expect them.
     pub(in crate::resp) fn line(&self) -> String {
@@ -70,7 +117,7 @@ impl Client {
         } = &details;
         let age = self.connected.elapsed().as_secs();
         let idle = details.last_active.elapsed().as_secs();
-        let flags = if details.queued.is_some() { "x" } else { "N" };
+        let flags = details.flags();
         let multi = details.queued.map_or_else(|| "-1".to_owned(), |queued| queued.to_string());
         let resp = details.protocol.number();
 
@@ -81,6 +128,15 @@ impl Client {
              tot-mem=0 events=r cmd={last_command} user=default redir=-1 resp={resp} \
              lib-name={lib_name} lib-ver={lib_ver}"
         )
+    }
+}
+
+impl ClientDetails {
+    /// The letters of the field `flags`.
+    fn flags(&self) -> String {
+        let flags = [('x', self.queued.is_some()), ('b', self.blocking == Blocking::Yes)];
+        let letters: String = flags.iter().filter(|(_, is_set)| *is_set).map(|it| it.0).collect();
+        if letters.is_empty() { "N".to_owned() } else { letters }
     }
 }
 
@@ -143,6 +199,7 @@ impl Clients {
             queued: None,
             db: 0,
             watched: 0,
+            blocking: Blocking::No,
         };
         let client = Arc::new(Client {
             id: state.last_id,
@@ -151,6 +208,8 @@ impl Clients {
             connected: now,
             handle,
             details: Mutex::new(details),
+            is_woken: Mutex::new(false),
+            woken: Condvar::new(),
         });
         state.connected.insert(client.id, Arc::clone(&client));
         Some((client, displaced))
@@ -164,6 +223,17 @@ impl Clients {
     /// All clients, in the order of their ids.
     pub(in crate::resp) fn all(&self) -> Vec<Arc<Client>> {
         self.state.lock().connected.values().cloned().collect()
+    }
+
+    /// The client with this id.
+    pub(in crate::resp) fn get(&self, id: u64) -> Option<Arc<Client>> {
+        self.state.lock().connected.get(&id).cloned()
+    }
+
+    /// The number of clients whose details meet `condition`.
+    pub(in crate::resp) fn count(&self, condition: impl Fn(&ClientDetails) -> bool) -> usize {
+        let state = self.state.lock();
+        state.connected.values().filter(|client| condition(&client.details.lock())).count()
     }
 
     /// The number of clients.

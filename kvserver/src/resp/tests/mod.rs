@@ -10,6 +10,7 @@ mod pipelines;
 mod port;
 mod settings;
 mod sockets;
+mod waits;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -102,6 +103,10 @@ impl Store for TestStore {
 
     fn check_level(&self, _: crate::Level) -> Result<(), String> {
         self.state.lock().level_obstacle.clone().map_or(Ok(()), Err)
+    }
+
+    fn listeners(&self) -> Option<Arc<Listeners>> {
+        Some(self.state.lock().machine.listeners())
     }
 
     fn status(&self) -> NodeStatus {

@@ -27,6 +27,14 @@ impl Port {
         Self::open(RespOptions { threads: 1, ..RespOptions::default() }, None)
     }
 
+    /// A port with so many event loops, whose store has all commands.
+    pub(super) fn at_highest_level(threads: usize) -> Self {
+        let port = Self::open(RespOptions { threads, ..RespOptions::default() }, None);
+        let raise = Request::raise_level(Level::HIGHEST);
+        port.store.state.lock().machine.apply_at(0, raise).unwrap();
+        port
+    }
+
     pub(super) fn connect(&self) -> TcpStream {
         let stream = TcpStream::connect(self.listener.local_addr()).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();

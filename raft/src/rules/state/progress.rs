@@ -237,6 +237,11 @@ impl Progress {
         self.commit_sent < view.commit_index && view.now >= self.news_after
     }
 
+    /// Lets a new commit index have a message of its own from `now` on.
+    pub(crate) fn end_commit_news_delay(&mut self, now: Instant) {
+        self.news_after = self.news_after.min(now);
+    }
+
     fn next_when_replicating(&self, view: &LeaderView) -> Due<NextMessage> {
         // Missing replies may only be waiting for the follower's disk, and resending the entries
         // would slow that disk further. So a heartbeat asks whether the entries have arrived.

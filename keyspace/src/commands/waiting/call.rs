@@ -1,0 +1,103 @@
+//! One call that may wait, as the client's node sees it: the operations to send, and the meaning of
+//! their answers.
+
+use std::time::Duration;
+
+use crate::bytes::Bytes;
+use crate::commands::context::{DataCommand, Planned};
+use crate::commands::routing::is_null;
+use crate::commands::waiting::row::{AwaitedKey, Probe, Source, Wait};
+use crate::operation::{Answer, Op, Protocol};
+
+/// A call of a command that waits if it finds nothing. At its time-out it replies the null array.
+pub struct WaitingCall {
+    command: &'static DataCommand,
+    source: &'static Source,
+    wait: Wait,
+    arguments: Vec<Bytes>,
+    db: u8,
+    protocol: Protocol,
+}
+
+/// The two ways to ask the store for a [`WaitingCall`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Attempt {
+    /// A read that tells whether there is anything to take.
+    Probe,
+    /// The command itself, through the log.
+    Take,
+}
+
+/// What the answer to an [`Attempt`] means.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Finding {
+    /// There is nothing for the call.
+    Nothing,
+    /// There is something to take, unless other calls have waited longer for it.
+    Ready,
+    /// The call must go through the log now.
+    Due,
+    /// The answer is the call's reply.
+    Reply,
+}
+
+impl WaitingCall {
+    /// The call with these `arguments`, if it may wait. The command must accept that many.
+    pub fn of(
+        command: &'static DataCommand,
+        arguments: &[Bytes],
+        db: u8,
+        protocol: Protocol,
+    ) -> Option<Self> {
+        let wait = command.wait_of(arguments)?;
+        let source = &command.waiting?.source;
+        Some(Self { command, source, wait, arguments: arguments.to_vec(), db, protocol })
+    }
+
+    /// How long the call waits; `None` is for ever.
+    pub fn timeout(&self) -> Option<Duration> {
+        self.wait.timeout
+    }
+
+    /// How many elements the call takes away at most; 0 if it only reads.
+    pub fn takes(&self) -> usize {
+        self.wait.takes
+    }
+
+    /// The keys that the call waits for.
+    pub fn keys(&self) -> impl ExactSizeIterator<Item = AwaitedKey> {
+        self.arguments[self.wait.keys.clone()].iter().map(|key| AwaitedKey {
+            db: self.db,
+            key: key.clone(),
+            group: self.wait.group.map(|position| self.arguments[position].clone()),
+            source: self.source,
+        })
+    }
+
+    /// The operation for an attempt. The probe of a command that only reads is the command itself.
+    pub fn plan(&self, attempt: Attempt) -> Planned {
+        let Self { db, protocol, .. } = *self;
+        let writes = attempt == Attempt::Take && self.command.writes();
+        Planned {
+            op: Op::Command { db, protocol, writes, words: self.arguments.clone() },
+            answer_bytes_max: self.command.reply_bytes_max(&self.arguments),
+        }
+    }
+
+    /// Takes the answer to an attempt that was not postponed.
+    pub fn on_answer(&mut self, answer: &Answer) -> Finding {
+        match Probe::of(answer) {
+            Some(Probe::Empty) => Finding::Nothing,
+            Some(Probe::Pinned(arguments)) => {
+                if arguments.len() == self.arguments.len() {
+                    self.arguments = arguments;
+                }
+                Finding::Nothing
+            }
+            Some(Probe::Ready) => Finding::Ready,
+            Some(Probe::Due) => Finding::Due,
+            None if matches!(answer, Answer::Reply(reply) if is_null(reply)) => Finding::Nothing,
+            None => Finding::Reply,
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! The way from a node's appliers to its clients that wait for data.
+//!
+//! Such a client is known to its own node only. Every node applies the log of every group, so each
+//! node sees all writes, and no entry or snapshot has to mention a waiter.
+
+pub(crate) mod waiters;
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Waker;
+
+use oarlock_keyspace::Keyspace;
+use oarlock_keyspace::commands::{Attempt, Finding, WaitingCall};
+use parking_lot::Mutex;
+
+use self::waiters::{WaiterId, Waiters};
+
+/// The clients of one node that wait for changes. The state machines of all its groups share it.
+#[derive(Default)]
+pub struct Listeners {
+    /// Wakers are called under this lock.
+    waiters: Mutex<Waiters<Waker>>,
+    /// Saves the appliers the lock while no client waits.
+    has_waiters: AtomicBool,
+}
+
+impl fmt::Debug for Listeners {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Listeners").finish_non_exhaustive()
+    }
+}
+
+impl Listeners {
+    /// Whether any client waits.
+    pub(crate) fn is_in_use(&self) -> bool {
+        self.has_waiters.load(Ordering::SeqCst)
+    }
+
+    /// Wakes the waiters of the keys that an entry has written.
+    ///
+    /// A waiter that joins too late for this call misses nothing: the entry is committed, so the
+    /// waiter's first attempt sees it.
+    pub(crate) fn on_entry(&self, keyspace: &mut Keyspace) {
+        if !self.has_waiters.load(Ordering::SeqCst) {
+            return;
+        }
+        let mut activity = std::mem::take(&mut keyspace.activity);
+        let mut waiters = self.waiters.lock();
+        let all = activity.has_flushed().then(|| waiters.positions());
+        for position in all.as_deref().unwrap_or_else(|| activity.positions()) {
+            waiters.on_write(*position, |key| key.supply(keyspace), Waker::wake_by_ref);
+        }
+        keyspace.activity = activity;
+    }
+
+    /// Lets every waiter ask the leader, because this node's state may not show all writes. If there is
+    /// no leader, the waiters so get the error that any command would.
+    pub(crate) fn wake_all(&self) {
+        self.waiters.lock().call_all(Waker::wake_by_ref);
+    }
+}
+
+/// A call that waits at this node. Dropping it ends the wait.
+pub(crate) struct Waiter {
+    listeners: Arc<Listeners>,
+    id: WaiterId,
+    has_taken: bool,
+}
+
+impl Waiter {
+    /// Begins a wait, and returns its first attempt: see [`Waiters::join`]. `waker` must not block.
+    pub(crate) fn join(
+        listeners: Arc<Listeners>,
+        call: &WaitingCall,
+        expects_data: bool,
+        waker: Waker,
+    ) -> (Self, Attempt) {
+        let mut waiters = listeners.waiters.lock();
+        let (id, attempt) = waiters.join(call, expects_data, waker);
+        listeners.has_waiters.store(true, Ordering::SeqCst);
+        drop(waiters);
+        (Self { listeners, id, has_taken: false }, attempt)
+    }
+
+    /// The attempt that follows one with this `finding`; `None` if the waiter sleeps or is done.
+    pub(crate) fn next_attempt(&self, finding: Finding) -> Option<Attempt> {
+        match finding {
+            Finding::Nothing => self.listeners.waiters.lock().on_nothing(self.id),
+            Finding::Ready => self.listeners.waiters.lock().on_ready(self.id),
+            Finding::Due => Some(Attempt::Take),
+            Finding::Reply => None,
+        }
+    }
+
+    /// The attempt that the sleeping waiter has been woken for, if any.
+    pub(crate) fn take_call(&self) -> Option<Attempt> {
+        self.listeners.waiters.lock().take_call(self.id)
+    }
+
+    /// Notes that the call has got its data.
+    pub(crate) fn set_taken(&mut self) {
+        self.has_taken = true;
+    }
+}
+
+impl Drop for Waiter {
+    fn drop(&mut self) {
+        let mut waiters = self.listeners.waiters.lock();
+        waiters.leave(self.id, self.has_taken, Waker::wake_by_ref);
+        self.listeners.has_waiters.store(!waiters.is_empty(), Ordering::SeqCst);
+    }
+}

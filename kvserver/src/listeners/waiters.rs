@@ -1,0 +1,213 @@
+//! The rules by which a node wakes the calls that wait for data. They use no clock, lock or socket.
+//!
+//! The calls that wait for the same data stand in one *line*, the oldest first. After each entry that
+//! writes their key, as many are *called* as the key has elements. So a push of one element costs one
+//! write for each node that has waiters, however many these are.
+//!
+//! No wake-up is lost, because this holds for every line whose key has data: its first waiter is awake
+//! or called, or this node has yet to apply a write to the key.
+//! - A waiter joins its lines before its first attempt, so it is called for all that the attempt misses.
+//! - A waiter that is called during an attempt makes another one before it sleeps.
+//! - A waiter that leaves while it is awake or called passes the call on to the next.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use oarlock_keyspace::commands::{Attempt, AwaitedKey, WaitingCall};
+
+/// Names a waiter. An older waiter has a lower number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct WaiterId(u64);
+
+/// The waiters of one node. Each has a *bell* of type `B`, which the owner rings to wake it.
+#[derive(Debug)]
+pub struct Waiters<B> {
+    /// By the position of their key.
+    lines: BTreeMap<u64, Vec<Line>>,
+    waiters: HashMap<WaiterId, Waiter<B>>,
+    last_id: u64,
+}
+
+#[derive(Debug)]
+struct Line {
+    key: AwaitedKey,
+    waiters: BTreeSet<WaiterId>,
+    /// How many elements the key had after its last write. It only chooses a first attempt.
+    supply: usize,
+}
+
+#[derive(Debug)]
+struct Waiter<B> {
+    bell: B,
+    /// The position of the key of each of its lines.
+    positions: Vec<u64>,
+    takes: usize,
+    is_asleep: bool,
+    /// The attempt that the waiter is called for, and has not begun.
+    call: Option<Attempt>,
+    /// Whether the present attempt follows a call.
+    has_turn: bool,
+}
+
+impl<B> Default for Waiters<B> {
+    fn default() -> Self {
+        Self { lines: BTreeMap::new(), waiters: HashMap::new(), last_id: 0 }
+    }
+}
+
+/// What a waiter does. Each method panics if the waiter has left.
+impl<B> Waiters<B> {
+    /// Adds a waiter that is awake, and returns its first attempt. `expects_data` says that the
+    /// client's last call did not have to wait, so that a probe would probably be a waste of time.
+    pub fn join(&mut self, call: &WaitingCall, expects_data: bool, bell: B) -> (WaiterId, Attempt) {
+        self.last_id += 1;
+        let id = WaiterId(self.last_id);
+        let mut positions = Vec::new();
+        let mut has_plenty = false;
+        let mut is_behind_sleeper = false;
+        for key in call.keys() {
+            let position = key.position();
+            let line = line_of(self.lines.entry(position).or_default(), key);
+            let last = line.waiters.last().and_then(|last| self.waiters.get(last));
+            is_behind_sleeper |= last.is_some_and(|last| last.is_asleep);
+            has_plenty |= line.key.is_supply_exact() && line.supply > line.waiters.len();
+            line.waiters.insert(id);
+            positions.push(position);
+        }
+
+        let takes = call.takes();
+        let waiter =
+            Waiter { bell, positions, takes, is_asleep: false, call: None, has_turn: false };
+        self.waiters.insert(id, waiter);
+        let skips_probe = takes > 0 && (has_plenty || (expects_data && !is_behind_sleeper));
+        (id, if skips_probe { Attempt::Take } else { Attempt::Probe })
+    }
+
+    /// The waiter's attempt has found nothing. Returns its next attempt, or `None` if it sleeps.
+    pub fn on_nothing(&mut self, id: WaiterId) -> Option<Attempt> {
+        let waiter = self.waiter(id);
+        // The attempt has probably seen the write that the waiter was called for meanwhile.
+        waiter.call = waiter.call.map(|_| Attempt::Probe);
+        waiter.is_asleep = true;
+        self.take_call(id)
+    }
+
+    /// The waiter's probe has found data. Returns its next attempt, or `None` if it sleeps because
+    /// older waiters come first.
+    pub fn on_ready(&mut self, id: WaiterId) -> Option<Attempt> {
+        let is_first = self.lines_of(id).any(|line| line.waiters.first() == Some(&id));
+        let waiter = self.waiter(id);
+        if is_first || waiter.has_turn || waiter.call.is_some() {
+            waiter.call = Some(Attempt::Take);
+        }
+        waiter.is_asleep = true;
+        self.take_call(id)
+    }
+
+    /// Wakes a sleeping waiter if it has been called, and returns the attempt that it must make.
+    pub fn take_call(&mut self, id: WaiterId) -> Option<Attempt> {
+        let waiter = self.waiter(id);
+        let attempt = waiter.call.take()?;
+        waiter.is_asleep = false;
+        waiter.has_turn = true;
+        Some(attempt)
+    }
+
+    /// Removes a waiter, which `has_taken` data or else gives up.
+    pub fn leave(&mut self, id: WaiterId, has_taken: bool, mut ring: impl FnMut(&B)) {
+        let waiter = self.waiters.remove(&id).expect("a waiter leaves once");
+        // The waiter's own write calls the next ones, if it is sure to be a write to their key.
+        let has_written_key = has_taken && waiter.positions.len() == 1;
+        let is_relied_on = waiter.call.is_some() || !(waiter.is_asleep || has_written_key);
+
+        for position in waiter.positions {
+            let Some(lines) = self.lines.get_mut(&position) else { continue };
+            for line in lines.iter_mut() {
+                if line.waiters.remove(&id)
+                    && is_relied_on
+                    && waiter.takes > 0
+                    && let Some(next) = line.waiters.first().and_then(|id| self.waiters.get_mut(id))
+                {
+                    next.call(Attempt::Probe, &mut ring);
+                }
+            }
+            lines.retain(|line| !line.waiters.is_empty());
+            if lines.is_empty() {
+                self.lines.remove(&position);
+            }
+        }
+    }
+
+    fn waiter(&mut self, id: WaiterId) -> &mut Waiter<B> {
+        self.waiters.get_mut(&id).expect("the waiter has not left")
+    }
+
+    fn lines_of(&self, id: WaiterId) -> impl Iterator<Item = &Line> {
+        let lines = self.waiters[&id].positions.iter().flat_map(|position| &self.lines[position]);
+        lines.filter(move |line| line.waiters.contains(&id))
+    }
+}
+
+/// What the node does.
+impl<B> Waiters<B> {
+    /// Whether there is no waiter.
+    pub fn is_empty(&self) -> bool {
+        self.waiters.is_empty()
+    }
+
+    /// The positions of all keys that have waiters.
+    pub fn positions(&self) -> Vec<u64> {
+        self.lines.keys().copied().collect()
+    }
+
+    /// The key at `position` has been written. Calls as many of its waiters as it has `supply` for.
+    pub fn on_write(
+        &mut self,
+        position: u64,
+        supply: impl Fn(&AwaitedKey) -> usize,
+        mut ring: impl FnMut(&B),
+    ) {
+        for line in self.lines.get_mut(&position).into_iter().flatten() {
+            line.supply = supply(&line.key);
+            let attempt = if line.key.is_supply_exact() { Attempt::Take } else { Attempt::Probe };
+
+            let mut left = line.supply;
+            for id in &line.waiters {
+                if left == 0 {
+                    break;
+                }
+                let waiter = self.waiters.get_mut(id).expect("a waiter leaves all its lines");
+                waiter.call(attempt, &mut ring);
+                left = left.saturating_sub(waiter.takes);
+            }
+        }
+    }
+
+    /// Calls every waiter for a probe, because the node may have missed writes.
+    pub fn call_all(&mut self, mut ring: impl FnMut(&B)) {
+        let mut waiters: Vec<_> = self.waiters.iter_mut().collect();
+        waiters.sort_unstable_by_key(|(id, _)| **id);
+        for (_, waiter) in waiters {
+            waiter.call(Attempt::Probe, &mut ring);
+        }
+    }
+}
+
+impl<B> Waiter<B> {
+    fn call(&mut self, attempt: Attempt, ring: &mut impl FnMut(&B)) {
+        if self.call.is_none() {
+            self.call = Some(attempt);
+            if self.is_asleep {
+                ring(&self.bell);
+            }
+        }
+    }
+}
+
+/// The line of `key` among `lines`, which is added if it is missing.
+fn line_of(lines: &mut Vec<Line>, key: AwaitedKey) -> &mut Line {
+    let at = lines.iter().position(|line| line.key == key).unwrap_or_else(|| {
+        lines.push(Line { key, waiters: BTreeSet::new(), supply: 0 });
+        lines.len() - 1
+    });
+    &mut lines[at]
+}

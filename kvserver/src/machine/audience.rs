@@ -1,0 +1,47 @@
+//! Tells the node's listeners what the entries have done, and tells Raft when to hurry for their sake.
+
+use std::mem;
+use std::sync::Arc;
+
+use oarlock_keyspace::Keyspace;
+
+use crate::listeners::Listeners;
+
+/// A follower stays prompt for this many entries after its last listener has left. A worker leaves
+/// with each job, and comes back for the next.
+const WATCHED_ENTRIES: u32 = 1000;
+
+/// The listeners, as one state machine sees them.
+#[derive(Debug, Default)]
+pub(super) struct Audience {
+    pub(super) listeners: Arc<Listeners>,
+    /// Whether listeners of other nodes may be waiting for one of the last entries.
+    has_news: bool,
+    watched_entries_left: u32,
+}
+
+impl Audience {
+    /// Passes on all that has happened to `keyspace` since the last call.
+    pub(super) fn report(&mut self, keyspace: &mut Keyspace) {
+        self.watched_entries_left = if self.listeners.is_in_use() {
+            WATCHED_ENTRIES
+        } else {
+            self.watched_entries_left.saturating_sub(1)
+        };
+
+        let messages = keyspace.take_messages();
+        self.has_news |= keyspace.activity.has_news() || !messages.is_empty();
+        self.listeners.on_entry(keyspace);
+        keyspace.activity.reset();
+    }
+
+    /// See [`StateMachine::take_news`](oarlock_raft::StateMachine::take_news).
+    pub(super) fn take_news(&mut self) -> bool {
+        mem::take(&mut self.has_news)
+    }
+
+    /// See [`StateMachine::is_watched`](oarlock_raft::StateMachine::is_watched).
+    pub(super) fn is_watched(&self) -> bool {
+        self.watched_entries_left > 0
+    }
+}
