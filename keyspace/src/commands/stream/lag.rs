@@ -32,9 +32,14 @@ impl Extent {
 
     /// How many entries `group` has yet to read, if that is known.
     pub(super) fn lag(&self, group: &ConsumerGroup<'_>) -> Option<i64> {
-        if self.history.entries_added == 0 {
+        let Some(first_id) = self.first_id.filter(|_| self.history.entries_added > 0) else {
             return Some(0);
+        };
+        // Trimming has overtaken the group, or it has read nothing yet.
+        if group.last_id.max(self.history.max_deleted_id) < first_id {
+            return Some(self.len.cast_signed());
         }
+
         let counted = group.entries_read.filter(|_| !self.has_gap_from(group.last_id));
         let read = counted.or_else(|| self.added_up_to(group.last_id))?;
         Some(self.history.entries_added.wrapping_sub(read).cast_signed())

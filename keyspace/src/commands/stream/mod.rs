@@ -9,7 +9,9 @@ mod lag;
 pub(crate) mod pending;
 pub(crate) mod range;
 pub(crate) mod read;
+mod request;
 pub(crate) mod value;
+mod wait;
 pub(crate) mod xgroup;
 
 #[cfg(test)]

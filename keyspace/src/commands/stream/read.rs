@@ -1,14 +1,15 @@
 //! `XREAD` and `XREADGROUP`, which read several streams from an id on.
 //!
-//! Their functions try once. The waiting is the front end's part, for which `wait` has the means.
+//! Their functions try once. The waiting is the front end's part, and `wait` describes it.
 
 use std::collections::btree_map::{BTreeMap, Entry};
-use std::time::Duration;
 
 use super::groups::{Consumer, ConsumerGroup, Pending, no_such_key_or_group};
 use super::id::StreamId;
 use super::lag::Extent;
-use super::value::{STREAM, Stream, charged_array, now_millis, parse_limit};
+use super::request::{GROUP_ERROR_SUFFIX, Request, parse_pending_start, parse_read_id};
+use super::value::{STREAM, Stream, charged_array, now_millis};
+use super::wait;
 use crate::commands::prelude::*;
 use crate::operation::Protocol;
 
@@ -22,6 +23,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         keys: Keys::Streams(1),
         key_flags: &[Ro, Access],
         reply_size: ReplySize::Elements,
+        waiting: Some(&wait::READ),
         handler: xread,
         ..STREAM
     },
@@ -34,110 +36,11 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         keys: Keys::Streams(4),
         key_flags: &[Ro, Access],
         reply_size: ReplySize::Elements,
+        waiting: Some(&wait::GROUP_READ),
         handler: xreadgroup,
         ..STREAM
     },
 ];
-
-/// Redis refuses a time-out whose end does not fit into 63 bits of Unix milliseconds. This limit leaves
-/// room for any present time, so that the arguments alone decide.
-const BLOCK_MILLIS_MAX: i64 = i64::MAX - (1 << 42);
-
-/// The arguments of `XREAD` or `XREADGROUP`.
-pub(super) struct Request<'a> {
-    /// The option `BLOCK`, in which zero is for ever.
-    pub(super) block: Option<Duration>,
-    /// The names of the group and of the consumer.
-    pub(super) reader: Option<[&'a Bytes; 2]>,
-    pub(super) keys: &'a [Bytes],
-    /// One for each key.
-    pub(super) ids: &'a [Bytes],
-    count: usize,
-    /// Whether delivered entries become pending, which they do without `NOACK`.
-    needs_ack: bool,
-}
-
-impl<'a> Request<'a> {
-    pub(super) fn parse(mut args: Args<'a>) -> CommandResult<Self> {
-        let has_group = args.command() == "xreadgroup";
-        let mut block = None;
-        let mut reader = None;
-        let mut count = usize::MAX;
-        let mut needs_ack = true;
-        loop {
-            let option = args.take_keyword().ok_or(CommandError::Syntax)?;
-            match option.as_slice() {
-                b"BLOCK" => block = Some(parse_block(args.take()?)?),
-                b"COUNT" => count = parse_limit(args.take()?)?,
-                b"GROUP" => reader = Some([args.take()?, args.take()?]),
-                b"NOACK" => needs_ack = false,
-                b"STREAMS" if !args.rest().is_empty() => break,
-                _ => return Err(CommandError::Syntax),
-            }
-            if !has_group && (reader.is_some() || !needs_ack) {
-                let option = option.escape_ascii();
-                return Err(CommandError::new(format!(
-                    "The {option} option is only supported by XREADGROUP. You called XREAD instead."
-                )));
-            }
-        }
-
-        let (keys, ids) = args.rest().split_at(args.rest().len() / 2);
-        if keys.len() != ids.len() {
-            let command = args.command();
-            let newest = if has_group { '>' } else { '$' };
-            return Err(CommandError::new(format!(
-                "Unbalanced '{command}' list of streams: for each stream key an ID or '{newest}' must \
-                 be specified."
-            )));
-        }
-        if has_group && reader.is_none() {
-            return Err(CommandError::new("Missing GROUP option for XREADGROUP"));
-        }
-        Ok(Self { block, reader, keys, ids, count, needs_ack })
-    }
-}
-
-fn parse_block(argument: &[u8]) -> CommandResult<Duration> {
-    let problem = match parse_integer(argument) {
-        Some(millis @ 0..=BLOCK_MILLIS_MAX) => {
-            return Ok(Duration::from_millis(millis.unsigned_abs()));
-        }
-        Some(..0) => "timeout is negative",
-        Some(_) => "timeout is out of range",
-        None => "timeout is not an integer or out of range",
-    };
-    Err(CommandError::new(problem))
-}
-
-/// Parses the id after which `XREAD` reads `stream`.
-pub(super) fn parse_read_id(
-    argument: &[u8],
-    stream: Option<&Stream<'_>>,
-) -> CommandResult<StreamId> {
-    match argument {
-        b"$" => Ok(stream.map_or(StreamId::MIN, |stream| stream.body.history.last_id)),
-        b">" => Err(CommandError::new(
-            "The > ID can be specified only when calling XREADGROUP using the GROUP <group> \
-             <consumer> option.",
-        )),
-        _ => StreamId::parse(argument),
-    }
-}
-
-/// Parses the id after which `XREADGROUP` reads a consumer's pending entries, and returns the next id.
-/// `None` asks for new entries, and so does the highest id, as in Redis.
-fn parse_pending_start(argument: &[u8]) -> CommandResult<Option<StreamId>> {
-    match argument {
-        b">" => Ok(None),
-        b"$" => Err(CommandError::new(
-            "The $ ID is meaningless in the context of XREADGROUP: you want to read the history of \
-             this consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID \
-             would just return an empty result set.",
-        )),
-        _ => Ok(StreamId::parse(argument)?.next()),
-    }
-}
 
 /// `XREAD [COUNT count] [BLOCK millis] STREAMS key [key …] id [id …]`
 fn xread(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
@@ -161,7 +64,7 @@ fn xread(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 /// `XREADGROUP GROUP group consumer [COUNT count] [BLOCK millis] [NOACK] STREAMS key [key …] id [id …]`
 fn xreadgroup(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     let request = Request::parse(args)?;
-    let [group_name, consumer_name] = request.reader.ok_or(CommandError::Syntax)?;
+    let names = request.reader.ok_or(CommandError::Syntax)?;
     let data = &context.data;
 
     // A key may be named twice, and no stream is saved before all have been read.
@@ -169,15 +72,15 @@ fn xreadgroup(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     let mut events = Vec::new();
     let mut found = Vec::new();
     for (key, id) in request.keys.iter().zip(request.ids) {
-        let missing = || no_such_key_or_group(key, group_name, " in XREADGROUP with GROUP option");
+        let missing = || no_such_key_or_group(key, names.group, GROUP_ERROR_SUFFIX);
         let stream = match streams.entry(key) {
             Entry::Occupied(open) => open.into_mut(),
             Entry::Vacant(place) => place.insert(open_charged(data, key)?.ok_or_else(missing)?),
         };
-        let group = stream.group(group_name)?.ok_or_else(missing)?;
+        let group = stream.group(names.group)?.ok_or_else(missing)?;
         let pending_start = parse_pending_start(id)?;
 
-        let (consumer, event) = stream.see_consumer(&group, consumer_name, now_millis(data))?;
+        let (consumer, event) = stream.see_consumer(&group, names.consumer, now_millis(data))?;
         events.extend(event.map(|event| (event, key)));
         let mut reader = Reader { stream, group, consumer };
         let entries = match pending_start {

@@ -1,6 +1,11 @@
 //! The commands on streams, as dialogues.
 
+use crate::bytes::Bytes;
 use crate::collection::tests::TestStore;
+use crate::commands::DATA_COMMANDS;
+use crate::commands::waiting::call::{Attempt, Finding, WaitingCall};
+use crate::database::Database;
+use crate::execute::execute;
 use crate::operation::Protocol;
 
 /// Three entries, and a group whose consumer `a` has read the first two at the time 1000.
@@ -104,7 +109,9 @@ fn the_lag_is_unknown_while_a_deleted_entry_lies_ahead() {
     with_group().check(
         "XINFO GROUPS k => entries-read :2 $3 lag :1
          XADD k 4 f 4; XDEL k 3; XINFO GROUPS k => entries-read :2 $3 lag $-1
-         XREADGROUP GROUP g a NOACK STREAMS k >; XINFO GROUPS k => entries-read :3 $3 lag :1",
+         XREADGROUP GROUP g a NOACK STREAMS k >; XINFO GROUPS k => entries-read :3 $3 lag :1
+         XADD k MAXLEN 0 5 f 5; XINFO GROUPS k => lag :0
+         XADD k 6 f 6; XINFO GROUPS k => lag :1",
     );
 }
 
@@ -139,4 +146,65 @@ fn changes_are_notified_as_in_redis() {
     );
     let events = ["xgroup-create", "xadd", "xtrim", "xgroup-createconsumer", "xgroup-destroy"];
     assert_eq!(store.messages(), events.map(|event| format!("__keyspace@0__:k {event}")));
+}
+
+#[cfg(feature = "scripts")]
+#[test]
+fn a_script_reads_in_its_own_protocol_whatever_its_client_speaks() {
+    let mut store = with_group();
+    let read = "local reply = redis.call('xread', 'streams', 'k', 0)";
+    store.protocol = Protocol::Resp3;
+    assert_eq!(store.call(["EVAL", &format!("{read} return reply[1][1]"), "0"]), "$1 k");
+    store.protocol = Protocol::Resp2;
+    assert_eq!(
+        store.call([
+            "EVAL",
+            &format!("redis.setresp(3) {read} return {{map = {{n = #reply.map.k}}}}"),
+            "0"
+        ]),
+        "*2 $1 n :3"
+    );
+}
+
+fn waiting_call(line: &str) -> Option<WaitingCall> {
+    let arguments: Vec<_> = line.split(' ').map(Bytes::from).collect();
+    WaitingCall::of(DATA_COMMANDS.resolve(&arguments).unwrap(), &arguments, 0, Protocol::Resp2)
+}
+
+fn probe(store: &TestStore, call: &mut WaitingCall) -> Finding {
+    let data = Database::reading(&store.keyspace, store.keyspace.clock);
+    call.on_answer(&execute(data, &[call.plan(Attempt::Probe).op])[0])
+}
+
+#[test]
+fn a_waiting_read_keeps_the_ids_of_its_first_probe() {
+    let mut store = with_group();
+    let mut call = waiting_call("XREAD BLOCK 5 STREAMS j k $ $").unwrap();
+    assert_eq!(probe(&store, &mut call), Finding::Nothing);
+    assert_eq!(probe(&store, &mut call), Finding::Nothing);
+    store.send("XADD k 4 f v");
+    assert_eq!(probe(&store, &mut call), Finding::Reply);
+
+    assert!(waiting_call("XREAD STREAMS k $").is_none());
+    assert!(waiting_call("XREADGROUP GROUP g a BLOCK 0 STREAMS k j > 0").is_none());
+}
+
+#[test]
+fn a_waiting_consumer_needs_the_log_only_for_entries_and_for_its_creation() {
+    let line = "XREADGROUP BLOCK 0 GROUP g a STREAMS k >";
+    let mut store = with_group();
+    let mut call = waiting_call(line).unwrap();
+    assert_eq!(call.keys().next().unwrap().group, Some("g".into()));
+
+    let changes = [("XADD k 4 f v", Finding::Ready), ("XGROUP DELCONSUMER k g a", Finding::Due)];
+    for (change, finding) in changes {
+        store.send(change);
+        assert_eq!(probe(&store, &mut call), finding, "{change}");
+        store.send(line);
+        assert_eq!(probe(&store, &mut call), Finding::Nothing, "{change}");
+    }
+    for change in ["XGROUP DESTROY k g", "DEL k", "SET k v"] {
+        store.send(change);
+        assert_eq!(probe(&store, &mut call), Finding::Reply, "{change}");
+    }
 }

@@ -1,0 +1,71 @@
+//! How `XREAD` and `XREADGROUP` wait with the option `BLOCK`, and the probes that they wait by.
+
+use super::groups::no_such_key_or_group;
+use super::request::{GROUP_ERROR_SUFFIX, Request, parse_read_id};
+use super::value::Stream;
+use crate::commands::prelude::*;
+use crate::commands::waiting::row::Probe;
+
+pub(super) const READ: Waiting = Waiting {
+    parse: |arguments| wait_of("xread", arguments),
+    source: Source::Stream { probe: pin_ids },
+};
+
+pub(super) const GROUP_READ: Waiting = Waiting {
+    parse: |arguments| wait_of("xreadgroup", arguments),
+    source: Source::Stream { probe: probe_group },
+};
+
+fn wait_of(command: &'static str, arguments: &[Bytes]) -> Option<Wait> {
+    let request = Request::parse(Args::of(command, &arguments[1..])).ok()?;
+    let block = request.block?;
+
+    // A read of pending entries is answered at once, even if there are none.
+    let may_wait = |id: &Bytes| match request.reader {
+        Some(_) => &**id == b">",
+        None => parse_read_id(id, None).is_ok(),
+    };
+    let first_id = arguments.len() - request.ids.len();
+    request.ids.iter().all(may_wait).then(|| Wait {
+        timeout: (!block.is_zero()).then_some(block),
+        keys: first_id - request.keys.len()..first_id,
+        takes: request.reader.map_or(0, |_| request.count),
+        group: request.reader.map(|reader| reader.group_position),
+    })
+}
+
+/// After `XREAD` has found nothing: replaces each `$` by the id that it stands for now.
+fn pin_ids(data: &Database<'_>, arguments: &[Bytes]) -> CommandResult<Probe> {
+    let request = Request::parse(Args::of("xread", &arguments[1..]))?;
+    if !request.ids.iter().any(|id| &**id == b"$") {
+        return Ok(Probe::Empty);
+    }
+
+    let mut pinned = arguments[..arguments.len() - request.ids.len()].to_vec();
+    for (key, id) in request.keys.iter().zip(request.ids) {
+        let stream = Stream::open(data, key)?;
+        pinned.push(parse_read_id(id, stream.as_ref())?.to_text().into());
+    }
+    for argument in &pinned {
+        data.budget.charge_reply(argument.len())?;
+    }
+    Ok(Probe::Pinned(pinned))
+}
+
+/// Looks whether `XREADGROUP` would deliver new entries, or create its consumer.
+fn probe_group(data: &Database<'_>, arguments: &[Bytes]) -> CommandResult<Probe> {
+    let request = Request::parse(Args::of("xreadgroup", &arguments[1..]))?;
+    let names = request.reader.ok_or(CommandError::Syntax)?;
+
+    let mut probe = Probe::Empty;
+    for key in request.keys {
+        let missing = || no_such_key_or_group(key, names.group, GROUP_ERROR_SUFFIX);
+        let (stream, group) = Stream::open_group(data, key, names.group)?.ok_or_else(missing)?;
+        if stream.consumer(&group, names.consumer)?.is_none() {
+            probe = Probe::Due;
+        } else if probe == Probe::Empty && !stream.ranks_after(group.last_id)?.is_empty() {
+            probe = Probe::Ready;
+        }
+    }
+    Ok(probe)
+}
