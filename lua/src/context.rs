@@ -14,6 +14,10 @@ pub trait Host {
     fn knows(&self, _name: &[u8]) -> bool {
         true
     }
+
+    /// Says whether the script wants the replies of RESP3 from now on, some of which have another
+    /// shape. `redis.setresp` calls this. Each run begins with RESP2.
+    fn set_resp3(&mut self, _is_resp3: bool) {}
 }
 
 /// The reply of a command or of a script, in the types of RESP3.

@@ -169,6 +169,7 @@ fn setresp(lua: &mut Stack<'_>) -> Result<Return> {
         _ if lua.len() != 1 => throw(lua, "redis.setresp() requires one argument."),
         Ok(version @ (2 | 3)) => {
             lua.settings().update(|settings| Settings { is_resp3: version == 3, ..settings });
+            lua.with_host(|host| host.set_resp3(version == 3));
             Ok(Values(0))
         }
         _ => throw(lua, "RESP version must be 2 or 3."),

@@ -9,6 +9,7 @@ use crate::commands::error::quoted;
 use crate::commands::prelude::*;
 use crate::commands::routing::Scope;
 use crate::level::prices::Call;
+use crate::operation::Protocol;
 
 /// The store as one running script sees it.
 pub(super) struct Host<'a, 'b> {
@@ -59,6 +60,10 @@ impl lua::Host for Host<'_, '_> {
         let level = self.context.data.level();
         let on_data = self.context.commands.find_at(level, name);
         on_data.or(CONNECTION_COMMANDS.find_at(level, name)).is_some()
+    }
+
+    fn set_resp3(&mut self, is_resp3: bool) {
+        self.context.protocol = if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
     }
 }
 

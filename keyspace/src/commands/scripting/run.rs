@@ -11,6 +11,7 @@ use crate::commands::prelude::*;
 use crate::commands::routing::Scope;
 use crate::key::hash;
 use crate::operation::ANSWER_BYTES_MAX;
+use crate::operation::Protocol;
 use crate::settings::{SCRIPT_MAX_STEPS, SETTINGS};
 
 /// Whether the command that runs a script may write.
@@ -151,9 +152,12 @@ fn run_and_encode(
     let is_sharded = context.data.keyspace().sharding.is_on;
     let declared_scope = is_sharded.then(|| Scope::of_keys(input.keys).unwrap_or(Scope::Any));
 
+    // The commands reply to the script, which chooses its own protocol.
+    let client_protocol = std::mem::replace(&mut context.protocol, Protocol::Resp2);
     let mut host = Host { context, may_write, may_grow, declared_scope, exceeded: None };
     let finished = script.run(input, &mut host);
     let exceeded = host.exceeded;
+    context.protocol = client_protocol;
     context.data.budget.script_steps += finished.steps;
     context.data.budget.is_out_of_steps |= finished.reply == Err(lua::Exceeded::Steps);
 
