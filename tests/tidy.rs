@@ -97,6 +97,7 @@ fn few_files_are_unsafe() {
         "storage/src/fs/mmap.rs",
         "mapreduce/src/engine/simd.rs",
         "lua/src/vm",
+        "kvserver/src/resp/connection/unconfirmed.rs",
         "src/cmd/shared/process/allocator.rs",
     ];
     let block = ["unsafe", " {"].concat();

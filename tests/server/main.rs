@@ -5,6 +5,7 @@
 //! - `scripts`: values, exit codes, pipes and signals, as shell scripts use them.
 //! - `addresses`: usual and wrong spellings, names with several addresses, nodes that move.
 //! - `crashes`: `kill -9` of one node or all, with a writer that counts acknowledged writes.
+//! - `deliveries`: workers that block at a node which is killed, or restarted in order.
 //! - `expiry`: keys and locks that expire while leaders are killed and clocks are wrong.
 //! - `long_commands`: large and long commands of several clients, which share entries of the log.
 //! - `crowds`: thousands of clients at once.
@@ -31,6 +32,7 @@ mod clients;
 mod cluster;
 mod crashes;
 mod crowds;
+mod deliveries;
 mod directories;
 mod expiry;
 mod full_disks;

@@ -160,6 +160,11 @@ impl Batches {
         }
     }
 
+    /// Whether commands that write are waiting for their request.
+    pub(super) fn has_waiting_writes(&self) -> bool {
+        !self.queues[RequestKind::Writes as usize].waiting.is_empty()
+    }
+
     /// When the next request is due, unless a command or an answer arrives before then.
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.queues.iter().filter_map(CommandQueue::deadline).min()
@@ -235,6 +240,7 @@ impl CommandQueue {
         let reserved = self.waiting.len().min(RESERVED_COMMANDS_MAX);
         let mut batch = Batch::default();
         batch.takes_turn = sharing == Sharing::Turn;
+        batch.notes_deliveries = true;
         let mut ops = Vec::with_capacity(reserved + NOTES_MAX);
         let mut parts = Vec::with_capacity(reserved);
         let mut bytes = 0;

@@ -7,6 +7,7 @@ pub(super) mod evicted;
 mod eviction;
 pub(super) mod permit;
 mod replies;
+pub(super) mod unconfirmed;
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -20,6 +21,7 @@ use self::backlog::Backlog;
 use self::eviction::Eviction;
 use self::permit::Permit;
 use self::replies::{Replies, count_replies};
+use self::unconfirmed::Unconfirmed;
 use super::batch::closed_loop::ClosedLoopDetector;
 use super::conversation::{Conversation, Next};
 use super::event_queue::poller::Interest;
@@ -110,6 +112,9 @@ pub(super) struct ClientSocket {
     pub(super) has_yielded: bool,
     pub(super) input: InputState,
     out: Replies,
+    /// How many bytes the socket has accepted in all.
+    pub(super) written_bytes: u64,
+    pub(super) unconfirmed: Unconfirmed,
     eviction: Option<Box<Eviction>>,
 }
 
@@ -154,6 +159,8 @@ impl ClientSocket {
             has_yielded: false,
             input: InputState::default(),
             out: Replies::default(),
+            written_bytes: 0,
+            unconfirmed: Unconfirmed::default(),
             eviction: None,
         })
     }
@@ -220,6 +227,7 @@ impl ClientSocket {
         took: Duration,
         now: Instant,
     ) -> Option<StoreRequest> {
+        self.unconfirmed.add(result.unwrap_or_default());
         let Phase::Active(conversation) = &mut self.phase else { return None };
         if let Some(eviction) = &mut self.eviction {
             let mut dropped = Vec::new();
@@ -231,6 +239,9 @@ impl ClientSocket {
             return None;
         }
         let retry = conversation.answer(result, took, &mut self.out.open);
+        if retry.is_none() {
+            self.unconfirmed.place(self.written_bytes + self.out.unsent_bytes() as u64);
+        }
 
         // After an error that clients retry, the rest of the pipeline is rejected too. If the
         // client has been silent for a while, its pipeline is complete, and its next command is a
@@ -326,6 +337,7 @@ impl ClientSocket {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(len) => {
                     self.out.consume(len);
+                    self.written_bytes += len as u64;
                     self.write_deadline = None;
                     front.stats.bytes_out.fetch_add(len as u64, Ordering::Relaxed);
                 }

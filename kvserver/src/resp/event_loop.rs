@@ -18,6 +18,7 @@ use self::scheduling::with_default_scheduling;
 use super::connection::{ClientSocket, addr_of};
 use super::event_queue::{EventQueue, Events};
 use super::server_state::drops::DropReason;
+use super::serving::deliveries::Deliveries;
 use super::serving::{Disposition, Driver, PortState};
 
 /// This many connections beyond the limit on clients are kept until their first byte arrives. They
@@ -31,6 +32,7 @@ const DETECTING_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct EventLoop {
     events: Arc<EventQueue>,
     driver: Driver,
+    deliveries: Deliveries,
     /// The connections by their tokens.
     sockets: HashMap<u64, ClientSocket>,
     next_token: u64,
@@ -46,6 +48,7 @@ impl EventLoop {
         Self {
             events: Arc::clone(&port.loops[number].events),
             driver: Driver::new(port, number),
+            deliveries: Deliveries::default(),
             sockets: HashMap::new(),
             next_token: 0,
             deadlines: BTreeSet::new(),
@@ -68,6 +71,7 @@ impl EventLoop {
             self.on_deadlines();
             self.evict_while_exceeded();
             self.grant_permits();
+            self.settle_deliveries();
 
             let port = &self.driver.port;
             self.driver.batches.set_room(port.front.memory.free_bytes() / port.loops.len());
@@ -95,9 +99,18 @@ impl EventLoop {
         }
     }
 
-    /// Whether the port is closing, and all connections have ended or their grace period is over.
+    /// Looks for replies with deliveries that have arrived, and tells the store of them.
+    fn settle_deliveries(&mut self) {
+        for token in self.deliveries.take_due(self.driver.now) {
+            self.drive(token, |_, _| Ok(Disposition::Keep));
+        }
+        self.deliveries.settlements.send(&mut self.driver.batches, self.driver.now);
+    }
+
+    /// Whether the port is closing, and all its work has ended or the grace period is over.
     fn has_shut_down(&self) -> bool {
-        self.shutdown_deadline.is_some_and(|end| self.sockets.is_empty() || self.driver.now >= end)
+        let has_ended = || self.sockets.is_empty() && self.deliveries.are_settled();
+        self.shutdown_deadline.is_some_and(|end| has_ended() || self.driver.now >= end)
     }
 
     /// When the loop must wake up even if no socket becomes ready and no event arrives.
@@ -105,7 +118,8 @@ impl EventLoop {
         let connection = self.deadlines.first().map(|(at, _)| *at);
         let batch = self.driver.batches.deadline();
         let permits = self.driver.permits.deadline();
-        [connection, batch, permits, self.shutdown_deadline].into_iter().flatten().min()
+        let deliveries = self.deliveries.deadline();
+        [connection, batch, permits, deliveries, self.shutdown_deadline].into_iter().flatten().min()
     }
 
     /// Handles the events that other threads have queued.
@@ -114,6 +128,9 @@ impl EventLoop {
             self.driver.batches.on_answered(&batch, self.driver.now);
             let took = batch.took(self.driver.now);
             for (token, result) in batch.answers_by_connection() {
+                if !self.sockets.contains_key(&token) {
+                    self.deliveries.on_answers_without_connection(token, result, self.driver.now);
+                }
                 self.driver.memory.end_request(token);
                 self.drive(token, |driver, socket| driver.on_answers(token, socket, result, took));
             }
@@ -232,6 +249,11 @@ impl EventLoop {
         if disposition != Disposition::Keep {
             return self.remove(token, disposition);
         }
+        if !self.deliveries.look_at(token, socket, self.driver.now) {
+            let why = "it has not received a popped element in time, which returns to its key";
+            self.driver.port.front.stats.drops.record(DropReason::Timeout, &socket.addr, why);
+            return self.remove(token, Disposition::Close);
+        }
 
         let interest = socket.wanted_interest();
         if interest != socket.registered.interest {
@@ -280,6 +302,8 @@ impl EventLoop {
                 Ok(()) => with_default_scheduling(|| (other.serve)(socket.stream)),
                 Err(error) => self.driver.on_lost(&socket, &error),
             }
+        } else {
+            self.deliveries.close(socket, self.driver.now);
         }
     }
 

@@ -1,9 +1,11 @@
 //! Handles the events of one connection: detects its protocol, reads and executes its commands,
 //! writes its replies, and decides when it ends. Nothing here blocks.
 
+pub(super) mod deliveries;
 pub(super) mod memory;
 pub(super) mod permits;
 mod scarcity;
+mod settlements;
 
 use std::io::{self, ErrorKind, Write};
 use std::net::TcpStream;

@@ -25,7 +25,7 @@ pub(in crate::resp) struct ClosedLoopDetector {
 }
 
 /// The prediction of a [`ClosedLoopDetector`] at the arrival of a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::resp) struct Forecast {
     /// This command was expected, so other clients' commands may be waiting for it.
     pub(super) was_expected: bool,

@@ -72,7 +72,11 @@ impl Replies {
 
     /// How many bytes have been appended since the buffer was last empty.
     pub(super) fn appended_bytes(&self) -> usize {
-        self.sent_since_empty + self.sealed_bytes + self.open.len() - self.sent
+        self.sent_since_empty + self.unsent_bytes()
+    }
+
+    pub(super) fn unsent_bytes(&self) -> usize {
+        self.sealed_bytes + self.open.len() - self.sent
     }
 
     /// The memory that the pieces take, in bytes.

@@ -3,6 +3,7 @@
 
 mod conversations;
 mod data;
+mod deliveries;
 mod disconnects;
 mod handshakes;
 mod memory;
@@ -57,6 +58,8 @@ struct TestState {
     /// Whether this node has not applied any change of the settings yet.
     is_lagging: bool,
     has_no_leader: bool,
+    /// Whether a request keeps its batch, as in a real store of level 2.
+    keeps_batches: bool,
     /// What keeps the store at its level.
     level_obstacle: Option<String>,
 }
@@ -94,6 +97,13 @@ impl Store for TestStore {
             done(result);
         });
         thread.expect("the test can start a thread");
+    }
+
+    fn execute_shared(&self, mut ops: Vec<Op>, batch: Batch, done: Done) {
+        if self.state.lock().keeps_batches {
+            ops.push(Op::Batch(batch));
+        }
+        self.execute_with(ops, done);
     }
 
     fn settings(&self) -> crate::Settings {

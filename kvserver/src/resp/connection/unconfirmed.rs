@@ -1,0 +1,100 @@
+//! The deliveries to one connection whose replies the client's machine has not acknowledged yet.
+//!
+//! A reply has arrived once TCP has acknowledged its last byte. All offsets here count the bytes of
+//! the connection's replies from its beginning.
+
+use std::collections::VecDeque;
+use std::net::TcpStream;
+use std::os::fd::AsRawFd;
+use std::time::{Duration, Instant};
+
+use oarlock_keyspace::{Answer, Receipt};
+
+/// A connection that acknowledges nothing for this long has failed. That is half the time after
+/// which the store returns a delivery by itself.
+const STALL_MAX: Duration = Duration::from_secs(5);
+
+/// The end of a reply that waits behind a postponed command, and so has no place yet.
+const UNPLACED: u64 = u64::MAX;
+
+/// The unconfirmed deliveries of one connection.
+#[derive(Debug, Default)]
+pub(in crate::resp) struct Unconfirmed {
+    /// Each delivery with an offset by which its reply has ended. The offsets ascend.
+    deliveries: VecDeque<(Receipt, u64)>,
+    /// How many bytes were acknowledged at the last look.
+    acknowledged: u64,
+    /// Since when the oldest reply has been under way without any byte being acknowledged.
+    stalled_since: Option<Instant>,
+}
+
+impl Unconfirmed {
+    pub(in crate::resp) fn is_empty(&self) -> bool {
+        self.deliveries.is_empty()
+    }
+
+    /// Adds the deliveries among `answers`.
+    pub(in crate::resp) fn add(&mut self, answers: &[Answer]) {
+        self.deliveries.extend(receipts_in(answers).map(|receipt| (receipt, UNPLACED)));
+    }
+
+    /// Records that the replies of all deliveries so far lie before `offset`.
+    pub(in crate::resp) fn place(&mut self, offset: u64) {
+        let unplaced = self.deliveries.iter_mut().rev().take_while(|(_, end)| *end == UNPLACED);
+        unplaced.for_each(|(_, end)| *end = offset);
+    }
+
+    /// Removes the deliveries whose replies lie within the first `acknowledged` bytes.
+    pub(in crate::resp) fn take_arrived(
+        &mut self,
+        acknowledged: u64,
+        now: Instant,
+    ) -> impl Iterator<Item = Receipt> {
+        if acknowledged > self.acknowledged {
+            self.acknowledged = acknowledged;
+            self.stalled_since = None;
+        }
+
+        let arrived = self.count_within(acknowledged);
+        let is_under_way = self.deliveries.get(arrived).is_some_and(|(_, end)| *end != UNPLACED);
+        self.stalled_since = is_under_way.then(|| self.stalled_since.unwrap_or(now));
+        self.deliveries.drain(..arrived).map(|(receipt, _)| receipt)
+    }
+
+    /// Removes the deliveries whose replies do not lie within the first `len` bytes.
+    pub(in crate::resp) fn take_beyond(&mut self, len: u64) -> impl Iterator<Item = Receipt> {
+        let kept = self.count_within(len);
+        self.deliveries.drain(kept..).map(|(receipt, _)| receipt)
+    }
+
+    /// Whether a reply has been under way for [`STALL_MAX`], in which no byte was acknowledged.
+    pub(in crate::resp) fn is_stalled(&self, now: Instant) -> bool {
+        !self.is_empty() && self.stalled_since.is_some_and(|since| now >= since + STALL_MAX)
+    }
+
+    fn count_within(&self, len: u64) -> usize {
+        self.deliveries.partition_point(|(_, end)| *end <= len)
+    }
+}
+
+/// The receipts of the deliveries among `answers`.
+pub(in crate::resp) fn receipts_in(answers: &[Answer]) -> impl Iterator<Item = Receipt> {
+    answers.iter().filter_map(|answer| match answer {
+        Answer::Delivered(delivered) => Some(delivered.receipt),
+        _ => None,
+    })
+}
+
+/// How many of the bytes that were `written` to `stream` the other machine has acknowledged.
+///
+/// Linux's `SIOCOUTQ` tells how far the last written byte is ahead of the last acknowledged one, also
+/// after a reset. An unacknowledged FIN counts as one more byte. On a system that lacks the call, all
+/// written bytes count as acknowledged.
+#[expect(unsafe_code, reason = "neither rustix nor socket2 has this call")]
+pub(in crate::resp) fn acknowledged_bytes(stream: &TcpStream, written: u64) -> u64 {
+    let mut outstanding: libc::c_int = 0;
+    // SAFETY: the descriptor is open while `stream` is borrowed. `SIOCOUTQ`, which has the number of
+    // `TIOCOUTQ`, writes one `int` through the pointer, or nothing if it fails.
+    unsafe { libc::ioctl(stream.as_raw_fd(), libc::TIOCOUTQ, &raw mut outstanding) };
+    written.saturating_sub(outstanding.unsigned_abs().into())
+}

@@ -1,0 +1,134 @@
+//! Decides for each delivery whether the client has received its reply.
+//!
+//! A delivery is confirmed once the client's machine has acknowledged the reply. It is handed back if
+//! the connection fails or stalls before that. No event tells of an acknowledgement. So a connection
+//! with a reply under way is looked at whenever it has any event, and every 20 ms.
+
+use std::collections::BTreeSet;
+use std::mem;
+use std::net::{Shutdown, TcpStream};
+use std::time::{Duration, Instant};
+
+use oarlock_keyspace::Answer;
+use oarlock_keyspace::Settlement::{Confirm, HandBack};
+use socket2::SockRef;
+
+use super::settlements::Settlements;
+use crate::error::ExecuteError;
+use crate::resp::connection::ClientSocket;
+use crate::resp::connection::unconfirmed::{Unconfirmed, acknowledged_bytes, receipts_in};
+
+const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The deliveries of one event loop.
+#[derive(Default)]
+pub(in crate::resp) struct Deliveries {
+    /// The deliveries whose outcome is known, on their way to the store.
+    pub(in crate::resp) settlements: Settlements,
+    /// The tokens of the connections that have had unconfirmed deliveries since the last look at all.
+    watched: BTreeSet<u64>,
+    closed: Vec<ClosedConnection>,
+    /// Set while any connection is watched or closed.
+    next_look: Option<Instant>,
+}
+
+/// A connection that has left the event loop. Its socket stays open while replies are under way.
+struct ClosedConnection {
+    stream: TcpStream,
+    written_bytes: u64,
+    unconfirmed: Unconfirmed,
+}
+
+impl Deliveries {
+    /// Settles what it can of a connection's deliveries. Returns false if the connection has stalled.
+    pub(in crate::resp) fn look_at(
+        &mut self,
+        token: u64,
+        socket: &mut ClientSocket,
+        now: Instant,
+    ) -> bool {
+        if socket.unconfirmed.is_empty() {
+            return true;
+        }
+
+        // Errors may take the place of an evicted client's replies.
+        if socket.is_evicted() {
+            let unwritten = socket.unconfirmed.take_beyond(socket.written_bytes);
+            self.settlements.add(unwritten, HandBack, now);
+        }
+        let acknowledged = acknowledged_bytes(&socket.stream, socket.written_bytes);
+        self.settlements.add(socket.unconfirmed.take_arrived(acknowledged, now), Confirm, now);
+
+        if !socket.unconfirmed.is_empty() {
+            self.watched.insert(token);
+            self.next_look.get_or_insert(now + LOOK_INTERVAL);
+        }
+        !socket.unconfirmed.is_stalled(now)
+    }
+
+    /// Takes the result for a connection that is gone, or for a request with settlements.
+    pub(in crate::resp) fn on_answers_without_connection(
+        &mut self,
+        token: u64,
+        result: Result<&[Answer], &ExecuteError>,
+        now: Instant,
+    ) {
+        self.settlements.on_result(token, result.is_ok(), now);
+        self.settlements.add(receipts_in(result.unwrap_or_default()), HandBack, now);
+    }
+
+    /// Closes a connection. For the client that happens at once, even if replies are under way.
+    pub(in crate::resp) fn close(&mut self, socket: ClientSocket, now: Instant) {
+        if socket.unconfirmed.is_empty() {
+            return;
+        }
+        let ClientSocket { phase, stream, written_bytes, mut unconfirmed, .. } = socket;
+        drop(phase);
+        self.settlements.add(unconfirmed.take_beyond(written_bytes), HandBack, now);
+
+        let mut closed = ClosedConnection { stream, written_bytes, unconfirmed };
+        if closed.settle(&mut self.settlements, now) {
+            // This fails only for a broken connection, which the next look finds.
+            let _ = closed.stream.shutdown(Shutdown::Write);
+            self.closed.push(closed);
+            self.next_look.get_or_insert(now + LOOK_INTERVAL);
+        }
+    }
+
+    /// If a look at all connections is due, looks at the closed ones and returns the tokens of the others.
+    pub(in crate::resp) fn take_due(&mut self, now: Instant) -> BTreeSet<u64> {
+        if self.next_look.is_none_or(|at| at > now) {
+            return BTreeSet::new();
+        }
+        self.closed.retain_mut(|closed| closed.settle(&mut self.settlements, now));
+        self.next_look = (!self.closed.is_empty()).then(|| now + LOOK_INTERVAL);
+        mem::take(&mut self.watched)
+    }
+
+    /// When the next look is due, or the next request with settlements.
+    pub(in crate::resp) fn deadline(&self) -> Option<Instant> {
+        self.next_look.into_iter().chain(self.settlements.deadline()).min()
+    }
+
+    /// Whether the store knows the outcome of all deliveries to closed connections.
+    pub(in crate::resp) fn are_settled(&self) -> bool {
+        self.closed.is_empty() && self.settlements.is_empty()
+    }
+}
+
+impl ClosedConnection {
+    /// Settles what it can. Returns whether a reply is still under way.
+    fn settle(&mut self, settlements: &mut Settlements, now: Instant) -> bool {
+        // This comes first, because a connection that ends well has acknowledged all by then.
+        let has_ended = self.stream.peer_addr().is_err();
+        let acknowledged = acknowledged_bytes(&self.stream, self.written_bytes);
+        settlements.add(self.unconfirmed.take_arrived(acknowledged, now), Confirm, now);
+
+        if has_ended || self.unconfirmed.is_stalled(now) {
+            // Closing then resets the connection, so the replies cannot arrive later after all.
+            let _ = SockRef::from(&self.stream).set_linger(Some(Duration::ZERO));
+            settlements.add(self.unconfirmed.take_beyond(0), HandBack, now);
+        }
+        !self.unconfirmed.is_empty()
+    }
+}

@@ -1,0 +1,132 @@
+//! Tells the store which deliveries are confirmed, and which are handed back.
+//!
+//! These *settlements* join the next request that writes, so a worker that pops in a loop needs one
+//! entry of the log for each job. Without such a request they go alone, after 20 ms.
+//!
+//! A settlement may be sent any number of times, so those of a failed request are sent again. They then
+//! go alone: their group may be down, and must not fail the commands for other groups.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use oarlock_keyspace::{ANSWER_ITEM_BYTES, Op, Receipt, Settlement};
+
+use crate::resp::batch::Batches;
+use crate::resp::batch::closed_loop::Forecast;
+use crate::resp::pipeline::{COMMANDS_MAX, Sharing, StoreRequest};
+
+/// How long a settlement waits for a request that it can join.
+const WAIT_MAX: Duration = Duration::from_millis(20);
+
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// A settlement is not sent again after this time, since the store has returned its elements by then.
+const RETRY_MAX: Duration = Duration::from_secs(10);
+
+/// Each request with settlements has a token, like a connection. These tokens begin here.
+const FIRST_TOKEN: u64 = 1 << 63;
+
+/// The settlements that the store has not answered yet.
+#[derive(Default)]
+pub(in crate::resp) struct Settlements {
+    new: Queue,
+    failed: Queue,
+    /// By the tokens of their requests.
+    in_flight: HashMap<u64, Vec<Pending>>,
+    request_count: u64,
+}
+
+#[derive(Default)]
+struct Queue {
+    waiting: Vec<Pending>,
+    /// When they are sent at the latest; `None` while there are none.
+    due: Option<Instant>,
+}
+
+#[derive(Clone, Copy)]
+struct Pending {
+    receipt: Receipt,
+    settlement: Settlement,
+    since: Instant,
+}
+
+impl Queue {
+    fn extend(&mut self, more: impl Iterator<Item = Pending>, due: Instant) {
+        self.waiting.extend(more);
+        if !self.waiting.is_empty() {
+            self.due.get_or_insert(due);
+        }
+    }
+
+    /// Empties the queue if it is due, or `is_forced`.
+    fn take_due(&mut self, now: Instant, is_forced: bool) -> Vec<Pending> {
+        match self.due.take_if(|due| is_forced || *due <= now) {
+            Some(_) => std::mem::take(&mut self.waiting),
+            None => Vec::new(),
+        }
+    }
+}
+
+impl Settlements {
+    pub(super) fn add(
+        &mut self,
+        receipts: impl Iterator<Item = Receipt>,
+        settlement: Settlement,
+        now: Instant,
+    ) {
+        let pending = receipts.map(|receipt| Pending { receipt, settlement, since: now });
+        self.new.extend(pending, now + WAIT_MAX);
+    }
+
+    /// Passes the settlements that are due, or that can join a write, to `batches`.
+    pub(in crate::resp) fn send(&mut self, batches: &mut Batches, now: Instant) {
+        let new = self.new.take_due(now, batches.has_waiting_writes());
+        let failed = self.failed.take_due(now, false);
+
+        for (all, sharing) in [(new, Sharing::Writes), (failed, Sharing::None)] {
+            for some in all.chunks(COMMANDS_MAX) {
+                let token = FIRST_TOKEN + self.request_count;
+                self.request_count += 1;
+                self.in_flight.insert(token, some.to_vec());
+
+                let request = request_for(some, sharing);
+                let forecast = Forecast::default();
+                let queued = match sharing {
+                    Sharing::Writes => batches.push(token, request, forecast, now),
+                    _ => batches.push_again(token, request, forecast, now),
+                };
+                if queued.is_err() {
+                    self.on_result(token, false, now);
+                }
+            }
+        }
+    }
+
+    /// Takes the result of the request with `token`. Does nothing for the token of a connection.
+    pub(super) fn on_result(&mut self, token: u64, is_answered: bool, now: Instant) {
+        if let Some(sent) = self.in_flight.remove(&token).filter(|_| !is_answered) {
+            let still_useful = sent.into_iter().filter(|pending| now < pending.since + RETRY_MAX);
+            self.failed.extend(still_useful, now + RETRY_PAUSE);
+        }
+    }
+
+    /// When [`send`](Self::send) must be called at the latest.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.new.due.into_iter().chain(self.failed.due).min()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.deadline().is_none() && self.in_flight.is_empty()
+    }
+}
+
+fn request_for(settlements: &[Pending], sharing: Sharing) -> StoreRequest {
+    let to_op = |&Pending { receipt, settlement, .. }| Op::Settle { receipt, settlement };
+    StoreRequest {
+        ops: settlements.iter().map(to_op).collect(),
+        bytes: settlements.len() * size_of::<Op>(),
+        answer_bytes_max: settlements.len() * ANSWER_ITEM_BYTES,
+        sharing,
+        is_transaction: false,
+    }
+}

@@ -1,0 +1,165 @@
+//! Deliveries on real sockets. The store's clock moves only by milliseconds here, so an element that
+//! returns has been handed back.
+
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpStream};
+use std::sync::Barrier;
+use std::time::Instant;
+
+use socket2::{Domain, SockRef, Socket, Type};
+
+use super::port::{Port, exchange, expect_replies};
+use super::*;
+use crate::resp::connection::unconfirmed::Unconfirmed;
+
+/// A reply of this length does not fit into a client's receive buffer of [`RECEIVE_BYTES`].
+const LONG_BYTES: usize = 24 << 10;
+const RECEIVE_BYTES: usize = 4 << 10;
+
+/// A port whose list `q` has `jobs`, and on which all pops note deliveries.
+fn port_with(jobs: &[&str]) -> Port {
+    let port = Port::with_one_event_loop();
+    let mut state = port.store.state.lock();
+    state.keeps_batches = true;
+    state.machine.apply_at(0, Request::raise_level(crate::Level::TWO)).unwrap();
+    drop(state);
+
+    let mut setup = redis::pipe();
+    setup.cmd("CONFIG").arg(&["SET", "redeliver-pops", "all"]).rpush("q", jobs);
+    setup.exec(&mut port.redis("")).unwrap();
+    port
+}
+
+fn pending(state: &TestState) -> u64 {
+    state.machine.key_counts.lock().pending_deliveries
+}
+
+/// Waits until no delivery is pending, with an entry for each millisecond. Returns the length of `q`.
+fn len_when_settled(port: &Port) -> usize {
+    let mut client = port.redis("");
+    let started = Instant::now();
+    while pending(&port.store.state.lock()) > 0 {
+        assert!(started.elapsed() < Duration::from_secs(4), "a delivery stays pending");
+        let mut state = port.store.state.lock();
+        state.passed = (state.passed + Duration::from_millis(1)).min(Duration::from_secs(1));
+        drop(state);
+        redis::cmd("DEL").arg("tick").exec(&mut client).unwrap();
+    }
+    redis::cmd("LLEN").arg("q").query(&mut client).unwrap()
+}
+
+/// A client whose pop is executed, and is answered once the test waits at the barrier.
+fn pop_with_held_answer(port: &Port) -> (TcpStream, Arc<Barrier>) {
+    let release = Arc::new(Barrier::new(2));
+    port.store.state.lock().release = Some(Arc::clone(&release));
+    let mut worker = port.connect();
+    worker.write_all(b"LPOP q\r\n").unwrap();
+    port.wait_for(|state| pending(state) == 1);
+    (worker, release)
+}
+
+/// A client that has the beginning of a long reply, and whose machine has no room for the rest.
+fn pop_without_reading(port: &Port) -> TcpStream {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+    socket.set_recv_buffer_size(RECEIVE_BYTES).unwrap();
+    socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    socket.connect(&port.listener.local_addr().into()).unwrap();
+
+    let mut worker = TcpStream::from(socket);
+    exchange(&mut worker, "LPOP q\r\n", &format!("${LONG_BYTES}\r\n"));
+    worker
+}
+
+#[test]
+fn a_worker_in_a_loop_needs_about_one_entry_for_each_job() {
+    let port = port_with(&["job"; 100]);
+    let before = port.store.state.lock().index;
+    let mut worker = port.connect();
+    for _ in 0..100 {
+        exchange(&mut worker, "BRPOP q 0\r\n", "*2\r\n$1\r\nq\r\n$3\r\njob\r\n");
+    }
+
+    // The last confirmation has no write to join.
+    port.wait_for(|state| pending(state) == 0);
+    let entries = port.store.state.lock().index - before;
+    assert!((101..150).contains(&entries), "{entries} entries");
+    assert_eq!(len_when_settled(&port), 0);
+}
+
+#[test]
+fn the_job_of_a_worker_that_has_left_before_the_reply_returns() {
+    for linger in [None, Some(Duration::ZERO)] {
+        let port = port_with(&["job"]);
+        let (worker, release) = pop_with_held_answer(&port);
+        SockRef::from(&worker).set_linger(linger).unwrap();
+        drop(worker);
+        if linger.is_some() {
+            port.wait_for_info("connected_clients", |clients| clients == 1);
+        }
+        release.wait();
+        assert_eq!(len_when_settled(&port), 1, "{linger:?}");
+    }
+}
+
+#[test]
+fn a_reply_that_is_written_but_has_not_arrived_is_not_confirmed() {
+    let port = port_with(&[&"j".repeat(LONG_BYTES)]);
+    drop(pop_without_reading(&port));
+    assert_eq!(len_when_settled(&port), 1);
+}
+
+#[test]
+fn a_reply_that_arrives_after_the_node_has_closed_its_side_is_confirmed() {
+    let port = port_with(&[&"j".repeat(LONG_BYTES)]);
+    let mut worker = pop_without_reading(&port);
+    worker.shutdown(Shutdown::Write).unwrap();
+    port.wait_for_info("connected_clients", |clients| clients == 1);
+    assert_eq!(pending(&port.store.state.lock()), 1);
+
+    assert_eq!(worker.read_to_end(&mut Vec::new()).unwrap(), LONG_BYTES + 2);
+    assert_eq!(len_when_settled(&port), 0);
+}
+
+#[test]
+fn a_port_that_shuts_down_confirms_first_even_if_it_must_try_again() {
+    let port = port_with(&["job"]);
+    let (mut worker, release) = pop_with_held_answer(&port);
+    let no_leader = ExecuteError::NoLeader { reason: "an election".to_owned() };
+    let unknown = ExecuteError::UnknownResult { id: None, term: 1 };
+    port.store.state.lock().failures.extend([unknown, no_leader]);
+    release.wait();
+    expect_replies(&mut worker, "$3\r\njob\r\n");
+
+    port.listener.shutdown();
+    assert_eq!(pending(&port.store.state.lock()), 0);
+}
+
+#[test]
+fn a_connection_stalls_after_five_seconds_in_which_nothing_was_acknowledged() {
+    let port = port_with(&["job"]);
+    let words = vec!["LPOP".into(), "q".into()];
+    let mut batch = Batch::default();
+    batch.notes_deliveries = true;
+    batch.push(1, false);
+    let pop = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
+    let answers = port.store.execute(vec![pop, Op::Batch(batch)]).unwrap();
+
+    let start = Instant::now();
+    let look = |unconfirmed: &mut Unconfirmed, second, acknowledged| {
+        let now = start + Duration::from_secs(second);
+        (unconfirmed.take_arrived(acknowledged, now).count(), unconfirmed.is_stalled(now))
+    };
+    let mut unconfirmed = Unconfirmed::default();
+    unconfirmed.add(&answers);
+    assert_eq!(look(&mut unconfirmed, 0, 0), (0, false));
+    assert_eq!(look(&mut unconfirmed, 6, 0), (0, false), "the reply waits for the store");
+
+    unconfirmed.place(100);
+    unconfirmed.add(&answers);
+    unconfirmed.place(200);
+    assert_eq!(look(&mut unconfirmed, 6, 0), (0, false));
+    assert_eq!(look(&mut unconfirmed, 10, 99), (0, false));
+    assert_eq!(look(&mut unconfirmed, 14, 100), (1, false));
+    assert_eq!(look(&mut unconfirmed, 18, 100), (0, false));
+    assert_eq!(look(&mut unconfirmed, 19, 100), (0, true));
+}

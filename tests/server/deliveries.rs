@@ -1,0 +1,126 @@
+//! Workers block at one node while numbered jobs are pushed at another. No kill of the workers' node
+//! loses a job, and no orderly restart repeats one.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread;
+
+use parking_lot::Mutex;
+use redis::Commands as _;
+
+use crate::processes::{Nodes, wait_for};
+
+const WORKERS: usize = 16;
+const RESTARTS: usize = 4;
+
+/// The producer pushes this many jobs at a time, and the workers take as many between two restarts.
+const ROUND_JOBS: usize = 100;
+
+/// What the producer and the workers share.
+#[derive(Default)]
+struct Queue {
+    is_pushing_over: AtomicBool,
+    is_over: AtomicBool,
+    next_job: AtomicU64,
+    acknowledged: Mutex<Vec<u64>>,
+    received: Mutex<Vec<u64>>,
+}
+
+impl Queue {
+    /// Keeps the list short and the workers busy. A push that fails is not repeated.
+    fn produce(&self, mut connection: redis::Connection) {
+        while !self.is_pushing_over.load(Ordering::SeqCst) {
+            if connection.llen("jobs").is_ok_and(|len: usize| len < ROUND_JOBS) {
+                let first = self.next_job.fetch_add(ROUND_JOBS as u64, Ordering::SeqCst);
+                let jobs: Vec<u64> = (first..).take(ROUND_JOBS).collect();
+                if connection.lpush::<_, _, ()>("jobs", &jobs).is_ok() {
+                    self.acknowledged.lock().extend(jobs);
+                }
+            }
+        }
+    }
+
+    fn work(&self, address: &str) {
+        let client = redis::Client::open(format!("redis://{address}/")).expect("an address");
+        while !self.is_over.load(Ordering::SeqCst) {
+            let mut connection = wait_for("the workers' node", || client.get_connection().ok());
+            while !self.is_over.load(Ordering::SeqCst)
+                && let Ok(popped) = connection.brpop::<_, Option<(String, u64)>>("jobs", 0.2)
+            {
+                self.received.lock().extend(popped.map(|(_, job)| job));
+            }
+        }
+    }
+
+    fn wait_for_more_jobs(&self) {
+        let enough = self.received.lock().len() + ROUND_JOBS;
+        wait_for("more jobs", || (self.received.lock().len() >= enough).then_some(()));
+    }
+}
+
+/// Ends the threads of a test, also if it fails.
+struct EndOnDrop<'a>(&'a Queue);
+
+impl Drop for EndOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.is_pushing_over.store(true, Ordering::SeqCst);
+        self.0.is_over.store(true, Ordering::SeqCst);
+    }
+}
+
+/// Whether the list is empty and no element can return to it.
+fn is_drained(connection: &mut redis::Connection) -> Option<bool> {
+    // `INFO` shows what the node has applied, so it stands between two linearizable reads.
+    let len_before: usize = connection.llen("jobs").ok()?;
+    let info: redis::InfoDict = redis::cmd("INFO").arg("stats").query(connection).ok()?;
+    let len_after: usize = connection.llen("jobs").ok()?;
+    Some(len_before + info.get::<usize>("pending_deliveries")? + len_after == 0)
+}
+
+/// Ends the workers' node by `stop` several times, first as the leader. Returns the acknowledged jobs
+/// that no worker has got, and how many jobs came again.
+fn lost_and_repeated(stop: fn(&mut Nodes, usize)) -> (Vec<u64>, usize) {
+    let mut nodes = Nodes::start();
+    let workers_node = nodes.leader();
+    let other_node = workers_node % 3 + 1;
+    let address = nodes.client_addr(workers_node);
+
+    let queue = Queue::default();
+    thread::scope(|scope| {
+        let _end = EndOnDrop(&queue);
+        let connection = nodes.redis(other_node);
+        let producer = scope.spawn(|| queue.produce(connection));
+        for _ in 0..WORKERS {
+            scope.spawn(|| queue.work(&address));
+        }
+
+        for _ in 0..RESTARTS {
+            queue.wait_for_more_jobs();
+            stop(&mut nodes, workers_node);
+            nodes.start_node(workers_node);
+        }
+        queue.is_pushing_over.store(true, Ordering::SeqCst);
+        producer.join().expect("the producer does not fail");
+
+        let mut connection = nodes.redis(other_node);
+        wait_for("the last job", || is_drained(&mut connection)?.then_some(()));
+    });
+
+    let received = queue.received.into_inner();
+    let distinct: BTreeSet<u64> = received.iter().copied().collect();
+    let mut lost = queue.acknowledged.into_inner();
+    lost.retain(|job| !distinct.contains(job));
+    (lost, received.len() - distinct.len())
+}
+
+#[test]
+fn every_acknowledged_job_arrives_although_the_workers_node_is_killed() {
+    let (lost, repeated) = lost_and_repeated(Nodes::kill);
+    eprintln!("{repeated} jobs came twice after {RESTARTS} kills with {WORKERS} workers");
+    assert_eq!(lost, [0; 0]);
+}
+
+#[test]
+fn an_orderly_restart_of_the_workers_node_repeats_no_job() {
+    assert_eq!(lost_and_repeated(Nodes::terminate), (Vec::new(), 0));
+}
