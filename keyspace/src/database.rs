@@ -358,7 +358,7 @@ impl Database<'_> {
     }
 
     /// Whether `expiry`, which gives a key this deadline, deletes the key at once.
-    fn is_due(&self, expiry: Expiry, deadline: Option<u64>) -> bool {
+    pub(crate) fn is_due(&self, expiry: Expiry, deadline: Option<u64>) -> bool {
         expiry != Expiry::Keep && deadline.is_some_and(|deadline| deadline <= self.clock.millis())
     }
 

@@ -44,6 +44,7 @@ pub mod key;
 mod keyspace;
 mod level;
 mod operation;
+mod rdb;
 pub mod reply;
 mod settings;
 pub mod snapshot;
@@ -52,7 +53,6 @@ mod watches;
 
 pub use activity::Activity;
 pub use bytes::{Bytes, LogEntry};
-pub use commands::generic::dump::DUMP_OVERHEAD_BYTES;
 pub use commands::generic::scan::CURSORS_PER_SLOT;
 pub use commands::parse_integer;
 pub use database::Database;
@@ -67,4 +67,5 @@ pub use operation::{
     ELEMENT_BYTES_MAX, Expiry, KEY_BYTES_MAX, Op, OpError, PATTERN_BYTES_MAX, Protocol, Receipt,
     Settlement, VALUE_BYTES_MAX, Watched,
 };
+pub use rdb::DUMP_OVERHEAD_BYTES;
 pub use settings::Settings;

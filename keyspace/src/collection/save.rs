@@ -8,7 +8,7 @@ use crate::database::{Database, check_lengths};
 use crate::events::EventClass;
 use crate::key::{Key, Kind, Value};
 use crate::level::prices::Work;
-use crate::operation::OpError;
+use crate::operation::{Expiry, OpError};
 
 /// The longest header.
 const HEADER_BYTES_MAX: usize = 30;
@@ -38,6 +38,20 @@ impl Database<'_> {
         if body.is_none() {
             self.delete(key.bytes());
         }
+    }
+
+    /// Like [`set`](Self::set), for a [new](super::Collection::new) collection that is not empty.
+    pub(crate) fn set_collection(&mut self, closed: Closed, expiry: Expiry) -> bool {
+        let Closed { key, kind, header, body, changes, .. } = closed;
+        let deadline = self.deadline_for(key.bytes(), expiry);
+        let Some(body) = body.filter(|_| !self.is_due(expiry, deadline)) else {
+            self.delete(key.bytes());
+            return false;
+        };
+
+        let header = self.write_chunks(&key, header, changes);
+        self.put_value(key, Value::new(kind, encode(header, &body), deadline));
+        true
     }
 
     fn write_collection(

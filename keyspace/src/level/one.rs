@@ -20,6 +20,7 @@ pub(super) const RULES: Rules = Rules {
     rolls_back_watches: false,
     names_exceeded_work: false,
     names_unknown_command: false,
+    restores_only_strings: true,
     value_too_long: Some("string exceeds maximum allowed size (proto-max-bulk-len)"),
 };
 

@@ -38,8 +38,12 @@ pub(crate) enum Work {
     Sort { count: usize, len: usize },
     /// Making the payload of `DUMP` from a value, with its checksum.
     Dump { len: usize },
-    /// Decoding a payload of `RESTORE` that may hold a value of up to this length.
+    /// Appending a string or a number to the payload of a collection.
+    EncodeItem { len: usize },
+    /// Checking a payload of `RESTORE` of this length, or decompressing up to so many bytes of it.
     Decode { len_max: usize },
+    /// Taking a string or a number from a payload.
+    DecodeItem,
     /// Taking the value out of a payload that has been decoded.
     Restore { len: usize },
     /// Finding the first key of a scan in every table, and parsing the scan's pattern.
@@ -117,6 +121,7 @@ const REPLY_ITEM_STEPS: usize = 8;
 const BEGIN_SCAN_STEPS: usize = 100;
 const SCAN_KEY_STEPS: usize = 5;
 const FLUSH_STEPS: usize = 10;
+const PAYLOAD_ITEM_STEPS: usize = 3;
 const FLOAT_STEPS: usize = 200;
 
 /// A number of up to 19 digits is parsed in 64-bit arithmetic. A longer one may need long division.
@@ -170,6 +175,8 @@ pub(super) fn cost_of(work: Work) -> Cost {
         }
         Work::Dump { len } => time(len / CHECKSUMMED_BYTES_PER_STEP),
         Work::Decode { len_max } => time(len_max / DECODED_BYTES_PER_STEP),
+        Work::EncodeItem { len } => time(PAYLOAD_ITEM_STEPS + len / FILLED_BYTES_PER_STEP),
+        Work::DecodeItem => time(PAYLOAD_ITEM_STEPS),
         Work::Restore { .. } => Cost::default(),
         Work::BeginScan { pattern_len } => {
             time(BEGIN_SCAN_STEPS + pattern_len * STEPS_PER_PATTERN_BYTE)

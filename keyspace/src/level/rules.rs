@@ -39,6 +39,8 @@ pub struct Rules {
     /// Whether the error for an unknown command within a script names the command.
     #[cfg_attr(not(feature = "scripts"), expect(dead_code, reason = "this build runs no script"))]
     pub(crate) names_unknown_command: bool,
+    /// Whether `RESTORE` refuses all other types, and checks a compressed string less strictly.
+    pub(crate) restores_only_strings: bool,
     /// The message for a value that is too long, if it is not that of the `OpError`.
     pub(crate) value_too_long: Option<&'static str>,
 }
@@ -58,5 +60,6 @@ pub(super) const RULES: Rules = Rules {
     rolls_back_watches: true,
     names_exceeded_work: true,
     names_unknown_command: true,
+    restores_only_strings: false,
     value_too_long: None,
 };

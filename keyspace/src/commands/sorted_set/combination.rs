@@ -1,8 +1,9 @@
 //! Computes the union, the intersection or the difference of sorted sets.
-//!
-//! The hash tables here differ from peer to peer. No result and no charge depends on their order.
+#![expect(
+    clippy::disallowed_types,
+    reason = "the hash tables are only searched, never gone through"
+)]
 
-use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 
 use super::score;
@@ -152,21 +153,20 @@ impl<'a> Combination<'a> {
     }
 
     fn union(&self) -> Result<Vec<Scored<'_>>, OpError> {
-        let mut scores = HashMap::new();
+        let mut members: Vec<Scored<'_>> = Vec::new();
+        let mut positions = HashMap::new();
         for scored in self.inputs.iter().flat_map(Input::iter) {
-            let Scored { member, score } = scored?;
-            self.budget.charge(Work::FindSeen { len: member.len() })?;
-            match scores.entry(member) {
-                Entry::Occupied(mut so_far) => {
-                    so_far.insert(self.aggregate.of(*so_far.get(), score));
-                }
-                Entry::Vacant(slot) => {
-                    self.budget.charge(Work::NewElement { len: SLOT_BYTES })?;
-                    slot.insert(score);
-                }
+            let scored = scored?;
+            self.budget.charge(Work::FindSeen { len: scored.member.len() })?;
+            let position = *positions.entry(scored.member).or_insert(members.len());
+            if let Some(so_far) = members.get_mut(position) {
+                so_far.score = self.aggregate.of(so_far.score, scored.score);
+            } else {
+                self.budget.charge(Work::NewElement { len: 2 * SLOT_BYTES })?;
+                members.push(scored);
             }
         }
-        self.keep_all(scores.into_iter().map(|(member, score)| Ok(Scored { member, score })))
+        Ok(members)
     }
 
     /// Goes through the inputs that are smaller than the first, and searches the larger ones. So each
@@ -206,7 +206,7 @@ impl<'a> Combination<'a> {
         &self,
         members: impl Iterator<Item = Result<Scored<'s>, OpError>>,
     ) -> Result<Vec<Scored<'s>>, OpError> {
-        let charge = || self.budget.charge(Work::NewElement { len: size_of::<Scored<'_>>() });
+        let charge = || self.budget.charge(Work::NewElement { len: SLOT_BYTES });
         members.map(|scored| charge().and(scored)).collect()
     }
 }

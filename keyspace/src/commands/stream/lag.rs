@@ -9,7 +9,7 @@ use super::value::{History, Stream};
 use crate::operation::OpError;
 
 /// What the counts of all groups of one stream follow from.
-pub(super) struct Extent {
+pub(crate) struct Extent {
     history: History,
     len: u64,
     /// `None` if the stream is empty.
@@ -17,7 +17,7 @@ pub(super) struct Extent {
 }
 
 impl Extent {
-    pub(super) fn of(stream: &Stream<'_>) -> Result<Self, OpError> {
+    pub(crate) fn of(stream: &Stream<'_>) -> Result<Self, OpError> {
         let first_id = stream.first_entry()?.map(|entry| entry.id);
         Ok(Self { history: stream.body.history, len: stream.len() as u64, first_id })
     }
@@ -51,7 +51,7 @@ impl Extent {
     }
 
     /// How many entries were ever added with an id up to `id`. It is known at the ends of the stream.
-    fn added_up_to(&self, id: StreamId) -> Option<u64> {
+    pub(crate) fn added_up_to(&self, id: StreamId) -> Option<u64> {
         let History { last_id, entries_added, .. } = self.history;
         if entries_added == 0 || id == last_id {
             return Some(entries_added);

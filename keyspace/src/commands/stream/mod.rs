@@ -5,7 +5,7 @@ pub(crate) mod edit;
 pub(crate) mod groups;
 pub(crate) mod id;
 pub(crate) mod info;
-mod lag;
+pub(crate) mod lag;
 pub(crate) mod pending;
 pub(crate) mod range;
 pub(crate) mod read;

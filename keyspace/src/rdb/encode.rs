@@ -1,0 +1,65 @@
+//! Encodes a collection. Any but a stream becomes the number of its elements, and the elements.
+
+use super::format::value_type;
+use super::stream;
+use super::writer::Writer;
+use crate::commands::hash::value::Hash;
+use crate::commands::list::value::List;
+use crate::commands::set::value::Set;
+use crate::commands::sorted_set::value::{End, SortedSet};
+use crate::commands::stream::value::Stream;
+use crate::database::Database;
+use crate::key::Kind;
+use crate::operation::OpError;
+
+/// Appends the type and the content of the collection at `key`, which exists and is of this kind.
+pub(super) fn collection(
+    data: &Database<'_>,
+    key: &[u8],
+    kind: Kind,
+    writer: &mut Writer<'_>,
+) -> Result<(), OpError> {
+    match kind {
+        Kind::String => Err(OpError::WrongType),
+        Kind::List => list(&List::open_or_new(data, key)?, writer),
+        Kind::Set => set(&Set::open_or_new(data, key)?, writer),
+        Kind::Hash => hash(&Hash::open_or_new(data, key)?, writer),
+        Kind::SortedSet => sorted_set(&SortedSet::open_or_new(data, key)?, writer),
+        Kind::Stream => stream::encode(&Stream::open_or_new(data, key)?, writer),
+    }
+}
+
+fn list(list: &List<'_>, writer: &mut Writer<'_>) -> Result<(), OpError> {
+    writer.bytes(&[value_type::LIST])?;
+    writer.count(list.len())?;
+    list.range(0..list.len()).try_for_each(|element| writer.string(element?))
+}
+
+fn set(set: &Set<'_>, writer: &mut Writer<'_>) -> Result<(), OpError> {
+    writer.bytes(&[value_type::SET])?;
+    writer.count(set.len())?;
+    set.members().try_for_each(|member| writer.string(member?))
+}
+
+fn hash(hash: &Hash<'_>, writer: &mut Writer<'_>) -> Result<(), OpError> {
+    writer.bytes(&[value_type::HASH])?;
+    writer.count(hash.len())?;
+    for element in hash.fields() {
+        let element = element?;
+        writer.string(element.key)?;
+        writer.string(element.value)?;
+    }
+    Ok(())
+}
+
+fn sorted_set(set: &SortedSet<'_>, writer: &mut Writer<'_>) -> Result<(), OpError> {
+    writer.bytes(&[value_type::SORTED_SET])?;
+    writer.count(set.len())?;
+    // Redis loads a set fastest if the highest score comes first.
+    for scored in set.range(0..set.len(), End::Max) {
+        let scored = scored?;
+        writer.string(scored.member)?;
+        writer.bytes(&scored.score.to_le_bytes())?;
+    }
+    Ok(())
+}

@@ -1,0 +1,35 @@
+//! Values in the encoding of Redis's RDB files, which `DUMP` and `RESTORE` use too.
+//!
+//! Decoding takes every encoding of Redis 2.6 to 7.2, and trusts no byte of it. Encoding uses the plain
+//! forms, which all versions of Redis read. Both charge the command's budget as they go.
+//!
+//! From the bottom up:
+//! - `format`: the numbers of the types and of the encodings, and the error of decoding.
+//! - `lzf`: decompresses strings.
+//! - `reader`, `writer`: lengths, strings and numbers.
+//! - `item`, `listpack`, `ziplist`: the blocks into which Redis packs short elements.
+//! - `stream_node`, `stream`: the entries of a stream, and all of a stream with its groups.
+//! - `decode`, `encode`: a value of any type.
+//! - `payload`: a value with a version and a checksum, as `DUMP` returns it.
+//! - `lenient`: the decoding of level 1.
+
+mod decode;
+mod encode;
+mod format;
+mod item;
+mod lenient;
+mod listpack;
+mod lzf;
+mod payload;
+mod reader;
+mod stream;
+mod stream_node;
+mod writer;
+mod ziplist;
+
+pub(crate) use decode::Decoded;
+pub use payload::DUMP_OVERHEAD_BYTES;
+pub(crate) use payload::{dump, restore};
+
+#[cfg(test)]
+mod tests;

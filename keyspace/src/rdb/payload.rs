@@ -1,0 +1,90 @@
+//! The payload of `DUMP` and `RESTORE`.
+//!
+//! ```text
+//! u8   the type
+//!      the value
+//! u16  the version of the RDB format
+//! u64  CRC-64 of all bytes before it
+//! ```
+
+use crc::{CRC_64_REDIS, Crc, Table};
+
+use super::decode::{self, Decoded};
+use super::format::{LENGTH_32_BITS, value_type};
+use super::reader::Reader;
+use super::writer::Writer;
+use super::{encode, lenient};
+use crate::commands::context::CommandResult;
+use crate::commands::error::CommandError;
+use crate::database::Database;
+use crate::key::Kind;
+use crate::level::prices::Work;
+use crate::operation::OpError;
+
+/// The payload of `DUMP` is this much longer than a string.
+pub const DUMP_OVERHEAD_BYTES: usize = 16;
+
+/// Redis refuses a payload of a later version than its own. Redis 5.0 reads this one.
+const VERSION: u16 = 9;
+
+/// The version of Redis 7.2, the first to have room for all that a stream knows of its consumers.
+const STREAM_VERSION: u16 = 11;
+
+static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
+
+/// The payload for `key`, if that exists. It is charged as a reply.
+pub(crate) fn dump(data: &Database<'_>, key: &[u8]) -> Result<Option<Vec<u8>>, OpError> {
+    let kind = data.value(key).map_or(Kind::String, |value| value.kind);
+    let mut payload = if kind == Kind::String {
+        let Some(value) = data.get_for_reply(key)? else { return Ok(None) };
+        data.budget.charge(Work::Dump { len: value.len() })?;
+        encode_string(&value)
+    } else {
+        let mut writer = Writer { out: Vec::new(), budget: &data.budget };
+        encode::collection(data, key, kind, &mut writer)?;
+        data.budget.charge_reply(writer.out.len())?;
+        data.budget.charge(Work::Dump { len: writer.out.len() })?;
+        writer.out
+    };
+
+    payload.extend(if kind == Kind::Stream { STREAM_VERSION } else { VERSION }.to_le_bytes());
+    payload.extend(CRC.checksum(&payload).to_le_bytes());
+    Ok(Some(payload))
+}
+
+/// Level 1 has fixed these bytes, in which even a short length has 32 bits.
+fn encode_string(value: &[u8]) -> Vec<u8> {
+    let mut payload = Vec::with_capacity(value.len() + DUMP_OVERHEAD_BYTES);
+    payload.extend([value_type::STRING, LENGTH_32_BITS]);
+    payload.extend((value.len() as u32).to_be_bytes());
+    payload.extend_from_slice(value);
+    payload
+}
+
+/// The value in `payload`, for `key`.
+///
+/// The version is not checked. A type keeps its encoding in all versions, so most values of a later
+/// Redis or of Valkey can be read.
+pub(crate) fn restore<'a>(
+    data: &Database<'_>,
+    key: &[u8],
+    payload: &'a [u8],
+) -> CommandResult<Decoded<'a>> {
+    data.budget.charge(Work::Decode { len_max: payload.len() })?;
+    let content = match payload.split_last_chunk() {
+        Some((content, crc)) if CRC.checksum(content) == u64::from_le_bytes(*crc) => content,
+        _ => return Err(CommandError::new("DUMP payload version or checksum are wrong")),
+    };
+    let without_version = content.split_last_chunk::<2>().map_or(&[][..], |(value, _)| value);
+
+    if data.rules().restores_only_strings {
+        let value = lenient::string(without_version, &data.budget)?;
+        data.budget.charge(Work::Restore { len: value.len() })?;
+        return Ok(Decoded::String(value.into()));
+    }
+
+    let mut reader = Reader::new(without_version, &data.budget);
+    let decoded = decode::value(data, key, reader.byte()?, &mut reader)?;
+    reader.finish()?;
+    Ok(decoded)
+}

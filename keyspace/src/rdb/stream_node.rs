@@ -1,0 +1,167 @@
+//! A node of a stream: a listpack with some entries.
+//!
+//! A node has a *master id* and *master fields*. An entry has its distance from that id, and leaves out
+//! its fields if they are the same.
+//!
+//! ```text
+//! head:   live entries, deleted entries, the number of master fields, the master fields, 0
+//! entry:  flags, the distances of the id's two parts,
+//!         the values; or the number of fields, and fields and values in turn,
+//!         the number of the entry's items before this one
+//! ```
+
+use std::borrow::Cow;
+
+use super::format::{DecodeError, require};
+use super::item::{Block, Item};
+use super::listpack::{Items, Listpack};
+use super::writer::Writer;
+use crate::budget::Budget;
+use crate::commands::stream::id::StreamId;
+use crate::commands::stream::value::{Entry, Stream};
+use crate::database::check_lengths;
+use crate::level::prices::Work;
+use crate::operation::OpError;
+
+const IS_DELETED: i64 = 1;
+const HAS_MASTER_FIELDS: i64 = 2;
+
+/// The flags and the two parts of the id.
+const LEADING_ITEMS: usize = 3;
+
+/// A node takes no further entry once it has so many, or so many bytes. These are Redis's defaults.
+const ENTRIES_MAX: usize = 100;
+const FULL_BYTES: usize = 4096;
+
+/// The memory that an item of an entry takes while the entry is decoded, with its master field.
+const ITEM_MEMORY_BYTES: usize = 192;
+const UNCHARGED_ITEMS_MAX: usize = 100;
+
+/// Appends the live entries of a node to `stream`.
+pub(super) fn decode(
+    master_id: StreamId,
+    block: &[u8],
+    stream: &mut Stream<'_>,
+) -> Result<(), DecodeError> {
+    let budget = stream.chunks.budget();
+    let mut node = Listpack::open(block, budget)?;
+    let live_count = take_count(&mut node)?;
+    let deleted_count = take_count(&mut node)?;
+    let field_count = take_count(&mut node)?;
+    let master_fields = take_items(&mut node, field_count, budget)?;
+    require(take_count(&mut node)? == 0)?;
+
+    let len_before = stream.len();
+    for _ in 0..live_count.saturating_add(deleted_count) {
+        let flags = node.item()?.to_integer()?;
+        let id = StreamId {
+            millis: master_id.millis.wrapping_add_signed(node.item()?.to_integer()?),
+            sequence: master_id.sequence.wrapping_add_signed(node.item()?.to_integer()?),
+        };
+        let items: Vec<_> = if flags & HAS_MASTER_FIELDS == 0 {
+            let field_count = take_count(&mut node)?;
+            take_items(&mut node, field_count.saturating_mul(2), budget)?
+        } else {
+            let values = take_items(&mut node, master_fields.len(), budget)?;
+            master_fields.iter().zip(values).flat_map(|(field, value)| [*field, value]).collect()
+        };
+        take_count(&mut node)?;
+
+        if flags & IS_DELETED == 0 {
+            append(stream, id, &items)?;
+        }
+    }
+    require(node.next_item()?.is_none() && stream.len() - len_before == live_count)
+}
+
+fn take_count(node: &mut Listpack<'_>) -> Result<usize, DecodeError> {
+    node.item()?.to_integer()?.try_into().map_err(|_| DecodeError::Damaged)
+}
+
+fn take_items<'a>(
+    node: &mut Listpack<'a>,
+    count: usize,
+    budget: &Budget,
+) -> Result<Vec<Item<'a>>, DecodeError> {
+    let mut items = Vec::new();
+    for _ in 0..count {
+        items.push(node.item()?);
+        // The lists of one entry are freed before the next, so only long ones count as memory.
+        if items.len() > UNCHARGED_ITEMS_MAX {
+            budget.charge(Work::NewElement { len: ITEM_MEMORY_BYTES })?;
+        }
+    }
+    Ok(items)
+}
+
+fn append(stream: &mut Stream<'_>, id: StreamId, items: &[Item<'_>]) -> Result<(), DecodeError> {
+    require(id > stream.body.history.last_id && !items.is_empty())?;
+    let items: Vec<Cow<'_, [u8]>> = items.iter().map(|item| item.to_bytes()).collect();
+    items.iter().try_for_each(|item| check_lengths(&[], item.len()))?;
+    Ok(stream.append(id, &items)?)
+}
+
+/// Appends the entries of `stream`: the number of nodes, and for each its master id and its listpack.
+pub(super) fn encode_all(stream: &Stream<'_>, writer: &mut Writer<'_>) -> Result<(), OpError> {
+    let mut nodes = Writer { out: Vec::new(), budget: writer.budget };
+    let mut node_count = 0;
+    let mut entries = stream.entries(0..stream.len());
+    while let Some(master) = entries.next().transpose()? {
+        let mut body = Items::default();
+        push_entry(&mut body, master, master, writer.budget)?;
+        let mut entry_count = 1;
+        while entry_count < ENTRIES_MAX
+            && body.byte_len() < FULL_BYTES
+            && let Some(entry) = entries.next().transpose()?
+        {
+            push_entry(&mut body, entry, master, writer.budget)?;
+            entry_count += 1;
+        }
+
+        nodes.string(&master.id.to_bytes())?;
+        nodes.string(&head(master, entry_count).into_listpack_with(&body))?;
+        node_count += 1;
+    }
+
+    writer.count(node_count)?;
+    writer.bytes(&nodes.out)
+}
+
+fn head(master: Entry<'_>, entry_count: usize) -> Items {
+    let mut head = Items::default();
+    for count in [entry_count, 0, fields_of(master).len()] {
+        head.push_count(count);
+    }
+    fields_of(master).for_each(|field| head.push_bytes(field));
+    head.push_count(0);
+    head
+}
+
+fn push_entry(
+    body: &mut Items,
+    entry: Entry<'_>,
+    master: Entry<'_>,
+    budget: &Budget,
+) -> Result<(), OpError> {
+    budget.charge(Work::EncodeItem { len: 0 })?;
+    entry.items().try_for_each(|item| budget.charge(Work::EncodeItem { len: item.len() }))?;
+    let field_count = fields_of(entry).len();
+    let has_master_fields = fields_of(entry).eq(fields_of(master));
+
+    body.push_integer(if has_master_fields { HAS_MASTER_FIELDS } else { 0 });
+    body.push_integer(entry.id.millis.wrapping_sub(master.id.millis).cast_signed());
+    body.push_integer(entry.id.sequence.wrapping_sub(master.id.sequence).cast_signed());
+    if has_master_fields {
+        entry.items().skip(1).step_by(2).for_each(|value| body.push_bytes(value));
+        body.push_count(LEADING_ITEMS + field_count);
+    } else {
+        body.push_count(field_count);
+        entry.items().for_each(|item| body.push_bytes(item));
+        body.push_count(LEADING_ITEMS + 1 + 2 * field_count);
+    }
+    Ok(())
+}
+
+fn fields_of(entry: Entry<'_>) -> impl ExactSizeIterator<Item = &[u8]> {
+    entry.items().step_by(2)
+}

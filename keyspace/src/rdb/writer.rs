@@ -1,0 +1,43 @@
+//! Appends lengths, strings and numbers to a reply that is being made.
+
+use super::format::{LENGTH_14_BITS, LENGTH_32_BITS, LENGTH_64_BITS};
+use crate::budget::Budget;
+use crate::level::prices::Work;
+use crate::operation::OpError;
+
+/// The bytes so far. They never exceed the room that the request's answers have.
+pub(super) struct Writer<'a> {
+    pub(super) out: Vec<u8>,
+    pub(super) budget: &'a Budget,
+}
+
+impl Writer<'_> {
+    pub(super) fn bytes(&mut self, bytes: &[u8]) -> Result<(), OpError> {
+        if !self.budget.has_room_for_answer(self.out.len() + bytes.len()) {
+            return Err(OpError::AnswerTooLarge);
+        }
+        self.budget.charge(Work::EncodeItem { len: bytes.len() })?;
+        self.out.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    /// A number in the encoding of lengths, in its shortest form.
+    pub(super) fn length(&mut self, len: u64) -> Result<(), OpError> {
+        let [.., a, b, c, d] = len.to_be_bytes();
+        match len {
+            ..0x40 => self.bytes(&[d]),
+            0x40..0x4000 => self.bytes(&[LENGTH_14_BITS | c, d]),
+            0x4000..=0xffff_ffff => self.bytes(&[LENGTH_32_BITS, a, b, c, d]),
+            _ => self.bytes(&[LENGTH_64_BITS]).and_then(|()| self.bytes(&len.to_be_bytes())),
+        }
+    }
+
+    pub(super) fn count(&mut self, count: usize) -> Result<(), OpError> {
+        self.length(count as u64)
+    }
+
+    pub(super) fn string(&mut self, bytes: &[u8]) -> Result<(), OpError> {
+        self.count(bytes.len())?;
+        self.bytes(bytes)
+    }
+}
