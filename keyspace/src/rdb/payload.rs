@@ -30,7 +30,7 @@ const VERSION: u16 = 9;
 /// The version of Redis 7.2, the first to have room for all that a stream knows of its consumers.
 const STREAM_VERSION: u16 = 11;
 
-static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
+pub(super) static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
 /// The payload for `key`, if that exists. It is charged as a reply.
 pub(crate) fn dump(data: &Database<'_>, key: &[u8]) -> Result<Option<Vec<u8>>, OpError> {

@@ -58,6 +58,18 @@ fn resp3_pairs_members_with_their_scores_except_in_a_single_pop() {
 }
 
 #[test]
+#[cfg(feature = "scripts")]
+fn a_script_sees_scores_by_its_own_protocol() {
+    let mut store = TestStore::new();
+    store.protocol = Protocol::Resp3;
+    store.check("ZADD k 1.5 a");
+    let range = "redis.call('ZRANGE', 'k', 0, 0, 'WITHSCORES')";
+    assert_eq!(store.call(["EVAL", &format!("return {range}"), "0"]), "*2 $1 a $3 1.5");
+    let source = format!("redis.setresp(3) return {range}");
+    assert_eq!(store.call(["EVAL", &source, "0"]), "*1 *2 $1 a ,1.5");
+}
+
+#[test]
 fn combinations_weigh_and_aggregate_scores() {
     check(
         "ZADD k 1 a 2 b inf c; ZADD j 5 b -inf c; SADD i a
