@@ -18,6 +18,7 @@ mod elements;
 pub(crate) mod error;
 pub(crate) mod generic;
 pub(crate) mod hash;
+mod hyperloglog;
 pub(crate) mod list;
 mod prelude;
 pub(crate) mod routing;
@@ -60,6 +61,7 @@ pub static DATA_COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
         generic::sort::COMMANDS,
         hash::read::COMMANDS,
         hash::write::COMMANDS,
+        hyperloglog::COMMANDS,
         list::edit::COMMANDS,
         list::pop::COMMANDS,
         list::push::COMMANDS,

@@ -36,6 +36,8 @@ pub(crate) enum Work {
     PrintDouble,
     /// Sorting `count` items, whose keys have `len` bytes together.
     Sort { count: usize, len: usize },
+    /// Going once through so many registers, or runs of registers, of a HyperLogLog.
+    Registers { count: usize },
     /// Making the payload of `DUMP` from a value, with its checksum.
     Dump { len: usize },
     /// Appending a string or a number to the payload of a collection.
@@ -62,8 +64,6 @@ pub(crate) enum Work {
     SearchNode { elements: usize },
     /// Taking the next element of a range.
     NextElement,
-    /// Parsing and sorting the members of a small set of integers.
-    SortIntegers { count: usize },
     /// Searching for a member in a command's own hash table.
     FindSeen { len: usize },
     /// Hashing a field or a member.
@@ -108,6 +108,7 @@ const CHECKSUMMED_BYTES_PER_STEP: usize = 24;
 const DECODED_BYTES_PER_STEP: usize = 12;
 
 const LCS_CELLS_PER_STEP: usize = 10;
+const REGISTERS_PER_STEP: usize = 10;
 const COMPARISONS_PER_STEP: usize = 6;
 
 /// A write may change three records: that of the key, and those of its old and its new deadline.
@@ -134,7 +135,6 @@ const FIND_KEY_STEPS: usize = 30;
 const FIND_CHUNK_STEPS: usize = 15;
 const SEARCHED_ELEMENTS_PER_STEP: usize = 4;
 const EDIT_NODE_STEPS: usize = 10;
-const SORTED_INTEGER_STEPS: usize = 4;
 const FIND_SEEN_STEPS: usize = 6;
 
 /// The memory of an element's lengths, and its share of the branches.
@@ -173,6 +173,7 @@ pub(super) fn cost_of(work: Work) -> Cost {
             let rounds = count.checked_ilog2().unwrap_or(0) as usize;
             time(rounds * (count + len / COPIED_BYTES_PER_STEP))
         }
+        Work::Registers { count } => time(count / REGISTERS_PER_STEP),
         Work::Dump { len } => time(len / CHECKSUMMED_BYTES_PER_STEP),
         Work::Decode { len_max } => time(len_max / DECODED_BYTES_PER_STEP),
         Work::EncodeItem { len } => time(PAYLOAD_ITEM_STEPS + len / FILLED_BYTES_PER_STEP),
@@ -190,7 +191,6 @@ pub(super) fn cost_of(work: Work) -> Cost {
         Work::FindChunk => time(FIND_CHUNK_STEPS),
         Work::SearchNode { elements } => time(1 + elements / SEARCHED_ELEMENTS_PER_STEP),
         Work::NextElement => time(1),
-        Work::SortIntegers { count } => time(count * SORTED_INTEGER_STEPS),
         Work::FindSeen { len } => time(FIND_SEEN_STEPS + len / CHECKSUMMED_BYTES_PER_STEP),
         Work::HashField { len } => time(2 + len / CHECKSUMMED_BYTES_PER_STEP),
         Work::NewElement { len } => memory(2, ELEMENT_BYTES + len),

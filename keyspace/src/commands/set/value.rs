@@ -100,7 +100,7 @@ impl<'a> Set<'a> {
 pub(super) fn sort_if_few_integers(members: &mut [&[u8]], budget: &Budget) -> Result<(), OpError> {
     if members.len() <= SORTED_INTEGERS_MAX && members.iter().all(|it| parse_integer(it).is_some())
     {
-        budget.charge(Work::SortIntegers { count: members.len() })?;
+        budget.charge(Work::Sort { count: members.len(), len: 0 })?;
         members.sort_by_cached_key(|member| parse_integer(member));
     }
     Ok(())
