@@ -183,11 +183,17 @@ impl Database<'_> {
     }
 
     /// The keys in order, starting at the database's first position plus `offset`. Each comes with
-    /// whether it is alive, which is to say not expired. The caller charges the budget for each key.
-    pub(crate) fn keys_from(&self, offset: u64) -> impl Iterator<Item = (KeyRef<'_>, bool)> {
+    /// its type, unless it has expired. The caller charges the budget for each key.
+    pub(crate) fn keys_from(
+        &self,
+        offset: u64,
+    ) -> impl Iterator<Item = (KeyRef<'_>, Option<Kind>)> {
         let keyspace = self.keyspace();
         let records = keyspace.tree.iter_from(space_begin(self.db) + offset);
-        records.filter_map(|record| Some((record.key, keyspace.is_alive(&record.value?))))
+        records.filter_map(|record| {
+            let value = record.value?;
+            Some((record.key, keyspace.is_alive(&value).then_some(value.kind)))
+        })
     }
 
     /// How many keys there are. As in Redis, expired keys count until they are removed.

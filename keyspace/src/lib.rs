@@ -53,7 +53,7 @@ mod watches;
 
 pub use activity::Activity;
 pub use bytes::{Bytes, LogEntry};
-pub use commands::generic::scan::CURSORS_PER_SLOT;
+pub use commands::generic::scan::{CURSORS_PER_SLOT, typed_scan_of};
 pub use commands::parse_integer;
 pub use database::Database;
 pub use events::Message;

@@ -58,6 +58,7 @@ pub mod sharding {
     pub use oarlock_keyspace::key::{Key, Kind};
     pub use oarlock_keyspace::{
         CURSORS_PER_SLOT, MovingRecord, MovingValue, Sharding, merge_rule_of, scope_of,
+        typed_scan_of,
     };
 }
 

@@ -64,18 +64,19 @@ fn check_keys(redis: &mut Connection) {
     let values: Vec<Option<usize>> = wait_for("all groups serve", || gets.query(redis).ok());
     assert!(values.into_iter().eq((0..KEYS).map(Some)));
 
-    for keys in [scan_keys(redis), query(redis, "KEYS key*").unwrap()] {
+    let scans = ["MATCH key*", "MATCH key* TYPE string"].map(|options| scan_keys(redis, options));
+    for keys in scans.into_iter().chain([query(redis, "KEYS key*").unwrap()]) {
         assert_eq!(keys.len(), KEYS);
         assert_eq!(BTreeSet::from_iter(keys).len(), KEYS, "a key was listed twice");
     }
 }
 
-fn scan_keys(redis: &mut Connection) -> Vec<String> {
+fn scan_keys(redis: &mut Connection, options: &str) -> Vec<String> {
     let mut keys = Vec::new();
     let mut cursor = 0_u64;
     loop {
         let (next_cursor, page): (u64, Vec<String>) =
-            query(redis, &format!("SCAN {cursor} MATCH key* COUNT 70")).unwrap();
+            query(redis, &format!("SCAN {cursor} {options} COUNT 70")).unwrap();
         keys.extend(page);
         if next_cursor == 0 {
             return keys;

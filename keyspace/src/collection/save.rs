@@ -106,7 +106,11 @@ impl Database<'_> {
                 let Some((chunk, content)) = id.chunk_of(record.key).zip(record.value) else {
                     continue;
                 };
-                self.budget.charge(Work::CopyChunk { len: content.bytes.len(), is_kept: true })?;
+                let copying = Work::CopyChunk { len: content.bytes.len(), is_kept: true };
+                self.budget.charge(copying).map_err(|error| match error {
+                    OpError::TooManyBytes => OpError::CollectionTooLarge,
+                    other => other,
+                })?;
                 chunks.insert(chunk, Some(content.bytes.to_vec()));
             }
         }

@@ -56,6 +56,7 @@ pub static DATA_COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
         generic::dump::COMMANDS,
         generic::expire::COMMANDS,
         generic::keys::COMMANDS,
+        generic::memory::COMMANDS,
         generic::object::COMMANDS,
         generic::scan::COMMANDS,
         generic::sort::COMMANDS,

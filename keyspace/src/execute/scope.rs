@@ -31,6 +31,7 @@ pub fn keys_of(op: &Op) -> Vec<&[u8]> {
         Op::IfUnchanged { watched, .. } => watched.iter().map(|watched| &*watched.key).collect(),
         Op::DbSize
         | Op::Scan { .. }
+        | Op::ScanKind { .. }
         | Op::Keys { .. }
         | Op::Index
         | Op::Stamp(_)
@@ -53,7 +54,7 @@ pub fn scope_of(op: &Op) -> Result<Scope, OpError> {
             Err(_) => Ok(Scope::Any),
         },
         Op::DbSize | Op::Keys { .. } => Ok(Scope::AllKeys),
-        Op::Scan { cursor, .. } => {
+        Op::Scan { cursor, .. } | Op::ScanKind { cursor, .. } => {
             let slot = (cursor / CURSORS_PER_SLOT).min(u64::from(SLOTS - 1));
             Ok(Scope::Slot(slot as u16))
         }

@@ -9,6 +9,7 @@ use crate::commands::string::set::SetOptions;
 use crate::commands::string::{counter, get, range, set};
 use crate::database::Database;
 use crate::key::DATABASES;
+use crate::key::Kind;
 use crate::operation::{Answer, Expiry, Op, OpError, Watched};
 
 /// Executes one operation other than an [`Op::Command`].
@@ -43,8 +44,11 @@ pub(super) fn execute<B: AsRef<[u8]>>(
             let keys = scan::matching_keys(data, pattern.as_ref())?;
             Answer::List(keys.into_iter().map(Some).collect())
         }
-        Op::Scan { cursor, count, pattern } => {
-            let page = scan::read_page(data, *cursor, *count, pattern.as_ref().map(B::as_ref))?;
+        Op::Scan { cursor, count, pattern } | Op::ScanKind { cursor, count, pattern, .. } => {
+            let kind =
+                if let Op::ScanKind { kind, .. } = op { Kind::from_number(*kind) } else { None };
+            let pattern = pattern.as_ref().map(B::as_ref);
+            let page = scan::read_page(data, *cursor, *count, pattern, kind)?;
             Answer::Page { cursor: page.cursor, keys: page.keys }
         }
         // Only the machine of one of several groups executes this, and it does not pass it on.

@@ -95,6 +95,11 @@ pub enum OpError {
          key before its *"
     )]
     PatternLeavesSlot,
+    /// A collection would have to be copied, and has more bytes than one command may copy.
+    #[error(
+        "one command may copy {UNIT_WORK_BYTES_MAX} bytes, and the collection is too large; nothing was done. RENAME copies nothing if both names have the same {{tag}}"
+    )]
+    CollectionTooLarge,
 }
 
 impl OpError {
@@ -105,7 +110,13 @@ impl OpError {
 
     /// Whether the operation has exceeded a limit of its budget.
     pub(crate) fn is_over_budget(self) -> bool {
-        matches!(self, Self::AnswerTooLarge | Self::TooManyBytes | Self::TooManySteps)
+        matches!(
+            self,
+            Self::AnswerTooLarge
+                | Self::TooManyBytes
+                | Self::TooManySteps
+                | Self::CollectionTooLarge
+        )
     }
 
     /// The first word of the error in the Redis protocol.

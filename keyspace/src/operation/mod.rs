@@ -225,6 +225,9 @@ pub enum Op<B = Bytes> {
         /// What becomes of the elements.
         settlement: Settlement,
     },
+    /// [`Op::Scan`] for the keys of the type with this number. Only a router makes it, from level 2 on.
+    #[doc(hidden)]
+    ScanKind { cursor: u64, count: u64, pattern: Option<B>, kind: u8 },
 }
 
 /// When a key expires. A time that has come deletes the key.
@@ -310,6 +313,7 @@ impl<B> Op<B> {
                 | Self::Exists { .. }
                 | Self::DbSize
                 | Self::Scan { .. }
+                | Self::ScanKind { .. }
                 | Self::Keys { .. }
                 | Self::TimeToLive { .. }
                 | Self::IfUnchanged { .. }
@@ -351,7 +355,7 @@ impl<B> Op<B> {
             | Self::SetExpiring { get: true, .. }
             | Self::Command { .. } => VALUE,
             Self::MGet { keys } => keys.len().saturating_mul(VALUE),
-            Self::Keys { .. } | Self::Scan { .. } => ANSWER_BYTES_MAX,
+            Self::Keys { .. } | Self::Scan { .. } | Self::ScanKind { .. } => ANSWER_BYTES_MAX,
             _ => 0,
         })
     }

@@ -161,7 +161,9 @@ fn may_have_long_answer(op: &Op) -> bool {
         Op::Command { words, .. } => words.first().is_some_and(|name| {
             [b"MGET", b"KEYS", b"SCAN"].iter().any(|long| name.eq_ignore_ascii_case(*long))
         }),
-        _ => matches!(op, Op::MGet { .. } | Op::Keys { .. } | Op::Scan { .. }),
+        _ => {
+            matches!(op, Op::MGet { .. } | Op::Keys { .. } | Op::Scan { .. } | Op::ScanKind { .. })
+        }
     }
 }
 

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, at, never, select};
 use oarlock_kvserver::resp::{Done, Store};
-use oarlock_kvserver::sharding::{Scope, scope_of};
+use oarlock_kvserver::sharding::{Scope, scope_of, typed_scan_of};
 use oarlock_kvserver::{
     Answer, Answers, Batch, ExecuteError, KeyCounts, Level, LevelReport, Listeners, NodeStatus, Op,
     OpError, Request, Settings,
@@ -133,6 +133,10 @@ impl Router {
         id: Option<RequestId>,
         done: Done,
     ) {
+        let level = || self.groups.first.level_report().level;
+        let ops: Vec<Op> =
+            ops.into_iter().map(|op| typed_scan_of(&op, level).unwrap_or(op)).collect();
+
         let (transactions, batch) = match atomicity {
             Atomicity::Transactions(transactions) => (transactions, None),
             Atomicity::Batch(batch) => (batch.transactions().collect(), Some(batch)),

@@ -3,6 +3,10 @@
 pub(crate) mod dump;
 pub(crate) mod expire;
 pub(crate) mod keys;
+pub(crate) mod memory;
 pub(crate) mod object;
 pub(crate) mod scan;
 pub(crate) mod sort;
+
+#[cfg(test)]
+mod tests;

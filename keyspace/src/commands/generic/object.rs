@@ -1,7 +1,10 @@
 //! `OBJECT`: Redis's internal properties of a value. This store has none of them, so it replies what
 //! Redis would reply for a value that has just been set.
 
+use crate::collection::Dict;
+use crate::commands::hash::value::Hash;
 use crate::commands::prelude::*;
+use crate::commands::set::value::Set;
 
 pub(crate) static COMMANDS: &[DataCommand] = &[
     DataCommand {
@@ -67,12 +70,30 @@ const EMBEDDED_BYTES_MAX: usize = 44;
 
 /// `OBJECT ENCODING key`
 fn encoding(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
-    Ok(match context.data.get(args.take()?)? {
-        None => Reply::Null,
-        Some(value) if parse_integer(value).is_some() => Reply::bulk("int"),
-        Some(value) if value.len() <= EMBEDDED_BYTES_MAX => Reply::bulk("embstr"),
-        Some(_) => Reply::bulk("raw"),
-    })
+    let key = args.take()?;
+    let Some(value) = context.data.value(key) else { return Ok(Reply::Null) };
+    let is_small = value.collection_number().is_none();
+
+    Ok(Reply::bulk(match value.kind {
+        Kind::String if parse_integer(value.bytes).is_some() => "int",
+        Kind::String if value.bytes.len() <= EMBEDDED_BYTES_MAX => "embstr",
+        Kind::String => "raw",
+        Kind::Stream => "stream",
+        Kind::List | Kind::SortedSet if is_small => "listpack",
+        Kind::List => "quicklist",
+        Kind::SortedSet => "skiplist",
+        Kind::Hash => {
+            Hash::open(&context.data, key)?.map_or("", |hash| dict_encoding(hash.dict().0))
+        }
+        Kind::Set => match Set::open(&context.data, key)? {
+            Some(set) if set.sorted_integers()?.is_none() => dict_encoding(set.dict().0),
+            _ => "intset",
+        },
+    }))
+}
+
+fn dict_encoding(dict: &Dict<'_>) -> &'static str {
+    if dict.is_small() { "listpack" } else { "hashtable" }
 }
 
 /// `OBJECT FREQ key`

@@ -80,6 +80,17 @@ struct Scan {
     cursor: u64,
     count: u64,
     pattern: Option<Bytes>,
+    kind: Option<Kind>,
+}
+
+impl Scan {
+    fn into_operation(self) -> Op {
+        let Self { cursor, count, pattern, kind } = self;
+        match kind {
+            None => Op::Scan { cursor, count, pattern },
+            Some(kind) => Op::ScanKind { cursor, count, pattern, kind: kind as u8 },
+        }
+    }
 }
 
 /// Some keys of a database, and the cursor of the next page: 0 after the last page.
@@ -90,20 +101,37 @@ pub(crate) struct Page {
 
 /// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`
 fn scan(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
-    let Scan { cursor, count, pattern } = parse_scan(args)?;
-    let page = read_page(&mut context.data, cursor, count, pattern.as_deref())?;
+    let Scan { cursor, count, pattern, kind } = parse_scan(args, context.data.level())?;
+    let page = read_page(&mut context.data, cursor, count, pattern.as_deref(), kind)?;
 
     Ok(scan_reply(page.cursor, page.keys.into_iter().map(Reply::bulk).collect()))
 }
 
+/// A scan for one type stays a command. Its typed operation is unknown to the builds of level 1, and
+/// the front end cannot be sure of the level.
 fn scan_as_operation(arguments: &mut [Bytes]) -> CommandResult<Option<Op>> {
-    let Scan { cursor, count, pattern } = parse_scan(Args::of("scan", &arguments[1..]))?;
-    Ok(Some(Op::Scan { cursor, count, pattern }))
+    let scan = parse_scan(Args::of("scan", &arguments[1..]), Level::HIGHEST)?;
+    Ok((!has_type_option(arguments)).then(|| scan.into_operation()))
 }
 
-fn parse_scan(mut args: Args<'_>) -> CommandResult<Scan> {
+fn has_type_option(arguments: &[Bytes]) -> bool {
+    arguments.iter().skip(2).step_by(2).any(|option| option.eq_ignore_ascii_case(b"TYPE"))
+}
+
+/// The typed operation for `op` if that is `SCAN … TYPE`, so that a router can read its cursor. `level`
+/// returns a level that the cluster is sure to have reached.
+pub fn typed_scan_of(op: &Op, level: impl FnOnce() -> Level) -> Option<Op> {
+    let Op::Command { db: 0, words, .. } = op else { return None };
+    if !words.first()?.eq_ignore_ascii_case(b"SCAN") || !has_type_option(words) {
+        return None;
+    }
+    parse_scan(Args::of("scan", &words[1..]), level()).ok().map(Scan::into_operation)
+}
+
+fn parse_scan(mut args: Args<'_>, level: Level) -> CommandResult<Scan> {
+    let has_collections = level.rules().has_collections;
     let cursor = parse_cursor(args.take()?)?;
-    let mut scan = Scan { cursor, count: COUNT_DEFAULT, pattern: None };
+    let mut scan = Scan { cursor, count: COUNT_DEFAULT, pattern: None, kind: None };
     while let Some(option) = args.take_keyword() {
         let value = args.take()?;
         match option.as_slice() {
@@ -112,16 +140,27 @@ fn parse_scan(mut args: Args<'_>) -> CommandResult<Scan> {
                 count @ 1.. => scan.count = count.min(COUNT_MAX).unsigned_abs(),
                 _ => return Err(CommandError::Syntax),
             },
-            b"TYPE" if value.eq_ignore_ascii_case(b"string") => {}
-            // No key has another type. The scan starts after the last key, so it ends at once.
-            b"TYPE" => {
-                scan.cursor = u64::MAX;
-                scan.pattern = Some(Bytes::from(b"[]"));
-            }
+            b"TYPE" => match kind_named(value) {
+                Some(kind) if has_collections => {
+                    scan.cursor = cursor;
+                    scan.kind = Some(kind);
+                }
+                Some(Kind::String) => {}
+                // No key has this type. The scan starts after the last key, so it ends at once.
+                _ if has_collections => scan.cursor = u64::MAX,
+                _ => {
+                    scan.cursor = u64::MAX;
+                    scan.pattern = Some(Bytes::from(b"[]"));
+                }
+            },
             _ => return Err(CommandError::Syntax),
         }
     }
     Ok(scan)
+}
+
+fn kind_named(name: &[u8]) -> Option<Kind> {
+    Kind::ALL.iter().copied().find(|kind| name.eq_ignore_ascii_case(kind.name().as_bytes()))
 }
 
 /// `KEYS pattern`
@@ -139,10 +178,10 @@ pub(crate) fn matching_keys(
     data: &mut Database<'_>,
     pattern: &[u8],
 ) -> Result<Vec<Bytes>, OpError> {
-    Ok(read_page(data, 0, u64::MAX, Some(pattern))?.keys)
+    Ok(read_page(data, 0, u64::MAX, Some(pattern), None)?.keys)
 }
 
-/// Looks at `count` keys from `cursor` on, and returns those that match `pattern`.
+/// Looks at `count` keys from `cursor` on, and returns those that match `pattern` and `kind`.
 ///
 /// Several keys can have the same cursor, and the next page cannot start among them. So the page
 /// also takes all further keys that have the same cursor as its last key.
@@ -151,6 +190,7 @@ pub(crate) fn read_page(
     cursor: u64,
     count: u64,
     pattern: Option<&[u8]>,
+    kind: Option<Kind>,
 ) -> Result<Page, OpError> {
     data.budget.charge_operation()?;
     if pattern.is_some_and(|pattern| pattern.len() > PATTERN_BYTES_MAX) {
@@ -167,7 +207,7 @@ pub(crate) fn read_page(
 
     let mut last_cursor = None;
     let budget = &data.budget;
-    for (looked_at, (key, is_alive)) in (0..).zip(data.keys_from(cursor << CURSOR_SHIFT)) {
+    for (looked_at, (key, live_kind)) in (0..).zip(data.keys_from(cursor << CURSOR_SHIFT)) {
         let key_cursor = (key.position >> CURSOR_SHIFT) % CURSOR_END;
         if looked_at >= count.max(1) && last_cursor != Some(key_cursor) {
             page.cursor = key_cursor;
@@ -177,7 +217,7 @@ pub(crate) fn read_page(
 
         let (is_match, work) = Pattern::scan(pattern.as_ref(), key.bytes);
         budget.charge_scanned_key(work)?;
-        if is_alive && is_match {
+        if is_match && live_kind.is_some_and(|live| kind.is_none_or(|wanted| wanted == live)) {
             budget.charge_reply(key.bytes.len())?;
             page.keys.push(key.bytes.into());
         }
@@ -199,10 +239,10 @@ fn randomkey(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
         data.budget.charge(Work::BeginScan { pattern_len: 0 })?;
         let mut keys = data.keys_from(offset);
         while candidates.len() < RANDOM_CANDIDATES
-            && let Some((key, is_alive)) = keys.next()
+            && let Some((key, live_kind)) = keys.next()
         {
             data.budget.charge_scanned_key(Pattern::scan(None, key.bytes).1)?;
-            if is_alive {
+            if live_kind.is_some() {
                 candidates.push(Reply::bulk(key.bytes));
             }
         }

@@ -1,0 +1,74 @@
+//! The commands that tell about keys of any type.
+
+use crate::collection::tests::TestStore;
+use crate::keyspace::Keyspace;
+use crate::level::Level;
+use crate::operation::{Op, Protocol};
+use crate::typed_scan_of;
+
+#[test]
+fn a_scan_lists_only_the_keys_of_the_last_type_that_it_names() {
+    TestStore::new().check(
+        "SET s v; RPUSH l a; HSET h a 1; SADD t a; SCAN 0 TYPE string => *2 $1 0 *1 $1 s
+         SCAN 0 TYPE Hash; SCAN 0 TYPE none TYPE set => *2 $1 0 *1 $1 h *2 $1 0 *1 $1 t
+         SCAN 0 TYPE list MATCH s; SCAN 0 TYPE list TYPE none => *2 $1 0 *0 *2 $1 0 *0",
+    );
+}
+
+#[test]
+fn a_scan_for_a_type_needs_no_new_operation_at_level_one() {
+    let typed = |line: &str, level| {
+        let words = line.split(' ').map(Into::into).collect();
+        let op = Op::Command { db: 0, protocol: Protocol::Resp2, writes: false, words };
+        typed_scan_of(&op, || level)
+    };
+    let all = Op::Scan { cursor: 7, count: 10, pattern: None };
+    let none = Op::Scan { cursor: u64::MAX, count: 10, pattern: Some("[]".into()) };
+    assert_eq!(typed("SCAN 7 TYPE string", Level::ONE), Some(all));
+    assert_eq!(typed("SCAN 7 TYPE hash", Level::ONE), Some(none));
+    assert!(matches!(typed("SCAN 7 TYPE hash", Level::TWO), Some(Op::ScanKind { cursor: 7, .. })));
+    assert_eq!(typed("SCAN 7 MATCH type", Level::TWO), None);
+
+    let mut store = TestStore::new();
+    store.keyspace = Keyspace::default();
+    store.check("SET s v; SCAN 0 TYPE hash TYPE string => *2 $1 0 *0");
+}
+
+#[test]
+fn the_encoding_of_a_collection_changes_as_it_grows() {
+    let long = "x".repeat(5000);
+    TestStore::new().check(&format!(
+        "RPUSH l a; OBJECT ENCODING l; RPUSH l {long}; OBJECT ENCODING l => listpack :2 $9 quicklist
+         HSET h a 1; OBJECT ENCODING h; HSET h b {long}; OBJECT ENCODING h => listpack :1 $9 hashtable
+         SADD s 1; OBJECT ENCODING s; SADD s a; OBJECT ENCODING s => intset :1 $8 listpack
+         SADD s {long}; OBJECT ENCODING s => hashtable"
+    ));
+}
+
+#[test]
+fn the_memory_of_a_collection_is_estimated_from_some_of_its_chunks() {
+    let mut store = TestStore::new();
+    store.check("SET key value; MEMORY USAGE key; MEMORY USAGE none => :8 $-1");
+    store.check("MEMORY USAGE key SAMPLES -1 => syntax error");
+
+    let element = "x".repeat(1000);
+    store.call(["RPUSH", "list"].into_iter().chain([element.as_str(); 1000]));
+    for (command, bounds) in [
+        ("MEMORY USAGE list", 950_000..1_050_000),
+        ("MEMORY USAGE list SAMPLES 0", 1_000_000..1_020_000),
+    ] {
+        let bytes: usize = store.send(command)[1..].parse().unwrap();
+        assert!(bounds.contains(&bytes), "{command}: {bytes}");
+    }
+}
+
+#[test]
+fn a_collection_that_is_too_large_to_copy_can_be_renamed_within_its_slot() {
+    let mut store = TestStore::new();
+    let element = "x".repeat(4 << 20);
+    (0..33).for_each(|_| _ = store.call(["RPUSH", "k", &element]));
+    store.check(
+        "RENAME k j => RENAME copies nothing if both names have the same {tag}
+         RENAME k {k}j; LLEN {k}j => +OK :33",
+    );
+}
