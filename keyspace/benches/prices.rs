@@ -29,6 +29,27 @@ const FILL: &str = "
     redis.call('select', 1) for n = 1, 20 do set(('a'):rep(6e4) .. n, 1) end
     redis.call('select', 2) for n = 1, 5000 do set(n, 1) end";
 
+/// The large collections get 200,000 elements, in this many calls of [`FILL_LARGE`].
+const FILL_PARTS: u32 = 40;
+
+const FILL_LARGE: &str = "
+    local call = redis.call
+    for n = ARGV[1] * 5000 + 1, ARGV[1] * 5000 + 5000 do
+        call('rpush', 'list', n) call('hset', 'hash', 'k:' .. n, n) call('sadd', 'set', 'k:' .. n)
+        call('sadd', 'set2', 'k:' .. n + 100000) call('pfadd', 'dense', n)
+    end";
+
+/// Fills collections whose leaves are full, or whose elements are long.
+const FILL_SMALL: &str = "
+    local call = redis.call
+    for n = 1, 4000 do call('rpush', 'nulls', '') end
+    for n = 1, 128 do call('hset', 'leaf-hash', 'field:' .. n + 1000, n) call('sadd', 'leaf-set', 'm' .. n) end
+    for n = 1, 512 do call('sadd', 'ints', n * 7919 % 513 * 1e15) end
+    for n = 1, 1500 do call('pfadd', 'sparse', n) end
+    local long = call('get', 'long')
+    for n = 1, 3 do call('rpush', 'longs', long) call('sadd', 'long-set', long .. n) end
+    call('hset', 'long-hash', 'long', long, 'huge', '1e4900')";
+
 /// The names that a case may use. `k` is another short key in each round, and `many` are 200 keys.
 const PRELUDE: &str = "
     local call, long_key, many, n = redis.pcall, ('k'):rep(6e4), {}, 0
@@ -125,6 +146,89 @@ const CASES: &[&str] = &[
     "call('ttl', k)",
     "call('type', k)",
     "call('unlink', k)",
+    // Lists.
+    "call('lpush', 'list', fill())",
+    "call('rpush', k .. 'x', 'x')",
+    "call('lpushx', 'nulls', '')",
+    "call('rpushx', 'list', 'x')",
+    "call('lpop', 'list')",
+    "call('rpop', 'list', '20')",
+    "call('blpop', 'none', 'list', '0')",
+    "call('brpop', 'list', '0')",
+    "call('lmpop', '1', 'list', 'left', 'count', '5')",
+    "call('blmpop', '0', '1', 'list', 'right')",
+    "call('lmove', 'longs', 'longs', 'left', 'right')",
+    "call('blmove', 'list', 'nulls', 'left', 'left', '0')",
+    "call('rpoplpush', 'nulls', 'nulls')",
+    "call('brpoplpush', 'list', 'list', '0')",
+    "call('llen', 'list')",
+    "call('lindex', 'nulls', '3999')",
+    "call('lindex', 'list', round * 7919 % 200000)",
+    "call('lrange', 'list', '0', '9999')",
+    "call('lrange', 'longs', '0', '-1')",
+    "call('lpos', 'list', '000000', 'rank', '-1')",
+    "call('lpos', 'nulls', '', 'count', '0')",
+    "call('lset', 'list', round * 7919 % 200000, 'x')",
+    "call('linsert', 'list', 'before', '1000', 'x')",
+    "call('lrem', 'list', '0', round)",
+    "call('ltrim', 'list', '1', '-2')",
+    // Hashes.
+    "call('hset', 'hash', k, 'x')",
+    "call('hset', 'hash', fill())",
+    "call('hset', 'long-hash', 'short', 'x')",
+    "call('del', 'out') call('hmset', 'out', fill()) call('hmset', 'out', fill())",
+    "call('hsetnx', 'hash', k .. 'x', '1')",
+    "call('hdel', 'hash', fill())",
+    "call('hincrby', 'hash', k, '1')",
+    "call('hincrbyfloat', 'hash', k, '0.1')",
+    "call('hincrbyfloat', 'long-hash', 'huge', '1e-4900')",
+    "call('hget', 'hash', k)",
+    "call('hget', 'long-hash', 'long')",
+    "call('hmget', 'hash', fill())",
+    "call('hmget', 'leaf-hash', fill())",
+    "call('hexists', 'leaf-hash', 'field:0000')",
+    "call('hstrlen', 'hash', long_key)",
+    "call('hlen', 'hash')",
+    "call('hkeys', 'leaf-hash')",
+    "call('hvals', 'leaf-hash')",
+    "call('hgetall', 'leaf-hash')",
+    "call('hrandfield', 'hash', '-1000', 'withvalues')",
+    "call('hscan', 'hash', round * 1e12, 'match', 'mine:*')",
+    // Sets.
+    "call('sadd', 'set', k .. 'x')",
+    "call('sadd', 'set2', fill())",
+    "call('srem', 'set', fill())",
+    "call('smove', 'set', 'set2', k)",
+    "call('spop', 'set')",
+    "call('spop', 'set', '1000')",
+    "call('scard', 'set')",
+    "call('sismember', 'set', k)",
+    "call('smismember', 'set', fill())",
+    "call('smembers', 'ints')",
+    "call('srandmember', 'set', '1000')",
+    "call('sscan', 'ints', '0', 'match', 'mine:*')",
+    "call('sscan', 'long-set', '0', 'match', stars)",
+    "call('sinter', 'leaf-set', 'leaf-set', 'leaf-set', 'set')",
+    "call('sinterstore', 'out', 'ints', 'ints')",
+    "call('sintercard', '2', 'set', 'set2', 'limit', '5000')",
+    "call('sunion', 'long-set', 'long-set')",
+    "call('sunionstore', 'out', 'ints', 'leaf-set')",
+    "call('sunionstore', 'out', 'long-set')",
+    "call('sdiff', 'set', 'set')",
+    "call('sdiffstore', 'out', 'ints', 'set', 'leaf-set')",
+    // Collections of any type.
+    "call('copy', 'hash', 'out', 'replace')",
+    "call('memory', 'usage', 'hash', 'samples', '0')",
+    "call('object', 'encoding', 'ints')",
+    // HyperLogLogs.
+    "call('pfadd', 'dense', k)",
+    "call('pfadd', 'dense', fill())",
+    "call('pfadd', k .. 'x', 'x')",
+    "call('copy', 'sparse', 'out', 'replace') call('pfadd', 'out', k)",
+    "call('pfcount', 'dense')",
+    "call('pfcount', 'sparse', 'sparse', 'sparse', 'sparse')",
+    "call('pfmerge', 'out', 'sparse')",
+    "call('pfmerge', 'out', 'dense', 'dense')",
 ];
 
 fn main() {
@@ -179,6 +283,12 @@ fn filled_snapshot() -> Snapshot {
         );
     }
     assert_eq!(run(&mut keyspace, &["eval", FILL, "0"]), Answer::Reply("$-1\r\n".into()));
+    // Each part is a script of its own, since all together would exceed the limits of one.
+    for part in 0..FILL_PARTS {
+        let answer = run(&mut keyspace, &["eval", FILL_LARGE, "0", &part.to_string()]);
+        assert_eq!(answer, Answer::Reply("$-1\r\n".into()));
+    }
+    assert_eq!(run(&mut keyspace, &["eval", FILL_SMALL, "0"]), Answer::Reply("$-1\r\n".into()));
     let answer = run(&mut keyspace, &["config", "set", "script-max-steps", &STEPS.to_string()]);
     assert_eq!(answer, Answer::Reply("+OK\r\n".into()));
 

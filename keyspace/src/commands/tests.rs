@@ -3,6 +3,7 @@
 
 use super::*;
 use crate::bytes::Bytes;
+use crate::collection::tests::TestStore;
 use crate::database::Database;
 use crate::execute::{execute, merge_rule_of};
 use crate::keyspace::Keyspace;
@@ -10,7 +11,12 @@ use crate::operation::{Answer, Op, OpError, Protocol, VALUE_BYTES_MAX};
 
 /// Valid and almost valid arguments of commands.
 const ARGUMENTS: &str = "k j 0 1 -1 7 99 9223372036854775807 -9223372036854775808 1e4932 1e-4950 \
-    .e nan EX PXAT NX GT GET SET INCRBY i64 u63 #3 BIT NOT AND DB IDX COUNT LEFT RIGHT BEFORE RANK ";
+    .e nan EX PXAT NX GT GET SET INCRBY i64 u63 #3 BIT NOT AND DB IDX COUNT LEFT RIGHT BEFORE RANK \
+    LIMIT MATCH WITHVALUES WITHSCORES BYSCORE BYLEX REV WEIGHTS MIN MAXLEN STREAMS SAMPLES TYPE \
+    - + * > $ ~ (1 [k inf -inf 1-1 18446744073709551615-18446744073709551615 ";
+
+/// The arguments that most often get a command past its checks.
+const LIKELY_ARGUMENTS: &str = "k j 0 1 2 -1 7 9223372036854775807 -9223372036854775808";
 
 fn arguments(line: &str) -> Arguments {
     line.split(' ').map(Bytes::from).collect()
@@ -35,28 +41,83 @@ fn every_row_describes_its_command() {
     }
 }
 
+/// The groups whose commands need a key of their own type, each with a command that adds the element `_`
+/// to the key `?`.
+const TYPES: &[(Group, &str)] = &[
+    (Group::Hash, "HSET ? _ 1"),
+    (Group::HyperLogLog, "PFADD ? _"),
+    (Group::List, "RPUSH ? _"),
+    (Group::Set, "SADD ? _"),
+    (Group::SortedSet, "ZADD ? 1 _"),
+    (Group::Stream, "XADD ? * _ 1"),
+];
+
+/// Gives `k` a small value, and `j` one with chunks, by repeating the command `adding`.
+fn fill(store: &mut TestStore, adding: &str) {
+    let long = "x".repeat(5000);
+    store.send("DEL k j");
+    for (key, element) in [("k", "1"), ("k", "7"), ("j", "1"), ("j", &long), ("j", "k")] {
+        let words = adding.split(' ').map(|word| match word {
+            "?" => key,
+            "_" => element,
+            other => other,
+        });
+        assert!(!store.call(words).starts_with('-'), "{adding}");
+    }
+
+    if adding.starts_with("XADD") {
+        for key in ["k", "j"] {
+            store.call(["XGROUP", "CREATE", key, "k", "0"]);
+            store.call(["XREADGROUP", "GROUP", "k", "j", "COUNT", "1", "STREAMS", key, ">"]);
+        }
+    }
+}
+
 /// A panic in the state machine would stop every peer, and stop it again at every start. A command
 /// whose row does not say that it writes runs as a read here, where a write panics.
 #[test]
 fn no_arguments_make_a_command_panic_or_write_in_a_read() {
-    let commands = supported_commands();
-    let choices = arguments(ARGUMENTS);
-    let mut keyspace = Keyspace::default();
-    keyspace.raise_level(crate::Level::HIGHEST);
-    let mut random = fastrand::Rng::with_seed(1);
-    for index in 1..50_000 {
-        let command = random.choice(&commands).unwrap();
-        let mut words: Vec<Bytes> = command.name.split('|').map(Bytes::from).collect();
-        words.extend((0..random.usize(..6)).map(|_| random.choice(&choices).unwrap().clone()));
+    const ROUNDS: usize = 700;
+    const COMMANDS_PER_ROUND: usize = 70;
 
-        let writes = command.writes() && random.u32(..10) > 0;
-        let ops = [Op::Command { db: 0, protocol: Protocol::Resp2, writes, words }];
-        if writes {
-            execute(Database::writing(&mut keyspace, index, None), &ops);
-        } else {
-            execute(Database::reading(&keyspace, keyspace.clock), &ops);
+    let all = supported_commands();
+    let choices = arguments(ARGUMENTS);
+    let likely = arguments(LIKELY_ARGUMENTS);
+    let mut store = TestStore::new();
+    let mut random = fastrand::Rng::with_seed(1);
+    let mut successes = [0; TYPES.len()];
+    for round in 0..ROUNDS {
+        let (group, adding) = TYPES[round % TYPES.len()];
+        let own: Vec<_> = all.iter().copied().filter(|command| command.group == group).collect();
+        fill(&mut store, adding);
+
+        // A round begins with the type's own commands, since the others soon overwrite its keys.
+        for nth in 0..COMMANDS_PER_ROUND {
+            let is_own = nth < COMMANDS_PER_ROUND / 2;
+            let command = random.choice(if is_own { &own } else { &all }).unwrap();
+            let mut words: Vec<Bytes> = command.name.split('|').map(Bytes::from).collect();
+            if command.keys != Keys::None && random.u32(..4) > 0 {
+                words.push(if random.bool() { "k" } else { "j" }.into());
+            }
+            let source = if random.bool() { &choices } else { &likely };
+            let (Arity::Exactly(least) | Arity::AtLeast(least)) = command.arity;
+            let len = least + if random.bool() { 0 } else { random.usize(..5) };
+            words.resize_with(len, || random.choice(source).unwrap().clone());
+
+            let writes = command.writes() && random.u32(..10) > 0;
+            let ops = [Op::Command { db: 0, protocol: Protocol::Resp2, writes, words }];
+            let answers = if writes {
+                execute(store.data(), &ops)
+            } else {
+                execute(Database::reading(&store.keyspace, store.keyspace.clock), &ops)
+            };
+            let is_success = matches!(&answers[0], Answer::Reply(it) if !it.starts_with(b"-"));
+            successes[round % TYPES.len()] += usize::from(is_own && is_success);
         }
     }
+
+    assert!(successes.iter().all(|count| *count > ROUNDS / 2), "too few succeeded: {successes:?}");
+    store.check_chunks();
 }
 
 /// The front end relies on `reply_size` when it puts the writes of several clients into one
