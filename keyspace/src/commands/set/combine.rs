@@ -1,7 +1,5 @@
 //! The intersection, the union and the difference of sets.
 
-use std::collections::HashSet;
-
 use super::value::{SET, Set, sort_if_few_integers};
 use crate::budget::Budget;
 use crate::commands::elements::parse_count;
@@ -246,9 +244,13 @@ fn noted<'s>(member: &'s [u8], budget: &Budget) -> Result<&'s [u8], OpError> {
     Ok(member)
 }
 
-/// The members that a command has met. The table's order differs between peers, so it is only searched.
+/// The members that a command has met.
 #[derive(Default)]
-struct Seen<'s>(HashSet<&'s [u8]>);
+#[expect(
+    clippy::disallowed_types,
+    reason = "the table is only searched, so its order has no effect"
+)]
+struct Seen<'s>(std::collections::HashSet<&'s [u8]>);
 
 impl<'s> Seen<'s> {
     fn contains(&self, member: &[u8], budget: &Budget) -> Result<bool, OpError> {
