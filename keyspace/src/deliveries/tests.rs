@@ -21,7 +21,9 @@ impl TestStore {
         let mut batch = Batch::default();
         batch.notes_deliveries = true;
         batch.takes_turn = true;
-        ops.iter().for_each(|_| batch.push(1, is_transaction));
+        for _ in &ops {
+            batch.push(1, is_transaction);
+        }
         ops.push(Op::Batch(batch));
         execute(self.data(), &ops).to_vec()
     }

@@ -34,6 +34,7 @@ struct TestStore {
 }
 
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each test sets the switches that it needs")]
 struct TestState {
     machine: KvMachine,
     /// The log index of the last write.
