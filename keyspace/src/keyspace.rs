@@ -261,6 +261,10 @@ impl Keyspace {
         self.notify(EventClass::New, "new", key.space(), key.bytes());
     }
 
+    pub(crate) fn publish(&mut self, message: Message) {
+        self.messages.push(message);
+    }
+
     /// The messages that were published since the last call, in their order.
     pub fn take_messages(&mut self) -> Vec<Message> {
         std::mem::take(&mut self.messages)

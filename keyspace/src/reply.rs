@@ -182,6 +182,11 @@ impl Writer<'_> {
         self.header(b'*', len);
     }
 
+    /// Begins data that the client has not asked for: an array in RESP2. The caller writes its items.
+    pub fn push(&mut self, len: usize) {
+        self.header(if self.protocol == Protocol::Resp3 { b'>' } else { b'*' }, len);
+    }
+
     /// Writes a byte string.
     pub fn bulk(&mut self, bytes: &[u8]) {
         self.header(b'$', bytes.len());

@@ -3,7 +3,7 @@
 //! The data and the commands on it are in `oarlock-keyspace`. This crate replicates them:
 //! - `sessions` remembers which requests have been executed, so that each takes effect once. [`Once`]
 //!   does the same for any other state machine.
-//! - [`Listeners`] wakes the clients of this node that wait for a change.
+//! - [`Listeners`] wakes the clients of this node that wait for data, and feeds its subscribers.
 //! - `machine` joins the keyspace and the sessions into a replicated state machine, [`KvMachine`].
 //! - `service` carries requests to the leader, and retries them. Its clients are [`LocalClient`] inside
 //!   this process, and [`Clerk`] outside.

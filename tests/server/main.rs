@@ -20,6 +20,7 @@
 //! - `garbage`: arbitrary bytes on a node's ports.
 //! - `groups`: several groups, and slots that move between them.
 //! - `levels`: a node holds the level back, and the cluster rises when it lets go.
+//! - `listeners`: clients that wait for a list or subscribe, while leaders die and slots move.
 //! - `lost_directories`: nodes that restart without their data.
 //! - `locks`: `oarlock lock`, and locks that Redis clients make of scripts.
 //! - `logs`: a standard error that is not read.
@@ -41,6 +42,7 @@ mod groups;
 mod injected_errors;
 mod lab;
 mod levels;
+mod listeners;
 mod locks;
 mod logs;
 mod long_commands;

@@ -58,6 +58,7 @@ pub static DATA_COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
         generic::keys::COMMANDS,
         generic::memory::COMMANDS,
         generic::object::COMMANDS,
+        generic::publish::COMMANDS,
         generic::scan::COMMANDS,
         generic::sort::COMMANDS,
         hash::read::COMMANDS,

@@ -223,6 +223,8 @@ named_enum! {
         Delete = "delete",
         /// The use depends on the command's options.
         VariableFlags = "variable_flags",
+        /// The argument is a shard channel, which is routed like a key.
+        NotKey = "not_key",
     }
 }
 

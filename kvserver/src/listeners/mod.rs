@@ -1,8 +1,9 @@
-//! The way from a node's appliers to its clients that wait for data.
+//! The way from a node's appliers to its clients that wait for data, or subscribe to messages.
 //!
 //! Such a client is known to its own node only. Every node applies the log of every group, so each
-//! node sees all writes, and no entry or snapshot has to mention a waiter.
+//! node sees all writes, and no entry or snapshot has to mention a waiter or a subscriber.
 
+pub(crate) mod feeds;
 pub(crate) mod waiters;
 
 use std::fmt;
@@ -10,10 +11,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Waker;
 
-use oarlock_keyspace::Keyspace;
 use oarlock_keyspace::commands::{Attempt, Finding, WaitingCall};
+use oarlock_keyspace::{Keyspace, Message};
 use parking_lot::Mutex;
 
+use self::feeds::{Broadcast, Feeds};
 use self::waiters::{WaiterId, Waiters};
 
 /// The clients of one node that wait for changes. The state machines of all its groups share it.
@@ -23,6 +25,7 @@ pub struct Listeners {
     waiters: Mutex<Waiters<Waker>>,
     /// Saves the appliers the lock while no client waits.
     has_waiters: AtomicBool,
+    pub(crate) feeds: Arc<Feeds>,
 }
 
 impl fmt::Debug for Listeners {
@@ -32,9 +35,21 @@ impl fmt::Debug for Listeners {
 }
 
 impl Listeners {
-    /// Whether any client waits.
+    /// Whether any client waits or subscribes.
     pub(crate) fn is_in_use(&self) -> bool {
-        self.has_waiters.load(Ordering::SeqCst)
+        self.has_waiters.load(Ordering::SeqCst) || self.feeds.are_open()
+    }
+
+    /// Hands on the messages of an entry.
+    pub(crate) fn on_messages(&self, messages: Vec<Message>) {
+        if !messages.is_empty() && self.feeds.are_open() {
+            self.feeds.send(&Broadcast::Messages(messages.into()));
+        }
+    }
+
+    /// Tells the subscribers that they may miss messages, and `why`.
+    pub(crate) fn on_gap(&self, why: &'static str) {
+        self.feeds.send(&Broadcast::Gap(why));
     }
 
     /// Wakes the waiters of the keys that an entry has written.

@@ -23,7 +23,7 @@ pub struct WaiterId(u64);
 pub struct Waiters<B> {
     /// By the position of their key.
     lines: BTreeMap<u64, Vec<Line>>,
-    waiters: HashMap<WaiterId, Waiter<B>>,
+    by_id: HashMap<WaiterId, Waiter<B>>,
     last_id: u64,
 }
 
@@ -50,7 +50,7 @@ struct Waiter<B> {
 
 impl<B> Default for Waiters<B> {
     fn default() -> Self {
-        Self { lines: BTreeMap::new(), waiters: HashMap::new(), last_id: 0 }
+        Self { lines: BTreeMap::new(), by_id: HashMap::new(), last_id: 0 }
     }
 }
 
@@ -67,7 +67,7 @@ impl<B> Waiters<B> {
         for key in call.keys() {
             let position = key.position();
             let line = line_of(self.lines.entry(position).or_default(), key);
-            let last = line.waiters.last().and_then(|last| self.waiters.get(last));
+            let last = line.waiters.last().and_then(|last| self.by_id.get(last));
             is_behind_sleeper |= last.is_some_and(|last| last.is_asleep);
             has_plenty |= line.key.is_supply_exact() && line.supply > line.waiters.len();
             line.waiters.insert(id);
@@ -77,7 +77,7 @@ impl<B> Waiters<B> {
         let takes = call.takes();
         let waiter =
             Waiter { bell, positions, takes, is_asleep: false, call: None, has_turn: false };
-        self.waiters.insert(id, waiter);
+        self.by_id.insert(id, waiter);
         let skips_probe = takes > 0 && (has_plenty || (expects_data && !is_behind_sleeper));
         (id, if skips_probe { Attempt::Take } else { Attempt::Probe })
     }
@@ -114,7 +114,7 @@ impl<B> Waiters<B> {
 
     /// Removes a waiter, which `has_taken` data or else gives up.
     pub fn leave(&mut self, id: WaiterId, has_taken: bool, mut ring: impl FnMut(&B)) {
-        let waiter = self.waiters.remove(&id).expect("a waiter leaves once");
+        let waiter = self.by_id.remove(&id).expect("a waiter leaves once");
         // The waiter's own write calls the next ones, if it is sure to be a write to their key.
         let has_written_key = has_taken && waiter.positions.len() == 1;
         let is_relied_on = waiter.call.is_some() || !(waiter.is_asleep || has_written_key);
@@ -125,7 +125,7 @@ impl<B> Waiters<B> {
                 if line.waiters.remove(&id)
                     && is_relied_on
                     && waiter.takes > 0
-                    && let Some(next) = line.waiters.first().and_then(|id| self.waiters.get_mut(id))
+                    && let Some(next) = line.waiters.first().and_then(|id| self.by_id.get_mut(id))
                 {
                     next.call(Attempt::Probe, &mut ring);
                 }
@@ -138,11 +138,11 @@ impl<B> Waiters<B> {
     }
 
     fn waiter(&mut self, id: WaiterId) -> &mut Waiter<B> {
-        self.waiters.get_mut(&id).expect("the waiter has not left")
+        self.by_id.get_mut(&id).expect("the waiter has not left")
     }
 
     fn lines_of(&self, id: WaiterId) -> impl Iterator<Item = &Line> {
-        let lines = self.waiters[&id].positions.iter().flat_map(|position| &self.lines[position]);
+        let lines = self.by_id[&id].positions.iter().flat_map(|position| &self.lines[position]);
         lines.filter(move |line| line.waiters.contains(&id))
     }
 }
@@ -151,7 +151,7 @@ impl<B> Waiters<B> {
 impl<B> Waiters<B> {
     /// Whether there is no waiter.
     pub fn is_empty(&self) -> bool {
-        self.waiters.is_empty()
+        self.by_id.is_empty()
     }
 
     /// The positions of all keys that have waiters.
@@ -175,7 +175,7 @@ impl<B> Waiters<B> {
                 if left == 0 {
                     break;
                 }
-                let waiter = self.waiters.get_mut(id).expect("a waiter leaves all its lines");
+                let waiter = self.by_id.get_mut(id).expect("a waiter leaves all its lines");
                 waiter.call(attempt, &mut ring);
                 left = left.saturating_sub(waiter.takes);
             }
@@ -184,7 +184,7 @@ impl<B> Waiters<B> {
 
     /// Calls every waiter for a probe, because the node may have missed writes.
     pub fn call_all(&mut self, mut ring: impl FnMut(&B)) {
-        let mut waiters: Vec<_> = self.waiters.iter_mut().collect();
+        let mut waiters: Vec<_> = self.by_id.iter_mut().collect();
         waiters.sort_unstable_by_key(|(id, _)| **id);
         for (_, waiter) in waiters {
             waiter.call(Attempt::Probe, &mut ring);
@@ -211,3 +211,6 @@ fn line_of(lines: &mut Vec<Line>, key: AwaitedKey) -> &mut Line {
     });
     &mut lines[at]
 }
+
+#[cfg(test)]
+mod tests;

@@ -31,6 +31,7 @@ impl Audience {
 
         let messages = keyspace.take_messages();
         self.has_news |= keyspace.activity.has_news() || !messages.is_empty();
+        self.listeners.on_messages(messages);
         self.listeners.on_entry(keyspace);
         keyspace.activity.reset();
     }

@@ -278,6 +278,7 @@ impl KvMachine {
         self.keyspace = state.keyspace;
         self.keyspace.activity.is_on = true;
         self.audience.listeners.wake_all();
+        self.audience.listeners.on_gap("this node has skipped entries by installing a snapshot");
         self.extension = state.extension;
         self.has_frozen = false;
         self.publish();

@@ -7,6 +7,7 @@ pub(super) mod evicted;
 mod eviction;
 pub(super) mod permit;
 mod replies;
+mod subscriber;
 pub(super) mod unconfirmed;
 
 use std::io::{self, ErrorKind, Read, Write};
@@ -212,6 +213,10 @@ impl ClientSocket {
     /// stay small enough that an eviction can spare them.
     pub(super) fn may_run_ahead(&self, front: &FrontEnd) -> bool {
         let Some(conversation) = self.conversation() else { return false };
+        // Other clients rely on a waiter to take its turn, even if it reads no replies.
+        if conversation.is_paused() {
+            return true;
+        }
         let command_bytes = conversation.parsed_bytes() - self.input.unanswered_from;
         // A part of the backlog counts too, so that one long reply does not stop a bulk load.
         let credit = command_bytes + self.input.backlog.len() as u64 / 4;

@@ -12,6 +12,7 @@ mod in_flight;
 mod input;
 mod local;
 mod memory;
+mod subscribed;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,9 +25,10 @@ use oarlock_keyspace::reply::{Reply, Writer};
 use self::blocked::Blocked;
 use self::in_flight::{InFlight, Sent, TransactionCopy};
 use self::input::Input;
+use self::subscribed::Subscribing;
 use super::commands::context::{ClientState, Command, Context, Handler, Mute};
 use super::commands::table::COMMANDS;
-use super::commands::transactions;
+use super::commands::{pubsub, transactions};
 use super::parse::{ParseLimits, Parser};
 use super::pipeline::{Pipeline, Sharing, StoreRequest};
 use super::rejection::RejectedPipeline;
@@ -76,6 +78,7 @@ pub(super) struct Conversation {
     expects_data: bool,
     /// False once the connection is ending.
     may_sleep: bool,
+    subscribing: Subscribing,
     /// The last pipeline that failed with an error which clients retry.
     rejected: Option<RejectedPipeline>,
     /// How long the commands that the front end answers itself have taken in this turn.
@@ -99,6 +102,7 @@ impl Conversation {
             blocked: None,
             expects_data: false,
             may_sleep: true,
+            subscribing: Subscribing::default(),
             rejected: None,
             turn_time: Duration::ZERO,
             unreported_command: None,
@@ -166,8 +170,10 @@ impl Conversation {
         let mut writer = Writer { out, protocol: self.state.protocol };
         match (sent, result) {
             (Sent::Pipeline(sent), Ok(answers)) => {
-                let (request, sent) = sent.answer(answers, took, &self.front.stats, &mut writer)?;
-                return Some(self.send(request, Sent::Pipeline(sent)));
+                let again = sent.answer(answers, took, &self.front.stats, &mut writer);
+                if let Some((request, sent)) = again {
+                    return Some(self.send(request, Sent::Pipeline(sent)));
+                }
             }
             (Sent::Pipeline(sent), Err(error)) => {
                 sent.fail(&error, took, &self.front.stats, &mut writer);
@@ -184,11 +190,14 @@ impl Conversation {
                 self.reply_to_transaction(sent, is_muted, result, took, out);
             }
         }
+        self.release_messages(out);
         None
     }
 
     /// Notes that `request` is in flight for the commands that were `sent`, and returns it.
     fn send(&mut self, request: StoreRequest, sent: Sent) -> StoreRequest {
+        // The request may publish messages, which later subscriptions must not overtake.
+        self.subscribing.caught_up_to = 0;
         self.in_flight = Some(InFlight { sent, takes_turn: request.sharing == Sharing::Turn });
         request
     }
@@ -201,6 +210,7 @@ impl Conversation {
             if let Some(request) = self.continue_wait(now, out) {
                 return Next::Ask(request);
             }
+            self.check_catch_up(now);
             if self.is_paused() {
                 return Next::Sleeps;
             }
@@ -220,6 +230,10 @@ impl Conversation {
                 input if !self.pipeline.is_empty() => {
                     self.held = input;
                     self.send_pipeline(out)
+                }
+                Some(Input::Local(command, arguments)) if self.must_catch_up(command) => {
+                    self.catch_up(command, arguments, now);
+                    None
                 }
                 Some(Input::Local(command, arguments)) => {
                     let request = self.handle_locally(command, arguments, out);
@@ -275,7 +289,12 @@ impl Conversation {
             self.pipeline_offset = offset;
         }
         let is_muted = self.state.mute.take();
+        let channel = pubsub::channel_of(command, &planned.op);
+        let receivers = channel.map(|channel| pubsub::receivers(&self.front, command, channel));
         self.pipeline.push(command.id, planned, bytes, is_muted);
+        if let Some(receivers) = receivers {
+            self.pipeline.set_receivers(receivers);
+        }
         request
     }
 

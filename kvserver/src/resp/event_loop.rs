@@ -16,7 +16,7 @@ use oarlock_sync::stages;
 
 use self::scheduling::with_default_scheduling;
 use super::connection::{ClientSocket, addr_of};
-use super::event_queue::{EventQueue, Events};
+use super::event_queue::{EventQueue, Events, Published};
 use super::server_state::drops::DropReason;
 use super::serving::deliveries::Deliveries;
 use super::serving::{Disposition, Driver, PortState};
@@ -124,6 +124,11 @@ impl EventLoop {
 
     /// Handles the events that other threads have queued.
     fn on_events(&mut self, events: Events) {
+        self.on_published(&events.published);
+        for caught_up in events.caught_up {
+            self.drive(caught_up.token, |driver, socket| driver.on_caught_up(socket, &caught_up));
+        }
+
         for batch in events.answered {
             self.driver.batches.on_answered(&batch, self.driver.now);
             let took = batch.took(self.driver.now);
@@ -151,6 +156,29 @@ impl EventLoop {
         }
         for token in to_disconnect {
             self.drive(token, |driver, socket| driver.on_disconnect(token, socket));
+        }
+    }
+
+    /// Passes messages to this loop's subscribers.
+    fn on_published(&mut self, published: &Published) {
+        if published.entries.is_empty() && published.gap.is_none() {
+            return;
+        }
+
+        let mut messages = published.entries.iter().flat_map(|messages| messages.iter());
+        while let inboxes = self.driver.sort_messages(&mut messages)
+            && !inboxes.is_empty()
+        {
+            for (token, inbox) in inboxes {
+                self.drive(token, |driver, socket| driver.on_messages(token, socket, &inbox));
+            }
+        }
+        self.driver.port.front.memory.connections.replace(published.bytes, 0);
+
+        let Some(why) = published.gap else { return };
+        let subscribers = self.sockets.iter().filter(|(_, socket)| socket.is_subscriber());
+        for token in subscribers.map(|(token, _)| *token).collect::<Vec<_>>() {
+            self.drive(token, |driver, socket| driver.on_gap(token, socket, why));
         }
     }
 

@@ -10,7 +10,7 @@ use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use oarlock_keyspace::{Answer, Answers};
+use oarlock_keyspace::{Answer, Answers, Message};
 use oarlock_sync::stages;
 use parking_lot::Mutex;
 
@@ -22,6 +22,9 @@ use crate::error::ExecuteError;
 pub(super) struct Events {
     /// New connections.
     pub(super) streams: Vec<TcpStream>,
+    pub(super) published: Published,
+    /// They come after the messages that the node had to catch up with.
+    pub(super) caught_up: Vec<CatchUpResult>,
     pub(super) answered: Vec<AnsweredBatch>,
     /// The tokens of connections whose sleeping conversations may have something to do.
     pub(super) woken: Vec<u64>,
@@ -29,6 +32,25 @@ pub(super) struct Events {
     pub(super) to_disconnect: Vec<u64>,
     /// Set when the port is closing. Connections that remain at this time are dropped.
     pub(super) shutdown_deadline: Option<Instant>,
+}
+
+/// The messages for an event loop's subscribers.
+#[derive(Default)]
+pub(super) struct Published {
+    /// The messages of each entry.
+    pub(super) entries: Vec<Arc<[Message]>>,
+    /// About how much memory they take. It is in the account of the clients' memory.
+    pub(super) bytes: usize,
+    /// Why messages are missing after these, if they are.
+    pub(super) gap: Option<&'static str>,
+}
+
+/// The result of `Store::catch_up` for one connection.
+pub(super) struct CatchUpResult {
+    pub(super) token: u64,
+    /// The offset in the client's input of the command that waits for it.
+    pub(super) offset: u64,
+    pub(super) result: Result<(), ExecuteError>,
 }
 
 /// The store's result for one request, and the connections whose commands were in that request.
@@ -103,6 +125,11 @@ impl EventQueue {
         Self { poller, state: Mutex::default() }
     }
 
+    /// A number that no other queue has while this one exists.
+    pub(super) fn id(&self) -> usize {
+        std::ptr::from_ref(self).addr()
+    }
+
     /// Lets `add` queue an event, and wakes the event loop. If the loop has ended, returns false
     /// without calling `add`.
     pub(super) fn push(&self, add: impl FnOnce(&mut Events)) -> bool {
@@ -137,6 +164,7 @@ impl EventQueue {
 }
 
 /// Lets any thread reach a connection: through its event loop's queue, and its token in that loop.
+#[derive(Clone)]
 pub(super) struct ClientHandle {
     pub(super) events: Arc<EventQueue>,
     pub(super) token: u64,

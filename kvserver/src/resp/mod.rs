@@ -75,6 +75,9 @@ use crate::service::level::report::LevelReport;
 use crate::status::NodeStatus;
 use oarlock_keyspace::{Answers, Batch, Level, Op, Settings};
 
+/// The callback of [`Store::catch_up`].
+pub type CaughtUp = Box<dyn FnOnce(Result<(), ExecuteError>) + Send>;
+
 /// The store, as the front end uses it.
 ///
 /// An implementation that runs a [`KvMachine`](crate::KvMachine) itself also needs a
@@ -154,9 +157,16 @@ pub trait Store: Send + Sync + 'static {
     }
 
     /// The [listeners](crate::KvMachine::listeners) of this node's state machines. The front end asks
-    /// once. By default there are none, and the commands that wait are refused.
+    /// once. By default there are none, and the commands that wait or subscribe are refused.
     fn listeners(&self) -> Option<Arc<Listeners>> {
         None
+    }
+
+    /// Calls `done` once this node has applied every write that was answered before this call, so that
+    /// a new subscriber gets no old message. Neither may block. By default `done` is called at once,
+    /// which is right for a store without followers.
+    fn catch_up(&self, done: CaughtUp) {
+        done(Ok(()));
     }
 }
 
@@ -191,5 +201,9 @@ impl Store for LocalClient {
 
     fn listeners(&self) -> Option<Arc<Listeners>> {
         Some(LocalClient::listeners(self))
+    }
+
+    fn catch_up(&self, done: CaughtUp) {
+        LocalClient::catch_up(self, done);
     }
 }

@@ -84,6 +84,8 @@ struct AwaitedCommand {
     id: CommandId,
     /// Whether the client has turned the reply off.
     is_muted: bool,
+    /// See [`write_answer`].
+    receivers: u32,
 }
 
 impl Pipeline {
@@ -110,7 +112,14 @@ impl Pipeline {
         self.answer_bytes_max = self.answer_bytes_max.saturating_add(planned.answer_bytes_max);
         self.writes |= !planned.op.is_read();
         self.ops.push(planned.op);
-        self.commands.push(AwaitedCommand { id, is_muted });
+        self.commands.push(AwaitedCommand { id, is_muted, receivers: 0 });
+    }
+
+    /// Notes that the last command publishes a message, which has so many receivers at this node.
+    pub(super) fn set_receivers(&mut self, receivers: u32) {
+        if let Some(command) = self.commands.last_mut() {
+            command.receivers = receivers;
+        }
     }
 
     /// About how much memory the commands take, in bytes.
@@ -241,8 +250,17 @@ impl AwaitedCommand {
     fn reply(self, answer: &Answer, took: Duration, stats: &Stats, writer: &mut Writer<'_>) {
         stats.count_call(self.id, took, error_code_of(answer));
         if !self.is_muted {
-            writer.answer(answer);
+            write_answer(answer, self.receivers, writer);
         }
+    }
+}
+
+/// Writes an answer. If its command has published a message to `receivers`, that number is the reply.
+pub(super) fn write_answer(answer: &Answer, receivers: u32, writer: &mut Writer<'_>) {
+    if receivers > 0 && error_code_of(answer).is_none() {
+        writer.integer(receivers.into());
+    } else {
+        writer.answer(answer);
     }
 }
 

@@ -4,6 +4,7 @@
 pub(super) mod account;
 pub(super) mod clients;
 pub(super) mod drops;
+pub(super) mod subscriptions;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,6 +20,7 @@ use parking_lot::Mutex;
 use self::account::{MemoryAccount, UNIT_BYTES};
 use self::clients::{Client, Clients};
 use self::drops::{DropReason, Drops};
+use self::subscriptions::{Subscriber, Subscriptions};
 use super::Store;
 use super::event_queue::ClientHandle;
 use crate::error::ExecuteError;
@@ -69,6 +71,7 @@ pub struct FrontEnd {
     pub(super) listeners: Option<Arc<Listeners>>,
     pub(super) options: RespOptions,
     pub(super) clients: Clients,
+    pub(super) subscriptions: Arc<Subscriptions>,
     pub(super) stats: Stats,
     pub(super) memory: Arc<MemoryAccount>,
     pub(super) started: Instant,
@@ -86,6 +89,7 @@ impl FrontEnd {
             memory: Arc::new(MemoryAccount::new(options.clients_bytes_max)),
             options,
             clients: Clients::default(),
+            subscriptions: Arc::default(),
             stats: Stats::default(),
             started: Instant::now(),
         })
@@ -103,6 +107,18 @@ impl FrontEnd {
             displaced.disconnect();
         }
         Some(client)
+    }
+
+    /// Makes `client` a subscriber, to nothing yet.
+    pub(super) fn new_subscriber(&self, client: &Client) -> Result<Subscriber, CommandError> {
+        let (listeners, handle) =
+            self.listeners.as_ref().zip(client.handle.as_ref()).ok_or_else(|| {
+                CommandError::new(
+                    "the program that serves this connection cannot push messages to it",
+                )
+            })?;
+        let subscriptions = Arc::clone(&self.subscriptions);
+        Ok(Subscriber::new(subscriptions, listeners, Arc::clone(&self.memory), handle))
     }
 
     /// Records that the unauthenticated client at `addr` loses its place to a new one.

@@ -6,6 +6,7 @@ pub(super) mod memory;
 pub(super) mod permits;
 mod scarcity;
 mod settlements;
+pub(super) mod subscribers;
 
 use std::io::{self, ErrorKind, Write};
 use std::net::TcpStream;
@@ -309,11 +310,7 @@ impl Driver {
 
         loop {
             socket.write(&self.port.front, self.now)?;
-            // Other clients rely on a waiter to take its turn, even if it reads no replies.
-            if socket.has_replies()
-                && !socket.is_paused()
-                && !socket.may_run_ahead(&self.port.front)
-            {
+            if socket.has_replies() && !socket.may_run_ahead(&self.port.front) {
                 return Ok(Disposition::Keep);
             }
             match socket.permit {
@@ -339,11 +336,7 @@ impl Driver {
                 }
                 // Replies keep their order, so none can be written before the store answers.
                 Some(Next::NeedsAnswers) | None => return Ok(Disposition::Keep),
-                Some(Next::Sleeps) => {
-                    socket.write(&self.port.front, self.now)?;
-                    self.end_permit(token, socket);
-                    return Ok(Disposition::Keep);
-                }
+                Some(Next::Sleeps) => return self.let_sleep(token, socket),
                 Some(Next::Ask(request)) => {
                     let forecast = socket.request.closed_loop.on_command(self.now);
                     self.enqueue(token, socket, request, |batches, request, now| {
@@ -384,6 +377,15 @@ impl Driver {
                 }
             }
         }
+    }
+
+    /// Sends the replies of a conversation that sleeps. It must not hold a permit meanwhile.
+    fn let_sleep(&mut self, token: u64, socket: &mut ClientSocket) -> io::Result<Disposition> {
+        socket.write(&self.port.front, self.now)?;
+        if matches!(socket.permit, Permit::Granted(_)) {
+            self.end_permit(token, socket);
+        }
+        Ok(Disposition::Keep)
     }
 
     /// Lets other connections run. This one continues when its socket is writable, which is usually

@@ -25,6 +25,7 @@ use crate::service::node::{Node, Route};
 use crate::service::pending::{
     Attempt, DueRequest, PendingId, PendingRequest, PendingRequests, RETRY_PAUSE,
 };
+use crate::service::read_index;
 use crate::sessions::request_ids::RequestIds;
 use crate::status::NodeStatus;
 
@@ -141,6 +142,24 @@ impl LocalClient {
         self.shared.node.settings.lock().clone()
     }
 
+    /// See [`Store::catch_up`](crate::resp::Store::catch_up).
+    pub(crate) fn catch_up(&self, done: impl FnOnce(Result<(), ExecuteError>) + Send + 'static) {
+        let node = Arc::downgrade(&self.shared.node);
+        self.execute_with(vec![read_index::question()], move |result| {
+            match (result.map(|answers| read_index::from_answers(&answers)), node.upgrade()) {
+                (Ok(Some(id)), Some(node)) => node.replicated.read_from_with(id, move |machine| {
+                    done(machine.map(drop).map_err(|_| ExecuteError::Stopped));
+                }),
+                (Ok(None), _) => {
+                    let reason = "the leader is of an earlier release".to_owned();
+                    done(Err(ExecuteError::NoLeader { reason }));
+                }
+                (Ok(_), None) => done(Err(ExecuteError::Stopped)),
+                (Err(error), _) => done(Err(error)),
+            }
+        });
+    }
+
     /// The clients of this node that wait for changes.
     pub(crate) fn listeners(&self) -> Arc<Listeners> {
         Arc::clone(&self.shared.node.listeners)
@@ -209,13 +228,22 @@ impl Shared {
         let Node { me, replicated, timekeeper, listeners, .. } = &*self.node;
         let mut seen = (0, None);
         let mut last_leader = seen;
+        // When the subscribers have been without a leader for as long as a request would wait.
+        let mut cut_off_at = None;
         while replicated.raft().stopped().is_none() {
             let had_leader = seen.1.is_some();
-            seen = replicated.wait_for_leader_change(seen, Instant::now() + IDLE_WAIT);
+            let deadline = cut_off_at.unwrap_or_else(|| Instant::now() + IDLE_WAIT);
+            seen = replicated.wait_for_leader_change(seen, deadline);
             let (term, leader) = seen;
-            if leader.is_none() && had_leader {
+            if leader.is_some() {
+                cut_off_at = None;
+            } else if had_leader {
                 listeners.wake_all();
+                cut_off_at = Instant::now().checked_add(self.request_timeout);
+            } else if cut_off_at.take_if(|at| *at <= Instant::now()).is_some() {
+                listeners.on_gap("this node has no leader");
             }
+
             if leader.is_some() && seen != last_leader {
                 last_leader = seen;
                 timekeeper.set_leader((leader == Some(*me)).then_some(term));

@@ -7,6 +7,7 @@
 //! | `level` | how the members agree on the level of the store |
 //! | `node` | submits a request to the local peer, or sends it to the leader |
 //! | `pending`, `client` | the client inside a node, which the Redis front end uses |
+//! | `read_index` | how a node learns what it must apply to have caught up |
 //! | `handler` | serves the calls of clerks and of other nodes |
 //! | `clerk`, `lock` | the client outside the cluster, and its locks |
 
@@ -19,5 +20,6 @@ pub(crate) mod lock;
 pub(crate) mod messages;
 pub(crate) mod node;
 mod pending;
+mod read_index;
 pub(crate) mod timekeeper;
 pub(crate) mod turns;

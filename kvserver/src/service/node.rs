@@ -16,6 +16,7 @@ use crate::listeners::Listeners;
 use crate::machine::{ApplyResult, Gauges, KeyCounts, KvMachine, PublishedLevel};
 use crate::service::level::keeper::LevelKeeper;
 use crate::service::messages::{KvCall, KvReply, QueuedCall};
+use crate::service::read_index;
 use crate::service::timekeeper::Timekeeper;
 use crate::service::turns::{Arrival, Handover, Turns};
 use crate::sessions::table::Refused;
@@ -159,6 +160,16 @@ impl Node {
     fn submit(&self, mut call: Arc<KvCall>, done: impl FnOnce(KvReply) + Send + 'static) {
         let is_read = call.is_read();
         let ops = &call.request.ops;
+        if is_read && read_index::is_question(ops) {
+            return self.replicated.ask_read_index(move |id| {
+                done(
+                    id.map_or_else(KvReply::from, |id| {
+                        KvReply::Answers(read_index::to_answers(id))
+                    }),
+                );
+            });
+        }
+
         let needs_time =
             if is_read { ops.iter().any(Op::needs_time) } else { self.timekeeper.must_stamp(ops) };
         let stamp = match needs_time.then(|| self.replicated.leader()) {

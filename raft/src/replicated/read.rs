@@ -97,9 +97,19 @@ impl<M: StateMachine> Replicated<M> {
     ) -> Result<R, ReadError> {
         let (promise, result) = promise();
         let done = move |machine: Result<&M, _>| promise.keep(machine.map(|m| look(m, f)));
+        self.read_from_with(read_index, done);
+        self.wait_for_result(result, deadline)
+    }
+
+    /// Like [`read_from_until`](Self::read_from_until), but returns at once and has no deadline.
+    /// `done` is called as in [`read_with`](Self::read_with).
+    pub fn read_from_with(
+        &self,
+        read_index: EntryId,
+        done: impl FnOnce(Result<&M, ReadError>) + Send + 'static,
+    ) {
         let begin = move |rules: &mut Rules, now| Some(rules.begin_read_at(read_index, now));
         self.begin_read(begin, Box::new(done));
-        self.wait_for_result(result, deadline)
     }
 
     fn wait_for_result<R>(

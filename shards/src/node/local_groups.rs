@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use oarlock_kvserver::resp::{CaughtUp, Store};
 use oarlock_kvserver::{Answer, Answers, Batch, ExecuteError, KvServer, LocalClient, Op};
 use oarlock_raft::{Configuration, PeerId};
 use oarlock_rpc::{Router, codec};
@@ -86,6 +87,23 @@ impl LocalGroups {
         self.first.replicated().raft().configuration()
     }
 
+    /// See [`Store::catch_up`]. The first group goes first, since it knows which other groups there are.
+    pub(super) fn catch_up(self: &Arc<Self>, done: CaughtUp) {
+        let groups = Arc::downgrade(self);
+        self.first_client.catch_up(Box::new(move |result| {
+            let Some(groups) = groups.upgrade().filter(|_| result.is_ok()) else {
+                return done(result.and(Err(ExecuteError::Stopped)));
+            };
+            let others = groups.view.get().groups().into_iter().filter(|group| *group != FIRST);
+            let clients = others.map(|group| Some(groups.server(group)?.client()));
+            if let Some(clients) = clients.collect() {
+                return catch_up_in_turn(clients, done);
+            }
+            let reason = "a group is starting on this node".to_owned();
+            done(Err(ExecuteError::NoLeader { reason }));
+        }));
+    }
+
     /// Sends `command` to `group`, and returns without waiting.
     ///
     /// `done` gets the result within a bounded time. It may run on the calling thread, and must not
@@ -117,6 +135,14 @@ impl LocalGroups {
             None => server.client().execute_with(vec![op], done),
         }
     }
+}
+
+fn catch_up_in_turn(mut clients: Vec<Arc<LocalClient>>, done: CaughtUp) {
+    let Some(client) = clients.pop() else { return done(Ok(())) };
+    client.catch_up(Box::new(move |result| match result {
+        Ok(()) => catch_up_in_turn(clients, done),
+        Err(error) => done(Err(error)),
+    }));
 }
 
 /// Unwraps the answer to an `Op::Sharded`.

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, at, never, select};
-use oarlock_kvserver::resp::{Done, Store};
+use oarlock_kvserver::resp::{CaughtUp, Done, Store};
 use oarlock_kvserver::sharding::{Scope, scope_of, typed_scan_of};
 use oarlock_kvserver::{
     Answer, Answers, Batch, ExecuteError, KeyCounts, Level, LevelReport, Listeners, NodeStatus, Op,
@@ -479,6 +479,10 @@ impl Store for Router {
 
     fn listeners(&self) -> Option<Arc<Listeners>> {
         self.groups.first_client.listeners()
+    }
+
+    fn catch_up(&self, done: CaughtUp) {
+        self.groups.catch_up(done);
     }
 
     fn slot_leaders(&self) -> Option<Vec<(Slots, PeerId)>> {

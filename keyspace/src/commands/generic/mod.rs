@@ -5,6 +5,7 @@ pub(crate) mod expire;
 pub(crate) mod keys;
 pub(crate) mod memory;
 pub(crate) mod object;
+pub(crate) mod publish;
 pub(crate) mod scan;
 pub(crate) mod sort;
 

@@ -249,9 +249,8 @@ fn list(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     match (args.take_keyword().as_deref(), args.rest()) {
         (None, _) => {}
         (Some(b"TYPE"), [client_type]) => {
-            if !is_normal_type(client_type)? {
-                clients.clear();
-            }
+            let client_type = ClientType::parse(client_type)?;
+            clients.retain(|client| ClientType::of(client) == client_type);
         }
         (Some(b"ID"), ids @ [_, ..]) => {
             let ids: Option<BTreeSet<i64>> = ids.iter().map(|id| parse_integer(id)).collect();
@@ -263,14 +262,29 @@ fn list(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     Ok(Reply::text(clients.iter().map(|client| client.line() + "\n").collect()))
 }
 
-/// Whether `client_type` is `normal`, the type of every client here. Fails if Redis has no such type.
-fn is_normal_type(client_type: &[u8]) -> CommandResult<bool> {
-    match client_type.to_ascii_lowercase().as_slice() {
-        b"normal" => Ok(true),
-        b"master" | b"slave" | b"replica" | b"pubsub" => Ok(false),
-        _ => {
-            let client_type = String::from_utf8_lossy(client_type);
-            Err(CommandError::new(format!("Unknown client type '{client_type}'")))
+/// The types of clients that Redis has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ClientType {
+    Normal,
+    Subscriber,
+    /// Another server, which is never a client here.
+    Peer,
+}
+
+impl ClientType {
+    fn of(client: &Client) -> Self {
+        if client.details().is_subscriber() { Self::Subscriber } else { Self::Normal }
+    }
+
+    fn parse(name: &[u8]) -> CommandResult<Self> {
+        match name.to_ascii_lowercase().as_slice() {
+            b"normal" => Ok(Self::Normal),
+            b"pubsub" => Ok(Self::Subscriber),
+            b"master" | b"slave" | b"replica" => Ok(Self::Peer),
+            _ => {
+                let name = String::from_utf8_lossy(name);
+                Err(CommandError::new(format!("Unknown client type '{name}'")))
+            }
         }
     }
 }
@@ -342,10 +356,7 @@ enum KillCondition<'a> {
     Id(u64),
     Address(&'a Bytes),
     LocalAddress(&'a Bytes),
-    /// Holds for all clients if the type is `normal`, and otherwise for none.
-    Type {
-        is_normal: bool,
-    },
+    Type(ClientType),
     AgeAtLeast(Duration),
 }
 
@@ -359,9 +370,7 @@ impl<'a> KillFilter<'a> {
                 b"ID" => conditions.push(KillCondition::Id(positive(value, "client-id")?)),
                 b"ADDR" => conditions.push(KillCondition::Address(value)),
                 b"LADDR" => conditions.push(KillCondition::LocalAddress(value)),
-                b"TYPE" => {
-                    conditions.push(KillCondition::Type { is_normal: is_normal_type(value)? });
-                }
+                b"TYPE" => conditions.push(KillCondition::Type(ClientType::parse(value)?)),
                 b"MAXAGE" if parse_integer(value).is_none() => {
                     return Err(CommandError::new("maxage is not an integer or out of range"));
                 }
@@ -388,7 +397,7 @@ impl<'a> KillFilter<'a> {
             KillCondition::Id(id) => client.id == id,
             KillCondition::Address(address) => client.addr.as_bytes() == &**address,
             KillCondition::LocalAddress(address) => client.local_addr.as_bytes() == &**address,
-            KillCondition::Type { is_normal } => is_normal,
+            KillCondition::Type(client_type) => ClientType::of(client) == client_type,
             KillCondition::AgeAtLeast(age) => client.connected.elapsed() >= age,
         })
     }

@@ -92,8 +92,12 @@ const HELLO_NEEDS_AUTH: &str = "HELLO must be called with the client already aut
      RESP protocol version at the same time";
 
 /// `PING [text]`
-fn ping(_: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+fn ping(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     match args.rest() {
+        text @ ([] | [_]) if context.state.is_in_subscribed_mode() => {
+            let text = text.first().cloned().unwrap_or_default();
+            Ok(Reply::Array(vec![Reply::bulk("pong"), Reply::bulk(text)]))
+        }
         [] => Ok(Reply::status("PONG")),
         [text] => Ok(Reply::bulk(text.clone())),
         _ => Err(CommandError::WrongArity(args.command())),
@@ -188,6 +192,7 @@ fn reset(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     *context.state = ClientState::new(Arc::clone(&context.state.client), context.front);
     context.state.client.update(|details| {
         details.name.clear();
+        details.subscriptions = [0; 3];
         details.protocol = Protocol::Resp2;
     });
     Ok(Reply::status("RESET"))

@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 use oarlock_keyspace::commands::{
     Args, Arguments, CommandError, CommandId, CommandResult, DataCommand, Flag, Spec, Table,
 };
-use oarlock_keyspace::{Protocol, Watched};
+use oarlock_keyspace::{Bytes, Protocol, Watched};
 
 use crate::resp::pipeline::Ops;
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::clients::Client;
+use crate::resp::server_state::subscriptions::Subscriber;
 
 /// The row of a command in the front end's table.
 pub(crate) type Command = Spec<Handler>;
@@ -35,6 +36,8 @@ pub(crate) enum Handler {
     Watch,
     /// It asks the store for the settings. Inside `MULTI` it is like `Local`.
     ConfigGet(LocalHandler),
+    /// Like `Local`, once the node has caught up with the leader. The reply cannot be turned off.
+    Subscription(LocalHandler),
 }
 
 /// The values of the fields that a row leaves out. A row without a handler only holds subcommands, so a
@@ -55,6 +58,7 @@ impl Context<'_> {
         let (Handler::Local(function)
         | Handler::Select(function)
         | Handler::Unqueued(function)
+        | Handler::Subscription(function)
         | Handler::ConfigGet(function)) = command.handler
         else {
             unreachable!("{} needs the store", command.name)
@@ -87,6 +91,8 @@ pub(crate) struct ClientState {
     /// Present between `MULTI` and `EXEC`.
     pub(crate) transaction: Option<Transaction>,
     pub(crate) watching: Watching,
+    /// Present while the client subscribes to anything.
+    pub(in crate::resp) subscriber: Option<Box<Subscriber>>,
     /// Whether the connection is closed once the replies so far are sent.
     pub(crate) is_closing: bool,
 }
@@ -102,13 +108,21 @@ impl ClientState {
             mute: Mute::No,
             transaction: None,
             watching: Watching::default(),
+            subscriber: None,
             is_closing: false,
         }
     }
 
-    /// About how much memory the queued commands and the watched keys take, in bytes.
+    /// About how much memory the queued commands, watched keys and subscriptions take, in bytes.
     pub(crate) fn kept_bytes(&self) -> usize {
-        self.transaction.as_ref().map_or(0, Transaction::kept_bytes) + self.watching.bytes
+        self.transaction.as_ref().map_or(0, Transaction::kept_bytes)
+            + self.watching.bytes
+            + self.subscriber.as_ref().map_or(0, |subscriber| subscriber.bytes)
+    }
+
+    /// Whether the client could not tell replies from messages, and so may give only a few commands.
+    pub(crate) fn is_in_subscribed_mode(&self) -> bool {
+        self.subscriber.is_some() && self.protocol == Protocol::Resp2
     }
 }
 
@@ -178,6 +192,8 @@ impl Transaction {
 pub(crate) enum Queued {
     /// A command on data. Its reply is the store's next answer.
     Data(CommandId),
+    /// Like `Data`, for a command that publishes on this channel.
+    Publish(CommandId, Bytes),
     /// A command that the front end executes when it writes the reply to `EXEC`.
     Local(CommandId, Arguments),
     /// A command on data whose reply is this error.

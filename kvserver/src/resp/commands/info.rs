@@ -10,8 +10,9 @@ use super::cluster;
 use super::connection::REDIS_VERSION;
 use super::prelude::*;
 use crate::machine::KeyCounts;
-use crate::resp::server_state::clients::Blocking;
+use crate::resp::server_state::clients::{Blocking, ClientDetails};
 use crate::resp::server_state::drops::DropReason;
+use crate::resp::server_state::subscriptions::Topic;
 use crate::status::NodeStatus;
 
 pub(super) static COMMANDS: &[Command] = &[Command {
@@ -117,6 +118,7 @@ fn clients_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
         "connected_clients": context.front.clients.len(),
         "maxclients": context.front.options.clients_max,
         "blocked_clients": context.front.clients.count(|client| client.blocking == Blocking::Yes),
+        "pubsub_clients": context.front.clients.count(ClientDetails::is_subscriber),
         "mem_clients_normal": context.front.memory.held_bytes(),
         "maxmemory_clients": context.front.memory.bytes_max,
     }
@@ -168,6 +170,9 @@ fn stats_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
         "total_net_output_bytes": count(&stats.bytes_out),
         "rejected_connections": stats.drops.count(DropReason::Maxclients),
         "expired_keys": key_counts.expired,
+        "pubsub_channels": context.front.subscriptions.name_count(Topic::Channel),
+        "pubsub_patterns": context.front.subscriptions.name_count(Topic::Pattern),
+        "pubsubshard_channels": context.front.subscriptions.name_count(Topic::ShardChannel),
         "pending_deliveries": key_counts.pending_deliveries,
         "returned_elements": key_counts.returned_elements,
         "evicted_keys": 0,

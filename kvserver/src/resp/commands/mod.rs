@@ -12,6 +12,7 @@ mod connection;
 pub(super) mod context;
 mod info;
 mod prelude;
+pub(super) mod pubsub;
 mod sentinel;
 mod server;
 pub(super) mod table;

@@ -5,7 +5,9 @@ use std::sync::LazyLock;
 use oarlock_keyspace::commands::{DATA_COMMANDS, Table};
 
 use super::context::Handler;
-use super::{client, cluster, command, config, connection, info, sentinel, server, transactions};
+use super::{
+    client, cluster, command, config, connection, info, pubsub, sentinel, server, transactions,
+};
 use crate::resp::server_state::COMMANDS_MAX;
 
 /// All commands that a client can give.
@@ -17,6 +19,7 @@ pub(crate) static COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
         config::COMMANDS,
         connection::COMMANDS,
         info::COMMANDS,
+        pubsub::COMMANDS,
         sentinel::COMMANDS,
         server::COMMANDS,
         transactions::COMMANDS,

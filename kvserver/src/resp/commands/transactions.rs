@@ -14,12 +14,12 @@ use oarlock_keyspace::{
     ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Bytes, Op, OpError, Protocol, Watched,
 };
 
-use super::config;
 use super::context::{ClientState, Handler, Queued, Transaction, Watching};
 use super::prelude::*;
 use super::server::scripting_unsupported;
+use super::{config, pubsub};
 use crate::resp::parse::memory_bytes;
-use crate::resp::pipeline::{BYTES_MAX, Sharing, StoreRequest, error_code_of};
+use crate::resp::pipeline::{BYTES_MAX, Sharing, StoreRequest, error_code_of, write_answer};
 use crate::resp::server_state::FrontEnd;
 use crate::service::messages::REQUEST_BYTES_MAX;
 
@@ -222,8 +222,9 @@ pub(crate) fn queue(
             Ok(planned) => {
                 transaction.answer_bytes_max =
                     transaction.answer_bytes_max.saturating_add(planned.answer_bytes_max);
+                let channel = pubsub::channel_of(command, &planned.op).cloned();
                 transaction.ops.push(planned.op);
-                Queued::Data(command.id)
+                channel.map_or(Queued::Data(command.id), |it| Queued::Publish(command.id, it))
             }
             Err(error) => Queued::Failed(command.id, error),
         },
@@ -344,6 +345,12 @@ fn write_replies(
                 let answer = answers.next().expect("the store answers each operation");
                 stats.count_call(id, took, error_code_of(answer));
                 writer.answer(answer);
+            }
+            Queued::Publish(id, channel) => {
+                let answer = answers.next().expect("the store answers each operation");
+                let command = &context.commands.rows()[usize::from(id)];
+                stats.count_call(id, took, error_code_of(answer));
+                write_answer(answer, pubsub::receivers(context.front, command, &channel), writer);
             }
             Queued::Local(id, _) if local_reply_bytes > LOCAL_REPLY_BYTES_MAX => {
                 let error = CommandError::new(format!(

@@ -62,12 +62,15 @@ impl Blocked {
 impl Conversation {
     /// Whether a command is under way that may sleep.
     pub(in crate::resp) fn is_paused(&self) -> bool {
-        self.blocked.is_some()
+        self.blocked.is_some() || self.subscribing.catch_up.is_some()
     }
 
     /// When the conversation must advance, even if it is not woken.
     pub(in crate::resp) fn wakes_at(&self) -> Option<Instant> {
-        self.blocked.as_ref().filter(|_| !self.is_waiting())?.deadline
+        match &self.subscribing.catch_up {
+            Some(catch_up) => Some(catch_up.deadline),
+            None => self.blocked.as_ref().filter(|_| !self.is_waiting())?.deadline,
+        }
     }
 
     /// Says that the connection is ending. The conversation then closes where it would wait for data.

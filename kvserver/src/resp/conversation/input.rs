@@ -58,6 +58,9 @@ impl Conversation {
         if !self.state.is_authenticated && !command.has(Flag::NoAuth) {
             return reject(CommandError::with_code("NOAUTH", "Authentication required."));
         }
+        if let Err(error) = self.check_subscribed_mode(command) {
+            return reject(error);
+        }
         if command.level > Level::ONE
             && let Err(why) = self.front.store.check_level(command.level)
         {

@@ -25,7 +25,11 @@ impl Conversation {
             (Handler::Watch, _) => transactions::watch(&mut self.state, &arguments),
             (Handler::ConfigGet(_), None) => Ok(transactions::config_get(&self.front, &arguments)),
             (
-                Handler::Data(_) | Handler::Local(_) | Handler::Select(_) | Handler::ConfigGet(_),
+                Handler::Data(_)
+                | Handler::Local(_)
+                | Handler::Select(_)
+                | Handler::ConfigGet(_)
+                | Handler::Subscription(_),
                 Some(transaction),
             ) => {
                 let queued =
@@ -63,6 +67,10 @@ impl Conversation {
 
         let (result, took) = self.context().run(command, Args::new(command, arguments));
         self.turn_time += took;
+        if let (Handler::Subscription(_), Ok(confirmations)) = (command.handler, &result) {
+            self.state.mute.take();
+            return Writer { out, protocol: self.state.protocol }.reply(confirmations);
+        }
         self.reply(result, out);
     }
 

@@ -17,7 +17,11 @@ impl Conversation {
             Some(Input::Waits { bytes, .. }) => *bytes,
             _ => self.blocked.as_ref().map_or(0, |blocked| blocked.kept_bytes()),
         };
-        self.parser.kept_bytes() + self.pipeline.bytes() + held_bytes + self.state.kept_bytes()
+        self.parser.kept_bytes()
+            + self.pipeline.bytes()
+            + held_bytes
+            + self.state.kept_bytes()
+            + self.subscribing.held_messages.capacity()
     }
 
     /// How many received bytes have not been parsed yet.
@@ -45,6 +49,7 @@ impl Conversation {
     /// only takes the answers to its request in flight.
     pub(in crate::resp) fn abandon_input(&mut self) -> (Parser, usize) {
         self.state.transaction = None;
+        self.subscribing.catch_up = None;
         self.state.watching = Watching::default();
         let mut commands = mem::take(&mut self.pipeline).len() + self.held.take().map_or(0, |_| 1);
         match &mut self.blocked {

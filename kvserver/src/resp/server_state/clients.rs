@@ -19,7 +19,7 @@ pub(in crate::resp) struct Client {
     pub(in crate::resp) local_addr: String,
     pub(in crate::resp) connected: Instant,
     /// Reaches the client's connection; `None` if the embedding program owns the socket.
-    handle: Option<ClientHandle>,
+    pub(in crate::resp) handle: Option<ClientHandle>,
     details: Mutex<ClientDetails>,
     /// For a client without a handle: whether it has been woken since it last slept.
     is_woken: Mutex<bool>,
@@ -46,6 +46,8 @@ pub(in crate::resp) struct ClientDetails {
     /// The number of keys that the client watches.
     pub(in crate::resp) watched: usize,
     pub(in crate::resp) blocking: Blocking,
+    /// The numbers of channels, patterns and shard channels that the client subscribes to.
+    pub(in crate::resp) subscriptions: [usize; 3],
 }
 
 /// Whether a client waits for data.
@@ -70,7 +72,7 @@ impl Wake for Client {
             return handle.wake();
         }
         *self.is_woken.lock() = true;
-        self.woken.notify_one();
+        self.woken.notify_all();
     }
 }
 
@@ -118,23 +120,32 @@ impl Client {
         let age = self.connected.elapsed().as_secs();
         let idle = details.last_active.elapsed().as_secs();
         let flags = details.flags();
+        let [channels, patterns, shard_channels] = details.subscriptions;
         let multi = details.queued.map_or_else(|| "-1".to_owned(), |queued| queued.to_string());
         let resp = details.protocol.number();
 
         format!(
             "id={id} addr={addr} laddr={local_addr} fd=-1 name={name} age={age} idle={idle} \
-             flags={flags} db={db} sub=0 psub=0 ssub=0 multi={multi} watch={watched} \
-             qbuf={query_bytes} qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 \
-             tot-mem=0 events=r cmd={last_command} user=default redir=-1 resp={resp} \
-             lib-name={lib_name} lib-ver={lib_ver}"
+             flags={flags} db={db} sub={channels} psub={patterns} ssub={shard_channels} \
+             multi={multi} watch={watched} qbuf={query_bytes} qbuf-free=0 argv-mem=0 multi-mem=0 \
+             rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r cmd={last_command} user=default \
+             redir=-1 resp={resp} lib-name={lib_name} lib-ver={lib_ver}"
         )
     }
 }
 
 impl ClientDetails {
+    pub(in crate::resp) fn is_subscriber(&self) -> bool {
+        self.subscriptions != [0; 3]
+    }
+
     /// The letters of the field `flags`.
     fn flags(&self) -> String {
-        let flags = [('x', self.queued.is_some()), ('b', self.blocking == Blocking::Yes)];
+        let flags = [
+            ('P', self.is_subscriber()),
+            ('x', self.queued.is_some()),
+            ('b', self.blocking == Blocking::Yes),
+        ];
         let letters: String = flags.iter().filter(|(_, is_set)| *is_set).map(|it| it.0).collect();
         if letters.is_empty() { "N".to_owned() } else { letters }
     }
@@ -200,6 +211,7 @@ impl Clients {
             db: 0,
             watched: 0,
             blocking: Blocking::No,
+            subscriptions: [0; 3],
         };
         let client = Arc::new(Client {
             id: state.last_id,

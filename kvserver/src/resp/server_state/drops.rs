@@ -34,13 +34,15 @@ pub(in crate::resp) enum DropReason {
     Shutdown,
     /// The connection broke, or the client closed it, while a command or a reply was under way.
     Lost,
+    /// The client is a subscriber, and would have missed messages.
+    Gap,
     /// A system call of this node failed.
     Error,
 }
 
 impl DropReason {
     /// All reasons, in the order of their declaration.
-    pub(in crate::resp) const ALL: [Self; 9] = [
+    pub(in crate::resp) const ALL: [Self; 10] = [
         Self::Memory,
         Self::Timeout,
         Self::Protocol,
@@ -49,6 +51,7 @@ impl DropReason {
         Self::Unauthenticated,
         Self::Shutdown,
         Self::Lost,
+        Self::Gap,
         Self::Error,
     ];
 

@@ -105,6 +105,10 @@ impl Driver {
             stats.drops.record(DropReason::Memory, &socket.addr, why);
         }
 
+        // No error can stand in for a message.
+        if socket.is_subscriber() {
+            return Disposition::Close;
+        }
         let step = socket.evict(self.now);
         log::debug!(target: "CLNT", "evicting the client {}: {step:?}", socket.addr);
         // Nothing is written before the next round, so that the next step finds whole replies.

@@ -11,6 +11,7 @@ mod pipelines;
 mod port;
 mod settings;
 mod sockets;
+mod subscribers;
 mod waits;
 
 use std::collections::VecDeque;
@@ -58,6 +59,8 @@ struct TestState {
     callers: Vec<String>,
     /// Whether this node has not applied any change of the settings yet.
     is_lagging: bool,
+    /// If present, the calls of `catch_up` wait here for the test.
+    catching_up: Option<Vec<CaughtUp>>,
     has_no_leader: bool,
     /// Whether a request keeps its batch, as in a real store of level 2.
     keeps_batches: bool,
@@ -118,6 +121,13 @@ impl Store for TestStore {
 
     fn listeners(&self) -> Option<Arc<Listeners>> {
         Some(self.state.lock().machine.listeners())
+    }
+
+    fn catch_up(&self, done: CaughtUp) {
+        match &mut self.state.lock().catching_up {
+            Some(waiting) => waiting.push(done),
+            None => done(Ok(())),
+        }
     }
 
     fn status(&self) -> NodeStatus {

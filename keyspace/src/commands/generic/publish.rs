@@ -1,0 +1,48 @@
+//! `PUBLISH` and `SPUBLISH`. They change no key, and go through the log so that the subscribers of all
+//! nodes get their messages in one order.
+//!
+//! The state knows no subscriber, so the reply is always 0. The front end puts its own count in.
+
+use crate::commands::prelude::*;
+use crate::events::Message;
+
+pub(crate) static COMMANDS: &[DataCommand] = &[
+    DataCommand {
+        name: "publish",
+        summary: "Sends a message to the subscribers of a channel",
+        since: "2.0.0",
+        handler: |context, args| publish(&mut context.data, args, false),
+        ..PUBLISH
+    },
+    DataCommand {
+        name: "spublish",
+        summary: "Sends a message to the subscribers of a shard channel",
+        since: "7.0.0",
+        keys: Keys::FIRST,
+        key_flags: &[NotKey],
+        handler: |context, args| publish(&mut context.data, args, true),
+        ..PUBLISH
+    },
+];
+
+const PUBLISH: DataCommand = DataCommand {
+    level: Level::TWO,
+    group: Group::PubSub,
+    arity: Exactly(3),
+    flags: &[PubSub, Loading, Stale, Fast, MayReplicate],
+    ..DEFAULTS
+};
+
+/// `PUBLISH channel message` and `SPUBLISH channel message`
+fn publish(data: &mut Database<'_>, mut args: Args<'_>, is_sharded: bool) -> CommandResult {
+    let channel = args.take()?;
+    let payload = args.take()?;
+    check_lengths(channel, payload.len())?;
+    data.budget.charge(Work::Write { len: channel.len() + payload.len() })?;
+
+    // A copy, since a message that waits for a subscriber must not keep its whole entry in memory.
+    let message =
+        Message { channel: Bytes::from(&**channel), payload: Bytes::from(&**payload), is_sharded };
+    data.keyspace_mut().publish(message);
+    Ok(Reply::Integer(0))
+}

@@ -1,0 +1,43 @@
+//! The socket of a subscriber: messages join its replies, up to a limit.
+
+use oarlock_keyspace::{Bytes, Message};
+
+use super::{ClientSocket, Phase};
+use crate::resp::conversation::Conversation;
+use crate::resp::event_queue::CatchUpResult;
+use crate::resp::server_state::subscriptions::BACKLOG_BYTES_MAX;
+
+impl ClientSocket {
+    pub(in crate::resp) fn is_subscriber(&self) -> bool {
+        self.conversation().is_some_and(Conversation::is_subscriber)
+    }
+
+    /// Queues a message. Returns false if the client is too far behind for it.
+    pub(in crate::resp) fn push_message(
+        &mut self,
+        message: &Message,
+        pattern: Option<&Bytes>,
+    ) -> bool {
+        let Phase::Active(conversation) = &mut self.phase else { return true };
+        if self.out.unsent_bytes() + conversation.held_message_bytes() > BACKLOG_BYTES_MAX {
+            return false;
+        }
+        conversation.push_message(message, pattern, &mut self.out.open);
+        self.out.seal();
+        true
+    }
+
+    /// Begins to close the connection of a subscriber. It still gets the messages that are queued.
+    pub(in crate::resp) fn close_subscriber(&mut self) {
+        if let Phase::Active(conversation) = &mut self.phase {
+            conversation.close_subscriber();
+            self.cut_off_input();
+        }
+    }
+
+    pub(in crate::resp) fn on_caught_up(&mut self, caught_up: &CatchUpResult) {
+        if let Phase::Active(conversation) = &mut self.phase {
+            conversation.on_caught_up(caught_up.offset, &caught_up.result);
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Publish and subscribe, on real sockets.
+
+use std::fmt::Write as _;
+use std::io::Write;
+use std::net::TcpStream;
+
+use redis::Commands;
+
+use super::port::{Port, exchange, expect_replies, read_all};
+use super::*;
+
+/// An array in RESP2, of the words in `line`. A word that begins with a colon is an integer.
+fn array(line: &str) -> String {
+    let mut encoded = format!("*{}\r\n", line.split(' ').count());
+    for word in line.split(' ') {
+        if !word.starts_with(':') {
+            write!(encoded, "${}\r\n", word.len()).unwrap();
+        }
+        write!(encoded, "{word}\r\n").unwrap();
+    }
+    encoded
+}
+
+fn push(line: &str) -> String {
+    array(line).replacen('*', ">", 1)
+}
+
+impl Port {
+    /// A new client that has given `command` for one `name`.
+    fn subscriber(&self, command: &str, name: &str) -> TcpStream {
+        let mut client = self.connect();
+        let confirmation = array(&format!("{command} {name} :1"));
+        exchange(&mut client, &format!("{command} {name}\r\n"), &confirmation);
+        client
+    }
+}
+
+#[test]
+fn a_message_reaches_the_matching_subscribers_of_every_event_loop() {
+    let port = Port::at_highest_level(3);
+    let mut by_name = port.subscriber("subscribe", "news");
+    let mut by_pattern = port.subscriber("psubscribe", "n*");
+    let mut by_shard = port.subscriber("ssubscribe", "news");
+
+    let mut publisher = port.connect();
+    exchange(&mut publisher, "PUBLISH news a\r\nSPUBLISH news b\r\n", ":2\r\n:1\r\n");
+    exchange(&mut publisher, "MULTI\r\nPUBLISH no c\r\nEXEC\r\n", "+OK\r\n+QUEUED\r\n*1\r\n:1\r\n");
+    exchange(&mut publisher, "PUBSUB NUMSUB news no\r\n", &array("news :1 no :0"));
+
+    let pong = array("pong x");
+    exchange(&mut by_name, "PING x\r\n", &(array("message news a") + &pong));
+    exchange(&mut by_shard, "PING x\r\n", &(array("smessage news b") + &pong));
+    expect_replies(&mut by_pattern, &(array("pmessage n* news a") + &array("pmessage n* no c")));
+
+    exchange(&mut publisher, "CLIENT KILL TYPE pubsub\r\n", ":3\r\n");
+    assert_eq!(read_all(by_name), "");
+    exchange(&mut publisher, "PUBSUB CHANNELS\r\n", "*0\r\n");
+}
+
+#[test]
+fn the_subscribed_mode_lasts_until_the_last_subscription_ends() {
+    let port = Port::at_highest_level(1);
+    for (command, reply) in
+        [("UNSUBSCRIBE", array("unsubscribe c :0")), ("RESET", "+RESET\r\n".to_owned())]
+    {
+        let mut client = port.subscriber("subscribe", "c");
+        let refusal = "-ERR Can't execute 'get': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / \
+                       QUIT / RESET are allowed in this context\r\n";
+        exchange(&mut client, "GET k\r\n", refusal);
+        exchange(&mut client, &format!("{command}\r\nPUBLISH c m\r\n"), &(reply + ":0\r\n"));
+    }
+}
+
+#[test]
+fn in_resp3_a_subscriber_gives_any_command_and_gets_its_reply_first() {
+    let port = Port::at_highest_level(1);
+    let mut client = port.connect();
+    exchange(
+        &mut client,
+        "CLIENT REPLY SKIP\r\nHELLO 3\r\nSUBSCRIBE c\r\n",
+        &push("subscribe c :1"),
+    );
+    exchange(&mut client, "PUBLISH c m\r\n", &(":1\r\n".to_owned() + &push("message c m")));
+
+    client.write_all(b"BLPOP q 0\r\n").unwrap();
+    port.wait_for_info("blocked_clients", |count| count == 1);
+    exchange(&mut port.connect(), "PUBLISH c n\r\n", ":1\r\n");
+    expect_replies(&mut client, &push("message c n"));
+}
+
+#[test]
+fn a_new_subscriber_gets_nothing_that_its_node_had_to_catch_up_with() {
+    let port = Port::at_highest_level(1);
+    let _keeps_the_feed_open = port.subscriber("subscribe", "other");
+    port.store.state.lock().catching_up = Some(Vec::new());
+    let mut client = port.connect();
+    client.write_all(b"SUBSCRIBE c\r\nSUBSCRIBE d\r\n").unwrap();
+    port.wait_for(|store| store.catching_up.as_ref().is_some_and(|waiting| waiting.len() == 1));
+
+    let mut publisher = port.connect();
+    exchange(&mut publisher, "PUBLISH c old\r\n", ":0\r\n");
+    let done = port.store.state.lock().catching_up.as_mut().unwrap().remove(0);
+    done(Ok(()));
+    expect_replies(&mut client, &(array("subscribe c :1") + &array("subscribe d :2")));
+    exchange(&mut publisher, "PUBLISH c new\r\n", ":1\r\n");
+    expect_replies(&mut client, &array("message c new"));
+}
+
+#[test]
+fn a_snapshot_closes_the_subscribers_after_the_messages_before_it() {
+    let port = Port::at_highest_level(1);
+    let subscriber = port.subscriber("subscribe", "c");
+    let mut publisher = port.connect();
+    exchange(&mut publisher, "PUBLISH c before\r\n", ":1\r\n");
+
+    let snapshot = port.store.state.lock().machine.to_bytes();
+    port.store.state.lock().machine.replace_by(&snapshot).unwrap();
+    publisher.write_all(b"PUBLISH c after\r\n").unwrap();
+    assert_eq!(read_all(subscriber), array("message c before"));
+}
+
+#[test]
+fn a_subscriber_that_reads_nothing_is_disconnected() {
+    let limits = [(1 << 30, "dropped_clients_gap"), (16 << 20, "dropped_clients_memory")];
+    for (clients_bytes_max, counter) in limits {
+        let port = Port::open(RespOptions { clients_bytes_max, ..RespOptions::default() }, None);
+        port.store.state.lock().machine.apply_at(0, Request::raise_level(Level::HIGHEST)).unwrap();
+        let _slow = port.subscriber("subscribe", "c");
+
+        let mut publisher = port.redis("");
+        let payload = "x".repeat(1 << 20);
+        let has_no_receiver = |_| publisher.publish("c", &payload) == Ok(0);
+        assert!((0..64).any(has_no_receiver), "{counter}");
+        port.wait_for_info(counter, |count| count == 1);
+    }
+}
