@@ -105,7 +105,11 @@ pub fn parameter_filter(patterns: &[Bytes]) -> CommandResult<impl Fn(&str) -> bo
 /// `CONFIG SET name value [name value …]`
 fn config_set(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     let pairs = args.pairs().map_err(|_| CommandError::Syntax)?;
-    let (ignored, pairs): (Vec<_>, Vec<_>) = pairs.iter().partition(|[name, _]| {
+    // Test suites switch off Redis's periodic dumps, of which this store has none.
+    let pairs = pairs
+        .iter()
+        .filter(|[name, text]| !(name.eq_ignore_ascii_case(b"save") && text.is_empty()));
+    let (ignored, pairs): (Vec<_>, Vec<_>) = pairs.partition(|[name, _]| {
         ENCODING_PARAMETERS.iter().any(|(known, _)| known.as_bytes().eq_ignore_ascii_case(name))
     });
 

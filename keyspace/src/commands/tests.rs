@@ -231,3 +231,10 @@ fn only_canonical_numbers_are_integers() {
         assert_eq!(parse_integer(bad.as_bytes()), None, "{bad}");
     }
 }
+
+#[test]
+fn periodic_dumps_can_be_switched_off_but_not_on() {
+    let mut store = TestStore::new();
+    assert_eq!(store.call(["CONFIG", "SET", "save", ""]), "+OK");
+    store.check("CONFIG SET save 60 => can't set immutable config");
+}
