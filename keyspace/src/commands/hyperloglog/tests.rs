@@ -1,4 +1,4 @@
-//! The commands on HyperLogLogs. The expected bytes and counts are those of Redis 7.2.
+//! The commands on a HyperLogLog. The expected bytes and counts are those of Redis 7.2.
 
 use std::ops::Range;
 
