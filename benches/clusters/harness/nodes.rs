@@ -1,7 +1,7 @@
 //! Starts, stops and observes a cluster of processes on this machine.
 
 use std::fmt::Write as _;
-use std::fs::OpenOptions;
+use std::fs::{DirEntry, OpenOptions};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -82,6 +82,7 @@ impl Nodes {
             System::Oarlock => self.oarlock(node),
             System::Etcd => self.etcd(node),
             System::ZooKeeper => self.zookeeper(node),
+            System::Redis => self.redis(node),
             System::NullServer => {
                 let dir = self.dir.join(node.to_string());
                 null_server::command(node, self.client_ports[0], &self.peer_ports, &dir)
@@ -169,6 +170,14 @@ impl Nodes {
         command
     }
 
+    fn redis(&self, node: usize) -> Command {
+        let mut command = Command::new("redis-server");
+        command.args(["--bind", "127.0.0.1", "--port", &self.client_ports[node].to_string()]);
+        command.args(["--appendonly", "yes", "--appendfsync", "always", "--save", "", "--dir"]);
+        command.arg(&self.dir);
+        command
+    }
+
     /// The `oarlock bench` command for this cluster. Its clients are spread over all nodes, unless
     /// `flags` has an `--addr`.
     pub(crate) fn bench_command(&self, flags: &[&str]) -> Command {
@@ -230,14 +239,18 @@ impl Nodes {
 
     /// Whether an Oarlock node is writing a snapshot, judged by its temporary file.
     pub(crate) fn are_writing_snapshots(&self) -> bool {
-        (0..self.children.len()).any(|node| {
-            let files = std::fs::read_dir(self.dir.join(node.to_string()));
-            let mut names = files.into_iter().flatten().flatten().map(|file| file.file_name());
-            names.any(|name| {
-                let name = name.to_string_lossy();
-                name.starts_with("snapshot-") && name.ends_with(".tmp")
-            })
-        })
+        let mut files = (0..self.children.len()).flat_map(|node| self.snapshot_files(node));
+        files.any(|file| file.file_name().to_string_lossy().ends_with(".tmp"))
+    }
+
+    /// The size of all files of an Oarlock node's snapshot.
+    pub(crate) fn snapshot_bytes(&self, node: usize) -> u64 {
+        self.snapshot_files(node).filter_map(|file| Some(file.metadata().ok()?.len())).sum()
+    }
+
+    fn snapshot_files(&self, node: usize) -> impl Iterator<Item = DirEntry> {
+        let files = std::fs::read_dir(self.dir.join(node.to_string())).into_iter().flatten();
+        files.flatten().filter(|file| file.file_name().to_string_lossy().starts_with("snapshot-"))
     }
 
     /// Waits until no node has written a snapshot for a second.

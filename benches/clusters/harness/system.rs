@@ -10,6 +10,8 @@ pub(crate) enum System {
     Oarlock,
     Etcd,
     ZooKeeper,
+    /// One server that syncs every write before it answers.
+    Redis,
     /// Replicates and syncs without a consensus protocol: see [`super::null_server`].
     NullServer,
 }
@@ -20,6 +22,7 @@ impl System {
             Self::Oarlock => "Oarlock",
             Self::Etcd => "etcd",
             Self::ZooKeeper => "ZooKeeper",
+            Self::Redis => "Redis",
             Self::NullServer => "null-server",
         }
     }
@@ -27,7 +30,7 @@ impl System {
     /// The client protocol, as `oarlock bench --protocol` names it.
     pub(crate) fn protocol(self) -> &'static str {
         match self {
-            Self::Oarlock | Self::NullServer => "redis",
+            Self::Oarlock | Self::Redis | Self::NullServer => "redis",
             Self::Etcd => "etcd",
             Self::ZooKeeper => "zookeeper",
         }
@@ -39,6 +42,7 @@ impl System {
             Self::Oarlock => Command::new(env!("CARGO_BIN_EXE_oarlock")),
             Self::Etcd => Command::new("etcd"),
             Self::ZooKeeper => zookeeper_program("org.apache.zookeeper.version.VersionInfoMain"),
+            Self::Redis => Command::new("redis-server"),
             Self::NullServer => return None,
         };
         if self != Self::ZooKeeper {
@@ -50,8 +54,9 @@ impl System {
         let line = text.lines().next()?;
         let line = line.replace("etcd Version: ", "etcd ");
         let line = line.replace("Apache ZooKeeper, version ", "ZooKeeper ");
+        let line = line.replace(" server v=", " ");
 
-        // ZooKeeper prints its build date after the version.
+        // ZooKeeper and Redis describe their build after the version.
         Some(line.split(' ').take(2).collect::<Vec<_>>().join(" "))
     }
 }

@@ -5,6 +5,7 @@ pub(crate) mod expiry;
 pub(crate) mod failover;
 pub(crate) mod groups;
 mod large_state;
+pub(crate) mod queues;
 pub(crate) mod reads;
 pub(crate) mod scripts;
 pub(crate) mod shapes;

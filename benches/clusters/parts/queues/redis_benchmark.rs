@@ -1,0 +1,74 @@
+//! Measures the rate of one command with `redis-benchmark`, in turns at two servers.
+
+use std::process::Command;
+
+use crate::document::{grouped, median};
+use crate::harness::system::System;
+use crate::plan::Plan;
+
+/// What a part prints in place of its table if it lacks its programs.
+pub(super) const NOT_INSTALLED: &str =
+    "Not measured: install `redis-server` and `redis-benchmark`.\n";
+
+/// A test sends this fraction of the commands.
+const TEST_DIVISOR: usize = 100;
+
+/// Whether `redis-server` and `redis-benchmark` can be run.
+pub(super) fn is_installed() -> bool {
+    let has_benchmark = Command::new("redis-benchmark").arg("--version").output().is_ok();
+    has_benchmark && System::Redis.version().is_some()
+}
+
+/// One command, and how it is sent.
+#[derive(Clone)]
+pub(super) struct Load {
+    /// The words of the command. Each `__rand_int__` becomes a random number of twelve digits.
+    pub(super) command: String,
+    /// The random numbers are below this one.
+    pub(super) numbers: usize,
+    pub(super) clients: usize,
+    /// How many commands a client sends before it reads their replies.
+    pub(super) depth: usize,
+    /// How many commands one turn has: enough for about a second.
+    pub(super) count: usize,
+}
+
+impl Load {
+    /// 64 clients, each of which waits for its reply before it sends the next command.
+    pub(super) fn of_64_clients(command: &str, numbers: usize) -> Self {
+        Self { command: command.to_owned(), numbers, clients: 64, depth: 1, count: 50_000 }
+    }
+
+    /// Runs one turn at `addr`, and returns the commands per second. Panics at an error reply.
+    fn rate_at(&self, addr: &str, plan: &Plan) -> f64 {
+        let (host, port) = addr.split_once(':').expect("an address has a port");
+        let count = if plan.is_test { self.count / TEST_DIVISOR } else { self.count };
+        let mut command = Command::new("redis-benchmark");
+        command.args(["--csv", "-h", host, "-p", port]);
+        for (flag, number) in
+            [("-r", self.numbers), ("-c", self.clients), ("-P", self.depth), ("-n", count)]
+        {
+            command.args([flag, &number.to_string()]);
+        }
+
+        let output = command.args(self.command.split(' ')).output().expect("the load starts");
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "`{}` failed at {addr}: {errors}", self.command);
+
+        // The last line has the command, the rate and the latencies, each in quotes.
+        let report = String::from_utf8_lossy(&output.stdout);
+        let rate = report.lines().last().and_then(|line| line.split("\",\"").nth(1)?.parse().ok());
+        rate.unwrap_or_else(|| panic!("`redis-benchmark` printed no rate: {report}"))
+    }
+}
+
+/// Runs two loads in turns, each at its address. Returns three cells of a table: the median of each
+/// rate, and the median of the first rate divided by the second.
+pub(super) fn compare(plan: &Plan, loads: [(&Load, &str); 2]) -> String {
+    let round = |_| loads.map(|(load, addr)| load.rate_at(addr, plan));
+    let rounds: Vec<[f64; 2]> = (0..super::rounds(plan)).map(round).collect();
+
+    let rate = |nth: usize| grouped(median(rounds.iter().map(|rates| rates[nth]).collect()));
+    let ratio = median(rounds.iter().map(|[first, second]| first / second).collect());
+    format!("{} | {} | {ratio:.2}", rate(0), rate(1))
+}
