@@ -20,15 +20,20 @@ pub(crate) fn put_varint(out: &mut impl Extend<u8>, mut number: u64) {
 /// Takes a number that [`put_varint`] wrote from the beginning of a value that storage has verified.
 #[inline]
 pub(crate) fn take_varint(bytes: &mut &[u8]) -> u64 {
-    if let [number @ ..0x80, rest @ ..] = *bytes {
-        *bytes = rest;
-        return u64::from(*number);
-    }
+    let (number, rest) = match *bytes {
+        [low @ ..0x80, rest @ ..] => (u64::from(*low), rest),
+        [low, high @ ..0x80, rest @ ..] => (u64::from(low & 0x7f) | u64::from(*high) << 7, rest),
+        _ => split_long_varint(bytes),
+    };
+    *bytes = rest;
+    number
+}
 
+#[cold]
+fn split_long_varint(bytes: &[u8]) -> (u64, &[u8]) {
     let mut input = Input(bytes);
     let number = input.varint("number").expect("values are as they were written");
-    *bytes = input.0;
-    number
+    (number, input.0)
 }
 
 /// A cursor over bytes: it holds the bytes that have not been read yet.

@@ -73,6 +73,7 @@ pub(super) struct Located<'a> {
 
 impl Located<'_> {
     /// The child that this element of a branch stands for.
+    #[inline]
     pub(super) fn child(&self) -> Child {
         let ([chunk, len], []) = self.element.value.as_chunks() else {
             unreachable!("the elements of a branch have {CHILD_BYTES} bytes")
@@ -126,7 +127,8 @@ impl<'a> Elements<'a> {
 impl<'a> Iterator for Elements<'a> {
     type Item = Located<'a>;
 
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "every search is a loop over this function")]
     fn next(&mut self) -> Option<Located<'a>> {
         let mut input = self.rest;
         if input.is_empty() {

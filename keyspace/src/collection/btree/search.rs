@@ -104,24 +104,46 @@ impl<'s> Root<'s> {
 
     /// The child in which `key` belongs, and how many elements come before it.
     fn child_with_key(self, chunks: &'s Chunks<'_>, key: &[u8]) -> (Located<'s>, usize) {
-        let children: SmallVec<[Located<'s>; 128]> = Elements::of(self.node).collect();
-        chunks.budget().count(Work::SearchNode { elements: children.len() });
-
         // The first child takes all keys below the second, so its own separator means nothing.
-        let nth =
-            children[1..].partition_point(|child| self.begins_at_or_below(chunks, child, key));
+        let mut children = Elements::of(self.node);
+        let mut child = children.next().expect("a branch has a child");
+        let mut passed = 0;
+        let mut elements = 1;
+        while let Some(next) = children.next()
+            && compare(next.element.key, key).is_le()
+        {
+            if may_be_cut_from(next.element.key, key) {
+                let (child, more) = self.child_among_cut(chunks, child.span.start, key);
+                return (child, passed + more);
+            }
+            passed += child.child().len;
+            child = next;
+            elements += 1;
+        }
+        chunks.budget().count(Work::SearchNode { elements });
+        (child, passed)
+    }
+
+    /// Like [`child_with_key`](Self::child_with_key), if `key` belongs in the child at `offset` or in
+    /// one of the next, whose separators cannot tell. Counts the elements from `offset` on.
+    #[cold]
+    fn child_among_cut(
+        self,
+        chunks: &'s Chunks<'_>,
+        offset: usize,
+        key: &[u8],
+    ) -> (Located<'s>, usize) {
+        chunks.budget().count(Work::SearchNode { elements: Elements::of(self.node).count() });
+        let children: Vec<Located<'s>> = Elements::at(self.node, offset).collect();
+        let nth = children[1..].partition_point(|child| {
+            may_be_cut_from(child.element.key, key) && self.begins_at_or_below(chunks, child, key)
+        });
         let passed = children[..nth].iter().map(|located| located.child().len).sum();
         (children[nth].clone(), passed)
     }
 
-    /// Whether `key` belongs in `child` or in a later one.
+    /// Whether the first element below `child` is not above `key`.
     fn begins_at_or_below(self, chunks: &'s Chunks<'_>, child: &Located<'_>, key: &[u8]) -> bool {
-        let separator = child.element.key;
-        if separator.len() < SEPARATOR_BYTES_MAX || !key.starts_with(separator) {
-            return compare(separator, key).is_le();
-        }
-
-        // The separator may have been cut, so the child's first element decides.
         let mut subtree = self.below(chunks, child);
         while subtree.height > 0 {
             subtree = subtree.below(chunks, &element_at(subtree.node, 0));
@@ -144,6 +166,12 @@ impl<'s> Root<'s> {
             None => (self.len, None),
         }
     }
+}
+
+/// Whether `separator` may be the beginning of a longer key, and `key` has the same beginning.
+#[inline]
+fn may_be_cut_from(separator: &[u8], key: &[u8]) -> bool {
+    separator.len() >= SEPARATOR_BYTES_MAX && key.starts_with(separator)
 }
 
 /// Compares two keys. Nearly all keys begin with a hash, a score or a time, which decides by itself.
