@@ -8,6 +8,8 @@ use crate::level::Level;
 /// The rows of some commands. They are sorted by name, so the subcommands of a command follow it.
 pub struct Table<H> {
     rows: Vec<Spec<H>>,
+    /// The [`head_of`] each row's name. A search compares these numbers, and then one name.
+    heads: Vec<u64>,
 }
 
 impl<H> Table<H> {
@@ -27,7 +29,9 @@ impl<H> Table<H> {
             previous = row.name;
             row.id = CommandId::try_from(position).expect("there are fewer commands than ids");
         }
-        Self { rows }
+
+        let heads = rows.iter().map(|row| head_of(row.name.as_bytes())).collect();
+        Self { rows, heads }
     }
 
     /// All rows, in the order of their ids.
@@ -37,9 +41,11 @@ impl<H> Table<H> {
 
     /// The row with this name, in any case of letters. A subcommand's name is `command|subcommand`.
     pub fn find(&self, name: &[u8]) -> Option<&Spec<H>> {
-        let name = name.iter().map(u8::to_ascii_lowercase);
-        let position = self.rows.binary_search_by(|row| row.name.bytes().cmp(name.clone())).ok()?;
-        Some(&self.rows[position])
+        let head = head_of(name);
+        let first = self.heads.partition_point(|other| *other < head);
+        let count = self.heads[first..].iter().take_while(|other| **other == head).count();
+        let candidates = &self.rows[first..first + count];
+        candidates.iter().find(|row| row.name.as_bytes().eq_ignore_ascii_case(name))
     }
 
     /// Like [`find`](Self::find), among the commands that `level` has.
@@ -50,7 +56,8 @@ impl<H> Table<H> {
     /// The rows of a command's subcommands.
     pub fn subcommands(&self, command: &Spec<H>) -> &[Spec<H>] {
         let is_subcommand = |row: &&Spec<H>| {
-            row.name.strip_prefix(command.name).is_some_and(|rest| rest.starts_with('|'))
+            row.name.as_bytes().get(command.name.len()) == Some(&b'|')
+                && row.name.starts_with(command.name)
         };
         let following = &self.rows[usize::from(command.id) + 1..];
         &following[..following.iter().take_while(is_subcommand).count()]
@@ -85,6 +92,13 @@ impl<H> Table<H> {
     }
 }
 
+/// The first eight bytes of `name` in lower case, as a number that sorts as they do.
+fn head_of(name: &[u8]) -> u64 {
+    let shifts = (0..u64::BITS).step_by(8).rev();
+    let bytes = name.iter().map(u8::to_ascii_lowercase);
+    bytes.zip(shifts).fold(0, |head, (byte, shift)| head | u64::from(byte) << shift)
+}
+
 /// The error for an unknown command. It has Redis's form, since clients look for that text.
 fn unknown_command(name: &[u8], arguments: &[Bytes]) -> CommandError {
     let mut listed = String::new();
@@ -98,4 +112,19 @@ fn unknown_command(name: &[u8], arguments: &[Bytes]) -> CommandError {
 
     let name = quoted(name);
     CommandError::new(format!("unknown command '{name}', with args beginning with: {listed}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::commands::DATA_COMMANDS;
+
+    #[test]
+    fn a_row_is_found_by_its_whole_name_in_any_case() {
+        let found = |name: &str| DATA_COMMANDS.find(name.as_bytes()).map(|row| row.name);
+        for row in DATA_COMMANDS.rows() {
+            assert_eq!(found(&row.name.to_uppercase()), Some(row.name));
+            assert_eq!(found(&format!("{}\0", row.name)), None);
+            assert_ne!(found(&row.name[..row.name.len() - 1]), Some(row.name));
+        }
+    }
 }
