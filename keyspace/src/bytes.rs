@@ -22,8 +22,11 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// The longest byte string that is stored inline.
 const INLINE_BYTES_MAX: usize = 22;
 
-/// The memory of an owned byte string besides its bytes: the box, and the heads of two allocations.
-const OWNED_OVERHEAD_BYTES: u64 = 48;
+/// The memory of an allocation besides its bytes.
+const ALLOCATION_OVERHEAD_BYTES: u64 = 16;
+
+/// The memory of a growable byte string besides its bytes: the box, and the heads of two allocations.
+const GROWABLE_OVERHEAD_BYTES: u64 = 48;
 
 /// The entry of the log that a request came in, if keys and values may point into it.
 pub type LogEntry<'a> = Option<&'a Arc<Payload>>;
@@ -38,8 +41,10 @@ enum Repr {
         len: u8,
         bytes: [u8; INLINE_BYTES_MAX],
     },
+    Exact(Box<[u8]>),
+    /// Bytes with spare room behind them. They take two allocations.
     #[expect(clippy::box_collection, reason = "an unboxed `Vec` would make every `Bytes` larger")]
-    Owned(Box<Vec<u8>>),
+    Growable(Box<Vec<u8>>),
     InEntry {
         entry: Arc<Payload>,
         at: u32,
@@ -52,6 +57,14 @@ impl Repr {
         let mut inline = [0; INLINE_BYTES_MAX];
         inline.get_mut(..bytes.len())?.copy_from_slice(bytes);
         Some(Self::Inline { len: u8::try_from(bytes.len()).ok()?, bytes: inline })
+    }
+
+    fn owning(bytes: Vec<u8>) -> Self {
+        if bytes.len() == bytes.capacity() {
+            Self::Exact(bytes.into())
+        } else {
+            Self::Growable(Box::new(bytes))
+        }
     }
 }
 
@@ -82,7 +95,8 @@ impl Bytes {
     /// About how much memory it has allocated for itself.
     pub(crate) fn heap_bytes(&self) -> u64 {
         match &self.0 {
-            Repr::Owned(bytes) => bytes.capacity() as u64 + OWNED_OVERHEAD_BYTES,
+            Repr::Exact(bytes) => bytes.len() as u64 + ALLOCATION_OVERHEAD_BYTES,
+            Repr::Growable(bytes) => bytes.capacity() as u64 + GROWABLE_OVERHEAD_BYTES,
             Repr::Inline { .. } | Repr::InEntry { .. } => 0,
         }
     }
@@ -95,7 +109,8 @@ impl Bytes {
     /// The bytes as a vector. They are copied only if this byte string owns no vector.
     pub fn into_vec(self) -> Vec<u8> {
         match self.0 {
-            Repr::Owned(bytes) => *bytes,
+            Repr::Exact(bytes) => bytes.into(),
+            Repr::Growable(bytes) => *bytes,
             Repr::Inline { .. } | Repr::InEntry { .. } => self.to_vec(),
         }
     }
@@ -104,13 +119,21 @@ impl Bytes {
 impl Deref for Bytes {
     type Target = [u8];
 
+    #[inline]
     fn deref(&self) -> &[u8] {
         match &self.0 {
             Repr::Inline { len, bytes } => &bytes[..usize::from(*len)],
-            Repr::Owned(bytes) => bytes,
-            Repr::InEntry { entry, at, len } => &entry[*at as usize..][..*len as usize],
+            Repr::Exact(bytes) => bytes,
+            Repr::Growable(bytes) => bytes,
+            Repr::InEntry { entry, at, len } => part_of(entry, *at, *len),
         }
     }
+}
+
+/// This is kept out of [`Bytes::deref`], so that the rest is short enough to be inlined everywhere.
+#[inline(never)]
+fn part_of(entry: &Payload, at: u32, len: u32) -> &[u8] {
+    &entry[at as usize..][..len as usize]
 }
 
 impl Default for Bytes {
@@ -121,13 +144,13 @@ impl Default for Bytes {
 
 impl From<&[u8]> for Bytes {
     fn from(bytes: &[u8]) -> Self {
-        Self(Repr::inline(bytes).unwrap_or_else(|| Repr::Owned(Box::new(bytes.to_vec()))))
+        Self(Repr::inline(bytes).unwrap_or_else(|| Repr::Exact(bytes.into())))
     }
 }
 
 impl From<Vec<u8>> for Bytes {
     fn from(bytes: Vec<u8>) -> Self {
-        Self(Repr::inline(&bytes).unwrap_or_else(|| Repr::Owned(Box::new(bytes))))
+        Self(Repr::inline(&bytes).unwrap_or_else(|| Repr::owning(bytes)))
     }
 }
 

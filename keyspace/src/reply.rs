@@ -81,9 +81,17 @@ impl Reply {
 
     /// The reply as bytes.
     pub fn encode(&self, protocol: Protocol) -> Vec<u8> {
-        let mut out = Vec::new();
+        let mut out = Vec::with_capacity(self.len_hint());
         Writer { out: &mut out, protocol }.reply(self);
         out
+    }
+
+    /// About how long the encoded reply is. Of an aggregate only the beginning counts.
+    fn len_hint(&self) -> usize {
+        match self {
+            Self::Bulk(bytes) => FRAMING_BYTES + bytes.len(),
+            _ => FRAMING_BYTES,
+        }
     }
 }
 
@@ -233,6 +241,9 @@ impl Writer<'_> {
 }
 
 const LINE_END: &[u8] = b"\r\n";
+
+/// Enough for any integer, and for all that stands around a byte string.
+const FRAMING_BYTES: usize = 24;
 
 #[cfg(test)]
 mod tests;

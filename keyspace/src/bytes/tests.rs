@@ -22,6 +22,16 @@ fn equality_does_not_depend_on_where_bytes_are_stored() {
 }
 
 #[test]
+fn a_vector_keeps_its_spare_room() {
+    let mut vector = Vec::with_capacity(100);
+    vector.extend_from_slice(LONG);
+    let bytes = Bytes::from(vector);
+    assert_eq!(&*bytes, LONG);
+    assert!(bytes.heap_bytes() > 100);
+    assert_eq!(bytes.into_vec().capacity(), 100);
+}
+
+#[test]
 fn short_strings_are_stored_inline() {
     assert_eq!(size_of::<Option<Bytes>>(), size_of::<Vec<u8>>());
 }

@@ -12,6 +12,9 @@ use crate::operation::OpError;
 /// needs no allocation for the list.
 pub type Arguments = SmallVec<[Bytes; 3]>;
 
+/// The arguments of a command while it runs. They are on the stack, which has room for more of them.
+pub(crate) type RunningArguments = SmallVec<[Bytes; 12]>;
+
 /// The arguments that a command has not read yet.
 ///
 /// The number of arguments has been checked against the row's arity before the command runs. So a

@@ -35,6 +35,7 @@ pub(crate) mod waiting;
 
 use std::sync::LazyLock;
 
+pub(crate) use args::RunningArguments;
 pub use args::{Args, Arguments, database, integer, parse_integer};
 pub use config::{ENCODING_PARAMETERS, FIXED_PARAMETERS, parameter_filter};
 pub use context::{CommandResult, Context, DataCommand, Handler, Planned};

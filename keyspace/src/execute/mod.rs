@@ -18,7 +18,7 @@ use crate::budget::Budget;
 use crate::bytes::Bytes;
 use crate::commands::waiting::row::Probe;
 use crate::commands::{
-    Arguments, CommandError, CommandResult, Context, DATA_COMMANDS, DataCommand, Flag, Group,
+    CommandError, CommandResult, Context, DATA_COMMANDS, DataCommand, Flag, Group, RunningArguments,
 };
 use crate::database::Database;
 use crate::deliveries::record::Noting;
@@ -141,7 +141,7 @@ fn execute_one<B: AsRef<[u8]>>(context: &mut Context<'_>, op: &Op<B>) -> Result<
     }
 
     let entry = context.data.entry;
-    let arguments: Arguments =
+    let arguments: RunningArguments =
         words.iter().map(|argument| Bytes::in_entry(argument.as_ref(), entry)).collect();
     context.protocol = *protocol;
     context.data.db = *db;

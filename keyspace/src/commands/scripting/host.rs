@@ -4,7 +4,7 @@ use oarlock_lua as lua;
 
 use super::connection::{CONNECTION_COMMANDS, not_allowed, wrong_arity};
 use super::replies;
-use crate::commands::args::Arguments;
+use crate::commands::args::RunningArguments;
 use crate::commands::error::quoted;
 use crate::commands::prelude::*;
 use crate::commands::routing::Scope;
@@ -25,7 +25,7 @@ pub(super) struct Host<'a, 'b> {
 
 impl lua::Host for Host<'_, '_> {
     fn call(&mut self, arguments: &[&[u8]]) -> (lua::Reply, u64) {
-        let arguments: Arguments = arguments.iter().copied().map(Bytes::from).collect();
+        let arguments: RunningArguments = arguments.iter().copied().map(Bytes::from).collect();
         let budget_before = self.context.data.budget.clone();
         let written_before = self.written_bytes();
 
