@@ -110,6 +110,7 @@ impl Batches {
         }
 
         queue.bytes += request.bytes;
+        queue.ops += request.ops.len();
         let next_is_expected = forecast.next_is_expected;
         queue.waiting.push_back(Waiting { token, request, next_is_expected, since: now });
         if forecast.was_expected {
@@ -178,6 +179,8 @@ struct CommandQueue {
     waiting: VecDeque<Waiting>,
     /// The approximate size of all waiting commands.
     bytes: usize,
+    /// The number of their operations.
+    ops: usize,
     /// The number of requests that the store has not answered yet.
     in_flight: usize,
     room: AnswerRoom,
@@ -241,7 +244,7 @@ impl CommandQueue {
         let mut batch = Batch::default();
         batch.takes_turn = sharing == Sharing::Turn;
         batch.notes_deliveries = true;
-        let mut ops = Vec::with_capacity(reserved + NOTES_MAX);
+        let mut ops = Vec::with_capacity(self.ops.min(COMMANDS_MAX) + NOTES_MAX);
         let mut parts = Vec::with_capacity(reserved);
         let mut bytes = 0;
         let mut answer_bytes_max = 0_usize;
@@ -263,6 +266,7 @@ impl CommandQueue {
             let Some(waiting) = self.waiting.pop_front() else { break };
             (bytes, answer_bytes_max) = (bytes_with_it, answers_with_it);
             self.bytes -= waiting.request.bytes;
+            self.ops -= waiting.request.ops.len();
             batch.push(waiting.request.ops.len(), waiting.request.is_transaction);
             parts.push(BatchPart {
                 token: waiting.token,

@@ -57,6 +57,9 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 /// A buffer that is mostly empty shrinks to this capacity.
 const BUFFER_BYTES_KEPT: usize = 1 << 10;
 
+/// A command gets room for at most this many arguments before they have arrived.
+const RESERVED_ARGUMENTS_MAX: usize = 16;
+
 const CRLF: &[u8] = b"\r\n";
 
 /// The least that an argument takes on the wire besides its content.
@@ -326,7 +329,7 @@ impl Parser {
             return Err("invalid multibulk length".into());
         }
 
-        let arguments = Arguments::new();
+        let arguments = Arguments::with_capacity(missing.min(RESERVED_ARGUMENTS_MAX));
         self.partial = Some(PartialCommand { arguments, missing, next_len: None, bytes: 0 });
         Ok(())
     }

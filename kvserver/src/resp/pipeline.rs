@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use oarlock_keyspace::commands::{CommandError, CommandId, Planned};
 use oarlock_keyspace::reply::Writer;
-use oarlock_keyspace::{ANSWER_BYTES_MAX, Answer, Op, OpError};
+use oarlock_keyspace::{ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Op, OpError};
 use smallvec::SmallVec;
 
 use super::server_state::Stats;
@@ -143,7 +143,8 @@ impl Pipeline {
             return None;
         }
 
-        let copies = ops.iter().skip_while(|op| !op.can_be_postponed()).cloned().collect();
+        let first_copied = ops.iter().position(Op::can_be_postponed).unwrap_or(ops.len());
+        let copies = ops[first_copied..].into();
         let sharing = if writes { Sharing::Writes } else { Sharing::Reads };
         let request = StoreRequest { ops, bytes, answer_bytes_max, sharing, is_transaction: false };
         let again = StoreRequest { ops: copies, ..request };
@@ -209,6 +210,9 @@ impl SentPipeline {
     ) -> Option<(StoreRequest, Self)> {
         let answers = with_early(answers, mem::take(&mut self.early));
         let (finals, rest) = answers.split_at(self.count_final(&answers));
+        // A buffer that grew with each value would copy the earlier ones again and again.
+        let lens = finals.iter().zip(&self.commands).map(|(answer, it)| it.value_bytes(answer));
+        writer.out.reserve(lens.sum());
         for (answer, command) in finals.iter().zip(self.commands.drain(..finals.len())) {
             command.reply(answer, took, stats, writer);
         }
@@ -236,7 +240,7 @@ impl SentPipeline {
     fn count_final(&self, answers: &[Answer]) -> usize {
         let may_fit_later = |nth: usize, answer: &Answer| {
             let had_all_room = self.is_unshared && nth == 0;
-            let did_not_fit = *answer == Answer::Error(OpError::AnswerTooLarge);
+            let did_not_fit = matches!(answer, Answer::Error(OpError::AnswerTooLarge));
             self.again.sharing == Sharing::Reads && did_not_fit && !had_all_room
         };
         let is_final = |(nth, answer): &(usize, &Answer)| {
@@ -247,6 +251,16 @@ impl SentPipeline {
 }
 
 impl AwaitedCommand {
+    /// About how long the reply is, if it is a value or is encoded already. Otherwise 0.
+    fn value_bytes(self, answer: &Answer) -> usize {
+        match answer {
+            _ if self.is_muted => 0,
+            Answer::Bytes(value) => value.len() + ANSWER_ITEM_BYTES,
+            Answer::Reply(encoded) => encoded.len(),
+            _ => 0,
+        }
+    }
+
     fn reply(self, answer: &Answer, took: Duration, stats: &Stats, writer: &mut Writer<'_>) {
         stats.count_call(self.id, took, error_code_of(answer));
         if !self.is_muted {
