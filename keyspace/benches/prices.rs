@@ -50,6 +50,24 @@ const FILL_SMALL: &str = "
     for n = 1, 3 do call('rpush', 'longs', long) call('sadd', 'long-set', long .. n) end
     call('hset', 'long-hash', 'long', long, 'huge', '1e4900')";
 
+/// Fills a part of `stream`, whose group `all` has read everything. The stream `groups` has many groups,
+/// and its group `all` has many consumers.
+const FILL_STREAMS: &str = "
+    local call, part = redis.call, tonumber(ARGV[1])
+    if part == 0 then
+        for _, group in ipairs{'all', 'new'} do call('xgroup', 'create', 'stream', group, '0', 'mkstream') end
+        call('xgroup', 'create', 'groups', 'all', '0', 'mkstream')
+        local empty = {} for n = 1, 4000 do empty[n] = '' end
+        call('xadd', 'wide', '1', unpack(empty))
+    end
+    for n = part * 5000 + 1, part * 5000 + 5000 do call('xadd', 'stream', n, 'f', 'v') end
+    for n = 1, 50 do
+        call('xreadgroup', 'group', 'all', part .. ':' .. n, 'count', '100', 'streams', 'stream', '>')
+        call('xgroup', 'create', 'groups', part .. ':' .. n, '0')
+        call('xgroup', 'createconsumer', 'groups', 'all', part .. ':' .. n)
+        for _ = 1, 5 do call('rpush', 'numbers', math.random(200000)) end
+    end";
+
 /// The names that a case may use. `k` is another short key in each round, and `many` are 200 keys.
 const PRELUDE: &str = "
     local call, long_key, many, n = redis.pcall, ('k'):rep(6e4), {}, 0
@@ -229,6 +247,41 @@ const CASES: &[&str] = &[
     "call('pfcount', 'sparse', 'sparse', 'sparse', 'sparse')",
     "call('pfmerge', 'out', 'sparse')",
     "call('pfmerge', 'out', 'dense', 'dense')",
+    // Streams.
+    "call('xadd', 'stream', 'maxlen', '~', '200000', '*', 'event', 'completed', 'jobId', k)",
+    "call('xadd', k .. 'x', '*', 'f', 'v')",
+    "call('xadd', 'wide', '*', fill())",
+    "call('xtrim', 'stream', 'minid', round * 5)",
+    "call('xdel', 'stream', round * 7919 % 200000)",
+    "call('xsetid', 'stream', 200000 + round)",
+    "call('xlen', 'stream')",
+    "call('xrange', 'stream', '-', '+', 'count', '1000')",
+    "call('xrange', 'wide', '-', '+')",
+    "call('xrevrange', 'stream', round * 7919 % 200000, '-', 'count', '1')",
+    "call('xread', 'count', '1', 'streams', 'stream', 'stream', round, '$')",
+    "call('xreadgroup', 'group', 'new', 'c', 'count', '100', 'streams', 'stream', '>')",
+    "call('xreadgroup', 'group', 'new', k, 'count', '1', 'streams', 'stream', '>')",
+    "call('xreadgroup', 'group', 'all', '9:9', 'streams', 'stream', '0')",
+    "call('xack', 'stream', 'all', round * 7919 % 200000)",
+    "call('xpending', 'stream', 'all')",
+    "call('xpending', 'stream', 'all', '-', '+', '1000')",
+    "call('xpending', 'stream', 'all', 'idle', '999999', '-', '+', '1')",
+    "call('xclaim', 'stream', 'all', 'c', '0', round * 7919 % 200000)",
+    "call('xautoclaim', 'stream', 'all', 'c', '999999', '-')",
+    "call('xautoclaim', 'stream', 'all', k, '0', '-', 'justid')",
+    "call('xgroup', 'create', 'groups', k, '$')",
+    "call('xgroup', 'delconsumer', 'stream', 'all', round % 40 .. ':' .. math.ceil(round / 40))",
+    "call('copy', 'stream', 'out', 'replace') call('xgroup', 'destroy', 'out', 'all')",
+    "call('xinfo', 'groups', 'groups')",
+    "call('xinfo', 'consumers', 'groups', 'all')",
+    "call('xinfo', 'stream', 'groups', 'full')",
+    // Sorting.
+    "call('sort', 'numbers', 'limit', '0', '1')",
+    "call('sort', 'numbers', 'alpha', 'store', 'out')",
+    "call('sort_ro', 'numbers', 'by', 'k:*', 'limit', '0', '1')",
+    "call('sort_ro', 'numbers', 'by', 'none', 'get', 'k:*->f', 'get', 'x')",
+    "call('sort_ro', 'leaf-set', 'by', long_key .. '*')",
+    "call('sort_ro', 'longs', 'alpha', 'limit', '0', '0')",
 ];
 
 fn main() {
@@ -285,8 +338,10 @@ fn filled_snapshot() -> Snapshot {
     assert_eq!(run(&mut keyspace, &["eval", FILL, "0"]), Answer::Reply("$-1\r\n".into()));
     // Each part is a script of its own, since all together would exceed the limits of one.
     for part in 0..FILL_PARTS {
-        let answer = run(&mut keyspace, &["eval", FILL_LARGE, "0", &part.to_string()]);
-        assert_eq!(answer, Answer::Reply("$-1\r\n".into()));
+        for script in [FILL_LARGE, FILL_STREAMS] {
+            let answer = run(&mut keyspace, &["eval", script, "0", &part.to_string()]);
+            assert_eq!(answer, Answer::Reply("$-1\r\n".into()));
+        }
     }
     assert_eq!(run(&mut keyspace, &["eval", FILL_SMALL, "0"]), Answer::Reply("$-1\r\n".into()));
     let answer = run(&mut keyspace, &["config", "set", "script-max-steps", &STEPS.to_string()]);

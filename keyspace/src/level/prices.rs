@@ -58,6 +58,9 @@ pub(crate) enum Work {
     Swap { keys: usize, len: usize },
     /// Making a key from a pattern of `SORT`, and finding it.
     FindKey { len: usize },
+    /// Making a key of the tree of a stream's groups, and comparing it. Unlike those of other trees,
+    /// these keys seldom differ in their first eight bytes.
+    SearchGroups { len: usize },
     /// Finding a collection, or one of its chunks.
     FindChunk,
     /// Going through so many elements of one node of a tree.
@@ -132,6 +135,7 @@ const STEPS_PER_SLOW_DIGIT: usize = 2;
 const PRINT_DOUBLE_STEPS: usize = 5;
 
 const FIND_KEY_STEPS: usize = 30;
+const SEARCH_GROUPS_STEPS: usize = 50;
 const FIND_CHUNK_STEPS: usize = 15;
 const SEARCHED_ELEMENTS_PER_STEP: usize = 4;
 const EDIT_NODE_STEPS: usize = 10;
@@ -188,6 +192,7 @@ pub(super) fn cost_of(work: Work) -> Cost {
         Work::Flush => time(FLUSH_STEPS),
         Work::Swap { keys, len } => time(keys * WRITE_STEPS + len / COPIED_BYTES_PER_STEP),
         Work::FindKey { len } => time(FIND_KEY_STEPS + len / DECODED_BYTES_PER_STEP),
+        Work::SearchGroups { len } => time(SEARCH_GROUPS_STEPS + len / SEARCHED_BYTES_PER_STEP),
         Work::FindChunk => time(FIND_CHUNK_STEPS),
         Work::SearchNode { elements } => time(1 + elements / SEARCHED_ELEMENTS_PER_STEP),
         Work::NextElement => time(1),

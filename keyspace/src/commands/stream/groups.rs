@@ -345,16 +345,17 @@ impl Stream<'_> {
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<&[u8]>, OpError> {
-        // One command may search for a long name in many streams.
-        self.chunks.budget().charge(Work::Compare { len: key.len() })?;
+        self.charge_search(key)?;
         self.body.groups.get(&self.chunks, key)
     }
 
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), OpError> {
+        self.charge_search(key)?;
         self.body.groups.insert(&mut self.chunks, Element { key, value }).map(drop)
     }
 
     fn remove(&mut self, key: &[u8]) -> Result<(), OpError> {
+        self.charge_search(key)?;
         self.body.groups.remove(&mut self.chunks, key).map(drop)
     }
 
@@ -372,8 +373,17 @@ impl Stream<'_> {
     }
 
     fn ranks_between(&self, first: &[u8], after_last: &[u8]) -> Result<Range<usize>, OpError> {
-        let end = self.body.groups.rank_of(&self.chunks, after_last)?;
-        Ok(self.body.groups.rank_of(&self.chunks, first)?.min(end)..end)
+        let end = self.count_below(after_last)?;
+        Ok(self.count_below(first)?.min(end)..end)
+    }
+
+    fn count_below(&self, key: &[u8]) -> Result<usize, OpError> {
+        self.charge_search(key)?;
+        self.body.groups.rank_of(&self.chunks, key)
+    }
+
+    fn charge_search(&self, key: &[u8]) -> Result<(), OpError> {
+        self.chunks.budget().charge(Work::SearchGroups { len: key.len() })
     }
 }
 
