@@ -24,7 +24,9 @@ impl Extent {
 
     /// Notes that `group` has read its next entry, which has this `id`.
     pub(super) fn advance(&self, group: &mut ConsumerGroup<'_>, id: StreamId) {
-        let counted = group.entries_read.filter(|_| !self.has_gap_from(id));
+        let is_overtaken = self.first_id.is_some_and(|first_id| group.last_id < first_id);
+        let skips_none = !is_overtaken && !self.has_gap_from(group.last_id);
+        let counted = group.entries_read.filter(|_| skips_none);
         group.entries_read =
             counted.map(|read| read.saturating_add(1)).or_else(|| self.added_up_to(id));
         group.last_id = id;

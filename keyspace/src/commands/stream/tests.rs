@@ -109,9 +109,10 @@ fn the_lag_is_unknown_while_a_deleted_entry_lies_ahead() {
     with_group().check(
         "XINFO GROUPS k => entries-read :2 $3 lag :1
          XADD k 4 f 4; XDEL k 3; XINFO GROUPS k => entries-read :2 $3 lag $-1
-         XREADGROUP GROUP g a NOACK STREAMS k >; XINFO GROUPS k => entries-read :3 $3 lag :1
+         XREADGROUP GROUP g a NOACK STREAMS k >; XINFO GROUPS k => entries-read :4 $3 lag :0
          XADD k MAXLEN 0 5 f 5; XINFO GROUPS k => lag :0
-         XADD k 6 f 6; XINFO GROUPS k => lag :1",
+         XADD k 6 f 6; XINFO GROUPS k => lag :1
+         XREADGROUP GROUP g a STREAMS k >; XINFO GROUPS k => entries-read :6 $3 lag :0",
     );
 }
 
