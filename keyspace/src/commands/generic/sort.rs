@@ -1,4 +1,5 @@
-//! `SORT` and `SORT_RO`: the elements of a list, a set or a sorted set, in the order of their values.
+//! `SORT` and `SORT_RO`: the elements of a list, a set or a sorted set, in the order of their
+//! values.
 //!
 //! Texts are compared by their bytes, since the locale of a node must not change a result.
 
@@ -285,7 +286,8 @@ fn sort(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     Ok(Reply::Array(items))
 }
 
-/// The result as a list for `destination`, and its length. A missing value becomes an empty element.
+/// The result as a list for `destination`, and its length. A missing value becomes an empty
+/// element.
 fn sorted_list(
     data: &Database<'_>,
     key: &[u8],

@@ -1,4 +1,5 @@
-//! The commands by which a consumer takes over pending entries, usually from a consumer that has died.
+//! The commands by which a consumer takes over pending entries, usually from a consumer that has
+//! died.
 
 use super::groups::{Consumer, ConsumerGroup, Pending, no_such_key_or_group};
 use super::id::StreamId;

@@ -68,7 +68,8 @@ struct Trimming {
 }
 
 impl Trimming {
-    /// Takes the next argument with its values if it is one of the options, and returns whether it was.
+    /// Takes the next argument with its values if it is one of the options, and returns whether it
+    /// was.
     fn take_option(&mut self, args: &mut Args<'_>) -> CommandResult<bool> {
         let [option, _, ..] = args.rest() else { return Ok(false) };
         let is = |name: &[u8]| option.eq_ignore_ascii_case(name);

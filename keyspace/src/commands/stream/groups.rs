@@ -1,7 +1,8 @@
 //! The consumer groups of a stream, with their consumers and their pending entries.
 //!
-//! All of them are elements of one sorted tree, so the stream's value has two roots however many groups
-//! there are. A group and a consumer have a number, which stands for their name in other elements.
+//! All of them are elements of one sorted tree, so the stream's value has two roots however many
+//! groups there are. A group and a consumer have a number, which stands for their name in other
+//! elements.
 //!
 //! ```text
 //! key                     value
@@ -12,8 +13,8 @@
 //! group 'p' id            a pending entry: its consumer, delivery time, delivery count
 //! ```
 //!
-//! Numbers are varints, and an optional one is left out at the end. No varint begins with another, so
-//! the elements of one group, or of one consumer, are neighbours.
+//! Numbers are varints, and an optional one is left out at the end. No varint begins with another,
+//! so the elements of one group, or of one consumer, are neighbours.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -37,7 +38,8 @@ const NAMES: u8 = b'n';
 const OWNED: u8 = b'o';
 const PENDING: u8 = b'p';
 
-/// A copy of a consumer group's own fields. Changes take effect when it is [put](Stream::put_group).
+/// A copy of a consumer group's own fields. Changes take effect when it is
+/// [put](Stream::put_group).
 #[derive(Clone, Copy)]
 pub(crate) struct ConsumerGroup<'n> {
     pub(crate) name: &'n [u8],
@@ -59,7 +61,8 @@ pub(crate) struct Consumer<'n> {
     pub(crate) active_millis: Option<u64>,
 }
 
-/// An entry that was delivered to a consumer, and not acknowledged. The stream may have lost it since.
+/// An entry that was delivered to a consumer, and not acknowledged. The stream may have lost it
+/// since.
 #[derive(Clone, Copy)]
 pub(crate) struct Pending {
     pub(crate) id: StreamId,
@@ -199,8 +202,9 @@ impl Stream<'_> {
         Ok(consumer)
     }
 
-    /// The consumer that asks for entries at `now_millis`, which the caller [puts](Self::put_consumer)
-    /// afterwards; and the keyspace notification, if the consumer had to be created.
+    /// The consumer that asks for entries at `now_millis`, which the caller
+    /// [puts](Self::put_consumer) afterwards; and the keyspace notification, if the consumer had to
+    /// be created.
     pub(super) fn see_consumer<'n>(
         &mut self,
         group: &ConsumerGroup<'_>,
@@ -364,8 +368,8 @@ impl Stream<'_> {
         self.body.groups.remove_range(&mut self.chunks, ranks)
     }
 
-    /// The ranks of the keys that begin with `prefix`. It ends with a tag or a varint, so its last byte
-    /// is below 128.
+    /// The ranks of the keys that begin with `prefix`. It ends with a tag or a varint, so its last
+    /// byte is below 128.
     fn ranks_with_prefix(&self, prefix: &[u8]) -> Result<Range<usize>, OpError> {
         let mut after = Buffer::from_slice(prefix);
         after[prefix.len() - 1] += 1;

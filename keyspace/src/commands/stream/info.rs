@@ -59,7 +59,8 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
 /// `FULL` shows so many entries of each list, unless the client gives a count.
 const FULL_COUNT_DEFAULT: usize = 10;
 
-/// Redis keeps so many entries in a node of its radix tree. The fields on that tree follow from this.
+/// Redis keeps so many entries in a node of its radix tree. The fields on that tree follow from
+/// this.
 const ENTRIES_PER_REDIS_NODE: usize = 100;
 
 /// `XINFO STREAM key [FULL [COUNT count]]`

@@ -52,7 +52,8 @@ impl Extent {
         self.first_id.is_some_and(|first_id| first_id.max(id) <= self.history.max_deleted_id)
     }
 
-    /// How many entries were ever added with an id up to `id`. It is known at the ends of the stream.
+    /// How many entries were ever added with an id up to `id`. It is known at the ends of the
+    /// stream.
     pub(crate) fn added_up_to(&self, id: StreamId) -> Option<u64> {
         let History { last_id, entries_added, .. } = self.history;
         if entries_added == 0 || id == last_id {

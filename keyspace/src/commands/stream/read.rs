@@ -148,7 +148,8 @@ impl Reader<'_, '_> {
         Ok(Some(reply))
     }
 
-    /// Delivers the consumer's pending entries again. One that the stream has lost comes without fields.
+    /// Delivers the consumer's pending entries again. One that the stream has lost comes without
+    /// fields.
     fn read_pending(&mut self, start: StreamId, count: usize) -> Result<Reply, OpError> {
         let budget = self.stream.chunks.budget();
         let ids = start..=StreamId::MAX;

@@ -9,8 +9,8 @@ use crate::commands::prelude::*;
 /// The end of the error of `XREADGROUP` for a missing stream or group.
 pub(super) const GROUP_ERROR_SUFFIX: &str = " in XREADGROUP with GROUP option";
 
-/// Redis refuses a time-out whose end does not fit into 63 bits of Unix milliseconds. This limit leaves
-/// room for any present time, so that the arguments alone decide.
+/// Redis refuses a time-out whose end does not fit into 63 bits of Unix milliseconds. This limit
+/// leaves room for any present time, so that the arguments alone decide.
 const BLOCK_MILLIS_MAX: i64 = i64::MAX - (1 << 42);
 
 /// The arguments of `XREAD` or `XREADGROUP`.
@@ -108,8 +108,8 @@ pub(super) fn parse_read_id(
     }
 }
 
-/// Parses the id after which `XREADGROUP` reads a consumer's pending entries, and returns the next id.
-/// `None` asks for new entries, and so does the highest id, as in Redis.
+/// Parses the id after which `XREADGROUP` reads a consumer's pending entries, and returns the next
+/// id. `None` asks for new entries, and so does the highest id, as in Redis.
 pub(super) fn parse_pending_start(argument: &[u8]) -> CommandResult<Option<StreamId>> {
     match argument {
         b">" => Ok(None),

@@ -157,7 +157,8 @@ impl Stream<'_> {
         Ok(self.rank_of(*ids.start())?.min(end)..end)
     }
 
-    /// Adds an entry of fields and values in turn. `id` must be higher than the last id, and becomes it.
+    /// Adds an entry of fields and values in turn. `id` must be higher than the last id, and
+    /// becomes it.
     pub(crate) fn append(
         &mut self,
         id: StreamId,
