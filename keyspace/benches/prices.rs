@@ -50,6 +50,16 @@ const FILL_SMALL: &str = "
     for n = 1, 3 do call('rpush', 'longs', long) call('sadd', 'long-set', long .. n) end
     call('hset', 'long-hash', 'long', long, 'huge', '1e4900')";
 
+/// Fills sorted sets: a part of `zset` and of `lex`, whose scores are equal; and some smaller ones.
+const FILL_SORTED_SETS: &str = "
+    local call, part = redis.call, tonumber(ARGV[1])
+    for n = part * 5000 + 1, part * 5000 + 5000 do
+        call('zadd', 'zset', n * 7919 % 200000 / 7, 'k:' .. n) call('zadd', 'lex', 0, 'k:' .. n)
+    end
+    for n = part * 3 + 1, part * 3 + 3 do call('zadd', 'leaf-zset', 1e-300 / n, 'member:' .. n + 1000) end
+    for n = part * 100 + 1, part * 100 + 100 do call('zadd', 'some-zset', math.random(), 'k:' .. n * 50) end
+    call('zadd', 'long-zset', 0, ('x'):rep(6e4) .. part * 17 % 40)";
+
 /// Fills a part of `stream`, whose group `all` has read everything. The stream `groups` has many groups,
 /// and its group `all` has many consumers.
 const FILL_STREAMS: &str = "
@@ -75,6 +85,9 @@ const PRELUDE: &str = "
     local fields = {} for i = 1, 200 do for _, word in ipairs{'incrby', 'i64', '3', '1'} do
         fields[#fields + 1] = word end end
     local classes, stars = ('[\\1-\\255]'):rep(200), '*' .. ('a'):rep(50) .. 'b'
+    local leaf_zsets = {} for i = 1, 200 do leaf_zsets[i] = 'leaf-zset' end
+    local hard_number = '2.22507385850720113605741e-308'
+    local long_number = '2.225073858507201136057' .. ('4'):rep(750) .. 'e-308'
     local payload = call('dump', 'a')";
 
 /// One round of each script. The first word is the command.
@@ -282,6 +295,63 @@ const CASES: &[&str] = &[
     "call('sort_ro', 'numbers', 'by', 'none', 'get', 'k:*->f', 'get', 'x')",
     "call('sort_ro', 'leaf-set', 'by', long_key .. '*')",
     "call('sort_ro', 'longs', 'alpha', 'limit', '0', '0')",
+    // Sorted sets.
+    "call('zadd', 'zset', round, k)",
+    "call('zadd', k .. 'x', '1', 'x')",
+    "call('zadd', 'leaf-zset', round, 'member:1120')",
+    "call('zadd', 'long-zset', round % 2, long_key)",
+    "call('zincrby', 'zset', '1000.5', k)",
+    "call('zrem', 'zset', fill())",
+    "call('zremrangebyrank', 'zset', '1000', '1100')",
+    "call('zremrangebyscore', 'zset', '-inf', round)",
+    "call('zremrangebylex', 'lex', '[' .. k, '[' .. k)",
+    "call('zpopmin', 'zset')",
+    "call('zpopmax', 'zset', '20')",
+    "call('bzpopmin', 'none', 'zset', '0')",
+    "call('bzpopmax', 'zset', '0')",
+    "call('zmpop', '1', 'lex', 'min', 'count', '5')",
+    "call('bzmpop', '0', '1', 'lex', 'max')",
+    "call('zcard', 'zset')",
+    "call('zscore', 'zset', k)",
+    "call('zmscore', 'zset', fill())",
+    "call('zmscore', 'leaf-zset', fill())",
+    "call('zrank', 'zset', k, 'withscore')",
+    "call('zrevrank', 'long-zset', long_key)",
+    "call('zcount', 'zset', round % 20000, '(28000')",
+    "call('zcount', 'none', hard_number, hard_number)",
+    "call('zcount', 'none', long_number, long_number)",
+    "call('zlexcount', 'zset', '(' .. k, '[l')",
+    "call('zrange', 'zset', '0', '9999', 'withscores')",
+    "call('zrange', 'leaf-zset', '0', '-1', 'withscores')",
+    "call('zrevrange', 'long-zset', '0', '-1')",
+    "call('zrangebyscore', 'zset', '0', '+inf', 'limit', round * 7919 % 200000, '1')",
+    "call('zrevrangebyscore', 'zset', '+inf', '0', 'limit', '0', '1000')",
+    "call('zrangebylex', 'lex', '[' .. k, '+', 'limit', '0', '10')",
+    "call('zrevrangebylex', 'lex', '(' .. k, '-', 'limit', '0', '10')",
+    "call('zrangestore', 'out', 'zset', '0', '4999')",
+    "call('zrandmember', 'zset', '-1000', 'withscores')",
+    "call('zrandmember', 'zset', '1000')",
+    "call('zscan', 'zset', round * 1e12, 'count', '100')",
+    "call('zunion', '2', 'some-zset', 'leaf-zset')",
+    "call('zunion', '2', 'long-zset', 'long-zset')",
+    "call('zunionstore', 'out', '2', 'some-zset', 'leaf-zset')",
+    "call('zinter', '200', unpack(leaf_zsets))",
+    "call('zinterstore', 'out', '2', 'some-zset', 'zset')",
+    "call('zintercard', '2', 'zset', 'set', 'limit', '5000')",
+    "call('zdiff', '2', 'zset', 'some-zset')",
+    "call('zdiffstore', 'out', '2', 'long-zset', 'zset')",
+    // Payloads of collections.
+    "call('dump', 'nulls')",
+    "call('dump', 'zset')",
+    "call('dump', 'longs')",
+    "call('dump', 'wide')",
+    "call('dump', 'groups')",
+    "call('restore', 'out', '0', call('dump', 'nulls'), 'replace')",
+    "call('restore', 'out', '0', call('dump', 'ints'), 'replace')",
+    "call('restore', 'out', '0', call('dump', 'long-hash'), 'replace')",
+    "call('restore', 'out', '0', call('dump', 'some-zset'), 'replace')",
+    "call('restore', 'out', '0', call('dump', 'wide'), 'replace')",
+    "call('restore', 'out', '0', call('dump', 'groups'), 'replace')",
 ];
 
 fn main() {
@@ -338,7 +408,7 @@ fn filled_snapshot() -> Snapshot {
     assert_eq!(run(&mut keyspace, &["eval", FILL, "0"]), Answer::Reply("$-1\r\n".into()));
     // Each part is a script of its own, since all together would exceed the limits of one.
     for part in 0..FILL_PARTS {
-        for script in [FILL_LARGE, FILL_STREAMS] {
+        for script in [FILL_LARGE, FILL_SORTED_SETS, FILL_STREAMS] {
             let answer = run(&mut keyspace, &["eval", script, "0", &part.to_string()]);
             assert_eq!(answer, Answer::Reply("$-1\r\n".into()));
         }

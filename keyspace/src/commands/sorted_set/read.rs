@@ -222,7 +222,8 @@ fn zscan(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         items.extend([data.bulk(member)?, Reply::bulk(score_text(data, score)?)]);
         Ok(())
     };
-    if let Some(scores) = set.scores().filter(|_| set.len() > SMALL_LEN_MAX) {
+    // A scan that has begun goes on by its cursor, so that it repeats no member of a shrinking set.
+    if let Some(scores) = set.scores().filter(|_| cursor != 0 || set.len() > SMALL_LEN_MAX) {
         return scan_dict((scores, &set.chunks), cursor, args, |element, items| {
             add(Scored { member: element.key, score: score::from_bytes(element.value) }, items)
         });

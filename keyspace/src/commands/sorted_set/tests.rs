@@ -218,6 +218,18 @@ fn scan(store: &mut TestStore) -> BTreeMap<String, i32> {
 }
 
 #[test]
+fn the_scan_of_a_set_that_becomes_small_repeats_no_member() {
+    let mut store = TestStore::new();
+    for number in 0..130 {
+        store.send(&format!("ZADD k 1 {number}"));
+    }
+    let first_page = store.send("ZSCAN k 0 COUNT 129");
+    let cursor = first_page.split(' ').nth(2).unwrap();
+    store.check("ZREMRANGEBYRANK k 0 9 => :10");
+    assert!(store.send(&format!("ZSCAN k {cursor}")).starts_with("*2 $1 0 *2 "));
+}
+
+#[test]
 fn a_set_that_grows_large_and_shrinks_again_agrees_with_a_plain_model() {
     for (seed, (member_len, score_max)) in (0..).zip([(1, 50), (1, 0), (90, 0), (90, 50)]) {
         let shape = Shape { member_len, score_max };

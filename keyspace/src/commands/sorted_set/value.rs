@@ -147,7 +147,7 @@ impl SortedSet<'_> {
 
 /// Changing.
 impl SortedSet<'_> {
-    /// Adds a member that the set does not have.
+    /// Adds a member that is not in the tree.
     pub(crate) fn insert_new(&mut self, new: Scored<'_>) -> Result<(), OpError> {
         let has_scores = self.scores().is_some();
         let SortedSetBody { order, scores } = &mut self.body;
