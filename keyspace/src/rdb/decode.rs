@@ -209,7 +209,8 @@ fn sorted_set(
     require(set.len() > 0).map(|()| set.close())
 }
 
-/// A score as Redis wrote it before version 4.0: a byte that is its length or names it, and its text.
+/// A score as Redis wrote it before version 4.0: a byte that is its length or names it, and its
+/// text.
 fn take_text_score(data: &Database<'_>, reader: &mut Reader<'_, '_>) -> Result<f64, DecodeError> {
     match reader.byte()? {
         255 => Ok(f64::NEG_INFINITY),

@@ -81,8 +81,8 @@ impl<'a> Block<'a> for Listpack<'a> {
     }
 }
 
-/// How many bytes follow an item of `len` bytes. Each has seven bits of `len`. From two bytes on, Redis
-/// takes one more for the highest length that would still fit.
+/// How many bytes follow an item of `len` bytes. Each has seven bits of `len`. From two bytes on,
+/// Redis takes one more for the highest length that would still fit.
 fn back_length_bytes(len: usize) -> usize {
     match len {
         ..=0x7f => 1,

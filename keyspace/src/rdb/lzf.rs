@@ -1,8 +1,8 @@
 //! Decompresses LZF, with which Redis shortens strings.
 //!
-//! Each item begins with a control byte. If its upper three bits are 0, literal bytes follow. Otherwise
-//! the item repeats earlier bytes: the upper bits give the length, and the lower five bits begin the
-//! distance.
+//! Each item begins with a control byte. If its upper three bits are 0, literal bytes follow.
+//! Otherwise the item repeats earlier bytes: the upper bits give the length, and the lower five
+//! bits begin the distance.
 
 /// Three bytes can stand for 264.
 pub(super) const EXPANSION_MAX: usize = 88;

@@ -1,7 +1,7 @@
 //! Values in the encoding of Redis's RDB files, which `DUMP` and `RESTORE` use too.
 //!
-//! Decoding takes every encoding of Redis 2.6 to 7.2, and trusts no byte of it. Encoding uses the plain
-//! forms, which all versions of Redis read. Both charge the command's budget as they go.
+//! Decoding takes every encoding of Redis 2.6 to 7.2, and trusts no byte of it. Encoding uses the
+//! plain forms, which all versions of Redis read. Both charge the command's budget as they go.
 //!
 //! From the bottom up:
 //! - `format`: the numbers of the types and of the encodings, and the error of decoding.

@@ -1,11 +1,12 @@
-//! A stream with its groups. Numbers have the encoding of lengths, and times are `i64` milliseconds.
+//! A stream with its groups. Numbers have the encoding of lengths, and times are `i64`
+//! milliseconds.
 //!
 //! ```text
 //! stream:    the nodes (`stream_node`), the number of entries, the last id,
 //!            since version 2: the first id, the highest deleted id, entries added;
 //!            the number of groups, the groups
 //! group:     name, last id, since version 2: entries read;
-//!            the number of pending entries, for each: id in 16 bytes, delivery time, delivery count;
+//!            the number of pending entries, for each: id in 16 bytes, delivery time and count;
 //!            the number of consumers, the consumers
 //! consumer:  name, seen time, since version 3: active time;
 //!            the number of its pending entries, for each: id in 16 bytes

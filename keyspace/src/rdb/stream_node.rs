@@ -1,7 +1,7 @@
 //! A node of a stream: a listpack with some entries.
 //!
-//! A node has a *master id* and *master fields*. An entry has its distance from that id, and leaves out
-//! its fields if they are the same.
+//! A node has a *master id* and *master fields*. An entry has its distance from that id, and leaves
+//! out its fields if they are the same.
 //!
 //! ```text
 //! head:   live entries, deleted entries, the number of master fields, the master fields, 0
@@ -101,7 +101,8 @@ fn append(stream: &mut Stream<'_>, id: StreamId, items: &[Item<'_>]) -> Result<(
     Ok(stream.append(id, &items)?)
 }
 
-/// Appends the entries of `stream`: the number of nodes, and for each its master id and its listpack.
+/// Appends the entries of `stream`: the number of nodes, and for each its master id and its
+/// listpack.
 pub(super) fn encode_all(stream: &Stream<'_>, writer: &mut Writer<'_>) -> Result<(), OpError> {
     let mut nodes = Writer { out: Vec::new(), budget: writer.budget };
     let mut node_count = 0;

@@ -1,4 +1,5 @@
-//! `DUMP` and `RESTORE`. They use Redis's format (`rdb`), so that tools can copy keys from Redis and back.
+//! `DUMP` and `RESTORE`. They use Redis's format (`rdb`), so that tools can copy keys from Redis
+//! and back.
 
 use crate::commands::prelude::*;
 use crate::commands::time::TimeForm;

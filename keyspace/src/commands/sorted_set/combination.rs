@@ -114,7 +114,8 @@ impl<'a> Combination<'a> {
         mut inputs: Vec<Input<'a>>,
         aggregate: Aggregate,
     ) -> Self {
-        // An intersection goes through its smallest input. Sums are rounded in this order, as in Redis.
+        // An intersection goes through its smallest input. Sums are rounded in this order, as in
+        // Redis.
         if operation != Operation::Difference {
             budget.count(Work::Sort {
                 count: inputs.len(),
@@ -169,8 +170,8 @@ impl<'a> Combination<'a> {
         Ok(members)
     }
 
-    /// Goes through the inputs that are smaller than the first, and searches the larger ones. So each
-    /// costs no more than its own length, and no more than that of the first.
+    /// Goes through the inputs that are smaller than the first, and searches the larger ones. So
+    /// each costs no more than its own length, and no more than that of the first.
     fn difference(&self) -> Result<Vec<Scored<'_>>, OpError> {
         let first = &self.inputs[0];
         let (smaller, larger): (Vec<_>, Vec<_>) =

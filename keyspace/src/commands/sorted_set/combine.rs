@@ -98,8 +98,8 @@ enum Output {
     Count { limit: usize },
 }
 
-/// Opens the inputs and reads the options, which may change `output`. As in Redis, a key of the wrong
-/// type is reported before a wrong option.
+/// Opens the inputs and reads the options, which may change `output`. As in Redis, a key of the
+/// wrong type is reported before a wrong option.
 fn parse<'a>(
     data: &'a Database<'a>,
     mut args: Args<'_>,
@@ -143,7 +143,7 @@ fn parse<'a>(
     Ok(Combination::new(&data.budget, operation, inputs, aggregate))
 }
 
-/// `ZUNION key-count key [key …] [WEIGHTS weight …] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]`
+/// `ZUNION key-count key [key …] [WEIGHTS weight …] [AGGREGATE how] [WITHSCORES]`
 fn zunion(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     reply_with(context, args, Operation::Union)
 }
@@ -153,7 +153,7 @@ fn zunionstore(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     store(&mut context.data, args, Operation::Union)
 }
 
-/// `ZINTER key-count key [key …] [WEIGHTS weight …] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]`
+/// `ZINTER key-count key [key …] [WEIGHTS weight …] [AGGREGATE how] [WITHSCORES]`
 fn zinter(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     reply_with(context, args, Operation::Intersection)
 }

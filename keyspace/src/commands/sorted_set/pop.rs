@@ -1,7 +1,7 @@
 //! The commands that take the members with the lowest or the highest scores from a sorted set.
 //!
-//! The function of a blocking command tries once, which is all that it does in a transaction or in a
-//! script. The waiting is the front end's part.
+//! The function of a blocking command tries once, which is all that it does in a transaction or in
+//! a script. The waiting is the front end's part.
 
 use super::replies::Layout;
 use super::value::{End, SORTED_SET, SortedSet};
@@ -173,7 +173,8 @@ struct Popped<'a> {
     items: Vec<Reply>,
 }
 
-/// Takes members from the first of the keys that exists. A pop whose reply has no room takes nothing.
+/// Takes members from the first of the keys that exists. A pop whose reply has no room takes
+/// nothing.
 fn pop_first<'a>(
     data: &mut Database<'_>,
     MultiPop { keys, end, count }: MultiPop<'a, End>,

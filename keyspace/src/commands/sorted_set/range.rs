@@ -1,4 +1,5 @@
-//! `ZRANGE`, which returns neighbouring members of a sorted set; its older forms; and `ZRANGESTORE`.
+//! `ZRANGE`, which returns neighbouring members of a sorted set; its older forms; and
+//! `ZRANGESTORE`.
 
 use std::ops::Range;
 

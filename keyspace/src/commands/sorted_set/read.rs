@@ -210,8 +210,8 @@ fn zrandmember(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     Ok(Reply::Array(items?))
 }
 
-/// `ZSCAN key cursor [MATCH pattern] [COUNT count]`. As in Redis, a small set is one page, in the order
-/// of the scores.
+/// `ZSCAN key cursor [MATCH pattern] [COUNT count]`. As in Redis, a small set is one page, in the
+/// order of the scores.
 fn zscan(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let data = &context.data;
     let key = args.take()?;

@@ -51,7 +51,8 @@ pub(super) fn to_text(score: f64) -> String {
     lay_out(sign, itoa::Buffer::new().format(digits), scale)
 }
 
-/// The digits of a positive number without zeros at their end, and the power of ten of the last one.
+/// The digits of a positive number without zeros at their end, and the power of ten of the last
+/// one.
 fn shortest_digits(number: f64) -> (u64, isize) {
     let mut buffer = ryu::Buffer::new();
     let text = buffer.format_finite(number);

@@ -1,6 +1,7 @@
 //! The three ways to name neighbouring members: by index, by score and by the members' own bytes.
 //!
-//! Each comes down to a range of ranks, so counting members and skipping them takes logarithmic time.
+//! Each comes down to a range of ranks, so counting members and skipping them takes logarithmic
+//! time.
 
 use std::ops::Range;
 
@@ -124,8 +125,8 @@ fn parse_bound(argument: &[u8]) -> Option<f64> {
     rounded.filter(|score: &f64| !score.is_nan()).or_else(|| parse_double(text))
 }
 
-/// How many members are below `member`, if the set is in the order of its members' bytes. As in Redis,
-/// the result means nothing in any other set.
+/// How many members are below `member`, if the set is in the order of its members' bytes. As in
+/// Redis, the result means nothing in any other set.
 fn count_members_below(set: &SortedSet<'_>, member: &[u8]) -> Result<usize, OpError> {
     let score = set.at(0)?.score;
     if set.at(set.len() - 1)?.score <= score {

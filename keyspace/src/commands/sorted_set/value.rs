@@ -1,5 +1,5 @@
-//! A sorted set is a tree that is sorted by score and member, and a dictionary that finds the score of
-//! a member.
+//! A sorted set is a tree that is sorted by score and member, and a dictionary that finds the score
+//! of a member.
 //!
 //! A small set has no dictionary. To go through its one leaf is as quick as to go through a small
 //! dictionary, and each change then copies half as many bytes.
@@ -125,7 +125,8 @@ impl SortedSet<'_> {
         Ok(Scored::from_key(element.expect("the set has this rank").key))
     }
 
-    /// The members at `ranks`, as far as the set has them, beginning with the one nearest to `from`.
+    /// The members at `ranks`, as far as the set has them, beginning with the one nearest to
+    /// `from`.
     pub(crate) fn range(
         &self,
         ranks: Range<usize>,
