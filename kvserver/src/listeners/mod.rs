@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Waker;
 
-use oarlock_keyspace::commands::{Attempt, Finding, WaitingCall};
+use oarlock_keyspace::commands::{Attempt, AwaitedKey, Finding, WaitingCall};
 use oarlock_keyspace::{Keyspace, Message};
 use parking_lot::Mutex;
 
@@ -38,6 +38,11 @@ impl Listeners {
     /// Whether any client waits or subscribes.
     pub(crate) fn is_in_use(&self) -> bool {
         self.has_waiters.load(Ordering::SeqCst) || self.feeds.are_open()
+    }
+
+    /// The number of keys that calls wait for in a way that meets `condition`.
+    pub(crate) fn count_keys(&self, condition: fn(&AwaitedKey) -> bool) -> usize {
+        self.waiters.lock().count_keys(condition)
     }
 
     /// Hands on the messages of an entry.

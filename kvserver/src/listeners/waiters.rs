@@ -159,6 +159,11 @@ impl<B> Waiters<B> {
         self.lines.keys().copied().collect()
     }
 
+    /// The number of keys for which a line meets `condition`.
+    pub fn count_keys(&self, condition: impl Fn(&AwaitedKey) -> bool) -> usize {
+        self.lines.values().filter(|lines| lines.iter().any(|line| condition(&line.key))).count()
+    }
+
     /// The key at `position` has been written. Calls as many of its waiters as it has `supply` for.
     pub fn on_write(
         &mut self,

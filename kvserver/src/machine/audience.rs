@@ -46,3 +46,36 @@ impl Audience {
         self.watched_entries_left > 0
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use oarlock_keyspace::{Database, Level, Op, Protocol, execute};
+
+    use super::*;
+
+    #[test]
+    fn only_entries_that_may_end_a_wait_are_news() {
+        let mut keyspace = Keyspace::default();
+        keyspace.raise_level(Level::HIGHEST);
+        keyspace.activity.is_on = true;
+        let mut audience = Audience::default();
+
+        for (line, is_news) in [
+            ("SET k v", false),
+            ("RPUSH q a", true),
+            ("RPUSH q b", false),
+            ("RENAME q r", true),
+            ("LPOP r", false),
+            ("ZADD z 1 m", true),
+            ("XADD s 1 f v", true),
+            ("XADD s 2 f v", true),
+            ("PUBLISH c m", true),
+        ] {
+            let words = line.split(' ').map(Into::into).collect();
+            let op: Op = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
+            execute(Database::writing(&mut keyspace, 1, None), &[op]);
+            audience.report(&mut keyspace);
+            assert_eq!(audience.take_news(), is_news, "{line}");
+        }
+    }
+}

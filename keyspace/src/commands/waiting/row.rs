@@ -138,6 +138,11 @@ impl AwaitedKey {
         }
     }
 
+    /// Whether the calls are those of a consumer group.
+    pub fn has_group(&self) -> bool {
+        self.group.is_some()
+    }
+
     /// Whether [`supply`](Self::supply) counts elements that are there.
     pub fn is_supply_exact(&self) -> bool {
         self.kind() != Kind::Stream

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
+use oarlock_keyspace::commands::AwaitedKey;
 use oarlock_raft::memory;
 
 use super::cluster;
@@ -114,10 +115,15 @@ fn server_section(context: &Context<'_>, status: &NodeStatus) -> Fields {
 }
 
 fn clients_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
+    let listeners = context.front.listeners.as_deref();
+    let awaited_keys = |condition| listeners.map_or(0, |it| it.count_keys(condition));
     fields! {
         "connected_clients": context.front.clients.len(),
         "maxclients": context.front.options.clients_max,
         "blocked_clients": context.front.clients.count(|client| client.blocking == Blocking::Yes),
+        "total_blocking_keys": awaited_keys(|_| true),
+        // The keys whose deletion ends a wait.
+        "total_blocking_keys_on_nokey": awaited_keys(AwaitedKey::has_group),
         "pubsub_clients": context.front.clients.count(ClientDetails::is_subscriber),
         "mem_clients_normal": context.front.memory.held_bytes(),
         "maxmemory_clients": context.front.memory.bytes_max,

@@ -30,6 +30,7 @@ fn waiters_are_served_in_order_with_one_write_each() {
     let port = Port::at_highest_level(1);
     let mut waiters: Vec<_> = (1..=20).map(|nth| port.waiter(nth, "BLPOP q 0")).collect();
     assert_eq!(port.entries(), 0, "waiting writes nothing");
+    port.wait_for_info("total_blocking_keys", |count| count == 1);
 
     let mut producer = port.connect();
     exchange(&mut producer, "RPUSH q a\r\n", ":1\r\n");

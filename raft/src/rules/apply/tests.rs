@@ -83,6 +83,17 @@ fn a_followers_applier_lets_entries_gather() {
 }
 
 #[test]
+fn the_applier_of_a_watched_machine_is_woken_for_each_commit() {
+    let (mut rules, now) = follower();
+    come(&mut rules, 1, now);
+    takes(&mut rules, 0, 1, now);
+    rules.end_applier_pause();
+    assert_eq!(sleeps(&mut rules, 1, now), None);
+    assert!(come(&mut rules, 1, now));
+    takes(&mut rules, 1, 1, now);
+}
+
+#[test]
 fn a_pause_ends_when_many_entries_wait_or_at_an_election() {
     let (mut rules, now) = follower();
     come(&mut rules, 2, now);

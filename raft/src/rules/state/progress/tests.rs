@@ -68,6 +68,23 @@ fn the_window_is_bounded_in_messages_and_in_bytes() {
 }
 
 #[test]
+fn a_commit_that_is_announced_does_not_wait_for_further_entries() {
+    #[expect(clippy::disallowed_methods, reason = "an origin for stated times")]
+    let at = LeaderView { last_index: 1, ..leader_view(Instant::now()) };
+    let mut follower = Progress::new(1, at.now);
+    let start = EntryId::default();
+    let probe = follower.on_send(start, &[], &at);
+    follower.on_match(&probe, 0, at.now);
+    let sent = follower.on_send(start, &entries(start, 1, 10), &at);
+    follower.on_match(&sent, 1, at.now);
+
+    let committed = LeaderView { commit_index: 1, ..at };
+    assert!(!follower.has_news(&committed));
+    follower.end_commit_news_delay(at.now);
+    assert!(follower.has_news(&committed));
+}
+
+#[test]
 fn no_old_snapshot_is_kept_for_a_follower_that_is_gone() {
     #[expect(clippy::disallowed_methods, reason = "an origin for stated times")]
     let began = leader_view(Instant::now());
