@@ -12,6 +12,7 @@ mod in_flight;
 mod input;
 mod local;
 mod memory;
+mod pending;
 mod subscribed;
 
 use std::sync::Arc;
@@ -22,10 +23,8 @@ use oarlock_keyspace::Answer;
 use oarlock_keyspace::commands::{CommandError, CommandResult, Planned};
 use oarlock_keyspace::reply::{Reply, Writer};
 
-use self::blocked::Blocked;
 use self::in_flight::{InFlight, Sent, TransactionCopy};
-use self::input::Input;
-use self::subscribed::Subscribing;
+use self::pending::{Blocked, Input, Subscribing};
 use super::commands::context::{ClientState, Command, Context, Handler, Mute};
 use super::commands::table::COMMANDS;
 use super::commands::{pubsub, transactions};
@@ -74,8 +73,6 @@ pub(super) struct Conversation {
     in_flight: Option<InFlight>,
     /// The command that waits for data. Later commands wait behind it.
     blocked: Option<Box<Blocked>>,
-    /// Whether the last such command found data at once.
-    expects_data: bool,
     /// False once the connection is ending.
     may_sleep: bool,
     subscribing: Subscribing,
@@ -100,7 +97,6 @@ impl Conversation {
             held: None,
             in_flight: None,
             blocked: None,
-            expects_data: false,
             may_sleep: true,
             subscribing: Subscribing::default(),
             rejected: None,

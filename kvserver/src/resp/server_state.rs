@@ -101,7 +101,9 @@ impl FrontEnd {
         addrs: Option<(SocketAddr, SocketAddr)>,
         handle: Option<ClientHandle>,
     ) -> Option<Arc<Client>> {
-        let (client, displaced) = self.clients.add(&self.options, addrs, handle)?;
+        let RespOptions { clients_max, password, .. } = &self.options;
+        let (client, displaced) =
+            self.clients.add(*clients_max, password.is_none(), addrs, handle)?;
         if let Some(displaced) = displaced {
             self.record_displaced(&displaced.addr);
             displaced.disconnect();

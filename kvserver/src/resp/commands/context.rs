@@ -93,6 +93,8 @@ pub(crate) struct ClientState {
     pub(crate) watching: Watching,
     /// Present while the client subscribes to anything.
     pub(in crate::resp) subscriber: Option<Box<Subscriber>>,
+    /// Whether the last command that may wait found data at once.
+    pub(crate) expects_data: bool,
     /// Whether the connection is closed once the replies so far are sent.
     pub(crate) is_closing: bool,
 }
@@ -109,6 +111,7 @@ impl ClientState {
             transaction: None,
             watching: Watching::default(),
             subscriber: None,
+            expects_data: false,
             is_closing: false,
         }
     }

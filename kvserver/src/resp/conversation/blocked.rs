@@ -8,56 +8,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::Answer;
-use oarlock_keyspace::commands::{
-    Attempt, CommandError, CommandId, CommandResult, Finding, WaitingCall,
-};
+use oarlock_keyspace::commands::{CommandError, CommandId, CommandResult, Finding, WaitingCall};
 use oarlock_keyspace::reply::{Reply, Writer};
 
 use super::Conversation;
 use super::in_flight::Sent;
+use super::pending::Blocked;
 use crate::listeners::Waiter;
-use crate::resp::pipeline::{Sharing, StoreRequest, error_code_of};
+use crate::resp::pipeline::{StoreRequest, error_code_of};
 use crate::resp::server_state::clients::Blocking;
-
-/// About how much memory a waiter's place in the line of one key takes.
-const LINE_BYTES: usize = 512;
-
-/// The command that a conversation waits in.
-pub(super) struct Blocked {
-    id: CommandId,
-    call: WaitingCall,
-    /// About how much memory the arguments take.
-    bytes: usize,
-    waiter: Waiter,
-    /// The attempt to send next. `None` during an attempt, and during sleep.
-    next: Option<Attempt>,
-    /// Whether `next` is made even after the time-out: it is the first attempt, or follows a probe
-    /// that has found data.
-    is_next_owed: bool,
-    deadline: Option<Instant>,
-    has_slept: bool,
-    /// Whether the client is evicted, so that the attempt in flight is the last.
-    pub(super) is_abandoned: bool,
-}
-
-impl Blocked {
-    /// The request for an attempt.
-    fn request(&self, attempt: Attempt) -> StoreRequest {
-        let planned = self.call.plan(attempt);
-        StoreRequest {
-            sharing: if planned.op.is_read() { Sharing::Reads } else { Sharing::Writes },
-            ops: [planned.op].into(),
-            bytes: self.bytes,
-            answer_bytes_max: planned.answer_bytes_max,
-            is_transaction: false,
-        }
-    }
-
-    /// About how much memory the wait takes, in bytes.
-    pub(super) fn kept_bytes(&self) -> usize {
-        2 * self.bytes + LINE_BYTES * self.call.keys().len()
-    }
-}
 
 impl Conversation {
     /// Whether a command is under way that may sleep.
@@ -102,7 +61,7 @@ impl Conversation {
         };
 
         let waker = Arc::clone(&self.state.client).into();
-        let (waiter, attempt) = Waiter::join(listeners, &call, self.expects_data, waker);
+        let (waiter, attempt) = Waiter::join(listeners, &call, self.state.expects_data, waker);
         self.blocked = Some(Box::new(Blocked {
             id,
             deadline: call.timeout().and_then(|timeout| now.checked_add(timeout)),
@@ -140,7 +99,7 @@ impl Conversation {
             _ if is_late => Ok(Reply::NullArray),
             _ => return self.attempt_or_sleep(now),
         };
-        self.expects_data = false;
+        self.state.expects_data = false;
         let id = self.end_wait()?;
         self.reply_to_call(id, result, out);
         None
@@ -176,7 +135,7 @@ impl Conversation {
                 if error_code.is_none() {
                     blocked.waiter.set_taken();
                 }
-                self.expects_data = error_code.is_none() && !blocked.has_slept;
+                self.state.expects_data = error_code.is_none() && !blocked.has_slept;
                 self.end_wait();
                 self.front.stats.count_call(id, took, error_code);
                 if !self.state.mute.take() {

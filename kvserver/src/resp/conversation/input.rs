@@ -1,27 +1,14 @@
 //! Takes the next command from a client's bytes, checks it, and decides who executes it.
 
-use oarlock_keyspace::commands::{Arguments, CommandError, Flag, Planned, WaitingCall};
+use oarlock_keyspace::commands::{Arguments, CommandError, Flag, WaitingCall};
 use oarlock_keyspace::{Level, OpError};
 
 use super::Conversation;
-use crate::resp::commands::context::{ClientState, Command, Handler};
+use super::pending::Input;
+use crate::resp::commands::context::{ClientState, Handler};
 use crate::resp::commands::table::COMMANDS;
 use crate::resp::parse::{Parsed, TooLarge, memory_bytes};
 use crate::service::messages::REQUEST_BYTES_MAX;
-
-/// The next thing that the client has sent.
-pub(super) enum Input {
-    /// A command for the store, which takes about `bytes` of memory.
-    Data { command: &'static Command, planned: Planned, bytes: usize },
-    /// A command on data that waits if it finds nothing.
-    Waits { command: &'static Command, call: Box<WaitingCall>, bytes: usize },
-    /// A command that the front end answers itself, or that is queued for `EXEC`.
-    Local(&'static Command, Arguments),
-    /// A command on data that fails without reaching the store.
-    Failed(&'static Command, CommandError),
-    /// Bytes that are no command, or a command that this client may not give.
-    Rejected { command: Option<&'static Command>, error: CommandError, closes: bool },
-}
 
 impl Conversation {
     /// Parses the next command, if all of it has arrived.

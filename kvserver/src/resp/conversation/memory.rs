@@ -4,7 +4,7 @@ use std::mem;
 
 use super::Conversation;
 use super::in_flight::Sent;
-use super::input::Input;
+use super::pending::Input;
 use crate::resp::commands::context::Watching;
 use crate::resp::parse::{ParseLimits, Parser, memory_bytes};
 use crate::resp::pipeline::Unanswered;

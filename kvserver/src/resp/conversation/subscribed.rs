@@ -12,7 +12,7 @@ use oarlock_keyspace::reply::Writer;
 use oarlock_keyspace::{Bytes, Message};
 
 use super::Conversation;
-use super::input::Input;
+use super::pending::{CatchUp, Input};
 use crate::error::ExecuteError;
 use crate::resp::commands::context::{Command, Handler, Queued};
 use crate::resp::commands::table::COMMANDS;
@@ -21,23 +21,6 @@ use crate::resp::server_state::error_reply;
 
 /// A command fails if its node has not caught up after this long. The wait for a leader is shorter.
 const CATCH_UP_MAX: Duration = Duration::from_millis(2500);
-
-/// What a conversation keeps for the sake of subscriptions.
-#[derive(Default)]
-pub(super) struct Subscribing {
-    /// Present while the held command waits for the node to catch up.
-    pub(super) catch_up: Option<CatchUp>,
-    /// The commands that end at this offset in the input, or before it, need not wait again.
-    pub(super) caught_up_to: u64,
-    /// Messages that came while a request was in flight. Its replies go first, as in Redis.
-    pub(super) held_messages: Vec<u8>,
-}
-
-pub(super) struct CatchUp {
-    pub(super) deadline: Instant,
-    /// How many bytes had arrived when the wait began.
-    fed: u64,
-}
 
 impl Conversation {
     pub(in crate::resp) fn is_subscriber(&self) -> bool {

@@ -9,7 +9,6 @@ use std::time::Instant;
 use oarlock_keyspace::Protocol;
 use parking_lot::{Condvar, Mutex};
 
-use super::RespOptions;
 use crate::resp::event_queue::ClientHandle;
 
 /// One client's entry in the client list.
@@ -184,12 +183,13 @@ impl Clients {
     /// such client.
     pub(super) fn add(
         &self,
-        options: &RespOptions,
+        clients_max: usize,
+        is_authenticated: bool,
         addrs: Option<(SocketAddr, SocketAddr)>,
         handle: Option<ClientHandle>,
     ) -> Option<(Arc<Client>, Option<Arc<Client>>)> {
         let mut state = self.state.lock();
-        let is_full = state.connected.len() >= options.clients_max;
+        let is_full = state.connected.len() >= clients_max;
         let displaced = if is_full { Some(state.remove_unauthenticated()?) } else { None };
 
         state.last_id += 1;
@@ -205,7 +205,7 @@ impl Clients {
             protocol: Protocol::Resp2,
             last_command: "NULL",
             last_active: now,
-            is_authenticated: options.password.is_none(),
+            is_authenticated,
             query_bytes: 0,
             queued: None,
             db: 0,

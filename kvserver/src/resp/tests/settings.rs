@@ -212,7 +212,7 @@ mod scripts {
         let mut client = client();
         let unknown = "-ERR Unknown Redis command called from script";
         for (call, error) in [
-            ("'PFADD', 'a'", format!("{unknown}: 'PFADD'")),
+            ("'GEOADD', 'a'", format!("{unknown}: 'GEOADD'")),
             ("'object', 'fly'", format!("{unknown}: 'object fly'")),
             ("'config', 'set', 'maxmemory', 1", "-ERR This Redis command is not allowed".into()),
         ] {
