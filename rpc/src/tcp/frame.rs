@@ -23,9 +23,23 @@ pub(crate) struct FrameError(String);
 /// One frame, borrowed from the bytes it was read into.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Frame<'a> {
-    Request { call_id: u64, method: &'a str, args: &'a [u8] },
-    Reply { call_id: u64, payload: &'a [u8] },
-    NoReply { call_id: u64 },
+    Request {
+        call_id: u64,
+        method: &'a str,
+        args: &'a [u8],
+    },
+    Reply {
+        call_id: u64,
+        payload: &'a [u8],
+    },
+    NoReply {
+        call_id: u64,
+    },
+    /// A reply that has taken over the buffer that it was read into.
+    LongReply {
+        call_id: u64,
+        payload: Vec<u8>,
+    },
 }
 
 /// The frame of a request that carries `args`.
@@ -87,6 +101,11 @@ pub(crate) fn frame_len(bytes: &[u8]) -> Result<Option<usize>, FrameError> {
         return Err(FrameError(format!("a frame of {len} bytes, but one has {range}")));
     }
     Ok(Some(PREFIX_LEN + body_len))
+}
+
+/// Whether a complete frame claims to be a reply.
+pub(crate) fn is_reply(bytes: &[u8]) -> bool {
+    bytes[PREFIX_LEN] == REPLY
 }
 
 /// Parses a complete frame. `bytes` has the length that [`frame_len`] returned.

@@ -59,6 +59,7 @@ fn receive(link: &Link, stream: TcpStream, keys: Option<Keys>) -> ReadError {
     let end = read_frames(&out, opener, false, |frame| {
         match frame {
             Frame::Reply { call_id, payload } => link.finish(call_id, Some(payload.to_vec())),
+            Frame::LongReply { call_id, payload } => link.finish(call_id, Some(payload)),
             Frame::NoReply { call_id } => link.finish(call_id, None),
             Frame::Request { .. } => return Err(ReadError::Direction),
         }

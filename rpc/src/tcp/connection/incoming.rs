@@ -134,12 +134,35 @@ impl Incoming {
     fn next(&mut self) -> Result<Option<Frame<'_>>, FrameError> {
         let bytes = &self.buffer[self.start..self.end];
         match frame::frame_len(bytes)? {
-            Some(len) if len <= bytes.len() => {
-                self.start += len;
-                frame::parse(&bytes[..len]).map(Some)
+            Some(len) if len > bytes.len() => Ok(None),
+            Some(len) if len > BUFFER_LEN_KEPT && frame::is_reply(bytes) => {
+                self.take_long_reply(len).map(Some)
             }
-            _ => Ok(None),
+            Some(len) => {
+                self.start += len;
+                frame::parse(&self.buffer[self.start - len..self.start]).map(Some)
+            }
+            None => Ok(None),
         }
+    }
+
+    /// Hands the buffer over to the next frame, a reply of `len` bytes. A copy would double the
+    /// memory that the reply takes.
+    fn take_long_reply(&mut self, len: usize) -> Result<Frame<'static>, FrameError> {
+        let frame_end = self.start + len;
+        let frame = frame::parse(&self.buffer[self.start..frame_end])?;
+        let Frame::Reply { call_id, payload } = frame else { unreachable!("it is a reply") };
+        let payload_start = frame_end - payload.len();
+
+        let mut rest = self.buffer[frame_end..self.end].to_vec();
+        self.start = 0;
+        self.end = rest.len();
+        rest.resize(rest.len().max(BUFFER_LEN), 0);
+
+        let mut payload = std::mem::replace(&mut self.buffer, rest);
+        payload.truncate(frame_end);
+        payload.drain(..payload_start);
+        Ok(Frame::LongReply { call_id, payload })
     }
 
     /// Ensures that one more record fits after the incomplete frame.
@@ -211,7 +234,13 @@ mod tests {
         let mut found = Vec::new();
         loop {
             while let Some(frame) = incoming.next().unwrap() {
-                let Frame::Reply { call_id, payload } = frame else { panic!("{frame:?}") };
+                let (call_id, payload) = match frame {
+                    Frame::Reply { call_id, payload } if payload.len() < BUFFER_LEN_KEPT => {
+                        (call_id, payload.to_vec())
+                    }
+                    Frame::LongReply { call_id, payload } => (call_id, payload),
+                    _ => panic!("no reply, or a long one that would be copied"),
+                };
                 assert_eq!(call_id, found.len() as u64);
                 assert!(payload.iter().all(|&byte| byte == call_id as u8));
                 found.push(payload.len());
