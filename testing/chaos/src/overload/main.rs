@@ -57,6 +57,9 @@ enum Load {
         /// How many groups the cluster has.
         #[arg(long, default_value_t = 1)]
         groups: u16,
+        /// Send only this kind, such as "scripts". It may be given several times.
+        #[arg(long = "kind", value_name = "NAME", value_parser = worst::kind_names())]
+        kinds: Vec<String>,
     },
     /// Write small keys that expire, kill all nodes now and then, and time each restart.
     Restart {
@@ -86,8 +89,8 @@ fn main() -> anyhow::Result<()> {
     let mut nodes = Nodes::start(setup)?;
     match load {
         Load::Fill { data, value_bytes } => fill::run(&mut nodes, data << 20, value_bytes as usize),
-        Load::Worst { seconds, groups } => {
-            worst::run(&mut nodes, Duration::from_secs(seconds.into()), groups)
+        Load::Worst { seconds, groups, kinds } => {
+            worst::run(&mut nodes, Duration::from_secs(seconds.into()), groups, &kinds)
         }
         Load::Restart { keys, kills } => restart::run(&mut nodes, keys, kills.into()),
     }?;
