@@ -37,7 +37,7 @@ use crate::peer::election::election_thread;
 use crate::peer::log_writer::{LogWriter, log_writer_thread};
 use crate::peer::members::Members;
 use crate::peer::replication::replication_thread;
-use crate::peer::threads::spawn;
+use crate::peer::threads::{APPLIER, spawn};
 use crate::peer_header::PeerHeader;
 use crate::rules::{HealthIssue, Role, Rules};
 use crate::types::{Index, PeerId, Term};
@@ -178,7 +178,7 @@ impl Raft {
         let raft = Self { inner: Arc::new(inner) };
         let sink = sink(&shared);
         spawn(&shared, me, "log-writer", move |shared| log_writer_thread(shared, writer))?;
-        spawn(&shared, me, "applier", move |shared| applier_thread(shared, sink))?;
+        spawn(&shared, me, APPLIER, move |shared| applier_thread(shared, sink))?;
         let members = Members::connect(&shared, me, connect);
         spawn(&shared, me, "members", move |shared| members.run(shared))?;
         spawn(&shared, me, "replication", replication_thread)?;
@@ -261,6 +261,11 @@ impl Raft {
     /// This peer's current view of the cluster.
     pub fn status(&self) -> Status {
         self.inner.shared.look(status_of)
+    }
+
+    /// Whether this peer leads, or has heard from the leader within the shortest election time-out.
+    pub fn hears_leader(&self) -> bool {
+        self.inner.shared.look(Rules::has_live_leader)
     }
 
     /// Why the peer stopped, if it has.

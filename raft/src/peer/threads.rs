@@ -10,6 +10,12 @@ use crate::error::Stopped;
 use crate::peer::Shared;
 use crate::types::PeerId;
 
+/// The name of the thread that runs the state machine.
+pub(crate) const APPLIER: &str = "applier";
+
+/// The applier has this much stack even if `RUST_MIN_STACK` gives other threads less.
+const APPLIER_STACK_BYTES_MIN: usize = 2 << 20;
+
 /// Starts a thread of peer `me`. If the thread panics, the peer stops and `kill` raises the panic
 /// again, so that a dead thread is never mistaken for a slow one.
 pub(crate) fn spawn(
@@ -19,8 +25,13 @@ pub(crate) fn spawn(
     body: impl FnOnce(&Arc<Shared>) + Send + 'static,
 ) -> std::io::Result<()> {
     let for_body = Arc::clone(shared);
+    let mut builder = thread::Builder::new();
+    if name == APPLIER && stack_bytes().is_some_and(|bytes| bytes < APPLIER_STACK_BYTES_MIN) {
+        builder = builder.stack_size(APPLIER_STACK_BYTES_MIN);
+    }
+
     let name = format!("raft-{me}-{name}");
-    let thread = thread::Builder::new().name(name.clone()).spawn(move || {
+    let thread = builder.name(name.clone()).spawn(move || {
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| body(&for_body))) {
             for_body.stop(Stopped(format!("thread {name} panicked")));
             resume_unwind(panic);
@@ -28,4 +39,9 @@ pub(crate) fn spawn(
     })?;
     shared.keep_thread(thread);
     Ok(())
+}
+
+/// The stack that the environment gives new threads, if it names one.
+fn stack_bytes() -> Option<usize> {
+    std::env::var("RUST_MIN_STACK").ok()?.parse().ok()
 }

@@ -169,7 +169,7 @@ impl Rules {
     }
 
     /// Whether this peer leads, or has heard from the leader within the shortest election time-out.
-    fn has_live_leader(&self, now: Instant) -> bool {
+    pub(crate) fn has_live_leader(&self, now: Instant) -> bool {
         self.is_leader() || self.election_timer.hears_leader(&self.options, now)
     }
 

@@ -1,9 +1,10 @@
-//! Makes glibc's `malloc` economical when memory is small: the only `unsafe` of this program.
+//! Makes glibc's `malloc` and the stacks economical when memory is small: the only `unsafe` of this
+//! program.
 //!
 //! By default each thread allocates from an arena of its own, large blocks too. What one arena has
 //! freed is of no use to the others, so a process comes to hold the sum of its threads' peaks. Each
 //! arena also reserves 64 MiB of address space.
-#![expect(unsafe_code, reason = "`mallopt` is a function of C")]
+#![expect(unsafe_code, reason = "`mallopt` and `setenv` are functions of C")]
 
 /// With more memory than this the defaults stay, because they are faster.
 const SMALL_MEMORY_BYTES: u64 = 2 << 30;
@@ -16,6 +17,8 @@ const MAPPED_BLOCK_BYTES: i32 = 2 << 20;
 
 /// An arena keeps this much free memory at its top.
 const KEPT_BYTES: i32 = 8 << 20;
+
+const STACK_BYTES: usize = 512 << 10;
 
 /// Sets the allocator up for a process with `memory_bytes`. Call it before a thread is started.
 pub(super) fn economise(memory_bytes: u64, has_address_limit: bool) {
@@ -32,5 +35,14 @@ pub(super) fn economise(memory_bytes: u64, has_address_limit: bool) {
         // SAFETY: the call takes two numbers and no pointer, and no other thread allocates yet. A
         // value that it refuses leaves the default in force.
         unsafe { libc::mallopt(parameter, value) };
+    }
+}
+
+/// Gives threads small stacks, since a resource limit counts a stack in full and each group has a
+/// dozen threads. Appliers keep the room that scripts need. Call it before a thread is started.
+pub(super) fn shrink_stacks() {
+    if std::env::var_os("RUST_MIN_STACK").is_none() {
+        // SAFETY: there is no other thread that could read the environment.
+        unsafe { std::env::set_var("RUST_MIN_STACK", STACK_BYTES.to_string()) };
     }
 }

@@ -39,7 +39,12 @@ pub(crate) fn settle(given_bytes: Option<usize>) -> Result<(), UselessToRestart>
     }
 
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    super::allocator::economise(limit.bytes, memory::has_address_limit());
+    {
+        super::allocator::economise(limit.bytes, memory::has_address_limit());
+        if memory::reservable().is_some() {
+            super::allocator::shrink_stacks();
+        }
+    }
     Ok(())
 }
 
