@@ -6,8 +6,13 @@
 //!
 //! In a [`Batch`](crate::Batch) each command or transaction has a budget of its own. The operations of
 //! any other request share one.
+//!
+//! The budget also tells [`large_work`] how much memory the request takes. That may make the applier
+//! wait for those of other groups, and changes no result.
 
 use std::cell::Cell;
+
+use oarlock_sync::large_work;
 
 use crate::level::Rules;
 use crate::level::prices::{Cost, Work};
@@ -33,6 +38,9 @@ const BATCH_WORK_BYTES: usize = 16 << 20;
 
 /// or after answers of this many bytes. With the last unit's they stay within the size of a message.
 const BATCH_ANSWER_BYTES: usize = 8 << 20;
+
+/// An answer is in memory this many times while it is encoded.
+const ANSWER_COPIES: usize = 2;
 
 /// The scripts of a shared budget may take as many steps as this many scripts alone.
 const SHARED_SCRIPTS: u64 = 4;
@@ -73,6 +81,8 @@ pub(crate) struct Budget {
     rules: &'static Rules,
     /// The position of the unit in its request.
     position: usize,
+    /// The memory that the earlier units of the request have taken.
+    earlier_memory_bytes: usize,
 }
 
 /// What the units of a batch have used so far.
@@ -89,7 +99,7 @@ impl Spent {
         // The steps of a script include those of its commands.
         self.steps += budget.script_steps.max(budget.spent().steps as u64);
         self.work_bytes += budget.spent().bytes;
-        self.answer_bytes += budget.answer_bytes_max - budget.answer_bytes_left.get();
+        self.answer_bytes += budget.answer_bytes();
     }
 
     /// Whether the batch has done enough, so that further units get the minimal allowance.
@@ -123,7 +133,13 @@ impl Budget {
             work_max,
             rules,
             position,
+            earlier_memory_bytes: 0,
         }
+    }
+
+    /// The same budget, for a unit that follows those which have `spent` so much.
+    pub(crate) fn after(self, spent: &Spent) -> Self {
+        Self { earlier_memory_bytes: spent.work_bytes + ANSWER_COPIES * spent.answer_bytes, ..self }
     }
 
     /// The most steps that the next script may take, if one script alone may take `steps_max`.
@@ -164,6 +180,7 @@ impl Budget {
             return Err(OpError::AnswerTooLarge);
         }
         self.answer_bytes_left.update(|left| left - len - ANSWER_ITEM_BYTES);
+        self.wait_for_memory();
         Ok(())
     }
 
@@ -184,6 +201,7 @@ impl Budget {
         let spent = self.spent_with(work);
         self.check(spent)?;
         self.spent.set(spent);
+        self.wait_for_memory();
         Ok(())
     }
 
@@ -191,6 +209,7 @@ impl Budget {
     /// fails. It is for writes: a command must not stop between two of them.
     pub(crate) fn count(&self, work: Work) {
         self.spent.set(self.spent_with(work));
+        self.wait_for_memory();
     }
 
     /// Fails if [counted](Self::count) work has exceeded a limit.
@@ -213,6 +232,16 @@ impl Budget {
             return Err(self.exceeded(OpError::TooManySteps));
         }
         Ok(())
+    }
+
+    fn answer_bytes(&self) -> usize {
+        self.answer_bytes_max - self.answer_bytes_left.get()
+    }
+
+    /// Waits until the process has the memory for all that has been charged.
+    fn wait_for_memory(&self) {
+        let bytes = self.earlier_memory_bytes + ANSWER_COPIES * self.answer_bytes();
+        large_work::need(bytes.saturating_add(self.spent().bytes));
     }
 
     fn spent_with(&self, work: Work) -> Cost {

@@ -25,8 +25,11 @@ const INLINE_BYTES_MAX: usize = 22;
 /// The memory of an allocation besides its bytes.
 const ALLOCATION_OVERHEAD_BYTES: u64 = 16;
 
-/// The memory of a growable byte string besides its bytes: the box, and the heads of two allocations.
-const GROWABLE_OVERHEAD_BYTES: u64 = 48;
+/// The memory of a growable byte string besides its bytes: the `Arc`, and the heads of two allocations.
+const GROWABLE_OVERHEAD_BYTES: u64 = 64;
+
+/// Clones share a byte string of this length.
+const SHARED_BYTES_MIN: usize = 64 << 10;
 
 /// The entry of the log that a request came in, if keys and values may point into it.
 pub type LogEntry<'a> = Option<&'a Arc<Payload>>;
@@ -42,9 +45,9 @@ enum Repr {
         bytes: [u8; INLINE_BYTES_MAX],
     },
     Exact(Box<[u8]>),
-    /// Bytes with spare room behind them. They take two allocations.
-    #[expect(clippy::box_collection, reason = "an unboxed `Vec` would make every `Bytes` larger")]
-    Growable(Box<Vec<u8>>),
+    /// Bytes that are very long, or have spare room behind them. They take two allocations. Clones
+    /// share them, so a long answer is not copied on its way to the client.
+    Growable(Arc<Vec<u8>>),
     InEntry {
         entry: Arc<Payload>,
         at: u32,
@@ -60,10 +63,10 @@ impl Repr {
     }
 
     fn owning(bytes: Vec<u8>) -> Self {
-        if bytes.len() == bytes.capacity() {
+        if bytes.len() == bytes.capacity() && bytes.len() < SHARED_BYTES_MIN {
             Self::Exact(bytes.into())
         } else {
-            Self::Growable(Box::new(bytes))
+            Self::Growable(Arc::new(bytes))
         }
     }
 }
@@ -106,11 +109,11 @@ impl Bytes {
         if let Repr::InEntry { .. } = self.0 { self.to_vec().into() } else { self }
     }
 
-    /// The bytes as a vector. They are copied only if this byte string owns no vector.
+    /// The bytes as a vector. They are copied only if this byte string owns no vector alone.
     pub fn into_vec(self) -> Vec<u8> {
         match self.0 {
             Repr::Exact(bytes) => bytes.into(),
-            Repr::Growable(bytes) => *bytes,
+            Repr::Growable(bytes) => Arc::unwrap_or_clone(bytes),
             Repr::Inline { .. } | Repr::InEntry { .. } => self.to_vec(),
         }
     }
@@ -144,7 +147,7 @@ impl Default for Bytes {
 
 impl From<&[u8]> for Bytes {
     fn from(bytes: &[u8]) -> Self {
-        Self(Repr::inline(bytes).unwrap_or_else(|| Repr::Exact(bytes.into())))
+        Self(Repr::inline(bytes).unwrap_or_else(|| Repr::owning(bytes.to_vec())))
     }
 }
 

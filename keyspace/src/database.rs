@@ -16,7 +16,7 @@ use crate::keyspace::{Keyspace, Savepoint};
 use crate::level::prices::Work;
 use crate::level::{Level, Rules};
 use crate::operation::{Condition, Expiry, KEY_BYTES_MAX, OpError, VALUE_BYTES_MAX};
-use crate::reply::Reply;
+use crate::reply::{Items, Reply};
 
 /// A value that grows gets this fraction of its length as spare room, for the next `APPEND`.
 pub(crate) const SPARE_ROOM_DIVISOR: usize = 8;
@@ -173,6 +173,25 @@ impl Database<'_> {
     pub(crate) fn bulk(&self, bytes: &[u8]) -> Result<Reply, OpError> {
         self.budget.charge_reply(bytes.len())?;
         Ok(Reply::bulk(bytes))
+    }
+
+    /// Like [`bulk`](Self::bulk), for all of `elements`.
+    pub(crate) fn bulks<'e>(
+        &self,
+        elements: impl IntoIterator<Item = Result<&'e [u8], OpError>>,
+    ) -> Result<Items, OpError> {
+        let mut items = Items::default();
+        for element in elements {
+            self.push_bulk(&mut items, element?)?;
+        }
+        Ok(items)
+    }
+
+    /// Like [`bulk`](Self::bulk), for the next of `items`.
+    pub(crate) fn push_bulk(&self, items: &mut Items, bytes: &[u8]) -> Result<(), OpError> {
+        self.budget.charge_reply(bytes.len())?;
+        items.push_bulk(bytes);
+        Ok(())
     }
 
     /// A copy of the string at `key` for a reply. Fails if the request's answers have no room for it.
@@ -394,6 +413,9 @@ impl Database<'_> {
     }
 
     fn write(&mut self, key: Key, value: Value) {
+        if value.deadline.is_some() {
+            self.budget.count(Work::Deadline { key_len: key.bytes().len() });
+        }
         let changed = self.keyspace().index_to_note(self.index);
         self.keyspace_mut().notify_if_new(&key);
         self.keyspace_mut().write(key, Some(Value { changed, ..value }));

@@ -1,10 +1,18 @@
 //! The reply to a command, and its encoding in RESP2 and RESP3.
 
-use std::fmt::Display;
+mod items;
 
+use std::fmt::Display;
+use std::iter;
+
+pub use self::items::{Items, Shape};
+use self::items::{Tag, Token};
 use crate::bytes::Bytes;
 use crate::commands::error::CommandError;
 use crate::operation::{Answer, Protocol};
+
+/// About how much longer a token of [`Items`] is when it is encoded.
+const TOKEN_FRAMING_BYTES: usize = 6;
 
 /// A reply, in the types of RESP3. For a client that speaks RESP2, each type that RESP2 lacks is
 /// written as the nearest type that it has.
@@ -42,6 +50,8 @@ pub enum Reply {
     Set(Vec<Reply>),
     /// Names and values; in RESP2 an array that has both in turn.
     Map(Vec<(Reply, Reply)>),
+    /// An array, a set or a map that can have very many items.
+    Packed(Shape, Box<Items>),
     /// A script's reply, already encoded for the client. `EVAL` encodes it early, because the reply's
     /// length decides whether the script's writes are kept.
     Encoded(Vec<u8>),
@@ -81,17 +91,153 @@ impl Reply {
 
     /// The reply as bytes.
     pub fn encode(&self, protocol: Protocol) -> Vec<u8> {
+        // A buffer that grows by itself could take twice the memory of a long reply.
         let mut out = Vec::with_capacity(self.len_hint());
         Writer { out: &mut out, protocol }.reply(self);
         out
     }
 
-    /// About how long the encoded reply is. Of an aggregate only the beginning counts.
+    /// About how many bytes the encoded reply has.
     fn len_hint(&self) -> usize {
-        match self {
-            Self::Bulk(bytes) => FRAMING_BYTES + bytes.len(),
-            _ => FRAMING_BYTES,
+        let content_bytes = match self {
+            Self::Status(text) | Self::Error(text) | Self::Double(text) | Self::BigNumber(text) => {
+                text.len()
+            }
+            Self::Bulk(bytes) | Self::Verbatim { text: bytes, .. } | Self::Encoded(bytes) => {
+                bytes.len()
+            }
+            Self::Integer(_) | Self::Boolean(_) | Self::Null | Self::NullArray => 0,
+            Self::Array(items) | Self::Set(items) => items.iter().map(Self::len_hint).sum(),
+            Self::Map(pairs) => {
+                pairs.iter().map(|(name, it)| name.len_hint() + it.len_hint()).sum()
+            }
+            Self::Packed(_, items) => items.tokens.len() + items.token_count * TOKEN_FRAMING_BYTES,
+        };
+        FRAMING_BYTES + content_bytes
+    }
+}
+
+impl Items {
+    /// Appends an item.
+    #[expect(clippy::needless_pass_by_value, reason = "callers make each item just for this call")]
+    pub fn push(&mut self, item: Reply) {
+        self.len += 1;
+        self.put(&item);
+    }
+
+    /// The items as an array.
+    pub fn into_array(self) -> Reply {
+        self.into_list(Shape::Array)
+    }
+
+    /// The items as a set.
+    pub fn into_set(self) -> Reply {
+        self.into_list(Shape::Set)
+    }
+
+    /// The items, which are names and values in turn, as a map.
+    pub fn into_map(self) -> Reply {
+        self.into_list(Shape::Map)
+    }
+
+    /// The first item, or null if there is none.
+    pub fn into_first(self) -> Reply {
+        self.unpack().next().unwrap_or(Reply::Null)
+    }
+
+    /// The items, one at a time. A list among them stays packed.
+    pub fn unpack(self) -> impl Iterator<Item = Reply> {
+        let mut offset = 0;
+        iter::from_fn(move || {
+            let mut input = &self.tokens[offset..];
+            let token = Token::take(&mut input)?;
+            let item = match token.list() {
+                Some((shape, len)) => Self::take(&mut input, len).into_list(shape),
+                None => single_value(token),
+            };
+            offset = self.tokens.len() - input.len();
+            Some(item)
+        })
+    }
+
+    fn into_list(mut self, shape: Shape) -> Reply {
+        self.shrink();
+        Reply::Packed(shape, Box::new(self))
+    }
+
+    fn put(&mut self, item: &Reply) {
+        match item {
+            Reply::Status(text) => self.put_text(Tag::Status, text.as_bytes()),
+            Reply::Error(line) => self.put_text(Tag::Error, line.as_bytes()),
+            Reply::Integer(number) => self.put_token(Tag::Integer, number.cast_unsigned()),
+            Reply::Boolean(value) => self.put_token(Tag::Boolean, (*value).into()),
+            Reply::Double(text) => self.put_text(Tag::Double, text.as_bytes()),
+            Reply::BigNumber(digits) => self.put_text(Tag::BigNumber, digits.as_bytes()),
+            Reply::Bulk(bytes) => self.put_text(Tag::Bulk, bytes),
+            Reply::Verbatim { format, text } => {
+                self.put_text(Tag::Verbatim, &[format, &text[..]].concat());
+            }
+            Reply::Null => self.put_token(Tag::Null, 0),
+            Reply::NullArray => self.put_token(Tag::NullArray, 0),
+            Reply::Array(items) => self.put_all(Shape::Array, items),
+            Reply::Set(items) => self.put_all(Shape::Set, items),
+            Reply::Map(pairs) => {
+                self.put_list(Shape::Map, 2 * pairs.len());
+                for (name, value) in pairs {
+                    self.put(name);
+                    self.put(value);
+                }
+            }
+            Reply::Packed(shape, items) => {
+                self.put_list(*shape, items.len);
+                self.token_count += items.token_count;
+                self.tokens.extend_from_slice(&items.tokens);
+            }
+            Reply::Encoded(bytes) => self.put_text(Tag::Encoded, bytes),
         }
+    }
+
+    fn put_all(&mut self, shape: Shape, items: &[Reply]) {
+        self.put_list(shape, items.len());
+        for item in items {
+            self.put(item);
+        }
+    }
+}
+
+impl Extend<Reply> for Items {
+    fn extend<I: IntoIterator<Item = Reply>>(&mut self, items: I) {
+        items.into_iter().for_each(|item| self.push(item));
+    }
+}
+
+impl FromIterator<Reply> for Items {
+    fn from_iter<I: IntoIterator<Item = Reply>>(items: I) -> Self {
+        let mut packed = Self::default();
+        packed.extend(items);
+        packed
+    }
+}
+
+/// The reply that a token stands for, if it begins no list.
+fn single_value(Token { tag, number, text }: Token<'_>) -> Reply {
+    let string = || String::from_utf8_lossy(text).into_owned();
+    match tag {
+        Tag::Integer => Reply::Integer(number.cast_signed()),
+        Tag::Boolean => Reply::Boolean(number == 1),
+        Tag::Null => Reply::Null,
+        Tag::NullArray => Reply::NullArray,
+        Tag::Bulk => Reply::bulk(text),
+        Tag::Status => Reply::Status(string()),
+        Tag::Error => Reply::Error(string()),
+        Tag::Double => Reply::Double(string()),
+        Tag::BigNumber => Reply::BigNumber(string()),
+        Tag::Verbatim => {
+            let (format, text) = text.split_first_chunk().expect("the text begins with its format");
+            Reply::Verbatim { format: *format, text: text.to_vec() }
+        }
+        Tag::Encoded => Reply::Encoded(text.to_vec()),
+        Tag::Array | Tag::Set | Tag::Map => unreachable!("the caller takes lists apart"),
     }
 }
 
@@ -138,14 +284,11 @@ impl Writer<'_> {
             Reply::Bulk(bytes) | Reply::Verbatim { text: bytes, .. } => self.bulk(bytes),
             Reply::NullArray if !is_resp3 => self.header(b'*', -1),
             Reply::Null | Reply::NullArray => self.null(),
-            Reply::Set(items) if is_resp3 => self.list(b'~', items),
-            Reply::Array(items) | Reply::Set(items) => self.list(b'*', items),
+            Reply::Array(items) => self.list(Shape::Array, items),
+            Reply::Set(items) => self.list(Shape::Set, items),
+            Reply::Packed(shape, items) => self.packed(*shape, items),
             Reply::Map(pairs) => {
-                if is_resp3 {
-                    self.header(b'%', pairs.len());
-                } else {
-                    self.array(2 * pairs.len());
-                }
+                self.begin_list(Shape::Map, 2 * pairs.len());
                 for (name, value) in pairs {
                     self.reply(name);
                     self.reply(value);
@@ -165,6 +308,9 @@ impl Writer<'_> {
             Answer::Integer(number) => self.integer(*number),
             Answer::Bytes(bytes) => self.bulk(bytes),
             Answer::List(items) => {
+                let len =
+                    |item: &Option<Bytes>| FRAMING_BYTES + item.as_deref().map_or(0, <[u8]>::len);
+                self.out.reserve(FRAMING_BYTES + items.iter().map(len).sum::<usize>());
                 self.array(items.len());
                 for item in items {
                     match item {
@@ -222,8 +368,28 @@ impl Writer<'_> {
         self.line(b'-', line.to_string().replace(['\r', '\n'], " ").as_bytes());
     }
 
-    fn list(&mut self, type_byte: u8, items: &[Reply]) {
-        self.header(type_byte, items.len());
+    fn begin_list(&mut self, shape: Shape, len: usize) {
+        match (shape, self.protocol) {
+            (Shape::Set, Protocol::Resp3) => self.header(b'~', len),
+            (Shape::Map, Protocol::Resp3) => self.header(b'%', len / 2),
+            _ => self.array(len),
+        }
+    }
+
+    fn packed(&mut self, shape: Shape, items: &Items) {
+        self.begin_list(shape, items.len);
+        let mut input = &items.tokens[..];
+        while let Some(token) = Token::take(&mut input) {
+            match token.list() {
+                Some((shape, len)) => self.begin_list(shape, len),
+                None if token.tag == Tag::Bulk => self.bulk(token.text),
+                None => self.reply(&single_value(token)),
+            }
+        }
+    }
+
+    fn list(&mut self, shape: Shape, items: &[Reply]) {
+        self.begin_list(shape, items.len());
         for item in items {
             self.reply(item);
         }

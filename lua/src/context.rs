@@ -10,6 +10,13 @@ pub trait Host {
     /// the same on every node.
     fn call(&mut self, command: &[&[u8]]) -> (Reply, u64);
 
+    /// The next item of the innermost array, set or map of the last reply that has not ended; `None`
+    /// ends it. These items follow those that the reply itself holds, and a map has its keys and values
+    /// in turn. So a host need not build a long reply as a whole.
+    fn next_item(&mut self) -> Option<Reply> {
+        None
+    }
+
     /// Whether a command of this name exists. `redis.acl_check_cmd` asks this.
     fn knows(&self, _name: &[u8]) -> bool {
         true

@@ -56,12 +56,8 @@ pub(crate) fn push_reply(lua: &mut Stack<'_>, reply: &Reply) -> Result {
             lua.set_field(-2, Item::String(b"format"))?;
             wrap(lua, "verbatim_string")
         }
-        Reply::Set(items) if is_resp3 => {
-            push_pairs(lua, "set", items.iter().map(|item| (item, &Reply::Boolean(true))))
-        }
-        Reply::Map(pairs) if is_resp3 => {
-            push_pairs(lua, "map", pairs.iter().map(|(key, value)| (key, value)))
-        }
+        Reply::Set(items) if is_resp3 => push_set(lua, items.iter()),
+        Reply::Map(pairs) if is_resp3 => push_map(lua, in_turn(pairs)),
 
         // RESP2 expresses the types above by simpler ones.
         Reply::Null => lua.push(Item::Boolean(false)),
@@ -72,33 +68,55 @@ pub(crate) fn push_reply(lua: &mut Stack<'_>, reply: &Reply) -> Result {
         Reply::Status(text) => push_wrapped(lua, "ok", Item::String(text.as_bytes())),
         Reply::Error(text) => push_wrapped(lua, "err", Item::String(text.as_bytes())),
         Reply::Array(items) | Reply::Set(items) => push_list(lua, items.iter()),
-        Reply::Map(pairs) => push_list(lua, pairs.iter().flat_map(|(key, value)| [key, value])),
+        Reply::Map(pairs) => push_list(lua, in_turn(pairs)),
+    }
+}
+
+fn in_turn(pairs: &[(Reply, Reply)]) -> impl Iterator<Item = &Reply> {
+    pairs.iter().flat_map(|(key, value)| [key, value])
+}
+
+/// Pushes the next of `items`, or else the host's next item. Returns false if there is none.
+fn push_next<'a>(lua: &mut Stack<'_>, items: &mut impl Iterator<Item = &'a Reply>) -> Result<bool> {
+    if let Some(item) = items.next() {
+        return push_reply(lua, item).map(|()| true);
+    }
+    match lua.with_host(|host| host.next_item()) {
+        Some(item) => push_reply(lua, &item).map(|()| true),
+        None => Ok(false),
     }
 }
 
 /// Pushes an array of `items`.
-fn push_list<'a>(lua: &mut Stack<'_>, items: impl Iterator<Item = &'a Reply>) -> Result {
+fn push_list<'a>(lua: &mut Stack<'_>, mut items: impl Iterator<Item = &'a Reply>) -> Result {
     lua.push(Item::Table)?;
-    for (index, item) in (1..).zip(items) {
-        push_reply(lua, item)?;
+    let mut index = 0;
+    while push_next(lua, &mut items)? {
+        index += 1;
         lua.set_element(-2, index)?;
     }
     Ok(())
 }
 
-/// Pushes the table `{name = {key = value, ...}}`.
-fn push_pairs<'a>(
-    lua: &mut Stack<'_>,
-    name: &str,
-    pairs: impl Iterator<Item = (&'a Reply, &'a Reply)>,
-) -> Result {
+/// Pushes the table `{set = {item = true, ...}}`.
+fn push_set<'a>(lua: &mut Stack<'_>, mut items: impl Iterator<Item = &'a Reply>) -> Result {
     lua.push(Item::Table)?;
-    for (key, value) in pairs {
-        push_reply(lua, key)?;
-        push_reply(lua, value)?;
+    while push_next(lua, &mut items)? {
+        lua.push(Item::Boolean(true))?;
         lua.set(-3)?;
     }
-    wrap(lua, name)
+    wrap(lua, "set")
+}
+
+/// Pushes the table `{map = {key = value, ...}}`. `items` are the keys and values in turn.
+fn push_map<'a>(lua: &mut Stack<'_>, mut items: impl Iterator<Item = &'a Reply>) -> Result {
+    lua.push(Item::Table)?;
+    while push_next(lua, &mut items)? {
+        let has_value = push_next(lua, &mut items)?;
+        assert!(has_value, "the host gives a value for each key");
+        lua.set(-3)?;
+    }
+    wrap(lua, "map")
 }
 
 /// Pops the value that the script has returned, and converts it into a reply.

@@ -6,6 +6,7 @@
 
 #[cfg(feature = "interleavings")]
 mod clock;
+pub mod large_work;
 #[cfg(feature = "interleavings")]
 pub mod model;
 #[cfg(feature = "interleavings")]

@@ -49,3 +49,13 @@ fn bytes_outside_the_entry_are_copied() {
     drop(bytes);
     assert_eq!(&*value, LONG);
 }
+
+#[test]
+fn a_clone_shares_the_bytes_and_is_not_changed_with_them() {
+    let long = LONG.repeat(2000);
+    let bytes = Bytes::from(&long[..]);
+    let clone = bytes.clone();
+    assert_eq!(clone.as_ptr(), bytes.as_ptr());
+    bytes.into_vec().fill(0);
+    assert_eq!(*clone, long);
+}

@@ -16,4 +16,4 @@ pub(crate) use crate::key::Kind;
 pub(crate) use crate::level::Level;
 pub(crate) use crate::level::prices::Work;
 pub(crate) use crate::operation::{Condition, Expiry, Op, OpError};
-pub(crate) use crate::reply::Reply;
+pub(crate) use crate::reply::{Items, Reply};

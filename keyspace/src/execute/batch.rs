@@ -67,7 +67,7 @@ impl BatchRun<'_, '_> {
         let allowance = self.allowance_for(unit);
         let first = self.answers.len();
         let data = &mut self.context.data;
-        data.budget = Budget::of_unit(allowance, data.rules(), first);
+        data.budget = Budget::of_unit(allowance, data.rules(), first).after(&self.spent);
 
         // A single command charges its budget before it writes, and a script has its own savepoint.
         let is_transaction = unit.len() > 1;

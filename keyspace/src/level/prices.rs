@@ -12,6 +12,8 @@
 pub(crate) enum Work {
     /// Storing or deleting one key, with `len` new bytes of key and value.
     Write { len: usize },
+    /// Storing the second record of a key that has a deadline.
+    Deadline { key_len: usize },
     /// Copying bytes of a value for a reply.
     Reply { len: usize },
     /// Copying a value, to write it under another name.
@@ -117,8 +119,11 @@ const COMPARISONS_PER_STEP: usize = 6;
 /// A write may change three records: that of the key, and those of its old and its new deadline.
 const WRITE_STEPS: usize = 70;
 
-/// The memory of these records, besides the key and the value.
-const RECORD_BYTES: usize = 128;
+/// The memory of a record besides its key and its value: in the memtable, and in the undo log.
+const RECORD_BYTES: usize = 256;
+
+/// The memory that the undo log takes for each further write of a record.
+const REWRITE_BYTES: usize = 96;
 
 const EXPIRE_STEPS: usize = 60;
 const REPLY_ITEM_STEPS: usize = 8;
@@ -159,6 +164,7 @@ pub(super) fn cost_of(work: Work) -> Cost {
     let memory = |steps, bytes| Cost { steps: steps + bytes / FILLED_BYTES_PER_STEP, bytes };
     match work {
         Work::Write { len } => Cost { bytes: RECORD_BYTES + len, ..memory(WRITE_STEPS, len) },
+        Work::Deadline { key_len } => Cost { steps: 0, bytes: RECORD_BYTES + key_len },
         Work::Edit { copied, padded } => memory(0, copied + padded),
         Work::Expire { copied, .. } => memory(EXPIRE_STEPS, copied),
         Work::Reply { len } => time(REPLY_ITEM_STEPS + len / COPIED_BYTES_PER_STEP),
@@ -204,9 +210,9 @@ pub(super) fn cost_of(work: Work) -> Cost {
         }
         Work::CopyChunk { len, is_kept } => Cost {
             steps: WRITE_STEPS + len / COPIED_BYTES_PER_STEP,
-            bytes: RECORD_BYTES + if is_kept { len } else { 0 },
+            bytes: if is_kept { RECORD_BYTES + len } else { REWRITE_BYTES },
         },
-        Work::NewChunk => memory(2 * WRITE_STEPS, RECORD_BYTES),
+        Work::NewChunk => Cost { bytes: RECORD_BYTES, ..time(2 * WRITE_STEPS) },
     }
 }
 

@@ -83,6 +83,11 @@ pub struct Answers(pub Arc<[Answer]>);
 
 impl Wire for Answers {
     const MAX_BYTES: usize = 64 << 20;
+
+    /// A buffer that grows by itself could take twice the memory of long answers.
+    fn len_hint(&self) -> usize {
+        self.iter().map(Answer::cost_bytes).sum()
+    }
 }
 
 impl From<Vec<Answer>> for Answers {

@@ -5,7 +5,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use crate::level::Level;
-use crate::operation::Op;
+use crate::operation::{Answer, Op};
 
 /// Says which operations of a request belong to which client.
 ///
@@ -35,6 +35,19 @@ struct Part {
 impl Batch {
     /// The first level that knows batches.
     pub const LEVEL: Level = Level::TWO;
+
+    /// The note for a *trial* of a request that is one atomic step, such as a clerk's.
+    ///
+    /// The store executes the whole request within a few milliseconds, or postpones it. A postponed
+    /// trial leaves no trace in the sessions, so the leader can execute the request in a turn.
+    pub fn trial() -> Self {
+        Self::default()
+    }
+
+    /// Whether this is a [trial](Self::trial), and its `answers` say that it was postponed.
+    pub fn is_postponed_trial(&self, answers: &[Answer]) -> bool {
+        *self == Self::trial() && answers.first().is_some_and(Answer::is_postponed)
+    }
 
     /// Notes that the next `ops` operations are one client's: a transaction, or a pipeline of commands.
     pub fn push(&mut self, ops: usize, is_transaction: bool) {

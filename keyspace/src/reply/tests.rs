@@ -13,6 +13,16 @@ fn write(protocol: Protocol, write: impl FnOnce(&mut Writer<'_>)) -> String {
 fn check(reply: &Reply, resp2: &str, resp3: &str) {
     assert_eq!(write(Protocol::Resp2, |w| w.reply(reply)), resp2);
     assert_eq!(write(Protocol::Resp3, |w| w.reply(reply)), resp3);
+
+    // Packing and unpacking change no reply, however deep it lies.
+    let inner = Items::from_iter([reply.clone(), Reply::Null]).into_map();
+    let outer = Items::from_iter([inner, reply.clone()]);
+    let unpacked = Reply::Set(outer.clone().unpack().collect());
+    for set in [outer.into_set(), unpacked] {
+        let encoded = |protocol| write(protocol, |w| w.reply(&set));
+        assert_eq!(encoded(Protocol::Resp2), format!("*2\r\n*2\r\n{resp2}$-1\r\n{resp2}"));
+        assert_eq!(encoded(Protocol::Resp3), format!("~2\r\n%1\r\n{resp3}_\r\n{resp3}"));
+    }
 }
 
 #[test]

@@ -436,14 +436,7 @@ impl LsmTree {
     /// Undoes the writes since `savepoint`.
     pub(crate) fn roll_back(&mut self, savepoint: Savepoint) {
         let undo_log = self.undo_log.as_mut().expect("a savepoint has an undo log");
-        let undone = undo_log.replaced.split_off(savepoint.undo_len.unwrap_or(0));
-        if savepoint.undo_len.is_none() {
-            self.undo_log = None;
-        }
-
-        self.totals = savepoint.totals;
-        self.is_counting_off = savepoint.is_counting_off;
-        for replaced in undone.into_iter().rev() {
+        for replaced in undo_log.replaced.drain(savepoint.undo_len.unwrap_or(0)..).rev() {
             match &replaced {
                 Replaced::Key(key, _) => self.gaps.fill(key.position()),
                 Replaced::Space(..) => self.gaps = Gaps::default(),
@@ -453,6 +446,12 @@ impl LsmTree {
                 Replaced::Key(key, None) => drop(self.memtable[key.space()].remove(&key)),
                 Replaced::Space(space, old) => self.memtable[space] = old,
             }
+        }
+
+        self.totals = savepoint.totals;
+        self.is_counting_off = savepoint.is_counting_off;
+        if savepoint.undo_len.is_none() {
+            self.undo_log = None;
         }
     }
 }

@@ -8,8 +8,10 @@
 //! | 1/4 | applied entries, and changes of the state, that are in no snapshot yet |
 //! | 1/16 | entries that are not applied yet |
 //! | 1/16 | at a leader, older entries for a follower that is away |
+//! | 1/8 | the commands that are being applied |
 //!
-//! The rest is for the program: its threads, its clients, and the command that is being applied.
+//! The rest is for the program's threads and clients, and for one command that needs more than its
+//! peer's share. The key-value store lets such commands run one at a time in a process.
 //!
 //! ```
 //! use oarlock_raft::memory;
@@ -180,6 +182,11 @@ impl Share {
     /// The most memory for entries that are not applied yet.
     pub(crate) fn unapplied_bytes_max(&self) -> u64 {
         self.bytes() / 16
+    }
+
+    /// The most memory for a command that has no permit for large work.
+    pub(crate) fn command_bytes_max(&self) -> u64 {
+        self.bytes() / 8
     }
 
     fn bytes(&self) -> u64 {

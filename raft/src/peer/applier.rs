@@ -4,6 +4,8 @@
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
+use oarlock_sync::large_work;
+
 use crate::error::{self, StateMachinePanic, Stopped};
 use crate::peer::Shared;
 use crate::rules::ApplyWork;
@@ -30,6 +32,7 @@ pub(crate) enum Taken {
 pub(crate) struct ServiceGone;
 
 pub(crate) fn applier_thread(shared: &Arc<Shared>, mut sink: impl Sink) {
+    let _returns_permit = large_work::Scope::enter();
     let mut applied = shared.look(|rules, _| rules.last_applied());
     while let Ok(work) = shared.take(&shared.committed, |rules, now| rules.apply_due(applied, now))
     {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crossbeam_channel::Receiver;
 use oarlock_rpc::codec;
+use oarlock_sync::large_work;
 
 use crate::error::{self, SnapshotError, Stopped};
 use crate::log::memory_bytes;
@@ -54,6 +55,24 @@ pub(crate) struct MachineSink<M: StateMachine> {
 
 impl<M: StateMachine> Sink for MachineSink<M> {
     fn take(&mut self, work: ApplyWork, shared: &Shared) -> Result<Taken, ServiceGone> {
+        let command_bytes = self.spiller.share.command_bytes_max();
+        large_work::set_free_bytes(usize::try_from(command_bytes).unwrap_or(usize::MAX));
+
+        let writes = matches!(work, ApplyWork::Entries(_));
+        let taken = self.perform(work, shared);
+        large_work::finish(|was_kept| (writes || was_kept) && self.exceeds_share());
+        taken
+    }
+
+    fn end(&mut self, shared: &Shared) {
+        self.receive_waiting_callers();
+        let why = shared.stopped().unwrap_or_else(Stopped::killed);
+        self.served.end(&why);
+    }
+}
+
+impl<M: StateMachine> MachineSink<M> {
+    fn perform(&mut self, work: ApplyWork, shared: &Shared) -> Result<Taken, ServiceGone> {
         self.receive_waiting_callers();
         match work {
             ApplyWork::Entries(entries) => {
@@ -89,14 +108,14 @@ impl<M: StateMachine> Sink for MachineSink<M> {
         Ok(Taken::All)
     }
 
-    fn end(&mut self, shared: &Shared) {
-        self.receive_waiting_callers();
-        let why = shared.stopped().unwrap_or_else(Stopped::killed);
-        self.served.end(&why);
+    /// Whether a large command has left more unsaved state than this peer may hold, so that no other
+    /// peer of the process may run such a command before the next snapshot is written.
+    fn exceeds_share(&self) -> bool {
+        let share = &self.spiller.share;
+        let bytes_max = share.unsaved_bytes_max() + share.command_bytes_max();
+        self.snapshot_log_bytes.is_some() && self.served.machine.unsaved_bytes() > bytes_max
     }
-}
 
-impl<M: StateMachine> MachineSink<M> {
     fn receive_waiting_callers(&mut self) {
         self.incoming.try_iter().for_each(|caller| self.served.expect(caller));
     }

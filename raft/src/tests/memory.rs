@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicU64;
 
 use oarlock_rpc::codec::CodecError;
 use oarlock_storage::{DiskOptions, DiskPersister, Payload};
+use oarlock_sync::large_work;
 
 use super::*;
 use crate::memory::Share;
@@ -18,6 +19,8 @@ const MIB: u64 = 1 << 20;
 struct Hoarder {
     applied: u64,
     saved: u64,
+    /// If set, each command counts as so many, and says that it needs their memory.
+    large_command_mib: Option<u64>,
     /// The most unsaved commands so far.
     peak: Arc<AtomicU64>,
     mapped_commands: u64,
@@ -39,7 +42,11 @@ impl StateMachine for Hoarder {
     type Output = ();
 
     fn apply(&mut self, _: EntryId, _: String) {
-        self.applied += 1;
+        let mib = self.large_command_mib.unwrap_or(1);
+        if self.large_command_mib.is_some() {
+            large_work::need((mib * MIB) as usize);
+        }
+        self.applied += mib;
         self.peak.fetch_max(self.applied - self.saved, Ordering::Relaxed);
     }
 
@@ -115,4 +122,23 @@ fn entries_are_spilled_while_a_snapshot_is_slow() {
     }
     assert_eq!(peer.read(|machine| machine.mapped_commands), Ok(2));
     drop(closed);
+}
+
+#[test]
+fn a_large_command_waits_until_that_of_another_peer_is_in_a_snapshot() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let machine = || Hoarder { large_command_mib: Some(20), ..Hoarder::default() };
+    let first_machine = machine();
+    let gate = Arc::clone(&first_machine.gate);
+    let first = open(dirs[0].path(), first_machine, 10);
+    let second = open(dirs[1].path(), machine(), 10);
+
+    let closed = gate.write();
+    first.submit(&String::new()).unwrap();
+    let (sender, answers) = std::sync::mpsc::channel();
+    second.submit_with(&String::new(), move |answer| sender.send(answer).unwrap());
+    assert!(answers.recv_timeout(Duration::from_millis(100)).is_err());
+
+    drop(closed);
+    answers.recv_timeout(Duration::from_secs(10)).unwrap().unwrap();
 }

@@ -166,7 +166,7 @@ fn kind_named(name: &[u8]) -> Option<Kind> {
 /// `KEYS pattern`
 fn keys(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let keys = matching_keys(&mut context.data, args.take()?)?;
-    Ok(Reply::Array(keys.into_iter().map(Reply::bulk).collect()))
+    Ok(keys.into_iter().map(Reply::bulk).collect::<Items>().into_array())
 }
 
 fn keys_as_operation(arguments: &mut [Bytes]) -> CommandResult<Option<Op>> {

@@ -128,7 +128,7 @@ fn hget(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 fn hmget(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let hash = Hash::open(&context.data, args.take()?)?;
     let values = args.rest().iter().map(|field| value_reply(&context.data, hash.as_ref(), field));
-    Ok(Reply::Array(values.collect::<Result<_, _>>()?))
+    Ok(values.collect::<Result<Items, _>>()?.into_array())
 }
 
 fn value_reply(data: &Database<'_>, hash: Option<&Hash<'_>>, field: &[u8]) -> CommandResult {
@@ -156,29 +156,32 @@ fn hlen(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 
 /// `HKEYS key`
 fn hkeys(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
-    let data = &context.data;
-    Ok(Reply::Array(map_fields(data, args.take()?, |field| data.bulk(field.key))?))
+    Ok(all_fields(&context.data, args.take()?, |field| [field.key])?.into_array())
 }
 
 /// `HVALS key`
 fn hvals(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
-    let data = &context.data;
-    Ok(Reply::Array(map_fields(data, args.take()?, |field| data.bulk(field.value))?))
+    Ok(all_fields(&context.data, args.take()?, |field| [field.value])?.into_array())
 }
 
 /// `HGETALL key`
 fn hgetall(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
-    let data = &context.data;
-    Ok(Reply::Map(map_fields(data, args.take()?, |field| Ok(pair(data, field)?.into()))?))
+    Ok(all_fields(&context.data, args.take()?, |field| [field.key, field.value])?.into_map())
 }
 
-fn map_fields<T>(
+fn all_fields<const N: usize>(
     data: &Database<'_>,
     key: &[u8],
-    item_of: impl Fn(Element<'_>) -> Result<T, OpError>,
-) -> Result<Vec<T>, OpError> {
-    let Some(hash) = Hash::open(data, key)? else { return Ok(Vec::new()) };
-    hash.fields().map(|field| item_of(field?)).collect()
+    parts_of: impl Fn(Element<'_>) -> [&[u8]; N],
+) -> Result<Items, OpError> {
+    let hash = Hash::open(data, key)?;
+    let mut items = Items::default();
+    for field in hash.iter().flat_map(Hash::fields) {
+        for part in parts_of(field?) {
+            data.push_bulk(&mut items, part)?;
+        }
+    }
+    Ok(items)
 }
 
 fn pair(data: &Database<'_>, field: Element<'_>) -> Result<[Reply; 2], OpError> {
@@ -199,7 +202,7 @@ fn hrandfield(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     }
 
     let data = &context.data;
-    let mut items = Vec::new();
+    let mut items = Items::default();
     if let Some(hash) = Hash::open(data, key)? {
         pick_from_dict(data, hash.dict(), count.unwrap_or(-1), |field| {
             match (has_values, context.protocol) {
@@ -210,7 +213,7 @@ fn hrandfield(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
             Ok(())
         })?;
     }
-    Ok(if count.is_some() { Reply::Array(items) } else { items.pop().unwrap_or(Reply::Null) })
+    Ok(if count.is_some() { items.into_array() } else { items.into_first() })
 }
 
 /// `HSCAN key cursor [MATCH pattern] [COUNT count]`

@@ -173,8 +173,8 @@ fn pop(data: &mut Database<'_>, args: Args<'_>, end: End) -> CommandResult {
     Ok(match (popped, count) {
         (None, None) => Reply::Null,
         (None, Some(_)) => Reply::NullArray,
-        (Some(mut popped), None) => popped.elements.remove(0),
-        (Some(popped), Some(_)) => Reply::Array(popped.elements),
+        (Some(popped), None) => popped.elements.into_first(),
+        (Some(popped), Some(_)) => popped.elements.into_array(),
     })
 }
 
@@ -192,8 +192,8 @@ fn pop_one_of(data: &mut Database<'_>, mut args: Args<'_>, end: End) -> CommandR
     let keys = args.take_many(args.rest().len() - 1)?;
     parse_timeout(args.take()?)?;
 
-    let Some(mut popped) = pop_first(data, keys, end, 1)? else { return Ok(Reply::NullArray) };
-    Ok(Reply::Array(vec![Reply::bulk(&**popped.key), popped.elements.remove(0)]))
+    let Some(popped) = pop_first(data, keys, end, 1)? else { return Ok(Reply::NullArray) };
+    Ok(Reply::Array(vec![Reply::bulk(&**popped.key), popped.elements.into_first()]))
 }
 
 /// `LMPOP key-count key [key …] LEFT | RIGHT [COUNT count]`
@@ -212,7 +212,7 @@ fn blmpop(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 fn pop_many(data: &mut Database<'_>, pop: MultiPop<'_, End>) -> CommandResult {
     Ok(match pop_first(data, pop.keys, pop.end, pop.count)? {
         Some(popped) => {
-            Reply::Array(vec![Reply::bulk(&**popped.key), Reply::Array(popped.elements)])
+            Reply::Array(vec![Reply::bulk(&**popped.key), popped.elements.into_array()])
         }
         None => Reply::NullArray,
     })
@@ -221,7 +221,7 @@ fn pop_many(data: &mut Database<'_>, pop: MultiPop<'_, End>) -> CommandResult {
 /// The elements that a pop has taken, and the key of their list.
 struct Popped<'a> {
     key: &'a Bytes,
-    elements: Vec<Reply>,
+    elements: Items,
 }
 
 /// Takes up to `count` elements from the first of `keys` that exists.
@@ -241,7 +241,7 @@ fn pop_first<'a>(
             data.deliver(key, origin, elements.iter());
             data.save(list, end.pop_event());
         }
-        return Ok(Some(Popped { key, elements: elements.into_iter().map(Reply::bulk).collect() }));
+        return Ok(Some(Popped { key, elements }));
     }
     Ok(None)
 }
@@ -272,15 +272,16 @@ fn move_element(
     (destination_key, to): (&Bytes, End),
 ) -> CommandResult {
     let Some(mut source) = List::open(data, source_key)? else { return Ok(Reply::Null) };
-    let element = source.pop(from, 1)?.remove(0);
+    let popped = source.pop(from, 1)?;
+    let element = popped.bulks().next().expect("a stored list is not empty");
 
     if source_key == destination_key {
-        source.push(to, &element)?;
+        source.push(to, element)?;
         data.save(source.close(), to.push_event());
         data.notify(EventClass::Of(Kind::List), from.pop_event(), source_key);
     } else {
         let mut destination = List::open_or_new(data, destination_key)?;
-        destination.push(to, &element)?;
+        destination.push(to, element)?;
         let source = source.close();
         data.save(destination.close(), to.push_event());
         data.save(source, from.pop_event());

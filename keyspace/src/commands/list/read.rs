@@ -74,8 +74,7 @@ fn lrange(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let Some(list) = List::open(&context.data, key)? else { return Ok(Reply::Array(Vec::new())) };
 
     let elements = list.range(ranks_between(start, stop, list.len()));
-    let replies = elements.map(|element| context.data.bulk(element?));
-    Ok(Reply::Array(replies.collect::<Result<_, _>>()?))
+    Ok(context.data.bulks(elements)?.into_array())
 }
 
 /// The options of `LPOS`.
@@ -95,7 +94,7 @@ fn lpos(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let wanted = args.take()?;
     let search = parse_search(args)?;
 
-    let mut found = Vec::new();
+    let mut found = Items::default();
     if let Some(list) = List::open(&context.data, key)? {
         let match_count = search.skipped.saturating_add(search.count.unwrap_or(1));
         let matches = list.ranks_of(wanted, search.from, search.len_max).take(match_count);
@@ -107,11 +106,7 @@ fn lpos(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
             }
         }
     }
-    Ok(if search.count.is_some() {
-        Reply::Array(found)
-    } else {
-        found.pop().unwrap_or(Reply::Null)
-    })
+    Ok(if search.count.is_some() { found.into_array() } else { found.into_first() })
 }
 
 fn parse_search(mut args: Args<'_>) -> CommandResult<Search> {

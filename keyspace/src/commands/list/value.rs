@@ -116,16 +116,16 @@ impl List<'_> {
 
     /// Removes up to `count` elements at `end`, and returns them, the outermost first. They are charged
     /// as a reply, so a pop whose reply has no room fails.
-    pub(crate) fn pop(&mut self, end: End, count: usize) -> Result<Vec<Vec<u8>>, OpError> {
+    pub(crate) fn pop(&mut self, end: End, count: usize) -> Result<Items, OpError> {
         let ranks = self.ranks_at(end, count);
-        let mut popped = Vec::new();
-        for element in self.range(ranks.clone()) {
+        let mut popped = Items::default();
+        let keep = |element: Result<&[u8], OpError>| {
             let element = element?;
-            self.chunks.budget().charge_reply(element.len())?;
-            popped.push(element.to_vec());
-        }
-        if end == End::Right {
-            popped.reverse();
+            self.chunks.budget().charge_reply(element.len()).map(|()| popped.push_bulk(element))
+        };
+        match end {
+            End::Left => self.range(ranks.clone()).try_for_each(keep)?,
+            End::Right => self.range(ranks.clone()).rev().try_for_each(keep)?,
         }
 
         self.remove(ranks)?;

@@ -1,9 +1,10 @@
 //! Executes the commands that a script calls with `redis.call`, and tells their price in steps.
 
 use oarlock_lua as lua;
+use oarlock_sync::large_work;
 
 use super::connection::{CONNECTION_COMMANDS, not_allowed, wrong_arity};
-use super::replies;
+use super::replies::Handover;
 use crate::commands::args::RunningArguments;
 use crate::commands::error::quoted;
 use crate::commands::prelude::*;
@@ -21,6 +22,7 @@ pub(super) struct Host<'a, 'b> {
     pub(super) declared_scope: Option<Scope>,
     /// The limit of the budget that the last command exceeded. That ends the script and rolls it back.
     pub(super) exceeded: Option<OpError>,
+    pub(super) handover: Handover,
 }
 
 impl lua::Host for Host<'_, '_> {
@@ -34,6 +36,9 @@ impl lua::Host for Host<'_, '_> {
             Ok(command) => (self.run_data_command(command, &arguments), command.name),
             Err(_) => (self.run_connection_command(&arguments), ""),
         };
+
+        // Level 1 charges the budget nothing for these bytes.
+        large_work::need(self.written_bytes());
 
         let written_bytes = self.written_bytes() - written_before;
         let budget = &mut self.context.data.budget;
@@ -53,7 +58,11 @@ impl lua::Host for Host<'_, '_> {
         };
         let steps = if self.exceeded.is_some() { u64::MAX } else { steps as u64 };
         let reply = result.unwrap_or_else(|error| error.worded_by(level.rules()).into());
-        (replies::for_script(reply), steps)
+        (self.handover.begin(reply), steps)
+    }
+
+    fn next_item(&mut self) -> Option<lua::Reply> {
+        self.handover.next_item()
     }
 
     fn knows(&self, name: &[u8]) -> bool {

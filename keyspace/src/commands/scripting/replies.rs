@@ -2,26 +2,66 @@
 
 use oarlock_lua::Reply as LuaReply;
 
-use crate::reply::Reply;
+use crate::reply::{Reply, Shape};
 
-/// The reply of a command, for the script that called it.
-pub(super) fn for_script(reply: Reply) -> LuaReply {
-    let convert_all = |items: Vec<Reply>| items.into_iter().map(for_script).collect();
-    let convert_pair = |(name, value)| (for_script(name), for_script(value));
-    match reply {
-        Reply::Status(text) => LuaReply::Status(text),
-        Reply::Error(line) => LuaReply::Error(line),
-        Reply::Integer(number) => LuaReply::Integer(number),
-        Reply::Boolean(value) => LuaReply::Boolean(value),
-        Reply::Double(text) => LuaReply::Double(text),
-        Reply::BigNumber(digits) => LuaReply::BigNumber(digits),
-        Reply::Bulk(bytes) => LuaReply::Bulk(bytes),
-        Reply::Verbatim { format, text } => LuaReply::Verbatim(format, text),
-        Reply::Null | Reply::NullArray => LuaReply::Null,
-        Reply::Array(items) => LuaReply::Array(convert_all(items)),
-        Reply::Set(items) => LuaReply::Set(convert_all(items)),
-        Reply::Map(pairs) => LuaReply::Map(pairs.into_iter().map(convert_pair).collect()),
-        Reply::Encoded(_) => unreachable!("only `EVAL` encodes its reply, and no script calls it"),
+/// Hands the reply of a command to the script that called it. A list goes item by item, so that a
+/// long one is never unpacked as a whole.
+#[derive(Default)]
+pub(super) struct Handover {
+    /// The remaining items of each list that has begun, the innermost last.
+    lists: Vec<Box<dyn Iterator<Item = Reply>>>,
+}
+
+impl Handover {
+    /// The reply for the script. A list is empty, and [`next_item`](Self::next_item) gives its items.
+    pub(super) fn begin(&mut self, reply: Reply) -> LuaReply {
+        self.lists.clear();
+        self.convert(reply)
+    }
+
+    /// See [`oarlock_lua::Host::next_item`].
+    pub(super) fn next_item(&mut self) -> Option<LuaReply> {
+        let item = self.lists.last_mut()?.next();
+        if item.is_none() {
+            self.lists.pop();
+        }
+        item.map(|item| self.convert(item))
+    }
+
+    fn convert(&mut self, reply: Reply) -> LuaReply {
+        match reply {
+            Reply::Status(text) => LuaReply::Status(text),
+            Reply::Error(line) => LuaReply::Error(line),
+            Reply::Integer(number) => LuaReply::Integer(number),
+            Reply::Boolean(value) => LuaReply::Boolean(value),
+            Reply::Double(text) => LuaReply::Double(text),
+            Reply::BigNumber(digits) => LuaReply::BigNumber(digits),
+            Reply::Bulk(bytes) => LuaReply::Bulk(bytes),
+            Reply::Verbatim { format, text } => LuaReply::Verbatim(format, text),
+            Reply::Null | Reply::NullArray => LuaReply::Null,
+            Reply::Array(items) => self.begin_list(Shape::Array, items.into_iter()),
+            Reply::Set(items) => self.begin_list(Shape::Set, items.into_iter()),
+            Reply::Map(pairs) => {
+                self.begin_list(Shape::Map, pairs.into_iter().flat_map(<[Reply; 2]>::from))
+            }
+            Reply::Packed(shape, items) => self.begin_list(shape, items.unpack()),
+            Reply::Encoded(_) => {
+                unreachable!("only `EVAL` encodes its reply, and no script calls it")
+            }
+        }
+    }
+
+    fn begin_list(
+        &mut self,
+        shape: Shape,
+        items: impl Iterator<Item = Reply> + 'static,
+    ) -> LuaReply {
+        self.lists.push(Box::new(items));
+        match shape {
+            Shape::Array => LuaReply::Array(Vec::new()),
+            Shape::Set => LuaReply::Set(Vec::new()),
+            Shape::Map => LuaReply::Map(Vec::new()),
+        }
     }
 }
 

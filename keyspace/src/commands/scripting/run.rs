@@ -4,7 +4,7 @@ use oarlock_lua::{self as lua, Script};
 
 use super::cache::{self, Origin};
 use super::host::Host;
-use super::replies;
+use super::replies::{self, Handover};
 use crate::budget::{Allowance, Budget};
 use crate::commands::context::SCRIPT_REPLY_BYTES;
 use crate::commands::prelude::*;
@@ -154,7 +154,8 @@ fn run_and_encode(
 
     // The commands reply to the script, which chooses its own protocol.
     let client_protocol = std::mem::replace(&mut context.protocol, Protocol::Resp2);
-    let mut host = Host { context, may_write, may_grow, declared_scope, exceeded: None };
+    let handover = Handover::default();
+    let mut host = Host { context, may_write, may_grow, declared_scope, exceeded: None, handover };
     let finished = script.run(input, &mut host);
     let exceeded = host.exceeded;
     context.protocol = client_protocol;

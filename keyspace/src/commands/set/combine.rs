@@ -148,8 +148,7 @@ fn reply_with(data: &Database<'_>, keys: &[Bytes], combine: Combine) -> CommandR
     let mut members = combine(&sets, &data.budget)?;
     sort_if_few_integers(&mut members, &data.budget)?;
 
-    let replies = members.into_iter().map(|member| data.bulk(member));
-    Ok(Reply::Set(replies.collect::<Result<_, _>>()?))
+    Ok(data.bulks(members.into_iter().map(Ok))?.into_set())
 }
 
 fn store(data: &mut Database<'_>, mut args: Args<'_>, combine: Combine) -> CommandResult {

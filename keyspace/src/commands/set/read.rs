@@ -100,8 +100,7 @@ fn membership(set: Option<&Set<'_>>, member: &[u8]) -> CommandResult {
 /// `SMEMBERS key`
 fn smembers(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let set = Set::open(&context.data, args.take()?)?;
-    let members = set.iter().flat_map(Set::members).map(|member| context.data.bulk(member?));
-    Ok(Reply::Set(members.collect::<Result<_, _>>()?))
+    Ok(context.data.bulks(set.iter().flat_map(Set::members))?.into_set())
 }
 
 /// `SRANDMEMBER key [count]`
@@ -112,14 +111,13 @@ fn srandmember(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     args.finish()?;
     let count = count.map(|count| negatable_integer(count)).transpose()?;
 
-    let mut members = Vec::new();
+    let mut members = Items::default();
     if let Some(set) = Set::open(data, key)? {
         pick_from_dict(data, set.dict(), count.unwrap_or(-1), |member| {
-            members.push(data.bulk(member.key)?);
-            Ok(())
+            data.push_bulk(&mut members, member.key)
         })?;
     }
-    Ok(if count.is_some() { Reply::Array(members) } else { members.pop().unwrap_or(Reply::Null) })
+    Ok(if count.is_some() { members.into_array() } else { members.into_first() })
 }
 
 /// `SSCAN key cursor [MATCH pattern] [COUNT count]`

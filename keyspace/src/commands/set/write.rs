@@ -111,29 +111,21 @@ fn spop(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let count = count.map(|count| parse_count(count, 0, "value is out of range, must be positive"));
     let count = count.transpose()?;
 
-    let mut popped = pop(&mut context.data, key, count.unwrap_or(1))?.into_iter().map(Reply::Bulk);
-    Ok(if count.is_some() {
-        Reply::Set(popped.collect())
-    } else {
-        popped.next().unwrap_or(Reply::Null)
-    })
+    let popped = pop(&mut context.data, key, count.unwrap_or(1))?;
+    Ok(if count.is_some() { popped.into_set() } else { popped.into_first() })
 }
 
 /// Removes up to `count` random members, and returns them. They are charged as a reply, so a pop whose
 /// reply has no room fails.
-fn pop(data: &mut Database<'_>, key: &[u8], count: usize) -> Result<Vec<Vec<u8>>, OpError> {
-    let Some(mut set) = Set::open(data, key)?.filter(|_| count > 0) else { return Ok(Vec::new()) };
-    let mut popped = Vec::new();
-    let mut keep = |member: &[u8]| {
-        data.budget.charge_reply(member.len())?;
-        popped.push(member.to_vec());
-        Ok(())
-    };
+fn pop(data: &mut Database<'_>, key: &[u8], count: usize) -> Result<Items, OpError> {
+    let mut popped = Items::default();
+    let Some(mut set) = Set::open(data, key)?.filter(|_| count > 0) else { return Ok(popped) };
+    let mut keep = |member: &[u8]| data.push_bulk(&mut popped, member);
 
     match i64::try_from(count) {
         Ok(signed_count) if count < set.len() => {
             pick_from_dict(data, set.dict(), signed_count, |member| keep(member.key))?;
-            for member in &popped {
+            for member in popped.bulks() {
                 set.remove(member)?;
             }
         }

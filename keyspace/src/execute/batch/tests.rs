@@ -1,5 +1,7 @@
 //! Batches of several clients, executed on a keyspace of the highest level.
 
+use oarlock_sync::large_work;
+
 use crate::operation::OpError::{Deferred, NeedsTurn, TransactionTooLarge};
 use crate::{Answer, Batch, Database, Keyspace, Level, Op, OpError, Protocol, Watched, execute};
 
@@ -194,4 +196,25 @@ mod scripts {
         let answers = Store::new().batch(false, &[random.clone(), random]);
         assert_ne!(answers[0], answers[1]);
     }
+}
+
+#[test]
+fn a_request_takes_the_permit_once_its_writes_or_replies_exceed_the_free_memory() {
+    let mut store = Store::new();
+    let _scope = large_work::Scope::enter();
+    large_work::set_free_bytes(5 << 20);
+    let mut takes_permit = |ops| {
+        store.batch(false, &[(ops, false)]);
+        let mut has_permit = false;
+        large_work::finish(|_| {
+            has_permit = true;
+            false
+        });
+        has_permit
+    };
+
+    assert!(!takes_permit(large_writes(1)));
+    assert!(takes_permit(large_writes(2)), "the units of a batch count together");
+    assert!(!takes_permit(vec![command(&["strlen", "k0"])]));
+    assert!(takes_permit(vec![command(&["get", "k0"])]), "a reply is in memory twice");
 }

@@ -6,9 +6,9 @@
 
 use std::cell::Cell;
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::{io, process, ptr};
 
+use oarlock_sync::large_work::Scope;
 use rustix::mm::{self, MapFlags, ProtFlags};
 
 use crate::vm::meter::MEMORY_BYTES_MAX;
@@ -16,16 +16,13 @@ use crate::vm::meter::MEMORY_BYTES_MAX;
 /// A mapping grows by multiples of this size, and keeps this size between runs.
 const UNIT_BYTES: usize = 1 << 20;
 
-/// A run that needs more than this is *large*.
+/// A run that needs more than this is *large*. It waits for the permit for large work, so that a
+/// process with many threads needs the memory for only one such run.
 const SMALL_RUN_BYTES_MAX: usize = 4 << 20;
 
 /// A heap tries to begin at these multiples of 2^32: from 64 GiB to the end of a 47-bit address
 /// space.
 const START_MULTIPLES: Range<usize> = 16..1 << 15;
-
-/// Large runs take turns, so that a process with many threads needs the memory for only one. A run
-/// waits for nothing else while it has the turn, and its steps bound how long that is.
-static LARGE_RUN: Mutex<()> = Mutex::new(());
 
 /// No heap grows beyond this size. It is far more than a script may use, so that the operation
 /// which exceeds the limit still gets its memory.
@@ -46,7 +43,7 @@ pub(super) struct Bounds {
 pub(super) struct Mapping {
     start: *mut u8,
     len: Cell<usize>,
-    turn: Cell<Option<MutexGuard<'static, ()>>>,
+    permit: Cell<Option<Scope>>,
 }
 
 /// Maps `len` zeroed bytes at `address`. Returns `None` if that address is taken.
@@ -92,7 +89,7 @@ impl Mapping {
         let start = attempts.find_map(Result::transpose);
         let start = start.unwrap_or(Err(io::ErrorKind::AddrInUse.into()));
         let start = start.unwrap_or_else(|cause| stop(UNIT_BYTES, &cause));
-        Self { start, len: Cell::new(UNIT_BYTES), turn: Cell::default() }
+        Self { start, len: Cell::new(UNIT_BYTES), permit: Cell::default() }
     }
 
     /// The address of the byte at `offset`.
@@ -119,16 +116,15 @@ impl Mapping {
         }
     }
 
-    /// Waits for this run's turn if a need of `bytes` makes the run large.
+    /// Waits for the permit if a need of `bytes` makes the run large.
     #[inline]
     pub(super) fn admit(&self, bytes: usize) {
         if bytes > SMALL_RUN_BYTES_MAX {
-            let wait = || LARGE_RUN.lock().unwrap_or_else(PoisonError::into_inner);
-            self.turn.set(Some(self.turn.take().unwrap_or_else(wait)));
+            self.permit.set(Some(self.permit.take().unwrap_or_else(Scope::with_permit)));
         }
     }
 
-    /// Ends a run: returns all but [`UNIT_BYTES`] to the system, and passes the turn on.
+    /// Ends a run: returns all but [`UNIT_BYTES`] to the system, and gives up the permit.
     ///
     /// # Safety
     ///
@@ -139,7 +135,7 @@ impl Mapping {
         if excess > 0 && unsafe { mm::munmap(self.at(UNIT_BYTES), excess) }.is_ok() {
             self.len.set(UNIT_BYTES);
         }
-        self.turn.set(None);
+        self.permit.set(None);
     }
 }
 

@@ -69,7 +69,7 @@ impl Heap {
         (self.memory == Memory::Blocks).then_some(Blocks(&self.mapping))
     }
 
-    /// Waits for this run's turn if a need of `bytes` makes the run a large one.
+    /// Waits for the permit for large work if a need of `bytes` makes the run a large one.
     pub(super) fn admit(&self, bytes: usize) {
         self.mapping.admit(bytes);
     }

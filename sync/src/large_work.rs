@@ -1,0 +1,232 @@
+//! The permit for work that takes much memory. A process has one.
+//!
+//! One command may take a few hundred MiB for a moment, and each group of a node has an applier that
+//! may run such a command. With the permit, a process needs that memory only once. Threads get the
+//! permit in the order of their arrival. It only delays work, and so changes no result.
+//!
+//! The writes of a command stay in memory until a snapshot holds them. So an applier may *keep* the
+//! permit after its work, until its snapshot is written.
+//!
+//! A thread that has the permit must not wait for a thread that may ask for it.
+
+use std::cell::Cell;
+use std::collections::VecDeque;
+use std::marker::PhantomData;
+use std::thread::{self, ThreadId};
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex};
+
+/// A kept permit passes on after this time, because the snapshot may never be written.
+const KEEP_MAX: Duration = Duration::from_secs(30);
+
+static PERMIT: Permit = Permit::new();
+
+thread_local! {
+    static SCOPES: Cell<usize> = const { Cell::new(0) };
+    static FREE_BYTES: Cell<usize> = const { Cell::new(usize::MAX) };
+    static STAGE: Cell<Stage> = const { Cell::new(Stage::Without) };
+}
+
+/// What a thread last did with the permit.
+#[derive(Clone, Copy, PartialEq)]
+enum Stage {
+    Without,
+    Working,
+    /// The permit may have passed on since.
+    Keeping,
+}
+
+/// While a scope lives, its thread can take the permit. Scopes nest, and the end of the outermost
+/// one returns the permit.
+#[derive(Debug)]
+pub struct Scope(PhantomData<*const ()>);
+
+impl Scope {
+    /// Begins a scope, without the permit.
+    pub fn enter() -> Self {
+        SCOPES.set(SCOPES.get() + 1);
+        Self(PhantomData)
+    }
+
+    /// Begins a scope, and waits for the permit.
+    pub fn with_permit() -> Self {
+        let scope = Self::enter();
+        take();
+        scope
+    }
+}
+
+impl Drop for Scope {
+    fn drop(&mut self) {
+        SCOPES.set(SCOPES.get() - 1);
+        if SCOPES.get() == 0 {
+            finish(|_| false);
+        }
+    }
+}
+
+/// Sets how much memory this thread's work may take without the permit. By default there is no limit.
+pub fn set_free_bytes(bytes: usize) {
+    FREE_BYTES.set(bytes);
+}
+
+/// Says that this thread's present work takes `bytes`. Waits for the permit if that is more than
+/// [is free](set_free_bytes), and the thread is in a [`Scope`].
+#[inline]
+pub fn need(bytes: usize) {
+    if bytes > FREE_BYTES.get() && SCOPES.get() > 0 {
+        take();
+    }
+}
+
+/// Ends a piece of work. If this thread has the permit, it returns the permit unless `keeps` gives
+/// true. `keeps` is told whether the thread has kept the permit from earlier work.
+pub fn finish(keeps: impl FnOnce(bool) -> bool) {
+    if STAGE.get() != Stage::Without {
+        let is_kept = PERMIT.finish(thread::current().id(), KEEP_MAX, keeps);
+        STAGE.set(if is_kept { Stage::Keeping } else { Stage::Without });
+    }
+}
+
+fn take() {
+    if STAGE.replace(Stage::Working) != Stage::Working {
+        PERMIT.take(thread::current().id());
+    }
+}
+
+struct Permit {
+    state: Mutex<State>,
+    /// Predicate: the holder, or the first thread that waits, has changed.
+    changed: Condvar,
+}
+
+struct State {
+    holder: Option<Holder>,
+    /// Oldest first.
+    waiting: VecDeque<ThreadId>,
+}
+
+#[derive(Clone, Copy)]
+struct Holder {
+    thread: ThreadId,
+    is_working: bool,
+    /// Set once the thread has kept the permit after some work.
+    kept_until: Option<Instant>,
+}
+
+impl Permit {
+    const fn new() -> Self {
+        let state = Mutex::new(State { holder: None, waiting: VecDeque::new() });
+        Self { state, changed: Condvar::new() }
+    }
+
+    fn take(&self, me: ThreadId) {
+        let mut state = self.state.lock();
+        if let Some(holder) = state.holder.as_mut().filter(|holder| holder.thread == me) {
+            holder.is_working = true;
+            return;
+        }
+
+        state.waiting.push_back(me);
+        loop {
+            let is_next = state.waiting.front() == Some(&me);
+            match state.holder {
+                None if is_next => break,
+                Some(Holder { is_working: false, kept_until: Some(until), .. }) if is_next => {
+                    if Instant::now() >= until {
+                        break;
+                    }
+                    self.changed.wait_until(&mut state, until);
+                }
+                _ => self.changed.wait(&mut state),
+            }
+        }
+        state.waiting.pop_front();
+        state.holder = Some(Holder { thread: me, is_working: true, kept_until: None });
+    }
+
+    /// Returns whether the thread `me` still has the permit.
+    fn finish(&self, me: ThreadId, keep_max: Duration, keeps: impl FnOnce(bool) -> bool) -> bool {
+        let mut state = self.state.lock();
+        let Some(holder) = state.holder.filter(|holder| holder.thread == me) else { return false };
+
+        let now = Instant::now();
+        let until = holder.kept_until.unwrap_or(now + keep_max);
+        let is_kept = now < until && keeps(holder.kept_until.is_some());
+        let kept = Holder { is_working: false, kept_until: Some(until), ..holder };
+        state.holder = is_kept.then_some(kept);
+        self.changed.notify_all();
+        is_kept
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use super::*;
+
+    fn has_permit() -> bool {
+        PERMIT.state.lock().holder.is_some_and(|holder| holder.thread == thread::current().id())
+    }
+
+    #[test]
+    fn only_large_work_takes_the_permit_and_the_outermost_scope_returns_it() {
+        set_free_bytes(100);
+        need(101);
+        assert!(!has_permit(), "nothing would return it");
+
+        let outer = Scope::enter();
+        need(100);
+        assert!(!has_permit());
+        need(101);
+        drop(Scope::with_permit());
+        assert!(has_permit());
+
+        finish(|was_kept| !was_kept);
+        assert!(has_permit());
+        drop(outer);
+        assert!(!has_permit());
+    }
+
+    #[test]
+    fn a_kept_permit_holds_others_back_and_they_get_it_in_order() {
+        let permit = &Permit::new();
+        let me = thread::current().id();
+        permit.take(me);
+        assert!(permit.finish(me, KEEP_MAX, |_| true));
+
+        let (sender, order) = mpsc::channel();
+        thread::scope(|scope| {
+            for nth in 1..=3 {
+                let sender = sender.clone();
+                scope.spawn(move || {
+                    permit.take(thread::current().id());
+                    sender.send(nth).unwrap();
+                    permit.finish(thread::current().id(), KEEP_MAX, |_| false);
+                });
+                while permit.state.lock().waiting.len() < nth {
+                    assert!(order.try_recv().is_err(), "the permit is kept");
+                    thread::yield_now();
+                }
+            }
+
+            // The keeper can go on working, and must not queue behind the threads that wait for it.
+            permit.take(me);
+            assert!(!permit.finish(me, KEEP_MAX, |_| false));
+        });
+        assert_eq!(order.try_iter().collect::<Vec<_>>(), [1, 2, 3]);
+    }
+
+    #[test]
+    fn a_permit_that_is_kept_for_too_long_passes_on() {
+        let permit = &Permit::new();
+        let me = thread::current().id();
+        permit.take(me);
+        assert!(permit.finish(me, Duration::from_millis(1), |_| true));
+
+        thread::scope(|scope| _ = scope.spawn(|| permit.take(thread::current().id())));
+        assert!(!permit.finish(me, KEEP_MAX, |_| true));
+    }
+}
