@@ -226,15 +226,15 @@ impl NodeStatus {
     }
 
     /// Whether a request has timed out although a leader works, so that the leader must be busy.
-    /// `asked` is the leader that has not answered the request. A voter counts as unreachable if it
-    /// has not answered for `silent_after`.
-    pub(crate) fn is_leader_busy(&self, asked: Option<PeerId>, silent_after: Duration) -> bool {
+    /// `in_touch` is a leader that still has the request, or that this node both hears and reaches. A
+    /// voter counts as unreachable if it has not answered for `silent_after`.
+    pub(crate) fn is_leader_busy(&self, in_touch: Option<PeerId>, silent_after: Duration) -> bool {
         if self.trouble.is_some() || self.leader.is_none() {
             return false;
         }
         // A follower forgets a leader that sends no heartbeats.
         if self.role != NodeRole::Leader {
-            return asked == self.leader || self.last_applied < self.commit_index;
+            return in_touch == self.leader || self.last_applied < self.commit_index;
         }
 
         let voters = self.members.iter().filter(|member| member.role.votes());

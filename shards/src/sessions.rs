@@ -150,6 +150,18 @@ impl Sessions {
         slot: u16,
         execute: impl FnOnce() -> A,
     ) -> Result<A, Refusal> {
+        self.try_once(id, slot, execute, |_| false)
+    }
+
+    /// Like [`execute_once`](Self::execute_once). If the answer says that the request
+    /// `is_postponed`, the request can be executed again.
+    pub(crate) fn try_once<A: Wire>(
+        &mut self,
+        id: RequestId,
+        slot: u16,
+        execute: impl FnOnce() -> A,
+        is_postponed: impl FnOnce(&A) -> bool,
+    ) -> Result<A, Refusal> {
         if let Some(session) = self.by_client.get(&id.client)
             && session.id >= id
         {
@@ -165,6 +177,9 @@ impl Sessions {
         }
 
         let answer = execute();
+        if is_postponed(&answer) {
+            return Ok(answer);
+        }
         let encoded = codec::encode(&answer).ok().filter(|bytes| bytes.len() <= ANSWER_BYTES_MAX);
         self.insert(Session { id, slot, answer: encoded.as_deref().map(Bytes::from) });
         Ok(answer)

@@ -17,7 +17,7 @@ use oarlock_keyspace::tree::OlderTables;
 use oarlock_keyspace::tree::compaction::{Policy, parts_kept};
 use oarlock_keyspace::tree::section::Section;
 use oarlock_keyspace::{
-    Answers, Database, Keyspace, Level, LogEntry, Op, Settings, check_supported, execute,
+    Answers, Batch, Database, Keyspace, Level, LogEntry, Op, Settings, check_supported, execute,
 };
 use oarlock_raft::{
     EntryId, Frozen, Part, RestoreError, Room, Snapshot, SnapshotMeta, Spill, StateMachine,
@@ -209,7 +209,10 @@ impl KvMachine {
                 let answers = self.apply_as_shard(index, &ops).unwrap_or_else(|| {
                     execute(Database::writing(&mut self.keyspace, index, entry), &ops)
                 });
-                self.sessions.remember(client, seq, Some(answers.clone()));
+                let (_, batch) = Batch::split(&ops);
+                if !batch.is_some_and(|batch| batch.is_postponed_trial(&answers)) {
+                    self.sessions.remember(client, seq, Some(answers.clone()));
+                }
                 Ok(answers)
             }
         };

@@ -12,7 +12,7 @@
 //! An operation that fails does so alone. A request that fails as a whole fails for all its
 //! clients.
 
-mod answer_room;
+pub(super) mod answer_room;
 pub(super) mod closed_loop;
 
 use std::collections::VecDeque;
@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 use oarlock_keyspace::{ANSWER_BYTES_MAX, Answer, Answers, Batch, Op};
 use oarlock_sync::stages;
 
-use self::answer_room::AnswerRoom;
+use self::answer_room::{AnswerRoom, AnswerSize, Charge};
 use self::closed_loop::Forecast;
 use super::Store;
 use super::event_queue::{AnsweredBatch, BatchPart, EventQueue, RequestKind};
@@ -147,7 +147,7 @@ impl Batches {
                     events: Arc::clone(&self.events),
                     kind,
                     submitted_at: now,
-                    charge: charge.unwrap_or(0),
+                    charge: charge.unwrap_or_default(),
                     parts,
                     result: Err(ExecuteError::Stopped),
                 };
@@ -206,7 +206,7 @@ struct DueRequest {
     batch: Batch,
     parts: Vec<BatchPart>,
     /// The room that is set aside for it. `None` if it has waited for room in vain, and fails.
-    charge: Option<usize>,
+    charge: Option<Charge>,
 }
 
 impl CommandQueue {
@@ -276,10 +276,14 @@ impl CommandQueue {
             ops.extend(waiting.request.ops);
         }
 
-        // The leader lets only one request at a time take its turn, and the others must not hold up
-        // short commands.
-        let answer_bytes_max = if batch.takes_turn { 0 } else { answer_bytes_max };
-        let charge = (!self.room.is_full()).then(|| self.room.charge(bytes, answer_bytes_max));
+        let size = if batch.takes_turn {
+            AnswerSize::OfTurn
+        } else if ops.iter().any(|op| matches!(op, Op::Command { .. })) {
+            AnswerSize::OpenEnded(answer_bytes_max)
+        } else {
+            AnswerSize::AtMost(answer_bytes_max)
+        };
+        let charge = (!self.room.is_full()).then(|| self.room.charge(bytes, size));
         Some(DueRequest { ops, batch, parts, charge })
     }
 }
@@ -292,7 +296,7 @@ struct Delivery {
     events: Arc<EventQueue>,
     kind: RequestKind,
     submitted_at: Instant,
-    charge: usize,
+    charge: Charge,
     parts: Vec<BatchPart>,
     /// [`ExecuteError::Stopped`] until the store answers.
     result: Result<Answers, ExecuteError>,

@@ -15,6 +15,7 @@ use oarlock_sync::stages;
 use parking_lot::Mutex;
 
 use self::poller::Poller;
+use super::batch::answer_room::Charge;
 use crate::error::ExecuteError;
 
 /// The events that have been queued since the event loop last took them.
@@ -58,7 +59,7 @@ pub(super) struct AnsweredBatch {
     pub(super) kind: RequestKind,
     pub(super) submitted_at: Instant,
     /// The room that was set aside for the answers, in bytes.
-    pub(super) charge: usize,
+    pub(super) charge: Charge,
     /// Identifies the write for the benchmark that times a write's stages.
     pub(super) write: stages::Answering,
     /// In the order of their operations in the request.

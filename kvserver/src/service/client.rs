@@ -260,7 +260,12 @@ impl Shared {
     fn why_unanswered(&self, asked: Option<PeerId>) -> ExecuteError {
         let status = self.node.status();
         let silent_after = SILENT_AFTER.min(self.request_timeout / 2);
-        if status.is_leader_busy(asked, silent_after) {
+
+        // A leader drops replies while too many are unsent, so a lost reply says little about it.
+        let is_connected =
+            matches!(self.node.route_to(status.leader), Route::Peer(end) if end.is_connected());
+        let is_in_touch = is_connected && self.node.replicated.raft().hears_leader();
+        if status.is_leader_busy(if is_in_touch { status.leader } else { asked }, silent_after) {
             return ExecuteError::Busy;
         }
         ExecuteError::NoLeader { reason: status.why_no_leader(silent_after) }

@@ -27,11 +27,11 @@ impl Service for KvService {
                 Err(error) => log::warn!(target: "CLNT", "{method}: {error}"),
             }
         } else if method == KV_STATUS.name {
-            answer(reply, &self.node.status());
+            answer(reply, self.node.status());
         } else if method == KV_CLOCK.name {
-            answer(reply, &self.node.timekeeper.report());
+            answer(reply, self.node.timekeeper.report());
         } else if method == KV_LEVEL.name {
-            answer(reply, &self.node.level_keeper.report());
+            answer(reply, self.node.level_keeper.report());
         } else {
             return Err(UnknownMethod(method.to_owned()));
         }
@@ -67,14 +67,17 @@ impl KvService {
         let call = Arc::new(call);
         let pending_read = call.is_read().then(|| Arc::clone(&call));
         self.node.execute_here(call, move |result| {
-            answer(reply, &result);
+            answer(reply, result);
             drop(pending_read);
         });
     }
 }
 
-fn answer<T: Wire>(reply: ReplySlot, value: &T) {
-    match codec::encode(value) {
+fn answer<T: Wire>(reply: ReplySlot, value: T) {
+    let encoded = codec::encode(&value);
+    // The network makes another copy, and a reply may be long.
+    drop(value);
+    match encoded {
         Ok(bytes) => reply.reply(bytes),
         // The limit on answers is far below the codec's limit, so this should not happen.
         Err(error) => log::error!(target: "CLNT", "a reply cannot be encoded: {error}"),

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use oarlock_keyspace::clock::Stamp;
+use oarlock_keyspace::commands::{DATA_COMMANDS, Group};
 use oarlock_keyspace::{Answers, Batch, Bytes, Level, Op};
 use oarlock_raft::{EntryId, PeerId, Vouch};
 use oarlock_rpc::Method;
@@ -141,19 +142,57 @@ impl KvCall {
         self.request.seq == 0 && self.request.ops.iter().all(Op::is_read)
     }
 
-    /// Whether the leader must admit the call only when it is [its turn](Batch::takes_turn).
-    pub(crate) fn takes_turn(&self) -> bool {
-        Batch::split(&self.request.ops).1.is_some_and(|batch| batch.takes_turn)
+    /// How a leader whose store is at `level` keeps the call from holding up other clients.
+    pub(crate) fn admission(&self, level: Level) -> Admission {
+        let (ops, batch) = Batch::split(&self.request.ops);
+        match batch {
+            Some(batch) if batch.takes_turn => Admission::Turn,
+            None if level >= Batch::LEVEL && ops.iter().any(may_be_long) => Admission::Trial,
+            // The log of a lower level cannot hold a trial.
+            None if ops.iter().any(is_script) => Admission::Turn,
+            _ => Admission::AtOnce,
+        }
     }
 
-    /// The method by which to send the call. A read whose answer may be long uses the bulk
+    /// The same call as a [trial](Batch::trial).
+    pub(crate) fn to_trial(&self) -> Self {
+        let mut trial = self.clone();
+        trial.request.ops.push(Op::Batch(Batch::trial()));
+        trial
+    }
+
+    /// The method by which to send the call. A call whose answer may be long uses the bulk
     /// connection, so that it delays no other call.
     pub(crate) fn method(&self) -> Method {
-        if self.is_read() && self.request.ops.iter().any(may_have_long_answer) {
+        let (ops, batch) = Batch::split(&self.request.ops);
+        let takes_turn = batch.is_some_and(|batch| batch.takes_turn);
+        if takes_turn || (self.is_read() && ops.iter().any(may_have_long_answer)) {
             return Method::bulk(KV_REQUEST.name);
         }
         KV_REQUEST
     }
+}
+
+/// When the leader executes a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Admission {
+    /// The call is short, or is a batch that postpones its long commands.
+    AtOnce,
+    /// At once as a trial, and in a turn if the trial is postponed.
+    Trial,
+    /// When it is its turn.
+    Turn,
+}
+
+/// Whether the time of `op` can be out of proportion to its length.
+fn may_be_long(op: &Op) -> bool {
+    matches!(op, Op::Command { .. } | Op::Keys { .. } | Op::Scan { .. } | Op::Sharded { .. })
+}
+
+fn is_script(op: &Op) -> bool {
+    let Op::Command { words, .. } = op else { return false };
+    let command = words.first().and_then(|name| DATA_COMMANDS.find(name));
+    command.is_some_and(|command| command.group == Group::Scripting)
 }
 
 fn may_have_long_answer(op: &Op) -> bool {
@@ -212,6 +251,10 @@ pub enum KvReply {
 
 impl Wire for KvReply {
     const MAX_BYTES: usize = 64 << 20;
+
+    fn len_hint(&self) -> usize {
+        CALL_OVERHEAD_BYTES + if let Self::Answers(answers) = self { answers.len_hint() } else { 0 }
+    }
 }
 
 #[cfg(test)]

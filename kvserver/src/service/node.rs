@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use crate::listeners::Listeners;
 use crate::machine::{ApplyResult, Gauges, KeyCounts, KvMachine, PublishedLevel};
 use crate::service::level::keeper::LevelKeeper;
-use crate::service::messages::{KvCall, KvReply, QueuedCall};
+use crate::service::messages::{Admission, KvCall, KvReply, QueuedCall};
 use crate::service::read_index;
 use crate::service::timekeeper::Timekeeper;
 use crate::service::turns::{Arrival, Handover, Turns};
@@ -105,17 +105,40 @@ impl Node {
     ) {
         // A member of a lower level could not read an entry that has a batch.
         let is_batch = |op: &Op| matches!(op, Op::Batch(_));
-        if self.level.get() < Batch::LEVEL
-            && !call.is_read()
-            && call.request.ops.iter().any(is_batch)
-        {
+        let level = self.level.get();
+        if level < Batch::LEVEL && !call.is_read() && call.request.ops.iter().any(is_batch) {
             Arc::make_mut(&mut call).request.ops.retain(|op| !is_batch(op));
         }
-        if !call.takes_turn() {
-            return self.submit(call, done);
+        match call.admission(level) {
+            Admission::AtOnce => self.submit(call, done),
+            Admission::Trial => self.try_first((call, Box::new(done))),
+            Admission::Turn => self.ask_for_turn((call, Box::new(done))),
         }
+    }
 
-        let arrival = self.turns.lock().arrive((call, Box::new(done)), Instant::now());
+    /// Executes a call as a trial. If that is postponed, the call itself asks for a turn.
+    fn try_first(self: &Arc<Self>, (call, done): QueuedCall) {
+        let node = Arc::downgrade(self);
+        let trial = Arc::new(call.to_trial());
+        let pending_read = trial.is_read().then(|| Arc::clone(&trial));
+        self.submit(trial, move |reply| {
+            drop(pending_read);
+            let needs_turn = match &reply {
+                KvReply::Answers(answers) => Batch::trial().is_postponed_trial(answers),
+                // The call may fit into an entry without the note.
+                KvReply::TooLarge => true,
+                _ => false,
+            };
+            match (needs_turn, node.upgrade()) {
+                (false, _) => done(reply),
+                (true, Some(node)) => node.ask_for_turn((call, done)),
+                (true, None) => done(KvReply::Stopped { may_have_taken_effect: false }),
+            }
+        });
+    }
+
+    fn ask_for_turn(self: &Arc<Self>, queued: QueuedCall) {
+        let arrival = self.turns.lock().arrive(queued, Instant::now());
         match arrival {
             Arrival::Begins(queued) => self.take_turn(queued),
             Arrival::Waits => {}

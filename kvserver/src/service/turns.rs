@@ -5,6 +5,9 @@
 //! in the order of their arrival. Between two turns it serves every other request that has waited. A
 //! short command thus waits for one long command at most, however many clients send long ones.
 //!
+//! A request that is no batch, such as a clerk's, is first executed as a
+//! [trial](oarlock_keyspace::Batch::trial), and joins the queue if it is too long for that.
+//!
 //! A request that would wait too long for its turn is refused before the log. So no backlog outlasts
 //! the clients that caused it.
 

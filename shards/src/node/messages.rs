@@ -76,8 +76,24 @@ pub(super) enum ShardOutput {
     Configured { answer: Answer, settings: Settings },
 }
 
+impl ShardOutput {
+    /// The store's answers to the operations of clients.
+    pub(super) fn answers(&self) -> &[Answer] {
+        match self {
+            Self::Answers(answers) => answers,
+            Self::Broadcast { answer, .. } => std::slice::from_ref(answer),
+            _ => &[],
+        }
+    }
+}
+
 impl Wire for ShardOutput {
     const MAX_BYTES: usize = codec::MAX_BYTES;
+
+    fn len_hint(&self) -> usize {
+        let other_bytes = if let Self::Answers(_) = self { 16 } else { 4096 };
+        other_bytes + self.answers().iter().map(Answer::cost_bytes).sum::<usize>()
+    }
 }
 
 /// The RPC method that takes a [`GroupsCall`].

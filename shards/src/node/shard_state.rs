@@ -141,7 +141,8 @@ impl GroupState {
         // request is not executed, and the router will send it again with the same id.
         let answers = match (request_id, first_slot) {
             (Some(id), Some(slot)) if owned.contains(slot) => {
-                self.sessions.execute_once(id, slot, execute)
+                self.sessions
+                    .try_once(id, slot, execute, |answers| is_postponed_trial(batch, answers))
             }
             _ => Ok(execute()),
         };
@@ -265,8 +266,16 @@ fn clip_scan_page(owned: &SlotSet, slot: u16, cursor: u64, mut keys: Vec<Bytes>)
     Answer::Page { cursor, keys }
 }
 
-/// Wraps `output` into the answer to an `Op::Sharded`.
-fn encode_output(output: &ShardOutput) -> Answer {
+fn is_postponed_trial(batch: Option<&Batch>, answers: &[Answer]) -> bool {
+    batch.is_some_and(|batch| batch.is_postponed_trial(answers))
+}
+
+/// Wraps `output` into the answer to an `Op::Sharded`. The postponement of a trial stays unwrapped,
+/// because the store and its leader act on it.
+fn encode_output(output: &ShardOutput, batch: Option<&Batch>) -> Answer {
+    if is_postponed_trial(batch, output.answers()) {
+        return Answer::Error(OpError::NeedsTurn);
+    }
     match codec::encode(output) {
         Ok(bytes) => Answer::Bytes(bytes.into()),
         Err(_) => Answer::Error(OpError::AnswerTooLarge),
@@ -316,7 +325,7 @@ impl ShardState for GroupShardState {
         if !is_from_client {
             self.publish();
         }
-        encode_output(&output)
+        encode_output(&output, call.batch)
     }
 
     fn read(
@@ -342,7 +351,7 @@ impl ShardState for GroupShardState {
             // The only other read is `Placement`.
             _ => self.state.placement(),
         };
-        encode_output(&output)
+        encode_output(&output, call.batch)
     }
 
     fn note(&mut self, keys: &[Key]) {

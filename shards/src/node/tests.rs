@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use oarlock_kvserver::resp::Protocol;
 use oarlock_kvserver::{
-    Answer, Answers, ClientId, Condition, Expiry, KvMachine, Level, NodeClock, Now, Op, OpError,
-    Request, Settings, key_slot,
+    Answer, Answers, Batch, ClientId, Condition, Expiry, KvMachine, Level, NodeClock, Now, Op,
+    OpError, Request, Settings, key_slot,
 };
 use oarlock_raft::{Entry, EntryId, EntryKind};
 use oarlock_rpc::codec;
@@ -360,4 +360,25 @@ fn a_move_loses_no_key_to_maxmemory_and_the_new_group_has_its_share_of_it() {
     let keys = (0..3).map(|number| format!("{TAG}{number}").as_str().into()).collect();
     assert_eq!(groups.execute(SECOND, Op::Del { keys }), Answer::Integer(3));
     assert_eq!(groups.execute(SECOND, put(9)), Answer::Ok, "half of the limit is not exceeded");
+}
+
+#[test]
+fn a_clerks_request_whose_trial_is_postponed_is_executed_afterwards() {
+    let mut machine = new_machine(FIRST);
+    machine.apply_at(1, Request::raise_level(Level::HIGHEST)).unwrap();
+
+    // Parsing these patterns takes more steps than a trial has.
+    let mut ops = vec![(0, increment("n"))];
+    ops.extend(vec![(0, Op::Keys { pattern: vec![b'x'; 1000].into() }); 110]);
+    let command = ShardCommand::Ops { ops, request_id: Some(Numbering::new(7).next(1)) };
+    let call = Op::Sharded { writes: true, call: codec::encode(&command).unwrap().into() };
+    let client = ClientId { born: 0, nonce: 1 };
+    let request = |ops| Request { client, seq: 1, acked_below: 1, ops };
+    let trial = || request(vec![call.clone(), Op::Batch(Batch::trial())]);
+
+    assert_eq!(*machine.apply_at(2, trial()).unwrap(), [Answer::Error(OpError::NeedsTurn)]);
+    assert_eq!(machine.value(b"n"), None);
+    let answers = machine.apply_at(3, request(vec![call.clone()])).unwrap();
+    assert_eq!(machine.apply_at(4, trial()).unwrap(), answers, "a retry is a duplicate");
+    assert_eq!(machine.value(b"n"), Some(&b"1"[..]));
 }

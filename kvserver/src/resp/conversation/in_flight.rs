@@ -58,6 +58,11 @@ pub(super) fn error_reply(
             );
             CommandError::with_code("TRYAGAIN", message)
         }
+        (ExecuteError::Busy, 0) if is_follower(store) => {
+            let message = "the node is busy, or its leader is: too many requests or replies are \
+                           waiting; nothing was done. Send it again in a second";
+            CommandError::with_code("TRYAGAIN", message)
+        }
         (ExecuteError::UnknownResult { .. }, entries @ 1..) => {
             let message = format!(
                 "{error}. The node is busy with earlier commands (entries of its log left to \
@@ -67,6 +72,11 @@ pub(super) fn error_reply(
         }
         _ => server_state::error_reply(error),
     }
+}
+
+fn is_follower(store: &dyn Store) -> bool {
+    let status = store.status();
+    status.leader.is_some_and(|leader| leader != status.id)
 }
 
 /// How many committed entries this node has not applied, if that can be the cause of `error`.

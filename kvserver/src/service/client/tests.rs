@@ -199,3 +199,11 @@ fn requests_on_a_line_are_executed_in_order_though_a_message_is_lost() {
     let value = text(&client.execute(get("k")).unwrap()[0]);
     assert!(value.split_terminator(';').eq((0..20).map(|n| n.to_string())), "{value}");
 }
+
+#[test]
+fn a_follower_that_hears_its_leader_calls_it_busy_when_replies_are_lost() {
+    let cluster = Cluster::new(3, steady());
+    let client = disturbed_client(&cluster, |_, _, _, done| drop(done));
+    client.execute(append("k", "a")).unwrap();
+    assert_eq!(client.shared.why_unanswered(None), ExecuteError::Busy);
+}

@@ -3,12 +3,12 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
-use oarlock_keyspace::{Answer, Batch, Level, Op};
+use oarlock_keyspace::{Answer, Answers, Batch, Level, Op, Protocol};
 use oarlock_rpc::{Completion, codec};
 
 use crate::KvServer;
 use crate::server::tests::{Cluster, append, disturbed_client, get, steady, text};
-use crate::service::messages::{KV_REQUEST, KvCall, KvReply, Request};
+use crate::service::messages::{Admission, KV_REQUEST, KvCall, KvReply, Request};
 
 const LONG: Duration = Duration::from_secs(10);
 
@@ -80,4 +80,45 @@ fn an_ordinary_request_overtakes_requests_that_wait_for_a_turn() {
 
     let order: Vec<_> = (0..4).map(|_| executed.recv_timeout(LONG).unwrap()).collect();
     assert_eq!(order, [('a', true), ('p', true), ('b', true), ('c', true)]);
+}
+
+/// `KEYS` with a pattern that takes more steps than a trial has, and little time.
+fn long_ops() -> Vec<Op> {
+    vec![Op::Keys { pattern: vec![b'x'; 1000].into() }; 110]
+}
+
+#[test]
+fn long_requests_without_a_batch_take_turns_and_take_effect_once() {
+    let cluster = steady_cluster();
+    let leader = &cluster.servers[cluster.leader()];
+    leader.replicated().submit(&Request::raise_level(Level::HIGHEST)).unwrap().unwrap();
+
+    let (release, released) = mpsc::channel::<()>();
+    leader.replicated().read_with(move |_| _ = released.recv());
+
+    let (sender, executed) = mpsc::channel();
+    for (name, is_long) in [("a", true), ("b", true), ("p", false)] {
+        let keys = if is_long { long_ops() } else { long_ops()[..1].to_vec() };
+        let sender = sender.clone();
+        let done = move |result: Result<Answers, _>| sender.send(result.unwrap().len()).unwrap();
+        leader.client().execute_with([append("k", name), keys].concat(), done);
+    }
+    drop(release);
+
+    let lengths: Vec<_> = (0..3).map(|_| executed.recv_timeout(LONG).unwrap()).collect();
+    assert_eq!(lengths, [2, 111, 111]);
+    let read = leader.client().execute([get("k"), long_ops()].concat()).unwrap();
+    assert_eq!(text(&read[0]), "vpab");
+}
+
+#[test]
+fn scripts_take_turns_at_a_level_that_has_no_trials() {
+    let words = vec!["EVAL".into(), "return 1".into(), "0".into()];
+    let script = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
+    let admissions = |ops| {
+        let call = KvCall::reading(ops);
+        [Level::ONE, Level::TWO].map(|level| call.admission(level))
+    };
+    assert_eq!(admissions(vec![script]), [Admission::Turn, Admission::Trial]);
+    assert_eq!(admissions(get("k")), [Admission::AtOnce; 2]);
 }
