@@ -277,13 +277,13 @@ fn sort(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         return Ok(Reply::integer(len));
     }
 
-    let mut items = Vec::new();
+    let mut items = Items::default();
     for_each_output(data, key, &options, |value| {
         data.budget.charge_reply(value.map_or(0, <[u8]>::len))?;
         items.push(value.map_or(Reply::Null, Reply::bulk));
         Ok(())
     })?;
-    Ok(Reply::Array(items))
+    Ok(items.into_array())
 }
 
 /// The result as a list for `destination`, and its length. A missing value becomes an empty

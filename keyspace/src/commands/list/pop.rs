@@ -238,7 +238,7 @@ fn pop_first<'a>(
         if count > 0 {
             let list = list.close();
             let origin = if end == End::Left { Origin::ListHead } else { Origin::ListTail };
-            data.deliver(key, origin, elements.iter());
+            data.deliver(key, origin, elements.bulks());
             data.save(list, end.pop_event());
         }
         return Ok(Some(Popped { key, elements }));

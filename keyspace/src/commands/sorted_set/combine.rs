@@ -194,7 +194,7 @@ fn reply_with(context: &Context<'_>, args: Args<'_>, operation: Operation) -> Co
     let combination = parse(&context.data, args, operation, &mut output)?;
 
     let layout = Layout::of(output == Output::Reply { has_scores: true }, context.protocol);
-    Ok(Reply::Array(layout.items(&context.data, combination.sorted()?.into_iter().map(Ok))?))
+    Ok(layout.items(&context.data, combination.sorted()?.into_iter().map(Ok))?.into_array())
 }
 
 fn store(data: &mut Database<'_>, mut args: Args<'_>, operation: Operation) -> CommandResult {

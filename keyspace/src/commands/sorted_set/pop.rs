@@ -116,7 +116,7 @@ fn pop(context: &mut Context<'_>, mut args: Args<'_>, end: End) -> CommandResult
     };
 
     let popped = pop_first(&mut context.data, MultiPop { keys, end, count }, layout)?;
-    Ok(Reply::Array(popped.map_or_else(Vec::new, |popped| popped.items)))
+    Ok(popped.map_or_else(Items::default, |popped| popped.items).into_array())
 }
 
 /// `BZPOPMIN key [key …] timeout`
@@ -134,9 +134,8 @@ fn pop_one_of(data: &mut Database<'_>, mut args: Args<'_>, end: End) -> CommandR
     parse_timeout(args.take()?)?;
 
     let popped = pop_first(data, MultiPop { keys, end, count: 1 }, Layout::Flat)?;
-    let Some(Popped { key, mut items }) = popped else { return Ok(Reply::NullArray) };
-    items.insert(0, Reply::bulk(&**key));
-    Ok(Reply::Array(items))
+    let Some(Popped { key, items }) = popped else { return Ok(Reply::NullArray) };
+    Ok(Reply::Array([Reply::bulk(&**key)].into_iter().chain(items.unpack()).collect()))
 }
 
 /// `ZMPOP key-count key [key …] MIN | MAX [COUNT count]`
@@ -162,7 +161,7 @@ fn parse_end(argument: &[u8]) -> CommandResult<End> {
 
 fn pop_many(data: &mut Database<'_>, pop: MultiPop<'_, End>) -> CommandResult {
     Ok(match pop_first(data, pop, Layout::Pairs)? {
-        Some(Popped { key, items }) => Reply::Array(vec![Reply::bulk(&**key), Reply::Array(items)]),
+        Some(Popped { key, items }) => Reply::Array(vec![Reply::bulk(&**key), items.into_array()]),
         None => Reply::NullArray,
     })
 }
@@ -170,7 +169,7 @@ fn pop_many(data: &mut Database<'_>, pop: MultiPop<'_, End>) -> CommandResult {
 /// The members that a pop has taken, as items of its reply, and the key of their set.
 struct Popped<'a> {
     key: &'a Bytes,
-    items: Vec<Reply>,
+    items: Items,
 }
 
 /// Takes members from the first of the keys that exists. A pop whose reply has no room takes

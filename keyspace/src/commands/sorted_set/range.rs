@@ -206,7 +206,7 @@ fn read_range(context: &Context<'_>, args: Args<'_>, form: Form) -> CommandResul
     let Some(set) = SortedSet::open(data, query.key)? else { return Ok(Reply::Array(Vec::new())) };
 
     let members = set.range(query.ranks(&set)?, query.from);
-    Ok(Reply::Array(Layout::of(query.has_scores, context.protocol).items(data, members)?))
+    Ok(Layout::of(query.has_scores, context.protocol).items(data, members)?.into_array())
 }
 
 /// `ZRANGESTORE destination source first last [BYSCORE | BYLEX] [REV] [LIMIT offset count]`

@@ -207,7 +207,7 @@ fn zrandmember(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     } else {
         layout.items(data, random.distinct(wanted, set.len())?.into_iter().map(|rank| set.at(rank)))
     };
-    Ok(Reply::Array(items?))
+    Ok(items?.into_array())
 }
 
 /// `ZSCAN key cursor [MATCH pattern] [COUNT count]`. As in Redis, a small set is one page, in the

@@ -31,15 +31,18 @@ impl Layout {
         self,
         data: &Database<'_>,
         members: impl IntoIterator<Item = Result<Scored<'s>, OpError>>,
-    ) -> Result<Vec<Reply>, OpError> {
-        let mut items = Vec::new();
+    ) -> Result<Items, OpError> {
+        let mut items = Items::default();
         for scored in members {
             let Scored { member, score } = scored?;
-            let member = data.bulk(member)?;
             match self {
-                Self::Members => items.push(member),
-                Self::Flat => items.extend([member, score_reply(data, score)?]),
+                Self::Members => data.push_bulk(&mut items, member)?,
+                Self::Flat => {
+                    data.push_bulk(&mut items, member)?;
+                    items.push(score_reply(data, score)?);
+                }
                 Self::Pairs => {
+                    let member = data.bulk(member)?;
                     data.budget.charge_reply(0)?;
                     items.push(Reply::Array(vec![member, score_reply(data, score)?]));
                 }

@@ -60,7 +60,7 @@ struct Claimer<'a> {
     consumer: Consumer<'a>,
     terms: Terms,
     /// The items of the reply.
-    claimed: Vec<Reply>,
+    claimed: Items,
 }
 
 /// What became of a pending entry.
@@ -177,7 +177,7 @@ fn xclaim(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
         stream.put_group(&group)?;
     }
     let (consumer, event) = stream.see_consumer(&group, consumer_name, now_millis)?;
-    let mut claimer = Claimer { stream, group, consumer, terms, claimed: Vec::new() };
+    let mut claimer = Claimer { stream, group, consumer, terms, claimed: Items::default() };
     for id in ids {
         let pending = claimer.stream.pending(&group, id)?;
         let forced =
@@ -193,7 +193,7 @@ fn xclaim(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let Claimer { mut stream, consumer, claimed, .. } = claimer;
     stream.put_consumer(&group, &consumer)?;
     context.data.save(stream.close(), event);
-    Ok(Reply::Array(claimed))
+    Ok(claimed.into_array())
 }
 
 /// `XAUTOCLAIM key group consumer min-idle-millis start [COUNT count] [JUSTID]`
@@ -219,9 +219,9 @@ fn xautoclaim(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let opened = Stream::open_group(data, key, group_name)?;
     let (mut stream, group) = opened.ok_or_else(|| no_such_key_or_group(key, group_name, ""))?;
     let (consumer, event) = stream.see_consumer(&group, consumer_name, now_millis(data))?;
-    let mut claimer = Claimer { stream, group, consumer, terms, claimed: Vec::new() };
+    let mut claimer = Claimer { stream, group, consumer, terms, claimed: Items::default() };
 
-    let mut dropped = Vec::new();
+    let mut dropped = Items::default();
     let mut next = claimer.stream.first_pending_from(&group, Some(start))?;
     for _ in 0..count * ATTEMPTS_PER_CLAIM {
         let has_room = claimer.claimed.len() + dropped.len() < count;
@@ -236,7 +236,7 @@ fn xautoclaim(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let Claimer { mut stream, consumer, claimed, .. } = claimer;
     stream.put_consumer(&group, &consumer)?;
     context.data.save(stream.close(), event);
-    Ok(Reply::Array(vec![cursor.into(), Reply::Array(claimed), Reply::Array(dropped)]))
+    Ok(Reply::Array(vec![cursor.into(), claimed.into_array(), dropped.into_array()]))
 }
 
 impl Stream<'_> {

@@ -95,7 +95,7 @@ fn summary(stream: &Stream<'_>, group: &ConsumerGroup<'_>) -> Result<Reply, OpEr
     };
     let last = all.next_back().transpose()?.unwrap_or(first);
 
-    let mut owners = Vec::new();
+    let mut owners = Items::default();
     for consumer in stream.consumers(group)? {
         let consumer = consumer?;
         let owned = stream.all_pending(group, Some(&consumer))?.len();
@@ -104,7 +104,7 @@ fn summary(stream: &Stream<'_>, group: &ConsumerGroup<'_>) -> Result<Reply, OpEr
             owners.push(charged_array(stream.chunks.budget(), items)?);
         }
     }
-    Ok(Reply::Array(vec![count, first.id.into(), last.id.into(), Reply::Array(owners)]))
+    Ok(Reply::Array(vec![count, first.id.into(), last.id.into(), owners.into_array()]))
 }
 
 fn list(

@@ -154,7 +154,7 @@ impl Reader<'_, '_> {
         let budget = self.stream.chunks.budget();
         let ids = start..=StreamId::MAX;
 
-        let mut replies = Vec::new();
+        let mut replies = Items::default();
         let mut delivered = Vec::new();
         for pending in self.stream.pending_in(&self.group, Some(&self.consumer), ids)?.take(count) {
             let pending = pending?;
@@ -171,7 +171,7 @@ impl Reader<'_, '_> {
             pending.delivery_count = pending.delivery_count.saturating_add(1);
             self.stream.put_pending(&self.group, pending)?;
         }
-        Ok(Reply::Array(replies))
+        Ok(replies.into_array())
     }
 }
 

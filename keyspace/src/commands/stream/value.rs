@@ -99,12 +99,12 @@ impl<'s> Entry<'s> {
 
     /// The entry as an item of a reply, which is charged.
     pub(super) fn reply(self, budget: &Budget) -> Result<Reply, OpError> {
-        let mut items = Vec::new();
+        let mut items = Items::default();
         for item in self.items() {
             budget.charge_reply(item.len())?;
-            items.push(Reply::bulk(item));
+            items.push_bulk(item);
         }
-        charged_array(budget, [self.id.into(), Reply::Array(items)])
+        charged_array(budget, [self.id.into(), items.into_array()])
     }
 }
 
@@ -211,7 +211,7 @@ pub(super) fn array_of<T>(
     items: impl Iterator<Item = Result<T, OpError>>,
     mut reply_to: impl FnMut(T) -> Result<Reply, OpError>,
 ) -> Result<Reply, OpError> {
-    items.map(|item| reply_to(item?)).collect::<Result<_, _>>().map(Reply::Array)
+    items.map(|item| reply_to(item?)).collect::<Result<_, _>>().map(Items::into_array)
 }
 
 /// Charges one item of a reply. The items of a nested array have been charged by themselves.
