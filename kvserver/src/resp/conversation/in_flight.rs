@@ -59,8 +59,9 @@ pub(super) fn error_reply(
             CommandError::with_code("TRYAGAIN", message)
         }
         (ExecuteError::Busy, 0) if is_follower(store) => {
-            let message = "the node is busy, or its leader is: too many requests or replies are \
-                           waiting; nothing was done. Send it again in a second";
+            let message = format!(
+                "{error}, here or at its leader; nothing was done. Send it again in a second"
+            );
             CommandError::with_code("TRYAGAIN", message)
         }
         (ExecuteError::UnknownResult { .. }, entries @ 1..) => {

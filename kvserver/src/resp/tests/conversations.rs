@@ -311,7 +311,8 @@ fn errors_of_the_store_begin_with_their_code() {
         ),
         (
             ExecuteError::Busy,
-            "-TRYAGAIN the node is busy: too many requests are waiting to be replicated or executed\r\n",
+            "-TRYAGAIN the node is busy: too many requests are waiting to be replicated or executed, \
+             here or at its leader; nothing was done. Send it again in a second\r\n",
         ),
         (
             ExecuteError::NoSpace,
@@ -339,7 +340,8 @@ fn errors_of_the_store_begin_with_their_code() {
 #[test]
 fn commands_sent_together_with_a_refused_one_are_refused() {
     let mut client = TestClient::new();
-    let refused = "-TRYAGAIN the node is busy: too many requests are waiting to be replicated or executed\r\n";
+    let refused = "-TRYAGAIN the node is busy: too many requests are waiting to be replicated or executed, \
+             here or at its leader; nothing was done. Send it again in a second\r\n";
     let together = "INCR n\nMULTI\nINCR n\nEXEC\nGET n\nPING";
 
     client.fail_next(ExecuteError::Busy);
