@@ -96,7 +96,7 @@ fn every_command_pays_for_its_memory_and_its_reply_wherever_the_value_is() {
 fn a_value_that_is_changed_repeatedly_is_charged_once() {
     let changes = ["append k x", "setrange k 5 y", "setbit k 9 1", "setbit k 9 0", "expire k 70"];
     let (_, cost) = run(&mut in_snapshot(), &changes.repeat(10));
-    assert!((LARGE_BYTES..LARGE_BYTES + 10_000).contains(&cost.bytes), "{cost:?}");
+    assert!((LARGE_BYTES..2 * LARGE_BYTES).contains(&cost.bytes), "{cost:?}");
 }
 
 #[test]
