@@ -11,6 +11,7 @@ use oarlock_rpc::Method;
 use oarlock_rpc::codec::Wire;
 use serde::{Deserialize, Serialize};
 
+use crate::service::read_index;
 use crate::sessions::table::{ClientId, Refused};
 
 /// The largest encoded request, in bytes.
@@ -147,6 +148,7 @@ impl KvCall {
         let (ops, batch) = Batch::split(&self.request.ops);
         match batch {
             Some(batch) if batch.takes_turn => Admission::Turn,
+            None if read_index::is_question(ops) => Admission::AtOnce,
             None if level >= Batch::LEVEL && ops.iter().any(may_be_long) => Admission::Trial,
             // The log of a lower level cannot hold a trial.
             None if ops.iter().any(is_script) => Admission::Turn,
@@ -186,7 +188,14 @@ pub(crate) enum Admission {
 
 /// Whether the time of `op` can be out of proportion to its length.
 fn may_be_long(op: &Op) -> bool {
-    matches!(op, Op::Command { .. } | Op::Keys { .. } | Op::Scan { .. } | Op::Sharded { .. })
+    matches!(
+        op,
+        Op::Command { .. }
+            | Op::Keys { .. }
+            | Op::Scan { .. }
+            | Op::ScanKind { .. }
+            | Op::Sharded { .. }
+    )
 }
 
 fn is_script(op: &Op) -> bool {

@@ -121,4 +121,5 @@ fn scripts_take_turns_at_a_level_that_has_no_trials() {
     };
     assert_eq!(admissions(vec![script]), [Admission::Turn, Admission::Trial]);
     assert_eq!(admissions(get("k")), [Admission::AtOnce; 2]);
+    assert_eq!(admissions(vec![super::read_index::question()]), [Admission::AtOnce; 2]);
 }
