@@ -57,7 +57,7 @@ class Run:
         done.touch()
         self.done = done.open()
         addresses = ",".join(cluster.clients[node] for node in self.order)
-        self.environment = os.environ | {"NODES": addresses, "DONE_FILE": str(done), "PYTHONDONTWRITEBYTECODE": "1"}
+        self.environment = os.environ | {"NODES": addresses, "DONE_FILE": str(done)}
         self.log = open(f"{cluster.folder}/clients.log", "a")
 
         self.workers = [self.start(self.work, stdout=self.log) for _ in range(worker_count)]
@@ -135,7 +135,8 @@ def passes(cluster, commands, job_count, kills):
             cluster.start(node)
             if sys.stderr.isatty():
                 print(f"{len(run.runs)} jobs, {killed} kills", end="\r", file=sys.stderr)
-        run.wait_until(run.is_complete)
+        if killed == kills:
+            run.wait_until(run.is_complete)
     finally:
         run.stop()
 
