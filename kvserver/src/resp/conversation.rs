@@ -26,6 +26,7 @@ use oarlock_keyspace::reply::{Reply, Writer};
 use self::in_flight::{InFlight, Sent, TransactionCopy};
 use self::pending::{Blocked, Input, Subscribing};
 use super::commands::context::{ClientState, Command, Context, Handler, Mute};
+use super::commands::sentinel;
 use super::commands::table::COMMANDS;
 use super::commands::{pubsub, transactions};
 use super::parse::{ParseLimits, Parser};
@@ -158,7 +159,9 @@ impl Conversation {
         let result = result.map_err(|error| {
             let reply = in_flight::error_reply(error, takes_turn, &*self.front.store);
             if is_retried_by_clients(error) {
-                self.rejected = Some(RejectedPipeline::new(reply.clone(), self.parser.fed()));
+                let mut rejected = RejectedPipeline::new(reply.clone(), self.parser.fed());
+                rejected.closes = sentinel::sends_client_away(&self.front, error);
+                self.rejected = Some(rejected);
             }
             reply
         });
@@ -256,6 +259,10 @@ impl Conversation {
                         );
                     }
                     self.reject(command, error, out);
+                    None
+                }
+                None if self.rejected.as_ref().is_some_and(|rejected| rejected.closes) => {
+                    self.state.is_closing = true;
                     None
                 }
                 None => return Next::NeedsInput,

@@ -9,7 +9,7 @@ pub(super) mod subscriptions;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -75,6 +75,8 @@ pub struct FrontEnd {
     pub(super) stats: Stats,
     pub(super) memory: Arc<MemoryAccount>,
     pub(super) started: Instant,
+    /// Whether any client has asked this node, as a Sentinel, for its master.
+    pub(super) is_sentinel: AtomicBool,
 }
 
 impl FrontEnd {
@@ -92,6 +94,7 @@ impl FrontEnd {
             subscriptions: Arc::default(),
             stats: Stats::default(),
             started: Instant::now(),
+            is_sentinel: AtomicBool::new(false),
         })
     }
 

@@ -13,7 +13,7 @@ pub(super) mod context;
 mod info;
 mod prelude;
 pub(super) mod pubsub;
-mod sentinel;
+pub(super) mod sentinel;
 mod server;
 pub(super) mod table;
 pub(super) mod transactions;

@@ -4,9 +4,13 @@
 //! asks the next one, and so connects to a node that is alive. Every node takes writes, so there is no
 //! fail-over to announce. A node without a leader names no master, and the client asks further.
 
+use std::sync::atomic::Ordering;
+
 use super::cluster::{Node, member_name, nodes_of};
 use super::command::help;
 use super::prelude::*;
+use crate::error::ExecuteError;
+use crate::resp::server_state::FrontEnd;
 use crate::status::NodeStatus;
 
 /// The fields that the rows of all subcommands share.
@@ -86,10 +90,16 @@ pub(super) static COMMANDS: &[Command] = &[
 /// the name in Redis's own examples.
 const MASTER_NAME: &str = "mymaster";
 
+/// Whether a connection is closed after `error`. A Sentinel client looks for another master only then,
+/// and would otherwise stay at a node that is cut off. A node cannot tell such a client from others.
+pub(in crate::resp) fn sends_client_away(front: &FrontEnd, error: &ExecuteError) -> bool {
+    matches!(error, ExecuteError::NoLeader { .. }) && front.is_sentinel.load(Ordering::Relaxed)
+}
+
 /// `SENTINEL GET-MASTER-ADDR-BY-NAME name`
 fn master_address(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     let status = context.front.store.status();
-    let node = this_node(context, &status)?;
+    let node = name_master(context, &status)?;
     let address = vec![Reply::bulk(node.host), Reply::bulk(node.port.to_string())];
     Ok(if status.leader.is_some() { Reply::Array(address) } else { Reply::NullArray })
 }
@@ -127,7 +137,7 @@ fn describe_master(context: &Context<'_>, name: &[u8]) -> CommandResult {
         ("quorum", status.majority() as u64),
     ];
 
-    let mut fields = fields_of(&this_node(context, &status)?, name, flags);
+    let mut fields = fields_of(&name_master(context, &status)?, name, flags);
     fields.push(("role-reported", Reply::bulk("master")));
     fields.extend(numbers.map(|(field, number)| (field, Reply::bulk(number.to_string()))));
     Ok(Reply::map(fields))
@@ -144,8 +154,10 @@ fn fields_of(node: &Node<'_>, name: &[u8], flags: &str) -> Vec<(&'static str, Re
     ]
 }
 
-/// This node at its address for clients, or else at the address that this client has reached.
-fn this_node<'a>(context: &'a Context<'_>, status: &'a NodeStatus) -> CommandResult<Node<'a>> {
+/// The master: this node at its address for clients, or else at the address that this client has
+/// reached. From now on the node has Sentinel clients.
+fn name_master<'a>(context: &'a Context<'_>, status: &'a NodeStatus) -> CommandResult<Node<'a>> {
+    context.front.is_sentinel.store(true, Ordering::Relaxed);
     let announced = nodes_of(status).into_iter().find(|node| node.id == status.id);
     let node = announced.or_else(|| Node::at(status.id, &context.state.client.local_addr));
     node.ok_or_else(|| CommandError::new("this connection has no TCP address"))

@@ -204,6 +204,20 @@ fn a_node_is_a_sentinel_that_names_itself_while_it_has_a_leader() {
 }
 
 #[test]
+fn a_sentinel_without_a_leader_disconnects_its_clients_after_their_errors() {
+    let mut client = TestClient::new();
+    let send_without_leader = |client: &mut TestClient| {
+        client.fail_next(ExecuteError::NoLeader { reason: "cut off".to_owned() });
+        client.send(b"SET k v\r\nGET k\r\n")
+    };
+    let errors = "-CLUSTERDOWN no leader: cut off\r\n".repeat(2);
+    assert_eq!(send_without_leader(&mut client), (errors.clone(), Flow::NeedsInput));
+
+    client.send_lines("SENTINEL MASTERS");
+    assert_eq!(send_without_leader(&mut client), (errors, Flow::Close));
+}
+
+#[test]
 fn number_of_clients_is_limited() {
     let client = TestClient::with(RespOptions { clients_max: 2, ..RespOptions::default() });
     let second = client.front.connect().unwrap();
