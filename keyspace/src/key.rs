@@ -110,7 +110,8 @@ impl Key {
         self.bytes.heap_bytes()
     }
 
-    pub(crate) fn space(&self) -> u8 {
+    /// The space that the record lies in.
+    pub fn space(&self) -> u8 {
         space_of(self.position)
     }
 
@@ -148,7 +149,8 @@ impl<'a> KeyRef<'a> {
         Self { position: slot_begin(db, key_slot(bytes)) | hash_bits, bytes }
     }
 
-    pub(crate) fn space(self) -> u8 {
+    /// The space that the record lies in.
+    pub fn space(self) -> u8 {
         space_of(self.position)
     }
 

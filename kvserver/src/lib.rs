@@ -34,9 +34,9 @@ pub use listeners::waiters::{WaiterId, Waiters};
 pub use machine::{ApplyResult, FrozenKv, Gauges, KeyCounts, KvMachine, Outcome};
 pub use oarlock_keyspace::clock::{Stamp, Timing};
 pub use oarlock_keyspace::{
-    ANSWER_BYTES_MAX, Answer, Answers, Batch, Bytes, Condition, DATABASES, Expiry, KEY_BYTES_MAX,
-    Level, Op, OpError, PATTERN_BYTES_MAX, SLOTS, Settings, UnknownLevel, VALUE_BYTES_MAX, Watched,
-    key_slot, keys_of,
+    ANSWER_BYTES_MAX, Answer, Answers, Batch, Bytes, Condition, DATABASES, Delivered, Expiry,
+    KEY_BYTES_MAX, Level, Op, OpError, PATTERN_BYTES_MAX, Receipt, SLOTS, Settings, Settlement,
+    UnknownLevel, VALUE_BYTES_MAX, Watched, key_slot, keys_of,
 };
 pub use server::{KvExtras, KvOptions, KvServer};
 pub use service::clerk::Clerk;
@@ -55,7 +55,7 @@ pub use status::{MemberRole, MemberStatus, NodeRole, NodeStatus};
 pub mod sharding {
     pub use crate::machine::sharded::{ShardCall, ShardState};
     pub use oarlock_keyspace::commands::{Merge, Scope};
-    pub use oarlock_keyspace::key::{Key, Kind};
+    pub use oarlock_keyspace::key::{CHUNKS, DELIVERIES, Key, Kind};
     pub use oarlock_keyspace::{
         CURSORS_PER_SLOT, MovingRecord, MovingValue, Sharding, merge_rule_of, scope_of,
         typed_scan_of,

@@ -108,6 +108,7 @@ pub mod rules {
         Command, MoveProgress, Output, Release, Request, Response, Step,
     };
     pub use crate::migrator::migration::Migration;
+    pub use crate::node::stepped::NodeGroup;
     pub use crate::service::Served;
     pub use crate::sessions::{Numbering, RequestId};
 

@@ -41,6 +41,11 @@ macro_rules! mistakes {
             /// Every variant.
             pub const ALL: &[Self] = &[$(Self::$name,)+];
 
+            /// Whether the bug shows only in groups that have collections.
+            pub fn needs_collections(self) -> bool {
+                self as usize >= Self::MissesChangedChunks as usize
+            }
+
             /// Switches `mistake` on for the calling thread, and all other bugs off.
             pub fn make(mistake: Option<Self>) {
                 ACTIVE.set(mistake);
@@ -68,4 +73,16 @@ mistakes! {
     SkipsDeletions,
     /// A group loses its dirty keys when it restores a snapshot.
     ForgetsChangedKeys,
+
+    // The bugs from here on need collections.
+    /// The old group does not send a chunk again that has changed during the copy.
+    MissesChangedChunks,
+    /// The old group deletes the keys of slots that have left, and not their chunks.
+    LeavesChunks,
+    /// The new group ignores the deliveries that come with a page.
+    LeavesDeliveries,
+    /// The new group gives numbers to collections and deliveries that the old group has given.
+    ReusesNumbers,
+    /// A group expires collections and returns deliveries in slots of which it has only a part.
+    ChangesForeignSlots,
 }

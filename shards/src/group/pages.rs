@@ -2,7 +2,7 @@
 //!
 //! Each log entry handles one page of records, so that no entry blocks the applier for long.
 
-use oarlock_kvserver::sharding::{Key, MovingRecord, MovingValue};
+use oarlock_kvserver::sharding::{DELIVERIES, Key, MovingRecord, MovingValue};
 use oarlock_kvserver::{KvMachine, VALUE_BYTES_MAX};
 use oarlock_raft::Index;
 
@@ -175,8 +175,13 @@ impl GroupData<'_> {
     }
 
     /// Writes the records of `page` to the store, and imports its sessions.
-    pub(crate) fn install(&mut self, page: Page) {
-        self.store.skip_collection_numbers(page.last_collection_number);
+    pub(crate) fn install(&mut self, mut page: Page) {
+        if mistake!(LeavesDeliveries) {
+            page.records.retain(|record| record.key.space() != DELIVERIES);
+        }
+        if !mistake!(ReusesNumbers) {
+            self.store.skip_collection_numbers(page.last_collection_number);
+        }
         self.store.install_at(self.index, page.records);
         self.sessions.import(page.sessions);
     }
@@ -198,6 +203,9 @@ impl GroupData<'_> {
                 break;
             }
             let key = key.to_key();
+            if !key.is_of_client() && mistake!(LeavesChunks) {
+                break;
+            }
             budget.spend(key.bytes().len());
             deletions.push(MovingRecord::deletion(key));
         }

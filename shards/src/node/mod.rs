@@ -17,6 +17,7 @@
 //! | `links` | lets all groups share one connection between two nodes |
 //! | `clerk_service`, `operator_service` | answer clerks, and `oarlock group` |
 //! | `merge` | merges the groups of a backup into one, for a new cluster |
+//! | `stepped` | one group without a node, for the simulation |
 
 mod clerk_service;
 mod controller;
@@ -30,6 +31,7 @@ mod router;
 mod server;
 mod settings;
 mod shard_state;
+pub(crate) mod stepped;
 mod supervisor;
 #[cfg(test)]
 mod tests;

@@ -12,7 +12,7 @@ use std::iter;
 use std::sync::Arc;
 
 use oarlock_kvserver::sharding::{
-    CURSORS_PER_SLOT, Key, Scope, ShardCall, ShardState, Sharding, scope_of,
+    CHUNKS, CURSORS_PER_SLOT, Key, Scope, ShardCall, ShardState, Sharding, scope_of,
 };
 use oarlock_kvserver::{Answer, Answers, Batch, Bytes, KvMachine, Op, OpError, key_slot};
 use oarlock_rpc::codec::{self, Wire};
@@ -26,6 +26,7 @@ use crate::error::Error;
 use crate::group::messages::{MoveProgress, Step};
 use crate::group::ownership::Ownership;
 use crate::group::pages::GroupData;
+use crate::mistake::mistake;
 use crate::placement::Move;
 use crate::sessions::{RequestId, SESSIONS_MAX, Sessions};
 use crate::slots::{SLOTS, SlotSet};
@@ -356,6 +357,9 @@ impl ShardState for GroupShardState {
 
     fn note(&mut self, keys: &[Key]) {
         for key in keys {
+            if key.space() == CHUNKS && mistake!(MissesChangedChunks) {
+                continue;
+            }
             if let Some(dirty_keys) = self.state.ownership.dirty_keys_of(key.slot()) {
                 dirty_keys.mark(key);
             }
@@ -364,11 +368,12 @@ impl ShardState for GroupShardState {
 
     fn sharding(&self) -> Sharding {
         let GroupState { ownership, controller, index_offset, .. } = &self.state;
+        let foreign_slots = ownership.foreign().filter(|_| !mistake!(ChangesForeignSlots));
         Sharding {
             is_on: ownership.group != FIRST || controller.placement.groups().len() > 1,
             index_offset: *index_offset,
             slots_held: ownership.slots_held(),
-            foreign_slots: ownership.foreign().cloned().collect(),
+            foreign_slots: foreign_slots.cloned().collect(),
         }
     }
 

@@ -24,6 +24,8 @@ pub enum Subject {
     Upgrade,
     /// Several groups between which slots migrate.
     Shards,
+    /// The same with the groups of the program, which have levels, clocks and job queues.
+    Moves,
 }
 
 impl Subject {
@@ -35,6 +37,8 @@ impl Subject {
             Mutant::Service(mutant) if mutant.needs_upgrade() => Self::Upgrade,
             Mutant::Service(_) => Self::Cluster,
             #[cfg(feature = "mistakes")]
+            Mutant::Shards(mutant) if mutant.needs_collections() => Self::Moves,
+            #[cfg(feature = "mistakes")]
             Mutant::Shards(_) => Self::Shards,
         }
     }
@@ -45,6 +49,7 @@ impl Subject {
             Self::Cluster => Invariant::OF_CLUSTER,
             Self::Upgrade => Invariant::OF_UPGRADE,
             Self::Shards => Invariant::OF_SHARDS,
+            Self::Moves => Invariant::OF_MOVES,
         }
     }
 }
@@ -105,14 +110,15 @@ pub fn run_seed(seed: u64, options: RunOptions) -> Result<PassedRun, FailedRun> 
     match options.subject {
         Subject::Cluster => run(seed, Cluster::random(seed, mutant, options.show)),
         Subject::Upgrade => run(seed, Cluster::random_upgrade(seed, mutant, options.show)),
-        Subject::Shards => {
+        Subject::Shards | Subject::Moves => {
             // The switch belongs to the thread, so every run sets it or clears it.
             #[cfg(feature = "mistakes")]
             oarlock_shards::Mistake::make(match options.mutant {
                 Some(Mutant::Shards(mutant)) => Some(mutant),
                 _ => None,
             });
-            run(seed, ShardedStore::random(seed, options.show))
+            let has_queues = options.subject == Subject::Moves;
+            run(seed, ShardedStore::random(seed, has_queues, options.show))
         }
     }
 }

@@ -9,6 +9,7 @@
 //! - `cluster`: one Raft cluster with its disks and the key-value service, under random faults.
 //!   A [`Scene`] is the same cluster under the control of a test.
 //! - `shards`: several groups between which slots migrate.
+//! - `queues`: job queues, as a workload and a reference model for both.
 //! - `mutant`: bugs that can be switched on, to show that the simulations find them.
 //! - `engine`: the event queue and its clock, the network, the trace, and the [`Invariant`]s.
 //!
@@ -25,6 +26,7 @@ mod cluster;
 mod driver;
 mod engine;
 mod mutant;
+mod queues;
 mod shards;
 
 pub use cluster::scene::{Scene, SceneConfig};

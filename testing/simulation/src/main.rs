@@ -26,6 +26,8 @@ enum Command {
     Upgrade(RunArguments),
     /// Run many seeds of a sharded store whose groups join and leave.
     Shards(RunArguments),
+    /// Run many seeds of the program's groups, between which job queues move.
+    Moves(RunArguments),
     /// Run one seed and print every event.
     Replay {
         /// The seed to run.
@@ -36,6 +38,9 @@ enum Command {
         /// Upgrade the cluster during the run.
         #[arg(long, conflicts_with = "shards")]
         upgrade: bool,
+        /// Simulate the program's groups, with job queues.
+        #[arg(long, conflicts_with_all = ["shards", "upgrade"])]
+        moves: bool,
         /// Switch this bug on.
         #[arg(long, alias = "mistake")]
         mutant: Option<Mutant>,
@@ -73,10 +78,12 @@ fn main() -> ExitCode {
         Command::Run(arguments) => run(Subject::Cluster, &arguments),
         Command::Upgrade(arguments) => run(Subject::Upgrade, &arguments),
         Command::Shards(arguments) => run(Subject::Shards, &arguments),
-        Command::Replay { seed, shards, upgrade, mutant } => {
-            let subject = match (shards, upgrade) {
-                (true, _) => Subject::Shards,
-                (_, true) => Subject::Upgrade,
+        Command::Moves(arguments) => run(Subject::Moves, &arguments),
+        Command::Replay { seed, shards, upgrade, moves, mutant } => {
+            let subject = match (shards, upgrade, moves) {
+                (true, ..) => Subject::Shards,
+                (_, true, _) => Subject::Upgrade,
+                (.., true) => Subject::Moves,
                 _ => Subject::Cluster,
             };
             with_mutant(RunOptions { subject, mutant, show: true }, |options| replay(seed, options))

@@ -97,11 +97,13 @@ pub enum ServiceMutant {
     ReplaysByHighestLevel,
     /// Snapshots do not record the level.
     SnapshotWithoutLevel,
+    /// A pop notes no delivery.
+    PopsWithoutDelivery,
 }
 
 impl ServiceMutant {
     /// All of them. They need no cargo feature.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::NoDirectorySync,
         Self::NoLogSync,
         Self::NoSnapshotSync,
@@ -115,9 +117,10 @@ impl ServiceMutant {
         Self::BatchesBeforeRaise,
         Self::ReplaysByHighestLevel,
         Self::SnapshotWithoutLevel,
+        Self::PopsWithoutDelivery,
     ];
 
-    /// Whether the mutant shows only during an upgrade.
+    /// Whether the mutant shows only during or after an upgrade.
     pub(crate) fn needs_upgrade(self) -> bool {
         matches!(
             self,
@@ -126,6 +129,7 @@ impl ServiceMutant {
                 | Self::BatchesBeforeRaise
                 | Self::ReplaysByHighestLevel
                 | Self::SnapshotWithoutLevel
+                | Self::PopsWithoutDelivery
         )
     }
 

@@ -17,6 +17,7 @@ fn run_clean_seeds(subject: Subject, default_count: u64) -> Counters {
         Subject::Cluster => "",
         Subject::Upgrade => " --upgrade",
         Subject::Shards => " --shards",
+        Subject::Moves => " --moves",
     };
     let campaign = run_seeds(1..count + 1, RunOptions::new(subject), THREADS, 5, |failure| {
         eprintln!("replay with `cargo run -p oarlock-simulation -- replay {}{flag}`", failure.seed);
@@ -82,6 +83,9 @@ fn every_invariant_holds_during_an_upgrade() {
         Counter::ProbesAtLevelOne,
         Counter::ProbesAbove,
         Counter::Batches,
+        Counter::JobsConfirmed,
+        Counter::JobsReturned,
+        Counter::CollectionsExpired,
     ];
     assert_more_than(0, &counters, &events);
 }
@@ -96,6 +100,18 @@ fn every_invariant_of_shards_holds_under_faults() {
         Counter::ResultsUnknown,
     ];
     assert_more_than(0, &counters, &rare);
+}
+
+#[test]
+fn no_job_and_no_chunk_is_lost_while_queues_move() {
+    let counters = run_clean_seeds(Subject::Moves, 20);
+    let events = [
+        Counter::QueuesMoved,
+        Counter::JobsConfirmed,
+        Counter::JobsReturned,
+        Counter::CollectionsExpired,
+    ];
+    assert_more_than(20, &counters, &events);
 }
 
 #[test]

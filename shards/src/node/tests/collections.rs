@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use oarlock_kvserver::VALUE_BYTES_MAX;
 
 use super::*;
+use crate::group::messages::Cursor;
 use crate::placement::Move;
 
 /// A page of this size holds one chunk.
@@ -172,6 +173,28 @@ fn the_chunks_of_a_list_that_is_deleted_during_the_move_are_freed_at_both_groups
     });
 
     groups.check_moved(TAG, (0..9).map(element));
+}
+
+#[test]
+fn garbage_that_the_old_group_has_not_freed_yet_is_freed_by_the_new_group() {
+    // Each element has a chunk, and an entry frees about 512 chunks.
+    let mut groups = TwoGroups { is_restarting: false, ..TwoGroups::at_level_two() };
+    let elements = vec!["x".repeat(2100); 1200];
+    groups.send(FIRST, &format!("rpush {TAG} {}", elements.join(" "))).unwrap();
+
+    let mut has_moved_garbage = false;
+    groups.migrate(PAGE_BYTES_MAX, |groups, step| match step {
+        Step::Install(page) if page.is_last => {
+            has_moved_garbage = groups.first.machine.keyspace().has_garbage();
+        }
+        Step::Install(page) if page.to.keys_stamp == 0 && page.from != Cursor::default() => {
+            groups.send(FIRST, &format!("del {TAG}")).unwrap();
+        }
+        _ => {}
+    });
+
+    assert!(has_moved_garbage);
+    groups.check_moved(TAG, []);
 }
 
 #[test]

@@ -112,6 +112,8 @@ pub(super) struct WorkloadConfig {
     pub(super) extra_reads_permille: u64,
     /// Whether a client takes locks that expire, some of them by scripts.
     pub(super) has_locks: bool,
+    /// Whether producers and workers use job queues once the level allows it.
+    pub(super) has_queues: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -201,7 +203,16 @@ impl SimulationConfig {
             old_permille: random.pick(&[0, 500, 1000, 1000]),
             visit_permille: random.pick(&[100, 200, 500]),
         };
-        Self { upgrade: Some(upgrade), ..Self::random(seed) }
+        let mut config = Self::random(seed);
+
+        // Queues need a level that rises early, and the ticks that come with locks.
+        if upgrade.old_permille == 0 && !config.evicts_sessions() {
+            config.workload.has_queues = true;
+            config.workload.has_locks = true;
+            config.raft.snapshot_chunk_bytes = 16 << 10;
+            config.snapshot_log_bytes = random.pick(&[4000, 20_000, 50_000]);
+        }
+        Self { upgrade: Some(upgrade), ..config }
     }
 
     /// Whether sessions may be evicted, so that requests are refused.

@@ -114,6 +114,7 @@ impl Cluster {
             Event::ClockTick => self.on_clock_tick(),
             Event::ClockReport { from, to, report } => self.on_clock_report(from, to, report),
 
+            Event::QueueTick => self.on_queue_tick(),
             Event::UpgradeTick => self.on_upgrade_tick(),
             Event::LevelQuestion { round, to } => self.on_level_question(round, to),
             Event::LevelAnswer { round, from, offer } => self.on_level_answer(round, from, offer),

@@ -103,6 +103,9 @@ pub(crate) enum Event {
     /// One node's report of the time arrives at another.
     ClockReport { from: PeerId, to: PeerId, report: ClockReport },
 
+    /// Each leader gets a request about a job queue.
+    QueueTick,
+
     /// The operator and the leaders take their next steps of an upgrade.
     UpgradeTick,
     /// A leader's question for the level arrives at a member.

@@ -1,5 +1,5 @@
 //! The course of a random run: thirty seconds of faults, then healing, after which the cluster must
-//! make progress within bounded time (invariants 29, 31, 32, 41, 45 and 48).
+//! make progress within bounded time (invariants 29, 31, 32, 41, 45, 48 and 203).
 
 use std::ops::Range;
 use std::time::Duration;
@@ -17,6 +17,7 @@ use crate::engine::Simulation;
 use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
 use crate::engine::random::{millis, secs};
+use crate::queues::model::RETURNED_WITHIN;
 
 const NODE_START: Range<Duration> = Duration::ZERO..millis(20);
 const CLERK_START: Range<Duration> = Duration::ZERO..millis(200);
@@ -55,6 +56,12 @@ impl Cluster {
         self.engine.record("HEAL", &[], format_args!("faults end"));
         self.demand_recovery();
         self.demand_steady_state();
+        if self.config.workload.has_queues {
+            self.wait_for(Invariant::DeliveriesEnd, RETURNED_WITHIN, |cluster| {
+                cluster.queues.model.are_deliveries_over()
+            });
+            self.settle();
+        }
 
         self.check_final_state();
         self.count_totals();
@@ -71,6 +78,9 @@ impl Cluster {
         self.engine.schedule(Duration::ZERO, Event::AdministratorWakes);
         if self.config.workload.has_locks {
             self.engine.schedule(Duration::ZERO, Event::ClockTick);
+        }
+        if self.config.workload.has_queues {
+            self.engine.schedule(Duration::ZERO, Event::QueueTick);
         }
         if self.config.upgrade.is_some() {
             self.engine.schedule(Duration::ZERO, Event::UpgradeTick);

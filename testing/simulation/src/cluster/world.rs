@@ -18,6 +18,7 @@ use super::state::upgrade::Upgrade;
 use super::trackers::locks::LockTracker;
 use super::trackers::logs::LogTracker;
 use super::trackers::oracle::Oracle;
+use super::trackers::queues::QueueTracker;
 use super::trackers::terms::TermTracker;
 use crate::engine::Engine;
 use crate::mutant::ServiceMutant;
@@ -43,6 +44,7 @@ pub(crate) struct Cluster {
     pub(super) upgrade: Upgrade,
     pub(super) oracle: Oracle,
     pub(super) locks: LockTracker,
+    pub(super) queues: QueueTracker,
     pub(super) logs: LogTracker,
     pub(super) terms: TermTracker,
 }
@@ -87,6 +89,7 @@ impl Cluster {
             upgrade: Upgrade::default(),
             oracle: Oracle::default(),
             locks: LockTracker::default(),
+            queues: QueueTracker::default(),
             logs: LogTracker::new(initial_voters),
             terms: TermTracker::default(),
         };

@@ -81,6 +81,13 @@ counters! {
     GroupFailovers "failovers of groups",
     ControllerSnapshots "snapshots of the controller",
     ControllerFailovers "failovers of the controller",
+    QueuesMoved "queues that arrived at another group",
+    StepsAboveLevel "pages refused by a group of a lower level",
+
+    // Job queues.
+    JobsConfirmed "jobs confirmed",
+    JobsReturned "jobs that returned to their queue",
+    CollectionsExpired "collections expired",
 }
 
 /// The value of each [`Counter`], for one run or for many.

@@ -5,6 +5,7 @@ macro_rules! invariants {
         cluster { $($(#[doc = $cluster_doc:literal])+ $cluster:ident = $cluster_number:literal,)+ }
         upgrade { $($(#[doc = $upgrade_doc:literal])+ $upgrade:ident = $upgrade_number:literal,)+ }
         shards { $($(#[doc = $shards_doc:literal])+ $shards:ident = $shards_number:literal,)+ }
+        queues { $($(#[doc = $queues_doc:literal])+ $queues:ident = $queues_number:literal,)+ }
     ) => {
         /// A property that every run must have. Sections and figures are those of the Raft paper.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -12,15 +13,19 @@ macro_rules! invariants {
             $($(#[doc = $cluster_doc])+ $cluster = $cluster_number,)+
             $($(#[doc = $upgrade_doc])+ $upgrade = $upgrade_number,)+
             $($(#[doc = $shards_doc])+ $shards = $shards_number,)+
+            $($(#[doc = $queues_doc])+ $queues = $queues_number,)+
         }
 
         impl Invariant {
             /// The invariants of the cluster simulation, by number.
             pub const OF_CLUSTER: &[Self] = &[$(Self::$cluster,)+];
             /// The invariants of the cluster simulation with an upgrade, by number.
-            pub const OF_UPGRADE: &[Self] = &[$(Self::$cluster,)+ $(Self::$upgrade,)+];
+            pub const OF_UPGRADE: &[Self] =
+                &[$(Self::$cluster,)+ $(Self::$upgrade,)+ $(Self::$queues,)+];
             /// The invariants of the shards simulation, by number.
             pub const OF_SHARDS: &[Self] = &[$(Self::$shards,)+];
+            /// The invariants of the shards simulation with the groups of the program, by number.
+            pub const OF_MOVES: &[Self] = &[$(Self::$shards,)+ $(Self::$queues,)+];
         }
     };
 }
@@ -155,6 +160,15 @@ invariants! {
         /// request is answered.
         MigrationsFinish = 107,
     }
+    queues {
+        /// Every job that was pushed is in its queue, in order, or in a delivery, until it is confirmed
+        /// or its key is deleted. A copy of a queue keeps its jobs for its whole time to live.
+        JobsAreKept = 201,
+        /// Each collection has all its chunks, and each chunk belongs to one key or to the garbage.
+        ChunksHaveOneOwner = 202,
+        /// No two deliveries have one receipt. A forgotten delivery returns, and not before its time.
+        DeliveriesEnd = 203,
+    }
 }
 
 impl Invariant {
@@ -164,7 +178,7 @@ impl Invariant {
     }
 }
 
-const HIGHEST_NUMBER: usize = Invariant::OF_SHARDS[Invariant::OF_SHARDS.len() - 1].number();
+const HIGHEST_NUMBER: usize = Invariant::OF_MOVES[Invariant::OF_MOVES.len() - 1].number();
 
 /// How often each invariant was checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -219,7 +233,9 @@ mod tests {
 
     #[test]
     fn the_invariants_of_each_simulation_are_numbered_without_gaps() {
-        for (first, table) in [(1, Invariant::OF_UPGRADE), (101, Invariant::OF_SHARDS)] {
+        let of_queues = &Invariant::OF_MOVES[Invariant::OF_SHARDS.len()..];
+        let of_upgrade = Invariant::OF_UPGRADE.strip_suffix(of_queues).unwrap();
+        for (first, table) in [(1, of_upgrade), (101, Invariant::OF_SHARDS), (201, of_queues)] {
             for (number, invariant) in (first..).zip(table) {
                 assert_eq!(invariant.number(), number, "{invariant:?}");
             }

@@ -125,6 +125,7 @@ fn first_failure(
         Subject::Cluster => "run",
         Subject::Upgrade => "upgrade",
         Subject::Shards => "shards",
+        Subject::Moves => "moves",
     };
     let seed_count = last_seed - (first_seed - 1);
     let output = Command::new(std::env::current_exe()?)

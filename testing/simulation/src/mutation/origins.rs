@@ -67,6 +67,7 @@ const ORIGINS: &[(&str, &str)] = &[
     ("BatchesBeforeRaise", "a new build uses what it knows, not what all members know"),
     ("ReplaysByHighestLevel", "a script that was refused succeeds when a newer build replays it"),
     ("SnapshotWithoutLevel", "the level is part of the state"),
+    ("PopsWithoutDelivery", "redis#949: a job is popped for a client that is gone"),
     ("ServesAfterRelease", "kvrocks-controller#210: two nodes served a slot"),
     ("InstallsTwice", "yugabyte-db#32163: a repeated apply hid newer values"),
     ("ObeysOldSteps", "rethinkdb#5289: a late message revived an empty member"),
@@ -76,4 +77,9 @@ const ORIGINS: &[(&str, &str)] = &[
     ("LeavesHorizon", "dissertation, 6.3: sessions expire"),
     ("SkipsDeletions", "a deleted key comes back after a copy"),
     ("ForgetsChangedKeys", "lab 4B: a restart in the middle of a migration"),
+    ("MissesChangedChunks", "a key is tracked, and the records below it are not"),
+    ("LeavesChunks", "a deletion by key leaks the records below it"),
+    ("LeavesDeliveries", "a job is in no list while its delivery is pending"),
+    ("ReusesNumbers", "two groups count on their own"),
+    ("ChangesForeignSlots", "a key expires in a copy that is not complete yet"),
 ];

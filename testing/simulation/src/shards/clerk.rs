@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use oarlock_kvserver::{Bytes, Op};
+use oarlock_kvserver::{Bytes, Op, key_slot};
 use oarlock_shards::Error;
 use oarlock_shards::rules::{
     Command, ControllerCommand, ControllerOutput, Numbering, Output, Request, Response, Routes,
 };
 use oarlock_sync::random::SplitMix64;
 
+use super::queues::ShardedQueues;
 use super::rpc::{Actor, Event, OperationId, RpcRequest, Wakeup};
 use crate::engine::Engine;
 use crate::engine::random::{Draw, millis};
@@ -16,10 +17,13 @@ use crate::engine::random::{Draw, millis};
 /// The longest pause after the controller has given a newer placement, or has not.
 const PAUSE_AFTER_NEWS: Duration = millis(1);
 const PAUSE_WITHOUT_NEWS: Duration = millis(80);
+/// The share of operations that are about queues, in a run that has any.
+const QUEUE_PERMILLE: u64 = 800;
 
 /// The request that a clerk repeats until it is answered.
 struct OpenRequest {
     request: Request,
+    slot: u16,
     /// Whether an attempt has timed out, so that the request may have been executed.
     is_in_doubt: bool,
 }
@@ -40,7 +44,7 @@ pub(super) struct Clerk {
 impl Clerk {
     pub(super) fn new(clerk: usize, random: &mut SplitMix64) -> Self {
         Self {
-            operation: OperationId { clerk, number: 0 },
+            operation: OperationId { clerk, number: 0, action: None },
             routes: Routes::default(),
             numbering: Numbering::new(random.next_u64()),
             clock_skew: millis(random.pick(&[0, 0, 0, 300, 3_600_000])),
@@ -54,12 +58,13 @@ impl Clerk {
         self.open.is_none()
     }
 
-    /// Handles the end of the last call or sleep, and begins the next. New operations use `keys`;
-    /// with no keys the clerk stops. Returns the errors that the clerk's user would see.
+    /// Handles the end of the last call or sleep, and begins the next. New operations use `keys`
+    /// and `queues`; with no keys the clerk stops. Returns the errors that the clerk's user would see.
     pub(super) fn step(
         &mut self,
         wakeup: Wakeup,
         keys: &[Bytes],
+        queues: Option<&mut ShardedQueues>,
         engine: &mut Engine<Event>,
     ) -> Result<(), Error> {
         if std::mem::take(&mut self.is_asking_controller) {
@@ -67,11 +72,13 @@ impl Clerk {
             return Ok(());
         }
         if self.open.is_none() && !keys.is_empty() {
-            let request = self.random_request(keys, engine);
-            self.open = Some(OpenRequest { request, is_in_doubt: false });
+            let (slot, request) = self.random_request(keys, queues, engine);
+            self.open = Some(OpenRequest { request, slot, is_in_doubt: false });
         }
-        let Some(OpenRequest { request, is_in_doubt }) = &mut self.open else { return Ok(()) };
-        let slot = request.slot()?;
+        let Some(OpenRequest { request, slot, is_in_doubt }) = &mut self.open else {
+            return Ok(());
+        };
+        let slot = *slot;
 
         let mut has_group_to_try = true;
         match wakeup {
@@ -131,19 +138,42 @@ impl Clerk {
         result
     }
 
-    fn random_request(&mut self, keys: &[Bytes], engine: &mut Engine<Event>) -> Request {
+    /// Begins the next operation. Returns its slot and its request.
+    fn random_request(
+        &mut self,
+        keys: &[Bytes],
+        queues: Option<&mut ShardedQueues>,
+        engine: &mut Engine<Event>,
+    ) -> (u16, Request) {
         self.operation.number += 1;
-        let OperationId { clerk, number } = self.operation;
-        let key = keys[engine.random.index(keys.len())].clone();
+        self.operation.action = None;
+        let (slot, op) = match queues.filter(|_| engine.random.permille(QUEUE_PERMILLE)) {
+            Some(queues) => {
+                let (action, slot, op) = queues.begin(engine);
+                self.operation.action = Some(action);
+                (slot, op)
+            }
+            None => self.random_string_op(keys, &mut engine.random),
+        };
+        if op.is_read() {
+            return (slot, Request::Read(vec![op]));
+        }
+
+        let clock = engine.elapsed() + self.clock_skew;
+        (slot, Request::Write(self.numbering.next(clock.as_micros() as u64), vec![op]))
+    }
+
+    fn random_string_op(&self, keys: &[Bytes], random: &mut SplitMix64) -> (u16, Op) {
+        let OperationId { clerk, number, .. } = self.operation;
+        let key = keys[random.index(keys.len())].clone();
+        let slot = key_slot(&key);
         let value = format!("{clerk}.{number} ").as_str().into();
-        let op = match engine.random.below(10) {
-            0..2 => return Request::Read(vec![Op::Get { key }]),
+        let op = match random.below(10) {
+            0..2 => Op::Get { key },
             2..4 => Op::GetDel { key },
             4 => Op::Put { key, value },
             _ => Op::Append { key, value },
         };
-
-        let clock = engine.elapsed() + self.clock_skew;
-        Request::Write(self.numbering.next(clock.as_micros() as u64), vec![op])
+        (slot, op)
     }
 }

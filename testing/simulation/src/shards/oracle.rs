@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 
 use oarlock_kvserver::{Answer, Bytes, Op, key_slot};
-use oarlock_shards::{Config, Group, GroupId};
+use oarlock_shards::{Config, GroupId};
 
+use super::group::GroupMachine;
 use super::replica::Replica;
 use super::rpc::OperationId;
 use crate::engine::counters::Counter;
@@ -32,7 +33,7 @@ impl Oracle {
     /// Returns the counter for this kind of request.
     pub(super) fn check_answer(
         &mut self,
-        (id, group): (GroupId, &Group),
+        (id, group): (GroupId, &GroupMachine),
         operation: OperationId,
         op: &Op,
         answer: &Answer,
@@ -73,7 +74,7 @@ impl Oracle {
     pub(super) fn check_served_keys(
         &self,
         id: GroupId,
-        groups: &[Replica<Group>],
+        groups: &[Replica<GroupMachine>],
         checks: &mut Checks,
     ) {
         let group = &groups[id.0 as usize].machine;
@@ -95,7 +96,7 @@ impl Oracle {
     pub(super) fn check_settled(
         &self,
         settled: &Config,
-        groups: &[Replica<Group>],
+        groups: &[Replica<GroupMachine>],
         checks: &mut Checks,
     ) {
         for (id, Replica { machine: group, .. }) in (0..).map(GroupId).zip(groups) {

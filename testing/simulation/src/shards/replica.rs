@@ -4,9 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use oarlock_raft::{EntryId, Snapshot, SnapshotMeta};
+use oarlock_raft::{EntryId, Snapshot, SnapshotMeta, StateMachine};
 use oarlock_rpc::codec;
-use oarlock_shards::rules::Served;
 
 pub(super) struct Replica<M> {
     pub(super) machine: M,
@@ -19,7 +18,7 @@ pub(super) struct Replica<M> {
     last_index: u64,
 }
 
-impl<M: Served> Replica<M> {
+impl<M: StateMachine> Replica<M> {
     /// `new_machine` makes the state machine in its initial state.
     pub(super) fn new(new_machine: impl Fn() -> M + 'static) -> Self {
         Self {
@@ -32,11 +31,8 @@ impl<M: Served> Replica<M> {
         }
     }
 
-    /// Serves a read, or commits and applies a write at once.
+    /// Commits and applies a command at once.
     pub(super) fn execute(&mut self, command: M::Command) -> M::Output {
-        if M::is_read(&command) {
-            return self.machine.read(&command);
-        }
         self.last_index += 1;
         let id = EntryId::new(self.last_index, 1);
         self.log.push((id, codec::encode(&command).expect("a command fits into an entry")));

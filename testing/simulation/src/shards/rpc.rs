@@ -11,6 +11,7 @@ use oarlock_sync::random::SplitMix64;
 use crate::engine::Engine;
 use crate::engine::network::NetworkConfig;
 use crate::engine::random::{micros, millis};
+use crate::queues::model::ActionId;
 
 /// A caller waits for a reply at most this long.
 const CALL_TIMEOUT: Duration = millis(100);
@@ -33,6 +34,8 @@ pub(crate) enum Actor {
 pub(crate) struct OperationId {
     pub(super) clerk: usize,
     pub(super) number: u64,
+    /// What the operation does to a job queue, if it is about one.
+    pub(super) action: Option<ActionId>,
 }
 
 #[derive(Clone, Debug)]
@@ -64,6 +67,8 @@ pub(crate) enum Event {
     Wakeup(Actor, Wakeup),
     /// A fault happens or, after healing, the run looks whether all migrations are done.
     Tick,
+    /// The leaders of the groups advance their clocks.
+    ClockTick,
 }
 
 /// A network on which 1 % to 30 % of all messages go wrong in one way or another.

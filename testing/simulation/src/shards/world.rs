@@ -4,23 +4,27 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use oarlock_kvserver::Bytes;
+use oarlock_kvserver::{Bytes, Level};
 use oarlock_shards::rules::{
-    Command, ControllerCommand, MoveProgress, Output, Release, Request, Response, Step,
+    Command, ControllerCommand, MoveProgress, Output, Release, Request, Response, Served, Step,
 };
 use oarlock_shards::{Controller, Group, GroupId};
 use oarlock_sync::random::SplitMix64;
 
 use super::administrator::Administrator;
 use super::clerk::Clerk;
+use super::group::GroupMachine;
 use super::migrator::Migrator;
 use super::oracle::Oracle;
+use super::queues::{CLOCK_SPEED, ShardedQueues, check_nothing_left};
 use super::replica::Replica;
 use super::rpc::{Actor, Event, OperationId, RpcRequest, Wakeup, random_network};
 use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
 use crate::engine::random::{Draw, micros, millis, secs};
 use crate::engine::{Engine, Simulation};
+use crate::queues::action::Queue;
+use crate::queues::model::RETURNED_WITHIN;
 
 const FAULTS_LAST: Duration = secs(4);
 /// The run must be over by then. The administrator may be some twenty configurations ahead of the
@@ -40,7 +44,7 @@ const HASH_TAGS: u64 = 40;
 pub(crate) struct ShardedStore {
     engine: Engine<Event>,
     controller: Replica<Controller>,
-    groups: Vec<Replica<Group>>,
+    groups: Vec<Replica<GroupMachine>>,
     administrator: Administrator,
     /// One for each leader that the controller has had. The last is that of the current leader.
     migrators: Vec<Migrator>,
@@ -53,6 +57,8 @@ pub(crate) struct ShardedStore {
     /// consequences usually break a more telling invariant first.
     step_refusal: Option<String>,
     oracle: Oracle,
+    /// Present if the groups are those of the program.
+    queues: Option<ShardedQueues>,
 }
 
 impl Simulation for ShardedStore {
@@ -68,11 +74,15 @@ impl Simulation for ShardedStore {
             self.engine.sleep(actor, START_DELAY_MAX);
         }
         self.engine.schedule(Duration::ZERO, Event::Tick);
+        if self.queues.is_some() {
+            self.engine.schedule(Duration::ZERO, Event::ClockTick);
+        }
         self.run_for(FAULTS_LAST);
 
         self.engine.healed = true;
         while self.step(self.engine.start + FINISHED_WITHIN) {}
         self.check_final_state();
+        self.check_deliveries_end();
     }
 
     fn handle(&mut self, event: Event) {
@@ -96,13 +106,19 @@ impl Simulation for ShardedStore {
             }
             Event::Tick if self.engine.healed => self.stop_actors_when_settled(),
             Event::Tick => self.inject_random_fault(),
+            Event::ClockTick if self.engine.healed => {}
+            Event::ClockTick => {
+                self.engine.schedule_within(TICK_INTERVAL, Event::ClockTick);
+                self.tick_all_groups();
+            }
         }
     }
 }
 
 impl ShardedStore {
     /// A store whose parameters are drawn from `seed`. No group has joined yet.
-    pub(crate) fn random(seed: u64, show: bool) -> Self {
+    /// With `has_queues` the groups are those of the program.
+    pub(crate) fn random(seed: u64, has_queues: bool, show: bool) -> Self {
         let mut random = SplitMix64::new(seed);
         let shard_count = random.pick(&[1, 3, 10, 12, 600]);
         let group_count = 2 + random.below(3);
@@ -115,8 +131,15 @@ impl ShardedStore {
         let keys: Vec<Bytes> = (0..key_count).map(random_key).collect();
         let clerks = (0..clerk_count).map(|clerk| Clerk::new(clerk, &mut random)).collect();
         let network = random_network(&mut random);
+        let queues = has_queues.then(|| ShardedQueues::new(group_count, &mut random));
 
-        let group = |id| Replica::new(move || Group::with_sessions_max(GroupId(id), sessions_max));
+        let new_machine = move |id| {
+            if has_queues {
+                return GroupMachine::of_node(id);
+            }
+            GroupMachine::Library(Box::new(Group::with_sessions_max(id, sessions_max)))
+        };
+        let group = |id| Replica::new(move || new_machine(GroupId(id)));
         let controller =
             Replica::new(move || Controller::new(shard_count).expect("the shard count is valid"));
         Self {
@@ -128,7 +151,8 @@ impl ShardedStore {
             clerks,
             oracle: Oracle::new(&keys),
             keys,
-            evicts_sessions: sessions_max < clerk_count,
+            evicts_sessions: sessions_max < clerk_count && !has_queues,
+            queues,
             step_refusal: None,
         }
     }
@@ -139,20 +163,31 @@ impl ShardedStore {
         command: &Command,
         operation: Option<OperationId>,
     ) -> Wakeup {
-        let group = &mut self.groups[id.0 as usize];
+        let group = &self.groups[id.0 as usize];
         if self.engine.elapsed() < group.leaderless_until {
             return Wakeup::NoLeader;
         }
-        let owns_migrating_slots = |group: &Group| match command {
+        let owns_migrating_slots = |group: &GroupMachine| match command {
             Command::Step(migration, _) => group.owns(migration.slots.start),
             _ => false,
         };
         let was_owner = owns_migrating_slots(&group.machine);
-        let output = group.execute(command.clone());
+        let output = self.apply(id, Some(command), operation).expect("a command has an output");
+        let group = &self.groups[id.0 as usize];
         let has_released = was_owner && !owns_migrating_slots(&group.machine);
 
         let checks = &mut self.engine.checks;
         match (command, &output, operation) {
+            (
+                _,
+                Output::Response(Response::Answers(_)),
+                Some(OperationId { action: Some(_), .. }),
+            ) => {}
+            (_, Output::Progress(MoveProgress::Refused(_)), _)
+                if self.queues.is_some() && group.machine.store().level() == Level::ONE =>
+            {
+                self.engine.count(Counter::StepsAboveLevel);
+            }
             (
                 Command::Request(Request::Read(ops) | Request::Write(_, ops)),
                 Output::Response(Response::Answers(answers)),
@@ -178,9 +213,48 @@ impl ShardedStore {
         Wakeup::GroupReply(output)
     }
 
+    /// Serves a read or applies an entry at a group, and checks the queues. Without a command it is a tick.
+    fn apply(
+        &mut self,
+        id: GroupId,
+        command: Option<&Command>,
+        operation: Option<OperationId>,
+    ) -> Option<Output> {
+        let group = &mut self.groups[id.0 as usize];
+        let Some(queues) = &mut self.queues else {
+            return match (&group.machine, command) {
+                (GroupMachine::Library(group), Some(read)) if Group::is_read(read) => {
+                    Some(group.read(read))
+                }
+                _ => group.execute((command.cloned(), 0, 0)),
+            };
+        };
+
+        let was_owner = Queue::ALL.map(|queue| group.machine.owns(queue.slot()));
+        let output = group.execute(queues.entry(id, command.cloned(), self.engine.elapsed()));
+        let answer = match &output {
+            Some(Output::Response(Response::Answers(answers))) => answers.first(),
+            _ => None,
+        };
+        let action = operation.and_then(|operation| operation.action);
+        queues.check_entry(&group.machine, was_owner, action.zip(answer), &mut self.engine);
+        output
+    }
+
+    fn tick_all_groups(&mut self) {
+        for group in 0..self.groups.len() {
+            if self.engine.elapsed() >= self.groups[group].leaderless_until {
+                self.apply(GroupId(group as u64), None, None);
+            }
+        }
+    }
+
     fn execute_at_controller(&mut self, command: ControllerCommand) -> Wakeup {
         if self.engine.elapsed() < self.controller.leaderless_until {
             return Wakeup::NoLeader;
+        }
+        if Controller::is_read(&command) {
+            return Wakeup::ControllerReply(self.controller.machine.read(&command));
         }
         if !matches!(command, ControllerCommand::Settle(_)) {
             return Wakeup::ControllerReply(self.controller.execute(command));
@@ -192,6 +266,7 @@ impl ShardedStore {
         if settled != settled_before {
             self.engine.count(Counter::ConfigurationsSettled);
             self.oracle.check_settled(&settled, &self.groups, &mut self.engine.checks);
+            check_nothing_left(&self.groups, &mut self.engine);
         }
         Wakeup::ControllerReply(output)
     }
@@ -201,7 +276,8 @@ impl ShardedStore {
         match actor {
             Actor::Administrator => self.administrator.step(&wakeup, engine),
             Actor::Clerk(clerk) => {
-                if let Err(error) = self.clerks[clerk].step(wakeup, &self.keys, engine) {
+                let queues = self.queues.as_mut();
+                if let Err(error) = self.clerks[clerk].step(wakeup, &self.keys, queues, engine) {
                     engine.count(Counter::ResultsUnknown);
                     engine.require(Invariant::NoErrors, self.evicts_sessions, || {
                         format!("clerk {clerk} fails: {error}")
@@ -242,6 +318,12 @@ impl ShardedStore {
             }
             4..7 => {
                 self.record_fault(Counter::GroupFailovers, &format!("group {group} fails over"));
+                if let Some(queues) = &mut self.queues {
+                    let now = self.engine.elapsed();
+                    let stopped_since = now.max(self.groups[group].leaderless_until);
+                    let duration = leaderless_until.saturating_sub(stopped_since);
+                    queues.stop_clock(GroupId(group as u64), duration);
+                }
                 let is_same = self.groups[group].fail_over(leaderless_until);
                 self.engine.require(Invariant::RecoveredAlike, is_same, || {
                     format!("the new leader of group {group} has another state")
@@ -289,6 +371,20 @@ impl ShardedStore {
         } else {
             self.engine.schedule_within(TICK_INTERVAL, Event::Tick);
         }
+    }
+
+    /// Lets the time pass after which every forgotten delivery has returned.
+    fn check_deliveries_end(&mut self) {
+        if self.queues.is_none() {
+            return;
+        }
+        self.run_for(RETURNED_WITHIN / CLOCK_SPEED);
+        self.tick_all_groups();
+
+        let are_over = self.queues.as_ref().is_some_and(|it| it.model.are_deliveries_over());
+        self.engine.require(Invariant::DeliveriesEnd, are_over, || {
+            "a forgotten delivery has not returned".to_owned()
+        });
     }
 
     fn check_final_state(&mut self) {

@@ -5,3 +5,4 @@ mod clerk;
 mod expiry;
 mod service;
 mod upgrade;
+mod workers;

@@ -64,12 +64,12 @@ impl Cluster {
         }
     }
 
-    fn is_active_leader(&self, id: PeerId) -> bool {
+    pub(super) fn is_active_leader(&self, id: PeerId) -> bool {
         self.nodes[id].is_leader() && self.nodes[id].is_responsive(self.engine.now)
     }
 
     /// The level of a running node's state.
-    fn level_at(&self, id: PeerId) -> Level {
+    pub(super) fn level_at(&self, id: PeerId) -> Level {
         self.peer(id).machine().level()
     }
 

@@ -150,6 +150,10 @@ impl Cluster {
                         self.engine.now,
                         checks,
                     );
+                    if let Some(states) = &command.queues {
+                        let applied = (request, &command.outcome);
+                        self.queues.check_applied(index, applied, states, &mut self.engine);
+                    }
                     if is_batch(request) {
                         self.check_batch_is_known(id, index);
                     }

@@ -222,6 +222,7 @@ impl Cluster {
             order_seed: self.engine.random.next_u64(),
         };
         let mut store = Store::new(self.config.session_limits, self.mutant);
+        store.watches_queues = self.config.workload.has_queues;
         let node = &self.nodes[id];
         if node.incarnation > 0 {
             store.note_restart(node.build.level);

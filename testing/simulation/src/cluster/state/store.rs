@@ -6,6 +6,7 @@ use oarlock_raft::{EntryId, Frozen, Index, RestoreError, Room, Snapshot, StateMa
 
 use crate::cluster::trackers::levels::PROBE_CLIENT;
 use crate::cluster::trackers::locks::LockState;
+use crate::cluster::trackers::queues::QueueStates;
 use crate::engine::fingerprint::{add_bytes, add_number};
 use crate::mutant::ServiceMutant;
 
@@ -23,6 +24,8 @@ pub(crate) struct AppliedCommand {
     /// The fingerprint of the state after the command, at some indexes only.
     pub(crate) state_fingerprint: Option<u64>,
     pub(crate) locks: LockState,
+    /// `None` in a run without queues.
+    pub(crate) queues: Option<Box<QueueStates>>,
     /// Whether the peer has been restarted, or has restored a snapshot.
     pub(crate) is_replay: bool,
 }
@@ -46,6 +49,8 @@ pub(crate) struct Store {
     /// The events since the checks last took them.
     pub(crate) events: Vec<StoreEvent>,
     mutant: Option<ServiceMutant>,
+    /// Whether each command records the job queues.
+    pub(crate) watches_queues: bool,
     is_restarted: bool,
     restores: u64,
     snapshot_requests: u64,
@@ -61,6 +66,7 @@ impl Store {
             machine,
             events: Vec::new(),
             mutant,
+            watches_queues: false,
             is_restarted: false,
             restores: 0,
             snapshot_requests: 0,
@@ -109,6 +115,10 @@ impl Store {
         request
     }
 
+    fn is_last_snapshot_inline(&self) -> bool {
+        self.snapshot_requests.is_multiple_of(INLINE_SNAPSHOT_EVERY)
+    }
+
     fn record_restore(&mut self) {
         self.restores += 1;
         self.events.push(StoreEvent::Restored);
@@ -135,6 +145,7 @@ impl StateMachine for Store {
             outcome: outcome.clone(),
             state_fingerprint: is_compared.then(|| self.fingerprint()),
             locks: LockState::of(&self.machine),
+            queues: self.watches_queues.then(|| Box::new(QueueStates::of(&self.machine))),
             is_replay: self.is_restarted || self.restores > 0,
         }));
         outcome
@@ -146,13 +157,18 @@ impl StateMachine for Store {
 
     fn freeze(&mut self, current: Option<&Snapshot>, room: Room) -> Option<Box<dyn Frozen>> {
         self.snapshot_requests += 1;
-        if self.snapshot_requests.is_multiple_of(INLINE_SNAPSHOT_EVERY) {
+        if self.is_last_snapshot_inline() {
             return None;
         }
         Some(Box::new(self.machine.freeze_state(current, room)))
     }
 
     fn published(&mut self, snapshot: &Snapshot) -> Option<Box<dyn Send>> {
+        // An inline snapshot is published too if it is large, but no state was frozen for it.
+        if self.is_last_snapshot_inline() {
+            return None;
+        }
+
         let before = self.fingerprint();
         let garbage = self.machine.rebase(snapshot);
         assert!(garbage.is_some(), "the store does not recognise its last frozen state");

@@ -8,5 +8,6 @@ pub(super) mod locks;
 pub(super) mod logs;
 pub(super) mod majority;
 pub(super) mod oracle;
+pub(super) mod queues;
 pub(super) mod terms;
 pub(super) mod witness;

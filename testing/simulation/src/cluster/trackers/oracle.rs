@@ -11,6 +11,7 @@ use oarlock_rpc::codec;
 
 use super::levels::{PROBE_CLIENT, expected_answers};
 use super::locks::LOCK_CLIENT;
+use super::queues::QUEUE_CLIENT;
 use crate::cluster::state::store::AppliedCommand;
 use crate::engine::fingerprint::add_bytes;
 use crate::engine::invariant::{Checks, Invariant};
@@ -122,8 +123,9 @@ impl Oracle {
                 },
             );
         }
-        // The lock tracker checks the clock's ticks, which have no number, and the locks.
-        if *seq == 0 || *client == LOCK_CLIENT {
+        // The lock tracker checks the clock's ticks, which have no number, and the locks. The queues
+        // have a tracker, too.
+        if *seq == 0 || *client == LOCK_CLIENT || *client == QUEUE_CLIENT {
             return;
         }
 

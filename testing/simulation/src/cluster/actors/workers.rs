@@ -1,0 +1,46 @@
+//! The producers and workers of the job queues, from level 2 on.
+//!
+//! Each of their requests is submitted once, to a node that believes that it leads. So a pop may be
+//! committed after its node has died, and a confirmation may be lost or come late.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use oarlock_kvserver::{Batch, Op, Request};
+
+use crate::cluster::event::Event;
+use crate::cluster::trackers::queues::QUEUE_CLIENT;
+use crate::cluster::world::Cluster;
+use crate::engine::random::millis;
+use crate::mutant::ServiceMutant;
+
+const TICK_INTERVAL: Range<Duration> = millis(10)..millis(150);
+
+impl Cluster {
+    /// Each leader gets a request about a queue, until the faults end.
+    pub(crate) fn on_queue_tick(&mut self) {
+        if self.engine.healed {
+            return;
+        }
+        self.engine.schedule_within(TICK_INTERVAL, Event::QueueTick);
+
+        for id in self.nodes.ids() {
+            if !self.is_active_leader(id) || self.level_at(id) < Batch::LEVEL {
+                continue;
+            }
+            let now = self.engine.elapsed();
+            let (seq, op) = self.queues.begin(&mut self.engine.random, now);
+
+            let mut batch = Batch::default();
+            batch.push(1, false);
+            batch.notes_deliveries = self.mutant != Some(ServiceMutant::PopsWithoutDelivery);
+            let ops = vec![op, Op::Batch(batch)];
+            let mut request = Request { client: QUEUE_CLIENT, seq, acked_below: seq, ops };
+            self.stamp(id, &mut request);
+
+            let text = format_args!("S{id} submits request {seq} about a queue");
+            self.engine.record("QUEUE", &[id.0, seq], text);
+            self.submit_without_reply(id, &request);
+        }
+    }
+}

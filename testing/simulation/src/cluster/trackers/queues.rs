@@ -1,0 +1,74 @@
+//! Passes each entry to the model of the job queues, when the first peer has applied it.
+
+use std::time::Duration;
+
+use oarlock_kvserver::{ClientId, KvMachine, Op, Outcome, Request};
+use oarlock_raft::Index;
+use oarlock_sync::random::SplitMix64;
+
+use crate::engine::Engine;
+use crate::engine::invariant::Invariant;
+use crate::queues::action::Queue;
+use crate::queues::model::{Applied, Queues};
+use crate::queues::observation::Observation;
+
+/// The client that works on the queues. A request's number is one more than its action's id.
+pub(crate) const QUEUE_CLIENT: ClientId = ClientId { born: 0, nonce: 3 };
+
+/// The queues of a state machine, and the result of a check of its chunks.
+#[derive(Debug)]
+pub(crate) struct QueueStates {
+    observed: [Observation; Queue::ALL.len()],
+    chunks: Result<(), String>,
+}
+
+impl QueueStates {
+    pub(crate) fn of(machine: &KvMachine) -> Self {
+        let keyspace = machine.keyspace();
+        let chunks = keyspace.check_chunks();
+        // A read of a collection that lacks a chunk would panic, and hide the better message.
+        let observe = |queue| chunks.is_ok().then(|| Observation::of(queue, keyspace));
+        Self { observed: Queue::ALL.map(|queue| observe(queue).unwrap_or_default()), chunks }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct QueueTracker {
+    pub(crate) model: Queues,
+    /// The last entry that the model has seen.
+    last_index: Index,
+}
+
+impl QueueTracker {
+    /// Begins a random action. Returns the number of its request, and its operation.
+    pub(crate) fn begin(&mut self, random: &mut SplitMix64, now: Duration) -> (u64, Op) {
+        let (action, op) = self.model.begin(random, now);
+        (action as u64 + 1, op)
+    }
+
+    /// Checks the `states` that the `request` at `index` has left at a peer.
+    pub(crate) fn check_applied<E>(
+        &mut self,
+        index: Index,
+        (request, outcome): (&Request, &Outcome),
+        states: &QueueStates,
+        engine: &mut Engine<E>,
+    ) {
+        let QueueStates { observed, chunks } = states;
+        engine.require(Invariant::ChunksHaveOneOwner, chunks.is_ok(), || {
+            format!("at index {index}: {chunks:?}")
+        });
+        if index <= self.last_index {
+            return;
+        }
+        self.last_index = index;
+
+        let answers = outcome.as_ref().ok().filter(|_| request.client == QUEUE_CLIENT);
+        let action = answers.map(|answers| (request.seq as usize - 1, &answers[0]));
+        let now = engine.elapsed();
+        for (queue, observed) in Queue::ALL.into_iter().zip(observed) {
+            let action = action.filter(|(action, _)| self.model.queue_of(*action) == queue);
+            self.model.check(&Applied { queue, action, observed, has_arrived: false, now }, engine);
+        }
+    }
+}

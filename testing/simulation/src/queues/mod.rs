@@ -1,0 +1,13 @@
+//! Job queues, as a workload and a reference model for both simulations: invariants 201 to 203.
+//!
+//! Jobs are so long that a few fill a chunk. Producers push them, and workers pop them with a
+//! delivery, which they confirm, hand back or forget. Other clients copy, rename, expire and delete
+//! the queues' keys, so that chunks change owners and become garbage.
+//!
+//! - `action`: what clients do, and the operations by which they do it.
+//! - `observation`: what a store holds of a queue.
+//! - `model`: explains each observation by the one before it, or fails the run.
+
+pub(crate) mod action;
+pub(crate) mod model;
+pub(crate) mod observation;

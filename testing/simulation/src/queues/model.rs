@@ -1,0 +1,274 @@
+//! The reference model of the queues. It shares no code with the store.
+//!
+//! The store decides when a key expires and when a delivery returns. The model accepts either event
+//! from its earliest true time on, and computes all else: the jobs of each key, and their order.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use oarlock_kvserver::{Answer, Op, Receipt, Settlement};
+use oarlock_sync::random::SplitMix64;
+
+use super::action::{Action, Job, Queue, jobs_in};
+use super::observation::Observation;
+use crate::engine::Engine;
+use crate::engine::counters::Counter;
+use crate::engine::invariant::Invariant;
+use crate::engine::random::{Draw, millis, secs};
+
+/// A delivery returns after ten seconds, or up to one second earlier along with another.
+const RETURNS_AFTER: Duration = secs(9);
+/// The latest time at which a forgotten delivery has returned, counted from the end of the faults.
+pub(crate) const RETURNED_WITHIN: Duration = secs(12);
+/// Producers keep about this many jobs in a queue.
+const WAITING_JOBS: usize = 8;
+const SPARE_KEY_LIFE: Range<Duration> = millis(50)..secs(3);
+/// The share of deliveries whose worker dies, and of settlements that hand the job back.
+const FORGOTTEN_PERMILLE: u64 = 250;
+const HAND_BACK_PERMILLE: u64 = 200;
+
+/// Names an action that a client has begun.
+pub(crate) type ActionId = usize;
+
+#[derive(Clone, Debug)]
+struct Delivery {
+    job: Job,
+    receipt: Receipt,
+    earliest_return: Duration,
+    is_forgotten: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+struct SpareKey {
+    jobs: Vec<Job>,
+    earliest_expiry: Option<Duration>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct QueueState {
+    waiting: Vec<Job>,
+    /// Oldest first.
+    deliveries: Vec<Delivery>,
+    spares: [SpareKey; 2],
+}
+
+/// An entry of the log, as far as it concerns one queue.
+pub(crate) struct Applied<'a> {
+    pub(crate) queue: Queue,
+    /// The action that the entry has executed, with its answer.
+    pub(crate) action: Option<(ActionId, &'a Answer)>,
+    pub(crate) observed: &'a Observation,
+    /// Whether the entry has brought the queue from another group, whose last entries were not observed.
+    pub(crate) has_arrived: bool,
+    /// The true time.
+    pub(crate) now: Duration,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Queues {
+    states: [QueueState; Queue::ALL.len()],
+    /// Each action with its queue, and the true time at which it began.
+    actions: Vec<(Queue, Action, Duration)>,
+    next_job: Job,
+    /// The job of every receipt that a pop has given, by the receipt's text.
+    receipts: BTreeMap<String, Job>,
+}
+
+impl Queues {
+    /// Begins a random action at the true time `now`.
+    pub(crate) fn begin(&mut self, random: &mut SplitMix64, now: Duration) -> (ActionId, Op) {
+        let queue = random.pick(&Queue::ALL);
+        let state = &self.states[queue as usize];
+        let spare = random.index(2);
+        let settled = state.deliveries.iter().find(|delivery| !delivery.is_forgotten);
+
+        let action = match (random.below(20), settled) {
+            (0..6, Some(delivery)) if random.permille(HAND_BACK_PERMILLE) => {
+                Action::Settle(delivery.receipt, Settlement::HandBack)
+            }
+            (0..6, Some(delivery)) => Action::Settle(delivery.receipt, Settlement::Confirm),
+            (0..12, _) if random.index(2 * WAITING_JOBS) < state.waiting.len() => Action::Pop,
+            (0..12, _) => {
+                let first = self.next_job;
+                self.next_job += 1 + random.below(4);
+                Action::Push(first..self.next_job)
+            }
+            (12, _) if state.waiting.len() > WAITING_JOBS => Action::Delete,
+            (12..15, _) => Action::CopyTo(spare),
+            (15, _) => Action::Rename(spare),
+            (16..19, _) => Action::Expire(spare, random.duration(SPARE_KEY_LIFE)),
+            _ => Action::Persist(spare),
+        };
+
+        let op = action.op(queue);
+        self.actions.push((queue, action, now));
+        (self.actions.len() - 1, op)
+    }
+
+    pub(crate) fn queue_of(&self, action: ActionId) -> Queue {
+        self.actions[action].0
+    }
+
+    /// Whether every delivery was confirmed or has returned.
+    pub(crate) fn are_deliveries_over(&self) -> bool {
+        self.states.iter().all(|state| state.deliveries.is_empty())
+    }
+
+    /// Checks what an entry has done to a queue. Each entry is passed once, in the order of the log.
+    pub(crate) fn check<E>(&mut self, applied: &Applied<'_>, engine: &mut Engine<E>) {
+        let Applied { queue, observed, now, .. } = *applied;
+        let action = applied.action.map(|(id, answer)| (&self.actions[id], answer));
+        let before = &mut self.states[queue as usize];
+
+        let confirmed = match action {
+            Some(((_, Action::Settle(receipt, Settlement::Confirm), _), Answer::Integer(1))) => {
+                Some(*receipt)
+            }
+            _ => None,
+        };
+        let popped = match action {
+            Some((_, Answer::Delivered(delivered))) => jobs_in(&delivered.reply).first().copied(),
+            _ => None,
+        };
+        let is_gone = |delivery: &mut Delivery| {
+            let is_still_delivered =
+                observed.delivered.contains(&delivery.job) && popped != Some(delivery.job);
+            !is_still_delivered && confirmed != Some(delivery.receipt)
+        };
+        let returned: Vec<Delivery> = before.deliveries.extract_if(.., is_gone).collect();
+        before.put_back(&returned, applied, engine);
+
+        // The spare keys that are due may have expired before the action, or not.
+        let explanation = [&[][..], &[0], &[1], &[0, 1]].into_iter().find_map(|expired| {
+            let mut after = before.without_spares(expired, now)?;
+            let is_answer_right = action.is_none_or(|((_, action, began), answer)| {
+                after.execute(queue, action, *began, answer)
+            });
+            (is_answer_right && after.observation() == *observed).then_some((after, expired.len()))
+        });
+        engine.require(Invariant::JobsAreKept, explanation.is_some(), || {
+            let before = before.observation();
+            format!("{queue:?} was {before:?}, and after {action:?} it is {observed:?}")
+        });
+
+        let Some((after, expired_count)) = explanation else { return };
+        *before = after;
+        engine.counters.add(Counter::CollectionsExpired, expired_count as u64);
+        engine.counters.add(Counter::JobsConfirmed, confirmed.is_some().into());
+        if popped.is_some() {
+            self.note_pop(queue, engine);
+        }
+    }
+
+    /// Checks the receipt of the newest delivery, and decides whether its worker dies.
+    fn note_pop<E>(&mut self, queue: Queue, engine: &mut Engine<E>) {
+        let delivery = self.states[queue as usize].deliveries.last_mut().expect("a job was popped");
+        delivery.is_forgotten = engine.random.permille(FORGOTTEN_PERMILLE);
+
+        let earlier = self.receipts.insert(format!("{:?}", delivery.receipt), delivery.job);
+        engine.require(Invariant::DeliveriesEnd, earlier.is_none(), || {
+            format!("{delivery:?} has the receipt of job {earlier:?}")
+        });
+    }
+}
+
+impl QueueState {
+    fn observation(&self) -> Observation {
+        Observation {
+            waiting: self.waiting.clone(),
+            delivered: self.deliveries.iter().map(|delivery| delivery.job).collect(),
+            spares: self.spares.clone().map(|spare| spare.jobs),
+        }
+    }
+
+    /// Puts the jobs of the `returned` deliveries in front of the waiting ones.
+    fn put_back<E>(
+        &mut self,
+        returned: &[Delivery],
+        applied: &Applied<'_>,
+        engine: &mut Engine<E>,
+    ) {
+        let Applied { queue, observed, has_arrived, now, .. } = *applied;
+        for delivery in returned {
+            engine.count(Counter::JobsReturned);
+            engine.require(Invariant::DeliveriesEnd, now >= delivery.earliest_return, || {
+                format!("{delivery:?} has ended at {now:?}; {queue:?} is {observed:?}")
+            });
+        }
+
+        let mut jobs: Vec<Job> = returned.iter().map(|delivery| delivery.job).collect();
+        if has_arrived {
+            // They may have returned with several entries of the old group.
+            jobs.sort_by_key(|job| observed.waiting.iter().position(|waiting| waiting == job));
+        }
+        self.waiting.splice(..0, jobs);
+        if queue == Queue::SortedSet {
+            self.waiting.sort_unstable();
+        }
+    }
+
+    /// This state after the `expired` spare keys have gone; `None` if one of them is not due.
+    fn without_spares(&self, expired: &[usize], now: Duration) -> Option<Self> {
+        let mut state = self.clone();
+        for &spare in expired {
+            let SpareKey { earliest_expiry, .. } = std::mem::take(&mut state.spares[spare]);
+            earliest_expiry.filter(|earliest| *earliest <= now)?;
+        }
+        Some(state)
+    }
+
+    /// Executes an action that `began` at that true time. Returns whether `answer` fits.
+    fn execute(&mut self, queue: Queue, action: &Action, began: Duration, answer: &Answer) -> bool {
+        match *action {
+            Action::Push(ref jobs) => {
+                self.waiting.extend(jobs.clone());
+                if queue == Queue::SortedSet {
+                    self.waiting.sort_unstable();
+                }
+            }
+            Action::Pop => return self.pop(began, answer),
+            Action::Settle(receipt, settlement) => {
+                let at = self.deliveries.iter().position(|delivery| delivery.receipt == receipt);
+                match (at, settlement) {
+                    (Some(at), Settlement::Confirm) => _ = self.deliveries.remove(at),
+                    (Some(at), _) => self.deliveries[at].earliest_return = began,
+                    (None, _) => {}
+                }
+                return *answer == Answer::Integer(at.is_some().into());
+            }
+            Action::Delete => self.waiting.clear(),
+            Action::CopyTo(_) if self.waiting.is_empty() => {}
+            Action::CopyTo(spare) => {
+                self.spares[spare] = SpareKey { jobs: self.waiting.clone(), earliest_expiry: None };
+            }
+            Action::Rename(spare) => {
+                let exists = !self.spares[spare].jobs.is_empty();
+                if exists {
+                    self.spares[1 - spare] = std::mem::take(&mut self.spares[spare]);
+                }
+                return exists == (*answer == Answer::Reply("+OK\r\n".into()));
+            }
+            Action::Expire(spare, _) if self.spares[spare].jobs.is_empty() => {}
+            Action::Expire(spare, life) => {
+                let life = millis(life.as_millis() as u64);
+                self.spares[spare].earliest_expiry = Some(began + life);
+            }
+            Action::Persist(spare) => self.spares[spare].earliest_expiry = None,
+        }
+        true
+    }
+
+    fn pop(&mut self, began: Duration, answer: &Answer) -> bool {
+        let Answer::Delivered(delivered) = answer else { return self.waiting.is_empty() };
+        if self.waiting.is_empty() {
+            return false;
+        }
+
+        let job = self.waiting.remove(0);
+        let earliest_return = began + RETURNS_AFTER;
+        let receipt = delivered.receipt;
+        self.deliveries.push(Delivery { job, receipt, earliest_return, is_forgotten: false });
+        jobs_in(&delivered.reply) == [job]
+    }
+}

@@ -1,0 +1,37 @@
+//! What a store holds of a queue after an entry.
+
+use std::collections::BTreeSet;
+
+use oarlock_keyspace::key::DELIVERIES;
+use oarlock_keyspace::{Answer, Database, Keyspace, execute};
+
+use super::action::{Job, Queue, jobs_in};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Observation {
+    pub(super) waiting: Vec<Job>,
+    /// The jobs that are in deliveries.
+    pub(super) delivered: BTreeSet<Job>,
+    pub(super) spares: [Vec<Job>; 2],
+}
+
+impl Observation {
+    /// Reads `queue` in a keyspace that serves its slot. At level 1 there are no queues.
+    pub(crate) fn of(queue: Queue, keyspace: &Keyspace) -> Self {
+        let jobs_at = |key| {
+            let data = Database::reading(keyspace, keyspace.clock);
+            match &execute(data, &[queue.read(key)])[0] {
+                Answer::Reply(reply) => jobs_in(reply),
+                answer => panic!("{queue:?} is read as {answer:?}"),
+            }
+        };
+
+        let records = keyspace.moving_records(queue.slot()..queue.slot() + 1, None);
+        let deliveries = records.filter(|(key, _)| key.space() == DELIVERIES);
+        Self {
+            waiting: jobs_at(queue.key()),
+            delivered: deliveries.flat_map(|(_, value)| jobs_in(value.bytes)).collect(),
+            spares: [0, 1].map(|spare| jobs_at(queue.spare_key(spare))),
+        }
+    }
+}
