@@ -10,7 +10,8 @@ use anyhow::Context as _;
 use super::shared::process::output;
 use super::shared::servers::Servers;
 
-/// Print the value of a key. The exit code is 1 if there is no such key, and 4 if no node answers.
+/// Print the value of a key. The exit code is 1 if there is no such key or it holds no string, and 4
+/// if no node answers.
 #[derive(clap::Args)]
 pub(crate) struct GetArgs {
     key: OsString,

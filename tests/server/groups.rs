@@ -4,6 +4,7 @@
 //! key `b` is in the first.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
@@ -150,6 +151,69 @@ fn increments_take_effect_once_while_groups_are_added_and_removed() {
     wait_for("the group's directory is deleted", || (!removed_dir.exists()).then_some(()));
 }
 
+/// A job of the list `{a}jobs`. About forty fill a chunk.
+fn job(number: usize) -> String {
+    format!("{number:0100}")
+}
+
+fn push_jobs(redis: &mut Connection, numbers: Range<usize>) {
+    let () = redis.rpush("{a}jobs", numbers.map(job).collect::<Vec<_>>()).unwrap();
+}
+
+#[track_caller]
+fn check_jobs(redis: &mut Connection, numbers: Range<usize>) {
+    let jobs: Vec<String> = wait_for("the list is served", || redis.lrange("{a}jobs", 0, -1).ok());
+    assert!(jobs.into_iter().eq(numbers.map(job)), "the list has other jobs");
+}
+
+/// Waits until `INFO` has `line`.
+fn wait_for_info(redis: &mut Connection, line: &str) {
+    let has_line = |info: String| info.lines().any(|found| found == line).then_some(());
+    wait_for(line, || has_line(query(redis, "INFO").ok()?));
+}
+
+#[test]
+fn a_busy_list_moves_there_and_back_with_its_workers_and_leaves_no_chunk() {
+    const JOBS: usize = 5000;
+
+    let nodes = &Nodes::start();
+    let redis = &mut nodes.redis(nodes.leader());
+    push_jobs(redis, 0..JOBS);
+    assert_fails_at(nodes, 1, "get {a}jobs", "holds another type than a string");
+
+    let mut blocked = nodes.redis(3);
+    let done = &AtomicBool::new(false);
+    let taken = thread::scope(|scope| {
+        let stop_worker = SetOnDrop(done);
+        let worker = scope.spawn(|| {
+            let redis = &mut nodes.redis(2);
+            let mut taken = 0;
+            while !done.load(Ordering::SeqCst) {
+                push_jobs(redis, JOBS + taken..JOBS + taken + 1);
+                let (_, found): (String, String) = query(redis, "BLPOP {a}jobs 0").unwrap();
+                assert_eq!(found, job(taken));
+                taken += 1;
+            }
+            taken
+        });
+
+        for change in ["group add", "group remove 2"] {
+            blocked.send_packed_command(b"BLPOP {a}idle 0\r\n").unwrap();
+            wait_for_info(&mut nodes.redis(3), "blocked_clients:1");
+            run_at(nodes, 1, change);
+            execute(redis, "RPUSH {a}idle wake");
+            let woken = Vec::<String>::from_redis_value(blocked.recv_response().unwrap());
+            assert_eq!(woken.unwrap(), ["{a}idle", "wake"]);
+        }
+        drop(stop_worker);
+        worker.join().unwrap()
+    });
+
+    check_jobs(redis, taken..JOBS + taken);
+    execute(redis, "DEL {a}jobs");
+    wait_for_info(redis, "used_memory:0");
+}
+
 #[test]
 fn the_rules_of_redis_cluster_apply_only_while_there_are_several_groups() {
     let nodes = &filled_cluster();
@@ -257,6 +321,7 @@ fn a_move_continues_after_all_nodes_were_killed_and_groups_follow_changes_of_mem
 #[test]
 fn new_cluster_merges_the_groups_of_a_backup_or_of_one_node() {
     let mut nodes = filled_cluster();
+    push_jobs(&mut nodes.redis(1), 0..200);
     run_at(&nodes, 1, "group add");
 
     // The second group gets the longer log, and so the higher fencing numbers.
@@ -281,6 +346,7 @@ fn new_cluster_merges_the_groups_of_a_backup_or_of_one_node() {
         nodes.start_node(new);
         let redis = &mut nodes.redis(new);
         check_keys(redis);
+        check_jobs(redis, 0..200);
         check_time_to_live(redis);
         assert!(fencing_number(&nodes, new) > fencing_number_before);
 

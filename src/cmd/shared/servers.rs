@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use oarlock_kvserver::{Clerk, ClerkError};
+use oarlock_kvserver::{Clerk, ClerkError, OpError};
 use oarlock_rpc::End;
 use oarlock_rpc::tcp::{EndOptions, TcpEnd};
 
@@ -48,6 +48,9 @@ impl Servers {
         match error {
             ClerkError::NotExecuted => NoAnswer(message).into(),
             ClerkError::UnknownResult => UnknownResult(message).into(),
+            ClerkError::Op(OpError::WrongType) => anyhow::anyhow!(
+                "the key holds another type than a string; use a Redis client, whose TYPE names it"
+            ),
             _ => anyhow::Error::msg(message),
         }
     }
