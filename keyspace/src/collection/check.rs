@@ -8,8 +8,8 @@ use crate::key::{CHUNKS, DATABASES, GARBAGE, Kind, Record, space_begin};
 use crate::keyspace::Keyspace;
 
 impl Keyspace {
-    /// Reads all keys and chunks. Fails unless each collection has as many chunks as its key says, and
-    /// each chunk belongs to one key or to the garbage. Slots that are foreign are left out.
+    /// Reads all keys and chunks. Fails unless each collection has as many chunks as its key says,
+    /// and each chunk belongs to one key or to the garbage. Slots that are foreign are left out.
     pub fn check_chunks(&self) -> Result<(), String> {
         let records_of = |space| {
             let records = self.tree.iter_from(space_begin(space));

@@ -1,16 +1,17 @@
-//! What a keyspace does for the moves of slots between groups. With several groups there is database
-//! 0 only.
+//! What a keyspace does for the moves of slots between groups. With several groups there is
+//! database 0 only.
 //!
-//! A move copies the *records* of its slots: keys, chunks, deliveries and the garbage list. It knows
-//! no type, and installing or deleting one record never changes another. So the new group ends up with
-//! exactly the records of the old group, in whichever order they travel.
+//! A move copies the *records* of its slots: keys, chunks, deliveries and the garbage list. It
+//! knows no type, and installing or deleting one record never changes another. So the new group
+//! ends up with exactly the records of the old group, in whichever order they travel.
 //!
-//! While a slot arrives or is deleted, a collection may lack chunks, and two keys may point to the same
-//! chunks. Such a slot is *foreign*, and only the move changes its collections:
+//! While a slot arrives or is deleted, a collection may lack chunks, and two keys may point to the
+//! same chunks. Such a slot is *foreign*, and only the move changes its collections:
 //!
 //! - Its garbage is not collected, and its deliveries do not return.
-//! - A collection that expires stays, because the old group may have renamed it or given it a longer
-//!   life. The sweep lists its key in the space [`OVERDUE`], and looks again once the slot has arrived.
+//! - A collection that expires stays, because the old group may have renamed it or given it a
+//!   longer life. The sweep lists its key in the space [`OVERDUE`], and looks again once the slot
+//!   has arrived.
 
 use std::ops::Range;
 
@@ -58,8 +59,8 @@ impl MovingRecord {
 
 /// Exporting, installing and deleting.
 impl Keyspace {
-    /// The records of `slots`, in an order that is the same at every peer: first the keys, and then the
-    /// store's own records. With `after`, only the records after that one.
+    /// The records of `slots`, in an order that is the same at every peer: first the keys, and then
+    /// the store's own records. With `after`, only the records after that one.
     pub fn moving_records(
         &self,
         slots: Range<u16>,
@@ -80,8 +81,8 @@ impl Keyspace {
         self.as_moving(key.borrowed(), self.tree.get(key)?)
     }
 
-    /// An expired string is left to the sweep. An expired collection moves like a live one, since its
-    /// key and its chunks must go together.
+    /// An expired string is left to the sweep. An expired collection moves like a live one, since
+    /// its key and its chunks must go together.
     fn as_moving<'a>(
         &self,
         key: KeyRef<'_>,
@@ -150,7 +151,8 @@ impl Keyspace {
         self.watches.reset(slot_begin(0, slots.start)..slot_begin(0, slots.end), first);
     }
 
-    /// The records that were written or swept since the last call. Empty if there is only one group.
+    /// The records that were written or swept since the last call. Empty if there is only one
+    /// group.
     pub fn take_written_keys(&mut self) -> Vec<Key> {
         std::mem::take(&mut self.written_keys)
     }
@@ -204,7 +206,8 @@ impl Keyspace {
         }
     }
 
-    /// Lists the expired `key` as overdue, if it is a collection in a foreign slot. Returns whether it is.
+    /// Lists the expired `key` as overdue, if it is a collection in a foreign slot. Returns whether
+    /// it is.
     pub(super) fn postpone_expiry(&mut self, key: &Key) -> bool {
         let is_postponed = self.is_foreign(key.slot())
             && self.tree.get(key).is_some_and(|value| value.kind != Kind::String);
@@ -214,8 +217,9 @@ impl Keyspace {
         is_postponed
     }
 
-    /// Takes up to `limit` keys off the list of overdue keys, and removes those that are still expired.
-    /// Returns how many it took. The caller has swept all keys that have a deadline record.
+    /// Takes up to `limit` keys off the list of overdue keys, and removes those that are still
+    /// expired. Returns how many it took. The caller has swept all keys that have a deadline
+    /// record.
     pub(super) fn sweep_overdue(&mut self, limit: usize) -> usize {
         let mut swept = 0;
         while swept < limit

@@ -1,8 +1,9 @@
 //! How the steps of a move, their answers and a group's phases are encoded.
 //!
-//! Level 1 has strings only, and its formats can name no other record. Each value that fits into those
-//! formats is written in them, and any other value as a variant that level 2 has added. So a group at
-//! level 1 writes only what its release can read, and a move goes on while the level rises.
+//! Level 1 has strings only, and its formats can name no other record. Each value that fits into
+//! those formats is written in them, and any other value as a variant that level 2 has added. So a
+//! group at level 1 writes only what its release can read, and a move goes on while the level
+//! rises.
 //!
 //! All of this stays in logs and snapshots, so the order of variants and fields must not change.
 

@@ -99,8 +99,8 @@ impl Export<'_> {
         }
     }
 
-    /// Adds the piece of `value` that begins at `offset`. A full piece is larger than any budget, so
-    /// an unfinished record is the last of its page.
+    /// Adds the piece of `value` that begins at `offset`. A full piece is larger than any budget,
+    /// so an unfinished record is the last of its page.
     fn add(&mut self, key: Key, value: MovingValue<&[u8]>, offset: usize) {
         let MovingValue { kind, bytes, millis_left } = value;
         let rest = bytes.get(offset..).unwrap_or_default();
@@ -129,8 +129,8 @@ impl GroupData<'_> {
     /// it holds everything after `from`.
     ///
     /// The initial copy sends the records that are not dirty. That set only shrinks, so the copy
-    /// ends. Then the dirty records follow, each with its current value. A record that changes again
-    /// after it was sent gets a later stamp, and is sent again.
+    /// ends. Then the dirty records follow, each with its current value. A record that changes
+    /// again after it was sent gets a later stamp, and is sent again.
     pub(crate) fn export(
         &self,
         slots: &Slots,

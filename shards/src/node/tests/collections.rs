@@ -24,7 +24,8 @@ impl TwoGroups {
         groups
     }
 
-    /// The reply of `group` to a command, with spaces for line breaks; `None` if it is not the owner.
+    /// The reply of `group` to a command, with spaces for line breaks; `None` if it is not the
+    /// owner.
     fn send(&mut self, group: GroupId, line: &str) -> Option<String> {
         let words = line.split(' ').map(Into::into).collect();
         let op = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };

@@ -13,7 +13,8 @@ impl Digest {
     }
 }
 
-/// The entries hold the pages and cursors, and the snapshots hold the phases and the steps' answers.
+/// The entries hold the pages and cursors, and the snapshots hold the phases and the steps'
+/// answers.
 #[test]
 fn the_entries_and_snapshots_of_a_move_are_as_released() {
     let key = |number: u64| format!("{TAG}{}", number % 23).as_str().into();

@@ -95,8 +95,8 @@ impl TwoGroups {
         self.apply_request(group, Request::raise_level(Level::TWO));
     }
 
-    /// Applies `request` as one log entry. Then restarts the group from a snapshot, so that every test
-    /// also shows that snapshots lose nothing.
+    /// Applies `request` as one log entry. Then restarts the group from a snapshot, so that every
+    /// test also shows that snapshots lose nothing.
     fn apply_request(&mut self, group: GroupId, request: Request) -> Answers {
         self.index += 1;
         let Self { index, is_restarting, .. } = *self;
@@ -312,7 +312,8 @@ fn pages_grow_until_the_migrator_keeps_up_with_a_fast_writer() {
     assert_eq!(groups.execute(SECOND, Op::DbSize), Answer::Integer(keys_written));
 }
 
-/// Two groups at the highest level. The first has been given this `maxmemory`, and has passed it on.
+/// Two groups at the highest level. The first has been given this `maxmemory`, and has passed it
+/// on.
 fn groups_with_maxmemory(bytes: usize) -> TwoGroups {
     let mut groups = TwoGroups::new();
     groups.raise(FIRST);

@@ -161,12 +161,14 @@ invariants! {
         MigrationsFinish = 107,
     }
     queues {
-        /// Every job that was pushed is in its queue, in order, or in a delivery, until it is confirmed
-        /// or its key is deleted. A copy of a queue keeps its jobs for its whole time to live.
+        /// Every job that was pushed is in its queue, in order, or in a delivery, until it is
+        /// confirmed or its key is deleted. A copy of a queue keeps its jobs for its whole time to
+        /// live.
         JobsAreKept = 201,
         /// Each collection has all its chunks, and each chunk belongs to one key or to the garbage.
         ChunksHaveOneOwner = 202,
-        /// No two deliveries have one receipt. A forgotten delivery returns, and not before its time.
+        /// No two deliveries have one receipt. A forgotten delivery returns, and not before its
+        /// time.
         DeliveriesEnd = 203,
     }
 }

@@ -59,7 +59,8 @@ pub(crate) struct Applied<'a> {
     /// The action that the entry has executed, with its answer.
     pub(crate) action: Option<(ActionId, &'a Answer)>,
     pub(crate) observed: &'a Observation,
-    /// Whether the entry has brought the queue from another group, whose last entries were not observed.
+    /// Whether the entry has brought the queue from another group, whose last entries were not
+    /// observed.
     pub(crate) has_arrived: bool,
     /// The true time.
     pub(crate) now: Duration,
@@ -115,7 +116,8 @@ impl Queues {
         self.states.iter().all(|state| state.deliveries.is_empty())
     }
 
-    /// Checks what an entry has done to a queue. Each entry is passed once, in the order of the log.
+    /// Checks what an entry has done to a queue. Each entry is passed once, in the order of the
+    /// log.
     pub(crate) fn check<E>(&mut self, applied: &Applied<'_>, engine: &mut Engine<E>) {
         let Applied { queue, observed, now, .. } = *applied;
         let action = applied.action.map(|(id, answer)| (&self.actions[id], answer));

@@ -59,7 +59,8 @@ impl Clerk {
     }
 
     /// Handles the end of the last call or sleep, and begins the next. New operations use `keys`
-    /// and `queues`; with no keys the clerk stops. Returns the errors that the clerk's user would see.
+    /// and `queues`; with no keys the clerk stops. Returns the errors that the clerk's user would
+    /// see.
     pub(super) fn step(
         &mut self,
         wakeup: Wakeup,

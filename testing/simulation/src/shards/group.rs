@@ -41,7 +41,8 @@ impl GroupMachine {
     }
 }
 
-/// The first group of a node begins with all slots, and no simulated group does. So their ids are higher.
+/// The first group of a node begins with all slots, and no simulated group does. So their ids are
+/// higher.
 fn id_at_node(id: GroupId) -> GroupId {
     GroupId(FIRST.0 + 1 + id.0)
 }

@@ -5,11 +5,11 @@
 //! here; `replica` stands in for it, with the guarantees that the cluster simulation checks.
 //!
 //! Messages are lost, duplicated and delayed by seconds. A migrator dies, or pauses and later
-//! continues beside its successor. Clerks have wrong clocks, and groups may have room for only a few
-//! sessions. After the faults end, all migrations must finish while the clerks still write.
+//! continues beside its successor. Clerks have wrong clocks, and groups may have room for only a
+//! few sessions. After the faults end, all migrations must finish while the clerks still write.
 //!
-//! The groups are those of the library, or those of the program's nodes. The latter rise to level 2,
-//! have clocks that fall behind each other, and also hold job queues.
+//! The groups are those of the library, or those of the program's nodes. The latter rise to level
+//! 2, have clocks that fall behind each other, and also hold job queues.
 
 mod administrator;
 mod clerk;

@@ -22,7 +22,8 @@ use crate::queues::observation::Observation;
 
 /// Clocks run this many times as fast as the network, so that deliveries return during moves.
 pub(super) const CLOCK_SPEED: u32 = 10;
-/// In half of the runs each group rises to level 2 at a time of its own. In the others all begin there.
+/// In half of the runs each group rises to level 2 at a time of its own. In the others all begin
+/// there.
 const RAISE_TIME: Range<Duration> = Duration::ZERO..millis(1_500);
 
 /// The clock and the level of one group.
@@ -57,7 +58,8 @@ impl ShardedQueues {
         (action, self.model.queue_of(action).slot(), op)
     }
 
-    /// The entry for `command` that the leader of `group` appends after the run has lasted `elapsed`.
+    /// The entry for `command` that the leader of `group` appends after the run has lasted
+    /// `elapsed`.
     pub(super) fn entry(
         &self,
         group: GroupId,
@@ -75,8 +77,8 @@ impl ShardedQueues {
         self.times[group.0 as usize].stood_still += duration;
     }
 
-    /// Checks `group` after an entry, which may have answered an action. `was_owner` says which queues
-    /// the group served before the entry.
+    /// Checks `group` after an entry, which may have answered an action. `was_owner` says which
+    /// queues the group served before the entry.
     pub(super) fn check_entry(
         &mut self,
         group: &GroupMachine,

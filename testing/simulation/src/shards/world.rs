@@ -213,7 +213,8 @@ impl ShardedStore {
         Wakeup::GroupReply(output)
     }
 
-    /// Serves a read or applies an entry at a group, and checks the queues. Without a command it is a tick.
+    /// Serves a read or applies an entry at a group, and checks the queues. Without a command it is
+    /// a tick.
     fn apply(
         &mut self,
         id: GroupId,
