@@ -1,12 +1,15 @@
 //! Starts, stops and observes a cluster of processes on this machine.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs::{DirEntry, OpenOptions};
+use std::iter;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use oarlock::storage::inspect::inspect_snapshot;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::delay_proxy::DelayProxy;
@@ -243,9 +246,22 @@ impl Nodes {
         files.any(|file| file.file_name().to_string_lossy().ends_with(".tmp"))
     }
 
-    /// The size of all files of an Oarlock node's snapshot.
+    /// The size of an Oarlock node's newest snapshot: of its file, and of the files that it builds on.
+    /// The node must be idle.
     pub(crate) fn snapshot_bytes(&self, node: usize) -> u64 {
-        self.snapshot_files(node).filter_map(|file| Some(file.metadata().ok()?.len())).sum()
+        let mut files = BTreeMap::new();
+        for file in self.snapshot_files(node) {
+            // The node may be removing an old file.
+            if let Ok(report) = inspect_snapshot(&file.path())
+                && let (Some(last), Ok(metadata)) = (report.last_included, file.metadata())
+            {
+                files.insert(last.index, (metadata.len(), report.below));
+            }
+        }
+
+        let newest = files.values().next_back();
+        let chain = iter::successors(newest, |(_, below)| below.map(|id| &files[&id.index]));
+        chain.map(|(bytes, _)| bytes).sum()
     }
 
     fn snapshot_files(&self, node: usize) -> impl Iterator<Item = DirEntry> {

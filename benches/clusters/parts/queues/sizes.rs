@@ -7,6 +7,7 @@
 use std::fmt::Write as _;
 
 use redis::{Cmd, Connection, InfoDict};
+use siphasher::sip::SipHasher13;
 
 use super::connect;
 use super::redis_benchmark::{Load, NOT_INSTALLED, compare, is_installed};
@@ -25,9 +26,9 @@ const ELEMENTS_AT_ONCE: usize = 500;
 /// A type of collection.
 struct Type {
     name: &'static str,
-    /// The command that adds elements, and its arguments for the element with some number.
+    /// The command that adds elements, and its arguments for an element of some rank and name.
     adds: &'static str,
-    element: fn(&mut Cmd, usize),
+    element: fn(&mut Cmd, usize, &str),
     /// A write and a read, which leave the number of elements as it is. `MIDDLE` stands for half of
     /// that number.
     commands: [&'static str; 2],
@@ -37,19 +38,19 @@ const TYPES: [Type; 3] = [
     Type {
         name: "list",
         adds: "RPUSH",
-        element: |command, number| _ = command.arg(name_of(number)),
+        element: |command, _, name| _ = command.arg(name),
         commands: ["LMOVE key key LEFT RIGHT", "LINDEX key MIDDLE"],
     },
     Type {
         name: "hash",
         adds: "HSET",
-        element: |command, number| _ = command.arg(name_of(number)).arg(name_of(number)),
+        element: |command, _, name| _ = command.arg(name).arg(name),
         commands: ["HSET key job:__rand_int__ job:__rand_int__", "HGET key job:__rand_int__"],
     },
     Type {
         name: "sorted set",
         adds: "ZADD",
-        element: |command, number| _ = command.arg(number).arg(name_of(number)),
+        element: |command, rank, name| _ = command.arg(rank).arg(name),
         commands: ["ZADD key __rand_int__ job:__rand_int__", "ZRANK key job:__rand_int__"],
     },
 ];
@@ -71,8 +72,9 @@ pub(crate) fn small_and_large(plan: &Plan) -> String {
          |---|---|---|---|\n"
     );
 
+    let orders = lens.map(filling_order);
     for kind in &TYPES {
-        let nodes = lens.map(|len| filled_node(kind, len, plan));
+        let nodes = orders.each_ref().map(|numbers| filled_node(kind, numbers, plan));
         let addrs = nodes.each_ref().map(|node| node.addr(0));
         for command in kind.commands {
             let with_middle = |len: usize| command.replace("MIDDLE", &(len / 2).to_string());
@@ -87,7 +89,7 @@ pub(crate) fn small_and_large(plan: &Plan) -> String {
             nodes[1].wait_until_idle();
         }
         let snapshot = mebibytes(nodes[1].snapshot_bytes(0));
-        let memory = mebibytes(redis_memory_bytes(kind, lens[1], plan));
+        let memory = mebibytes(redis_memory_bytes(kind, &orders[1], plan));
         let ratio = snapshot / memory;
         _ = writeln!(sizes, "| {} | {snapshot:.0} | {memory:.0} | {ratio:.2} |", kind.name);
     }
@@ -99,33 +101,43 @@ fn name_of(number: usize) -> String {
     format!("job:{number:012}")
 }
 
-fn filled_node(kind: &Type, len: usize, plan: &Plan) -> Nodes {
+/// The numbers below `len`, in the order in which a hash keeps their names. In any other order each
+/// element changes another leaf, and the filling takes many minutes.
+fn filling_order(len: usize) -> Vec<usize> {
+    let mut numbers: Vec<usize> = (0..len).collect();
+    numbers.sort_by_cached_key(|number| SipHasher13::new().hash(name_of(*number).as_bytes()));
+    numbers
+}
+
+fn filled_node(kind: &Type, numbers: &[usize], plan: &Plan) -> Nodes {
     let node = Nodes::start(System::Oarlock, 1, &plan.dir);
-    fill(&mut connect(&node.addr(0)), kind, len);
+    fill(&mut connect(&node.addr(0)), kind, numbers);
     if !plan.is_test {
         node.wait_until_idle();
     }
     node
 }
 
-fn fill(connection: &mut Connection, kind: &Type, len: usize) {
-    for first in (0..len).step_by(ELEMENTS_AT_ONCE) {
+fn fill(connection: &mut Connection, kind: &Type, numbers: &[usize]) {
+    for first in (0..numbers.len()).step_by(ELEMENTS_AT_ONCE) {
         let mut command = redis::cmd(kind.adds);
         command.arg("key");
-        (first..first + ELEMENTS_AT_ONCE).for_each(|number| (kind.element)(&mut command, number));
+        for (rank, number) in (first..).zip(&numbers[first..first + ELEMENTS_AT_ONCE]) {
+            (kind.element)(&mut command, rank, &name_of(*number));
+        }
         command.exec(connection).expect("the writes succeed");
     }
 }
 
-/// By how much the memory of a Redis grows when it gets `len` elements.
-fn redis_memory_bytes(kind: &Type, len: usize, plan: &Plan) -> u64 {
+/// By how much the memory of a Redis grows when it gets the elements with these `numbers`.
+fn redis_memory_bytes(kind: &Type, numbers: &[usize], plan: &Plan) -> u64 {
     let redis = Nodes::start(System::Redis, 1, &plan.dir);
     let connection = &mut connect(&redis.addr(0));
     let without_log = redis::cmd("CONFIG").arg(&["SET", "appendonly", "no"]).exec(connection);
     without_log.expect("Redis has this setting");
 
     let before = used_memory(connection);
-    fill(connection, kind, len);
+    fill(connection, kind, numbers);
     used_memory(connection).saturating_sub(before)
 }
 
