@@ -105,7 +105,7 @@ const KINDS: &[Kind] = &[
         pipeline.cmd("EVAL").arg(script).arg(1).arg(format!("{tag}script"));
     }),
     kind("growing collections", |pipeline, tag, random| {
-        let element = vec![7; 1 << random.usize(8..16)];
+        let element = vec![7_u8; 1 << random.usize(8..16)];
         let elements = vec![&element[..]; VALUE_BYTES / element.len()];
         pipeline.rpush(format!("{tag}queue"), elements);
         pipeline.cmd("LRANGE").arg(format!("{tag}queue")).arg(-(1 << random.usize(..12))).arg(-1);
