@@ -9,11 +9,13 @@
 //!   this process, and [`Clerk`] outside.
 //! - [`KvServer`] is one node, made of all these.
 //! - [`resp`] is the front end for Redis clients.
+//! - [`command`] lets a Rust program send Redis commands through either client, and wait for a list.
 //!
 //! **Boundary:** `oarlock-raft` does the consensus, and nothing here looks at its messages or its log.
 
 use std::thread::{self, JoinHandle};
 
+pub mod command;
 mod deprecated;
 mod error;
 mod listeners;

@@ -21,6 +21,7 @@ use crate::service::level::report::LevelReport;
 use crate::service::messages::Request;
 use crate::service::node::Node;
 use crate::service::timekeeper::Timekeeper;
+use crate::service::waits::Waits;
 use crate::sessions::table::Limits;
 use crate::status::NodeStatus;
 
@@ -224,7 +225,11 @@ impl KvServer {
         // If a further thread cannot be started, dropping `inner` stops the others.
         let inner = Inner {
             node: Arc::clone(&node),
-            service: Arc::new(KvService { node: Arc::clone(&node), forward }),
+            service: Arc::new(KvService {
+                node: Arc::clone(&node),
+                forward,
+                waits: Waits::default(),
+            }),
             client: Arc::new(client),
             threads: Mutex::new(vec![leader_watcher]),
         };
@@ -303,6 +308,7 @@ impl Inner {
         // panic again here.
         self.node.replicated.raft().kill();
         self.client.close();
+        self.service.waits.close();
         self.threads.lock().drain(..).for_each(crate::join);
     }
 }

@@ -50,6 +50,7 @@ mod tests;
 #[expect(deprecated, reason = "programs that were written for earlier releases name it")]
 pub use crate::deprecated::Line;
 pub use blocking::{Connection, Flow};
+pub(crate) use commands::table::front_end_command_of;
 pub use listener::RespListener;
 pub use oarlock_keyspace::Protocol;
 pub use oarlock_keyspace::commands::Arguments as Words;

@@ -19,6 +19,9 @@ use crate::sessions::table::{ClientId, Refused};
 /// majority may never answer.
 const TRY_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// How long the clerk retries one request of a Redis command.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The pause after a round in which no server answered.
 const ROUND_PAUSE: Duration = Duration::from_millis(30);
 
@@ -31,7 +34,8 @@ pub struct Clerk {
     next_seq: u64,
     /// Whether [`open_session`](Self::open_session) has succeeded.
     has_session: bool,
-    try_timeout: Duration,
+    pub(crate) try_timeout: Duration,
+    pub(crate) command_timeout: Duration,
 }
 
 impl Clerk {
@@ -45,6 +49,7 @@ impl Clerk {
             next_seq: 1,
             has_session: false,
             try_timeout: TRY_TIMEOUT,
+            command_timeout: COMMAND_TIMEOUT,
         }
     }
 
@@ -52,6 +57,14 @@ impl Clerk {
     #[must_use]
     pub fn with_try_timeout(mut self, timeout: Duration) -> Self {
         self.try_timeout = timeout;
+        self
+    }
+
+    /// Sets how long [`command`](Self::command) and [`pop`](Self::pop) try to reach the store. The time
+    /// for which they wait for data does not count. Default: 5 s.
+    #[must_use]
+    pub fn with_command_timeout(mut self, timeout: Duration) -> Self {
+        self.command_timeout = timeout;
         self
     }
 
@@ -203,7 +216,16 @@ impl Clerk {
             .unwrap_or_else(|error| panic!("a request was not executed: {error}"))
     }
 
-    fn execute(&mut self, ops: Vec<Op>, deadline: Option<Instant>) -> Result<Answers, ClerkError> {
+    /// The server that comes `steps` after the one that answered last.
+    pub(crate) fn server_after_last(&self, steps: usize) -> Arc<dyn End> {
+        Arc::clone(&self.ends[(self.leader + steps) % self.ends.len()])
+    }
+
+    pub(crate) fn execute(
+        &mut self,
+        ops: Vec<Op>,
+        deadline: Option<Instant>,
+    ) -> Result<Answers, ClerkError> {
         let mut call = KvCall::reading(ops);
         let needs_session = !call.is_read();
         if needs_session && !self.has_session {
@@ -313,12 +335,12 @@ enum Response {
 }
 
 /// The earlier of `at` and `deadline`.
-fn earlier(at: Instant, deadline: Option<Instant>) -> Instant {
+pub(crate) fn earlier(at: Instant, deadline: Option<Instant>) -> Instant {
     deadline.map_or(at, |deadline| deadline.min(at))
 }
 
 /// Blocks until `deadline`, by waiting for a call that is never answered.
-pub(super) fn pause_until(deadline: Instant) {
+pub(crate) fn pause_until(deadline: Instant) {
     let (call, unanswered) = Call::pair();
     assert!(call.wait_until(deadline).is_err(), "only the deadline ends the wait");
     drop(unanswered);

@@ -10,12 +10,15 @@ use oarlock_rpc::{ReplySlot, Service, UnknownMethod};
 use crate::service::level::report::KV_LEVEL;
 use crate::service::messages::{KV_CLOCK, KV_REQUEST, KV_STATUS, KvCall};
 use crate::service::node::{Node, Route};
+use crate::service::waits::Waits;
+use crate::service::waits::messages::KV_WAIT;
 
 /// The server side of the key-value service.
 pub(crate) struct KvService {
     pub(crate) node: Arc<Node>,
     /// Whether a follower forwards requests to the leader. Otherwise it replies `NotLeader`.
     pub(crate) forward: bool,
+    pub(crate) waits: Waits,
 }
 
 impl Service for KvService {
@@ -24,6 +27,11 @@ impl Service for KvService {
             match codec::decode(args) {
                 Ok(call) => self.serve(call, reply),
                 // The sender is probably an incompatible build, and gets no reply.
+                Err(error) => log::warn!(target: "CLNT", "{method}: {error}"),
+            }
+        } else if method == KV_WAIT.name {
+            match codec::decode(args) {
+                Ok(call) => self.waits.serve(&self.node, call, reply),
                 Err(error) => log::warn!(target: "CLNT", "{method}: {error}"),
             }
         } else if method == KV_STATUS.name {

@@ -8,6 +8,7 @@
 //! | `node` | submits a request to the local peer, or sends it to the leader |
 //! | `pending`, `client` | the client inside a node, which the Redis front end uses |
 //! | `read_index` | how a node learns what it must apply to have caught up |
+//! | `waits` | tells the clerks that wait for data when to try again |
 //! | `handler` | serves the calls of clerks and of other nodes |
 //! | `clerk`, `lock` | the client outside the cluster, and its locks |
 
@@ -23,3 +24,4 @@ mod pending;
 mod read_index;
 pub(crate) mod timekeeper;
 pub(crate) mod turns;
+pub(crate) mod waits;

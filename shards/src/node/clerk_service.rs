@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 
-use oarlock_kvserver::{Answer, ExecuteError, KV_REQUEST, KvCall, KvReply, OpError, Request};
+use oarlock_kvserver::{Answer, ExecuteError, KV_REQUEST, KvCall, KvReply, Op, OpError, Request};
 use oarlock_rpc::{ReplySlot, Service, UnknownMethod, codec};
 
 use super::router::{Atomicity, Router};
@@ -57,11 +57,14 @@ fn index_of_rejection(reply: &[u8]) -> Option<u64> {
     }
 }
 
-/// Executes `request` as one transaction, with `index` as its request number, and replies to the
-/// clerk.
-fn route(router: &Router, request: Request, index: u64, slot: ReplySlot) {
+/// Executes `request` with `index` as its request number, and replies to the clerk. A request that is
+/// no batch is one transaction.
+fn route(router: &Router, mut request: Request, index: u64, slot: ReplySlot) {
     let request_id = Numbering::new(request.client.nonce).next(index);
-    let atomicity = Atomicity::whole(&request.ops);
+    let atomicity = match request.ops.pop_if(|op| matches!(op, Op::Batch(_))) {
+        Some(Op::Batch(batch)) => Atomicity::Batch(batch),
+        _ => Atomicity::whole(&request.ops),
+    };
 
     let done = move |result| {
         let reply = match result {

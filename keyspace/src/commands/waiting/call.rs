@@ -54,6 +54,11 @@ impl WaitingCall {
         Some(Self { command, source, wait, arguments: arguments.to_vec(), db, protocol })
     }
 
+    /// The arguments, which begin with the command's name.
+    pub fn arguments(&self) -> &[Bytes] {
+        &self.arguments
+    }
+
     /// How long the call waits; `None` is for ever.
     pub fn timeout(&self) -> Option<Duration> {
         self.wait.timeout

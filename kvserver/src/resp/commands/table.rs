@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use oarlock_keyspace::Bytes;
 use oarlock_keyspace::commands::{DATA_COMMANDS, Table};
 
 use super::context::Handler;
@@ -41,6 +42,11 @@ pub(crate) static COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
     assert!(table.rows().len() <= COMMANDS_MAX, "there are counters for {COMMANDS_MAX} commands");
     table
 });
+
+/// The name of the command that `arguments` begin with, if a Redis client can give it.
+pub(crate) fn front_end_command_of(arguments: &[Bytes]) -> Option<&'static str> {
+    COMMANDS.resolve(arguments).ok().map(|command| command.name)
+}
 
 #[cfg(test)]
 mod tests;

@@ -1,0 +1,138 @@
+//! Commands from a clerk, which waits at a node through the method `Kv.Wait`.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use oarlock_keyspace::commands::{Attempt, DataCommand, Finding, WaitingCall};
+use oarlock_keyspace::{Answer, Batch, Op};
+use oarlock_rpc::{Call, End, codec};
+
+use super::call::{self, Link};
+use super::error::Error;
+use super::value::Value;
+use crate::service::clerk::{Clerk, earlier, pause_until};
+use crate::service::waits::messages::{HOLD, KV_WAIT, Step, WaitCall, WaitReply};
+use crate::sessions::table::ClientId;
+
+/// The pause after a server has failed to keep the clerk's place. It doubles with each such failure in
+/// a row, up to [`HOLD`].
+const FIRST_PAUSE: Duration = Duration::from_millis(10);
+
+impl Clerk {
+    /// Executes a Redis command on data, and returns its reply: see [`command`](crate::command). Fails
+    /// if no server answers within the [command time-out](Self::with_command_timeout).
+    pub fn command(
+        &mut self,
+        words: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> Result<Value, Error> {
+        call::run(&mut ClerkLink::new(self), words)
+    }
+
+    /// Takes the first element of the list at `key`, as `BLPOP` does. Returns `None` if there is none
+    /// within `timeout`. [`command`](crate::command#what-is-promised) says what is promised.
+    pub fn pop(
+        &mut self,
+        key: impl AsRef<[u8]>,
+        timeout: Duration,
+    ) -> Result<Option<Vec<u8>>, Error> {
+        call::pop(&mut ClerkLink::new(self), key.as_ref(), timeout)
+    }
+}
+
+struct ClerkLink<'a> {
+    clerk: &'a mut Clerk,
+    place: Option<Place>,
+    /// How many places the call has lost. Each time it goes to the next server.
+    places_lost: usize,
+    pause: Duration,
+}
+
+/// A place among the waiters of one node. Dropping it gives the place up.
+struct Place {
+    end: Arc<dyn End>,
+    ticket: u64,
+    has_taken: bool,
+}
+
+impl Place {
+    fn send(&self, step: Step) -> Option<Call> {
+        let args = codec::encode(&WaitCall { ticket: self.ticket, step }).ok()?;
+        Some(self.end.call(KV_WAIT, args))
+    }
+
+    /// Sends `step`, and waits for the reply. Without one by `until`, the place counts as lost.
+    fn ask(&self, step: Step, until: Instant) -> WaitReply {
+        let reply = self.send(step).and_then(|call| call.wait_until(until).ok().flatten());
+        reply.and_then(|bytes| codec::decode(&bytes).ok()).unwrap_or(WaitReply::NoPlace)
+    }
+}
+
+impl Drop for Place {
+    /// If the message is lost, the place lapses.
+    fn drop(&mut self) {
+        self.send(Step::Leave { has_taken: self.has_taken });
+    }
+}
+
+impl<'a> ClerkLink<'a> {
+    fn new(clerk: &'a mut Clerk) -> Self {
+        Self { clerk, place: None, places_lost: 0, pause: FIRST_PAUSE }
+    }
+}
+
+impl Link for ClerkLink<'_> {
+    /// Only the servers know their level and their features.
+    fn check(&self, _: &DataCommand) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn execute(&mut self, op: Op, batch: Option<Batch>) -> Result<Answer, Error> {
+        let ops = [op].into_iter().chain(batch.map(Op::Batch)).collect();
+        let deadline = Instant::now().checked_add(self.clerk.command_timeout);
+        self.clerk.execute(ops, deadline)?.first().cloned().ok_or(Error::UnknownResult)
+    }
+
+    fn next_attempt(
+        &mut self,
+        call: &WaitingCall,
+        finding: Finding,
+        deadline: Option<Instant>,
+    ) -> Result<Option<Attempt>, Error> {
+        let (mut step, hold) = match self.place {
+            Some(_) => (Step::Report { is_ready: finding == Finding::Ready }, HOLD),
+            // A node that cannot keep a place must not keep the clerk from data that is there.
+            None if finding == Finding::Ready => return Ok(Some(Attempt::Take)),
+            None => (Step::Join(call.arguments().to_vec()), Duration::ZERO),
+        };
+        let place = self.place.get_or_insert_with(|| Place {
+            end: self.clerk.server_after_last(self.places_lost),
+            ticket: ClientId::random(0).nonce,
+            has_taken: false,
+        });
+
+        loop {
+            let until = earlier(Instant::now() + hold + self.clerk.try_timeout, deadline);
+            match place.ask(step, until) {
+                WaitReply::Probe => return Ok(Some(Attempt::Probe)),
+                WaitReply::Take => return Ok(Some(Attempt::Take)),
+                WaitReply::Sleep => step = Step::Renew,
+                WaitReply::NoPlace => break,
+            }
+            self.pause = FIRST_PAUSE;
+        }
+
+        self.place = None;
+        self.places_lost += 1;
+        pause_until(earlier(Instant::now() + self.pause, deadline));
+        self.pause = (2 * self.pause).min(HOLD);
+
+        // The probe finds what the clerk was not woken for, or fails if the store is unavailable.
+        Ok(deadline.is_none_or(|deadline| Instant::now() < deadline).then_some(Attempt::Probe))
+    }
+
+    fn set_taken(&mut self) {
+        if let Some(place) = &mut self.place {
+            place.has_taken = true;
+        }
+    }
+}

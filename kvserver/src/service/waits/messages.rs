@@ -1,0 +1,64 @@
+//! The calls by which a clerk waits at a node, and their replies.
+
+use std::time::Duration;
+
+use oarlock_keyspace::Bytes;
+use oarlock_keyspace::commands::Attempt;
+use oarlock_rpc::Method;
+use oarlock_rpc::codec::Wire;
+use serde::{Deserialize, Serialize};
+
+use crate::service::messages::KvCall;
+
+/// The method that carries a [`WaitCall`]. Every node of a store at level 2 has it.
+pub(crate) const KV_WAIT: Method = Method::urgent("Kv.Wait");
+
+/// A node holds a sleeping clerk's call this long, and the clerk then sends another. So each side
+/// notices when the other is gone. The network gives up a call after 5 s.
+pub(crate) const HOLD: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct WaitCall {
+    /// A random number that names the clerk's place.
+    pub(crate) ticket: u64,
+    pub(crate) step: Step,
+}
+
+impl Wire for WaitCall {
+    const MAX_BYTES: usize = KvCall::MAX_BYTES;
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Step {
+    /// Asks for a place for the command with these arguments. The reply comes at once.
+    Join(Vec<Bytes>),
+    /// The clerk's attempt has found nothing, or was a probe that has found data.
+    Report { is_ready: bool },
+    /// The clerk still sleeps.
+    Renew,
+    /// The clerk's command has ended.
+    Leave { has_taken: bool },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum WaitReply {
+    /// Make an [`Attempt::Probe`].
+    Probe,
+    /// Make an [`Attempt::Take`].
+    Take,
+    /// Nothing has happened during [`HOLD`].
+    Sleep,
+    /// The place has lapsed, or this node cannot keep one.
+    NoPlace,
+}
+
+impl Wire for WaitReply {}
+
+impl From<Attempt> for WaitReply {
+    fn from(attempt: Attempt) -> Self {
+        match attempt {
+            Attempt::Probe => Self::Probe,
+            Attempt::Take => Self::Take,
+        }
+    }
+}

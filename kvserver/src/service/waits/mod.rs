@@ -1,0 +1,236 @@
+//! Keeps the places of clerks among this node's [waiters](crate::listeners::waiters).
+//!
+//! The node only tells a clerk when to make an attempt, by replying to a call that it has held. One
+//! thread serves all clerks, and starts with the first of them. The place of a clerk that does not call
+//! again lapses, and its turn passes to the next waiter.
+
+pub(crate) mod messages;
+
+use std::collections::{BTreeSet, HashMap};
+use std::io;
+use std::sync::Arc;
+use std::task::Wake;
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Receiver, Sender, unbounded};
+use oarlock_keyspace::commands::{Attempt, DATA_COMMANDS, Finding, WaitingCall};
+use oarlock_keyspace::{Bytes, Protocol};
+use oarlock_rpc::{ReplySlot, codec};
+use parking_lot::Mutex;
+
+use self::messages::{HOLD, Step, WaitCall, WaitReply};
+use crate::listeners::{Listeners, Waiter};
+use crate::service::node::Node;
+
+/// A place lapses if its clerk does not call within this time after a reply.
+const LAPSE: Duration = Duration::from_secs(1);
+
+/// The most memory for all places, and about how much a place takes for each of its arguments.
+const BYTES_MAX: usize = 32 << 20;
+const ARGUMENT_BYTES: usize = 512;
+
+/// The handle of the thread that keeps the places.
+#[derive(Default)]
+pub(crate) struct Waits(Mutex<State>);
+
+#[derive(Default)]
+enum State {
+    #[default]
+    Unused,
+    Running(Sender<Event>, JoinHandle<()>),
+    Closed,
+}
+
+enum Event {
+    Call(WaitCall, ReplySlot),
+    /// The waiter with this ticket has been called for an attempt.
+    Woken(u64),
+    Close,
+}
+
+impl Waits {
+    /// Handles a clerk's call, without blocking.
+    pub(crate) fn serve(&self, node: &Node, call: WaitCall, slot: ReplySlot) {
+        // A node without a leader sees no writes, so the clerk must wait at another one.
+        let (_, leader) = node.replicated.leader();
+        let is_cut_off = leader.is_none() || node.replicated.raft().stopped().is_some();
+        if is_cut_off && !matches!(call.step, Step::Leave { .. }) {
+            return reply(slot, WaitReply::NoPlace);
+        }
+
+        match self.events(node) {
+            Some(events) => _ = events.send(Event::Call(call, slot)),
+            None => reply(slot, WaitReply::NoPlace),
+        }
+    }
+
+    /// The way to the thread, which is started if need be.
+    fn events(&self, node: &Node) -> Option<Sender<Event>> {
+        let mut state = self.0.lock();
+        if let State::Unused = *state {
+            match start(node) {
+                Ok(running) => *state = running,
+                Err(error) => log::warn!(target: "CLNT", "clerks cannot wait here: {error}"),
+            }
+        }
+        let State::Running(events, _) = &*state else { return None };
+        Some(events.clone())
+    }
+
+    /// Drops all places, and refuses further ones.
+    pub(crate) fn close(&self) {
+        let state = std::mem::replace(&mut *self.0.lock(), State::Closed);
+        if let State::Running(events, thread) = state {
+            _ = events.send(Event::Close);
+            crate::join(thread);
+        }
+    }
+}
+
+fn start(node: &Node) -> io::Result<State> {
+    let (sender, events) = unbounded();
+    let places = Places {
+        listeners: Arc::clone(&node.listeners),
+        events: sender.clone(),
+        by_ticket: HashMap::new(),
+        deadlines: BTreeSet::new(),
+        bytes: 0,
+    };
+    let builder = thread::Builder::new().name(format!("kv{}-waits", node.me));
+    Ok(State::Running(sender, builder.spawn(move || places.run(&events))?))
+}
+
+struct Bell {
+    ticket: u64,
+    events: Sender<Event>,
+}
+
+impl Wake for Bell {
+    fn wake(self: Arc<Self>) {
+        _ = self.events.send(Event::Woken(self.ticket));
+    }
+}
+
+/// The state of the thread.
+struct Places {
+    listeners: Arc<Listeners>,
+    events: Sender<Event>,
+    by_ticket: HashMap<u64, Place>,
+    /// The deadline and the ticket of each place.
+    deadlines: BTreeSet<(Instant, u64)>,
+    /// The sum over all places.
+    bytes: usize,
+}
+
+struct Place {
+    waiter: Waiter,
+    bytes: usize,
+    /// The call of the sleeping clerk.
+    held: Option<ReplySlot>,
+    /// When the held call is answered. Without one, when the place lapses.
+    deadline: Instant,
+}
+
+impl Places {
+    fn run(mut self, events: &Receiver<Event>) {
+        loop {
+            let event = match self.deadlines.first() {
+                Some((deadline, _)) => events.recv_deadline(*deadline).ok(),
+                None => events.recv().ok(),
+            };
+            match event {
+                Some(Event::Call(call, slot)) => self.on_call(call, slot),
+                Some(Event::Woken(ticket)) => self.on_woken(ticket),
+                Some(Event::Close) => return,
+                None => {}
+            }
+            self.pass_deadlines(Instant::now());
+        }
+    }
+
+    fn on_call(&mut self, WaitCall { ticket, step }: WaitCall, slot: ReplySlot) {
+        let (place, attempt) = match (step, self.remove(ticket)) {
+            (Step::Join(arguments), _) => match self.join(ticket, &arguments) {
+                Some((place, attempt)) => (place, Some(attempt)),
+                None => return reply(slot, WaitReply::NoPlace),
+            },
+            (Step::Report { is_ready }, Some(place)) => {
+                let finding = if is_ready { Finding::Ready } else { Finding::Nothing };
+                let attempt = place.waiter.next_attempt(finding);
+                (place, attempt)
+            }
+            (Step::Renew, Some(place)) => {
+                let attempt = place.waiter.take_call();
+                (place, attempt)
+            }
+            (Step::Leave { has_taken: true }, Some(mut place)) => {
+                place.waiter.set_taken();
+                return reply(slot, WaitReply::NoPlace);
+            }
+            (Step::Leave { .. }, _) | (_, None) => return reply(slot, WaitReply::NoPlace),
+        };
+
+        self.insert(ticket, Place { held: Some(slot), deadline: Instant::now() + HOLD, ..place });
+        if let Some(attempt) = attempt {
+            self.release(ticket, attempt.into());
+        }
+    }
+
+    /// A new place and its first attempt, unless the command does not wait or there is no room.
+    fn join(&self, ticket: u64, arguments: &[Bytes]) -> Option<(Place, Attempt)> {
+        let bytes = arguments.iter().map(|argument| ARGUMENT_BYTES + argument.len()).sum();
+        if self.bytes + bytes > BYTES_MAX {
+            return None;
+        }
+        let command = DATA_COMMANDS.resolve(arguments).ok()?;
+        let call = WaitingCall::of(command, arguments, 0, Protocol::Resp3)?;
+
+        let bell = Arc::new(Bell { ticket, events: self.events.clone() });
+        let (waiter, first) = Waiter::join(Arc::clone(&self.listeners), &call, false, bell.into());
+        Some((Place { waiter, bytes, held: None, deadline: Instant::now() }, first))
+    }
+
+    /// Wakes a clerk whose call is held. Any other clerk learns of the attempt when it calls.
+    fn on_woken(&mut self, ticket: u64) {
+        let sleeping = self.by_ticket.get(&ticket).filter(|place| place.held.is_some());
+        if let Some(attempt) = sleeping.and_then(|place| place.waiter.take_call()) {
+            self.release(ticket, attempt.into());
+        }
+    }
+
+    fn pass_deadlines(&mut self, now: Instant) {
+        while let Some(&(deadline, ticket)) = self.deadlines.first()
+            && deadline <= now
+        {
+            self.release(ticket, WaitReply::Sleep);
+        }
+    }
+
+    /// Replies to the held call of a place. A place that has none lapses.
+    fn release(&mut self, ticket: u64, outcome: WaitReply) {
+        if let Some(mut place) = self.remove(ticket)
+            && let Some(slot) = place.held.take()
+        {
+            self.insert(ticket, Place { deadline: Instant::now() + LAPSE, ..place });
+            reply(slot, outcome);
+        }
+    }
+
+    fn insert(&mut self, ticket: u64, place: Place) {
+        self.bytes += place.bytes;
+        self.deadlines.insert((place.deadline, ticket));
+        self.by_ticket.insert(ticket, place);
+    }
+
+    fn remove(&mut self, ticket: u64) -> Option<Place> {
+        let place = self.by_ticket.remove(&ticket)?;
+        self.deadlines.remove(&(place.deadline, ticket));
+        self.bytes -= place.bytes;
+        Some(place)
+    }
+}
+
+fn reply(slot: ReplySlot, reply: WaitReply) {
+    slot.complete(codec::encode(&reply).ok());
+}
