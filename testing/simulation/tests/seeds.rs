@@ -136,6 +136,11 @@ fn a_seed_is_the_same_run_in_every_process() {
 }
 
 #[test]
+fn a_rollback_check_may_end_in_the_step_that_handles_a_pre_vote() {
+    run_seed(101_107, RunOptions::new(Subject::Cluster)).unwrap();
+}
+
+#[test]
 fn a_seed_that_fails_fails_again_in_the_same_way() {
     let options = RunOptions::with_mutant(Mutant::Service(ServiceMutant::AppliesDuplicates));
     let failure_of = |seed| run_seed(seed, options).err();
