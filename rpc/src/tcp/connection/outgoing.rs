@@ -26,6 +26,9 @@ const SEND_ROUNDS: usize = 4;
 /// A server reads no more requests of a connection while this many bytes of replies are unsent.
 const BACKLOG_LEN_MAX: usize = 4 << 20;
 
+/// A queue that has to grow gets at most this much spare room.
+const SPARE_LEN_MAX: usize = 1 << 20;
+
 /// The sending half of one connection.
 pub(crate) struct Outgoing {
     stream: TcpStream,
@@ -72,7 +75,7 @@ impl Outgoing {
         self.send_within(frame, usize::MAX);
     }
 
-    fn send_within(&self, mut frame: Vec<u8>, unsent_max: usize) -> bool {
+    fn send_within(&self, frame: Vec<u8>, unsent_max: usize) -> bool {
         let mut state = self.state.lock();
         if state.closed || state.unsent >= unsent_max {
             return false;
@@ -84,7 +87,7 @@ impl Outgoing {
         if state.queue.is_empty() && frame.len() > state.queue.capacity() {
             state.queue = frame;
         } else {
-            state.queue.append(&mut frame);
+            append(&mut state.queue, &frame);
         }
 
         if is_idle {
@@ -195,6 +198,14 @@ impl Outgoing {
             }
         }
     }
+}
+
+/// Appends a frame. By itself, a queue that holds a long reply would double its memory.
+fn append(queue: &mut Vec<u8>, frame: &[u8]) {
+    if frame.len() > queue.capacity() - queue.len() {
+        queue.reserve_exact(frame.len() + queue.len().min(SPARE_LEN_MAX));
+    }
+    queue.extend_from_slice(frame);
 }
 
 /// Holds the write buffer without writing, so that the frames queued meanwhile are sent together.
@@ -339,6 +350,13 @@ mod tests {
             std::io::Read::read_exact(&mut far.stream(), &mut bytes).unwrap();
             assert_eq!([bytes[9], bytes[27 + 9], bytes[54 + 9]], [0, 1, 2]);
         }
+    }
+
+    #[test]
+    fn a_short_frame_does_not_double_a_long_queue() {
+        let mut queue = vec![0; 8 * SPARE_LEN_MAX];
+        append(&mut queue, &[1; 30]);
+        assert!(queue.capacity() <= queue.len() + SPARE_LEN_MAX);
     }
 
     #[test]
