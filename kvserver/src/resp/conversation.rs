@@ -156,12 +156,16 @@ impl Conversation {
     ) -> Option<StoreRequest> {
         let InFlight { sent, takes_turn } =
             self.in_flight.take().expect("the store answers only requests in flight");
+        if result.is_err_and(|error| self.hangs_up_at(error, &sent)) {
+            self.end_wait();
+            self.state.is_closing = true;
+            return None;
+        }
+
         let result = result.map_err(|error| {
             let reply = in_flight::error_reply(error, takes_turn, &*self.front.store);
             if is_retried_by_clients(error) {
-                let mut rejected = RejectedPipeline::new(reply.clone(), self.parser.fed());
-                rejected.closes = sentinel::sends_client_away(&self.front, error);
-                self.rejected = Some(rejected);
+                self.rejected = Some(RejectedPipeline::new(reply.clone(), self.parser.fed()));
             }
             reply
         });
@@ -191,6 +195,13 @@ impl Conversation {
         }
         self.release_messages(out);
         None
+    }
+
+    /// Whether the connection is closed in place of the reply `error`. The workers of job queues
+    /// connect again after a closed connection, but many of them exit at an error.
+    fn hangs_up_at(&self, error: &ExecuteError, sent: &Sent) -> bool {
+        matches!((error, sent), (ExecuteError::Stopped, Sent::Attempt(_)))
+            || sentinel::sends_away(&self.front, &self.state.client, error)
     }
 
     /// Notes that `request` is in flight for the commands that were `sent`, and returns it.
@@ -259,10 +270,6 @@ impl Conversation {
                         );
                     }
                     self.reject(command, error, out);
-                    None
-                }
-                None if self.rejected.as_ref().is_some_and(|rejected| rejected.closes) => {
-                    self.state.is_closing = true;
                     None
                 }
                 None => return Next::NeedsInput,

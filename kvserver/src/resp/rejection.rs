@@ -29,8 +29,6 @@ const DURATION_MAX: Duration = Duration::from_millis(50);
 pub(super) struct RejectedPipeline {
     /// The error that each of its commands gets.
     pub(super) error: CommandError,
-    /// Whether the connection is closed after the replies to the commands that have arrived.
-    pub(super) closes: bool,
     /// A command belongs to the pipeline if it begins before this offset.
     end: u64,
     end_max: u64,
@@ -44,7 +42,7 @@ impl RejectedPipeline {
     /// A pipeline that failed with `error` when `received` bytes had been read.
     pub(super) fn new(error: CommandError, received: u64) -> Self {
         let end_max = received + REJECTED_BYTES_MAX;
-        Self { error, closes: false, end: received, end_max, failed_at: None, last_arrival: None }
+        Self { error, end: received, end_max, failed_at: None, last_arrival: None }
     }
 
     /// Extends the pipeline to the offset `received`, which also counts the bytes that are still in

@@ -6,10 +6,10 @@ pub(super) mod clients;
 pub(super) mod drops;
 pub(super) mod subscriptions;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -75,8 +75,8 @@ pub struct FrontEnd {
     pub(super) stats: Stats,
     pub(super) memory: Arc<MemoryAccount>,
     pub(super) started: Instant,
-    /// Whether any client has asked this node, as a Sentinel, for its master.
-    pub(super) is_sentinel: AtomicBool,
+    /// The hosts from which a client has asked this node, as a Sentinel, for its master.
+    pub(super) sentinel_hosts: Mutex<BTreeSet<String>>,
 }
 
 impl FrontEnd {
@@ -94,7 +94,7 @@ impl FrontEnd {
             subscriptions: Arc::default(),
             stats: Stats::default(),
             started: Instant::now(),
-            is_sentinel: AtomicBool::new(false),
+            sentinel_hosts: Mutex::default(),
         })
     }
 

@@ -4,13 +4,12 @@
 //! asks the next one, and so connects to a node that is alive. Every node takes writes, so there is no
 //! fail-over to announce. A node without a leader names no master, and the client asks further.
 
-use std::sync::atomic::Ordering;
-
 use super::cluster::{Node, member_name, nodes_of};
 use super::command::help;
 use super::prelude::*;
 use crate::error::ExecuteError;
 use crate::resp::server_state::FrontEnd;
+use crate::resp::server_state::clients::Client;
 use crate::status::NodeStatus;
 
 /// The fields that the rows of all subcommands share.
@@ -90,10 +89,24 @@ pub(super) static COMMANDS: &[Command] = &[
 /// the name in Redis's own examples.
 const MASTER_NAME: &str = "mymaster";
 
-/// Whether a connection is closed after `error`. A Sentinel client looks for another master only then,
-/// and would otherwise stay at a node that is cut off. A node cannot tell such a client from others.
-pub(in crate::resp) fn sends_client_away(front: &FrontEnd, error: &ExecuteError) -> bool {
-    matches!(error, ExecuteError::NoLeader { .. }) && front.is_sentinel.load(Ordering::Relaxed)
+/// No more hosts of Sentinel clients are remembered.
+const HOSTS_MAX: usize = 10_000;
+
+/// Whether `error` means that `client` must look for another master, which it does only when its
+/// connection is closed. A node cannot tell a Sentinel client from the other clients of its host.
+pub(in crate::resp) fn sends_away(front: &FrontEnd, client: &Client, error: &ExecuteError) -> bool {
+    if !front.sentinel_hosts.lock().contains(host_of(client)) {
+        return false;
+    }
+    match error {
+        ExecuteError::NoLeader { .. } | ExecuteError::Stopped => true,
+        ExecuteError::UnknownResult { .. } => front.store.status().leader.is_none(),
+        _ => false,
+    }
+}
+
+fn host_of(client: &Client) -> &str {
+    client.addr.rsplit_once(':').map_or(&client.addr, |(host, _)| host)
 }
 
 /// `SENTINEL GET-MASTER-ADDR-BY-NAME name`
@@ -155,9 +168,14 @@ fn fields_of(node: &Node<'_>, name: &[u8], flags: &str) -> Vec<(&'static str, Re
 }
 
 /// The master: this node at its address for clients, or else at the address that this client has
-/// reached. From now on the node has Sentinel clients.
+/// reached. It also notes the client's host.
 fn name_master<'a>(context: &'a Context<'_>, status: &'a NodeStatus) -> CommandResult<Node<'a>> {
-    context.front.is_sentinel.store(true, Ordering::Relaxed);
+    let mut hosts = context.front.sentinel_hosts.lock();
+    if hosts.len() < HOSTS_MAX {
+        hosts.insert(host_of(&context.state.client).to_owned());
+    }
+    drop(hosts);
+
     let announced = nodes_of(status).into_iter().find(|node| node.id == status.id);
     let node = announced.or_else(|| Node::at(status.id, &context.state.client.local_addr));
     node.ok_or_else(|| CommandError::new("this connection has no TCP address"))

@@ -204,17 +204,36 @@ fn a_node_is_a_sentinel_that_names_itself_while_it_has_a_leader() {
 }
 
 #[test]
-fn a_sentinel_without_a_leader_disconnects_its_clients_after_their_errors() {
+fn a_sentinel_without_a_leader_disconnects_its_clients_in_place_of_an_error() {
     let mut client = TestClient::new();
     let send_without_leader = |client: &mut TestClient| {
         client.fail_next(ExecuteError::NoLeader { reason: "cut off".to_owned() });
         client.send(b"SET k v\r\nGET k\r\n")
     };
     let errors = "-CLUSTERDOWN no leader: cut off\r\n".repeat(2);
-    assert_eq!(send_without_leader(&mut client), (errors.clone(), Flow::NeedsInput));
+    assert_eq!(send_without_leader(&mut client), (errors, Flow::NeedsInput));
 
     client.send_lines("SENTINEL MASTERS");
-    assert_eq!(send_without_leader(&mut client), (errors, Flow::Close));
+    assert_eq!(send_without_leader(&mut client), (String::new(), Flow::Close));
+}
+
+#[test]
+fn a_sentinel_client_gets_an_unknown_result_only_from_a_node_that_has_a_leader() {
+    for (has_no_leader, flow) in [(false, Flow::NeedsInput), (true, Flow::Close)] {
+        let mut client = TestClient::new();
+        client.send_lines("SENTINEL MASTERS");
+        client.store.state.lock().has_no_leader = has_no_leader;
+        client.fail_next(ExecuteError::UnknownResult { id: None, term: 7 });
+        let (reply, actual) = client.send(b"INCR k\r\n");
+        assert_eq!((reply.is_empty(), actual), (has_no_leader, flow));
+    }
+}
+
+#[test]
+fn a_node_that_stops_gives_a_blocked_client_no_error() {
+    let mut client = TestClient::new();
+    client.fail_next(ExecuteError::Stopped);
+    assert_eq!(client.send(b"PING\r\nBRPOP jobs 1\r\n"), ("+PONG\r\n".to_owned(), Flow::Close));
 }
 
 #[test]
