@@ -355,6 +355,7 @@ impl Database<'_> {
         let exists = self.keyspace().get(&key).is_some();
         if exists {
             self.budget.count(Work::Write { len: key.bytes().len() });
+            self.budget.count(Work::KeepKey { len: key.bytes().len() });
             self.keyspace_mut().write(key, None);
         }
         exists
@@ -370,7 +371,18 @@ impl Database<'_> {
     /// Publishes the keyspace notification `event` for `key`, if the settings ask for its class.
     pub(crate) fn notify(&mut self, class: EventClass, event: &str, key: &[u8]) {
         let db = self.db;
-        self.keyspace_mut().notify(class, event, db, key);
+        self.count_messages(|keyspace| keyspace.notify(class, event, db, key));
+    }
+
+    /// Counts the notifications that `notify` makes.
+    fn count_messages(&mut self, notify: impl FnOnce(&mut Keyspace)) {
+        let earlier = self.keyspace().messages.len();
+        notify(self.keyspace_mut());
+        let new = &self.keyspace().messages[earlier..];
+        if !new.is_empty() {
+            let len = new.iter().map(|message| message.channel.len() + message.payload.len()).sum();
+            self.budget.count(Work::Notify { messages: new.len(), len });
+        }
     }
 
     /// Ends a request. It frees as many chunks of deleted collections as it has written, so that no
@@ -417,7 +429,8 @@ impl Database<'_> {
             self.budget.count(Work::Deadline { key_len: key.bytes().len() });
         }
         let changed = self.keyspace().index_to_note(self.index);
-        self.keyspace_mut().notify_if_new(&key);
+        self.budget.count(Work::KeepKey { len: key.bytes().len() });
+        self.count_messages(|keyspace| keyspace.notify_if_new(&key));
         self.keyspace_mut().write(key, Some(Value { changed, ..value }));
     }
 }

@@ -12,6 +12,8 @@ pub(crate) mod moves;
 
 use std::ops::Range;
 
+use oarlock_sync::large_work;
+
 use crate::activity::Activity;
 use crate::bytes::Bytes;
 use crate::clock::{Clock, Timing};
@@ -27,6 +29,9 @@ use crate::settings::Settings;
 use crate::tree::lsm::{self, LsmTree};
 use crate::tree::totals::{Total, Totals};
 use crate::watches::{self, Watches};
+
+/// A sweep holds an expired key in its own list, in two tombstones, for a move, and in two messages.
+const SWEPT_KEY_COPIES: usize = 6;
 
 /// What a keyspace must know if it belongs to one of several groups.
 #[derive(Clone, Debug, Default)]
@@ -368,6 +373,8 @@ impl Keyspace {
             }
         }
         self.first_deadline_position[usize::from(db)] = next_position;
+        let key_bytes: usize = expired.iter().map(|key| key.bytes().len()).sum();
+        large_work::need(SWEPT_KEY_COPIES * key_bytes);
 
         self.tree.set_counting(true);
         for deadline_record in &expired {

@@ -69,6 +69,7 @@ impl Database<'_> {
             Origin::Stored { deadline } => {
                 let is_kept = self.begin_rewrite(key);
                 self.budget.count(Work::CopyChunk { len: bytes.len(), is_kept });
+                self.budget.count(Work::KeepKey { len: key.bytes().len() });
                 let value = Value { changed: self.index, ..Value::new(kind, bytes, deadline) };
                 self.keyspace_mut().write_keeping_chunks(key, Some(value));
             }

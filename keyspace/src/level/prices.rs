@@ -79,6 +79,10 @@ pub(crate) enum Work {
     EditTree { height: usize, removed: usize },
     /// Copying a chunk or a collection's value, and writing it. The old one may have to be kept as well.
     CopyChunk { len: usize, is_kept: bool },
+    /// Keeping a written key for a roll-back, and for a move of its slot.
+    KeepKey { len: usize },
+    /// Making keyspace notifications, whose channels and texts have this length together.
+    Notify { messages: usize, len: usize },
     /// Writing a new chunk, whose elements have been charged.
     NewChunk,
 }
@@ -141,6 +145,10 @@ const PRINT_DOUBLE_STEPS: usize = 5;
 
 const FIND_KEY_STEPS: usize = 30;
 const SEARCH_GROUPS_STEPS: usize = 50;
+/// Besides the memtable, the undo log and the list of written keys each hold a written key.
+const KEY_COPIES: usize = 2;
+
+const MESSAGE_STEPS: usize = 15;
 const FIND_CHUNK_STEPS: usize = 15;
 const SEARCHED_ELEMENTS_PER_STEP: usize = 4;
 const EDIT_NODE_STEPS: usize = 10;
@@ -164,7 +172,9 @@ pub(super) fn cost_of(work: Work) -> Cost {
     let memory = |steps, bytes| Cost { steps: steps + bytes / FILLED_BYTES_PER_STEP, bytes };
     match work {
         Work::Write { len } => Cost { bytes: RECORD_BYTES + len, ..memory(WRITE_STEPS, len) },
-        Work::Deadline { key_len } => Cost { steps: 0, bytes: RECORD_BYTES + key_len },
+        Work::Deadline { key_len } => {
+            Cost { steps: 0, bytes: RECORD_BYTES + (1 + KEY_COPIES) * key_len }
+        }
         Work::Edit { copied, padded } => memory(0, copied + padded),
         Work::Expire { copied, .. } => memory(EXPIRE_STEPS, copied),
         Work::Reply { len } => time(REPLY_ITEM_STEPS + len / COPIED_BYTES_PER_STEP),
@@ -212,6 +222,10 @@ pub(super) fn cost_of(work: Work) -> Cost {
             steps: WRITE_STEPS + len / COPIED_BYTES_PER_STEP,
             bytes: if is_kept { RECORD_BYTES + len } else { REWRITE_BYTES },
         },
+        Work::KeepKey { len } => memory(0, KEY_COPIES * len),
+        Work::Notify { messages, len } => {
+            memory(messages * MESSAGE_STEPS, messages * RECORD_BYTES + len)
+        }
         Work::NewChunk => Cost { bytes: RECORD_BYTES, ..time(2 * WRITE_STEPS) },
     }
 }

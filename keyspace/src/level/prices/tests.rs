@@ -100,6 +100,28 @@ fn a_value_that_is_changed_repeatedly_is_charged_once() {
 }
 
 #[test]
+fn repeated_writes_pay_for_each_copy_of_a_long_key() {
+    const KEY_BYTES: usize = 10_000;
+    const REPEATS: usize = 20;
+
+    // The undo log and the list of written keys each hold a copy, and so do two notifications.
+    for (setting, copies) in
+        [("config set maxmemory 0", 2), ("config set notify-keyspace-events KEA", 4)]
+    {
+        for command in ["hincrby KEY field 1", "rpush KEY x", "xadd KEY * a b", "incr KEY"] {
+            let mut keyspace = in_memtable();
+            run(&mut keyspace, &[setting]).0.unwrap();
+            let line = command.replace("KEY", &"k".repeat(KEY_BYTES));
+            let (result, cost) = run(&mut keyspace, &[line.as_str(); REPEATS]);
+            assert!(
+                result.is_ok() && cost.bytes >= copies * REPEATS * KEY_BYTES,
+                "{command}: {cost:?}"
+            );
+        }
+    }
+}
+
+#[test]
 fn work_on_a_part_of_a_value_pays_for_that_part() {
     for line in ["bitcount k 5 9", "bitpos k 1 5 9", "getrange k 5 9", "incr k", "expire k -1"] {
         let (_, cost) = run(&mut in_snapshot(), &[line]);
