@@ -1,6 +1,7 @@
-"""Three nodes on this machine, which can be killed and started again."""
+"""Three nodes on this machine, which can be killed and started again, or made to hang."""
 
 import json
+import signal
 import socket
 import subprocess
 import sys
@@ -38,6 +39,10 @@ class Cluster:
     def kill(self, node):
         self.processes[node].kill()
         self.processes[node].wait()
+
+    def hang(self, node):
+        """The node's connections stay open, and it answers none of them."""
+        self.processes[node].send_signal(signal.SIGSTOP)
 
     def leader(self):
         """Waits until one node leads and the other two follow it."""

@@ -48,7 +48,9 @@ def main(program, work):
     parser = argparse.ArgumentParser(prog="tests/applications/run")
     parser.add_argument("names", nargs="*", metavar="NAME", help=f"all by default: {' '.join(names)}")
     parser.add_argument("--jobs", type=int, default=200, help="how many jobs go through each queue")
-    parser.add_argument("--kills", type=int, default=1, help="how often a node is killed meanwhile")
+    faults = parser.add_mutually_exclusive_group()
+    faults.add_argument("--kills", type=int, default=1, help="how often a node is killed meanwhile")
+    faults.add_argument("--hang", action="store_true", help="a queue's node hangs for good, and no node is killed")
     options = parser.parse_args(sys.argv[3:])
     if set(options.names) - set(names):
         sys.exit(f"the checks are: {' '.join(names)}")
@@ -57,8 +59,10 @@ def main(program, work):
     for name in options.names or names:
         folder = tempfile.mkdtemp(prefix=f"{name}-", dir=work)
         with Cluster(program, folder) as cluster:
-            if name in queues:
-                is_ok, report = jobs.passes(cluster, queues[name], options.jobs, options.kills)
+            if name in queues and options.hang:
+                is_ok, report = jobs.passes_hang(cluster, queues[name], options.jobs)
+            elif name in queues:
+                is_ok, report = jobs.passes_kills(cluster, queues[name], options.jobs, options.kills)
             else:
                 is_ok, report = passes(cluster, [*checks[name], name]), ""
         if is_ok:

@@ -1,4 +1,4 @@
-"""Sends numbered jobs through a queue library while nodes are killed, and counts the jobs that never ran.
+"""Sends numbered jobs through a queue library while nodes are killed or hang, and counts the jobs that never ran.
 
 Each library has a file in `queues`, with the configuration of docs/queues.md. As a producer, the file reads a number, enqueues
 that job, and prints `ok` or an error. A job appends its number to the file that `DONE_FILE` names.
@@ -47,6 +47,7 @@ class Run:
     def __init__(self, cluster, commands, job_count):
         self.cluster, self.job_count = cluster, job_count
         self.produce, self.work, worker_count = commands
+        self.began = time.monotonic()
         self.numbers = itertools.count()
         self.acknowledged, self.errors, self.runs, self.restarts = set(), [], collections.Counter(), 0
 
@@ -108,6 +109,16 @@ class Run:
     def is_complete(self):
         return not any(feeder.is_alive() for feeder in self.feeders) and self.acknowledged <= self.runs.keys()
 
+    def has_lost_nothing(self):
+        return len(self.acknowledged) >= self.job_count and self.acknowledged <= self.runs.keys()
+
+    def report(self, faults):
+        lost = self.acknowledged - self.runs.keys()
+        repeated = sum(count > 1 for count in self.runs.values())
+        return (f"{len(self.acknowledged)} jobs acknowledged, {len(lost)} lost, {repeated} ran twice; {faults}, "
+                f"{len(self.errors)} errors of producers, {self.restarts} restarts of workers, "
+                f"{time.monotonic() - self.began:.0f} s")
+
     def busiest_node(self):
         def client_count(node):
             with redis.from_url(f"redis://{self.cluster.clients[node]}") as client:
@@ -116,14 +127,13 @@ class Run:
         return max(self.order, key=client_count)
 
 
-def passes(cluster, commands, job_count, kills):
+def passes_kills(cluster, commands, job_count, kills):
     """Returns whether every acknowledged job ran, and a line that says what happened.
 
     Kills take turns between the leader and the node with the most clients. With one kill, the clients keep their node, and
     so they must see no error.
     """
     run = Run(cluster, commands, job_count)
-    began = time.monotonic()
     try:
         killed = 0
         while killed < kills and run.wait_until(lambda: len(run.runs) >= job_count * (killed + 1) // (kills + 1)):
@@ -140,9 +150,27 @@ def passes(cluster, commands, job_count, kills):
     finally:
         run.stop()
 
-    lost = sorted(run.acknowledged - run.runs.keys())
-    repeated = sum(count > 1 for count in run.runs.values())
-    report = (f"{len(run.acknowledged)} jobs acknowledged, {len(lost)} lost, {repeated} ran twice; {killed} kills, "
-              f"{len(run.errors)} errors of producers, {run.restarts} restarts of workers, {time.monotonic() - began:.0f} s")
     is_undisturbed = not run.errors and not run.restarts
-    return len(run.acknowledged) >= job_count and not lost and (kills > 1 or is_undisturbed), report
+    return run.has_lost_nothing() and (kills > 1 or is_undisturbed), run.report(f"{killed} kills")
+
+
+def passes_hang(cluster, commands, job_count):
+    """Like `passes_kills`, but the node with the most clients hangs for good after a third of the jobs.
+
+    The library has moved to another node once a job that was sent after that has run.
+    """
+    run = Run(cluster, commands, job_count)
+    try:
+        run.wait_until(lambda: len(run.runs) >= job_count // 3)
+        cluster.hang(run.busiest_node())
+        hung_at = time.monotonic()
+        first_unsent = next(run.numbers)
+
+        has_moved = run.wait_until(lambda: max(run.runs, default=0) > first_unsent)
+        move = f"moved in {time.monotonic() - hung_at:.0f} s" if has_moved else "did not move"
+        if has_moved:
+            run.wait_until(run.is_complete)
+    finally:
+        run.stop()
+
+    return has_moved and run.has_lost_nothing(), run.report(move)

@@ -3,10 +3,20 @@
 from common import NODES, note
 from redis.backoff import ConstantBackoff
 from redis.retry import Retry
-from redis.sentinel import Sentinel
+from redis.sentinel import Sentinel, SentinelManagedConnection
 from rq import Queue, SimpleWorker
 
-connection = Sentinel(NODES).master_for("mymaster", retry=Retry(ConstantBackoff(0.1), 50))
+
+class MovingConnection(SentinelManagedConnection):
+    """Asks the Sentinels before it repeats a command. redis-py alone would try the same node again."""
+
+    def send_packed_command(self, *args, **kwargs):
+        self.connect()
+        super().send_packed_command(*args, **kwargs)
+
+
+connection = Sentinel(NODES, socket_timeout=1).master_for(
+    "mymaster", socket_timeout=15, connection_class=MovingConnection, retry=Retry(ConstantBackoff(0.1), 50))
 queue = Queue(connection=connection)
 
 
@@ -15,4 +25,4 @@ def enqueue(number):
 
 
 def work():
-    SimpleWorker(["high", "default"], connection=connection).work(logging_level="WARNING")
+    SimpleWorker(["high", "default"], connection=connection, worker_ttl=20).work(logging_level="WARNING")
