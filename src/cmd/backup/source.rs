@@ -43,7 +43,12 @@ impl Source {
         options.call_timeout = PIECE_TIMEOUT;
         // A load balancer may put several nodes behind one address: stay with the one that
         // answered.
-        let cluster = Self(TcpEnd::connect(options.clone())?).status(None)?;
+        let first = TcpEnd::connect(options.clone())?;
+        let cluster = node_messages::ask_status(&first, Instant::now() + STATUS_TIMEOUT)
+            .with_context(|| {
+                NoAnswer(format!("no answer; {}", node_messages::likely_cause(addr)))
+            })?;
+        drop(first);
         let asked = tcp::Identity { cluster_id: cluster.cluster_id, node_id: cluster.asked };
         Ok(Self(TcpEnd::connect(options.insist_on(asked))?))
     }

@@ -8,6 +8,7 @@ use oarlock_rpc::{End as _, codec};
 use oarlock_shards::Error;
 use oarlock_shards::node::{GROUPS_CALL, GroupChange, GroupsCall, GroupsReply, Report};
 
+use crate::cmd::shared::node_messages::likely_cause;
 use crate::cmd::shared::process::exit::{NoAnswer, UnknownResult};
 use crate::cmd::shared::process::output::remark;
 
@@ -89,8 +90,9 @@ impl<'a> GroupsClient<'a> {
                 "the change may or may not have been made; see `oarlock group list`".to_owned()
             )),
             None => bail!(NoAnswer(format!(
-                "no answer from {addr}; is a node running there? \
-                 If the node requires a password from clients, run this command on its machine"
+                "no answer from {addr}; {} \
+                 If the node requires a password from clients, run this command on its machine",
+                likely_cause(addr)
             ))),
             Some(Err(Error::NotExecuted)) => {
                 bail!(NoAnswer(format!("{addr} cannot reach a leader; see `oarlock status`")))

@@ -41,7 +41,7 @@ pub(crate) fn cluster_to_join(
     options.call_timeout = STATUS_TIMEOUT;
     let end = TcpEnd::connect(options)?;
     let cluster = node_messages::ask_status(&end, Instant::now() + STATUS_TIMEOUT)
-        .with_context(|| format!("no answer from {addr}; is a node of the cluster there?"))?;
+        .with_context(|| format!("no answer from {addr}; {}", node_messages::likely_cause(addr)))?;
 
     // A node that is itself waiting to join knows no members, so it cannot tell whether `id` is
     // new.

@@ -2,7 +2,9 @@
 //! change.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
+use std::io::{self, Read as _, Write as _};
+use std::net::{TcpStream, ToSocketAddrs as _};
+use std::time::{Duration, Instant};
 
 use oarlock_kvserver::{Level, LevelReport, MemberRole, NodeStatus};
 use oarlock_raft::{Change, ChangeError, ChangeState};
@@ -28,6 +30,9 @@ pub(crate) const CLUSTER_LEVELS: Method = Method::urgent("Node.ClusterLevels");
 
 /// Advances a membership change by one step at the leader.
 pub(crate) const CHANGE: Method = Method::urgent("Node.Change");
+
+/// How long [`likely_cause`] waits for a connection, and then for a reply.
+const PING_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// One member of the cluster, as the node asked sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,7 +106,31 @@ impl Wire for Ask {}
 
 /// The error for the case that no node answers at `addr`.
 pub(crate) fn no_answer(addr: &str) -> NoAnswer {
-    NoAnswer(format!("no answer from {addr}; is a node running there? Try another with --addr"))
+    NoAnswer(format!("no answer from {addr}; {} Try another with --addr", likely_cause(addr)))
+}
+
+/// A sentence on why a call to `addr` has got no answer. It asks the address once more, as a Redis
+/// client, because a node that is full says so in that protocol.
+pub(crate) fn likely_cause(addr: &str) -> &'static str {
+    let mut addresses = addr.to_socket_addrs().into_iter().flatten();
+    let stream = addresses.find_map(|it| TcpStream::connect_timeout(&it, PING_TIMEOUT).ok());
+    if stream.is_some_and(|stream| is_full(stream).unwrap_or(false)) {
+        "the node runs, but has as many clients as it takes (maxclients), and refuses further ones."
+    } else {
+        "is a node running there?"
+    }
+}
+
+/// Whether the node at the other end of `stream` refuses it for the number of its clients.
+fn is_full(mut stream: TcpStream) -> io::Result<bool> {
+    const REFUSAL: &[u8] = b"-ERR max number of clients";
+
+    stream.set_read_timeout(Some(PING_TIMEOUT))?;
+    // A full node may have sent its error and closed the connection already.
+    let _ = stream.write_all(b"PING\r\n");
+    let mut reply = [0; REFUSAL.len()];
+    let len = stream.read(&mut reply)?;
+    Ok(reply[..len] == *REFUSAL)
 }
 
 /// Asks the node at `end` for the cluster's status. `None` if no valid answer comes in time.
@@ -109,4 +138,30 @@ pub(crate) fn ask_status(end: &TcpEnd, deadline: Instant) -> Option<ClusterStatu
     let question = codec::encode(&Ask).expect("an empty question fits");
     let bytes = end.call(CLUSTER, question).wait_until(deadline).ok().flatten()?;
     codec::decode(&bytes).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+    use std::thread;
+
+    use super::*;
+
+    /// The error for an address at which a Redis client gets `reply`.
+    fn error_after(reply: &str) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let addr = listener.local_addr().unwrap().to_string();
+        thread::scope(|scope| {
+            scope.spawn(|| listener.accept().unwrap().0.write_all(reply.as_bytes()).unwrap());
+            no_answer(&addr).0
+        })
+    }
+
+    #[test]
+    fn a_full_node_is_not_taken_for_one_that_does_not_run() {
+        let error = error_after("-ERR max number of clients reached\r\n");
+        assert!(error.contains("the node runs, but has as many clients as it takes"), "{error}");
+        let error = error_after("");
+        assert!(error.contains("is a node running there?"), "{error}");
+    }
 }
