@@ -10,6 +10,7 @@
 mod blocked;
 mod in_flight;
 mod input;
+mod level_note;
 mod local;
 mod memory;
 mod pending;
@@ -154,6 +155,8 @@ impl Conversation {
         took: Duration,
         out: &mut Vec<u8>,
     ) -> Option<StoreRequest> {
+        let noted = result.ok().and_then(|it| level_note::added_to(it, &*self.front.store));
+        let result = noted.as_deref().map_or(result, Ok);
         let InFlight { sent, takes_turn } =
             self.in_flight.take().expect("the store answers only requests in flight");
         if result.is_err_and(|error| self.hangs_up_at(error, &sent)) {

@@ -1,0 +1,36 @@
+//! Adds the nodes that hold the level to the errors which level 1 gives for features of level 2.
+//!
+//! The front end refuses a plain command of level 2 itself. But only the state machine sees the
+//! commands of a script and the type in a payload of `RESTORE`, and its replies at level 1 are fixed.
+
+use oarlock_keyspace::commands::CommandError;
+use oarlock_keyspace::reply::Writer;
+use oarlock_keyspace::{Answer, Level, Protocol};
+
+use crate::resp::Store;
+
+/// The beginnings of those errors.
+const ERRORS: [&str; 2] =
+    ["Unknown Redis command called from script", "Bad data format: only strings can be restored"];
+
+/// A copy of `answers` in which each such error has the note. `None` if no answer needs one.
+pub(super) fn added_to(answers: &[Answer], store: &dyn Store) -> Option<Vec<Answer>> {
+    answers.iter().find_map(message_of)?;
+    let why = store.check_level(Level::TWO).err()?;
+
+    let noted = answers.iter().map(|answer| {
+        let Some(message) = message_of(answer) else { return answer.clone() };
+        let message = format!("{}. It may need level 2, and {why}", message.trim_end_matches('.'));
+        let mut out = Vec::new();
+        Writer { out: &mut out, protocol: Protocol::Resp2 }.error(CommandError::new(message));
+        Answer::Reply(out.into())
+    });
+    Some(noted.collect())
+}
+
+/// The message of `answer`, if it is one of the [`ERRORS`].
+fn message_of(answer: &Answer) -> Option<&str> {
+    let Answer::Reply(encoded) = answer else { return None };
+    let message = str::from_utf8(encoded.strip_prefix(b"-ERR ")?).ok()?.trim_end();
+    ERRORS.iter().any(|error| message.starts_with(error)).then_some(message)
+}
