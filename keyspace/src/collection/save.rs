@@ -100,6 +100,8 @@ impl Database<'_> {
 
         let mut chunks = Changes::new();
         if let Some(number) = value.collection_number() {
+            // After earlier writes of a script, even a small collection may exceed the limit.
+            let has_all_bytes = self.budget.spent().bytes == 0;
             self.budget.charge(Work::BeginScan { pattern_len: 0 })?;
             let id = CollectionId::at(&key, number);
             for record in self.keyspace().tree.iter_range(id.positions()) {
@@ -109,7 +111,7 @@ impl Database<'_> {
                 };
                 let copying = Work::CopyChunk { len: content.bytes.len(), is_kept: true };
                 self.budget.charge(copying).map_err(|error| match error {
-                    OpError::TooManyBytes => OpError::CollectionTooLarge,
+                    OpError::TooManyBytes if has_all_bytes => OpError::CollectionTooLarge,
                     other => other,
                 })?;
                 chunks.insert(chunk, Some(content.bytes.to_vec()));

@@ -86,12 +86,12 @@ impl BatchRun<'_, '_> {
         if allowance == Allowance::Full && !is_transaction {
             return Ok(());
         }
+        let error = Answer::Error(exceeded_limit(self.answers.last()));
         self.answers.truncate(first);
         match allowance {
             Allowance::Trial => Err(OpError::NeedsTurn),
             Allowance::Minimal => Err(OpError::Deferred),
             Allowance::Full | Allowance::Shared => {
-                let error = Answer::Error(OpError::TransactionTooLarge);
                 self.answers.extend(repeat_n(error, unit.len()));
                 Ok(())
             }
@@ -118,6 +118,19 @@ impl BatchRun<'_, '_> {
             _ if self.takes_turn => Allowance::Full,
             _ => Allowance::Trial,
         }
+    }
+}
+
+/// The error for a transaction whose budget has run out at the operation with this `answer`.
+fn exceeded_limit(answer: Option<&Answer>) -> OpError {
+    match answer {
+        Some(Answer::Error(OpError::TooManyBytes | OpError::CollectionTooLarge)) => {
+            OpError::TransactionTooManyBytes
+        }
+        Some(Answer::Error(OpError::TooManySteps)) => OpError::TransactionTooManySteps,
+        Some(Answer::Error(OpError::AnswerTooLarge)) => OpError::TransactionAnswersTooLarge,
+        // A script that runs out of steps has an error reply of its own.
+        _ => OpError::TransactionTooManyScriptSteps,
     }
 }
 

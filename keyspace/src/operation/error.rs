@@ -54,21 +54,19 @@ pub enum OpError {
     /// end sends it again in one that does, so clients do not see this error.
     #[error("the command needs a turn of its own")]
     NeedsTurn,
-    /// The operations of a transaction together exceed the limits of one command. None had an effect.
+    /// The operations of a transaction together would write or copy too much. None had an effect.
     #[error(
-        "the transaction as a whole exceeds the steps of one script or command, {} MiB written or copied, or {} MiB of replies; nothing was done. Split it up",
-        UNIT_WORK_BYTES_MAX >> 20,
-        ANSWER_BYTES_MAX >> 20
+        "its commands together would write or copy more than {UNIT_WORK_BYTES_MAX} bytes; nothing was done. Split it up"
     )]
-    TransactionTooLarge,
+    TransactionTooManyBytes,
     /// The command or script would write or copy too much.
     #[error(
-        "one script or transaction may write or copy {UNIT_WORK_BYTES_MAX} bytes; nothing was done. Split it up"
+        "one command or script may write or copy {UNIT_WORK_BYTES_MAX} bytes; nothing was done. Work on fewer keys or elements at a time"
     )]
     TooManyBytes,
     /// The command would take too long.
     #[error(
-        "one command may take {UNIT_WORK_STEPS_MAX} steps of work; nothing was done. Name fewer keys, or use SCAN"
+        "one command may take {UNIT_WORK_STEPS_MAX} steps of work; nothing was done. Work on fewer keys or elements at a time"
     )]
     TooManySteps,
     /// The keys and values take more than the setting `maxmemory`, and this operation or another one
@@ -100,12 +98,38 @@ pub enum OpError {
         "one command may copy {UNIT_WORK_BYTES_MAX} bytes, and the collection is too large; nothing was done. RENAME copies nothing if both names have the same {{tag}}"
     )]
     CollectionTooLarge,
+    /// The commands of a transaction together would take too long. None had an effect.
+    #[error(
+        "its commands together would take more than {UNIT_WORK_STEPS_MAX} steps of work; nothing was done. Split it up"
+    )]
+    TransactionTooManySteps,
+    /// The scripts of a transaction together exceed the steps of one script. None had an effect.
+    #[error(
+        "its scripts together would take more steps than the setting script-max-steps allows; nothing was done. Split it up, or raise the setting"
+    )]
+    TransactionTooManyScriptSteps,
+    /// The answers to a transaction would be too large. None of its operations had an effect.
+    #[error(
+        "its replies together would exceed {ANSWER_BYTES_MAX} bytes; nothing was done. Split it up"
+    )]
+    TransactionAnswersTooLarge,
 }
 
 impl OpError {
     /// Whether the operation was only postponed, and is to be sent again.
     pub fn is_postponement(self) -> bool {
         matches!(self, Self::Deferred | Self::NeedsTurn)
+    }
+
+    /// Whether a transaction as a whole has exceeded a limit. All its operations then get this error.
+    pub fn is_limit_of_transaction(self) -> bool {
+        matches!(
+            self,
+            Self::TransactionTooManyBytes
+                | Self::TransactionTooManySteps
+                | Self::TransactionTooManyScriptSteps
+                | Self::TransactionAnswersTooLarge
+        )
     }
 
     /// Whether the operation has exceeded a limit of its budget.

@@ -2,7 +2,7 @@
 
 use oarlock_sync::large_work;
 
-use crate::operation::OpError::{Deferred, NeedsTurn, TransactionTooLarge};
+use crate::operation::OpError::{Deferred, NeedsTurn};
 use crate::{Answer, Batch, Database, Keyspace, Level, Op, OpError, Protocol, Watched, execute};
 
 /// A keyspace, and the index of its last entry.
@@ -86,11 +86,33 @@ fn a_large_transaction_needs_a_turn_and_a_too_large_one_is_rolled_back() {
     assert_eq!(store.call(&["dbsize"]), reply(":0\r\n"));
 
     let answers = store.batch(true, &[(large_writes(40), true)]);
-    assert_eq!(answers, errors([TransactionTooLarge; 40]));
+    assert_eq!(answers, errors([OpError::TransactionTooManyBytes; 40]));
     assert_eq!(store.call(&["dbsize"]), reply(":0\r\n"));
 
     let answers = store.batch(true, &[(large_writes(10), true)]);
     assert!(answers.iter().all(|answer| *answer == reply(":4000001\r\n")));
+}
+
+#[test]
+fn a_transaction_is_told_whether_its_replies_or_its_steps_are_too_many() {
+    let mut store = Store::new();
+    store.call(&["setrange", "k", "4000000", "x"]);
+    let answers = store.batch(true, &[(vec![command(&["get", "k"]); 13], true)]);
+    assert_eq!(answers, errors([OpError::TransactionAnswersTooLarge; 13]));
+
+    // This search is charged for the whole value, and ends at its first bit.
+    let answers = store.batch(true, &[(vec![command(&["bitpos", "k", "0"]); 900], true)]);
+    assert_eq!(answers, errors([OpError::TransactionTooManySteps; 900]));
+}
+
+#[test]
+fn a_collection_that_no_command_can_copy_is_called_too_large() {
+    let mut store = Store::new();
+    let element = "x".repeat(4_000_000);
+    for _ in 0..34 {
+        store.call(&["rpush", "list", &element]);
+    }
+    assert_eq!(store.call(&["copy", "list", "other"]), Answer::Error(OpError::CollectionTooLarge));
 }
 
 #[test]
@@ -186,8 +208,19 @@ mod scripts {
         assert_eq!(answers[1], Answer::Error(Deferred));
 
         let answers = store.batch(true, &[transaction(&[LONG, ENDLESS])]);
-        assert_eq!(answers, errors([TransactionTooLarge; 2]));
+        assert_eq!(answers, errors([OpError::TransactionTooManyScriptSteps; 2]));
         assert_eq!(store.call(&["dbsize"]), reply(":0\r\n"));
+    }
+
+    #[test]
+    fn a_script_that_copies_too_often_is_not_told_that_its_collection_is_too_large() {
+        let mut store = Store::new();
+        store.call(&["rpush", "list", &"x".repeat(4_000_000)]);
+        let copies: &[&str] = &["eval", "for n = 1, 40 do redis.call('copy', 'list', n) end", "0"];
+        assert_eq!(store.call(copies), Answer::Error(OpError::TooManyBytes));
+
+        let answers = store.batch(true, &[transaction(&[&["incr", "n"], copies])]);
+        assert_eq!(answers, errors([OpError::TransactionTooManyBytes; 2]));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use oarlock_keyspace::commands::KeyFlag::Ro;
 use oarlock_keyspace::commands::{Arguments, Keys, database};
 use oarlock_keyspace::reply::Writer;
 use oarlock_keyspace::{
-    ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Bytes, Op, OpError, Protocol, Watched,
+    ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Bytes, Level, Op, OpError, Protocol, Watched,
 };
 
 use super::context::{ClientState, Handler, Queued, Transaction, Watching};
@@ -167,10 +167,18 @@ pub(in crate::resp) fn config_get(front: &FrontEnd, arguments: &Arguments) -> Tr
 }
 
 /// `EXEC`
-pub(in crate::resp) fn exec(state: &mut ClientState) -> CommandResult<TransactionStep> {
+pub(in crate::resp) fn exec(
+    front: &FrontEnd,
+    state: &mut ClientState,
+) -> CommandResult<TransactionStep> {
     let Some((transaction, watching)) = end_transaction(state) else {
         return Err(CommandError::new("EXEC without MULTI"));
     };
+    // Some clients show only the error of `EXEC`. Level 1 keeps its released text.
+    if transaction.request_bytes > REQUEST_BYTES_MAX && front.store.check_level(Level::TWO).is_ok()
+    {
+        return Err(discarded(&too_long()));
+    }
     if transaction.is_aborted || watching.has_failed {
         let message = "Transaction discarded because of previous errors.";
         return Err(CommandError::with_code("EXECABORT", message));
@@ -212,8 +220,7 @@ pub(crate) fn queue(
         transaction.is_aborted = true;
         drop(mem::take(&mut transaction.ops));
         drop(mem::take(&mut transaction.commands));
-        let message = format!("the transaction exceeds {REQUEST_BYTES_MAX} bytes; split it up");
-        return Err(CommandError::new(message));
+        return Err(CommandError::new(too_long()));
     }
 
     let queued = match command.handler {
@@ -256,6 +263,11 @@ pub(crate) fn abort(state: &mut ClientState, error: CommandError, is_exec: bool)
     error
 }
 
+/// The message for a transaction that does not fit in one request.
+fn too_long() -> String {
+    format!("the transaction exceeds {REQUEST_BYTES_MAX} bytes; split it up")
+}
+
 /// The error for an `EXEC` that executes nothing.
 fn discarded(reason: &str) -> CommandError {
     CommandError::with_code("EXECABORT", format!("Transaction discarded because of: {reason}"))
@@ -280,7 +292,7 @@ impl SentTransaction {
             Some(Answer::Error(error @ (OpError::CrossSlot | OpError::NeedsOneGroup))) => {
                 Err((*error).into())
             }
-            Some(Answer::Error(error @ OpError::TransactionTooLarge)) => {
+            Some(Answer::Error(error)) if error.is_limit_of_transaction() => {
                 Err(discarded(&error.to_string()))
             }
             Some(Answer::Error(error @ OpError::OutOfMemory)) => {

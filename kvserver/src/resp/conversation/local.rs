@@ -21,7 +21,7 @@ impl Conversation {
         out: &mut Vec<u8>,
     ) -> Option<StoreRequest> {
         let step = match (command.handler, &mut self.state.transaction) {
-            (Handler::Exec, _) => transactions::exec(&mut self.state),
+            (Handler::Exec, _) => transactions::exec(&self.front, &mut self.state),
             (Handler::Watch, _) => transactions::watch(&mut self.state, &arguments),
             (Handler::ConfigGet(_), None) => Ok(transactions::config_get(&self.front, &arguments)),
             (

@@ -173,11 +173,12 @@ fn a_refused_turn_fails_the_rest_of_the_pipeline_but_no_executed_command() {
 
 #[test]
 fn a_postponed_transaction_is_sent_again_whole_and_a_too_large_one_is_aborted() {
-    let too_large = Answer::Error(OpError::TransactionTooLarge);
+    let too_large = Answer::Error(OpError::TransactionTooManyScriptSteps);
     let (replies, asked) = converse(
         "MULTI\r\nINCR a\r\nINCR b\r\nEXEC\r\n",
         [Ok(vec![DEFERRED; 2]), Ok(vec![NEEDS_TURN, DEFERRED]), Ok(vec![too_large; 2])],
     );
-    assert!(replies.lines().last().unwrap().starts_with("-EXECABORT"), "{replies}");
+    let error = replies.lines().last().unwrap();
+    assert!(error.starts_with("-EXECABORT") && error.contains("script-max-steps"), "{replies}");
     assert_eq!(asked, [("ab".into(), false), ("ab".into(), false), ("ab".into(), true)]);
 }

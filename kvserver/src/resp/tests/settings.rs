@@ -221,6 +221,30 @@ mod scripts {
     }
 
     #[test]
+    fn errors_of_level_1_for_what_level_2_has_name_the_node_that_holds_the_level() {
+        let mut client = TestClient::new();
+        let hset = "EVAL \"return redis.call('hset', 'h', 'a', 1)\" 0";
+        let unknown = client.send_lines(hset);
+        assert!(unknown.ends_with("on @user_script:1.\r\n"), "{unknown}");
+
+        client.store.state.lock().level_obstacle = Some("node 3 holds".to_owned());
+        let noted = unknown.replace("\r\n", " It may need level 2, and node 3 holds\r\n");
+        assert_eq!(client.send_lines(hset), noted);
+        let replies = client.send_lines(&format!("MULTI\nINCR n\n{hset}\nEXEC"));
+        assert!(replies.ends_with(&format!("*2\r\n:1\r\n{noted}")), "{replies}");
+        assert_eq!(client.send_lines("EVAL \"return {err = 'ERR mine'}\" 0"), "-ERR mine\r\n");
+
+        // The payload of a list with the element `a`.
+        assert_eq!(
+            client.send_lines(
+                r#"RESTORE list 0 "\x01\x01\x01\x61\x06\x00\x63\x5d\x3a\x13\x78\x95\xd8\xf1""#
+            ),
+            "-ERR Bad data format: only strings can be restored. It may need level 2, and node 3 \
+             holds\r\n"
+        );
+    }
+
+    #[test]
     fn a_script_scans_at_a_price_that_fits_a_large_store() {
         let mut client = client();
         let fill = "for n = 1, 5000 do redis.call('set', 'other:' .. n, 1) end return 1";
@@ -242,11 +266,7 @@ mod scripts {
         check_script(&mut client, often, ":1");
 
         let many = "for n = 1, 40 do redis.call('setbit', n, 3e7, 1) end";
-        check_script(
-            &mut client,
-            many,
-            "-ERR one script or transaction may write or copy 134217728",
-        );
+        check_script(&mut client, many, "-ERR one command or script may write or copy 134217728");
         client.check_dialogue("DBSIZE => :1");
     }
 }
