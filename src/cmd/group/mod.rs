@@ -10,8 +10,16 @@ use oarlock_shards::{GroupId, SLOTS, Slots};
 
 use self::client::GroupsClient;
 use super::shared::member::check_address;
-use super::shared::process::output::write;
+use super::shared::process::output::{remark, write};
 use super::shared::process::table::aligned;
+
+/// What `group add` tells the operator of a cluster with one group.
+const SEVERAL_GROUPS_WARNING: &str = "\
+warning: several groups change the rules for all clients, also for those that are connected:
+  - A command, script or transaction with keys of several slots fails with CROSSSLOT. RQ and Celery
+    send such commands, and so does Sidekiq with several queues. Keys with one {tag} share a slot.
+  - Commands on a database other than 0 fail.
+To go back, run `oarlock group remove N` for each group except group 1.";
 
 /// Show or change the groups that a cluster's keys are divided among.
 ///
@@ -69,6 +77,11 @@ pub(crate) fn run(args: Args) -> anyhow::Result<()> {
     let client = GroupsClient::connect(&args.addr, &sleep)?;
     let mut report = client.report()?;
     if let Some(change) = change {
+        report = client.wait_for_moves(Some(report))?;
+        // The warning comes first, because the change continues if this command is interrupted.
+        if matches!(change, GroupChange::Add(_)) && report.groups.len() == 1 {
+            remark(SEVERAL_GROUPS_WARNING);
+        }
         report = client.change(report, change)?;
     }
     Ok(write(table(&report).as_bytes())?)
