@@ -3,13 +3,14 @@
 
 use std::io::{BufWriter, ErrorKind, Write, stdout};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{anyhow, bail};
-use oarlock::storage::inspect::{self, Record, Repaired, Salvage};
+use oarlock::storage::inspect::{self, Record, Repaired, Salvage, Scratch};
 use oarlock::storage::{Identity, StorageError};
 use oarlock_kvserver::{Level, Op, Request};
-use oarlock_raft::{EntryKind, PeerId, first_of_new_cluster};
+use oarlock_raft::{EntryKind, PeerId, first_of_new_cluster, memory};
 use oarlock_rpc::codec;
 use oarlock_shards::node::{FIRST, Replayed, group_dirs};
 
@@ -17,6 +18,11 @@ use super::backup;
 use super::shared::member::Member;
 use super::shared::process::output::{self, remark, say};
 use super::shared::process::program;
+
+/// The merge of groups holds changes in this fraction of the process's memory, and in at most
+/// [`MERGE_BYTES_MAX`]. The rest is for the segments that are read, and for the largest command.
+const MEMORY_PER_MERGE_BYTE: u64 = 8;
+const MERGE_BYTES_MAX: u64 = 256 << 20;
 
 /// Inspect or repair the directory of a stopped node, or start a new cluster from it.
 #[derive(clap::Args)]
@@ -227,10 +233,14 @@ fn merge_groups(first: &mut Salvage) -> anyhow::Result<usize> {
     if dirs.is_empty() {
         return Ok(1);
     }
+
+    let memory_bytes_max = (memory::limit().bytes / MEMORY_PER_MERGE_BYTE).min(MERGE_BYTES_MAX);
+    let scratch = Arc::new(Scratch::beside(first.dir(), memory_bytes_max));
+    let failed = |dir: &Path, why| anyhow!("{}: {why}; nothing was changed", dir.display());
     let replay = |group, salvage: &Salvage| {
         remark(format_args!("reading {group}"));
-        Replayed::new(group, salvage.snapshot.as_ref(), &salvage.entries)
-            .map_err(|why| anyhow!("{}: {why}; nothing was changed", salvage.dir().display()))
+        Replayed::on_disk(group, salvage.snapshot.as_ref(), &salvage.entries, &scratch)
+            .map_err(|why| failed(salvage.dir(), why))
     };
 
     let mut others = Vec::new();
@@ -247,14 +257,16 @@ fn merge_groups(first: &mut Salvage) -> anyhow::Result<usize> {
         }
     }
 
-    let merged = replay(FIRST, first)?.merge(others);
+    let replayed = replay(FIRST, first)?;
+    first.entries = Vec::new();
+    let merged =
+        replayed.merge_on_disk(others, &scratch).map_err(|why| failed(first.dir(), why))?;
     first.given_up.extend(merged.incomplete.iter().map(|slots| {
         let start = slots.start;
         let last = slots.end - 1;
         format!("keys of the slots {start}-{last}, which no group here has whole; another node may")
     }));
     first.snapshot = Some(merged.snapshot);
-    first.entries = Vec::new();
     Ok(dirs.len() + 1)
 }
 

@@ -6,12 +6,19 @@
 //! A group applies configurations in order, and a slot moves at most once in a configuration. So
 //! the most recent copy is at the group that has reached the highest configuration. If both the old
 //! and the new owner have reached it, the new owner has that copy.
+//!
+//! The data may be much larger than memory. Like a node, the replay and the merge therefore take a
+//! snapshot whenever the changes fill their share of the memory, and read on from that snapshot.
+//! These snapshots are in [`Scratch`] files.
 
 use std::sync::Arc;
 
 use oarlock_kvserver::sharding::{Kind, MovingRecord};
 use oarlock_kvserver::{KvMachine, Request};
-use oarlock_raft::{Entry, EntryKind, Index, Snapshot, SnapshotMeta, StateMachine as _};
+use oarlock_raft::{
+    Entry, EntryKind, Frozen as _, Index, Room, Snapshot, SnapshotMeta, StateMachine as _,
+};
+use oarlock_storage::inspect::Scratch;
 
 use super::shard_state::{GroupShardState, GroupState};
 use super::view::SharedView;
@@ -22,12 +29,18 @@ use crate::group::pages::{GroupData, PAGE_BYTES_MAX};
 use crate::sessions::{SESSIONS_MAX, Sessions};
 use crate::slots::{SLOTS, SlotSet, Slots};
 
+/// The most records that one step deletes from an incomplete slot. Even the longest keys then take
+/// little memory.
+const DELETIONS_MAX: usize = 64;
+
 /// The state of a group after all entries of its log were applied, committed or not.
 pub struct Replayed {
     store: KvMachine,
     state: GroupState,
     /// The last applied entry, and the group's members at that entry.
     meta: SnapshotMeta,
+    /// The snapshot from which the store reads. The next one may keep parts of it.
+    base: Option<Snapshot>,
 }
 
 /// The result of [`Replayed::merge`].
@@ -72,13 +85,43 @@ impl MergePlan {
 impl Replayed {
     /// Restores `group` from `snapshot`, and applies the `entries` that follow the snapshot. An
     /// error says which part could not be read.
+    ///
+    /// All changes stay in memory; [`on_disk`](Self::on_disk) is for large data.
     pub fn new(
         group: GroupId,
         snapshot: Option<&Snapshot>,
         entries: &[Entry],
     ) -> Result<Self, String> {
+        Self::replay(group, snapshot, entries, None)
+    }
+
+    /// Like [`new`](Self::new), in bounded memory: the changes go to `scratch`.
+    pub fn on_disk(
+        group: GroupId,
+        snapshot: Option<&Snapshot>,
+        entries: &[Entry],
+        scratch: &Arc<Scratch>,
+    ) -> Result<Self, String> {
+        let mut replayed = Self::replay(group, snapshot, entries, Some(scratch))?;
+
+        // Up to 64 groups wait for the merge, so none may keep changes or entries in memory.
+        if !entries.is_empty() {
+            replayed.save(scratch)?;
+        }
+        Ok(replayed)
+    }
+
+    fn replay(
+        group: GroupId,
+        snapshot: Option<&Snapshot>,
+        entries: &[Entry],
+        scratch: Option<&Arc<Scratch>>,
+    ) -> Result<Self, String> {
         let mut store = KvMachine::default();
         store.set_shard_state(GroupShardState::new(group, SharedView::unwatched()));
+        if let Some(scratch) = scratch {
+            store.set_spill(Arc::clone(scratch) as _);
+        }
 
         let mut meta = SnapshotMeta::default();
         if let Some(snapshot) = snapshot {
@@ -86,26 +129,47 @@ impl Replayed {
             meta = snapshot.meta.clone();
         }
 
+        let state = GroupState::from_extension(&store.current_extension())?;
+        let mut replayed = Self { store, state, meta, base: snapshot.cloned() };
         for Entry { id, tag, data } in entries {
             match EntryKind::from_tag(*tag) {
                 Some(EntryKind::Command) => {
-                    let applied = store.apply_encoded(*id, data);
+                    let applied = replayed.store.apply_encoded(*id, data);
                     _ = applied.map_err(|error| format!("entry {id}: {error}"))?;
                 }
-                Some(EntryKind::Configuration) => meta.configuration = (**data).into(),
+                Some(EntryKind::Configuration) => replayed.meta.configuration = (**data).into(),
                 Some(EntryKind::NoOp) => {}
                 None => return Err(format!("entry {id} is of an unknown kind")),
             }
-            meta.last_included = *id;
+            replayed.meta.last_included = *id;
+            replayed.save_if_short(scratch.map(Arc::as_ref))?;
         }
 
-        let state = GroupState::from_extension(&store.current_extension())?;
-        Ok(Self { store, state, meta })
+        replayed.state = GroupState::from_extension(&replayed.store.current_extension())?;
+        Ok(replayed)
     }
 
     /// Merges the keys of the `others` into this group, which must be the first group.
-    pub fn merge(mut self, mut others: Vec<Self>) -> Merged {
-        let plan = MergePlan::new(&self, &others);
+    ///
+    /// The result is in memory; [`merge_on_disk`](Self::merge_on_disk) is for large data.
+    pub fn merge(mut self, others: Vec<Self>) -> Merged {
+        let incomplete = self.absorb(others, None).expect("only scratch files can fail");
+        Merged { snapshot: Snapshot::new(self.meta, Arc::new(self.store.to_bytes())), incomplete }
+    }
+
+    /// Like [`merge`](Self::merge), in bounded memory: the result is mapped from `scratch`.
+    pub fn merge_on_disk(mut self, others: Vec<Self>, scratch: &Scratch) -> Result<Merged, String> {
+        let incomplete = self.absorb(others, Some(scratch))?;
+        Ok(Merged { snapshot: self.save(scratch)?, incomplete })
+    }
+
+    /// Makes this group the only one, with the keys of all. Returns the incomplete slots.
+    fn absorb(
+        &mut self,
+        others: Vec<Self>,
+        scratch: Option<&Scratch>,
+    ) -> Result<Vec<Slots>, String> {
+        let plan = MergePlan::new(self, &others);
 
         // Keys go only to a group of their level, and this copy of the first group may lag.
         if let Some(level) = others.iter().map(|other| other.store.level()).max() {
@@ -119,27 +183,18 @@ impl Replayed {
         self.store
             .set_shard_state(GroupShardState::of_merged(index_offset, SharedView::unwatched()));
 
-        // Sessions are not merged, so pages are installed with an empty table.
-        let sessions = &mut Sessions::new(SESSIONS_MAX);
-        let mut first = GroupData { index: self.index(), store: &mut self.store, sessions };
         for slots in plan.to_delete.ranges() {
-            delete_all(&mut first, &slots);
+            self.delete_all(&slots, scratch)?;
         }
-        for (other, to_copy) in others.iter_mut().zip(&plan.to_copy) {
+        for (mut other, to_copy) in others.into_iter().zip(&plan.to_copy) {
             for slots in to_copy.ranges() {
-                other.copy_to(&mut first, &slots);
+                self.copy_from(&mut other, &slots, scratch)?;
             }
         }
         for slots in plan.incomplete.ranges() {
-            keep_only_strings(&mut first, slots);
+            self.keep_only_strings(&slots, scratch)?;
         }
-
-        // Free the other stores before the snapshot needs memory for all keys once more.
-        drop(others);
-        Merged {
-            snapshot: Snapshot::new(self.meta, Arc::new(self.store.to_bytes())),
-            incomplete: plan.incomplete.ranges().collect(),
-        }
+        Ok(plan.incomplete.ranges().collect())
     }
 
     /// Another name for [`merge`](Self::merge).
@@ -148,17 +203,87 @@ impl Replayed {
         self.merge(others)
     }
 
-    /// Copies this group's records in `slots` to `target`.
-    fn copy_to(&mut self, target: &mut GroupData<'_>, slots: &Slots) {
-        let sessions = &mut Sessions::new(SESSIONS_MAX);
-        let source = GroupData { index: self.index(), store: &mut self.store, sessions };
-
+    /// Copies the records in `slots` from `source`.
+    fn copy_from(
+        &mut self,
+        source: &mut Self,
+        slots: &Slots,
+        scratch: Option<&Scratch>,
+    ) -> Result<(), String> {
         let mut cursor = Cursor::default();
         while !cursor.is_copied || cursor.unfinished.is_some() {
-            let (page, _) = source.export(slots, &DirtyKeys::default(), cursor, PAGE_BYTES_MAX);
+            let (page, _) = source.with_data(|data| {
+                data.export(slots, &DirtyKeys::default(), cursor, PAGE_BYTES_MAX)
+            });
             cursor = page.to.clone();
-            target.install(page);
+            self.with_data(|data| data.install(page));
+            self.save_if_short(scratch)?;
         }
+        Ok(())
+    }
+
+    /// Deletes all records in `slots`.
+    fn delete_all(&mut self, slots: &Slots, scratch: Option<&Scratch>) -> Result<(), String> {
+        let mut after = None;
+        loop {
+            after = self.with_data(|data| data.delete(slots, after, PAGE_BYTES_MAX));
+            self.save_if_short(scratch)?;
+            if after.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Deletes the collections in `slots`. Any of them may lack chunks, or have those of another
+    /// copy.
+    fn keep_only_strings(
+        &mut self,
+        slots: &Slots,
+        scratch: Option<&Scratch>,
+    ) -> Result<(), String> {
+        let mut after = None;
+        loop {
+            let records = self.store.keyspace().moving_records(slots.clone(), after);
+            let deletions: Vec<_> = records
+                .filter(|(key, value)| key.of_client().is_none() || value.kind != Kind::String)
+                .map(|(key, _)| MovingRecord::deletion(key.to_key()))
+                .take(DELETIONS_MAX)
+                .collect();
+            let Some(last) = deletions.last() else { return Ok(()) };
+
+            after = Some(last.key.clone());
+            self.store.install_at(self.index(), deletions);
+            self.save_if_short(scratch)?;
+        }
+    }
+
+    /// Lends this group's records to `work`. Sessions are not merged, so it gets an empty table.
+    fn with_data<T>(&mut self, work: impl FnOnce(&mut GroupData<'_>) -> T) -> T {
+        let sessions = &mut Sessions::new(SESSIONS_MAX);
+        work(&mut GroupData { index: self.index(), store: &mut self.store, sessions })
+    }
+
+    /// Moves the changes to `scratch`, if they take too much memory.
+    fn save_if_short(&mut self, scratch: Option<&Scratch>) -> Result<(), String> {
+        match scratch {
+            Some(scratch) if scratch.is_memory_short(self.store.unsaved_bytes()) => {
+                self.save(scratch).map(drop)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Takes a snapshot in `scratch`, and frees the memory of the changes.
+    fn save(&mut self, scratch: &Scratch) -> Result<Snapshot, String> {
+        let frozen = self.store.freeze_state(self.base.as_ref(), Room::Enough);
+        let content = scratch
+            .write(|out| frozen.write_to(out))
+            .map_err(|error| format!("cannot write a temporary file: {error}"))?;
+
+        let snapshot = Snapshot::on(frozen.below(), self.meta.clone(), content);
+        drop(self.store.rebase(&snapshot));
+        self.base = Some(snapshot.clone());
+        Ok(snapshot)
     }
 
     /// The index of the last applied entry.
@@ -169,23 +294,5 @@ impl Replayed {
     /// An upper bound of the fencing numbers that this group has given to holders of locks.
     fn fencing_number(&self) -> u64 {
         self.index().saturating_add(self.state.index_offset)
-    }
-}
-
-/// Deletes the collections in `slots`. Any of them may lack chunks, or have those of another copy.
-fn keep_only_strings(data: &mut GroupData<'_>, slots: Slots) {
-    let records = data.store.keyspace().moving_records(slots, None);
-    let deletions = records
-        .filter(|(key, value)| key.of_client().is_none() || value.kind != Kind::String)
-        .map(|(key, _)| MovingRecord::deletion(key.to_key()))
-        .collect();
-    data.store.install_at(data.index, deletions);
-}
-
-/// Deletes all records in `slots`.
-fn delete_all(data: &mut GroupData<'_>, slots: &Slots) {
-    let mut after = None;
-    while let Some(last_deleted) = data.delete(slots, after, PAGE_BYTES_MAX) {
-        after = Some(last_deleted);
     }
 }

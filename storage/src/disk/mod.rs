@@ -14,7 +14,7 @@ pub(crate) mod remover;
 pub(crate) mod segment;
 pub(crate) mod segment_pool;
 pub(crate) mod snapshot;
-mod spill;
+pub(crate) mod spill;
 pub(crate) mod vote;
 pub(crate) mod wal;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::directory::TEMP_SUFFIX;
-use super::files::Files;
+use super::files::{File, Files};
 use crate::fs::OpenMode;
 use crate::{Payload, SnapshotBytes, StorageError};
 
@@ -37,7 +37,7 @@ impl Drop for Spilled {
 }
 
 /// Mapped copies of `pieces`; `None` if the disk has no room, or too much is spilled already.
-pub(super) fn spill(files: &Files, pieces: &[&[u8]]) -> Option<Vec<Payload>> {
+pub(crate) fn spill(files: &Files, pieces: &[&[u8]]) -> Option<Vec<Payload>> {
     let len: usize = pieces.iter().map(|piece| piece.len()).sum();
     if FILES.load(Ordering::Relaxed) >= FILES_MAX || u32::try_from(len).is_err() {
         return None;
@@ -60,10 +60,16 @@ pub(super) fn spill(files: &Files, pieces: &[&[u8]]) -> Option<Vec<Payload>> {
     Some(pieces.iter().map(next_payload).collect())
 }
 
-fn write_and_map(files: &Files, bytes: &[u8]) -> Result<Arc<dyn SnapshotBytes>, StorageError> {
+/// Creates an empty file, and removes its name.
+pub(crate) fn create_nameless(files: &Files) -> Result<File, StorageError> {
     let name = format!("spill-{:016x}{TEMP_SUFFIX}", fastrand::u64(..));
     let file = files.open(&name, OpenMode::Create)?;
     files.unlink(&name)?;
+    Ok(file)
+}
+
+fn write_and_map(files: &Files, bytes: &[u8]) -> Result<Arc<dyn SnapshotBytes>, StorageError> {
+    let file = create_nameless(files)?;
     file.write_at(bytes, 0)?;
     file.map(0, bytes.len())
 }

@@ -12,6 +12,7 @@ mod defect;
 mod dump;
 mod repair;
 mod salvage;
+mod scratch;
 mod snapshot;
 mod staging;
 mod verify;
@@ -29,6 +30,7 @@ pub(crate) use repair::repair_on;
 /// The former name of [`Salvage`].
 pub use salvage::Salvage as Remains;
 pub use salvage::{Repaired, Salvage};
+pub use scratch::Scratch;
 pub use snapshot::{SnapshotReport, inspect_snapshot};
 pub use verify::{Report, Summary, verify};
 

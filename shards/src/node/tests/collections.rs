@@ -1,8 +1,10 @@
 //! Moves of collections that have chunks.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use oarlock_kvserver::VALUE_BYTES_MAX;
+use oarlock_storage::inspect::Scratch;
 
 use super::*;
 use crate::group::messages::Cursor;
@@ -216,6 +218,38 @@ fn a_chunk_longer_than_a_piece_moves_even_if_it_changes_between_its_pieces() {
 
     assert_eq!(unfinished, 2);
     groups.check_moved(TAG, ["first".to_owned(), long("b"), "last".to_owned()]);
+}
+
+#[test]
+fn a_merge_on_the_disk_gives_the_same_state_and_leaves_no_file() {
+    let mut groups = TwoGroups::at_level_two();
+    groups.fill(TAG, 9);
+    groups.migrate(5 * PAGE_BYTES, |_, _| {});
+    let TwoGroups { first, second, .. } = &groups;
+
+    let dir = tempfile::tempdir().unwrap();
+    let scratch = Arc::new(Scratch::beside(&dir.path().join("node"), 0));
+    let state_of = |merged: Merged| {
+        let mut store = new_machine(FIRST);
+        store.replace_by(&merged.snapshot.bytes()).unwrap();
+        (store.to_bytes(), merged.incomplete)
+    };
+
+    // The second group has none of the list, a part of it, and all of it.
+    for second_len in [0, second.log.len() / 2, second.log.len()] {
+        let replay = |group: &TestGroup, len| {
+            Replayed::on_disk(group.id, None, &group.log[..len], &scratch).unwrap()
+        };
+        let others = vec![replay(second, second_len)];
+        let on_disk = replay(first, first.log.len()).merge_on_disk(others, &scratch).unwrap();
+        let in_memory = first.replay(first.log.len()).merge(vec![second.replay(second_len)]);
+        assert!(state_of(on_disk) == state_of(in_memory), "with {second_len} entries");
+    }
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+
+    dir.close().unwrap();
+    let error = Replayed::on_disk(FIRST, None, &first.log, &scratch).err().unwrap();
+    assert!(error.contains("cannot write a temporary file"), "{error}");
 }
 
 #[test]

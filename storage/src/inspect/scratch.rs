@@ -1,0 +1,74 @@
+//! Files without a name, for a tool that works on more data than fits in memory.
+
+use std::io::{self, BufWriter, Write};
+use std::path::Path;
+use std::sync::Arc;
+
+use super::staging::parent_of;
+use crate::disk::files::{File, Files};
+use crate::disk::spill::{create_nameless, spill};
+use crate::fs::RealFs;
+use crate::{Payload, SnapshotBytes, Spill};
+
+/// The size of each write.
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// A place on the disk for what exceeds a tool's memory. Each file is gone with its last reader, or
+/// with the process.
+pub struct Scratch {
+    files: Files,
+    memory_bytes_max: u64,
+}
+
+impl Scratch {
+    /// Uses the directory that `dir` is in, for a tool that may hold `memory_bytes_max` of data.
+    pub fn beside(dir: &Path, memory_bytes_max: u64) -> Self {
+        Self { files: Files::new(Arc::new(RealFs), parent_of(dir)), memory_bytes_max }
+    }
+
+    /// Whether a tool that holds `held_bytes` in memory must move them to the disk.
+    pub fn is_memory_short(&self, held_bytes: u64) -> bool {
+        held_bytes > self.memory_bytes_max
+    }
+
+    /// Lets `produce` write a new file, and returns its mapped content.
+    pub fn write(
+        &self,
+        produce: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    ) -> io::Result<Arc<dyn SnapshotBytes>> {
+        let file = create_nameless(&self.files).map_err(io::Error::other)?;
+        let mut out = BufWriter::with_capacity(BUFFER_BYTES, Appender { file: &file, len: 0 });
+        produce(&mut out)?;
+        out.flush()?;
+
+        // Some file systems report a failed write only at the sync.
+        file.sync().and_then(|()| file.map(0, out.get_ref().len)).map_err(io::Error::other)
+    }
+}
+
+impl Spill for Scratch {
+    fn spill_if_short(&self, held_bytes: u64, value: &[u8]) -> Option<Payload> {
+        if !self.is_memory_short(held_bytes) {
+            return None;
+        }
+        spill(&self.files, &[value])?.pop()
+    }
+}
+
+/// Writes a file from start to end.
+struct Appender<'a> {
+    file: &'a File,
+    len: usize,
+}
+
+impl Write for Appender<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.file.write_at(bytes, self.len as u64).map_err(io::Error::other)?;
+        self.len += bytes.len();
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
