@@ -5,12 +5,13 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use redis::{Commands as _, Connection, FromRedisValue, RedisResult, Value};
 
-use crate::processes::{Nodes, Start, oarlock, run_err, run_ok, wait_for};
+use crate::processes::{Nodes, Start, oarlock, run, run_err, run_ok, wait_for};
 
 /// The number of keys that [`filled_cluster`] writes.
 const KEYS: usize = 500;
@@ -353,6 +354,59 @@ fn new_cluster_merges_the_groups_of_a_backup_or_of_one_node() {
         // The merged group can be sharded again.
         run_at(&nodes, new, "group add");
         check_keys(redis);
+    }
+}
+
+#[test]
+fn new_cluster_merges_more_data_than_fits_in_its_memory() {
+    const VALUES: usize = 64;
+    const VALUE_BYTES: usize = 1 << 20;
+    const LIMITED: &str = r#"ulimit -d 65536 && exec "$0" "$@""#;
+
+    let mut nodes = Nodes::start();
+    let leader = nodes.leader();
+    run_at(&nodes, leader, "group add");
+
+    // Each short entry makes a long value, so the replay needs memory as well as the merge.
+    let redis = &mut nodes.redis(leader);
+    for number in 0..VALUES {
+        execute(redis, &format!("SETRANGE {number} {} x", VALUE_BYTES - 1));
+    }
+    let new = nodes.new_place();
+    let dir = nodes.dir_of(new).display().to_string();
+    run_at(&nodes, leader, &format!("backup {dir}"));
+    (1..=3).for_each(|id| nodes.stop(id));
+
+    let output = Command::new("sh")
+        .args(["-c", LIMITED, env!("CARGO_BIN_EXE_oarlock")])
+        .args(["log", "new-cluster", &dir, &nodes.member(new)])
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+
+    nodes.start_node(new);
+    let redis = &mut nodes.redis(new);
+    for number in 0..VALUES {
+        let line = format!("GETRANGE {number} {} -1", VALUE_BYTES - 2);
+        assert_eq!(wait_for("the node serves", || query::<String>(redis, &line).ok()), "\0x");
+    }
+}
+
+#[test]
+fn only_the_first_group_add_warns_of_what_changes_for_clients() {
+    let nodes = Nodes::start();
+    let addr = nodes.client_addr(nodes.leader());
+    for is_first in [true, false] {
+        let output = run(&["group", "add", "--addr", &addr]);
+        assert!(
+            output.status.success() && output.stdout.starts_with(b"group  leader"),
+            "{output:?}"
+        );
+
+        let remarks = String::from_utf8(output.stderr).unwrap();
+        for words in ["CROSSSLOT", "database other than 0", "group remove"] {
+            assert_eq!(remarks.contains(words), is_first, "{remarks}");
+        }
     }
 }
 
