@@ -15,7 +15,7 @@ class MovingConnection(SentinelManagedConnection):
         super().send_packed_command(*args, **kwargs)
 
 
-connection = Sentinel(NODES, socket_timeout=1).master_for(
+connection = Sentinel(NODES, sentinel_kwargs={"socket_timeout": 1}).master_for(
     "mymaster", socket_timeout=15, connection_class=MovingConnection, retry=Retry(ConstantBackoff(0.1), 50))
 queue = Queue(connection=connection)
 
