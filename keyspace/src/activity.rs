@@ -1,7 +1,19 @@
 //! Notes which keys an entry of the log has written, so that a node can wake the clients that wait
 //! for them. The notes are no part of the state.
 
+use std::collections::BTreeSet;
+use std::mem;
+
 use crate::key::{Key, Kind, Value};
+
+/// Which pops may note a delivery, from the least room to the most.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Room {
+    None,
+    Small,
+    #[default]
+    Any,
+}
 
 /// What has happened to the keys since the last [`reset`](Self::reset).
 #[derive(Debug, Default)]
@@ -11,6 +23,10 @@ pub struct Activity {
     positions: Vec<u64>,
     has_flushed: bool,
     has_news: bool,
+    /// The positions of the keys of pops that wait for room for their deliveries.
+    refused: BTreeSet<u64>,
+    /// The least room that one of these pops has found.
+    room_at_refusal: Room,
 }
 
 impl Activity {
@@ -32,7 +48,7 @@ impl Activity {
         self.has_news
     }
 
-    /// Forgets all notes.
+    /// Forgets all notes, except which pops wait for room.
     pub fn reset(&mut self) {
         self.positions.clear();
         self.has_flushed = false;
@@ -50,6 +66,27 @@ impl Activity {
     /// Notes that `value` is no change to a collection that was there, but a whole new value.
     pub(crate) fn note_new_value(&mut self, value: Option<&Value>) {
         self.has_news |= value.is_some_and(|it| matches!(it.kind, Kind::List | Kind::SortedSet));
+    }
+
+    /// Notes that a pop of the keys at `positions` needs more than this `room` for its delivery.
+    pub(crate) fn note_refusal(&mut self, positions: impl Iterator<Item = u64>, room: Room) {
+        if self.is_on {
+            self.refused.extend(positions);
+            self.room_at_refusal = self.room_at_refusal.min(room);
+        }
+    }
+
+    pub(crate) fn has_refusals(&self) -> bool {
+        !self.refused.is_empty()
+    }
+
+    /// Counts the keys of the refused pops as written, if `room` is more than one of them has found.
+    pub(crate) fn note_room(&mut self, room: Room) {
+        if room > self.room_at_refusal {
+            self.positions.extend(mem::take(&mut self.refused));
+            self.room_at_refusal = Room::Any;
+            self.has_news = true;
+        }
     }
 
     pub(crate) fn note_flush(&mut self) {

@@ -9,6 +9,7 @@
 //!
 //! - `record`: the keys and values of these records.
 //! - `pending`: writes, settles and finds them.
+//! - `room`: limits them, and tells the waiting pops when there is room again.
 //! - `note`: what a pop calls.
 //! - `put_back`: returns the elements of overdue deliveries.
 
@@ -16,6 +17,7 @@ mod note;
 mod pending;
 mod put_back;
 pub(crate) mod record;
+mod room;
 
 #[cfg(test)]
 mod tests;

@@ -5,23 +5,12 @@ use super::record::{Noting, Origin, Source, keys_of};
 use crate::database::Database;
 use crate::key::{DELIVERIES, Kind, Value, key_slot};
 use crate::level::prices::Work;
-use crate::operation::{DELIVERIES_MAX, DELIVERY_BYTES_MAX, Expiry, OpError, Receipt};
+use crate::operation::{Expiry, OpError, Receipt};
 
 impl Database<'_> {
     /// Whether this command is to note a delivery if it pops.
     pub(crate) fn wants_delivery(&self) -> bool {
         self.noting == Noting::Wanted
-    }
-
-    /// Fails if this command is to note a delivery, and too many are pending. A pop calls this before
-    /// it takes elements.
-    pub(crate) fn check_room_for_delivery(&self) -> Result<(), OpError> {
-        let pending = self.keyspace().pending_deliveries();
-        let is_full = pending.records >= DELIVERIES_MAX || pending.bytes >= DELIVERY_BYTES_MAX;
-        if self.wants_delivery() && is_full {
-            return Err(OpError::TooManyDeliveries);
-        }
-        Ok(())
     }
 
     /// Notes the delivery of `elements` from `key`, if this command is to note one. A pop calls this

@@ -207,8 +207,14 @@ fn pops_are_refused_while_too_much_is_pending_but_confirmations_never() {
         receipts.push(store.pop("BLPOP q 0"));
     }
     store.call(["RPUSH", "q", &element]);
-    store.check("CONFIG SET maxmemory 1");
-    let Answer::Reply(refusal) = store.try_pop("BLPOP q 0") else { panic!() };
+    store.call(["ZADD", "z", "1", "small", "2", &element[..1 << 20]]);
+    store.check("RPUSH q small; CONFIG SET redeliver-pops all; CONFIG SET maxmemory 1");
+    store.pop("BRPOP q 0");
+    store.pop("BZPOPMIN z 0");
+    for waits in ["BLPOP q 0", "BZPOPMIN z 0"] {
+        assert_eq!(store.try_pop(waits), Answer::Reply("*-1\r\n".into()));
+    }
+    let Answer::Reply(refusal) = store.try_pop("LPOP q") else { panic!() };
     assert!(refusal.starts_with(b"-TRYAGAIN too many"));
 
     // The replies to the first two reads end the batch.

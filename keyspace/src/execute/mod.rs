@@ -225,7 +225,14 @@ fn run_command(
     if context.notes_deliveries && is_redelivered(&context.data, command) {
         context.data.noting = Noting::Wanted;
     }
-    context.run(command, arguments).map(Outcome::Reply)
+    let result = context.run(command, arguments);
+    if let Err(CommandError::Store(OpError::TooManyDeliveries)) = result
+        && let Some(wait) = command.wait_of(arguments)
+    {
+        context.data.await_room_for_delivery(&arguments[wait.keys]);
+        return Ok(Outcome::Reply(Reply::NullArray));
+    }
+    result.map(Outcome::Reply)
 }
 
 /// Whether the settings ask for a delivery of what `command` pops. A script's pops have none.

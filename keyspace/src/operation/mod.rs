@@ -23,7 +23,8 @@ pub use limits::{
     VALUE_BYTES_MAX,
 };
 pub(crate) use limits::{
-    DELIVERIES_MAX, DELIVERY_BYTES_MAX, UNIT_WORK_BYTES_MAX, UNIT_WORK_STEPS_MAX,
+    DELIVERIES_MAX, DELIVERY_BYTES_MAX, DELIVERY_BYTES_RESERVED, SMALL_POP_BYTES_MAX,
+    UNIT_WORK_BYTES_MAX, UNIT_WORK_STEPS_MAX,
 };
 pub use receipt::{Delivered, Receipt, Settlement};
 

@@ -29,6 +29,7 @@ impl Audience {
             self.watched_entries_left.saturating_sub(1)
         };
 
+        keyspace.note_room_for_deliveries();
         let messages = keyspace.take_messages();
         self.has_news |= keyspace.activity.has_news() || !messages.is_empty();
         self.listeners.on_messages(messages);

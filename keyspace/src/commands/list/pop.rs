@@ -233,7 +233,9 @@ fn pop_first<'a>(
 ) -> Result<Option<Popped<'a>>, OpError> {
     for key in keys {
         let Some(mut list) = List::open(data, key)? else { continue };
-        data.check_room_for_delivery()?;
+        // The range is opened only if the lengths matter.
+        let wanted = std::iter::once_with(|| list.range(list.ranks_at(end, count))).flatten();
+        data.check_room_for_delivery(wanted.map(|element| Ok(element?.len())))?;
         let elements = list.pop(end, count)?;
         if count > 0 {
             let list = list.close();

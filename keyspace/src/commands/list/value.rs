@@ -133,7 +133,7 @@ impl List<'_> {
     }
 
     /// The ranks of up to `count` elements at `end`.
-    fn ranks_at(&self, end: End, count: usize) -> Range<usize> {
+    pub(super) fn ranks_at(&self, end: End, count: usize) -> Range<usize> {
         match end {
             End::Left => 0..count.min(self.len()),
             End::Right => self.len().saturating_sub(count)..self.len(),

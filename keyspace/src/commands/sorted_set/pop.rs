@@ -181,8 +181,10 @@ fn pop_first<'a>(
 ) -> Result<Option<Popped<'a>>, OpError> {
     for key in keys {
         let Some(set) = SortedSet::open(data, key)? else { continue };
-        data.check_room_for_delivery()?;
         let ranks = end.within(0..set.len(), 0, count);
+        // The range is opened only if the lengths matter.
+        let wanted = std::iter::once_with(|| set.range(ranks.clone(), end)).flatten();
+        data.check_room_for_delivery(wanted.map(|it| Ok(size_of::<f64>() + it?.member.len())))?;
         let items = layout.items(data, set.range(ranks.clone(), end))?;
 
         if count > 0 {

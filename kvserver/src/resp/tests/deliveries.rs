@@ -6,6 +6,7 @@ use std::net::{Shutdown, TcpStream};
 use std::sync::Barrier;
 use std::time::Instant;
 
+use oarlock_keyspace::{Answer, Bytes, Settlement};
 use socket2::{Domain, SockRef, Socket, Type};
 
 use super::port::{Port, exchange, expect_replies};
@@ -118,6 +119,40 @@ fn a_reply_that_arrives_after_the_node_has_closed_its_side_is_confirmed() {
 
     assert_eq!(worker.read_to_end(&mut Vec::new()).unwrap(), LONG_BYTES + 2);
     assert_eq!(len_when_settled(&port), 0);
+}
+
+#[test]
+fn a_pop_without_room_for_its_delivery_sleeps_until_there_is_room_and_small_pops_pass() {
+    let port = port_with(&["small"]);
+    let large = Bytes::from(vec![b'j'; 4 << 20]);
+    let command = |words: Vec<Bytes>| {
+        let mut batch = Batch::default();
+        batch.notes_deliveries = true;
+        batch.push(1, false);
+        let op = Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words };
+        port.store.execute(vec![op, Op::Batch(batch)]).unwrap()[0].clone()
+    };
+    let push = || command(vec!["RPUSH".into(), "large".into(), large.clone()]);
+    let mut unconfirmed = None;
+    for _ in 0..16 {
+        push();
+        unconfirmed = Some(command(vec!["LPOP".into(), "large".into()]));
+    }
+    push();
+
+    let mut worker = port.connect();
+    worker.write_all(b"BLPOP large 0\r\n").unwrap();
+    port.wait_for_info("blocked_clients", |count| count == 1);
+    let before = port.store.state.lock().index;
+    let mut other = port.connect();
+    exchange(&mut other, "BLPOP none 0.05\r\n", "*-1\r\n");
+    assert_eq!(port.store.state.lock().index, before, "the worker writes no log");
+    exchange(&mut other, "BLPOP q 0\r\n", "*2\r\n$1\r\nq\r\n$5\r\nsmall\r\n");
+
+    let Some(Answer::Delivered(delivered)) = unconfirmed else { panic!() };
+    let settle = Op::Settle { receipt: delivered.receipt, settlement: Settlement::Confirm };
+    port.store.execute(vec![settle]).unwrap();
+    expect_replies(&mut worker, "*2\r\n$5\r\nlarge\r\n$4194304\r\nj");
 }
 
 #[test]

@@ -1,0 +1,73 @@
+//! The limits on the pending deliveries of a group.
+//!
+//! A blocking pop that finds no room replies as if it had found nothing, so its client waits on. Once
+//! there is more room, the pop's keys count as written, which wakes their waiters.
+
+use crate::activity::Room;
+use crate::bytes::Bytes;
+use crate::database::Database;
+use crate::key::KeyRef;
+use crate::keyspace::Keyspace;
+use crate::operation::{
+    DELIVERIES_MAX, DELIVERY_BYTES_MAX, DELIVERY_BYTES_RESERVED, OpError, SMALL_POP_BYTES_MAX,
+};
+
+impl Keyspace {
+    /// If pops have found no room for their deliveries and there is more now, notes their keys in the
+    /// [`activity`](Self::activity). The owner calls this after each entry.
+    pub fn note_room_for_deliveries(&mut self) {
+        if self.activity.has_refusals() {
+            let room = self.room_for_deliveries();
+            self.activity.note_room(room);
+        }
+    }
+
+    fn room_for_deliveries(&self) -> Room {
+        let pending = self.pending_deliveries();
+        if pending.records >= DELIVERIES_MAX || pending.bytes >= DELIVERY_BYTES_MAX {
+            Room::None
+        } else if pending.bytes >= DELIVERY_BYTES_MAX - DELIVERY_BYTES_RESERVED {
+            Room::Small
+        } else {
+            Room::Any
+        }
+    }
+}
+
+impl Database<'_> {
+    /// Fails if this command is to note a delivery, and there is no room for elements of these `lens`.
+    /// A pop calls this before it takes them.
+    pub(crate) fn check_room_for_delivery(
+        &self,
+        lens: impl Iterator<Item = Result<usize, OpError>>,
+    ) -> Result<(), OpError> {
+        if !self.wants_delivery() {
+            return Ok(());
+        }
+        match self.keyspace().room_for_deliveries() {
+            Room::None => Err(OpError::TooManyDeliveries),
+            Room::Small => check_is_small(lens),
+            Room::Any => Ok(()),
+        }
+    }
+
+    /// Notes that a pop which waits for `keys` has found no room.
+    pub(crate) fn await_room_for_delivery(&mut self, keys: &[Bytes]) {
+        let db = self.db;
+        let room = self.keyspace().room_for_deliveries();
+        let positions = keys.iter().map(|key| KeyRef::of(db, key).position);
+        self.keyspace_mut().activity.note_refusal(positions, room);
+    }
+}
+
+fn check_is_small(lens: impl Iterator<Item = Result<usize, OpError>>) -> Result<(), OpError> {
+    let mut bytes = 0;
+    for len in lens {
+        // Even an empty element takes a byte.
+        bytes += len?.max(1);
+        if bytes > SMALL_POP_BYTES_MAX {
+            return Err(OpError::TooManyDeliveries);
+        }
+    }
+    Ok(())
+}
