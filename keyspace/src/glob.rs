@@ -57,7 +57,7 @@ impl Pattern {
     }
 
     /// Whether `text` matches as a whole, and how many comparisons it took to find out.
-    pub(crate) fn compare(&self, text: &[u8]) -> (bool, usize) {
+    pub fn compare(&self, text: &[u8]) -> (bool, usize) {
         let pattern = &self.0;
         let mut comparisons = 0;
         let mut in_pattern = 0;

@@ -6,7 +6,7 @@ mod closing;
 pub(super) mod evicted;
 mod eviction;
 pub(super) mod permit;
-mod replies;
+pub(super) mod replies;
 mod subscriber;
 pub(super) mod unconfirmed;
 
@@ -27,6 +27,7 @@ use super::batch::closed_loop::ClosedLoopDetector;
 use super::conversation::{Conversation, Next};
 use super::event_queue::poller::Interest;
 use super::pipeline::StoreRequest;
+use super::server_state::account::Counted;
 use super::server_state::{FrontEnd, is_retried_by_clients};
 use crate::error::ExecuteError;
 
@@ -80,7 +81,7 @@ pub(super) struct Registration {
     /// In the set of deadlines.
     pub(super) deadline: Option<Instant>,
     /// In the account of the clients' memory.
-    pub(super) bytes: usize,
+    pub(super) memory: Counted,
 }
 
 /// The connection's dealings with the store.
@@ -88,7 +89,8 @@ pub(super) struct Registration {
 pub(super) struct RequestState {
     pub(super) closed_loop: ClosedLoopDetector,
     /// The commands that the last request had no room or time for. They go to the store again once
-    /// the client has taken the replies so far.
+    /// the client has taken the replies so far. A publisher's request also waits here, while the
+    /// event loop is far behind with messages.
     pub(super) retry: Option<StoreRequest>,
     /// Whether the last request only reads, so that it may be repeated.
     pub(super) only_reads: bool,
@@ -297,7 +299,7 @@ impl ClientSocket {
         self.out.open.extend_from_slice(reply);
     }
 
-    /// The memory that is held for this client, in bytes.
+    /// The memory that is held for this client alone, in bytes.
     pub(super) fn kept_bytes(&self) -> usize {
         // The backlog of an evicted client is freed within its next turns.
         let input = self

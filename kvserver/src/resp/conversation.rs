@@ -303,7 +303,7 @@ impl Conversation {
         }
         let is_muted = self.state.mute.take();
         let channel = pubsub::channel_of(command, &planned.op);
-        let receivers = channel.map(|channel| pubsub::receivers(&self.front, command, channel));
+        let receivers = channel.map(|channel| self.count_receivers(command, channel));
         self.pipeline.push(command.id, planned, bytes, is_muted);
         if let Some(receivers) = receivers {
             self.pipeline.set_receivers(receivers);

@@ -16,9 +16,10 @@ use oarlock_sync::stages;
 
 use self::scheduling::with_default_scheduling;
 use super::connection::{ClientSocket, addr_of};
-use super::event_queue::{EventQueue, Events, Published};
+use super::event_queue::{EventQueue, Events};
 use super::server_state::drops::DropReason;
 use super::serving::deliveries::Deliveries;
+use super::serving::fan_out::{FanOut, Step};
 use super::serving::{Disposition, Driver, PortState};
 
 /// This many connections beyond the limit on clients are kept until their first byte arrives. They
@@ -28,11 +29,17 @@ pub(super) const DETECTING_MAX: usize = 64;
 /// How long a connection beyond the limit on clients may take to send its first byte.
 const DETECTING_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// In one round, messages are passed on for about this long.
+const FAN_OUT_TIME_MAX: Duration = Duration::from_millis(2);
+
 /// The connections of one thread. Each has a *token*, a number that is unique within this loop.
 pub(super) struct EventLoop {
     events: Arc<EventQueue>,
     driver: Driver,
     deliveries: Deliveries,
+    fan_out: FanOut,
+    /// Whether the last round had no time for all messages.
+    has_messages_left: bool,
     /// The connections by their tokens.
     sockets: HashMap<u64, ClientSocket>,
     next_token: u64,
@@ -49,6 +56,8 @@ impl EventLoop {
             events: Arc::clone(&port.loops[number].events),
             driver: Driver::new(port, number),
             deliveries: Deliveries::default(),
+            fan_out: FanOut::default(),
+            has_messages_left: false,
             sockets: HashMap::new(),
             next_token: 0,
             deadlines: BTreeSet::new(),
@@ -65,7 +74,11 @@ impl EventLoop {
             for ready in ready_sockets {
                 self.drive(ready.token, |driver, socket| driver.on_ready(socket, ready));
             }
-            if let Some(events) = self.events.take() {
+            let events = self.events.take();
+            if events.is_some() || self.has_messages_left {
+                self.pass_on_messages();
+            }
+            if let Some(events) = events {
                 self.on_events(events);
             }
             self.on_deadlines();
@@ -115,6 +128,9 @@ impl EventLoop {
 
     /// When the loop must wake up even if no socket becomes ready and no event arrives.
     fn next_deadline(&self) -> Option<Instant> {
+        if self.has_messages_left {
+            return Some(self.driver.now);
+        }
         let connection = self.deadlines.first().map(|(at, _)| *at);
         let batch = self.driver.batches.deadline();
         let permits = self.driver.permits.deadline();
@@ -124,11 +140,6 @@ impl EventLoop {
 
     /// Handles the events that other threads have queued.
     fn on_events(&mut self, events: Events) {
-        self.on_published(&events.published);
-        for caught_up in events.caught_up {
-            self.drive(caught_up.token, |driver, socket| driver.on_caught_up(socket, &caught_up));
-        }
-
         for batch in events.answered {
             self.driver.batches.on_answered(&batch, self.driver.now);
             let took = batch.took(self.driver.now);
@@ -159,23 +170,34 @@ impl EventLoop {
         }
     }
 
-    /// Passes messages to this loop's subscribers.
-    fn on_published(&mut self, published: &Published) {
-        if published.entries.is_empty() && published.gap.is_none() {
-            return;
-        }
-
-        let mut messages = published.entries.iter().flat_map(|messages| messages.iter());
-        while let inboxes = self.driver.sort_messages(&mut messages)
-            && !inboxes.is_empty()
+    /// Passes messages to this loop's subscribers, for as long as one round may.
+    fn pass_on_messages(&mut self) {
+        let mut until = None;
+        self.has_messages_left = false;
+        while !self.has_messages_left
+            && let Some(step) = self.fan_out.next_step(&self.driver.port.front, &self.events)
         {
-            for (token, inbox) in inboxes {
-                self.drive(token, |driver, socket| driver.on_messages(token, socket, &inbox));
+            match step {
+                Step::Sorted => {}
+                Step::Send(token, inbox) => {
+                    self.drive(token, |driver, socket| driver.on_messages(token, socket, &inbox));
+                }
+                Step::Gap(why) => self.close_subscribers(why),
+                Step::CaughtUp(result) => {
+                    self.drive(result.token, |driver, socket| driver.on_caught_up(socket, &result));
+                }
             }
+            let now = Instant::now();
+            self.has_messages_left = now >= *until.get_or_insert(now + FAN_OUT_TIME_MAX);
         }
-        self.driver.port.front.memory.connections.replace(published.bytes, 0);
 
-        let Some(why) = published.gap else { return };
+        let queued = if self.has_messages_left { self.events.published_bytes() } else { 0 };
+        for token in self.driver.set_message_backlog(self.fan_out.bytes() + queued) {
+            self.drive(token, |driver, socket| driver.on_released(token, socket));
+        }
+    }
+
+    fn close_subscribers(&mut self, why: &str) {
         let subscribers = self.sockets.iter().filter(|(_, socket)| socket.is_subscriber());
         for token in subscribers.map(|(token, _)| *token).collect::<Vec<_>>() {
             self.drive(token, |driver, socket| driver.on_gap(token, socket, why));
@@ -305,13 +327,18 @@ impl EventLoop {
         }
 
         let kept_bytes = Some(socket.kept_bytes());
-        self.driver.memory.update(token, kept_bytes, &mut socket.registered.bytes);
+        self.driver.memory.update(
+            token,
+            kept_bytes,
+            socket.shared_bytes(),
+            &mut socket.registered.memory,
+        );
     }
 
     /// Takes a connection out of the loop, and closes it or passes it to the other protocol.
     fn remove(&mut self, token: u64, disposition: Disposition) {
         let Some(mut socket) = self.sockets.remove(&token) else { return };
-        self.driver.memory.update(token, None, &mut socket.registered.bytes);
+        self.driver.memory.update(token, None, 0, &mut socket.registered.memory);
         self.driver.end_permit(token, &mut socket);
         if let Some(at) = socket.registered.deadline {
             self.deadlines.remove(&(at, token));

@@ -5,6 +5,7 @@
 
 pub(super) mod poller;
 
+use std::collections::VecDeque;
 use std::mem;
 use std::net::TcpStream;
 use std::sync::Arc;
@@ -23,9 +24,8 @@ use crate::error::ExecuteError;
 pub(super) struct Events {
     /// New connections.
     pub(super) streams: Vec<TcpStream>,
+    /// [`EventQueue::take`] leaves these in the queue.
     pub(super) published: Published,
-    /// They come after the messages that the node had to catch up with.
-    pub(super) caught_up: Vec<CatchUpResult>,
     pub(super) answered: Vec<AnsweredBatch>,
     /// The tokens of connections whose sleeping conversations may have something to do.
     pub(super) woken: Vec<u64>,
@@ -39,11 +39,13 @@ pub(super) struct Events {
 #[derive(Default)]
 pub(super) struct Published {
     /// The messages of each entry.
-    pub(super) entries: Vec<Arc<[Message]>>,
+    pub(super) entries: VecDeque<Arc<[Message]>>,
     /// About how much memory they take. It is in the account of the clients' memory.
     pub(super) bytes: usize,
     /// Why messages are missing after these, if they are.
     pub(super) gap: Option<&'static str>,
+    /// They come after the messages that the node had to catch up with.
+    pub(super) caught_up: Vec<CatchUpResult>,
 }
 
 /// The result of `Store::catch_up` for one connection.
@@ -148,11 +150,25 @@ impl EventQueue {
         true
     }
 
-    /// Takes all queued events, or returns `None` if there are none.
+    /// Takes the queued events except messages, or returns `None` if nothing was queued.
     pub(super) fn take(&self) -> Option<Events> {
         let mut state = self.state.lock();
         let has_events = mem::take(&mut state.has_events);
-        has_events.then(|| mem::take(&mut state.events))
+        has_events.then(|| {
+            let mut events = mem::take(&mut state.events);
+            mem::swap(&mut events.published, &mut state.events.published);
+            events
+        })
+    }
+
+    /// Takes the queued messages.
+    pub(super) fn take_published(&self) -> Published {
+        mem::take(&mut self.state.lock().events.published)
+    }
+
+    /// About how much memory the queued messages take.
+    pub(super) fn published_bytes(&self) -> usize {
+        self.state.lock().events.published.bytes
     }
 
     /// Rejects all further events. Returns the queued ones, so that the caller drops them outside

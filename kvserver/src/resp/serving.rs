@@ -2,12 +2,14 @@
 //! writes its replies, and decides when it ends. Nothing here blocks.
 
 pub(super) mod deliveries;
+pub(super) mod fan_out;
 pub(super) mod memory;
 pub(super) mod permits;
 mod scarcity;
 mod settlements;
-pub(super) mod subscribers;
+mod subscribers;
 
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
@@ -91,6 +93,8 @@ pub(super) struct Driver {
     pub(super) permits: Permits,
     /// When the current round of the event loop began.
     pub(super) now: Instant,
+    /// While the loop is far behind with messages, the connections whose requests wait for that.
+    held_publishers: Option<BTreeSet<u64>>,
     /// The buffer that all connections read into.
     read_buffer: Vec<u8>,
 }
@@ -106,6 +110,7 @@ impl Driver {
             permits: Permits::new(Arc::clone(account), now),
             port,
             now,
+            held_publishers: None,
             read_buffer: vec![0; READ_BYTES],
         }
     }
@@ -321,13 +326,7 @@ impl Driver {
                 _ => {}
             }
 
-            if let Some(retry) = socket.request.retry.take() {
-                let forecast = socket.request.closed_loop.forecast_for_retry();
-                self.enqueue(token, socket, retry, |batches, retry, now| {
-                    batches.push_again(token, retry, forecast, now)
-                });
-            }
-
+            self.send_retry(token, socket);
             match socket.advance(self.now) {
                 Some(Next::More) if turns < TURNS_MAX => turns += 1,
                 Some(Next::More) => {
@@ -337,6 +336,9 @@ impl Driver {
                 // Replies keep their order, so none can be written before the store answers.
                 Some(Next::NeedsAnswers) | None => return Ok(Disposition::Keep),
                 Some(Next::Sleeps) => return self.let_sleep(token, socket),
+                Some(Next::Ask(request)) if self.hold_publisher(token, &request) => {
+                    socket.request.retry = Some(request);
+                }
                 Some(Next::Ask(request)) => {
                     let forecast = socket.request.closed_loop.on_command(self.now);
                     self.enqueue(token, socket, request, |batches, request, now| {
@@ -376,6 +378,16 @@ impl Driver {
                     return Ok(Disposition::Keep);
                 }
             }
+        }
+    }
+
+    /// Queues the request that the connection has kept back, if it has one that may go now.
+    fn send_retry(&mut self, token: u64, socket: &mut ClientSocket) {
+        if let Some(retry) = socket.request.retry.take_if(|it| !self.hold_publisher(token, it)) {
+            let forecast = socket.request.closed_loop.forecast_for_retry();
+            self.enqueue(token, socket, retry, |batches, retry, now| {
+                batches.push_again(token, retry, forecast, now)
+            });
         }
     }
 

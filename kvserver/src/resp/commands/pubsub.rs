@@ -145,6 +145,9 @@ fn subscribe(context: &mut Context<'_>, args: Args<'_>, topic: Topic) -> Command
     }
 
     let state = &mut *context.state;
+    let subscriptions = &context.front.subscriptions;
+    let admit = || subscriptions.admit_patterns(state.subscriber.as_deref(), args.rest());
+    let _admission = (topic == Topic::Pattern).then(admit).transpose()?;
     if state.subscriber.is_none() {
         state.subscriber = Some(Box::new(context.front.new_subscriber(&state.client)?));
     }
@@ -240,8 +243,14 @@ pub(in crate::resp) fn channel_of<'a>(command: &Command, op: &'a Op) -> Option<&
     }
 }
 
-/// The reply to a `command` that publishes on `channel`. The store does not know it.
-pub(in crate::resp) fn receivers(front: &FrontEnd, command: &Command, channel: &[u8]) -> u32 {
+/// The reply to a `command` that publishes on `channel`. The store does not know it. Matching
+/// patterns uses up `work`.
+pub(in crate::resp) fn receivers(
+    front: &FrontEnd,
+    command: &Command,
+    channel: &[u8],
+    work: &mut usize,
+) -> u32 {
     let is_sharded = command.keys != Keys::None;
-    front.subscriptions.receivers(channel, is_sharded).try_into().unwrap_or(u32::MAX)
+    front.subscriptions.receivers(channel, is_sharded, work).try_into().unwrap_or(u32::MAX)
 }

@@ -21,6 +21,7 @@ use super::{config, pubsub};
 use crate::resp::parse::memory_bytes;
 use crate::resp::pipeline::{BYTES_MAX, Sharing, StoreRequest, error_code_of, write_answer};
 use crate::resp::server_state::FrontEnd;
+use crate::resp::server_state::subscriptions::COUNTING_WORK_MAX;
 use crate::service::messages::REQUEST_BYTES_MAX;
 
 pub(super) static COMMANDS: &[Command] = &[
@@ -349,6 +350,7 @@ fn write_replies(
     let stats = &context.front.stats;
     let mut answers = answers.iter();
     let mut local_reply_bytes = 0;
+    let mut work = COUNTING_WORK_MAX;
 
     writer.array(commands.len());
     for queued in commands {
@@ -362,7 +364,8 @@ fn write_replies(
                 let answer = answers.next().expect("the store answers each operation");
                 let command = &context.commands.rows()[usize::from(id)];
                 stats.count_call(id, took, error_code_of(answer));
-                write_answer(answer, pubsub::receivers(context.front, command, &channel), writer);
+                let receivers = pubsub::receivers(context.front, command, &channel, &mut work);
+                write_answer(answer, receivers, writer);
             }
             Queued::Local(id, _) if local_reply_bytes > LOCAL_REPLY_BYTES_MAX => {
                 let error = CommandError::new(format!(

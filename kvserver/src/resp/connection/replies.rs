@@ -1,12 +1,17 @@
 //! The encoded replies that a client has not taken yet.
 //!
 //! They are kept in pieces, each of which begins with a reply. So memory is freed as the client
-//! reads, and whole replies can be taken back.
+//! reads, and whole replies can be taken back. Only the payload of a long message is a piece
+//! within a reply: all its subscribers share it.
 
 use std::collections::VecDeque;
 use std::mem;
+use std::sync::Arc;
 
-use oarlock_keyspace::parse_integer;
+use oarlock_keyspace::reply::Writer;
+use oarlock_keyspace::{Protocol, parse_integer};
+
+use crate::resp::server_state::account::MemoryAccount;
 
 /// Once all replies are sent, the buffer shrinks to this capacity.
 const BYTES_KEPT: usize = 1 << 10;
@@ -16,12 +21,50 @@ const PIECE_BYTES_MIN: usize = 64 << 10;
 
 const CRLF_BYTES: usize = 2;
 
+/// The encoded payload of a message. It is in the account until its last subscriber has taken it.
+pub(in crate::resp) struct SharedPayload {
+    encoded: Box<[u8]>,
+    account: Arc<MemoryAccount>,
+}
+
+impl SharedPayload {
+    pub(in crate::resp) fn new(payload: &[u8], account: Arc<MemoryAccount>) -> Self {
+        // Both protocols encode a payload alike.
+        let mut encoded = Vec::new();
+        Writer { out: &mut encoded, protocol: Protocol::Resp2 }.bulk(payload);
+        account.connections.replace(0, encoded.len());
+        Self { encoded: encoded.into(), account }
+    }
+}
+
+impl Drop for SharedPayload {
+    fn drop(&mut self) {
+        self.account.connections.replace(self.encoded.len(), 0);
+    }
+}
+
+enum Piece {
+    Own(Box<[u8]>),
+    Shared(Arc<SharedPayload>),
+}
+
+impl Piece {
+    fn bytes(&self) -> &[u8] {
+        match self {
+            Self::Own(bytes) => bytes,
+            Self::Shared(payload) => &payload.encoded,
+        }
+    }
+}
+
 /// The replies of one connection, in order.
 #[derive(Default)]
 pub(super) struct Replies {
-    /// The earlier pieces. None is empty, and none has spare capacity.
-    sealed: VecDeque<Vec<u8>>,
+    /// The earlier pieces. None is empty.
+    sealed: VecDeque<Piece>,
     sealed_bytes: usize,
+    /// The part of `sealed_bytes` that is shared.
+    shared_bytes: usize,
     /// The last piece, to which new replies are appended.
     pub(super) open: Vec<u8>,
     /// How many bytes of the first piece have been sent.
@@ -37,7 +80,7 @@ impl Replies {
 
     /// The next bytes to send.
     pub(super) fn unsent(&self) -> &[u8] {
-        &self.sealed.front().unwrap_or(&self.open)[self.sent..]
+        &self.sealed.front().map_or(&self.open[..], Piece::bytes)[self.sent..]
     }
 
     /// Records that the first `len` bytes of [`unsent`](Self::unsent) have been sent.
@@ -50,7 +93,10 @@ impl Replies {
 
         self.sent = 0;
         if let Some(piece) = self.sealed.pop_front() {
-            self.sealed_bytes -= piece.len();
+            self.sealed_bytes -= piece.bytes().len();
+            if let Piece::Shared(payload) = piece {
+                self.shared_bytes -= payload.encoded.len();
+            }
         } else {
             self.open.clear();
             self.open.shrink_to(BYTES_KEPT);
@@ -63,11 +109,25 @@ impl Replies {
     /// Ends the last piece if it is large, and frees its spare capacity.
     pub(super) fn seal(&mut self) {
         if self.open.len() >= PIECE_BYTES_MIN {
-            let mut piece = mem::take(&mut self.open);
-            piece.shrink_to_fit();
-            self.sealed_bytes += piece.len();
-            self.sealed.push_back(piece);
+            self.end_piece();
         }
+    }
+
+    /// Appends the payload of the message that `open` ends with.
+    pub(super) fn push_shared(&mut self, payload: Arc<SharedPayload>) {
+        self.end_piece();
+        self.sealed_bytes += payload.encoded.len();
+        self.shared_bytes += payload.encoded.len();
+        self.sealed.push_back(Piece::Shared(payload));
+    }
+
+    fn end_piece(&mut self) {
+        self.sealed_bytes += self.open.len();
+        self.sealed.push_back(Piece::Own(mem::take(&mut self.open).into()));
+    }
+
+    pub(super) fn shared_bytes(&self) -> usize {
+        self.shared_bytes
     }
 
     /// How many bytes have been appended since the buffer was last empty.
@@ -79,17 +139,17 @@ impl Replies {
         self.sealed_bytes + self.open.len() - self.sent
     }
 
-    /// The memory that the pieces take, in bytes.
+    /// The memory that the pieces take, in bytes, without the shared ones.
     pub(super) fn kept_bytes(&self) -> usize {
-        self.sealed_bytes + self.open.capacity()
+        self.sealed_bytes - self.shared_bytes + self.open.capacity()
     }
 
     /// Drops the replies of which no byte has been sent, and returns their number. What remains is
-    /// the rest of one reply at most, so this may be called only once.
+    /// the rest of one reply at most, so this may be called only once. No piece may be shared.
     pub(super) fn drop_unsent(&mut self) -> usize {
         let Self { sealed, open, sent, .. } = mem::take(self);
         let mut dropped = 0;
-        for (position, piece) in sealed.into_iter().chain([open]).enumerate() {
+        for (position, piece) in sealed.iter().map(Piece::bytes).chain([&open[..]]).enumerate() {
             let mut at = 0;
             if position == 0 {
                 while at < sent {

@@ -1,7 +1,10 @@
 //! The socket of a subscriber: messages join its replies, up to a limit.
 
+use std::sync::Arc;
+
 use oarlock_keyspace::{Bytes, Message};
 
+use super::replies::SharedPayload;
 use super::{ClientSocket, Phase};
 use crate::resp::conversation::Conversation;
 use crate::resp::event_queue::CatchUpResult;
@@ -12,18 +15,34 @@ impl ClientSocket {
         self.conversation().is_some_and(Conversation::is_subscriber)
     }
 
-    /// Queues a message. Returns false if the client is too far behind for it.
+    /// The bytes of the unsent payloads that this client shares with others.
+    pub(in crate::resp) fn shared_bytes(&self) -> usize {
+        self.out.shared_bytes()
+    }
+
+    /// Queues a message, whose payload may be `shared`. Returns false if the client is too far
+    /// behind for it.
     pub(in crate::resp) fn push_message(
         &mut self,
         message: &Message,
+        shared: Option<&Arc<SharedPayload>>,
         pattern: Option<&Bytes>,
     ) -> bool {
         let Phase::Active(conversation) = &mut self.phase else { return true };
+        if !conversation.subscribes_to(message, pattern) {
+            return true;
+        }
         if self.out.unsent_bytes() + conversation.held_message_bytes() > BACKLOG_BYTES_MAX {
             return false;
         }
-        conversation.push_message(message, pattern, &mut self.out.open);
-        self.out.seal();
+
+        // A message that must wait for a reply is kept in one piece.
+        let shared = shared.filter(|_| !conversation.is_waiting());
+        conversation.push_message(message, pattern, shared.is_none(), &mut self.out.open);
+        match shared {
+            Some(payload) => self.out.push_shared(Arc::clone(payload)),
+            None => self.out.seal(),
+        }
         true
     }
 

@@ -15,9 +15,11 @@ use super::Conversation;
 use super::pending::{CatchUp, Input};
 use crate::error::ExecuteError;
 use crate::resp::commands::context::{Command, Handler, Queued};
+use crate::resp::commands::pubsub;
 use crate::resp::commands::table::COMMANDS;
 use crate::resp::event_queue::CatchUpResult;
 use crate::resp::server_state::error_reply;
+use crate::resp::server_state::subscriptions::{COUNTING_WORK_MAX, Topic};
 
 /// A command fails if its node has not caught up after this long. The wait for a leader is shorter.
 const CATCH_UP_MAX: Duration = Duration::from_millis(2500);
@@ -34,11 +36,35 @@ impl Conversation {
         self.subscribing.catch_up = None;
     }
 
-    /// Appends a message that has matched a subscription, by `pattern` or else by its channel.
+    /// The reply to a `command` that publishes on `channel`. The time counts for the client's turn.
+    pub(super) fn count_receivers(&mut self, command: &Command, channel: &[u8]) -> u32 {
+        let began = Instant::now();
+        let mut work = COUNTING_WORK_MAX;
+        let receivers = pubsub::receivers(&self.front, command, channel, &mut work);
+        self.turn_time += began.elapsed();
+        receivers
+    }
+
+    /// Whether the client still subscribes to `pattern`, or else to the channel of `message`.
+    pub(in crate::resp) fn subscribes_to(
+        &self,
+        message: &Message,
+        pattern: Option<&Bytes>,
+    ) -> bool {
+        let (topic, name) = match pattern {
+            Some(pattern) => (Topic::Pattern, pattern),
+            None => (Topic::of_channel(message.is_sharded), &message.channel),
+        };
+        self.state.subscriber.as_ref().is_some_and(|it| it.names(topic).contains(name))
+    }
+
+    /// Appends a message that has matched a subscription, by `pattern` or else by its channel. Unless
+    /// it is `with_payload`, the caller must append that.
     pub(in crate::resp) fn push_message(
         &mut self,
         message: &Message,
         pattern: Option<&Bytes>,
+        with_payload: bool,
         out: &mut Vec<u8>,
     ) {
         let out = if self.is_waiting() { &mut self.subscribing.held_messages } else { out };
@@ -52,7 +78,9 @@ impl Conversation {
             writer.bulk(if message.is_sharded { b"smessage" } else { b"message" });
         }
         writer.bulk(&message.channel);
-        writer.bulk(&message.payload);
+        if with_payload {
+            writer.bulk(&message.payload);
+        }
     }
 
     /// The bytes of the messages that wait for the replies to a request.
@@ -112,7 +140,7 @@ impl Conversation {
         self.front.store.catch_up(Box::new(move |result| {
             let caught_up = CatchUpResult { token: handle.token, offset, result };
             // If the event loop has ended, so has the connection.
-            let _ = handle.events.push(|events| events.caught_up.push(caught_up));
+            let _ = handle.events.push(|events| events.published.caught_up.push(caught_up));
         }));
     }
 

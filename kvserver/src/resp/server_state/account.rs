@@ -21,6 +21,22 @@ impl SharedBytes {
     }
 }
 
+/// The amounts for which one connection is in the account.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::resp) struct Counted {
+    /// The memory that is held for this connection alone.
+    pub(in crate::resp) own_bytes: usize,
+    /// The payloads that it shares with other subscribers. The account has each of them once.
+    pub(in crate::resp) shared_bytes: usize,
+}
+
+impl Counted {
+    /// The size by which the client to evict is chosen.
+    pub(in crate::resp) fn bytes(self) -> usize {
+        self.own_bytes + self.shared_bytes
+    }
+}
+
 /// The clients' share of the node's memory, and what is in use of it.
 #[derive(Debug, Default)]
 pub(in crate::resp) struct MemoryAccount {

@@ -1,13 +1,15 @@
 //! Which clients of this node subscribe to which channels and patterns.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 
+use oarlock_keyspace::commands::CommandError;
 use oarlock_keyspace::glob::Pattern;
 use oarlock_keyspace::{Bytes, Message};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 
-use super::account::MemoryAccount;
+use super::account::{MemoryAccount, SharedBytes};
 use crate::listeners::Listeners;
 use crate::listeners::feeds::{Broadcast, FeedUser};
 use crate::resp::event_queue::{ClientHandle, Published};
@@ -22,6 +24,19 @@ const QUEUE_SHARE_DIVISOR: usize = 8;
 const SUBSCRIPTION_BYTES: usize = 384;
 const PATTERN_BYTE_BYTES: usize = 32;
 
+/// The most different patterns of a node, and the most bytes in them. Each message is compared with all.
+const PATTERNS_MAX: usize = 16 << 10;
+const PATTERNS_BYTES_MAX: usize = 1 << 20;
+
+/// One client may have this fraction of them, so that it leaves room for the others.
+const CLIENT_SHARE_DIVISOR: usize = 4;
+
+/// The work for which one command or transaction may count receivers: about 50 ms.
+pub(in crate::resp) const COUNTING_WORK_MAX: usize = 16 << 20;
+
+/// Work is counted in comparisons of two bytes. Looking at a channel or a pattern costs this many.
+const LOOKUP_WORK: usize = 16;
+
 /// The three kinds of things that a client can subscribe to. Their names are apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::resp) enum Topic {
@@ -35,36 +50,139 @@ pub(in crate::resp) enum Topic {
 pub(in crate::resp) struct Subscriptions {
     /// Indexed by [`Topic`].
     by_name: RwLock<[BTreeMap<Bytes, Audience>; 3]>,
+    /// The length of all different patterns. It changes only under the write lock of `by_name`.
+    pattern_bytes: SharedBytes,
+    /// Held from the check of the limits on patterns until the patterns are added.
+    admission: Mutex<()>,
 }
 
 /// The subscribers of one channel or pattern.
 struct Audience {
     pattern: Option<Pattern>,
+    /// Every channel that matches the pattern ends with these bytes. Testing them first saves a search.
+    suffix: Bytes,
     /// The id of each one's event queue, and its token there.
     members: BTreeSet<(usize, u64)>,
 }
 
+impl Audience {
+    /// Whether the pattern matches `channel`. Takes the comparisons from `work`.
+    fn matches(&self, channel: &[u8], work: &mut usize) -> bool {
+        *work = work.saturating_sub(1);
+        if !channel.ends_with(&self.suffix) {
+            return false;
+        }
+        let (is_match, comparisons) =
+            self.pattern.as_ref().map_or((false, 0), |pattern| pattern.compare(channel));
+        *work = work.saturating_sub(comparisons);
+        is_match
+    }
+
+    /// The tokens of the members in the event loop with this `queue_id`.
+    fn tokens(&self, queue_id: usize) -> impl Iterator<Item = u64> {
+        self.members.range((queue_id, 0)..=(queue_id, u64::MAX)).map(|(_, token)| *token)
+    }
+}
+
+impl Topic {
+    /// The kind of subscription that names a channel.
+    pub(in crate::resp) fn of_channel(is_sharded: bool) -> Self {
+        if is_sharded { Self::ShardChannel } else { Self::Channel }
+    }
+}
+
 impl Subscriptions {
-    /// How many times a message on `channel` would be sent to clients of this node.
-    pub(in crate::resp) fn receivers(&self, channel: &[u8], is_sharded: bool) -> usize {
-        let mut count = 0;
-        self.visit(channel, is_sharded, |audience, _| count += audience.members.len());
+    /// How many times a message on `channel` would be sent to clients of this node. Once `work` is
+    /// used up, further patterns are left out.
+    pub(in crate::resp) fn receivers(
+        &self,
+        channel: &[u8],
+        is_sharded: bool,
+        work: &mut usize,
+    ) -> usize {
+        let mut count = self.subscribers(Topic::of_channel(is_sharded), channel);
+        if is_sharded {
+            return count;
+        }
+        for audience in self.by_name.read()[Topic::Pattern as usize].values() {
+            if *work == 0 {
+                break;
+            }
+            if audience.matches(channel, work) {
+                count += audience.members.len();
+            }
+        }
         count
     }
 
     /// Calls `receive` for each subscription to `message` in the event loop with this `queue_id`: with
     /// the client's token, and with the pattern if it is one.
+    ///
+    /// If `work` is used up first, returns the last pattern that was tried. The next call goes on
+    /// `after` that one.
     pub(in crate::resp) fn route(
         &self,
         message: &Message,
         queue_id: usize,
+        after: Option<&Bytes>,
+        work: &mut usize,
         mut receive: impl FnMut(u64, Option<&Bytes>),
-    ) {
-        self.visit(&message.channel, message.is_sharded, |audience, pattern| {
-            for (_, token) in audience.members.range((queue_id, 0)..=(queue_id, u64::MAX)) {
-                receive(*token, pattern);
+    ) -> Option<Bytes> {
+        let by_name = self.by_name.read();
+        let mut send_to = |audience: &Audience, pattern: Option<&Bytes>, work: &mut usize| {
+            for token in audience.tokens(queue_id) {
+                receive(token, pattern);
+                *work = work.saturating_sub(LOOKUP_WORK);
             }
-        });
+        };
+
+        *work = work.saturating_sub(LOOKUP_WORK);
+        let channels = &by_name[Topic::of_channel(message.is_sharded) as usize];
+        if let Some(audience) = channels.get(&message.channel).filter(|_| after.is_none()) {
+            send_to(audience, None, work);
+        }
+        if message.is_sharded {
+            return None;
+        }
+
+        let rest = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        for (name, audience) in by_name[Topic::Pattern as usize].range::<Bytes, _>(rest) {
+            *work = work.saturating_sub(LOOKUP_WORK);
+            let is_wanted = audience.tokens(queue_id).next().is_some();
+            if is_wanted && audience.matches(&message.channel, work) {
+                send_to(audience, Some(name), work);
+            }
+            if *work == 0 {
+                return Some(name.clone());
+            }
+        }
+        None
+    }
+
+    /// Fails unless `subscriber` and the node have room for all `patterns`. The caller adds them
+    /// before it drops the guard.
+    pub(in crate::resp) fn admit_patterns(
+        &self,
+        subscriber: Option<&Subscriber>,
+        patterns: &[Bytes],
+    ) -> Result<MutexGuard<'_, ()>, CommandError> {
+        let is_own =
+            |name: &Bytes| subscriber.is_some_and(|it| it.names(Topic::Pattern).contains(name));
+        let mut new: BTreeSet<&Bytes> = patterns.iter().filter(|name| !is_own(name)).collect();
+        let own =
+            subscriber.map_or((0, 0), |it| (it.names(Topic::Pattern).len(), it.pattern_bytes));
+        check_patterns("one client", CLIENT_SHARE_DIVISOR, own, &new)?;
+
+        let guard = self.admission.lock();
+        let known = &self.by_name.read()[Topic::Pattern as usize];
+        new.retain(|name| !known.contains_key(*name));
+        check_patterns(
+            "the clients of one node",
+            1,
+            (known.len(), self.pattern_bytes.get()),
+            &new,
+        )?;
+        Ok(guard)
     }
 
     /// The number of clients that subscribe to `name`.
@@ -82,32 +200,13 @@ impl Subscriptions {
         self.by_name.read()[topic as usize].len()
     }
 
-    fn visit(
-        &self,
-        channel: &[u8],
-        is_sharded: bool,
-        mut see: impl FnMut(&Audience, Option<&Bytes>),
-    ) {
-        let by_name = self.by_name.read();
-        let topic = if is_sharded { Topic::ShardChannel } else { Topic::Channel };
-        if let Some(audience) = by_name[topic as usize].get(channel) {
-            see(audience, None);
-        }
-        if is_sharded {
-            return;
-        }
-        for (name, audience) in &by_name[Topic::Pattern as usize] {
-            if audience.pattern.as_ref().is_some_and(|pattern| pattern.matches(channel)) {
-                see(audience, Some(name));
-            }
-        }
-    }
-
     fn add(&self, topic: Topic, name: &Bytes, member: (usize, u64)) {
         let mut by_name = self.by_name.write();
-        let audience = by_name[topic as usize].entry(name.clone()).or_insert_with(|| Audience {
-            pattern: (topic == Topic::Pattern).then(|| Pattern::new(name)),
-            members: BTreeSet::new(),
+        let audience = by_name[topic as usize].entry(name.clone()).or_insert_with(|| {
+            self.pattern_bytes.replace(0, pattern_bytes(topic, name));
+            let pattern = (topic == Topic::Pattern).then(|| Pattern::new(name));
+            let suffix = if pattern.is_some() { literal_suffix(name) } else { &[] };
+            Audience { pattern, suffix: suffix.into(), members: BTreeSet::new() }
         });
         audience.members.insert(member);
     }
@@ -118,6 +217,7 @@ impl Subscriptions {
             audience.members.remove(&member);
             if audience.members.is_empty() {
                 audiences.remove(name);
+                self.pattern_bytes.replace(pattern_bytes(topic, name), 0);
             }
         }
     }
@@ -131,6 +231,8 @@ pub(in crate::resp) struct Subscriber {
     names: [BTreeSet<Bytes>; 3],
     /// About how much memory the subscriptions take.
     pub(in crate::resp) bytes: usize,
+    /// The length of all its patterns.
+    pattern_bytes: usize,
     _feed: FeedUser,
 }
 
@@ -149,7 +251,7 @@ impl Subscriber {
             let _ = queue.push(|events| enqueue(&mut events.published, broadcast, &account));
         });
         let member = (queue_id, handle.token);
-        Self { all, member, names: Default::default(), bytes: 0, _feed: feed }
+        Self { all, member, names: Default::default(), bytes: 0, pattern_bytes: 0, _feed: feed }
     }
 
     pub(in crate::resp) fn names(&self, topic: Topic) -> &BTreeSet<Bytes> {
@@ -164,6 +266,7 @@ impl Subscriber {
         if self.names[topic as usize].insert(name.clone()) {
             self.all.add(topic, name, self.member);
             self.bytes += subscription_bytes(topic, name);
+            self.pattern_bytes += pattern_bytes(topic, name);
         }
     }
 
@@ -171,6 +274,7 @@ impl Subscriber {
         if self.names[topic as usize].remove(name) {
             self.all.remove(topic, name, self.member);
             self.bytes -= subscription_bytes(topic, name);
+            self.pattern_bytes -= pattern_bytes(topic, name);
         }
     }
 }
@@ -185,6 +289,43 @@ impl Drop for Subscriber {
     }
 }
 
+/// Fails if the `new` patterns do not fit beside `count` patterns of `bytes`, in the share of `owner`.
+fn check_patterns(
+    owner: &str,
+    divisor: usize,
+    (count, bytes): (usize, usize),
+    new: &BTreeSet<&Bytes>,
+) -> Result<(), CommandError> {
+    let count_max = PATTERNS_MAX / divisor;
+    let bytes_max = PATTERNS_BYTES_MAX / divisor;
+    let new_bytes: usize = new.iter().map(|name| name.len()).sum();
+    if count + new.len() <= count_max && bytes + new_bytes <= bytes_max {
+        return Ok(());
+    }
+    Err(CommandError::new(format!(
+        "too many patterns: {owner} may have {count_max} different ones, of {bytes_max} bytes in \
+         all; nothing was subscribed. Use wider patterns, or SUBSCRIBE"
+    )))
+}
+
+/// The plain bytes with which `pattern` ends.
+fn literal_suffix(pattern: &[u8]) -> &[u8] {
+    // A class without its `]` reaches to the end.
+    if pattern.contains(&b'[') {
+        return &[];
+    }
+    pattern.rsplit(|byte| b"*?\\".contains(byte)).next().unwrap_or_default()
+}
+
+fn pattern_bytes(topic: Topic, name: &[u8]) -> usize {
+    if topic == Topic::Pattern { name.len() } else { 0 }
+}
+
+/// The most bytes of messages that may wait for one event loop.
+pub(in crate::resp) fn queue_bytes_max(account: &MemoryAccount) -> usize {
+    BACKLOG_BYTES_MAX.min(account.bytes_max / QUEUE_SHARE_DIVISOR)
+}
+
 fn subscription_bytes(topic: Topic, name: &[u8]) -> usize {
     SUBSCRIPTION_BYTES + name.len() * if topic == Topic::Pattern { PATTERN_BYTE_BYTES } else { 2 }
 }
@@ -192,11 +333,10 @@ fn subscription_bytes(topic: Topic, name: &[u8]) -> usize {
 /// Adds to what waits for an event loop. Nothing follows a gap, since the loop then disconnects all
 /// its subscribers.
 fn enqueue(published: &mut Published, broadcast: &Broadcast, account: &MemoryAccount) {
-    let bytes_max = BACKLOG_BYTES_MAX.min(account.bytes_max / QUEUE_SHARE_DIVISOR);
     match broadcast {
         _ if published.gap.is_some() => {}
         Broadcast::Gap(why) => published.gap = Some(why),
-        Broadcast::Messages(_) if published.bytes > bytes_max => {
+        Broadcast::Messages(_) if published.bytes > queue_bytes_max(account) => {
             published.gap = Some("messages are published faster than this node can pass them on");
         }
         Broadcast::Messages(messages) => {
@@ -205,7 +345,7 @@ fn enqueue(published: &mut Published, broadcast: &Broadcast, account: &MemoryAcc
             let bytes = size_of_val(&**messages) + text_bytes;
             account.connections.replace(0, bytes);
             published.bytes += bytes;
-            published.entries.push(Arc::clone(messages));
+            published.entries.push_back(Arc::clone(messages));
         }
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::resp::event_queue::EventQueue;
-use crate::resp::server_state::account::{MemoryAccount, UNIT_BYTES};
+use crate::resp::server_state::account::{Counted, MemoryAccount, UNIT_BYTES};
 
 /// Once the share is exceeded by a quarter, a loop no longer waits for another loop to evict. It
 /// evicts its own clients that hold at least this much.
@@ -57,29 +57,31 @@ impl ClientMemory {
         Self { account, loops, number, connection_bytes: 0, by_size, requests }
     }
 
-    /// Records that a connection keeps `kept_bytes`, or with `None` that it has ended. `counted` is
-    /// the amount for which the connection is in the account, and is updated too.
+    /// Records that a connection keeps `kept_bytes` and shares `shared_bytes`, or with `None` that it
+    /// has ended. `counted` is what the account has of the connection, and is updated too.
     pub(in crate::resp) fn update(
         &mut self,
         token: u64,
         kept_bytes: Option<usize>,
-        counted: &mut usize,
+        shared_bytes: usize,
+        counted: &mut Counted,
     ) {
-        let bytes = kept_bytes.map_or(0, |kept| (1 + kept / UNIT_BYTES) * UNIT_BYTES);
-        if bytes == *counted {
+        let own_bytes = kept_bytes.map_or(0, |kept| (1 + kept / UNIT_BYTES) * UNIT_BYTES);
+        let old = std::mem::replace(counted, Counted { own_bytes, shared_bytes });
+        if old == *counted {
             return;
         }
 
-        self.by_size.remove(&(*counted, token));
+        let bytes = counted.bytes();
+        self.by_size.remove(&(old.bytes(), token));
         if bytes > UNIT_BYTES {
             self.by_size.insert((bytes, token));
         }
         let largest = self.by_size.last().map_or(0, |(bytes, _)| *bytes);
         self.loops[self.number].largest_bytes.store(largest, Ordering::Relaxed);
 
-        self.account.connections.replace(*counted, bytes);
-        self.connection_bytes = self.connection_bytes + bytes - *counted;
-        *counted = bytes;
+        self.account.connections.replace(old.own_bytes, own_bytes);
+        self.connection_bytes = self.connection_bytes + own_bytes - old.own_bytes;
     }
 
     /// Counts a connection's request until [`end_request`](Self::end_request). Returns false if
@@ -146,13 +148,13 @@ mod tests {
         let loops: Arc<[LoopHandle]> = (0..2).map(handle).collect();
         let [mut many, mut one] = [0, 1]
             .map(|number| ClientMemory::new(Arc::clone(&account), Arc::clone(&loops), number));
-        let mut counted = [0; 5];
+        let mut counted = [Counted::default(); 5];
 
-        one.update(9, Some(6 * UNIT_BYTES), &mut counted[4]);
+        one.update(9, Some(6 * UNIT_BYTES), 0, &mut counted[4]);
         for token in 0..3 {
-            many.update(token, Some(3 * UNIT_BYTES), &mut counted[token as usize]);
+            many.update(token, Some(3 * UNIT_BYTES), 0, &mut counted[token as usize]);
         }
-        many.update(3, Some(0), &mut counted[3]);
+        many.update(3, Some(0), 0, &mut counted[3]);
         assert_eq!((many.next_to_evict(), one.next_to_evict()), (None, None));
         assert!(loops[1].events.take().is_none());
 

@@ -100,13 +100,14 @@ impl Driver {
             let why = format_args!(
                 "the clients' {} bytes of memory are used up, and it holds the most, {} bytes; \
                  its further commands get errors",
-                memory.bytes_max, socket.registered.bytes,
+                memory.bytes_max,
+                socket.registered.memory.bytes(),
             );
             stats.drops.record(DropReason::Memory, &socket.addr, why);
         }
 
         // No error can stand in for a message.
-        if socket.is_subscriber() {
+        if socket.is_subscriber() || socket.shared_bytes() > 0 {
             return Disposition::Close;
         }
         let step = socket.evict(self.now);

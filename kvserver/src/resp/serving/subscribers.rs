@@ -1,44 +1,61 @@
 //! How a subscriber is served. It gets every message, or else its connection is closed: a client
 //! notices that, but would never notice a gap.
 
-use std::collections::BTreeMap;
-use std::io;
+use std::collections::BTreeSet;
+use std::{io, mem};
 
-use oarlock_keyspace::{Bytes, Message};
+use oarlock_keyspace::{Bytes, Op};
 
+use super::fan_out::Inbox;
 use super::{Disposition, Driver};
 use crate::resp::connection::ClientSocket;
 use crate::resp::event_queue::CatchUpResult;
+use crate::resp::pipeline::StoreRequest;
 use crate::resp::server_state::drops::DropReason;
-use crate::resp::server_state::subscriptions::BACKLOG_BYTES_MAX;
+use crate::resp::server_state::subscriptions::{BACKLOG_BYTES_MAX, queue_bytes_max};
 
-/// Messages are sorted by their receivers until these have about this many together.
-const SORTED_MAX: usize = 16 << 10;
-
-/// The messages for one connection, each with the pattern that it has matched.
-pub(in crate::resp) type Inbox<'a> = Vec<(&'a Message, Option<Bytes>)>;
+/// Publishers wait while the messages of their event loop take this fraction of their limit.
+const HOLDING_DIVISOR: usize = 4;
 
 impl Driver {
-    /// Sorts the next `messages` by the tokens of their receivers, so that each needs one write.
-    pub(in crate::resp) fn sort_messages<'a>(
-        &self,
-        messages: &mut impl Iterator<Item = &'a Message>,
-    ) -> BTreeMap<u64, Inbox<'a>> {
-        let mut inboxes: BTreeMap<u64, Inbox<'a>> = BTreeMap::new();
-        let mut count = 0;
-        while count < SORTED_MAX
-            && let Some(message) = messages.next()
-        {
-            self.port.front.subscriptions.route(
-                message,
-                self.batches.events.id(),
-                |token, pattern| {
-                    inboxes.entry(token).or_default().push((message, pattern.cloned()));
-                    count += 1;
-                },
-            );
+    /// Notes that messages of `bytes` wait to be passed on. Returns the tokens of the publishers
+    /// that may go on now.
+    pub(in crate::resp) fn set_message_backlog(&mut self, bytes: usize) -> BTreeSet<u64> {
+        let is_long = bytes > queue_bytes_max(&self.port.front.memory) / HOLDING_DIVISOR;
+        let held = mem::take(&mut self.held_publishers).unwrap_or_default();
+        if !is_long {
+            return held;
         }
-        inboxes
+        self.held_publishers = Some(held);
+        BTreeSet::new()
+    }
+
+    /// Whether `request` must wait for the backlog of messages. Otherwise a fast publisher would
+    /// overflow the queue, and so get all subscribers disconnected.
+    pub(super) fn hold_publisher(&mut self, token: u64, request: &StoreRequest) -> bool {
+        let Some(held) = &mut self.held_publishers else { return false };
+        let is_publish = |name: &Bytes| {
+            name.eq_ignore_ascii_case(b"publish") || name.eq_ignore_ascii_case(b"spublish")
+        };
+        let publishes = request.ops.iter().any(
+            |op| matches!(op, Op::Command { words, .. } if words.first().is_some_and(is_publish)),
+        );
+        if publishes {
+            held.insert(token);
+        }
+        publishes
+    }
+
+    /// Lets a publisher go on that was held.
+    pub(in crate::resp) fn on_released(
+        &mut self,
+        token: u64,
+        socket: &mut ClientSocket,
+    ) -> io::Result<Disposition> {
+        if socket.request.retry.is_none() {
+            return Ok(Disposition::Keep);
+        }
+        self.make_progress(token, socket)
     }
 
     /// Sends messages to a subscriber.
@@ -46,9 +63,12 @@ impl Driver {
         &mut self,
         token: u64,
         socket: &mut ClientSocket,
-        inbox: &Inbox<'_>,
+        inbox: &Inbox,
     ) -> io::Result<Disposition> {
-        if !inbox.iter().all(|(message, pattern)| socket.push_message(message, pattern.as_ref())) {
+        let has_room = inbox.iter().all(|(it, pattern)| {
+            socket.push_message(it.message(), it.shared.as_ref(), pattern.as_ref())
+        });
+        if !has_room {
             let why =
                 format_args!("it has left more than {BACKLOG_BYTES_MAX} bytes of messages unread");
             self.port.front.stats.drops.record(DropReason::Gap, &socket.addr, why);

@@ -134,3 +134,101 @@ fn a_subscriber_that_reads_nothing_is_disconnected() {
         port.wait_for_info(counter, |count| count == 1);
     }
 }
+
+/// Gives `PSUBSCRIBE` for `patterns`, and checks the confirmations of a client that had none.
+fn psubscribe(port: &Port, patterns: &[String]) -> TcpStream {
+    let mut client = port.connect();
+    let confirm = |(pattern, count)| array(&format!("psubscribe {pattern} :{count}"));
+    let confirmations: String = patterns.iter().zip(1..).map(confirm).collect();
+    exchange(&mut client, &array(&format!("psubscribe {}", patterns.join(" "))), &confirmations);
+    client
+}
+
+#[test]
+fn the_patterns_of_a_client_and_of_a_node_are_limited() {
+    for (count, len) in [(4096, 8), (256, 1024)] {
+        let port = Port::at_highest_level(1);
+        let patterns = |client: usize| -> Vec<String> {
+            (0..count).map(|it| format!("{:0len$}", client * count + it)).collect()
+        };
+        let mut clients: Vec<_> = (0..4).map(|it| psubscribe(&port, &patterns(it))).collect();
+        let refusal = "-ERR too many patterns: one client may have 4096 ";
+        exchange(&mut clients[0], "PSUBSCRIBE new\r\n", refusal);
+        let refusal = "-ERR too many patterns: the clients of one node may have 16384 ";
+        exchange(&mut port.connect(), "PSUBSCRIBE new\r\n", refusal);
+        port.subscriber("psubscribe", &patterns(0)[0]);
+
+        exchange(&mut clients[1], "RESET\r\n", "+RESET\r\n");
+        port.subscriber("psubscribe", "new");
+    }
+}
+
+#[test]
+fn a_pattern_matches_whatever_it_ends_with() {
+    let port = Port::at_highest_level(1);
+    let patterns = ["news", "*ws", "ne?s", "new\\s", "new[rs]", "new[rs", "*w", "x*ws"];
+    let _subscriber = psubscribe(&port, &patterns.map(str::to_owned));
+    exchange(&mut port.connect(), "PUBLISH news m\r\n", ":6\r\n");
+}
+
+fn publish(channel: &str) -> Op {
+    let words = vec!["PUBLISH".into(), channel.into(), "m".into()];
+    Op::Command { db: 0, protocol: Protocol::Resp2, writes: true, words }
+}
+
+#[test]
+fn other_clients_are_served_while_messages_are_matched() {
+    let port = Port::at_highest_level(1);
+    let mut patterns: Vec<String> = (0..1000).map(|it| format!("*:{it}:*")).collect();
+    patterns.push("c*".to_owned());
+    let mut subscriber = psubscribe(&port, &patterns);
+
+    // The first message needs several steps, and the next ones need seconds.
+    let channel = "c".repeat(1000) + ":0:";
+    let mut ops = vec![publish(&channel)];
+    ops.extend(vec![publish(&"x".repeat(60_000)); 30]);
+    ops.push(publish("c"));
+    port.store.execute(ops).unwrap();
+    for pattern in ["*:0:*", "c*"] {
+        expect_replies(&mut subscriber, &array(&format!("pmessage {pattern} {channel} m")));
+    }
+
+    exchange(&mut port.connect(), "INCR n\r\n", ":1\r\n");
+    subscriber.set_nonblocking(true).unwrap();
+    assert!(subscriber.peek(&mut [0]).is_err(), "the last message has come before the reply");
+}
+
+#[test]
+fn subscribers_share_the_memory_of_long_messages() {
+    let options = RespOptions { clients_bytes_max: 48 << 20, threads: 1, ..RespOptions::default() };
+    let port = Port::open(options, None);
+    port.store.state.lock().machine.apply_at(0, Request::raise_level(Level::HIGHEST)).unwrap();
+    let subscribers: Vec<_> = (0..20).map(|_| port.subscriber("subscribe", "c")).collect();
+
+    let payload = "x".repeat(2 << 20);
+    let mut publisher = port.redis("");
+    for _ in 0..5 {
+        assert_eq!(publisher.publish("c", &payload), Ok(20));
+    }
+    let expected = array(&format!("message c {payload}")).repeat(5) + &array("pong x");
+    for mut subscriber in subscribers {
+        exchange(&mut subscriber, "PING x\r\n", &expected);
+    }
+}
+
+#[test]
+fn a_publisher_waits_for_an_event_loop_that_is_behind() {
+    let options = RespOptions { clients_bytes_max: 16 << 20, threads: 1, ..RespOptions::default() };
+    let port = Port::open(options, None);
+    port.store.state.lock().machine.apply_at(0, Request::raise_level(Level::HIGHEST)).unwrap();
+    let patterns: Vec<String> = (0..100).map(|it| format!("*:{it}:*")).collect();
+    let mut subscriber = psubscribe(&port, &patterns);
+
+    port.store.execute(vec![publish(&"c".repeat(60_000)); 3]).unwrap();
+    let mut publisher = port.redis("");
+    let payload = "x".repeat(256 << 10);
+    for _ in 0..16 {
+        assert_eq!(publisher.publish("c", &payload), Ok(0));
+    }
+    exchange(&mut subscriber, "PING x\r\n", &array("pong x"));
+}
