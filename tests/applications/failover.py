@@ -5,6 +5,7 @@ The libraries for job queues are run by `jobs.py`.
 """
 
 import argparse
+import os
 import shutil
 import subprocess
 import sys
@@ -54,6 +55,9 @@ def main(program, work):
     options = parser.parse_args(sys.argv[3:])
     if set(options.names) - set(names):
         sys.exit(f"the checks are: {' '.join(names)}")
+
+    if options.hang:
+        os.environ["EXPECTS_HANG"] = "1"
 
     failed = []
     for name in options.names or names:

@@ -2,7 +2,7 @@
 
 import redis
 from celery import Celery
-from common import NODES, note
+from common import EXPECTS_HANG, NODES, note
 from kombu.transport.redis import QoS, SentinelChannel
 
 
@@ -16,14 +16,12 @@ class RetryingQoS(QoS):
             super().append(*args)
 
 
-SentinelChannel.QoS = RetryingQoS
 app = Celery(broker=";".join(f"sentinel://{host}:{port}" for host, port in NODES))
-app.conf.broker_transport_options = {
-    "master_name": "mymaster",
-    "sentinel_kwargs": {"socket_timeout": 1},
-    "socket_timeout": 5,
-    "health_check_interval": 5,
-}
+app.conf.broker_transport_options = {"master_name": "mymaster"}
 app.conf.task_acks_late = True
+
+if EXPECTS_HANG:
+    SentinelChannel.QoS = RetryingQoS
+    app.conf.broker_transport_options.update(sentinel_kwargs={"socket_timeout": 1}, socket_timeout=5, health_check_interval=5)
 
 enqueue = app.task(note).delay

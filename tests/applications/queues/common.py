@@ -5,6 +5,9 @@ import sys
 
 NODES = [(host, int(port)) for host, port in (node.split(":") for node in os.environ["NODES"].split(","))]
 
+# Celery and RQ leave a node that hangs only with a class of their user's. Without it they run as they are.
+EXPECTS_HANG = "EXPECTS_HANG" in os.environ
+
 
 def note(number):
     with open(os.environ["DONE_FILE"], "a") as done:

@@ -1,6 +1,6 @@
 """RQ. A worker with several queues fetches by BLPOP, so a job that does not reach it returns to its queue."""
 
-from common import NODES, note
+from common import EXPECTS_HANG, NODES, note
 from redis.backoff import ConstantBackoff
 from redis.retry import Retry
 from redis.sentinel import Sentinel, SentinelManagedConnection
@@ -15,8 +15,12 @@ class MovingConnection(SentinelManagedConnection):
         super().send_packed_command(*args, **kwargs)
 
 
-connection = Sentinel(NODES, sentinel_kwargs={"socket_timeout": 1}).master_for(
-    "mymaster", socket_timeout=15, connection_class=MovingConnection, retry=Retry(ConstantBackoff(0.1), 50))
+retry = Retry(ConstantBackoff(0.1), 50)
+if EXPECTS_HANG:
+    sentinel = Sentinel(NODES, sentinel_kwargs={"socket_timeout": 1})
+    connection = sentinel.master_for("mymaster", retry=retry, socket_timeout=15, connection_class=MovingConnection)
+else:
+    connection = Sentinel(NODES).master_for("mymaster", retry=retry)
 queue = Queue(connection=connection)
 
 
