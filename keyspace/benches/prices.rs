@@ -340,6 +340,9 @@ const CASES: &[&str] = &[
     "call('zintercard', '2', 'zset', 'set', 'limit', '5000')",
     "call('zdiff', '2', 'zset', 'some-zset')",
     "call('zdiffstore', 'out', '2', 'long-zset', 'zset')",
+    // Messages.
+    "call('publish', k, 'x')",
+    "call('spublish', k, 'x')",
     // Payloads of collections.
     "call('dump', 'nulls')",
     "call('dump', 'zset')",
