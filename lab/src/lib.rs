@@ -10,6 +10,7 @@
 //! | 2 of 2025 | [`LabVersionedServer`], [`LabVersionedClerk`], [`LabLock`] | [`versioned_tests!`] |
 //! | 2A to 2D | [`LabRaft`] | [`raft_tests!`] |
 //! | 3A, 3B | [`LabKvServer`], [`LabKvClerk`] | [`kv_tests!`] |
+//! | 4A, 4B | [`LabControllerServer`], [`LabControllerClerk`], [`LabShardServer`], [`LabShardClerk`] | [`shard_tests!`] |
 //!
 //! Servers call each other through an [`End`], answer through [`Handlers`], and keep what must
 //! survive a crash in a [`Persister`].
@@ -45,6 +46,7 @@ pub mod rt;
 mod rules;
 pub mod run;
 pub mod scenes;
+mod shards;
 pub mod simulated;
 pub mod suites;
 mod versioned;
@@ -52,10 +54,14 @@ mod versioned;
 pub use codec::{decode, encode};
 pub use kv::{LabKvClerk, LabKvServer};
 pub use mapreduce::{LabApplication, LabMapReduce, Programs};
-pub use net::{End, Handlers, Rpc};
+pub use net::{Directory, End, Handlers, Rpc};
 pub use persister::Persister;
 pub use raft::{ApplyMsg, Index, Inspection, LabRaft, Term};
 pub use record::Role;
+pub use shards::{
+    Config, GroupId, Groups, LabControllerClerk, LabControllerServer, LabShardClerk,
+    LabShardServer, Membership, SHARDS, shard_of,
+};
 #[doc(hidden)]
 pub use stats_alloc;
 pub use versioned::{LabLock, LabVersionedClerk, LabVersionedServer, PutError};

@@ -49,6 +49,19 @@ macro_rules! versioned_tests {
     };
 }
 
+/// The tests and scenes of 4A and 4B, for types that implement
+/// [`LabControllerServer`](crate::LabControllerServer), [`LabControllerClerk`](crate::LabControllerClerk),
+/// [`LabShardServer`](crate::LabShardServer) and [`LabShardClerk`](crate::LabShardClerk), in this order.
+#[macro_export]
+macro_rules! shard_tests {
+    ($controller:ty, $admin:ty, $server:ty, $clerk:ty) => {
+        fn run_shard_test(test: $crate::run::Test<$crate::simulated::Shards>) {
+            test.run($crate::simulated::shards::<$controller, $admin, $server, $clerk>);
+        }
+        $crate::shard_suites!(run_shard_test);
+    };
+}
+
 /// The tests of lab 1, for a type that implements [`LabMapReduce`](crate::LabMapReduce):
 /// `mapreduce_tests!(labs::mr::MapReduce);`.
 #[macro_export]
@@ -205,6 +218,39 @@ macro_rules! kv_suites {
             snapshot_unreliable_recover_3b,
             snapshot_unreliable_recover_concurrent_partition_3b,
             snapshot_unreliable_recover_concurrent_partition_linearizable_3b,
+        }
+    };
+}
+
+/// The tests and scenes of 4A and 4B. Each passes its [`Test`](crate::run::Test) to the function
+/// `$run`.
+#[macro_export]
+macro_rules! shard_suites {
+    ($run:ident) => {
+        $crate::suite! { $run, shardctrler_4a in suites:
+            controller_basic_4a,
+            controller_multi_4a,
+            controller_minimal_again_4a,
+            controller_unreliable_4a,
+        }
+        $crate::suite! { $run, shardkv_4b in suites:
+            static_shards_4b,
+            rejection_4b,
+            join_leave_4b,
+            snapshot_4b,
+            miss_change_4b,
+            concurrent1_4b,
+            concurrent2_4b,
+            concurrent3_4b,
+            unreliable1_4b,
+            unreliable2_4b,
+            unreliable3_4b,
+            missed_configs_4b,
+            repeat_after_move_4b,
+            late_handover_4b,
+            challenge1_delete_4b,
+            challenge2_unaffected_4b,
+            challenge2_partial_4b,
         }
     };
 }

@@ -2,16 +2,15 @@
 //! themselves stay as a student should read them.
 
 mod patches;
+mod shard_patches;
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
-use self::patches::PATCHES;
-
 /// The folders of `src` that are copied.
-const MODULES: [&str; 4] = ["kv", "mr", "raft", "versioned"];
+const MODULES: [&str; 7] = ["kv", "mr", "raft", "rsm", "shardctrler", "shardkv", "versioned"];
 
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=src");
@@ -27,10 +26,10 @@ fn main() -> io::Result<()> {
         }
     }
 
-    for (file, right, wrong) in PATCHES {
+    for (file, right, wrong) in patches::PATCHES.iter().chain(shard_patches::PATCHES) {
         let text = files.get_mut(*file).unwrap_or_else(|| panic!("there is no src/{file}"));
         let count = text.matches(right).count();
-        assert!(count == 1, "src/{file} has {right:?} {count} times: mend build/patches.rs");
+        assert!(count == 1, "src/{file} has {right:?} {count} times: mend its patch in build/");
         let wrong = wrong.replace('$', right).replace("made(", "crate::planted::is_made(");
         *text = text.replace(right, &wrong);
     }

@@ -7,4 +7,7 @@
 pub mod kv;
 pub mod mr;
 pub mod raft;
+pub mod rsm;
+pub mod shardctrler;
+pub mod shardkv;
 pub mod versioned;

@@ -10,4 +10,7 @@ pub mod kv;
 #[allow(clippy::disallowed_methods, clippy::disallowed_types)]
 pub mod mr;
 pub mod raft;
+pub mod rsm;
+pub mod shardctrler;
+pub mod shardkv;
 pub mod versioned;

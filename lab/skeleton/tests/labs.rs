@@ -1,8 +1,9 @@
 //! Runs the suites on your code. The tests themselves are in `suites/lab/src`.
 
-use labs::versioned;
+use labs::{shardctrler, shardkv, versioned};
 
 oarlock_lab::mapreduce_tests!(labs::mr::MapReduce);
 oarlock_lab::versioned_tests!(versioned::Server, versioned::Clerk, versioned::Lock);
 oarlock_lab::raft_tests!(labs::raft::Raft);
 oarlock_lab::kv_tests!(labs::kv::Server, labs::kv::Clerk);
+oarlock_lab::shard_tests!(shardctrler::Server, shardctrler::Clerk, shardkv::Server, shardkv::Clerk);

@@ -98,6 +98,9 @@ impl End {
         let request = Request { from: link.from, to: link.to, method, args };
         let id = begin_call(state, &request);
         state.last_requests.insert((request.from, request.to), (id, request.clone()));
+        if let Some(overheard) = &mut state.overheard {
+            overheard.push(request.clone());
+        }
 
         let Some(server) = server else {
             return (

@@ -6,11 +6,13 @@
 //! hands the reply to the caller. So a message that is under way survives the crash of its sender.
 
 mod call;
+mod directory;
 mod fate;
 mod network;
 mod rpc;
 
 pub use call::End;
 pub(crate) use call::deliver_again;
+pub use directory::Directory;
 pub(crate) use network::{Leg, Network, Request};
 pub use rpc::{Handlers, Rpc};

@@ -31,8 +31,8 @@ pub(crate) type Lane = (usize, usize, Leg);
 /// A request as it was sent.
 #[derive(Clone)]
 pub(crate) struct Request {
-    pub(super) from: usize,
-    pub(super) to: usize,
+    pub(crate) from: usize,
+    pub(crate) to: usize,
     pub(super) method: &'static str,
     pub(super) args: Message,
 }
@@ -74,6 +74,8 @@ pub(super) struct State {
     pub(super) bytes: u64,
     /// The last request from each party to each server, whether it arrived or not.
     pub(super) last_requests: BTreeMap<(usize, usize), (u64, Request)>,
+    /// All requests since a scene began to listen; `None` if none listens.
+    pub(super) overheard: Option<Vec<Request>>,
     holding: BTreeSet<Lane>,
     /// The held messages, oldest first, each with the flag that releases it.
     held: Vec<(Lane, Arc<Monitor<bool>>)>,
@@ -95,6 +97,7 @@ impl Network {
             calls: 0,
             bytes: 0,
             last_requests: BTreeMap::new(),
+            overheard: None,
             holding: BTreeSet::new(),
             held: Vec::new(),
         });
@@ -146,6 +149,13 @@ impl Network {
     /// The id and the request of the last call from `from` to `to`.
     pub(crate) fn last_request(&self, from: usize, to: usize) -> Option<(u64, Request)> {
         self.state.lock().last_requests.get(&(from, to)).cloned()
+    }
+
+    /// Runs `meanwhile`, and returns all requests that were sent in that time, oldest first.
+    pub(crate) fn overhear(&self, meanwhile: impl FnOnce()) -> Vec<Request> {
+        self.state.lock().overheard = Some(Vec::new());
+        meanwhile();
+        self.state.lock().overheard.take().unwrap_or_default()
     }
 
     /// Whether messages of `lane` are held back from now on. Those that are held stay so.

@@ -90,10 +90,9 @@ const FIRST_STATE = stateOf({
 // Has a method for each kind of line, named as the kind.
 class Reader {
   constructor(lines) {
-    const servers = lines.reduce(
-      (most, line) => (line.kind === 'begin' ? Math.max(most, line.servers) : most),
-      0,
-    );
+    // The groups of a sharded service start after the test has begun.
+    const serversIn = line => ({ begin: line.servers, boot: line.server + 1 })[line.kind] ?? 0;
+    const servers = lines.reduce((most, line) => Math.max(most, serversIn(line)), 0);
     const hasClerks = lines.some(line => line.kind === 'call' && line.from >= FIRST_CLERK);
     const names = Array.from({ length: servers }, (_, server) => 'S' + server);
     this.lanes = [...names, ...(hasClerks ? ['clerks'] : []), 'test'].map(name => ({

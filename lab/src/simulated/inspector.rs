@@ -1,12 +1,14 @@
 //! Inspects the Raft peers whenever all threads wait, records their changes, and has the rules
-//! checked.
+//! checked for each cluster.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
+use crate::harness::Origin;
 use crate::plain::Plain;
 use crate::raft::{Inspection, Term};
-use crate::record::Kind;
+use crate::record::{Failure, Kind};
 use crate::rt::current::{fail, record};
 use crate::rt::task::Process;
 use crate::rt::thread::try_inspect;
@@ -15,73 +17,99 @@ use crate::rules::{Circumstances, Rules};
 /// Calls a peer's `inspect`.
 pub(super) type Inspect = Box<dyn Fn() -> Inspection + Send + Sync>;
 
+#[derive(Default)]
 pub(super) struct Inspector(Plain<State>);
 
+#[derive(Default)]
 struct State {
-    rules: Rules,
+    /// The rules of each cluster, by the number of its first server.
+    clusters: BTreeMap<usize, Rules>,
     /// The running peers, by server.
-    peers: Vec<Option<Watched>>,
+    peers: BTreeMap<usize, Watched>,
 }
 
 struct Watched {
     process: Arc<Process>,
+    /// The number of the first server of the peer's cluster.
+    first: usize,
     inspect: Inspect,
     is_new: bool,
 }
 
 impl Inspector {
-    pub(super) fn new(peers: usize) -> Self {
-        let state = State { rules: Rules::new(peers), peers: (0..peers).map(|_| None).collect() };
-        Self(Plain::new(state))
-    }
-
-    pub(super) fn watch(&self, process: &Arc<Process>, inspect: Inspect) {
-        let watched = Watched { process: Arc::clone(process), inspect, is_new: true };
-        self.0.lock().peers[process.server] = Some(watched);
+    pub(super) fn watch(&self, origin: &Origin<'_>, process: &Arc<Process>, inspect: Inspect) {
+        let first = origin.server - origin.me;
+        let watched = Watched { process: Arc::clone(process), first, inspect, is_new: true };
+        let mut state = self.0.lock();
+        state.clusters.entry(first).or_insert_with(|| Rules::new(origin.ends.len()));
+        state.peers.insert(origin.server, watched);
     }
 
     pub(super) fn forget(&self, server: usize) {
         // The peer is dropped without the lock, because its drop may wait.
-        let _forgotten = self.0.lock().peers[server].take();
+        let _forgotten = self.0.lock().peers.remove(&server);
     }
 
-    /// The last state that `server` has shown.
+    /// The last state that `server` of the first cluster has shown.
     pub(super) fn state(&self, server: usize) -> Arc<Inspection> {
-        self.0.lock().rules.state(server)
+        self.0.lock().clusters[&0].state(server)
     }
 
     /// Inspects each peer that has run since its last inspection.
     pub(super) fn inspect_all(&self) {
-        let State { rules, peers } = &mut *self.0.lock();
-        for Watched { process, inspect, is_new } in peers.iter_mut().flatten() {
+        let State { clusters, peers } = &mut *self.0.lock();
+        for Watched { process, first, inspect, is_new } in peers.values_mut() {
             if !process.has_run.load(SeqCst) {
                 continue;
             }
+            let rules = clusters.get_mut(first).expect("`watch` has added the cluster");
             let Some(state) = try_inspect(inspect) else {
                 rules.note_gap();
                 continue;
             };
             process.has_run.store(false, SeqCst);
 
-            let server = process.server;
+            let peer = process.server - *first;
             let is_restart = std::mem::take(is_new);
-            if is_restart || state != *rules.state(server) {
-                record(event_of(server, &state), None);
+            if is_restart || state != *rules.state(peer) {
+                record(event_of(process.server, *first, &state), None);
             }
             let has_replied = process.has_replied.swap(false, SeqCst);
             if let Err(failure) =
-                rules.observe(server, state, Circumstances { is_restart, has_replied })
+                rules.observe(peer, state, Circumstances { is_restart, has_replied })
             {
-                return fail(failure);
+                return fail(renumbered(failure, *first));
             }
         }
     }
 }
 
-fn event_of(server: usize, state: &Inspection) -> Kind {
-    let Inspection { term, voted_for, role, commit_index, snapshot_index, snapshot_term, .. } =
-        *state;
+fn event_of(server: usize, first: usize, state: &Inspection) -> Kind {
+    let Inspection { term, role, commit_index, snapshot_index, snapshot_term, .. } = *state;
+    let voted_for = state.voted_for.map(|peer| peer.saturating_add(first));
     let run = |terms: &[Term]| (terms[0], terms.len() as u64);
     let log = state.log.chunk_by(|a, b| a == b).map(run).collect();
     Kind::State { server, term, voted_for, role, commit_index, snapshot_index, snapshot_term, log }
+}
+
+/// The rules count the peers of a cluster from `S0`. This gives the peers of `failure` the numbers
+/// that they have in the network and on the page.
+fn renumbered(failure: Failure, first: usize) -> Failure {
+    let renumber = |word: &str| {
+        let number = word.strip_prefix('S')?.trim_end_matches(|c: char| !c.is_ascii_digit());
+        let server = first + number.parse::<usize>().ok()?;
+        Some(word.replacen(number, &server.to_string(), 1))
+    };
+    let words = failure.message.split(' ');
+    let words: Vec<_> = words.map(|word| renumber(word).unwrap_or_else(|| word.into())).collect();
+    let servers = failure.servers.iter().map(|peer| first + peer).collect();
+    Failure { message: words.join(" "), servers, ..failure }
+}
+
+#[test]
+fn a_failure_in_a_group_names_the_servers_of_the_page() {
+    let failure = Failure::of_rule("Election Safety", "S0 votes for S2, in term 2".into(), &[0, 2]);
+    let failure = renumbered(failure, 9);
+    assert_eq!(failure.message, "S9 votes for S11, in term 2; see Election Safety");
+    assert_eq!(failure.servers, [9, 11]);
 }

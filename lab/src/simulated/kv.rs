@@ -5,6 +5,8 @@ use std::sync::Arc;
 use super::platform::{Running, Simulated};
 use crate::harness::{KvClerk, KvPeer, Origin, Peer, Stores};
 use crate::kv::{LabKvClerk, LabKvServer};
+use crate::net::{End, Handlers};
+use crate::persister::Persister;
 use crate::raft::{LabRaft, Term};
 
 /// Servers of the type `S` and clerks of the type `C`, for the run with this seed.
@@ -16,44 +18,54 @@ pub(crate) fn stores_on<S: LabKvServer, C: LabKvClerk>(simulated: Arc<Simulated>
     let for_clerks = Arc::clone(&simulated);
     Stores {
         platform: Arc::clone(&simulated) as _,
-        start: Box::new(move |origin, maxraftstate| {
-            Arc::new(start::<S>(&simulated, origin, maxraftstate))
-        }),
+        start: Box::new(move |origin, maxraftstate| start::<S>(&simulated, origin, maxraftstate)),
         make_clerk: Box::new(move |ends| Box::new(SimulatedClerk(C::new(for_clerks.ends(ends))))),
     }
 }
 
-fn start<S: LabKvServer>(
+pub(super) fn start<S: LabKvServer>(
     simulated: &Simulated,
     origin: &Origin<'_>,
     maxraftstate: Option<u64>,
-) -> SimulatedServer<S> {
-    let running = simulated.boot(origin, |servers, persister, handlers| {
-        let server =
-            S::start(servers, origin.me, persister, maxraftstate.map(|bytes| bytes as usize));
-        server.raft().serve(handlers);
+) -> Arc<dyn KvPeer> {
+    let maxraftstate = maxraftstate.map(|bytes| bytes as usize);
+    start_replica(simulated, origin, |servers, persister, handlers| {
+        let server = S::start(servers, origin.me, persister, maxraftstate);
         server.serve(handlers);
-        server
-    });
-    simulated.watch(&running.process, running.server.raft().clone());
-    SimulatedServer(running)
+        server.raft().clone()
+    })
 }
 
-struct SimulatedServer<S>(Running<S>);
+/// Starts a server of any service on Raft. `start` adds the service's handlers, and returns its peer.
+pub(super) fn start_replica<R: LabRaft>(
+    simulated: &Simulated,
+    origin: &Origin<'_>,
+    start: impl FnOnce(Vec<End>, Persister, &mut Handlers) -> R,
+) -> Arc<dyn KvPeer> {
+    let running = simulated.boot(origin, |servers, persister, handlers| {
+        let raft = start(servers, persister, handlers);
+        raft.serve(handlers);
+        raft
+    });
+    simulated.watch(origin, &running);
+    Arc::new(Replica(running))
+}
 
-impl<S: LabKvServer> Peer for SimulatedServer<S> {
+struct Replica<R>(Running<R>);
+
+impl<R: LabRaft> Peer for Replica<R> {
     fn kill(&self) {
         self.0.crash();
     }
 
     fn describe(&self) -> String {
-        format!("{:?}", self.0.call(|server| server.raft().inspect()))
+        format!("{:?}", self.0.call(R::inspect))
     }
 }
 
-impl<S: LabKvServer> KvPeer for SimulatedServer<S> {
+impl<R: LabRaft> KvPeer for Replica<R> {
     fn leading_term(&self) -> Option<Term> {
-        let (term, leads) = self.0.call(|server| server.raft().get_state())?;
+        let (term, leads) = self.0.call(R::get_state)?;
         leads.then_some(term)
     }
 }

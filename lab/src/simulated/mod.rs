@@ -7,6 +7,8 @@ mod inspector;
 mod kv;
 mod platform;
 mod raft;
+mod sharded;
+mod shards;
 mod versioned;
 
 pub use kv::stores;
@@ -14,4 +16,6 @@ pub(crate) use kv::stores_on;
 pub(crate) use platform::Simulated;
 pub use raft::rafts;
 pub(crate) use raft::rafts_on;
+pub(crate) use sharded::Sharded;
+pub use shards::{Shards, shards};
 pub use versioned::versioned;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use super::inspector::Inspector;
 use crate::harness::{Describe, EndId, Origin, Platform};
@@ -21,7 +21,7 @@ pub(crate) struct Simulated {
     seed: u64,
     pub(crate) network: Arc<Network>,
     persisters: Plain<BTreeMap<usize, Persister>>,
-    inspector: OnceLock<Arc<Inspector>>,
+    inspector: Arc<Inspector>,
 }
 
 /// A running server of the type `S`.
@@ -44,7 +44,7 @@ impl<S> Running<S> {
 impl Simulated {
     pub(crate) fn new(seed: u64) -> Arc<Self> {
         let network = Arc::new(Network::new(random(..)));
-        Arc::new(Self { seed, network, persisters: Plain::default(), inspector: OnceLock::new() })
+        Arc::new(Self { seed, network, persisters: Plain::default(), inspector: Arc::default() })
     }
 
     pub(super) fn end_of(&self, end: EndId) -> End {
@@ -70,18 +70,15 @@ impl Simulated {
         Running { process, server }
     }
 
-    /// Has `raft` inspected from now on, until its server is cut.
-    pub(super) fn watch(&self, process: &Arc<Process>, raft: impl LabRaft) {
-        self.inspector().watch(process, Box::new(move || raft.inspect()));
+    /// Has a Raft peer inspected from now on, until its server is cut.
+    pub(super) fn watch(&self, origin: &Origin<'_>, running: &Running<impl LabRaft>) {
+        let raft = running.server.clone();
+        self.inspector.watch(origin, &running.process, Box::new(move || raft.inspect()));
     }
 
     /// The last state that `server` has shown.
     pub(crate) fn state(&self, server: usize) -> Arc<Inspection> {
-        self.inspector().state(server)
-    }
-
-    fn inspector(&self) -> &Inspector {
-        self.inspector.get().expect("the test has begun")
+        self.inspector.state(server)
     }
 }
 
@@ -107,7 +104,7 @@ impl Platform for Simulated {
             *persister = persister.copy();
         }
         self.network.delete_server(server);
-        self.inspector().forget(server);
+        self.inspector.forget(server);
     }
 
     fn set_reliable(&self, reliable: bool) {
@@ -140,9 +137,8 @@ impl Platform for Simulated {
         page_folder()
     }
 
-    fn begin(&self, _title: &str, peers: usize, _describe: Describe) {
-        let inspector =
-            Arc::downgrade(self.inspector.get_or_init(|| Arc::new(Inspector::new(peers))));
+    fn begin(&self, _title: &str, _peers: usize, _describe: Describe) {
+        let inspector = Arc::downgrade(&self.inspector);
         set_inspector(move || {
             if let Some(inspector) = inspector.upgrade() {
                 inspector.inspect_all();

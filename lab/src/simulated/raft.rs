@@ -46,7 +46,7 @@ fn start<R: LabRaft>(
         rt::spawn(move || read(&receiver, &theirs, &service));
         raft
     });
-    simulated.watch(&running.process, running.server.clone());
+    simulated.watch(origin, &running);
     SimulatedRaft { running, service }
 }
 

@@ -11,5 +11,7 @@ pub mod raft_2a;
 pub mod raft_2b;
 pub mod raft_2c;
 pub mod raft_2d;
+mod shards;
 
 pub use common::{ELECTION_TIMEOUT, StopOnDrop};
+pub use shards::{shardctrler_4a, shardkv_4b};

@@ -50,6 +50,11 @@ fn a_students_work_is_never_overwritten() {
     fs::write(dir.join("answers/raft/mod.rs"), "notes").unwrap();
     check_refused(lab(dir, "answer 2A"), "answers/raft exists");
 
+    check_has(&stdout(&lab(dir, "answer 4A")), &["answers/shardctrler", "answers/rsm"]);
+    fs::write(dir.join("answers/rsm/mod.rs"), "notes").unwrap();
+    assert!(lab(dir, "answer 4B").status.success());
+
+    assert_eq!(fs::read_to_string(dir.join("answers/rsm/mod.rs")).unwrap(), "notes");
     assert_eq!(fs::read_to_string(dir.join("src/raft/mod.rs")).unwrap(), "mine");
     assert_eq!(fs::read_to_string(dir.join("answers/raft/mod.rs")).unwrap(), "notes");
 }

@@ -5,12 +5,12 @@ use oarlock_lab::record::Record;
 use oarlock_lab::run::Test;
 use oarlock_lab::scenes::kv_scenes::{self, KvTheatre};
 use oarlock_lab::scenes::{self, Theatre};
-use oarlock_lab::simulated::{rafts, stores, versioned};
-use oarlock_lab::suites::{kv_3a, kvsrv_2, raft_2a, raft_2b, raft_2d};
+use oarlock_lab::simulated::{Shards, rafts, shards, stores, versioned};
+use oarlock_lab::suites::{kv_3a, kvsrv_2, raft_2a, raft_2b, raft_2d, shardctrler_4a, shardkv_4b};
 
 use crate::planted::kv::{Clerk, Server};
 use crate::planted::raft::Raft;
-use crate::planted::versioned;
+use crate::planted::{shardctrler, shardkv, versioned};
 
 pub(crate) const HABITS: [&str; 8] = [
     "Polls",
@@ -30,6 +30,11 @@ pub(crate) struct Mistake {
     pub(crate) test: fn(u64) -> Record,
     /// A piece of the failure's message.
     pub(crate) says: &'static str,
+}
+
+/// The planted answers to 4A and 4B.
+pub(crate) fn lab_4(seed: u64) -> Shards {
+    shards::<shardctrler::Server, shardctrler::Clerk, shardkv::Server, shardkv::Clerk>(seed)
 }
 
 macro_rules! mistakes {
@@ -96,5 +101,19 @@ mistakes! {
     }
     KvTheatre::of::<Server, Clerk> => {
         SnapshotWithoutSessions: kv_scenes::repeat_after_restart_3b, "took effect again";
+    }
+    lab_4 => {
+        DealsShardsAnew: shardctrler_4a::controller_minimal_again_4a, "would do";
+        RemainderGoesByIds: shardctrler_4a::controller_unreliable_4a, "would do";
+        BalancesByChance: shardctrler_4a::controller_multi_4a, "compute the same configurations";
+        RepeatsChanges: shardctrler_4a::controller_unreliable_4a, "exactly one configuration";
+        ServesAnyShard: shardkv_4b::rejection_4b, "a key of group 2";
+        DeletesTooEarly: shardkv_4b::join_leave_4b, "has not returned";
+        SkipsConfigs: shardkv_4b::missed_configs_4b, "one by one";
+        LeavesSessions: shardkv_4b::repeat_after_move_4b, "must move with its shard";
+        InstallsTwice: shardkv_4b::late_handover_4b, "must change nothing";
+        InstallsOldShard: shardkv_4b::late_handover_4b, "their configuration's number";
+        NeverDeletes: shardkv_4b::challenge1_delete_4b, "delete a shard once";
+        WaitsForAllShards: shardkv_4b::challenge2_unaffected_4b, "a shard that stays";
     }
 }

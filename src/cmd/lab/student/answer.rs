@@ -6,17 +6,22 @@ use super::files;
 use crate::cmd::shared::process::output;
 
 /// Each module of the answers, and the parts that it solves.
-const MODULES: [(&str, &[&str]); 4] = [
+const MODULES: [(&str, &[&str]); 6] = [
     ("mr", &["1"]),
     ("versioned", &["2"]),
     ("raft", &["2A", "2B", "2C", "2D"]),
     ("kv", &["3A", "3B"]),
+    ("shardctrler", &["4A"]),
+    ("shardkv", &["4B"]),
 ];
+
+/// The module that the answers to shards share. Those are the modules whose names begin with `shard`.
+const SHARED: &str = "rsm";
 
 /// Write the answer to a lab into the folder `answers` of your crate.
 ///
-/// An answer covers its whole lab: that to 2A also solves 2B, 2C and 2D. Your own code stays as it
-/// is, and the tests keep running on your code.
+/// An answer covers its whole folder of `src`: that to 2A also solves 2B, 2C and 2D. Your own code
+/// stays as it is, and the tests keep running on your code.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// A part of the lab, such as 2A.
@@ -45,5 +50,14 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
          mv src/{module} my-{module} && cp -r {folder} src/{module}",
         parts.join(", ")
     ))?;
+
+    let shared = format!("answers/{SHARED}");
+    if module.starts_with("shard") && root.join(&shared).symlink_metadata().is_err() {
+        files::write(&root.join(&shared), files::below(&shared))?;
+        output::say(format_args!(
+            "\nThe answers to shards build on {shared}, so take that too:\n\n    \
+             mv src/{SHARED} my-{SHARED} && cp -r {shared} src/{SHARED}"
+        ))?;
+    }
     Ok(())
 }

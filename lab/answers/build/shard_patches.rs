@@ -1,0 +1,54 @@
+//! The known mistakes of labs 4 and 5, in the form of `patches.rs`.
+
+pub(crate) const PATCHES: &[(&str, &str, &str)] = &[
+    // The controller of 4A.
+    (
+        "shardctrler/balance.rs",
+        "|seat| seat == owner",
+        r#"|seat| seat == owner && !made("DealsShardsAnew")"#,
+    ),
+    (
+        "shardctrler/balance.rs",
+        "let share =",
+        r#"if made("RemainderGoesByIds") { groups.sort(); } $"#,
+    ),
+    // As if the groups came from a `HashMap`.
+    (
+        "shardctrler/balance.rs",
+        "// If the shards do not",
+        r#"if made("BalancesByChance") { groups.sort_by_cached_key(|_| oarlock_lab::rt::random(..)); } $"#,
+    ),
+    ("shardctrler/history.rs", "if is_new {", r#"if is_new || made("RepeatsChanges") {"#),
+    // The groups of 4B.
+    (
+        "shardkv/store.rs",
+        "if !is_served {",
+        r#"if (!is_served && !(made("ServesAnyShard") && matches!(operation, Operation::Get) && self.config.num > 1 && self.is_settled())) || (made("WaitsForAllShards") && !self.is_settled()) {"#,
+    ),
+    (
+        "shardkv/server.rs",
+        "if matches!(reply, Some(Reply::Done(_))) {",
+        r#"if matches!(reply, Some(Reply::Done(_))) || made("DeletesTooEarly") {"#,
+    ),
+    (
+        "shardkv/server.rs",
+        "controller.query(Some(num + 1))",
+        r#"if made("SkipsConfigs") { controller.query(None) } else { $ }"#,
+    ),
+    ("shardkv/store.rs", "next.num != self.config.num + 1", r#"($ && !made("SkipsConfigs"))"#),
+    (
+        "shardkv/store.rs",
+        "let content = self.shards[shard].content.clone();",
+        r#"$ let mut content = content; if made("LeavesSessions") { content.last_writes.clear(); }"#,
+    ),
+    (
+        "shardkv/store.rs",
+        "if is_current && is_awaited {",
+        r#"if (is_current || made("InstallsOldShard")) && (is_awaited || made("InstallsTwice")) {"#,
+    ),
+    (
+        "shardkv/store.rs",
+        "self.shards[shard] = Shard::default();",
+        r#"if made("NeverDeletes") { self.shards[shard].status = Status::Absent } else { $ }"#,
+    ),
+];

@@ -1,0 +1,62 @@
+//! Turns the names of servers, which a configuration holds, into ends.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use super::call::End;
+use super::network::Network;
+use crate::plain::Plain;
+
+/// Leads from one party to any server, by the server's name. Clones share the ends.
+#[derive(Clone)]
+pub struct Directory {
+    network: Arc<Network>,
+    from: usize,
+    state: Arc<Plain<State>>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The ids of the ends so far, by server.
+    ends: BTreeMap<usize, usize>,
+    is_cut_off: bool,
+}
+
+impl Directory {
+    pub(crate) fn new(network: &Arc<Network>, from: usize) -> Self {
+        Self { network: Arc::clone(network), from, state: Arc::default() }
+    }
+
+    /// The name of a server of the network. The page of a run shows the same name.
+    pub(crate) fn name_of(server: usize) -> String {
+        format!("S{server}")
+    }
+
+    /// The end to the server `name`. This is cheap, and sends no message.
+    ///
+    /// # Panics
+    /// If `name` is not from a configuration.
+    #[track_caller]
+    pub fn end(&self, name: &str) -> End {
+        let Some(server) = name.strip_prefix('S').and_then(|number| number.parse().ok()) else {
+            panic!(
+                "no server has the name {name:?}: take the names from a configuration's `groups`"
+            )
+        };
+        self.end_to(server)
+    }
+
+    pub(crate) fn end_to(&self, server: usize) -> End {
+        let State { ends, is_cut_off } = &mut *self.state.lock();
+        let id = *ends.entry(server).or_insert_with(|| self.network.make_end(self.from, server));
+        self.network.enable(id, !*is_cut_off);
+        End::new(&self.network, id)
+    }
+}
+
+impl fmt::Debug for Directory {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Directory")
+    }
+}

@@ -1,0 +1,270 @@
+//! The fixtures of 4A and 4B: a controller, three groups, and keys with expected values.
+
+use std::ops::{Deref, Range};
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::time::Duration;
+
+use oarlock_linearizability::{Action, History, Operation};
+
+use crate::harness::linearizable;
+use crate::net::{Directory, End};
+use crate::plain::Plain;
+use crate::rt::current::say;
+use crate::rt::{self, sleep};
+use crate::shards::{Config, GroupId, LabControllerClerk, LabShardClerk, shard_of};
+use crate::simulated::{Sharded, Shards};
+use crate::suites::common::StopOnDrop;
+use crate::suites::kv_scenario::check_sizes;
+use crate::trace;
+
+/// The course's groups 0, 1 and 2.
+pub(super) const A: GroupId = 1;
+pub(super) const B: GroupId = 2;
+pub(super) const C: GroupId = 3;
+pub(super) const ALL: [GroupId; 3] = [A, B, C];
+
+/// A value in a failure is cut to its last characters, this many.
+const SHOWN_MAX: usize = 40;
+
+/// The service of one test. Ends with [`Lab::end`].
+pub(super) struct Lab {
+    name: &'static str,
+    pub(super) make_admin: fn(Vec<End>) -> Box<dyn LabControllerClerk>,
+    pub(super) make_clerk: fn(Vec<End>, Directory) -> Box<dyn LabShardClerk>,
+    history: Plain<History>,
+    cluster: Sharded,
+}
+
+impl Deref for Lab {
+    type Target = Sharded;
+
+    fn deref(&self) -> &Sharded {
+        &self.cluster
+    }
+}
+
+impl Lab {
+    /// Starts a controller without groups.
+    pub(super) fn controller(shards: Shards, name: &'static str, reliable: bool) -> Self {
+        Self::with_groups(shards, name, reliable, None, &[])
+    }
+
+    /// Starts a controller, and three groups that have not joined it yet.
+    pub(super) fn new(
+        shards: Shards,
+        name: &'static str,
+        reliable: bool,
+        maxraftstate: Option<u64>,
+    ) -> Self {
+        Self::with_groups(shards, name, reliable, maxraftstate, &ALL)
+    }
+
+    fn with_groups(
+        shards: Shards,
+        name: &'static str,
+        reliable: bool,
+        maxraftstate: Option<u64>,
+        groups: &[GroupId],
+    ) -> Self {
+        let Shards { programs, make_admin, make_clerk } = shards;
+        let cluster = Sharded::new(programs, name, reliable, maxraftstate);
+        for &group in groups {
+            cluster.start_group(group);
+        }
+        Self { name, make_admin, make_clerk, history: Plain::default(), cluster }
+    }
+
+    /// Ends the test. It passes if the history of the clients' calls is linearizable.
+    #[track_caller]
+    pub(super) fn end(&self) {
+        let platform = &self.root.platform;
+        let history = std::mem::take(&mut *self.history.lock());
+        let undecided =
+            linearizable::check(&history, self.name, platform.seed(), &platform.picture_folder());
+        self.cluster.end();
+        if let Some(line) = undecided {
+            say(&line);
+        }
+    }
+
+    /// Checks that the logs and snapshots of all groups are within the test's limit.
+    pub(super) fn check_logs(&self) {
+        for group in ALL {
+            check_sizes(&self.group(group), self.maxraftstate);
+        }
+    }
+
+    pub(super) fn admin(&self) -> Admin<'_> {
+        let (_, controllers, _) = self.connect_client();
+        Admin { lab: self, clerk: (self.make_admin)(controllers) }
+    }
+
+    pub(super) fn client(&self) -> Client<'_> {
+        let (number, controllers, directory) = self.connect_client();
+        Client { lab: self, number, clerk: (self.make_clerk)(controllers, directory) }
+    }
+}
+
+/// A clerk of the controller. Changes can be chained.
+pub(super) struct Admin<'a> {
+    pub(super) lab: &'a Lab,
+    clerk: Box<dyn LabControllerClerk>,
+}
+
+impl Admin<'_> {
+    pub(super) fn join(&mut self, groups: &[GroupId]) -> &mut Self {
+        let named = self.lab.named(groups);
+        self.change(format!("Join({groups:?})"), |clerk| clerk.join(named))
+    }
+
+    pub(super) fn leave(&mut self, groups: &[GroupId]) -> &mut Self {
+        self.change(format!("Leave({groups:?})"), |clerk| clerk.leave(groups))
+    }
+
+    pub(super) fn move_shard(&mut self, shard: usize, to: GroupId) -> &mut Self {
+        self.change(format!("Move({shard}, {to})"), |clerk| clerk.move_shard(shard, to))
+    }
+
+    pub(super) fn query(&mut self, num: Option<u64>) -> Config {
+        self.lab.call(format!("Query({num:?})"), || self.clerk.query(num)).0
+    }
+
+    fn change(
+        &mut self,
+        what: String,
+        make: impl FnOnce(&mut dyn LabControllerClerk),
+    ) -> &mut Self {
+        trace!("TEST", "{what}");
+        self.lab.call(what, || make(&mut *self.clerk));
+        self
+    }
+}
+
+/// A clerk of the groups, whose calls are recorded.
+pub(super) struct Client<'a> {
+    lab: &'a Lab,
+    number: usize,
+    clerk: Box<dyn LabShardClerk>,
+}
+
+impl Client<'_> {
+    pub(super) fn get(&mut self, key: &str) -> String {
+        let (found, times) = self.lab.call(describe("Get", key), || self.clerk.get(key));
+        self.record(key, Action::Get { found: found.clone() }, times);
+        found
+    }
+
+    pub(super) fn put(&mut self, key: &str, value: &str) {
+        let ((), times) = self.lab.call(describe("Put", key), || self.clerk.put(key, value));
+        self.record(key, Action::Put(value.to_owned()), times);
+    }
+
+    pub(super) fn append(&mut self, key: &str, value: &str) {
+        let ((), times) = self.lab.call(describe("Append", key), || self.clerk.append(key, value));
+        self.record(key, Action::Append(value.to_owned()), times);
+    }
+
+    /// Checks the value of `key`, which no other client writes at the moment.
+    #[track_caller]
+    pub(super) fn check(&mut self, key: &str, expected: &str) {
+        let found = self.get(key);
+        if found == expected {
+            return;
+        }
+        let cause = if found.len() > expected.len() {
+            "an append took effect twice"
+        } else {
+            "a write was lost"
+        };
+        let (call, found, expected) = (describe("Get", key), shown(&found), shown(expected));
+        self.lab.fail(&format!("{call} returned {found}, not {expected}: {cause}"));
+    }
+
+    fn record(&self, key: &str, action: Action, times: Range<Duration>) {
+        let (client, key) = (self.number, key.to_owned());
+        let (called, returned) = (times.start, Some(times.end));
+        self.lab.history.lock().push(Operation { client, key, action, called, returned });
+    }
+}
+
+fn describe(call: &str, key: &str) -> String {
+    format!("{call}({key:?}) of shard {}", shard_of(key))
+}
+
+fn shown(value: &str) -> String {
+    match value.char_indices().nth_back(SHOWN_MAX) {
+        Some((from, _)) => format!("{} bytes that end with {:?}", value.len(), &value[from..]),
+        None => format!("{value:?}"),
+    }
+}
+
+/// The keys `0`, `1` and so on, with the values that they must have. Each of the first ten keys is
+/// in another shard.
+pub(super) struct Data<'a> {
+    client: Client<'a>,
+    pub(super) values: Vec<String>,
+    /// The length of each random text that is put or appended.
+    len: usize,
+}
+
+impl<'a> Data<'a> {
+    /// Creates `keys` keys with random values.
+    pub(super) fn put(lab: &'a Lab, keys: usize, len: usize) -> Self {
+        let mut data = Self { client: lab.client(), values: vec![String::new(); keys], len };
+        (0..keys).for_each(|key| data.put_again(key));
+        data
+    }
+
+    /// Gives `key` a new random value.
+    pub(super) fn put_again(&mut self, key: usize) {
+        self.values[key] = self.client.lab.root.random.text(self.len);
+        self.client.put(&key.to_string(), &self.values[key]);
+    }
+
+    #[track_caller]
+    pub(super) fn check(&mut self, key: usize) {
+        self.client.check(&key.to_string(), &self.values[key]);
+    }
+
+    #[track_caller]
+    pub(super) fn check_all(&mut self) {
+        for key in 0..self.values.len() {
+            self.check(key);
+        }
+    }
+
+    /// Checks each key, and appends random text to it.
+    #[track_caller]
+    pub(super) fn check_and_append(&mut self) {
+        for key in 0..self.values.len() {
+            self.check(key);
+            let suffix = self.client.lab.root.random.text(self.len);
+            self.client.append(&key.to_string(), &suffix);
+            self.values[key] += &suffix;
+        }
+    }
+
+    /// Runs `meanwhile` while one client for each key keeps appending to it, with a `pause` after
+    /// each append. Then checks all keys.
+    #[track_caller]
+    pub(super) fn append_during(&mut self, pause: Duration, meanwhile: impl FnOnce()) {
+        let (lab, len) = (self.client.lab, self.len);
+        let done = &AtomicBool::new(false);
+        rt::scope(|scope| {
+            let _stop = StopOnDrop(done);
+            for (key, value) in self.values.iter_mut().enumerate() {
+                scope.spawn(move || {
+                    let mut client = lab.client();
+                    while !done.load(SeqCst) {
+                        let suffix = lab.root.random.text(len);
+                        client.append(&key.to_string(), &suffix);
+                        *value += &suffix;
+                        sleep(pause);
+                    }
+                });
+            }
+            meanwhile();
+        });
+        self.check_all();
+    }
+}

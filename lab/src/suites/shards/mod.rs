@@ -1,0 +1,7 @@
+//! The suites of shards, and their fixtures. They run only on the simulated platform, and know the
+//! service only through its clerks.
+
+mod blocked;
+mod lab_2022;
+pub mod shardctrler_4a;
+pub mod shardkv_4b;
