@@ -11,6 +11,7 @@
 //! | 2A to 2D | [`LabRaft`] | [`raft_tests!`] |
 //! | 3A, 3B | [`LabKvServer`], [`LabKvClerk`] | [`kv_tests!`] |
 //! | 4A, 4B | [`LabControllerServer`], [`LabControllerClerk`], [`LabShardServer`], [`LabShardClerk`] | [`shard_tests!`] |
+//! | 5A to 5C of 2025 | [`LabStoredController`], [`LabKvServer`], [`LabGroupClerk`] | [`stored_shard_tests!`] |
 //!
 //! Servers call each other through an [`End`], answer through [`Handlers`], and keep what must
 //! survive a crash in a [`Persister`].
@@ -48,6 +49,7 @@ pub mod run;
 pub mod scenes;
 mod shards;
 pub mod simulated;
+mod stored;
 pub mod suites;
 mod versioned;
 
@@ -64,4 +66,5 @@ pub use shards::{
 };
 #[doc(hidden)]
 pub use stats_alloc;
+pub use stored::{LabGroupClerk, LabStoredController};
 pub use versioned::{LabLock, LabVersionedClerk, LabVersionedServer, PutError};

@@ -62,6 +62,19 @@ macro_rules! shard_tests {
     };
 }
 
+/// The tests and scenes of 5A to 5C, for types that implement
+/// [`LabVersionedServer`](crate::LabVersionedServer), [`LabStoredController`](crate::LabStoredController),
+/// [`LabKvServer`](crate::LabKvServer) and [`LabGroupClerk`](crate::LabGroupClerk), in this order.
+#[macro_export]
+macro_rules! stored_shard_tests {
+    ($store:ty, $controller:ty, $server:ty, $clerk:ty) => {
+        fn run_stored_shard_test(test: $crate::run::Test<$crate::simulated::StoredShards>) {
+            test.run($crate::simulated::stored_shards::<$store, $controller, $server, $clerk>);
+        }
+        $crate::stored_shard_suites!(run_stored_shard_test);
+    };
+}
+
 /// The tests of lab 1, for a type that implements [`LabMapReduce`](crate::LabMapReduce):
 /// `mapreduce_tests!(labs::mr::MapReduce);`.
 #[macro_export]
@@ -251,6 +264,46 @@ macro_rules! shard_suites {
             challenge1_delete_4b,
             challenge2_unaffected_4b,
             challenge2_partial_4b,
+        }
+    };
+}
+
+/// The tests and scenes of 5A to 5C. Each passes its [`Test`](crate::run::Test) to the function
+/// `$run`.
+#[macro_export]
+macro_rules! stored_shard_suites {
+    ($run:ident) => {
+        $crate::suite! { $run, shardkv_5a in suites:
+            init_query_5a,
+            static_one_shard_group_5a,
+            join_basic_5a,
+            delete_basic_5a,
+            join_leave_basic_5a,
+            shutdown_5a,
+            progress_shutdown_5a,
+            progress_join_5a,
+            many_join_leave_reliable_5a,
+            many_join_leave_unreliable_5a,
+            one_concurrent_clerk_reliable_5a,
+            many_concurrent_clerk_reliable_5a,
+            one_concurrent_clerk_unreliable_5a,
+            many_concurrent_clerk_unreliable_5a,
+        }
+        $crate::suite! { $run, shardkv_5b in suites:
+            join_leave_5b,
+            recover_ctrler_5b,
+            restart_in_a_move_5b,
+        }
+        $crate::suite! { $run, shardkv_5c in suites:
+            partition_controller_join_5c,
+            late_steps_5c,
+            rival_changes_5c,
+            concurrent_reliable_5c,
+            acquire_lock_concurrent_unreliable_5c,
+            partition_recovery_reliable_no_clerk_5c,
+            partition_recovery_unreliable_no_clerk_5c,
+            partition_recovery_reliable_clerks_5c,
+            partition_recovery_unreliable_clerks_5c,
         }
     };
 }

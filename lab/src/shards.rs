@@ -34,6 +34,25 @@ pub struct Config {
     pub groups: Groups,
 }
 
+impl Config {
+    /// The configuration as a text, which lab 5 keeps as a value in its store.
+    pub fn to_text(&self) -> String {
+        serde_json::to_string(self).expect("numbers and texts can be written as JSON")
+    }
+
+    /// The configuration that [`to_text`](Self::to_text) made `text` of.
+    ///
+    /// # Panics
+    /// If `text` is any other text.
+    #[track_caller]
+    pub fn from_text(text: &str) -> Self {
+        match serde_json::from_str(text) {
+            Ok(config) => config,
+            Err(error) => panic!("{text:?} is no result of `Config::to_text`: {error}"),
+        }
+    }
+}
+
 /// A server of the controller. The value is a handle: its clones share one server.
 pub trait LabControllerServer: Clone + Send + Sync + 'static {
     /// The Raft that the server runs on.

@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
 /// The folders of `src` that are copied.
-const MODULES: [&str; 7] = ["kv", "mr", "raft", "rsm", "shardctrler", "shardkv", "versioned"];
+const MODULES: [&str; 8] =
+    ["kv", "mr", "raft", "rsm", "shardctrler", "shardgrp", "shardkv", "versioned"];
 
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=src");

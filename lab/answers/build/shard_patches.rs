@@ -51,4 +51,35 @@ pub(crate) const PATCHES: &[(&str, &str, &str)] = &[
         "self.shards[shard] = Shard::default();",
         r#"if made("NeverDeletes") { self.shards[shard].status = Status::Absent } else { $ }"#,
     ),
+    // The groups of lab 5, and their clerk.
+    ("shardgrp/store.rs", "Step::Delete =>", r#"Step::Delete if made("KeepsFrozenShard") => {} $"#),
+    ("shardgrp/store.rs", "    status: Status,", r#"#[serde(serialize_with = "save_status")] $"#),
+    (
+        "shardgrp/store.rs",
+        "impl Shard {",
+        r#"fn save_status<S: serde::Serializer>(status: &Status, to: S) -> Result<S::Ok, S::Error> { (if made("ForgetsFreeze") && *status == Status::Frozen { Status::Served } else { *status }).serialize(to) } $"#,
+    ),
+    ("shardgrp/store.rs", "if is_repeat", r#"$ && !made("InstallsRepeatedStep")"#),
+    ("shardgrp/store.rs", "if num < self.fence", r#"$ && !made("ObeysOldSteps")"#),
+    ("shardgrp/clerk.rs", "Version)), true)", r#"$ if !made("DeniesOwnPut")"#),
+    // The controller of lab 5.
+    (
+        "shardgrp/controller.rs",
+        "directory: Directory,\n}",
+        "directory: Directory, has_begun: bool }",
+    ),
+    ("shardgrp/controller.rs", "Clerk::new(store), directory", "$, has_begun: false"),
+    ("shardgrp/controller.rs", "self.save(NEXT, &next);", "$ self.has_begun = true;"),
+    (
+        "shardgrp/controller.rs",
+        "if next.num <= current.num",
+        r#"$ || (made("NeverRecovers") && !self.has_begun)"#,
+    ),
+    (
+        "shardgrp/controller.rs",
+        "_ = self.store.put(key, &config.to_text(), config.num - 1);",
+        r#"if made(if key == NEXT { "OverwritesNext" } else { "SettlesAnyConfig" }) { let version = self.store.get(key).unwrap_or_default().1; _ = self.store.put(key, &config.to_text(), version); } else { $ }"#,
+    ),
+    ("shardgrp/controller.rs", "&current, &next).is_some())", r#"$ || made("SettlesAnyConfig")"#),
+    ("shardgrp/controller.rs", "if self.query().num >= num", r#"$ && !made("NeverGivesUp")"#),
 ];

@@ -14,7 +14,7 @@ use oarlock_lab::harness::{Rafts, Stores, Versioned};
 use oarlock_lab::run::Test;
 use oarlock_lab::scenes::Theatre;
 use oarlock_lab::scenes::kv_scenes::KvTheatre;
-use oarlock_lab::simulated::{Shards, rafts, stores, versioned};
+use oarlock_lab::simulated::{Shards, StoredShards, rafts, stores, versioned};
 
 use self::planted::kv::{Clerk, Server};
 use self::planted::raft::Raft;
@@ -25,6 +25,7 @@ oarlock_lab::raft_suites!(run_on_raft);
 oarlock_lab::scene_suite!(run_scene);
 oarlock_lab::kv_suites!(run_on_store);
 oarlock_lab::shard_suites!(run_on_shards);
+oarlock_lab::stored_shard_suites!(run_on_stored_shards);
 oarlock_lab::suite! { run_kv_scene, kv_scenes in scenes: repeat_after_restart_3b, }
 
 fn run_kv_scene(test: Test<KvTheatre>) {
@@ -55,6 +56,11 @@ fn run_on_store(test: Test<Stores>) {
 fn run_on_shards(test: Test<Shards>) {
     make_the_chosen_mistake();
     test.run(catalogue::lab_4);
+}
+
+fn run_on_stored_shards(test: Test<StoredShards>) {
+    make_the_chosen_mistake();
+    test.run(catalogue::lab_5);
 }
 
 fn make_the_chosen_mistake() {

@@ -12,5 +12,6 @@ pub mod mr;
 pub mod raft;
 pub mod rsm;
 pub mod shardctrler;
+pub mod shardgrp;
 pub mod shardkv;
 pub mod versioned;

@@ -53,6 +53,15 @@ impl Directory {
         self.network.enable(id, !*is_cut_off);
         End::new(&self.network, id)
     }
+
+    /// Whether the calls through all present and future ends fail.
+    pub(crate) fn set_cut_off(&self, is_cut_off: bool) {
+        let mut state = self.state.lock();
+        state.is_cut_off = is_cut_off;
+        for &id in state.ends.values() {
+            self.network.enable(id, !is_cut_off);
+        }
+    }
 }
 
 impl fmt::Debug for Directory {

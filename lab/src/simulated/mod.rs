@@ -9,6 +9,7 @@ mod platform;
 mod raft;
 mod sharded;
 mod shards;
+mod stored;
 mod versioned;
 
 pub use kv::stores;
@@ -18,4 +19,5 @@ pub use raft::rafts;
 pub(crate) use raft::rafts_on;
 pub(crate) use sharded::Sharded;
 pub use shards::{Shards, shards};
+pub use stored::{StoredShards, stored_shards};
 pub use versioned::versioned;

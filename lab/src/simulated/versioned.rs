@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::platform::{Running, Simulated};
-use crate::harness::{Contender, Peer, Versioned, VersionedClerk};
+use crate::harness::{Contender, Origin, Peer, Versioned, VersionedClerk};
 use crate::versioned::{LabLock, LabVersionedClerk, LabVersionedServer, PutError};
 
 /// A server of the type `S`, clerks of the type `C` and locks of the type `L`, for the run with this
@@ -13,16 +13,19 @@ pub fn versioned<S: LabVersionedServer, C: LabVersionedClerk, L: LabLock>(seed: 
     let (for_clerks, for_locks) = (Arc::clone(&simulated), Arc::clone(&simulated));
     Versioned {
         platform: Arc::clone(&simulated) as _,
-        start: Box::new(move |origin| {
-            Arc::new(SimulatedServer(simulated.boot(origin, |_, _, handlers| {
-                S::start().serve(handlers);
-            })))
-        }),
+        start: Box::new(move |origin| start::<S>(&simulated, origin)),
         make_clerk: Box::new(move |end| Box::new(Adapted(C::new(for_clerks.end_of(end))))),
         make_lock: Box::new(move |end, name| {
             Box::new(Adapted(L::new(L::Clerk::new(for_locks.end_of(end)), name)))
         }),
     }
+}
+
+pub(super) fn start<S: LabVersionedServer>(
+    simulated: &Simulated,
+    origin: &Origin<'_>,
+) -> Arc<dyn Peer> {
+    Arc::new(SimulatedServer(simulated.boot(origin, |_, _, handlers| S::start().serve(handlers))))
 }
 
 struct SimulatedServer(Running<()>);

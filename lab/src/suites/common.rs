@@ -3,8 +3,25 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crate::rt;
+
 /// The time that the labs allow for an election. Most of their pauses are multiples of it.
 pub const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// In virtual time a call costs almost no time, but as much work as ever. So the clients begin their
+/// calls together, on a beat whose period is this long for each client. That gives about as many
+/// calls as the course's own solution makes.
+const BEAT_PER_CLIENT: Duration = Duration::from_millis(15);
+
+/// In virtual time, waits for the next beat of so many `clients`. Returns the number of that beat.
+pub(super) fn await_beat(clients: usize) -> usize {
+    let period = (BEAT_PER_CLIENT * clients as u32).as_micros();
+    let now = rt::now().of_run().as_micros();
+    if rt::is_virtual() {
+        rt::sleep(Duration::from_micros((period - now % period) as u64));
+    }
+    (now / period + 1) as usize
+}
 
 /// Stops the clients if the test panics, because a thread scope waits for its threads.
 pub struct StopOnDrop<'a>(pub &'a AtomicBool);

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use super::common::{ELECTION_TIMEOUT, StopOnDrop};
+use super::common::{ELECTION_TIMEOUT, StopOnDrop, await_beat};
 use crate::harness::{KvClient, KvCluster, KvSetup, Peer, Servers, Stores};
 use crate::rt::{self, Instant, sleep};
 
@@ -15,11 +15,6 @@ const CALLING: Duration = Duration::from_secs(5);
 const BEFORE_PARTITIONS: Duration = Duration::from_secs(1);
 /// A partition lasts an election time-out, and up to this much longer.
 const PARTITION_MS_MORE_MAX: u64 = 199;
-
-/// In virtual time a call costs almost no time, but as much work as ever. So the clients begin their
-/// calls together, on a beat whose period is this long for each client. That gives about as many
-/// calls as the course's own solution makes.
-const BEAT_PER_CLIENT: Duration = Duration::from_millis(15);
 
 /// The percentage of calls that append.
 const APPEND_PERCENT: u64 = 50;
@@ -160,7 +155,7 @@ impl Scenario {
         }
         let mut writes = 0;
         while !done.load(Ordering::SeqCst) {
-            self.await_beat();
+            await_beat(self.clients);
             let random_key = self.random_keys.then(|| random.below(self.clients).to_string());
             let key = random_key.as_ref().unwrap_or(&own_key);
             let value = token(client, writes);
@@ -180,14 +175,6 @@ impl Scenario {
             }
         }
         writes
-    }
-
-    fn await_beat(&self) {
-        if rt::is_virtual() {
-            let period = (BEAT_PER_CLIENT * self.clients as u32).as_micros();
-            let left = period - rt::now().of_run().as_micros() % period;
-            sleep(Duration::from_micros(left as u64));
-        }
     }
 }
 

@@ -14,4 +14,4 @@ pub mod raft_2d;
 mod shards;
 
 pub use common::{ELECTION_TIMEOUT, StopOnDrop};
-pub use shards::{shardctrler_4a, shardkv_4b};
+pub use shards::{shardctrler_4a, shardkv_4b, shardkv_5a, shardkv_5b, shardkv_5c};

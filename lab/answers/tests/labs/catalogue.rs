@@ -5,12 +5,17 @@ use oarlock_lab::record::Record;
 use oarlock_lab::run::Test;
 use oarlock_lab::scenes::kv_scenes::{self, KvTheatre};
 use oarlock_lab::scenes::{self, Theatre};
-use oarlock_lab::simulated::{Shards, rafts, shards, stores, versioned};
-use oarlock_lab::suites::{kv_3a, kvsrv_2, raft_2a, raft_2b, raft_2d, shardctrler_4a, shardkv_4b};
+use oarlock_lab::simulated::{
+    Shards, StoredShards, rafts, shards, stored_shards, stores, versioned,
+};
+use oarlock_lab::suites::{
+    kv_3a, kvsrv_2, raft_2a, raft_2b, raft_2d, shardctrler_4a, shardkv_4b, shardkv_5a, shardkv_5b,
+    shardkv_5c,
+};
 
 use crate::planted::kv::{Clerk, Server};
 use crate::planted::raft::Raft;
-use crate::planted::{shardctrler, shardkv, versioned};
+use crate::planted::{shardctrler, shardgrp, shardkv, versioned};
 
 pub(crate) const HABITS: [&str; 8] = [
     "Polls",
@@ -35,6 +40,13 @@ pub(crate) struct Mistake {
 /// The planted answers to 4A and 4B.
 pub(crate) fn lab_4(seed: u64) -> Shards {
     shards::<shardctrler::Server, shardctrler::Clerk, shardkv::Server, shardkv::Clerk>(seed)
+}
+
+/// The planted answers to 5A to 5C.
+pub(crate) fn lab_5(seed: u64) -> StoredShards {
+    stored_shards::<versioned::Server, shardgrp::Controller, shardgrp::Server, shardgrp::Clerk>(
+        seed,
+    )
 }
 
 macro_rules! mistakes {
@@ -115,5 +127,16 @@ mistakes! {
         InstallsOldShard: shardkv_4b::late_handover_4b, "their configuration's number";
         NeverDeletes: shardkv_4b::challenge1_delete_4b, "delete a shard once";
         WaitsForAllShards: shardkv_4b::challenge2_unaffected_4b, "a shard that stays";
+    }
+    lab_5 => {
+        KeepsFrozenShard: shardkv_5a::delete_basic_5a, "delete a shard once";
+        DeniesOwnPut: shardkv_5a::many_join_leave_unreliable_5a, "at the key's version";
+        NeverRecovers: shardkv_5b::recover_ctrler_5b, "after Recover of the unfinished";
+        ForgetsFreeze: shardkv_5b::restart_in_a_move_5b, "a frozen shard must refuse puts";
+        InstallsRepeatedStep: shardkv_5c::late_steps_5c, "install a shard only once";
+        ObeysOldSteps: shardkv_5c::late_steps_5c, "a group must refuse a step";
+        OverwritesNext: shardkv_5c::rival_changes_5c, "the one that was stored first";
+        SettlesAnyConfig: shardkv_5c::partition_recovery_reliable_no_clerk_5c, "went back";
+        NeverGivesUp: shardkv_5c::partition_recovery_reliable_no_clerk_5c, "must notice that";
     }
 }

@@ -16,12 +16,18 @@ use oarlock_lab::{LabApplication, LabMapReduce, Programs};
 use oarlock_lab_answers::kv::{Clerk, Server};
 use oarlock_lab_answers::mr::MapReduce;
 use oarlock_lab_answers::raft::Raft;
-use oarlock_lab_answers::{shardctrler, shardkv, versioned};
+use oarlock_lab_answers::{shardctrler, shardgrp, shardkv, versioned};
 
 oarlock_lab::raft_tests!(Raft);
 oarlock_lab::kv_tests!(Server, Clerk);
 oarlock_lab::versioned_tests!(versioned::Server, versioned::Clerk, versioned::Lock);
 oarlock_lab::shard_tests!(shardctrler::Server, shardctrler::Clerk, shardkv::Server, shardkv::Clerk);
+oarlock_lab::stored_shard_tests!(
+    versioned::Server,
+    shardgrp::Controller,
+    shardgrp::Server,
+    shardgrp::Clerk
+);
 
 // The other checks of lab 1 wait for minutes. `OARLOCK_MAPREDUCE=toy` runs them in the root package.
 oarlock_lab::suite! { run_mapreduce_test, mapreduce_1 in suites: indexer_1, crash_in_output_1, }

@@ -3,5 +3,10 @@
 
 mod blocked;
 mod lab_2022;
+mod lab_2025;
 pub mod shardctrler_4a;
 pub mod shardkv_4b;
+pub mod shardkv_5a;
+pub mod shardkv_5b;
+pub mod shardkv_5c;
+mod stuck;

@@ -6,13 +6,14 @@ use super::files;
 use crate::cmd::shared::process::output;
 
 /// Each module of the answers, and the parts that it solves.
-const MODULES: [(&str, &[&str]); 6] = [
+const MODULES: [(&str, &[&str]); 7] = [
     ("mr", &["1"]),
     ("versioned", &["2"]),
     ("raft", &["2A", "2B", "2C", "2D"]),
     ("kv", &["3A", "3B"]),
     ("shardctrler", &["4A"]),
     ("shardkv", &["4B"]),
+    ("shardgrp", &["5A", "5B", "5C"]),
 ];
 
 /// The module that the answers to shards share. Those are the modules whose names begin with `shard`.

@@ -1,0 +1,56 @@
+//! Lab 5B of 2025: a change continues after a group or the controller has failed.
+
+use std::time::Duration;
+
+use super::lab_2025::{FIRST, Lab, SECOND};
+use super::stuck::{Change, supersede_controllers};
+use crate::rt::{self, Instant, sleep};
+use crate::simulated::StoredShards;
+
+/// `TestJoinLeave5B`: a move waits for its old group, and for its new one.
+pub fn join_leave_5b(shards: StoredShards) {
+    /// The course's 2 s for the moves, and the 5 s that 2A allows for the group's election.
+    const AFTER_RESTART_MAX: Duration = Duration::from_secs(7);
+    let lab = Lab::new(shards, "(5B): join and leave while a group is down", true);
+    let second = lab.new_group();
+    for (down, group) in [(FIRST, second), (second, FIRST)] {
+        let change = Change::stuck_at(&lab, down, group);
+        let next = change.next.clone();
+        lab.start_group(down);
+        let began = Instant::now();
+        change.finish();
+        let took = began.elapsed();
+        assert!(took <= AFTER_RESTART_MAX, "the change ended {took:?} after its group was back");
+        lab.check_current(&next, "the change has ended");
+    }
+    lab.check_all();
+    lab.end();
+}
+
+/// `TestRecoverCtrler5B`: a new controller finishes the change of one that is gone.
+pub fn recover_ctrler_5b(shards: StoredShards) {
+    let lab = Lab::new(shards, "(5B): recover controller", true);
+    supersede_controllers(&lab, 5, false);
+    lab.end();
+}
+
+/// A scene that the course does not have: the old group restarts from a snapshot in the middle of a
+/// move, and clients then put all keys. The controller has already read a shard, and waits for the
+/// new group.
+pub fn restart_in_a_move_5b(shards: StoredShards) {
+    let lab = &Lab::with(shards, "(5B, scene): a restart in a move", true, Some(1), 20);
+    let group = lab.new_group();
+    let change = Change::stuck_at(lab, group, group);
+    lab.crash_group(FIRST);
+    lab.start_group(FIRST);
+
+    lab.suspect("a frozen shard must refuse puts, also after its group has restarted");
+    rt::scope(|scope| {
+        scope.spawn(|| lab.put_all());
+        sleep(3 * SECOND);
+        lab.start_group(group);
+    });
+    change.finish();
+    lab.check_all();
+    lab.end();
+}

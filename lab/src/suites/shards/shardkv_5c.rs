@@ -1,0 +1,154 @@
+//! Lab 5C of 2025: several controllers at once, and old ones that come back.
+
+use std::time::Duration;
+
+use super::lab_2025::{FIRST, Lab, PAUSE_AFTER_CHANGE, SECOND, describe_change};
+use super::stuck::{Change, supersede_controllers};
+use crate::record::FIRST_CLERK;
+use crate::rt::{self, Instant, sleep};
+use crate::shards::GroupId;
+use crate::simulated::StoredShards;
+
+/// `TestPartitionControllerJoin5C`: a controller that was superseded does no harm when it comes
+/// back.
+pub fn partition_controller_join_5c(shards: StoredShards) {
+    let lab = Lab::new(shards, "(5C): partition controller in join", true);
+    let group = lab.new_group();
+    let old = Change::stuck_at(&lab, group, group);
+    old.supersede(group);
+    lab.put_all();
+
+    lab.suspect("the steps of a superseded controller must change nothing");
+    old.finish();
+    sleep(SECOND);
+    lab.check_all();
+    lab.end();
+}
+
+/// A scene that the course does not have: the steps of an old controller arrive late. Its tests cut
+/// a controller off, which loses its calls, so none of them ever arrives.
+///
+/// The steps arrive once after their own change, and once after the next change has undone it. The
+/// keys have newer versions by then.
+pub fn late_steps_5c(shards: StoredShards) {
+    let lab = Lab::new(shards, "(5C, scene): late steps of an old controller", true);
+    let group = lab.new_group();
+    let mut steps = lab.overhear(|| lab.toggle(group));
+    steps.retain(|request| request.from >= FIRST_CLERK);
+    let repeat = || {
+        lab.put_all();
+        lab.repeat(&steps);
+        sleep(Duration::from_millis(500));
+    };
+
+    repeat();
+    lab.suspect("the steps of a finished change arrived again: install a shard only once");
+    lab.check_all();
+
+    lab.toggle(group);
+    repeat();
+    lab.suspect(
+        "the steps of an earlier change arrived again: a group must refuse a step whose \
+         configuration is older than the last that it has seen for the shard",
+    );
+    lab.crash_group(group);
+    lab.check_all();
+    lab.end();
+}
+
+/// A scene that the course does not have: two controllers begin different changes with the same
+/// number, while a group that both need is down.
+pub fn rival_changes_5c(shards: StoredShards) {
+    let lab = Lab::new(shards, "(5C, scene): two changes with one number", true);
+    let (one, other) = (lab.new_group(), lab.new_group());
+    let first = Change::stuck_at(&lab, FIRST, one);
+    let expected = first.next.clone();
+    let second = Change::begin(&lab, other);
+    lab.start_group(FIRST);
+
+    lab.suspect(
+        "of two changes with one number, only the one that was stored first may move shards",
+    );
+    first.finish();
+    second.finish();
+    lab.check_current(&expected, "both changes have ended");
+    lab.crash_group(other);
+    lab.check_all();
+    lab.end();
+}
+
+/// For two seconds, four threads keep creating controllers that compete with each other.
+fn concurrent_controllers(shards: StoredShards, name: &str, reliable: bool) {
+    const THREADS: usize = 4;
+    let lab = &Lab::new(shards, name, reliable);
+    let began = Instant::now();
+    rt::scope(|scope| {
+        for _ in 0..THREADS {
+            let group = lab.new_group();
+            scope.spawn(move || {
+                while began.elapsed() < 2 * SECOND {
+                    compete_to_join_and_leave(lab, group);
+                    sleep(PAUSE_AFTER_CHANGE);
+                }
+            });
+        }
+    });
+    assert!(lab.query().num >= 3, "no controller completed a join and a leave");
+    lab.check_all();
+    lab.end();
+}
+
+/// A new controller tries once to let `group` join. If the group has joined, the controller retries
+/// until the group has left again.
+fn compete_to_join_and_leave(lab: &Lab, group: GroupId) {
+    const PAUSE_AFTER_ATTEMPT: Duration = Duration::from_millis(20);
+    let (mut controller, _) = lab.controller();
+    lab.call("Recover".to_owned(), || controller.recover());
+    let mut config = lab.query();
+    loop {
+        let next = lab.toggled(&config, group);
+        lab.call(describe_change(&next, group), || controller.change_to(next));
+        sleep(PAUSE_AFTER_ATTEMPT);
+        config = lab.query();
+        if !config.groups.contains_key(&group) {
+            return;
+        }
+    }
+}
+
+/// Controllers are cut off, superseded and connected again, while `clerks` put.
+fn partition_recovery(shards: StoredShards, name: &str, clerks: usize, reliable: bool) {
+    let lab = Lab::new(shards, name, reliable);
+    lab.race_during(clerks, || supersede_controllers(&lab, if reliable { 5 } else { 3 }, true));
+    lab.end();
+}
+
+/// `TestConcurrentReliable5C`
+pub fn concurrent_reliable_5c(shards: StoredShards) {
+    concurrent_controllers(shards, "(5C): concurrent controllers", true);
+}
+
+/// `TestAcquireLockConcurrentUnreliable5C`
+pub fn acquire_lock_concurrent_unreliable_5c(shards: StoredShards) {
+    concurrent_controllers(shards, "(5C): concurrent controllers, unreliable net", false);
+}
+
+/// `TestPartitionRecoveryReliableNoClerk5C`
+pub fn partition_recovery_reliable_no_clerk_5c(shards: StoredShards) {
+    partition_recovery(shards, "(5C): controllers come back", 0, true);
+}
+
+/// `TestPartitionRecoveryUnreliableNoClerk5C`
+pub fn partition_recovery_unreliable_no_clerk_5c(shards: StoredShards) {
+    partition_recovery(shards, "(5C): controllers come back, unreliable net", 0, false);
+}
+
+/// `TestPartitionRecoveryReliableClerks5C`
+pub fn partition_recovery_reliable_clerks_5c(shards: StoredShards) {
+    partition_recovery(shards, "(5C): controllers come back, clerks", 5, true);
+}
+
+/// `TestPartitionRecoveryUnreliableClerks5C`
+pub fn partition_recovery_unreliable_clerks_5c(shards: StoredShards) {
+    partition_recovery(shards, "(5C): controllers come back, clerks, unreliable net", 5, false);
+}

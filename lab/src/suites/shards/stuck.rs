@@ -1,0 +1,95 @@
+//! A controller that is stuck in a change, because a group is down. The suites 5B and 5C cut such
+//! a controller off, and let another one take over.
+
+use std::time::Duration;
+
+use super::lab_2025::{FIRST, Lab, SECOND, describe_change};
+use crate::net::Directory;
+use crate::rt::{self, JoinHandle, sleep};
+use crate::shards::{Config, GroupId};
+use crate::trace;
+
+/// A controller's call of `change_to`, on a thread of its own.
+pub(super) struct Change<'a> {
+    lab: &'a Lab,
+    pub(super) next: Config,
+    what: String,
+    directory: Directory,
+    thread: JoinHandle<()>,
+}
+
+impl<'a> Change<'a> {
+    /// Has a new controller begin to let `group` join or leave, and gives it two seconds for that.
+    pub(super) fn begin(lab: &'a Lab, group: GroupId) -> Self {
+        let next = lab.toggled(&lab.query(), group);
+        let what = describe_change(&next, group);
+        trace!("TEST", "{what}");
+        let (mut controller, directory) = lab.controller();
+        let theirs = next.clone();
+        let thread = rt::spawn(move || controller.change_to(theirs));
+        sleep(2 * SECOND);
+        Self { lab, next, what, directory, thread }
+    }
+
+    /// Crashes the group `down`, and then [begins](Self::begin) a change that needs it.
+    #[track_caller]
+    pub(super) fn stuck_at(lab: &'a Lab, down: GroupId, group: GroupId) -> Self {
+        let before = lab.query();
+        lab.crash_group(down);
+        let change = Self::begin(lab, group);
+        let what = &change.what;
+        assert!(!change.thread.is_finished(), "{what} returned while group {down} is down");
+        lab.check_current(&before, &format!("{what} has begun, whose moves are not done"));
+        change
+    }
+
+    /// Cuts the controller off, restarts the group `down`, and has a new controller finish the change.
+    #[track_caller]
+    pub(super) fn supersede(&self, down: GroupId) {
+        trace!("TEST", "the controller is cut off");
+        self.directory.set_cut_off(true);
+        sleep(Duration::from_millis(self.lab.root.random.range(0..=999)));
+        self.lab.start_group(down);
+        trace!("TEST", "a new controller recovers");
+        self.lab.call("Recover".to_owned(), || self.lab.controller().0.recover());
+        self.lab.check_current(&self.next, &format!("Recover of the unfinished {}", self.what));
+    }
+
+    /// Connects the controller, if it was cut off, and waits for the end of its call.
+    pub(super) fn finish(self) {
+        trace!("TEST", "the test waits for {}", self.what);
+        self.directory.set_cut_off(false);
+        self.lab.call(self.what, || self.thread.join());
+    }
+}
+
+/// In each of `rounds`, a controller gets stuck in the join or the leave of a group, and is cut off.
+/// A new controller finishes the change, and the group leaves and is shut down. With `reconnects`,
+/// the old controller then comes back.
+pub(super) fn supersede_controllers(lab: &Lab, rounds: usize, reconnects: bool) {
+    for round in 0..rounds {
+        let group = lab.new_group();
+        let is_join = round % 2 == 0;
+        if !is_join {
+            lab.toggle(group);
+        }
+        // With the shards' old group down no shard is frozen yet, and with their new group some are.
+        let down = if round % 4 < 2 { FIRST } else { group };
+        let old = Change::stuck_at(lab, down, group);
+        old.supersede(down);
+        if is_join {
+            lab.toggle(group);
+        }
+        lab.crash_group(group);
+
+        if reconnects {
+            let current = lab.query();
+            lab.suspect(
+                "a controller whose change another has finished must notice that, and do no harm",
+            );
+            old.finish();
+            lab.check_current(&current, "an old controller came back");
+        }
+        lab.check_all();
+    }
+}
