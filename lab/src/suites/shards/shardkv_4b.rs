@@ -336,6 +336,7 @@ pub fn repeat_after_move_4b(shards: Shards) {
     appends
         .retain(|request| request.from >= FIRST_CLERK && lab.servers_of(A).contains(&request.to));
     admin.join(&[B]).leave(&[A]);
+    sleep_ms(1000);
     data.check_all();
 
     let to_each = |request: &Request| lab.servers_of(B).map(|to| request.redirected(to)).collect();
