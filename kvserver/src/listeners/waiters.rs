@@ -59,7 +59,12 @@ impl<B> Default for Waiters<B> {
 impl<B> Waiters<B> {
     /// Adds a waiter that is awake, and returns its first attempt. `expects_data` says that the
     /// client's last call did not have to wait, so that a probe would probably be a waste of time.
-    pub fn join(&mut self, call: &WaitingCall, expects_data: bool, bell: B) -> (WaiterId, Attempt) {
+    pub fn join(
+        &mut self,
+        call: &WaitingCall,
+        expects_data: bool,
+        bell: B,
+    ) -> (WaiterId, Attempt) {
         self.last_id += 1;
         let id = WaiterId(self.last_id);
         let mut positions = Vec::new();
@@ -190,6 +195,9 @@ impl<B> Waiters<B> {
 
     /// Calls every waiter for a probe, because the node may have missed writes.
     pub fn call_all(&mut self, mut ring: impl FnMut(&B)) {
+        // With an outdated supply, each new waiter of an empty key would begin with a write.
+        self.lines.values_mut().flatten().for_each(|line| line.supply = 0);
+
         let mut waiters: Vec<_> = self.by_id.iter_mut().collect();
         waiters.sort_unstable_by_key(|(id, _)| **id);
         for (_, waiter) in waiters {

@@ -121,3 +121,16 @@ fn no_waiter_sleeps_while_its_key_has_elements() {
         assert!(awaited.all(|key| model.lens[*key] == 0), "seed {seed}");
     }
 }
+
+#[test]
+fn a_new_waiter_only_probes_after_the_node_has_missed_writes() {
+    let call = blpop(&[0]);
+    let mut waiters = Waiters::default();
+    waiters.join(&call, false, ());
+    waiters.on_write(call.keys().next().unwrap().position(), |_| 5, |()| {});
+    assert_eq!(waiters.join(&call, false, ()).1, Attempt::Take);
+
+    // A snapshot may have skipped the pops of all five elements.
+    waiters.call_all(|()| {});
+    assert_eq!(waiters.join(&call, false, ()).1, Attempt::Probe);
+}
