@@ -32,7 +32,7 @@ pub use deprecated::session;
 pub use error::{ClerkError, ExecuteError};
 pub use listeners::Listeners;
 #[doc(hidden)]
-pub use listeners::waiters::{WaiterId, Waiters};
+pub use listeners::Waiter;
 pub use machine::{ApplyResult, FrozenKv, Gauges, KeyCounts, KvMachine, Outcome};
 pub use oarlock_keyspace::clock::{Stamp, Timing};
 pub use oarlock_keyspace::{

@@ -76,21 +76,23 @@ impl Listeners {
 
     /// Lets every waiter ask the leader, because this node's state may not show all writes. If there is
     /// no leader, the waiters so get the error that any command would.
-    pub(crate) fn wake_all(&self) {
+    #[doc(hidden)]
+    pub fn wake_all(&self) {
         self.waiters.lock().call_all(Waker::wake_by_ref);
     }
 }
 
-/// A call that waits at this node. Dropping it ends the wait.
-pub(crate) struct Waiter {
+/// A call that waits at this node. Dropping it ends the wait. It is public for the simulation.
+#[derive(Debug)]
+pub struct Waiter {
     listeners: Arc<Listeners>,
     id: WaiterId,
     has_taken: bool,
 }
 
 impl Waiter {
-    /// Begins a wait, and returns its first attempt: see [`Waiters::join`]. `waker` must not block.
-    pub(crate) fn join(
+    /// Begins a wait, and returns its first attempt: see `Waiters::join`. `waker` must not block.
+    pub fn join(
         listeners: Arc<Listeners>,
         call: &WaitingCall,
         expects_data: bool,
@@ -104,7 +106,7 @@ impl Waiter {
     }
 
     /// The attempt that follows one with this `finding`; `None` if the waiter sleeps or is done.
-    pub(crate) fn next_attempt(&self, finding: Finding) -> Option<Attempt> {
+    pub fn next_attempt(&self, finding: Finding) -> Option<Attempt> {
         match finding {
             Finding::Nothing => self.listeners.waiters.lock().on_nothing(self.id),
             Finding::Ready => self.listeners.waiters.lock().on_ready(self.id),
@@ -114,12 +116,12 @@ impl Waiter {
     }
 
     /// The attempt that the sleeping waiter has been woken for, if any.
-    pub(crate) fn take_call(&self) -> Option<Attempt> {
+    pub fn take_call(&self) -> Option<Attempt> {
         self.listeners.waiters.lock().take_call(self.id)
     }
 
     /// Notes that the call has got its data.
-    pub(crate) fn set_taken(&mut self) {
+    pub fn set_taken(&mut self) {
         self.has_taken = true;
     }
 }

@@ -17,11 +17,11 @@ use oarlock_keyspace::commands::{Attempt, AwaitedKey, WaitingCall};
 
 /// Names a waiter. An older waiter has a lower number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct WaiterId(u64);
+pub(super) struct WaiterId(u64);
 
 /// The waiters of one node. Each has a *bell* of type `B`, which the owner rings to wake it.
 #[derive(Debug)]
-pub struct Waiters<B> {
+pub(super) struct Waiters<B> {
     /// By the position of their key.
     lines: BTreeMap<u64, Vec<Line>>,
     by_id: HashMap<WaiterId, Waiter<B>>,
@@ -59,7 +59,7 @@ impl<B> Default for Waiters<B> {
 impl<B> Waiters<B> {
     /// Adds a waiter that is awake, and returns its first attempt. `expects_data` says that the
     /// client's last call did not have to wait, so that a probe would probably be a waste of time.
-    pub fn join(
+    pub(super) fn join(
         &mut self,
         call: &WaitingCall,
         expects_data: bool,
@@ -89,7 +89,7 @@ impl<B> Waiters<B> {
     }
 
     /// The waiter's attempt has found nothing. Returns its next attempt, or `None` if it sleeps.
-    pub fn on_nothing(&mut self, id: WaiterId) -> Option<Attempt> {
+    pub(super) fn on_nothing(&mut self, id: WaiterId) -> Option<Attempt> {
         let waiter = self.waiter(id);
         // The attempt has probably seen the write that the waiter was called for meanwhile.
         waiter.call = waiter.call.map(|_| Attempt::Probe);
@@ -99,7 +99,7 @@ impl<B> Waiters<B> {
 
     /// The waiter's probe has found data. Returns its next attempt, or `None` if it sleeps because
     /// older waiters come first.
-    pub fn on_ready(&mut self, id: WaiterId) -> Option<Attempt> {
+    pub(super) fn on_ready(&mut self, id: WaiterId) -> Option<Attempt> {
         let is_first = self.lines_of(id).any(|line| line.waiters.first() == Some(&id));
         let waiter = self.waiter(id);
         if is_first || waiter.has_turn || waiter.call.is_some() {
@@ -110,7 +110,7 @@ impl<B> Waiters<B> {
     }
 
     /// Wakes a sleeping waiter if it has been called, and returns the attempt that it must make.
-    pub fn take_call(&mut self, id: WaiterId) -> Option<Attempt> {
+    pub(super) fn take_call(&mut self, id: WaiterId) -> Option<Attempt> {
         let waiter = self.waiter(id);
         let attempt = waiter.call.take()?;
         waiter.is_asleep = false;
@@ -119,7 +119,7 @@ impl<B> Waiters<B> {
     }
 
     /// Removes a waiter, which `has_taken` data or else gives up.
-    pub fn leave(&mut self, id: WaiterId, has_taken: bool, mut ring: impl FnMut(&B)) {
+    pub(super) fn leave(&mut self, id: WaiterId, has_taken: bool, mut ring: impl FnMut(&B)) {
         let waiter = self.by_id.remove(&id).expect("a waiter leaves once");
         // The waiter's own write calls the next ones, if it is sure to be a write to their key.
         let has_written_key = has_taken && waiter.positions.len() == 1;
@@ -156,22 +156,22 @@ impl<B> Waiters<B> {
 /// What the node does.
 impl<B> Waiters<B> {
     /// Whether there is no waiter.
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }
 
     /// The positions of all keys that have waiters.
-    pub fn positions(&self) -> Vec<u64> {
+    pub(super) fn positions(&self) -> Vec<u64> {
         self.lines.keys().copied().collect()
     }
 
     /// The number of keys for which a line meets `condition`.
-    pub fn count_keys(&self, condition: impl Fn(&AwaitedKey) -> bool) -> usize {
+    pub(super) fn count_keys(&self, condition: impl Fn(&AwaitedKey) -> bool) -> usize {
         self.lines.values().filter(|lines| lines.iter().any(|line| condition(&line.key))).count()
     }
 
     /// The key at `position` has been written. Calls as many of its waiters as it has `supply` for.
-    pub fn on_write(
+    pub(super) fn on_write(
         &mut self,
         position: u64,
         supply: impl Fn(&AwaitedKey) -> usize,
@@ -194,7 +194,7 @@ impl<B> Waiters<B> {
     }
 
     /// Calls every waiter for a probe, because the node may have missed writes.
-    pub fn call_all(&mut self, mut ring: impl FnMut(&B)) {
+    pub(super) fn call_all(&mut self, mut ring: impl FnMut(&B)) {
         // With an outdated supply, each new waiter of an empty key would begin with a write.
         self.lines.values_mut().flatten().for_each(|line| line.supply = 0);
 

@@ -99,11 +99,17 @@ pub enum ServiceMutant {
     SnapshotWithoutLevel,
     /// A pop notes no delivery.
     PopsWithoutDelivery,
+    /// A waiter joins its line only after its first probe has found nothing.
+    JoinsAfterProbe,
+    /// A waiter that gives up during an attempt does not pass its turn on.
+    LeavesWithItsTurn,
+    /// A waiter sends its pop through the log in place of a probe.
+    ProbesByWriting,
 }
 
 impl ServiceMutant {
     /// All of them. They need no cargo feature.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 17] = [
         Self::NoDirectorySync,
         Self::NoLogSync,
         Self::NoSnapshotSync,
@@ -118,6 +124,9 @@ impl ServiceMutant {
         Self::ReplaysByHighestLevel,
         Self::SnapshotWithoutLevel,
         Self::PopsWithoutDelivery,
+        Self::JoinsAfterProbe,
+        Self::LeavesWithItsTurn,
+        Self::ProbesByWriting,
     ];
 
     /// Whether the mutant shows only during or after an upgrade.
@@ -129,7 +138,17 @@ impl ServiceMutant {
                 | Self::BatchesBeforeRaise
                 | Self::ReplaysByHighestLevel
                 | Self::SnapshotWithoutLevel
-                | Self::PopsWithoutDelivery
+        ) || self.needs_queues()
+    }
+
+    /// Whether the mutant changes nothing in a run without job queues.
+    pub(crate) fn needs_queues(self) -> bool {
+        matches!(
+            self,
+            Self::PopsWithoutDelivery
+                | Self::JoinsAfterProbe
+                | Self::LeavesWithItsTurn
+                | Self::ProbesByWriting
         )
     }
 

@@ -86,6 +86,8 @@ fn every_invariant_holds_during_an_upgrade() {
         Counter::JobsConfirmed,
         Counter::JobsReturned,
         Counter::CollectionsExpired,
+        Counter::WaitersWoken,
+        Counter::WaitersServed,
     ];
     assert_more_than(0, &counters, &events);
 }

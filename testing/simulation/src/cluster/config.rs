@@ -8,6 +8,7 @@ use oarlock_sync::random::SplitMix64;
 
 use crate::engine::network::NetworkConfig;
 use crate::engine::random::{Draw, millis};
+use crate::queues::action::Queue;
 
 /// Separates the random numbers of the parameters from those of the run itself.
 const SEED_SALT: u64 = 0x00c0_ffee;
@@ -114,6 +115,8 @@ pub(super) struct WorkloadConfig {
     pub(super) has_locks: bool,
     /// Whether producers and workers use job queues once the level allows it.
     pub(super) has_queues: bool,
+    /// The queue for which clients wait at every node. The other one keeps its backlog.
+    pub(super) awaited_queue: Option<Queue>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -211,6 +214,7 @@ impl SimulationConfig {
             config.workload.has_locks = true;
             config.raft.snapshot_chunk_bytes = 16 << 10;
             config.snapshot_log_bytes = random.pick(&[4000, 20_000, 50_000]);
+            config.workload.awaited_queue = Some(random.pick(&Queue::ALL));
         }
         Self { upgrade: Some(upgrade), ..config }
     }

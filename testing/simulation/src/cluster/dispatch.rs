@@ -33,13 +33,16 @@ impl Recipient {
             Event::ClerkRequest { node, .. }
             | Event::FollowerReadRequest { node, .. }
             | Event::ReadIndexRequest { leader: node, .. }
+            | Event::WaiterRequest { leader: node, .. }
             | Event::ChangeRequest { node, .. }
             | Event::LevelQuestion { to: node, .. }
             | Event::ClockReport { to: node, .. } => Self::Node(*node),
             Event::RaftCallEnded { call, .. } => Self::Process(call.caller),
             Event::ReadIndexReply { read, .. } => Self::Process(read.reader),
             Event::LevelAnswer { round, .. } => Self::Process(round.leader),
-            Event::LogWritten(process)
+            Event::WaiterReply { ticket, .. } => Self::Process(ticket.process),
+            Event::WaiterWakes { process, .. }
+            | Event::LogWritten(process)
             | Event::SnapshotWritten(process)
             | Event::Timer(process) => Self::Process(*process),
             _ => Self::Environment,
@@ -115,6 +118,13 @@ impl Cluster {
             Event::ClockReport { from, to, report } => self.on_clock_report(from, to, report),
 
             Event::QueueTick => self.on_queue_tick(),
+            Event::WaiterTick => self.on_waiter_tick(),
+            Event::WaiterWakes { process, client } => self.on_waiter_wakes(process.node, client),
+            Event::WaiterRequest { leader, ticket, attempt } => {
+                self.on_waiter_request(leader, ticket, attempt);
+            }
+            Event::WaiterReply { ticket, reply } => self.on_waiter_reply(ticket, &reply),
+
             Event::UpgradeTick => self.on_upgrade_tick(),
             Event::LevelQuestion { round, to } => self.on_level_question(round, to),
             Event::LevelAnswer { round, from, offer } => self.on_level_answer(round, from, offer),
@@ -152,6 +162,7 @@ impl Cluster {
             self.engine.send(Event::ClerkReply(reply));
         }
         self.send_read_indexes(node);
+        self.serve_waiters(node);
         self.set_timer(node);
     }
 

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::time::Instant;
 
+use oarlock_keyspace::commands::Attempt as WaitAttempt;
 use oarlock_kvserver::{ClockReport, KvReply, Level, Request as KvRequest};
 use oarlock_raft::simulation::{Reply, Request};
 use oarlock_raft::{Change, ChangeError, ChangeState, EntryId, PeerId};
@@ -58,6 +59,15 @@ pub(crate) struct FollowerRead {
     pub(crate) request: KvRequest,
 }
 
+/// Identifies one attempt of a client that waits for a job.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Ticket {
+    pub(crate) process: ProcessId,
+    pub(crate) client: usize,
+    /// Rises with each attempt of the client.
+    pub(crate) number: u64,
+}
+
 /// A node's answer to a request for a membership change.
 pub(crate) type ChangeAnswer = Result<ChangeState, ChangeError>;
 
@@ -105,6 +115,14 @@ pub(crate) enum Event {
 
     /// Each leader gets a request about a job queue.
     QueueTick,
+    /// The clients of each node begin to wait for a job, or give up.
+    WaiterTick,
+    /// A client whose bell has rung gets to run.
+    WaiterWakes { process: ProcessId, client: usize },
+    /// A waiter's probe or pop arrives at the supposed leader.
+    WaiterRequest { leader: PeerId, ticket: Ticket, attempt: WaitAttempt },
+    /// The leader's reply arrives at the waiter's node.
+    WaiterReply { ticket: Ticket, reply: KvReply },
 
     /// The operator and the leaders take their next steps of an upgrade.
     UpgradeTick,

@@ -17,6 +17,7 @@ use crate::engine::Simulation;
 use crate::engine::counters::Counter;
 use crate::engine::invariant::Invariant;
 use crate::engine::random::{millis, secs};
+use crate::mutant::ServiceMutant;
 use crate::queues::model::RETURNED_WITHIN;
 
 const NODE_START: Range<Duration> = Duration::ZERO..millis(20);
@@ -48,6 +49,12 @@ const IDLE_LASTS: Duration = millis(1_500);
 
 impl Cluster {
     pub(super) fn run_phases(&mut self) {
+        // The search for a mutant skips the seeds that cannot find it.
+        if self.mutant.is_some_and(ServiceMutant::needs_queues) && !self.config.workload.has_queues
+        {
+            return;
+        }
+
         self.schedule_first_events();
         self.run_for(FAULTS_LAST);
 
@@ -81,6 +88,7 @@ impl Cluster {
         }
         if self.config.workload.has_queues {
             self.engine.schedule(Duration::ZERO, Event::QueueTick);
+            self.engine.schedule(Duration::ZERO, Event::WaiterTick);
         }
         if self.config.upgrade.is_some() {
             self.engine.schedule(Duration::ZERO, Event::UpgradeTick);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use oarlock_kvserver::KvReply;
 use oarlock_raft::simulation::Peer;
 use oarlock_raft::{Configuration, EntryId, PeerId};
 use oarlock_storage::SimFs;
@@ -9,7 +10,7 @@ use oarlock_sync::random::SplitMix64;
 use parking_lot::Mutex;
 
 use super::config::SimulationConfig;
-use super::event::{ClerkReply, Event, FollowerRead, ProcessId};
+use super::event::{ClerkReply, Event, FollowerRead, ProcessId, Ticket};
 use super::state::administrator::Administrator;
 use super::state::clerks::{Clerk, Clerks};
 use super::state::node::{Node, Nodes};
@@ -30,6 +31,7 @@ pub(super) struct Outbox {
     /// Reads whose leader is confirmed, each with its read index. A new leader knows no read index
     /// when the read begins.
     pub(super) confirmed_reads: Vec<(FollowerRead, Option<EntryId>)>,
+    pub(super) waiter_replies: Vec<(Ticket, KvReply)>,
 }
 
 /// A Raft cluster with its clients, and the records against which it is checked.

@@ -88,6 +88,8 @@ counters! {
     JobsConfirmed "jobs confirmed",
     JobsReturned "jobs that returned to their queue",
     CollectionsExpired "collections expired",
+    WaitersWoken "sleeping waiters woken",
+    WaitersServed "waiters that got a job",
 }
 
 /// The value of each [`Counter`], for one run or for many.

@@ -6,6 +6,7 @@ macro_rules! invariants {
         upgrade { $($(#[doc = $upgrade_doc:literal])+ $upgrade:ident = $upgrade_number:literal,)+ }
         shards { $($(#[doc = $shards_doc:literal])+ $shards:ident = $shards_number:literal,)+ }
         queues { $($(#[doc = $queues_doc:literal])+ $queues:ident = $queues_number:literal,)+ }
+        waiters { $($(#[doc = $waiters_doc:literal])+ $waiters:ident = $waiters_number:literal,)+ }
     ) => {
         /// A property that every run must have. Sections and figures are those of the Raft paper.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -14,6 +15,7 @@ macro_rules! invariants {
             $($(#[doc = $upgrade_doc])+ $upgrade = $upgrade_number,)+
             $($(#[doc = $shards_doc])+ $shards = $shards_number,)+
             $($(#[doc = $queues_doc])+ $queues = $queues_number,)+
+            $($(#[doc = $waiters_doc])+ $waiters = $waiters_number,)+
         }
 
         impl Invariant {
@@ -21,7 +23,7 @@ macro_rules! invariants {
             pub const OF_CLUSTER: &[Self] = &[$(Self::$cluster,)+];
             /// The invariants of the cluster simulation with an upgrade, by number.
             pub const OF_UPGRADE: &[Self] =
-                &[$(Self::$cluster,)+ $(Self::$upgrade,)+ $(Self::$queues,)+];
+                &[$(Self::$cluster,)+ $(Self::$upgrade,)+ $(Self::$queues,)+ $(Self::$waiters,)+];
             /// The invariants of the shards simulation, by number.
             pub const OF_SHARDS: &[Self] = &[$(Self::$shards,)+];
             /// The invariants of the shards simulation with the groups of the program, by number.
@@ -171,6 +173,14 @@ invariants! {
         /// time.
         DeliveriesEnd = 203,
     }
+    waiters {
+        /// If a node has applied every committed entry and a queue has jobs, the node's waiters for
+        /// that queue do not all sleep.
+        NoWakeUpIsLost = 204,
+        /// A waiter writes only if it has seen a sign of a job: in its node's state, in the answer
+        /// to its probe, or because its previous pop did not have to wait.
+        IdleWaitersOnlyRead = 205,
+    }
 }
 
 impl Invariant {
@@ -180,7 +190,7 @@ impl Invariant {
     }
 }
 
-const HIGHEST_NUMBER: usize = Invariant::OF_MOVES[Invariant::OF_MOVES.len() - 1].number();
+const HIGHEST_NUMBER: usize = Invariant::OF_UPGRADE[Invariant::OF_UPGRADE.len() - 1].number();
 
 /// How often each invariant was checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -235,8 +245,8 @@ mod tests {
 
     #[test]
     fn the_invariants_of_each_simulation_are_numbered_without_gaps() {
-        let of_queues = &Invariant::OF_MOVES[Invariant::OF_SHARDS.len()..];
-        let of_upgrade = Invariant::OF_UPGRADE.strip_suffix(of_queues).unwrap();
+        let queues_at = Invariant::OF_UPGRADE.partition_point(|it| *it < Invariant::JobsAreKept);
+        let (of_upgrade, of_queues) = Invariant::OF_UPGRADE.split_at(queues_at);
         for (first, table) in [(1, of_upgrade), (101, Invariant::OF_SHARDS), (201, of_queues)] {
             for (number, invariant) in (first..).zip(table) {
                 assert_eq!(invariant.number(), number, "{invariant:?}");

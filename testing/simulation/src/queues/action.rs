@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use oarlock_keyspace::commands::{DATA_COMMANDS, WaitingCall};
 use oarlock_kvserver::resp::Protocol;
 use oarlock_kvserver::{Bytes, Op, Receipt, Settlement, key_slot};
 
@@ -58,6 +59,18 @@ impl Queue {
         format!("{{{self:?}}}{spare}").as_str().into()
     }
 
+    fn pop_words(self) -> Vec<Bytes> {
+        let name = if self == Self::List { "blpop" } else { "bzpopmin" };
+        vec![name.into(), self.key(), "0".into()]
+    }
+
+    /// [`Action::Pop`], as a call that waits.
+    pub(crate) fn waiting_pop(self) -> WaitingCall {
+        let words = self.pop_words();
+        let command = DATA_COMMANDS.resolve(&words).expect("the command exists");
+        WaitingCall::of(command, &words, 0, Protocol::Resp2).expect("the command may wait")
+    }
+
     /// The operation that reads all jobs at `key`.
     pub(super) fn read(self, key: Bytes) -> Op {
         let name = if self == Self::List { "lrange" } else { "zrange" };
@@ -93,8 +106,7 @@ impl Action {
                 let pairs = jobs.flat_map(|job| [text(job.into()), bytes_of(job).into()]);
                 ["zadd".into(), key].into_iter().chain(pairs).collect()
             }
-            (Self::Pop, Queue::List) => vec!["blpop".into(), key, "0".into()],
-            (Self::Pop, Queue::SortedSet) => vec!["bzpopmin".into(), key, "0".into()],
+            (Self::Pop, _) => queue.pop_words(),
             (Self::Delete, _) => vec!["del".into(), key],
             (Self::CopyTo(spare), _) => {
                 vec!["copy".into(), key, queue.spare_key(spare), "replace".into()]

@@ -101,7 +101,16 @@ impl Queues {
             (16..19, _) => Action::Expire(spare, random.duration(SPARE_KEY_LIFE)),
             _ => Action::Persist(spare),
         };
+        self.begin_action(queue, action, now)
+    }
 
+    /// Begins `action` at the true time `now`.
+    pub(crate) fn begin_action(
+        &mut self,
+        queue: Queue,
+        action: Action,
+        now: Duration,
+    ) -> (ActionId, Op) {
         let op = action.op(queue);
         self.actions.push((queue, action, now));
         (self.actions.len() - 1, op)

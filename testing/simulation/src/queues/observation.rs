@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use oarlock_keyspace::key::DELIVERIES;
-use oarlock_keyspace::{Answer, Database, Keyspace, execute};
+use oarlock_keyspace::{Answer, Bytes, Database, Keyspace, execute};
 
 use super::action::{Job, Queue, jobs_in};
 
@@ -18,14 +18,7 @@ pub(crate) struct Observation {
 impl Observation {
     /// Reads `queue` in a keyspace that serves its slot. At level 1 there are no queues.
     pub(crate) fn of(queue: Queue, keyspace: &Keyspace) -> Self {
-        let jobs_at = |key| {
-            let data = Database::reading(keyspace, keyspace.clock);
-            match &execute(data, &[queue.read(key)])[0] {
-                Answer::Reply(reply) => jobs_in(reply),
-                answer => panic!("{queue:?} is read as {answer:?}"),
-            }
-        };
-
+        let jobs_at = |key| read_jobs(queue, key, keyspace);
         let records = keyspace.moving_records(queue.slot()..queue.slot() + 1, None);
         let deliveries = records.filter(|(key, _)| key.space() == DELIVERIES);
         Self {
@@ -33,5 +26,22 @@ impl Observation {
             delivered: deliveries.flat_map(|(_, value)| jobs_in(value.bytes)).collect(),
             spares: [0, 1].map(|spare| jobs_at(queue.spare_key(spare))),
         }
+    }
+
+    pub(crate) fn has_jobs(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+}
+
+/// Whether jobs wait in `queue`.
+pub(crate) fn has_jobs(queue: Queue, keyspace: &Keyspace) -> bool {
+    !read_jobs(queue, queue.key(), keyspace).is_empty()
+}
+
+fn read_jobs(queue: Queue, key: Bytes, keyspace: &Keyspace) -> Vec<Job> {
+    let data = Database::reading(keyspace, keyspace.clock);
+    match &execute(data, &[queue.read(key)])[0] {
+        Answer::Reply(reply) => jobs_in(reply),
+        answer => panic!("{queue:?} is read as {answer:?}"),
     }
 }

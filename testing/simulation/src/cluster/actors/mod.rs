@@ -5,4 +5,5 @@ mod clerk;
 mod expiry;
 mod service;
 mod upgrade;
+mod waiters;
 mod workers;

@@ -7,12 +7,14 @@ use std::ops::Range;
 use std::time::Duration;
 
 use oarlock_kvserver::{Batch, Op, Request};
+use oarlock_raft::PeerId;
 
 use crate::cluster::event::Event;
 use crate::cluster::trackers::queues::QUEUE_CLIENT;
 use crate::cluster::world::Cluster;
 use crate::engine::random::millis;
 use crate::mutant::ServiceMutant;
+use crate::queues::model::ActionId;
 
 const TICK_INTERVAL: Range<Duration> = millis(10)..millis(150);
 
@@ -29,18 +31,25 @@ impl Cluster {
                 continue;
             }
             let now = self.engine.elapsed();
-            let (seq, op) = self.queues.begin(&mut self.engine.random, now);
-
-            let mut batch = Batch::default();
-            batch.push(1, false);
-            batch.notes_deliveries = self.mutant != Some(ServiceMutant::PopsWithoutDelivery);
-            let ops = vec![op, Op::Batch(batch)];
-            let mut request = Request { client: QUEUE_CLIENT, seq, acked_below: seq, ops };
-            self.stamp(id, &mut request);
-
-            let text = format_args!("S{id} submits request {seq} about a queue");
-            self.engine.record("QUEUE", &[id.0, seq], text);
+            let action = self.queues.model.begin(&mut self.engine.random, now);
+            let request = self.queue_request(id, action);
             self.submit_without_reply(id, &request);
         }
+    }
+
+    /// The request for an action that the model has just begun. The node `id` must submit it now.
+    pub(super) fn queue_request(&mut self, id: PeerId, (action, op): (ActionId, Op)) -> Request {
+        let mut batch = Batch::default();
+        batch.push(1, false);
+        batch.notes_deliveries = self.mutant != Some(ServiceMutant::PopsWithoutDelivery);
+
+        let seq = action as u64 + 1;
+        let ops = vec![op, Op::Batch(batch)];
+        let mut request = Request { client: QUEUE_CLIENT, seq, acked_below: seq, ops };
+        self.stamp(id, &mut request);
+
+        let text = format_args!("S{id} submits request {seq} about a queue");
+        self.engine.record("QUEUE", &[id.0, seq], text);
+        request
     }
 }

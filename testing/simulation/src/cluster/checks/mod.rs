@@ -5,3 +5,4 @@ mod levels;
 mod membership;
 pub(super) mod messages;
 mod step;
+mod waiters;

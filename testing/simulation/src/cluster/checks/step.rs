@@ -153,6 +153,7 @@ impl Cluster {
                     if let Some(states) = &command.queues {
                         let applied = (request, &command.outcome);
                         self.queues.check_applied(index, applied, states, &mut self.engine);
+                        self.note_jobs_at(id, states);
                     }
                     if is_batch(request) {
                         self.check_batch_is_known(id, index);

@@ -5,3 +5,4 @@ pub(super) mod clerks;
 pub(super) mod node;
 pub(super) mod store;
 pub(super) mod upgrade;
+pub(super) mod waiters;

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use crate::cluster::event::{ProcessId, RaftCall};
 use crate::cluster::state::store::Store;
 use crate::cluster::state::upgrade::Build;
+use crate::cluster::state::waiters::WaitingClients;
 use crate::cluster::trackers::logs::LogMirror;
 use crate::cluster::trackers::witness::{DiskWitness, DurableState};
 
@@ -58,6 +59,7 @@ pub(crate) struct Process {
     pub(crate) log_mirror: LogMirror,
     pub(crate) leader_record: Option<LeaderRecord>,
     pub(crate) last_step: LastStep,
+    pub(crate) waiters: WaitingClients,
 }
 
 impl Process {
@@ -79,6 +81,7 @@ impl Process {
             log_mirror: LogMirror::default(),
             leader_record: None,
             last_step,
+            waiters: WaitingClients::default(),
         }
     }
 }

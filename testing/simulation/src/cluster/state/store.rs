@@ -1,7 +1,11 @@
 //! The state machine of a simulated peer: the real key-value store, which also records its events
 //! for the checks.
 
-use oarlock_kvserver::{Answers, KvMachine, Level, Limits, Op, Outcome, Request, Stamp, Timing};
+use std::sync::Arc;
+
+use oarlock_kvserver::{
+    Answers, KvMachine, Level, Limits, Listeners, Op, Outcome, Request, Stamp, Timing,
+};
 use oarlock_raft::{EntryId, Frozen, Index, RestoreError, Room, Snapshot, StateMachine};
 
 use crate::cluster::trackers::levels::PROBE_CLIENT;
@@ -9,6 +13,8 @@ use crate::cluster::trackers::locks::LockState;
 use crate::cluster::trackers::queues::QueueStates;
 use crate::engine::fingerprint::{add_bytes, add_number};
 use crate::mutant::ServiceMutant;
+use crate::queues::action::Queue;
+use crate::queues::observation::has_jobs;
 
 /// The peers' whole states are compared at every index that is a multiple of this.
 const STATE_COMPARED_EVERY: Index = 8;
@@ -83,6 +89,14 @@ impl Store {
 
     pub(crate) fn level(&self) -> Level {
         self.machine.level()
+    }
+
+    pub(crate) fn listeners(&self) -> Arc<Listeners> {
+        self.machine.listeners()
+    }
+
+    pub(crate) fn has_jobs(&self, queue: Queue) -> bool {
+        has_jobs(queue, self.machine.keyspace())
     }
 
     pub(crate) fn read(&self, ops: &[Op]) -> Answers {

@@ -1,10 +1,7 @@
 //! Passes each entry to the model of the job queues, when the first peer has applied it.
 
-use std::time::Duration;
-
-use oarlock_kvserver::{ClientId, KvMachine, Op, Outcome, Request};
+use oarlock_kvserver::{ClientId, KvMachine, Outcome, Request};
 use oarlock_raft::Index;
-use oarlock_sync::random::SplitMix64;
 
 use crate::engine::Engine;
 use crate::engine::invariant::Invariant;
@@ -30,6 +27,10 @@ impl QueueStates {
         let observe = |queue| chunks.is_ok().then(|| Observation::of(queue, keyspace));
         Self { observed: Queue::ALL.map(|queue| observe(queue).unwrap_or_default()), chunks }
     }
+
+    pub(crate) fn has_jobs(&self, queue: Queue) -> bool {
+        self.observed[queue as usize].has_jobs()
+    }
 }
 
 #[derive(Debug, Default)]
@@ -40,12 +41,6 @@ pub(crate) struct QueueTracker {
 }
 
 impl QueueTracker {
-    /// Begins a random action. Returns the number of its request, and its operation.
-    pub(crate) fn begin(&mut self, random: &mut SplitMix64, now: Duration) -> (u64, Op) {
-        let (action, op) = self.model.begin(random, now);
-        (action as u64 + 1, op)
-    }
-
     /// Checks the `states` that the `request` at `index` has left at a peer.
     pub(crate) fn check_applied<E>(
         &mut self,

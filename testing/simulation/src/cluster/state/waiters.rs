@@ -1,0 +1,70 @@
+//! The clients of one process that wait for jobs. Each holds a shipped [`Waiter`] while it waits.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Wake;
+use std::time::Instant;
+
+use oarlock_kvserver::Waiter;
+
+/// How many such clients a process has.
+pub(crate) const CLIENTS: usize = 3;
+
+#[derive(Default)]
+pub(crate) struct WaitingClients {
+    pub(crate) clients: [WaitingClient; CLIENTS],
+    /// Whether the peer knew a leader after its previous step.
+    pub(crate) had_leader: bool,
+}
+
+impl WaitingClients {
+    pub(crate) fn waits(&mut self) -> impl Iterator<Item = &mut Wait> {
+        self.clients.iter_mut().filter_map(|client| client.wait.as_mut())
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct WaitingClient {
+    pub(crate) wait: Option<Wait>,
+    /// The number of the client's latest attempt.
+    pub(crate) attempts: u64,
+    /// Whether the client's last pop got a job without sleeping.
+    pub(crate) expects_data: bool,
+}
+
+/// One blocking pop.
+pub(crate) struct Wait {
+    /// `None` only under a mutant.
+    pub(crate) waiter: Option<Waiter>,
+    pub(crate) bell: Arc<Bell>,
+    pub(crate) stage: Stage,
+    pub(crate) deadline: Instant,
+    pub(crate) has_slept: bool,
+    /// Whether anything has told this pop that there may be a job.
+    pub(crate) has_sign_of_job: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// An attempt is under way.
+    Asking,
+    Asleep,
+    /// The bell has rung, and the client has yet to run.
+    Woken,
+}
+
+#[derive(Default)]
+pub(crate) struct Bell(AtomicBool);
+
+impl Bell {
+    /// Whether the bell has rung since the last call.
+    pub(crate) fn take_ring(&self) -> bool {
+        self.0.swap(false, Ordering::Relaxed)
+    }
+}
+
+impl Wake for Bell {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
