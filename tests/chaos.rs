@@ -79,5 +79,6 @@ fn run(dir: &str, network: Network, duration: Duration, groups: bool) -> Summary
     println!("{summary}");
     assert!(summary.failed.is_empty(), "{summary}");
     assert!(summary.single_writes > 0, "{summary}");
+    assert!(summary.jobs() > 0 && summary.messages() > 0, "{summary}");
     summary
 }

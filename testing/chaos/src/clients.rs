@@ -20,13 +20,13 @@ use crate::record::{CallResult, Record};
 
 /// How long a client waits for an answer.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(3);
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// How many keys the clients share.
 pub(crate) const SHARED_KEYS: usize = 5;
 /// The longest pause between two calls of a client.
-const THINK_MS_MAX: u64 = 12;
+pub(crate) const THINK_MS_MAX: u64 = 12;
 /// The additional pause after a call that failed.
-const AFTER_FAILURE: Duration = Duration::from_millis(20);
+pub(crate) const AFTER_FAILURE: Duration = Duration::from_millis(20);
 
 /// A RESP client or a clerk.
 pub(crate) trait Client: Send {
@@ -98,6 +98,15 @@ pub(crate) fn work(
     }
 }
 
+/// Waits for the threads of clients, and adds a message to `failures` for each that has panicked.
+pub(crate) fn join(threads: Vec<thread::JoinHandle<()>>, failures: &mut Vec<String>) {
+    for thread in threads {
+        if thread.join().is_err() {
+            failures.push("a client panicked".to_owned());
+        }
+    }
+}
+
 /// A Redis client. After an error it connects to a random node.
 struct RespClient {
     nodes: Vec<SocketAddr>,
@@ -115,16 +124,20 @@ impl RespClient {
         match command.query(connection) {
             Ok(answer) => CallResult::Answered(answer),
             Err(error) => {
-                let result = match error.code() {
-                    Some("CLUSTERDOWN" | "TRYAGAIN" | "MISCONF") => CallResult::Refused,
-                    Some("UNKNOWNRESULT") | None => CallResult::Unknown,
-                    Some(_) => CallResult::Unexpected(format!("{error}")),
-                };
                 // Another node may do better, and this connection may be in the middle of a reply.
                 self.connection = None;
-                result
+                result_of_error(&error)
             }
         }
+    }
+}
+
+/// What an error reply, or a connection that fails, says about a command.
+pub(crate) fn result_of_error<T>(error: &redis::RedisError) -> CallResult<T> {
+    match error.code() {
+        Some("CLUSTERDOWN" | "TRYAGAIN" | "MISCONF") => CallResult::Refused,
+        Some("UNKNOWNRESULT") | None => CallResult::Unknown,
+        Some(_) => CallResult::Unexpected(format!("{error}")),
     }
 }
 

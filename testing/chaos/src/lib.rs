@@ -5,6 +5,7 @@
 //! clients work, heals everything, and then checks:
 //! - Every node accepts writes again, and all nodes apply the same log.
 //! - No acknowledged write is missing, and the clients' history is linearizable.
+//! - No job of a queue is lost or invented, and subscribers saw one order without a gap.
 //! - Every node stops when told to, and its log passes `oarlock log verify`.
 //!
 //! The round's seed decides the faults and their times, but not the scheduling of threads and
@@ -23,6 +24,7 @@ mod faults;
 mod groups;
 mod network;
 mod outage;
+mod queues;
 mod record;
 mod round;
 mod summary;

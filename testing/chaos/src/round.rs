@@ -15,10 +15,11 @@ use fastrand::Rng;
 use oarlock_linearizability::{Action, Verdict, check, picture};
 
 use crate::Campaign;
-use crate::clients;
+use crate::clients::{self, join};
 use crate::cluster::{Cluster, SECRET_FILE};
 use crate::faults::{FaultKind, Faults};
 use crate::groups;
+use crate::queues::{QueueCounts, Queues};
 use crate::record::{CallResult, Observations, Record};
 
 /// The time limit for each thing that is demanded of a healed cluster.
@@ -36,6 +37,7 @@ pub(crate) struct RoundReport {
     pub(crate) nodes: usize,
     pub(crate) faults: BTreeMap<FaultKind, u64>,
     pub(crate) record: Observations,
+    pub(crate) queues: QueueCounts,
     /// A message for each check that failed.
     pub(crate) failures: Vec<String>,
     pub(crate) undecided: bool,
@@ -80,6 +82,7 @@ pub(crate) fn run(campaign: &Campaign, seed: u64) -> anyhow::Result<RoundReport>
         counts: BTreeMap::new(),
         failures: Vec::new(),
     };
+    let queues = Queues::start(faults.cluster.client_addrs(), rng.fork(), RECOVERS_WITHIN)?;
     faults.run(Instant::now() + campaign.round)?;
     let counts = std::mem::take(&mut faults.counts);
     failures.append(&mut faults.failures);
@@ -92,12 +95,9 @@ pub(crate) fn run(campaign: &Campaign, seed: u64) -> anyhow::Result<RoundReport>
         failures.push(format!("healed, but: {error:#}"));
     }
 
+    let queues = queues.finish(RECOVERS_WITHIN, campaign.groups, &mut failures);
     stop.store(true, Ordering::Relaxed);
-    for worker in workers {
-        if worker.join().is_err() {
-            failures.push("a client panicked".to_owned());
-        }
-    }
+    join(workers, &mut failures);
     if let Some(churn) = churn {
         println!("seed {seed}: {} changes of groups", churn.join().expect("it runs commands"));
         failures.extend(
@@ -112,6 +112,7 @@ pub(crate) fn run(campaign: &Campaign, seed: u64) -> anyhow::Result<RoundReport>
         nodes,
         faults: counts,
         record,
+        queues,
         failures,
         undecided: false,
         network,
@@ -333,11 +334,12 @@ impl fmt::Display for RoundReport {
         write!(
             f,
             "; calls: {} answered, {} unknown, {} refused; {} acknowledged single writes read back; \
-             longest pause {:.1} s",
+             {}; longest pause {:.1} s",
             counts.answered,
             counts.unknown,
             counts.refused,
             self.record.acknowledged.len(),
+            self.queues,
             self.record.longest_pause.as_secs_f64()
         )?;
         for complaint in &self.failures {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::faults::FaultKind;
 use crate::network::Network;
+use crate::queues::QueueCounts;
 use crate::record::CallCounts;
 use crate::round::RoundReport;
 
@@ -26,6 +27,7 @@ pub struct Summary {
     pub single_writes: u64,
     faults: BTreeMap<FaultKind, u64>,
     counts: CallCounts,
+    queues: QueueCounts,
     operations: u64,
     longest_pause: Duration,
 }
@@ -34,6 +36,16 @@ impl Summary {
     /// An empty summary for a campaign on `network`.
     pub(crate) fn on(network: &Network) -> Self {
         Self { network: network.to_string(), ..Self::default() }
+    }
+
+    /// How many jobs were acknowledged to their producers.
+    pub fn jobs(&self) -> usize {
+        self.queues.jobs.acknowledged
+    }
+
+    /// How many messages the subscribers received together.
+    pub fn messages(&self) -> usize {
+        self.queues.messages_received
     }
 
     pub(crate) fn add(&mut self, report: &RoundReport) {
@@ -50,6 +62,7 @@ impl Summary {
         self.counts.answered += counts.answered;
         self.counts.unknown += counts.unknown;
         self.counts.refused += counts.refused;
+        self.queues += report.queues;
         self.operations += report.record.history.len() as u64;
         self.longest_pause = self.longest_pause.max(report.record.longest_pause);
     }
@@ -68,6 +81,7 @@ impl fmt::Display for Summary {
         writeln!(f, "calls: {answered} answered, {unknown} unknown, {refused} refused")?;
         writeln!(f, "checked for linearizability: {} operations", self.operations)?;
         writeln!(f, "acknowledged single writes read back: {}", self.single_writes)?;
+        writeln!(f, "queues: {}", self.queues)?;
         writeln!(f, "longest pause: {:.1} s", self.longest_pause.as_secs_f64())?;
         write!(f, "failed: {}, of these undecided: {}", self.failed.len(), self.undecided)?;
         if !self.failed.is_empty() {

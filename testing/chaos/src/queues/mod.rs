@@ -1,0 +1,167 @@
+//! Job queues and a channel under the faults of a round, with the promises of docs/queues.md.
+//!
+//! Producers push numbered jobs into four kinds of queue and publish numbered messages. Workers and
+//! subscribers wait for them at any node. No worker crashes, so each acknowledged job must arrive.
+
+mod clients;
+mod connection;
+mod jobs;
+mod messages;
+
+use std::fmt;
+use std::mem;
+use std::net::SocketAddr;
+use std::ops::AddAssign;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use anyhow::bail;
+use fastrand::Rng;
+
+use self::clients::{CREATE_GROUP, Client, Shared};
+use self::connection::Connection;
+use self::jobs::{JobCounts, Queue};
+use crate::clients::join;
+use crate::record::CallResult;
+
+const PRODUCERS: usize = 2;
+const WORKERS_PER_QUEUE: usize = 3;
+const SUBSCRIBERS: usize = 2;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// What the queues' clients did in a round or a campaign.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct QueueCounts {
+    pub(crate) jobs: JobCounts,
+    /// The sum over all subscribers.
+    pub(crate) messages_received: usize,
+}
+
+impl AddAssign for QueueCounts {
+    fn add_assign(&mut self, other: Self) {
+        self.jobs.acknowledged += other.jobs.acknowledged;
+        self.jobs.repeated += other.jobs.repeated;
+        self.messages_received += other.messages_received;
+    }
+}
+
+impl fmt::Display for QueueCounts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let JobCounts { acknowledged, repeated } = self.jobs;
+        let messages = self.messages_received;
+        write!(f, "{acknowledged} jobs, {repeated} taken twice; {messages} messages received")
+    }
+}
+
+/// The threads of the queues' clients. Dropping this tells them to stop.
+pub(crate) struct Queues {
+    shared: Arc<Shared>,
+    nodes: Vec<SocketAddr>,
+    rng: Rng,
+    producers: Vec<JoinHandle<()>>,
+    consumers: Vec<JoinHandle<()>>,
+}
+
+impl Queues {
+    /// Starts the clients, once the cluster takes their commands. That must be so within `limit`.
+    pub(crate) fn start(nodes: Vec<SocketAddr>, rng: Rng, limit: Duration) -> anyhow::Result<Self> {
+        let shared = Arc::default();
+        let mut queues = Self { shared, nodes, rng, producers: Vec::new(), consumers: Vec::new() };
+        queues.create_group(limit)?;
+
+        for producer in 0..PRODUCERS {
+            let thread = queues.spawn(move |client| client.produce(producer));
+            queues.producers.push(thread);
+        }
+        for queue in Queue::ALL.repeat(WORKERS_PER_QUEUE) {
+            let thread = queues.spawn(move |client| client.work(queue));
+            queues.consumers.push(thread);
+        }
+        for _ in 0..SUBSCRIBERS {
+            let thread = queues.spawn(Client::listen);
+            queues.consumers.push(thread);
+        }
+        Ok(queues)
+    }
+
+    /// A new cluster refuses the command until it has reached level 2.
+    fn create_group(&mut self, limit: Duration) -> anyhow::Result<()> {
+        let deadline = Instant::now() + limit;
+        let mut connection = Connection::new(&self.nodes, self.rng.fork());
+        loop {
+            match connection.call(CREATE_GROUP) {
+                CallResult::Answered(_) => return Ok(()),
+                // An earlier call has taken effect without an answer.
+                CallResult::Unexpected(text) if text.contains("BUSYGROUP") => return Ok(()),
+                result if Instant::now() >= deadline => bail!("{CREATE_GROUP}: {result:?}"),
+                _ => thread::sleep(POLL_INTERVAL),
+            }
+        }
+    }
+
+    fn client(&mut self) -> Client {
+        let connection = Connection::new(&self.nodes, self.rng.fork());
+        Client { shared: Arc::clone(&self.shared), connection, rng: self.rng.fork() }
+    }
+
+    fn spawn(&mut self, run: impl FnOnce(&mut Client) + Send + 'static) -> JoinHandle<()> {
+        let mut client = self.client();
+        thread::spawn(move || run(&mut client))
+    }
+
+    /// Stops the producers, gives the workers up to `limit` for the remaining jobs, and adds a
+    /// message to `failures` for each broken promise. The cluster must be healed.
+    pub(crate) fn finish(
+        mut self,
+        limit: Duration,
+        do_slots_move: bool,
+        failures: &mut Vec<String>,
+    ) -> QueueCounts {
+        self.shared.stops_producers.store(true, Ordering::Relaxed);
+        join(mem::take(&mut self.producers), failures);
+        if !self.wait_for_missing_jobs(limit) {
+            failures.push("cannot read back the jobs that were taken".to_owned());
+        }
+        self.shared.stops_consumers.store(true, Ordering::Relaxed);
+        join(mem::take(&mut self.consumers), failures);
+
+        let jobs = self.shared.jobs.lock();
+        let messages = self.shared.messages.lock();
+        failures.extend(jobs.failures());
+        failures.extend(messages.check(!do_slots_move).err());
+        failures.extend(self.shared.unexpected.lock().iter().cloned());
+        QueueCounts { jobs: jobs.counts(), messages_received: messages.received_count() }
+    }
+
+    /// A job whose reply was lost returns to its queue only after 10 s. Returns whether the store
+    /// has told which taken jobs it holds.
+    fn wait_for_missing_jobs(&mut self, limit: Duration) -> bool {
+        let deadline = Instant::now() + limit;
+        let mut client = self.client();
+        let mut has_answer = false;
+        while Instant::now() < deadline {
+            // A job that is done only later may still be in the answer.
+            let done = self.shared.jobs.lock().done();
+            let Some(held) = client.read_held_jobs() else { continue };
+            has_answer = true;
+
+            let mut jobs = self.shared.jobs.lock();
+            jobs.note_held(held, &done);
+            if jobs.missing().next().is_none() {
+                break;
+            }
+            drop(jobs);
+            thread::sleep(POLL_INTERVAL);
+        }
+        has_answer
+    }
+}
+
+impl Drop for Queues {
+    fn drop(&mut self) {
+        self.shared.stops_producers.store(true, Ordering::Relaxed);
+        self.shared.stops_consumers.store(true, Ordering::Relaxed);
+    }
+}
