@@ -1,0 +1,201 @@
+"""Random commands on collections, drawn from a small grammar.
+
+In a rule, a word in lower case names another rule or an entry of WORDS, and any other word stands for itself.
+`( A | B )` is a choice, `[ A | B ]` a choice that may be left out, and `{ A }` stands for one to three of A.
+
+The rules leave out what docs/redis.md lists as different, and what Redis leaves to chance or to the clock.
+"""
+
+KEYS = {"list": ["l1", "l2"], "hash": ["h1", "h2"], "set": ["s1", "s2"], "zset": ["z1", "z2"], "stream": ["x1", "x2"]}
+COLLECTIONS = [key for keys in KEYS.values() for key in keys]
+TEXT_KEY = "text"
+# All members of this sorted set have one score, so that their order is that of their bytes.
+LEX_KEY = "lex"
+COUNTER_KEYS = ["p1", "p2"]
+
+NO_INTEGERS = ["", "x", "1.5", "+1", "01", " 1", "9223372036854775808"]
+SHORT = ["a", "b", "c", "d", "1", "2", "3", "10", "-7"]
+SCORES = ["0", "1", "1", "2", "3", "-1", "2.5", "0.25", "1e3", "inf", "-inf"]
+
+
+def usually(common, rare, share=0.06):
+    return lambda random: random.choice(rare if random.random() < share else common)
+
+
+WORDS = {kind: usually(keys, COLLECTIONS + [TEXT_KEY]) for kind, keys in KEYS.items()} | {
+    "key": usually(COLLECTIONS, [TEXT_KEY]),
+    "lex": usually([LEX_KEY], [TEXT_KEY]),
+    "counter": usually(COUNTER_KEYS, [TEXT_KEY, "l1"]),
+    "element": usually(SHORT, ["", "007", "1.5", "é\r\n", "a\0", "y" * 70, "z" * 1500, "9223372036854775807"], 0.15),
+    "index": usually(range(-6, 7), NO_INTEGERS + [130, -130, 2**31, 2**62, -2**62], 0.1),
+    "count": usually(range(5), NO_INTEGERS + [-1, 200, 2**63 - 1], 0.1),
+    "picks": usually(range(-4, 5), NO_INTEGERS + [200, -200]),
+    "score": usually(SCORES, ["", "x", "nan", "+inf", " 1", "1e17", ".5"]),
+    "fraction": usually(["1", "-2", "0.5", "1.25", "1e3"], ["", "x", "nan", "inf"]),
+    "bound": usually(SCORES + ["(" + score for score in SCORES] + ["-inf", "+inf"] * 4, ["", "(", "x", "[1", "nan"]),
+    "edge": usually(["-", "+"] * 6 + [mark + word for mark in "[(" for word in SHORT], ["", "a", "[", "(", "-a"]),
+    "seconds": usually(["0.002"], ["-1", "x", "", "1e300"]),
+    "millis": usually(["2"], ["-1", "x", "0.5"]),
+    "pattern": usually(["*", "a*", "?", "[1-3]*", "[^a]"], ["", "[", "\\"]),
+    "id": usually([f"{time}{sequence}" for time in range(9) for sequence in ("", "-1")],
+                  ["x", "", "1-", "-1", "1-x", "-", "+", f"{2**64 - 1}-{2**64 - 1}", 2**64]),
+    "new_id": usually([f"{time}-*" for time in range(9)], ["0-0", "5", "7-1", f"{2**64 - 1}-{2**64 - 1}", "x"], 0.3),
+    "open_id": usually([f"({time}" for time in range(9)], ["(", "(-", "(0-0", f"({2**64 - 1}-{2**64 - 1}"]),
+    "group": usually(["g1"], ["g2"], 0.2),
+    "consumer": usually(["c1", "c2"], [""]),
+    "idle": usually([0], [10**9, -1, "x"], 0.2),
+    "by": usually(["w_*"], ["h*->a", "missing_*"], 0.3),
+    "get": usually(["#", "w_*", "h*->a"], ["nothing", "h*->"]),
+}
+
+RULES = {
+    "side": "( LEFT | RIGHT )",
+    "lists": "( 1 list | 2 list list | count list )",
+    "sets": "( 1 set | 2 set set | 3 set set set | count set )",
+    "source": "( zset | zset | set )",
+    "sources": "( 1 source | 2 source source | 3 source source source | count source )",
+    "weighed": "( sources | 2 source source WEIGHTS score score ) [ AGGREGATE ( SUM | MIN | MAX ) ]",
+    "zsets": "( 1 zset | 2 zset zset | count zset )",
+    "limit": "[ LIMIT index index ]",
+    "scan": "0 COUNT 10000 [ MATCH pattern ]",
+    "trim": "( MAXLEN [ = ] count | MINID [ = ] id )",
+    "first": "( - | - | id | open_id )",
+    "last": "( + | + | id | open_id )",
+    "unread": "( > | > | > | id )",
+}
+
+FAMILIES = {
+    "lists": """
+        ( LPUSH | RPUSH | RPUSH | LPUSHX | RPUSHX ) list { element }
+        ( LPOP | RPOP ) list [ count ]
+        ( LLEN list | LINDEX list index | LRANGE list index index )
+        ( LSET | LREM ) list index element
+        LTRIM list index index
+        LINSERT list ( BEFORE | AFTER ) element element
+        LPOS list element [ RANK index ] [ COUNT count ] [ MAXLEN count ]
+        ( LMOVE list list side side | RPOPLPUSH list list )
+        LMPOP lists side [ COUNT count ]""",
+    "hashes": """
+        ( HSET | HSET | HMSET ) hash { element element }
+        HSETNX hash element element
+        ( HGET | HEXISTS | HSTRLEN ) hash element
+        ( HMGET | HDEL ) hash { element }
+        ( HLEN | HKEYS | HVALS | HGETALL ) hash
+        ( HINCRBY hash element index | HINCRBYFLOAT hash element fraction )
+        ( HRANDFIELD hash [ picks [ WITHVALUES ] ] | HSCAN hash scan )""",
+    "sets": """
+        ( SADD | SADD | SREM | SMISMEMBER ) set { element }
+        ( SISMEMBER set element | SCARD set | SMEMBERS set | SSCAN set scan )
+        SMOVE set set element
+        ( SINTER | SUNION | SDIFF ) { set }
+        ( SINTERSTORE | SUNIONSTORE | SDIFFSTORE ) set { set }
+        SINTERCARD sets [ LIMIT count ]
+        ( SRANDMEMBER set [ picks ] | SPOP set ( 0 | -1 | 100000 ) )""",
+    "zsets": """
+        ZADD zset { score element }
+        ZADD zset [ NX | XX ] [ GT | LT ] [ CH ] [ INCR ] { score element }
+        ( ZINCRBY zset score element | ZSCORE zset element | ZCARD zset )
+        ( ZREM | ZMSCORE ) zset { element }
+        ( ZRANK | ZREVRANK ) zset element [ WITHSCORE ]
+        ( ZCOUNT zset bound bound | ZREMRANGEBYSCORE zset bound bound | ZREMRANGEBYRANK zset index index )
+        ( ZRANGE zset index index [ REV ] | ZREVRANGE zset index index ) [ WITHSCORES ]
+        ( ZRANGE zset bound bound BYSCORE [ REV ] | ( ZRANGEBYSCORE | ZREVRANGEBYSCORE ) zset bound bound ) limit [ WITHSCORES ]
+        ZRANGESTORE zset ( zset index index | zset bound bound BYSCORE limit | lex edge edge BYLEX limit ) [ REV ]
+        ( ZADD lex { 0 element } | ZLEXCOUNT lex edge edge | ZREMRANGEBYLEX lex edge edge )
+        ( ZRANGE lex edge edge BYLEX [ REV ] | ( ZRANGEBYLEX | ZREVRANGEBYLEX ) lex edge edge ) limit
+        ( ( ZPOPMIN | ZPOPMAX ) zset [ count ] | ZMPOP zsets ( MIN | MAX ) [ COUNT count ] )
+        ( ( ZUNION | ZINTER ) weighed | ZDIFF sources ) [ WITHSCORES ]
+        ( ( ZUNIONSTORE | ZINTERSTORE ) zset weighed | ZDIFFSTORE zset sources | ZINTERCARD sources [ LIMIT count ] )
+        ( ZRANDMEMBER zset [ picks [ WITHSCORES ] ] | ZSCAN zset scan )""",
+    "streams": """
+        XADD stream [ NOMKSTREAM ] [ trim ] new_id { element element }
+        ( XLEN stream | XTRIM stream trim | XDEL stream { id } )
+        ( XRANGE stream first last | XREVRANGE stream last first ) [ COUNT count ]
+        XREAD [ COUNT count ] STREAMS ( stream ( id | $ ) | stream stream id id )
+        XSETID stream id [ ENTRIESADDED count ] [ MAXDELETEDID id ]
+        XINFO STREAM stream [ FULL [ COUNT count ] ]""",
+    "groups": """
+        XADD stream new_id element element
+        ( XDEL stream id | XTRIM stream trim )
+        XGROUP ( CREATE stream group ( 0 | id | $ ) [ MKSTREAM ] | SETID stream group ( id | $ ) ) [ ENTRIESREAD index ]
+        XGROUP ( DESTROY stream group | ( CREATECONSUMER | DELCONSUMER ) stream group consumer )
+        XREADGROUP GROUP group consumer [ COUNT count ] STREAMS stream unread
+        XREADGROUP GROUP group consumer [ COUNT count ] [ NOACK ] STREAMS ( stream unread | stream stream unread unread )
+        XACK stream group { id }
+        XPENDING stream group [ [ IDLE idle ] first last count [ consumer ] ]
+        XCLAIM stream group consumer idle { id } [ RETRYCOUNT count ] [ FORCE ] [ JUSTID ] [ LASTID id ]
+        XAUTOCLAIM stream group consumer idle first [ COUNT count ] [ JUSTID ]
+        XINFO ( GROUPS stream | CONSUMERS stream group | STREAM stream FULL )""",
+    "blocking": """
+        ( RPUSH list { element } | ZADD zset { score element } | XADD stream new_id element element )
+        ( ( BLPOP | BRPOP ) { list } seconds | BLMPOP seconds lists side [ COUNT count ] )
+        ( BLMOVE list list side side | BRPOPLPUSH list list ) seconds
+        ( ( BZPOPMIN | BZPOPMAX ) { zset } seconds | BZMPOP seconds zsets ( MIN | MAX ) [ COUNT count ] )
+        XREAD [ COUNT count ] BLOCK millis STREAMS stream ( id | $ )
+        XREADGROUP GROUP group consumer [ COUNT count ] BLOCK millis STREAMS stream unread""",
+    "sort": """
+        ( RPUSH list { index } | SADD set { index } | HSET hash element element )
+        ( SORT | SORT_RO ) key [ BY by | ALPHA ] limit [ { GET get } ] [ ASC | DESC ]
+        SORT key [ BY by | ALPHA ] limit [ { GET get } ] [ DESC ] STORE list
+        SORT lex BY NOSORT limit [ DESC ]""",
+    "hyperloglog": """
+        PFADD counter [ { element } ]
+        ( PFCOUNT { counter } | PFMERGE { counter } )""",
+    "keys": """
+        ( DEL | EXISTS | TYPE | PERSIST ) key
+        ( RENAME key key | RENAMENX key key | COPY key key [ REPLACE ] )
+        EXPIRE key ( 100000 | 100000 | -1 )""",
+}
+
+
+def parse(words):
+    """Consumes `words` up to a closing bracket. Returns the alternatives, each a list of words and (bracket, alternatives)."""
+    alternatives = [[]]
+    for word in words:
+        if word in (")", "]", "}"):
+            break
+        if word == "|":
+            alternatives.append([])
+        else:
+            alternatives[-1].append((word, parse(words)) if word in ("(", "[", "{") else word)
+    return alternatives
+
+
+PARSED_RULES = {name: parse(iter(rule.split())) for name, rule in RULES.items()}
+PARSED_FAMILIES = {name: parse(iter(" | ".join(text.strip().splitlines()).split())) for name, text in FAMILIES.items()}
+REPEATS = {"(": (1, 1), "[": (0, 1), "{": (1, 3)}
+
+
+def expand(alternatives, random):
+    for item in random.choice(alternatives):
+        if isinstance(item, tuple):
+            for _ in range(random.randint(*REPEATS[item[0]])):
+                yield from expand(item[1], random)
+        elif item in PARSED_RULES:
+            yield from expand(PARSED_RULES[item], random)
+        else:
+            yield str(WORDS[item](random)) if item.islower() else item
+
+
+def command(family, random):
+    """A command of `family`. A few have a word too many."""
+    words = list(expand(PARSED_FAMILIES[family], random))
+    return words + ["EXTRA"] if random.random() < 0.02 and words[0] != "SPOP" else words
+
+
+def first_commands(random):
+    """Commands that fill some of the keys, now and then with more than one chunk holds."""
+    def elements():
+        return random.sample(SHORT, random.randint(1, 6)) + [str(100 + n) for n in range(random.choice([0, 0, 0, 0, 140, 600]))]
+
+    commands = [["SET", TEXT_KEY, "a"], ["MSET", *(word for name in SHORT for word in (f"w_{name}", str(random.randint(0, 5))))]]
+    commands += [["RPUSH", key, *elements()] for key in KEYS["list"]]
+    commands += [["SADD", key, *elements()] for key in KEYS["set"]]
+    commands += [["HSET", key, *(word for field in elements() for word in (field, random.choice(SHORT)))] for key in KEYS["hash"]]
+    commands += [["ZADD", key, *(word for member in elements() for word in (random.choice(SCORES), member))] for key in KEYS["zset"]]
+    commands += [["ZADD", LEX_KEY, *(word for member in elements() for word in ("0", member))]]
+    commands += [["PFADD", key, *elements()] for key in COUNTER_KEYS]
+    for key in KEYS["stream"]:
+        commands += [["XADD", key, str(time), "a", WORDS["element"](random)] for time in range(1, 6)]
+        commands += [["XGROUP", "CREATE", key, "g1", "0"], ["XREADGROUP", "GROUP", "g1", "c1", "COUNT", "2", "STREAMS", key, ">"]]
+    return [words for words in commands if random.random() < 0.75]
