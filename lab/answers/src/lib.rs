@@ -2,7 +2,7 @@
 //! the course, write your own first.**
 //!
 //! The crate's tests run the suites on these answers. They also plant known mistakes in a copy
-//! (`build/patches.rs`), and check that a test finds each one.
+//! (the patches are in `build`), and check that a test finds each one.
 
 pub mod kv;
 pub mod mr;
