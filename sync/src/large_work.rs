@@ -24,7 +24,7 @@ static PERMIT: Permit = Permit::new();
 
 thread_local! {
     static SCOPES: Cell<usize> = const { Cell::new(0) };
-    static FREE_BYTES: Cell<usize> = const { Cell::new(usize::MAX) };
+    static FREE_BYTES: Cell<Option<usize>> = const { Cell::new(None) };
     static STAGE: Cell<Stage> = const { Cell::new(Stage::Without) };
 }
 
@@ -68,14 +68,19 @@ impl Drop for Scope {
 
 /// Sets how much memory this thread's work may take without the permit. By default there is no limit.
 pub fn set_free_bytes(bytes: usize) {
-    FREE_BYTES.set(bytes);
+    FREE_BYTES.set(Some(bytes));
+}
+
+/// What [`set_free_bytes`] has given this thread.
+pub fn free_bytes() -> Option<usize> {
+    FREE_BYTES.get()
 }
 
 /// Says that this thread's present work takes `bytes`. Waits for the permit if that is more than
 /// [is free](set_free_bytes), and the thread is in a [`Scope`].
 #[inline]
 pub fn need(bytes: usize) {
-    if bytes > FREE_BYTES.get() && SCOPES.get() > 0 {
+    if free_bytes().is_some_and(|free| bytes > free) && SCOPES.get() > 0 {
         take();
     }
 }

@@ -224,11 +224,32 @@ mod scripts {
     }
 
     #[test]
+    fn a_script_takes_the_permit_only_if_its_heap_exceeds_half_of_the_free_memory() {
+        let _scope = large_work::Scope::enter();
+        for (free_mib, expected) in [(64, false), (16, true)] {
+            large_work::set_free_bytes(free_mib << 20);
+            let script = "local t = {} for i = 1, 10 do t[i] = string.rep(i % 10, 1e6) end";
+            Store::new().batch(true, &[pipeline(&[&["eval", script, "0"]])]);
+            assert_eq!(returns_permit(), expected, "{free_mib} MiB");
+        }
+    }
+
+    #[test]
     fn scripts_of_one_batch_draw_different_random_numbers() {
         let random = pipeline(&[&["eval", "return math.random(1000000000)", "0"]]);
         let answers = Store::new().batch(false, &[random.clone(), random]);
         assert_ne!(answers[0], answers[1]);
     }
+}
+
+/// Ends this thread's work, and tells whether it had the permit for large work.
+fn returns_permit() -> bool {
+    let mut has_permit = false;
+    large_work::finish(|_| {
+        has_permit = true;
+        false
+    });
+    has_permit
 }
 
 #[test]
@@ -238,12 +259,7 @@ fn a_request_takes_the_permit_once_its_writes_or_replies_exceed_the_free_memory(
     large_work::set_free_bytes(5 << 20);
     let mut takes_permit = |ops| {
         store.batch(false, &[(ops, false)]);
-        let mut has_permit = false;
-        large_work::finish(|_| {
-            has_permit = true;
-            false
-        });
-        has_permit
+        returns_permit()
     };
 
     assert!(!takes_permit(large_writes(1)));

@@ -8,7 +8,7 @@ use std::cell::Cell;
 use std::ops::Range;
 use std::{io, process, ptr};
 
-use oarlock_sync::large_work::Scope;
+use oarlock_sync::large_work::{self, Scope};
 use rustix::mm::{self, MapFlags, ProtFlags};
 
 use crate::vm::meter::MEMORY_BYTES_MAX;
@@ -16,8 +16,9 @@ use crate::vm::meter::MEMORY_BYTES_MAX;
 /// A mapping grows by multiples of this size, and keeps this size between runs.
 const UNIT_BYTES: usize = 1 << 20;
 
-/// A run that needs more than this is *large*. It waits for the permit for large work, so that a
-/// process with many threads needs the memory for only one such run.
+/// A run that needs more than this, and more than half of its thread's free memory, is *large*. It
+/// waits for the permit for large work, so that a process with many threads needs the memory for only
+/// one such run. The other half is for the script's commands.
 const SMALL_RUN_BYTES_MAX: usize = 4 << 20;
 
 /// A heap tries to begin at these multiples of 2^32: from 64 GiB to the end of a 47-bit address
@@ -119,7 +120,7 @@ impl Mapping {
     /// Waits for the permit if a need of `bytes` makes the run large.
     #[inline]
     pub(super) fn admit(&self, bytes: usize) {
-        if bytes > SMALL_RUN_BYTES_MAX {
+        if bytes > SMALL_RUN_BYTES_MAX && bytes > large_work::free_bytes().unwrap_or(0) / 2 {
             self.permit.set(Some(self.permit.take().unwrap_or_else(Scope::with_permit)));
         }
     }
