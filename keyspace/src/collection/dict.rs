@@ -14,7 +14,7 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use crate::collection::btree::BTree;
+use crate::collection::btree::{BTree, Builder};
 use crate::collection::chunks::Chunks;
 use crate::collection::node::Element;
 use crate::key::hash;
@@ -41,6 +41,45 @@ impl<'a> Dict<'a> {
     pub(crate) fn take(input: &mut &'a [u8]) -> Self {
         let is_hashed = input.split_off_first() == Some(&1);
         Self { tree: BTree::take(input), is_hashed }
+    }
+
+    /// A dictionary of these fields and values. No field may come twice.
+    pub(crate) fn of<'f, V: AsRef<[u8]>>(
+        chunks: &mut Chunks<'_>,
+        fields: impl ExactSizeIterator<Item = (&'f [u8], V)>,
+    ) -> Result<Self, OpError> {
+        if fields.len() > SMALL_LEN_MAX {
+            return Self::hashed(chunks, fields);
+        }
+        let mut dict = Self::default();
+        for (field, value) in fields {
+            dict.insert(chunks, field, value.as_ref())?;
+        }
+        Ok(dict)
+    }
+
+    /// Like [`of`](Self::of), sorted by hash however few the fields are.
+    fn hashed<'f, V: AsRef<[u8]>>(
+        chunks: &mut Chunks<'_>,
+        fields: impl ExactSizeIterator<Item = (&'f [u8], V)>,
+    ) -> Result<Self, OpError> {
+        let budget = chunks.budget();
+        let count = fields.len();
+        budget.charge(Work::NewElement { len: count * size_of::<(u64, &[u8], V)>() })?;
+        budget.charge(Work::Sort { count, len: 0 })?;
+
+        let mut sorted = Vec::with_capacity(count);
+        for (field, value) in fields {
+            budget.charge(Work::HashField { len: field.len() })?;
+            sorted.push((hash(field), field, value));
+        }
+        sorted.sort_unstable_by_key(|(hash, field, _)| (*hash, *field));
+
+        let mut tree = Builder::default();
+        for (hash, field, value) in sorted {
+            tree.push(chunks, Element { key: &key_of(hash, field), value: value.as_ref() })?;
+        }
+        Ok(Self { tree: tree.finish(chunks)?, is_hashed: true })
     }
 
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
@@ -160,21 +199,22 @@ impl<'a> Dict<'a> {
         let mut fields = Vec::new();
         for element in sequence.iter(chunks) {
             let Element { key, value } = element?;
-            fields.push((hashed_key(chunks, key), value.to_vec()));
+            fields.push((key.to_vec(), value.to_vec()));
         }
         sequence.remove_range(chunks, 0..fields.len())?;
 
-        self.is_hashed = true;
-        for (key, value) in &fields {
-            self.tree.insert(chunks, Element { key, value })?;
-        }
+        *self = Self::hashed(chunks, fields.iter().map(|(field, value)| (&field[..], value)))?;
         Ok(())
     }
 }
 
 fn hashed_key(chunks: &Chunks<'_>, field: &[u8]) -> SmallVec<[u8; 64]> {
     chunks.budget().count(Work::HashField { len: field.len() });
-    let mut key = SmallVec::from_slice(&hash(field).to_be_bytes());
+    key_of(hash(field), field)
+}
+
+fn key_of(hash: u64, field: &[u8]) -> SmallVec<[u8; 64]> {
+    let mut key = SmallVec::from_slice(&hash.to_be_bytes());
     key.extend_from_slice(field);
     key
 }

@@ -31,7 +31,7 @@ mod node;
 mod open;
 mod save;
 
-pub(crate) use btree::BTree;
+pub(crate) use btree::{BTree, Builder};
 pub(crate) use chunks::Chunks;
 pub(crate) use dict::Dict;
 pub(crate) use node::Element;

@@ -18,14 +18,23 @@ use smallvec::SmallVec;
 
 use crate::encoding::{put_varint, take_varint};
 
-/// A leaf is split beyond this length. Only a leaf of one element may be longer.
+/// A leaf is split beyond this length if it is a root, or if its elements have no keys. Only a leaf of
+/// one element may be longer.
 pub(super) const LEAF_BYTES_MAX: usize = 4096;
+
+/// Any other leaf is split beyond this length. Writes by key are scattered, so each makes the next
+/// snapshot write a leaf of its own.
+const SORTED_LEAF_BYTES_MAX: usize = 1024;
 
 /// A branch is split beyond this length. Branches are shorter, since each change copies several.
 const BRANCH_BYTES_MAX: usize = 2048;
 
-/// A separator is the child's lowest key when the child was made, cut to this length.
+/// A separator is the beginning of the child's lowest key when the child was made. It is cut to this
+/// length, even if it then no longer tells the child from the one before.
 pub(super) const SEPARATOR_BYTES_MAX: usize = 64;
+
+/// A search compares this many bytes at once, so a separator is not made shorter.
+const SEPARATOR_BYTES_MIN: usize = 8;
 
 const CHILD_BYTES: usize = 16;
 
@@ -41,6 +50,11 @@ impl Element<'_> {
     /// The length of its key and its value together.
     pub(super) fn len(self) -> usize {
         self.key.len() + self.value.len()
+    }
+
+    /// How many bytes it takes in a node.
+    pub(super) fn node_bytes(self) -> usize {
+        self.lengths().len() + self.len()
     }
 
     fn lengths(self) -> SmallVec<[u8; 16]> {
@@ -151,9 +165,24 @@ pub(super) fn element_at(node: &[u8], offset: usize) -> Located<'_> {
     Elements::at(node, offset).next().expect("an element begins at this offset")
 }
 
-/// The length beyond which a node is split. A leaf has the height 0.
-pub(super) fn bytes_max(height: usize) -> usize {
+/// The length beyond which `node` is split, unless it is a root. A leaf has the height 0.
+pub(super) fn bytes_max(node: &[u8], height: usize) -> usize {
+    let has_keys = node.first().is_some_and(|lengths| lengths % 2 == 1);
+    if height == 0 && has_keys { SORTED_LEAF_BYTES_MAX } else { root_bytes_max(height) }
+}
+
+/// The length beyond which a root is split.
+pub(super) fn root_bytes_max(height: usize) -> usize {
     if height == 0 { LEAF_BYTES_MAX } else { BRANCH_BYTES_MAX }
+}
+
+/// The shortest beginning of the lowest key of the leaf `right` that is above all keys of `left`.
+pub(super) fn separator_between<'a>(left: &[u8], right: &'a [u8]) -> &'a [u8] {
+    let highest = Elements::of(left).last().map_or(&[][..], |located| located.element.key);
+    let lowest = element_at(right, 0).element.key;
+    let pairs = lowest.iter().zip(highest).take(SEPARATOR_BYTES_MAX);
+    let common = pairs.take_while(|(right, left)| right == left).count();
+    &lowest[..(common + 1).max(SEPARATOR_BYTES_MIN).min(lowest.len())]
 }
 
 /// How many elements the leaves at or below `node` have.
@@ -163,16 +192,22 @@ pub(super) fn count(node: &[u8], height: usize) -> usize {
 
 /// Cuts `node` in the middle, again and again, until each piece is short enough or is one element.
 pub(super) fn split<'a>(node: &'a [u8], height: usize, pieces: &mut Vec<&'a [u8]>) {
-    let boundaries = Elements::of(node).skip(1).map(|located| located.span.start);
-    let is_too_long = node.len() > bytes_max(height);
-    let middle = is_too_long.then(|| boundaries.min_by_key(|at| at.abs_diff(node.len() / 2)));
-    match middle.flatten() {
+    let is_too_long = node.len() > bytes_max(node, height);
+    match is_too_long.then(|| middle_of(node)).flatten() {
         Some(middle) => {
             split(&node[..middle], height, pieces);
             split(&node[middle..], height, pieces);
         }
         None => pieces.push(node),
     }
+}
+
+/// The boundary between two elements that is nearest to the middle of `node`.
+fn middle_of(node: &[u8]) -> Option<usize> {
+    let half = node.len() / 2;
+    let Range { start, end } = Elements::of(node).find(|located| located.span.end > half)?.span;
+    let boundaries = [start, end].into_iter().filter(|at| (1..node.len()).contains(at));
+    boundaries.min_by_key(|at| at.abs_diff(half))
 }
 
 /// Puts `parts` in the place of the bytes `span` of `node`. The node does not double its memory.

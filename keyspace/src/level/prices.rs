@@ -75,6 +75,8 @@ pub(crate) enum Work {
     HashField { len: usize },
     /// Keeping one more element, in a tree or in a command's own memory.
     NewElement { len: usize },
+    /// Keeping an element until its tree is built, and passing it each time a node is cut in half.
+    BuildTree { len: usize },
     /// Changing the nodes of a tree from a leaf to the root, and going through the removed elements.
     EditTree { height: usize, removed: usize },
     /// Copying a chunk or a collection's value, and writing it. The old one may have to be kept as well.
@@ -152,6 +154,7 @@ const MESSAGE_STEPS: usize = 15;
 const FIND_CHUNK_STEPS: usize = 15;
 const SEARCHED_ELEMENTS_PER_STEP: usize = 4;
 const EDIT_NODE_STEPS: usize = 10;
+const BUILD_TREE_STEPS: usize = 4;
 const FIND_SEEN_STEPS: usize = 6;
 
 /// The memory of an element's lengths, and its share of the branches.
@@ -215,6 +218,7 @@ pub(super) fn cost_of(work: Work) -> Cost {
         Work::FindSeen { len } => time(FIND_SEEN_STEPS + len / CHECKSUMMED_BYTES_PER_STEP),
         Work::HashField { len } => time(2 + len / CHECKSUMMED_BYTES_PER_STEP),
         Work::NewElement { len } => memory(2, ELEMENT_BYTES + len),
+        Work::BuildTree { len } => memory(BUILD_TREE_STEPS, ELEMENT_BYTES + len),
         Work::EditTree { height, removed } => {
             time((height + 1) * EDIT_NODE_STEPS + removed / SEARCHED_ELEMENTS_PER_STEP)
         }

@@ -4,6 +4,7 @@
 //! - An element for the edge of the tree begins a new leaf if the old one is full, so that queues and
 //!   streams fill their leaves. So does a neighbour of a very long element, which is then not copied.
 //! - An empty node is freed, and one below a quarter of its room joins a neighbour if they fit.
+//! - A replacement that leaves its leaf in shape changes no branch.
 //! - A root with one child is replaced by that child.
 
 use std::ops::Range;
@@ -24,26 +25,46 @@ pub(super) struct Edit<'e> {
     inserted: Option<Element<'e>>,
     /// Whether the new element gets a leaf of its own, before or after the one at the end of the path.
     begins_leaf: bool,
+    /// The leaf's chunk, if no other node changes.
+    only_chunk: Option<u64>,
 }
 
 impl<'e> Edit<'e> {
     pub(super) fn inserting(place: Place<'_>, element: Element<'e>) -> Self {
-        let overflows = place.leaf.len() + element.len() > LEAF_BYTES_MAX;
-        let begins_leaf = (overflows && place.is_at_edge) || place.leaf.len() > LEAF_BYTES_MAX;
-        let span = place.offset..place.offset;
-        Self { path: place.path, span, removed: 0, inserted: Some(element), begins_leaf }
+        let bytes_max = node::bytes_max(place.leaf, 0);
+        let overflows = place.leaf.len() + element.node_bytes() > bytes_max;
+        Self {
+            span: place.offset..place.offset,
+            removed: 0,
+            inserted: Some(element),
+            begins_leaf: (overflows && place.is_at_edge) || place.leaf.len() > bytes_max,
+            only_chunk: None,
+            path: place.path,
+        }
     }
 
     pub(super) fn replacing(place: Place<'_>, element: Element<'e>) -> Self {
-        Self { inserted: Some(element), ..Self::removing(place, 1) }
+        let Place { leaf, chunk, .. } = place;
+        let removing = Self::removing(place, 1);
+
+        let bytes_max = node::bytes_max(leaf, 0);
+        let new_len = leaf.len() - removing.span.len() + element.node_bytes();
+        let is_in_shape = new_len == leaf.len() || (bytes_max / 4..=bytes_max).contains(&new_len);
+        Self { inserted: Some(element), only_chunk: chunk.filter(|_| is_in_shape), ..removing }
     }
 
     /// Removes `count` elements from `place` on, or as many as its leaf has.
     pub(super) fn removing(place: Place<'_>, count: usize) -> Self {
         let elements = Elements::at(place.leaf, place.offset).take(count);
         let (last, located) = elements.enumerate().last().expect("the place has an element");
-        let span = place.offset..located.span.end;
-        Self { path: place.path, span, removed: last + 1, inserted: None, begins_leaf: false }
+        Self {
+            path: place.path,
+            span: place.offset..located.span.end,
+            removed: last + 1,
+            inserted: None,
+            begins_leaf: false,
+            only_chunk: None,
+        }
     }
 
     /// How many elements are below a node on the path, if it had `len` before.
@@ -54,13 +75,15 @@ impl<'e> Edit<'e> {
     /// Applies the change to the tree with this root, and returns the tree's new height.
     pub(super) fn apply(&self, chunks: &mut Chunks<'_>, root: &mut Vec<u8>) -> usize {
         chunks.budget().count(Work::EditTree { height: self.path.len(), removed: self.removed });
-        self.apply_below(chunks, root, &self.path);
-
-        let mut height = self.path.len();
-        while root.len() > node::bytes_max(height) {
-            *root = children_of_pieces(chunks, root, height, &[]);
-            height += 1;
+        if let Some(chunk) = self.only_chunk {
+            let mut leaf = chunks.take(chunk);
+            self.apply_below(chunks, &mut leaf, &[]);
+            chunks.put(chunk, leaf);
+            return self.path.len();
         }
+
+        self.apply_below(chunks, root, &self.path);
+        let mut height = split_root(chunks, root, self.path.len());
         while height > 0 && replace_by_only_child(chunks, root) {
             height -= 1;
         }
@@ -92,19 +115,29 @@ impl<'e> Edit<'e> {
 
         let mut content = chunks.take(child.chunk);
         self.apply_below(chunks, &mut content, path_below);
-        if content.len() > node::bytes_max(height) && (height > 0 || child.len > 1) {
+        let bytes_max = node::bytes_max(&content, height);
+        if content.len() > bytes_max && (height > 0 || child.len > 1) {
             let children = children_of_pieces(chunks, &content, height, located.element.key);
             chunks.free(child.chunk);
             return node::splice(node, span, &[&children]);
         }
 
-        let is_underfull = self.removed > 0 && content.len() < node::bytes_max(height) / 4;
+        let is_underfull = self.removed > 0 && content.len() < bytes_max / 4;
         chunks.put(child.chunk, content);
         child.overwrite(node, &span);
         if is_underfull {
             join_neighbour(chunks, node, offset, height);
         }
     }
+}
+
+/// Adds levels to a tree of this height until its root is short enough. Returns the new height.
+pub(super) fn split_root(chunks: &mut Chunks<'_>, root: &mut Vec<u8>, mut height: usize) -> usize {
+    while root.len() > node::root_bytes_max(height) {
+        *root = children_of_pieces(chunks, root, height, &[]);
+        height += 1;
+    }
+    height
 }
 
 /// Frees a node that loses its last elements. They are in one leaf, so each branch has one child.
@@ -158,9 +191,14 @@ fn children_of_pieces(
     node::split(node, height, &mut pieces);
 
     let mut children = Vec::new();
+    let mut previous = None;
     for piece in pieces {
         let child = Child { chunk: chunks.add(piece.to_vec()), len: node::count(piece, height) };
-        let lowest = if children.is_empty() { separator } else { element_at(piece, 0).element.key };
+        let lowest = match previous.replace(piece) {
+            None => separator,
+            Some(previous) if height == 0 => node::separator_between(previous, piece),
+            Some(_) => element_at(piece, 0).element.key,
+        };
         child.write(lowest, &mut children);
     }
     children
@@ -171,13 +209,12 @@ fn children_of_pieces(
 fn join_neighbour(chunks: &mut Chunks<'_>, branch: &mut Vec<u8>, offset: usize, height: usize) {
     let pairs = Elements::of(branch).zip(Elements::of(branch).skip(1));
     let up_to_child = pairs.take_while(|(left, _)| left.span.start <= offset);
-    let len_of = |located: &Located<'_>| chunks.get(located.child().chunk).len();
     let mut with_child = up_to_child.filter(|(_, right)| right.span.start >= offset);
-    let Some((left, right)) = with_child
-        .find(|(left, right)| len_of(left) + len_of(right) <= node::bytes_max(height) / 4 * 3)
-    else {
-        return;
+    let fit_together = |(left, right): &(Located<'_>, Located<'_>)| {
+        let [left, right] = [left, right].map(|located| chunks.get(located.child().chunk));
+        left.len() + right.len() <= node::bytes_max(left, height) / 4 * 3
     };
+    let Some((left, right)) = with_child.find(fit_together) else { return };
 
     let joined = Child { len: left.child().len + right.child().len, ..left.child() };
     let mut content = chunks.take(joined.chunk);

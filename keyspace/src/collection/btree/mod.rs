@@ -22,6 +22,7 @@ use std::ops::Range;
 
 use crate::collection::chunks::Chunks;
 use crate::collection::node::{Element, Elements};
+use crate::database::SPARE_ROOM_DIVISOR;
 use crate::encoding::{put_varint, take_varint};
 use crate::level::prices::Work;
 use crate::operation::{ELEMENT_BYTES_MAX, OpError};
@@ -72,6 +73,40 @@ impl<'a> BTree<'a> {
     fn apply(&mut self, chunks: &mut Chunks<'_>, edit: &Edit<'_>) {
         self.height = edit.apply(chunks, self.root.to_mut());
         self.len = edit.len_after(self.len);
+    }
+}
+
+/// Makes a tree of elements that come in their order, much faster than they could be inserted.
+#[derive(Default)]
+pub(crate) struct Builder {
+    /// All elements, as one leaf.
+    leaf: Vec<u8>,
+    len: usize,
+}
+
+impl Builder {
+    /// Adds an element behind all others.
+    pub(crate) fn push(
+        &mut self,
+        chunks: &Chunks<'_>,
+        element: Element<'_>,
+    ) -> Result<(), OpError> {
+        charge_element(chunks, element)?;
+        chunks.budget().charge(Work::BuildTree { len: element.len() })?;
+
+        let needed = element.node_bytes();
+        if self.leaf.capacity() - self.leaf.len() < needed {
+            self.leaf.reserve_exact(needed + self.leaf.len() / SPARE_ROOM_DIVISOR);
+        }
+        element.write(&mut self.leaf);
+        self.len += 1;
+        Ok(())
+    }
+
+    pub(crate) fn finish<'a>(mut self, chunks: &mut Chunks<'_>) -> Result<BTree<'a>, OpError> {
+        let height = edit::split_root(chunks, &mut self.leaf, 0);
+        chunks.budget().check_spent()?;
+        Ok(BTree { root: self.leaf.into(), height, len: self.len })
     }
 }
 

@@ -34,6 +34,8 @@ pub(super) struct Root<'s> {
 pub(super) struct Place<'s> {
     pub(super) path: Path,
     pub(super) leaf: &'s [u8],
+    /// The number of the leaf's chunk, unless the leaf is the root.
+    pub(super) chunk: Option<u64>,
     /// Where in the leaf the target is, or belongs.
     pub(super) offset: usize,
     pub(super) found: Option<Located<'s>>,
@@ -55,6 +57,7 @@ impl<'s> Root<'s> {
 
         let mut path = Path::new();
         let mut subtree = self;
+        let mut chunk = None;
         let mut rank = 0;
         while subtree.height > 0 {
             let (located, passed) = match target {
@@ -62,6 +65,7 @@ impl<'s> Root<'s> {
                 Target::Key(key) => subtree.child_with_key(chunks, key),
             };
             path.push(located.span.start);
+            chunk = Some(located.child().chunk);
             rank += passed;
             subtree = subtree.below(chunks, &located);
         }
@@ -80,7 +84,7 @@ impl<'s> Root<'s> {
             Target::Key(key) => next.element.key == key,
         });
         let is_at_edge = rank == 0 || rank == self.len;
-        Ok(Place { path, leaf: subtree.node, offset, found, rank, rank_in_leaf, is_at_edge })
+        Ok(Place { path, leaf: subtree.node, chunk, offset, found, rank, rank_in_leaf, is_at_edge })
     }
 
     fn below(self, chunks: &'s Chunks<'_>, located: &Located<'_>) -> Self {

@@ -147,3 +147,17 @@ fn a_script_keeps_one_version_of_each_chunk_and_is_rolled_back_whole() {
     store.check("SCRIPT FLUSH; EXISTS j; LLEN k; LINDEX k 0 => :0 :2000 $11 job:0000000");
     assert!(encode(&store.keyspace).len() < before.len());
 }
+
+#[test]
+fn a_new_value_for_a_field_of_a_large_hash_leaves_one_short_leaf_to_the_next_snapshot() {
+    let mut store = TestStore::new();
+    let fields = (0..5000).flat_map(|number| [format!("field:{number}"), "x".repeat(30)]);
+    store.call(["hset".to_owned(), "h".to_owned()].into_iter().chain(fields));
+
+    for number in (0..5000).step_by(500) {
+        store.restart();
+        assert_eq!(store.send(&format!("hset h field:{number} {}", "y".repeat(30))), ":0");
+        let bytes = store.keyspace.tree.unsaved_bytes();
+        assert!(bytes < 1800, "field {number} takes {bytes} bytes");
+    }
+}

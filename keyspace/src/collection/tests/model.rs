@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use fastrand::Rng;
 
 use super::TestStore;
-use crate::collection::{BTree, Body, Collection, Dict, Element};
+use crate::collection::{BTree, Body, Builder, Collection, Dict, Element};
 use crate::key::Kind;
 use crate::operation::OpError;
 
@@ -154,6 +154,24 @@ impl Changer {
     }
 }
 
+/// Replaces the collection by one that is built from the model as a whole.
+fn rebuild(store: &mut TestStore, model: &Model) {
+    let mut data = store.data();
+    let mut open = Open::new(&data, b"k").unwrap();
+    let mut build = |elements: &mut dyn Iterator<Item = Element<'_>>| {
+        let mut tree = Builder::default();
+        elements.for_each(|element| tree.push(&open.chunks, element).unwrap());
+        tree.finish(&mut open.chunks).unwrap()
+    };
+    let sequence = build(&mut model.sequence.iter().map(|value| Element { key: &[], value }));
+    let sorted = build(&mut model.sorted.iter().map(|(key, value)| Element { key, value }));
+
+    let fields = model.dict.iter().map(|(field, value)| (&field[..], value));
+    let dict = Dict::of(&mut open.chunks, fields).unwrap();
+    open.body = Trees { sequence, sorted, dict };
+    data.save(open.close(), None);
+}
+
 fn pairs<'s>(elements: impl Iterator<Item = Result<Element<'s>, OpError>>) -> Vec<Pair> {
     elements.map(Result::unwrap).map(|it| (it.key.to_vec(), it.value.to_vec())).collect()
 }
@@ -200,6 +218,7 @@ fn trees_agree_with_their_models_and_leak_no_chunk() {
                     store.restart();
                 }
             }
+            rebuild(&mut store, &model);
         }
     }
 }

@@ -153,9 +153,7 @@ fn reply_with(data: &Database<'_>, keys: &[Bytes], combine: Combine) -> CommandR
 
 fn store(data: &mut Database<'_>, mut args: Args<'_>, combine: Combine) -> CommandResult {
     let mut result = Set::new(data, args.take()?)?;
-    for member in combine(&open_all(data, args.rest())?, &data.budget)? {
-        result.insert(member)?;
-    }
+    result.fill(&combine(&open_all(data, args.rest())?, &data.budget)?)?;
 
     let len = result.len();
     data.save(result.close(), args.command());

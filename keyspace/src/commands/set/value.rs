@@ -76,6 +76,12 @@ impl<'a> Set<'a> {
         Ok(Some(members))
     }
 
+    /// Fills a new set with members of which none comes twice.
+    pub(super) fn fill(&mut self, members: &[&[u8]]) -> Result<(), OpError> {
+        self.body.0 = Dict::of(&mut self.chunks, members.iter().map(|member| (*member, [])))?;
+        Ok(())
+    }
+
     /// Adds `member`. Returns whether it is new.
     pub(crate) fn insert(&mut self, member: &[u8]) -> Result<bool, OpError> {
         self.body.0.insert(&mut self.chunks, member, &[])

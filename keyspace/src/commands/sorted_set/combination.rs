@@ -130,7 +130,7 @@ impl<'a> Combination<'a> {
     pub(super) fn sorted(&self) -> Result<Vec<Scored<'_>>, OpError> {
         let mut members = match self.operation {
             Operation::Union => self.union()?,
-            Operation::Intersection => self.keep_all(self.intersection())?,
+            Operation::Intersection => keep_all(self.budget, self.intersection())?,
             Operation::Difference => self.difference()?,
         };
 
@@ -199,17 +199,17 @@ impl<'a> Combination<'a> {
             }
             Ok(Some(scored))
         };
-        self.keep_all(first.iter().map(in_no_other).filter_map(Result::transpose))
+        keep_all(self.budget, first.iter().map(in_no_other).filter_map(Result::transpose))
     }
+}
 
-    /// Collects `members`, and charges for the list.
-    fn keep_all<'s>(
-        &self,
-        members: impl Iterator<Item = Result<Scored<'s>, OpError>>,
-    ) -> Result<Vec<Scored<'s>>, OpError> {
-        let charge = || self.budget.charge(Work::NewElement { len: SLOT_BYTES });
-        members.map(|scored| charge().and(scored)).collect()
-    }
+/// Collects `members`, and charges for the list.
+pub(super) fn keep_all<'s>(
+    budget: &Budget,
+    members: impl Iterator<Item = Result<Scored<'s>, OpError>>,
+) -> Result<Vec<Scored<'s>>, OpError> {
+    let charge = || budget.charge(Work::NewElement { len: SLOT_BYTES });
+    members.map(|scored| charge().and(scored)).collect()
 }
 
 /// Redis takes infinity times zero, and the sum of the two infinities, for 0.

@@ -200,9 +200,7 @@ fn reply_with(context: &Context<'_>, args: Args<'_>, operation: Operation) -> Co
 fn store(data: &mut Database<'_>, mut args: Args<'_>, operation: Operation) -> CommandResult {
     let event = args.command();
     let mut destination = SortedSet::new(data, args.take()?)?;
-    for scored in parse(data, args, operation, &mut Output::Store)?.sorted()? {
-        destination.insert_new(scored)?;
-    }
+    destination.fill(&parse(data, args, operation, &mut Output::Store)?.sorted()?)?;
 
     let len = destination.len();
     data.save(destination.close(), event);

@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use super::combination::keep_all;
 use super::replies::Layout;
 use super::span::{By, Span};
 use super::value::{End, SORTED_SET, SortedSet};
@@ -217,9 +218,8 @@ fn zrangestore(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 
     let mut destination = SortedSet::new(data, destination_key)?;
     if let Some(source) = SortedSet::open(data, query.key)? {
-        for scored in source.range(query.ranks(&source)?, End::Min) {
-            destination.insert_new(scored?)?;
-        }
+        let members = source.range(query.ranks(&source)?, End::Min);
+        destination.fill(&keep_all(&data.budget, members)?)?;
     }
 
     let len = destination.len();

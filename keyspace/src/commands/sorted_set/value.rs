@@ -14,7 +14,7 @@ use std::ops::Range;
 use smallvec::SmallVec;
 
 use super::score::{self, SCORE_BYTES};
-use crate::collection::{BTree, Body, Closed, Collection, Dict, Element};
+use crate::collection::{BTree, Body, Builder, Closed, Collection, Dict, Element};
 use crate::commands::prelude::*;
 
 /// The fields that the rows of all commands on sorted sets share.
@@ -148,6 +148,25 @@ impl SortedSet<'_> {
 
 /// Changing.
 impl SortedSet<'_> {
+    /// Fills a new set with members that come in its order.
+    pub(super) fn fill(&mut self, members: &[Scored<'_>]) -> Result<(), OpError> {
+        let mut order = Builder::default();
+        for scored in members {
+            order.push(&self.chunks, Element { key: &scored.key(), value: &[] })?;
+        }
+        self.body.order = order.finish(&mut self.chunks)?;
+
+        if self.needs_scores() {
+            let scores = members.iter().map(|it| (it.member, score::to_bytes(it.score)));
+            self.body.scores = Dict::of(&mut self.chunks, scores)?;
+        }
+        Ok(())
+    }
+
+    fn needs_scores(&self) -> bool {
+        self.len() > SMALL_LEN_MAX || !self.body.order.is_small()
+    }
+
     /// Adds a member that is not in the tree.
     pub(crate) fn insert_new(&mut self, new: Scored<'_>) -> Result<(), OpError> {
         let has_scores = self.scores().is_some();
@@ -156,11 +175,10 @@ impl SortedSet<'_> {
 
         if has_scores {
             scores.insert(&mut self.chunks, new.member, &score::to_bytes(new.score))?;
-        } else if order.len() > SMALL_LEN_MAX || !order.is_small() {
-            for key in self.copy_keys(0..self.len())? {
-                let (score, member) = key.split_at(SCORE_BYTES);
-                self.body.scores.insert(&mut self.chunks, member, score)?;
-            }
+        } else if self.needs_scores() {
+            let keys = self.copy_keys(0..self.len())?;
+            let scores = keys.iter().map(|key| (&key[SCORE_BYTES..], &key[..SCORE_BYTES]));
+            self.body.scores = Dict::of(&mut self.chunks, scores)?;
         }
         Ok(())
     }
