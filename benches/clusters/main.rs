@@ -36,6 +36,7 @@ const PARTS: &[Part] = &[
     ("expiry", parts::expiry::waits),
     ("scripts", parts::scripts::waits),
     ("redis", parts::queues::rates::beside_redis),
+    ("bullmq", parts::queues::bullmq::beside_redis),
     ("workers", parts::queues::delay::to_a_waiting_worker),
     ("collections", parts::queues::sizes::small_and_large),
     ("groups", parts::groups::tables),

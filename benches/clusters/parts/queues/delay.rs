@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use redis::{Commands as _, Connection, Value};
 
-use super::{connect, rounds};
+use super::connect;
+use super::turns::rounds;
 use crate::document::median;
 use crate::harness::nodes::Nodes;
 use crate::harness::system::System;

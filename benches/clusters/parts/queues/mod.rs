@@ -1,19 +1,14 @@
 //! The commands that job queues are made of: their rates beside one Redis that syncs every write,
 //! the delay until a waiting worker has its job, and the cost of large collections.
 
+pub(crate) mod bullmq;
 pub(crate) mod delay;
 pub(crate) mod rates;
 mod redis_benchmark;
 pub(crate) mod sizes;
+mod turns;
 
 use redis::Connection;
-
-use crate::plan::Plan;
-
-/// A fifth of the plan's rounds, which is three by default.
-fn rounds(plan: &Plan) -> usize {
-    plan.rounds.div_ceil(5)
-}
 
 fn connect(addr: &str) -> Connection {
     let client = redis::Client::open(format!("redis://{addr}/"));

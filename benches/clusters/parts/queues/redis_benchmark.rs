@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::document::{grouped, median};
+use super::turns;
 use crate::harness::system::System;
 use crate::plan::Plan;
 
@@ -62,13 +62,7 @@ impl Load {
     }
 }
 
-/// Runs two loads in turns, each at its address. Returns three cells of a table: the median of each
-/// rate, and the median of the first rate divided by the second.
+/// Runs two loads [in turns](turns::compare), each at its address.
 pub(super) fn compare(plan: &Plan, loads: [(&Load, &str); 2]) -> String {
-    let round = |_| loads.map(|(load, addr)| load.rate_at(addr, plan));
-    let rounds: Vec<[f64; 2]> = (0..super::rounds(plan)).map(round).collect();
-
-    let rate = |nth: usize| grouped(median(rounds.iter().map(|rates| rates[nth]).collect()));
-    let ratio = median(rounds.iter().map(|[first, second]| first / second).collect());
-    format!("{} | {} | {ratio:.2}", rate(0), rate(1))
+    turns::compare(plan, loads, |(load, addr)| load.rate_at(addr, plan))
 }
