@@ -11,9 +11,6 @@ use crate::database::Database;
 use crate::key::Key;
 use crate::level::prices::Work;
 
-/// A copy of a chunk gets this much spare room, so that a short element fits in without another copy.
-const SPARE_BYTES: usize = 64;
-
 /// The new content of chunks, by their numbers; `None` for a chunk that was freed.
 pub(super) type Changes = BTreeMap<u64, Option<Vec<u8>>>;
 
@@ -46,7 +43,8 @@ impl<'a> Chunks<'a> {
     }
 
     /// The content of a chunk, for a caller that [puts](Self::put) or [frees](Self::free) it next.
-    pub(super) fn take(&mut self, chunk: u64) -> Vec<u8> {
+    /// A copy has room for exactly `added_bytes` more, so that it is stored without a second allocation.
+    pub(super) fn take(&mut self, chunk: u64, added_bytes: usize) -> Vec<u8> {
         if let Some(content) = self.changes.get_mut(&chunk) {
             return content.take().expect("no node points to a freed chunk");
         }
@@ -56,7 +54,7 @@ impl<'a> Chunks<'a> {
         let is_kept = !self.data.is_rewritten(&key);
         self.budget().count(Work::CopyChunk { len: stored.len(), is_kept });
 
-        let mut content = Vec::with_capacity(stored.len() + SPARE_BYTES);
+        let mut content = Vec::with_capacity(stored.len() + added_bytes);
         content.extend_from_slice(stored);
         content
     }

@@ -41,7 +41,7 @@ impl Header {
         }
     }
 
-    pub(crate) fn write(self, out: &mut Vec<u8>) {
+    pub(crate) fn write(self, out: &mut impl Extend<u8>) {
         if self.chunk_count == 0 {
             put_varint(out, 0);
             return;

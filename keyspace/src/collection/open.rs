@@ -7,6 +7,9 @@ use crate::key::{Key, Kind};
 use crate::level::prices::Work;
 use crate::operation::OpError;
 
+/// Most bodies are not longer than this.
+const BODY_BYTES_USUAL: usize = 1000;
+
 /// The part of a collection's value that depends on its type: the roots of its trees.
 pub(crate) trait Body<'a>: Default {
     const KIND: Kind;
@@ -83,7 +86,7 @@ impl<'a, B: Body<'a>> Collection<'a, B> {
     /// Ends the borrow of the database, so that the collection can be saved.
     pub(crate) fn close(self) -> Closed {
         let body = (!self.body.is_gone()).then(|| {
-            let mut body = Vec::new();
+            let mut body = Vec::with_capacity(BODY_BYTES_USUAL);
             self.body.write(&mut body);
             body
         });

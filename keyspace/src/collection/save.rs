@@ -1,5 +1,7 @@
 //! Writes collections to the keyspace, and copies and renames the values of keys of any type.
 
+use smallvec::SmallVec;
+
 use crate::collection::chunks::Changes;
 use crate::collection::garbage::SEARCH_CHUNKS;
 use crate::collection::header::{CollectionId, Header};
@@ -10,8 +12,8 @@ use crate::key::{Key, Kind, Value};
 use crate::level::prices::Work;
 use crate::operation::{Expiry, OpError};
 
-/// The longest header.
-const HEADER_BYTES_MAX: usize = 30;
+/// No header is longer.
+const HEADER_BYTES_MAX: usize = 32;
 
 /// A copy of all that a key holds.
 pub(crate) struct Copied {
@@ -155,8 +157,7 @@ impl Database<'_> {
 }
 
 fn encode(header: Header, body: &[u8]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(HEADER_BYTES_MAX + body.len());
-    header.write(&mut bytes);
-    bytes.extend_from_slice(body);
-    bytes
+    let mut head = SmallVec::<[u8; HEADER_BYTES_MAX]>::new();
+    header.write(&mut head);
+    [&head, body].concat()
 }

@@ -7,7 +7,8 @@
 //!
 //! Clients that were answered together usually send their next command within 150 µs. The batch
 //! waits that long for them (1 ms at most), so that they share a request again. A single client
-//! never waits.
+//! never waits. Neither do the commands of 32 clients: the store then works on their request while
+//! the event loop reads the next one.
 //!
 //! An operation that fails does so alone. A request that fails as a whole fails for all its
 //! clients.
@@ -41,6 +42,10 @@ const ARRIVAL_GAP_MAX: Duration = Duration::from_micros(150);
 
 /// The longest time for which a command waits for expected clients.
 const GATHER_MAX: Duration = Duration::from_millis(1);
+
+/// The commands of this many clients, or this many commands, are worth a request of their own.
+const ENOUGH_CLIENTS: usize = 32;
+const ENOUGH_COMMANDS: usize = 512;
 
 /// A new request reserves memory for at most this many commands: not all waiting commands may fit.
 const RESERVED_COMMANDS_MAX: usize = 64;
@@ -161,6 +166,13 @@ impl Batches {
         }
     }
 
+    /// Like [`submit`](Self::submit), for the middle of a round: only if enough commands are waiting.
+    pub(super) fn submit_if_enough(&mut self, now: Instant) {
+        if self.queues.iter().any(CommandQueue::has_enough) {
+            self.submit(now);
+        }
+    }
+
     /// Whether commands that write are waiting for their request.
     pub(super) fn has_waiting_writes(&self) -> bool {
         !self.queues[RequestKind::Writes as usize].waiting.is_empty()
@@ -210,6 +222,11 @@ struct DueRequest {
 }
 
 impl CommandQueue {
+    /// Whether the waiting commands are worth a request, whichever clients are still expected.
+    fn has_enough(&self) -> bool {
+        self.waiting.len() >= ENOUGH_CLIENTS || self.ops >= ENOUGH_COMMANDS
+    }
+
     /// When the next request is due, unless a command or an answer arrives before then.
     fn deadline(&self) -> Option<Instant> {
         let oldest = self.waiting.front()?.since;
@@ -219,7 +236,7 @@ impl CommandQueue {
             Some(self.room.gives_up_at(oldest))
         } else if self.in_flight >= IN_FLIGHT_TARGET {
             Some(oldest + HOLD_MAX)
-        } else if self.expected_clients > 0 {
+        } else if self.expected_clients > 0 && !self.has_enough() {
             let last_activity = self.last_activity.unwrap_or(oldest);
             Some((last_activity + ARRIVAL_GAP_MAX).min(oldest + GATHER_MAX))
         } else {
@@ -236,8 +253,10 @@ impl CommandQueue {
         let sharing = oldest.request.sharing;
         stages::asked(oldest.since);
 
-        // Clients that have not sent a command by now are no longer waited for.
-        self.expected_clients = 0;
+        // If the wait has run out, the clients that have not sent a command are no longer expected.
+        if !self.has_enough() {
+            self.expected_clients = 0;
+        }
         self.in_flight += 1;
 
         let reserved = self.waiting.len().min(RESERVED_COMMANDS_MAX);

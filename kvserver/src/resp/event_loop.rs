@@ -73,6 +73,7 @@ impl EventLoop {
 
             for ready in ready_sockets {
                 self.drive(ready.token, |driver, socket| driver.on_ready(socket, ready));
+                self.driver.batches.submit_if_enough(self.driver.now);
             }
             let events = self.events.take();
             if events.is_some() || self.has_messages_left {

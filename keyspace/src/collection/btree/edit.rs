@@ -72,11 +72,16 @@ impl<'e> Edit<'e> {
         len + usize::from(self.inserted.is_some()) - self.removed
     }
 
+    /// By how many bytes the leaf grows.
+    fn added_bytes(&self) -> usize {
+        self.inserted.map_or(0, Element::node_bytes).saturating_sub(self.span.len())
+    }
+
     /// Applies the change to the tree with this root, and returns the tree's new height.
     pub(super) fn apply(&self, chunks: &mut Chunks<'_>, root: &mut Vec<u8>) -> usize {
         chunks.budget().count(Work::EditTree { height: self.path.len(), removed: self.removed });
         if let Some(chunk) = self.only_chunk {
-            let mut leaf = chunks.take(chunk);
+            let mut leaf = chunks.take(chunk, self.added_bytes());
             self.apply_below(chunks, &mut leaf, &[]);
             chunks.put(chunk, leaf);
             return self.path.len();
@@ -113,7 +118,8 @@ impl<'e> Edit<'e> {
             return node::splice(node, span, &[]);
         }
 
-        let mut content = chunks.take(child.chunk);
+        let mut content =
+            chunks.take(child.chunk, if height == 0 { self.added_bytes() } else { 0 });
         self.apply_below(chunks, &mut content, path_below);
         let bytes_max = node::bytes_max(&content, height);
         if content.len() > bytes_max && (height > 0 || child.len > 1) {
@@ -217,7 +223,8 @@ fn join_neighbour(chunks: &mut Chunks<'_>, branch: &mut Vec<u8>, offset: usize, 
     let Some((left, right)) = with_child.find(fit_together) else { return };
 
     let joined = Child { len: left.child().len + right.child().len, ..left.child() };
-    let mut content = chunks.take(joined.chunk);
+    let appended_bytes = chunks.get(right.child().chunk).len();
+    let mut content = chunks.take(joined.chunk, appended_bytes);
     let mut appended = chunks.get(right.child().chunk);
     if height > 0 {
         // The first separator of a branch means nothing. The one that counts is in its parent.
@@ -242,7 +249,7 @@ fn replace_by_only_child(chunks: &mut Chunks<'_>, root: &mut Vec<u8>) -> bool {
     if first.span.end < root.len() || chunks.get(chunk).len() > LEAF_BYTES_MAX {
         return false;
     }
-    *root = chunks.take(chunk);
+    *root = chunks.take(chunk, 0);
     chunks.free(chunk);
     true
 }

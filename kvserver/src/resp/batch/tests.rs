@@ -153,6 +153,23 @@ fn first_command_waits_for_the_clients_that_were_answered_with_it() {
 }
 
 #[test]
+fn enough_commands_go_at_once_and_the_other_clients_are_still_expected() {
+    for (clients, commands_each) in [(ENOUGH_CLIENTS, 1), (2, ENOUGH_COMMANDS / 2)] {
+        let mut fixture = Fixture::new();
+        fixture.batches.queues[RequestKind::Writes as usize].expected_clients = clients + 2;
+        for token in 0..clients as u64 {
+            assert_eq!(fixture.store.requests(), [0; 0]);
+            fixture.push(token, writes(commands_each));
+            fixture.batches.submit_if_enough(fixture.now);
+        }
+        assert_eq!(fixture.store.requests(), [clients * commands_each]);
+
+        fixture.push(100, writes(1));
+        assert_eq!(fixture.batches.deadline(), Some(fixture.now + ARRIVAL_GAP_MAX));
+    }
+}
+
+#[test]
 fn commands_wait_a_millisecond_at_most_for_other_clients() {
     let mut fixture = three_answered(EXPECTED);
     fixture.push(1, writes(1));
