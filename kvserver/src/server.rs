@@ -21,6 +21,7 @@ use crate::service::level::report::LevelReport;
 use crate::service::messages::Request;
 use crate::service::node::Node;
 use crate::service::timekeeper::Timekeeper;
+use crate::service::turns::keeper::TurnKeeper;
 use crate::service::waits::Waits;
 use crate::sessions::table::Limits;
 use crate::status::NodeStatus;
@@ -91,6 +92,10 @@ pub struct KvExtras {
     /// This node's member of the cluster's first group, whose level the store follows.
     #[doc(hidden)]
     pub first_group: Option<KvServer>,
+    /// How many groups were made before this one. Groups whose numbers are close take their turns for
+    /// long commands side by side, as far as the nodes have the cores.
+    #[doc(hidden)]
+    pub group_number: u64,
 }
 
 impl KvExtras {
@@ -197,6 +202,10 @@ impl KvServer {
         let replicated = Replicated::open_in(me, cluster, persister, machine, replicated_options)?;
 
         let raft = replicated.raft().clone();
+        let turns = match &extras.first_group {
+            Some(first) => Arc::clone(&first.inner.node.turns),
+            None => TurnKeeper::new(me, raft.clone()),
+        };
         let node = Node {
             me,
             replicated,
@@ -208,7 +217,8 @@ impl KvServer {
             level_keeper,
             listeners,
             timekeeper,
-            turns: Mutex::default(),
+            turns,
+            group: extras.group_number,
             client_addrs: Mutex::new(options.client_addrs),
         };
         Self::start(Arc::new(node), options.request_timeout, options.forward)

@@ -155,7 +155,7 @@ const FIND_CHUNK_STEPS: usize = 15;
 const SEARCHED_ELEMENTS_PER_STEP: usize = 4;
 const EDIT_NODE_STEPS: usize = 10;
 const BUILD_TREE_STEPS: usize = 4;
-const FIND_SEEN_STEPS: usize = 6;
+const FIND_SEEN_STEPS: usize = 8;
 
 /// The memory of an element's lengths, and its share of the branches.
 const ELEMENT_BYTES: usize = 4;

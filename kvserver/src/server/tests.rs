@@ -95,6 +95,10 @@ impl Cluster {
         }
     }
 
+    pub(crate) fn node(&self, nth: usize) -> &Node {
+        &self.servers[nth].inner.node
+    }
+
     pub(crate) fn a_follower(&self) -> usize {
         (self.leader() + 1) % self.servers.len()
     }
@@ -257,7 +261,8 @@ pub(crate) fn client_with_ends(
         settings: Arc::default(),
         key_counts: Arc::default(),
         level: Arc::default(),
-        turns: Mutex::default(),
+        turns: Arc::clone(&node.turns),
+        group: 0,
         level_keeper: Arc::clone(&node.level_keeper),
         listeners: Arc::clone(&node.listeners),
         timekeeper: Arc::clone(&node.timekeeper),

@@ -10,6 +10,7 @@ use oarlock_rpc::{ReplySlot, Service, UnknownMethod};
 use crate::service::level::report::KV_LEVEL;
 use crate::service::messages::{KV_CLOCK, KV_REQUEST, KV_STATUS, KvCall};
 use crate::service::node::{Node, Route};
+use crate::service::turns::keeper::{KV_ASK_TURN, KV_GIVE_TURN};
 use crate::service::waits::Waits;
 use crate::service::waits::messages::KV_WAIT;
 
@@ -32,6 +33,12 @@ impl Service for KvService {
         } else if method == KV_WAIT.name {
             match codec::decode(args) {
                 Ok(call) => self.waits.serve(&self.node, call, reply),
+                Err(error) => log::warn!(target: "CLNT", "{method}: {error}"),
+            }
+        } else if method == KV_ASK_TURN.name || method == KV_GIVE_TURN.name {
+            match codec::decode(args) {
+                Ok(ticket) if method == KV_ASK_TURN.name => self.node.turns.on_asked(ticket, reply),
+                Ok(ticket) => self.node.turns.on_given(ticket, reply),
                 Err(error) => log::warn!(target: "CLNT", "{method}: {error}"),
             }
         } else if method == KV_STATUS.name {

@@ -8,6 +8,7 @@
 //! | `node` | submits a request to the local peer, or sends it to the leader |
 //! | `pending`, `client` | the client inside a node, which the Redis front end uses |
 //! | `read_index` | how a node learns what it must apply to have caught up |
+//! | `turns` | when a request may work for long |
 //! | `waits` | tells the clerks that wait for data when to try again |
 //! | `handler` | serves the calls of clerks and of other nodes |
 //! | `clerk`, `lock` | the client outside the cluster, and its locks |

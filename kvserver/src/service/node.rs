@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
-use std::time::Instant;
 
 use oarlock_keyspace::clock::Stamp;
 use oarlock_keyspace::{Answer, Batch, Op, OpError, Settings};
@@ -18,7 +17,8 @@ use crate::service::level::keeper::LevelKeeper;
 use crate::service::messages::{Admission, KvCall, KvReply, QueuedCall};
 use crate::service::read_index;
 use crate::service::timekeeper::Timekeeper;
-use crate::service::turns::{Arrival, Handover, Turns};
+use crate::service::turns::keeper::TurnKeeper;
+use crate::service::turns::lane::Turn;
 use crate::sessions::table::Refused;
 use crate::status::NodeStatus;
 
@@ -48,8 +48,9 @@ pub(crate) struct Node {
     pub(crate) level_keeper: Arc<LevelKeeper>,
     pub(crate) listeners: Arc<Listeners>,
     pub(crate) timekeeper: Arc<Timekeeper>,
-    /// No other lock is taken under this one.
-    pub(crate) turns: Mutex<Turns<QueuedCall>>,
+    pub(crate) turns: Arc<TurnKeeper>,
+    /// The number of the group, or 0 for the first.
+    pub(crate) group: u64,
     /// The `host:port` at which each member serves clients, as far as this node has been told.
     pub(crate) client_addrs: Mutex<BTreeMap<PeerId, String>>,
 }
@@ -137,46 +138,33 @@ impl Node {
         });
     }
 
-    fn ask_for_turn(self: &Arc<Self>, queued: QueuedCall) {
-        let arrival = self.turns.lock().arrive(queued, Instant::now());
-        match arrival {
-            Arrival::Begins(queued) => self.take_turn(queued),
-            Arrival::Waits => {}
-            Arrival::Refused((_, done)) => done(KvReply::Busy),
+    fn ask_for_turn(self: &Arc<Self>, (call, done): QueuedCall) {
+        let (_, leader) = self.replicated.leader();
+        if leader != Some(self.me) {
+            return done(KvReply::NotLeader { leader });
         }
+
+        let node = Arc::downgrade(self);
+        let claim = move |turn| match (turn, node.upgrade()) {
+            (Some(turn), Some(node)) => node.take_turn((call, done), turn),
+            (None, _) => done(KvReply::Busy),
+            (_, None) => done(KvReply::Stopped { may_have_taken_effect: false }),
+        };
+        self.turns.ask(self.group, Box::new(claim));
     }
 
-    /// Executes a call that has the turn, and then passes the turn on.
-    fn take_turn(self: &Arc<Self>, (call, done): QueuedCall) {
+    /// Executes a call that has the turn, and then ends the turn.
+    fn take_turn(self: &Arc<Self>, (call, done): QueuedCall, turn: Turn) {
         let node = Arc::downgrade(self);
         self.submit(call, move |reply| {
             done(reply);
-            let Some(strong) = node.upgrade() else { return };
 
             // A read is served after all entries that are committed by now, and after all earlier
             // reads. So each request that has waited for this turn is served before the next turn.
-            strong.replicated.read_with(move |machine| {
-                if let Some(node) = node.upgrade() {
-                    node.pass_turn(machine.map(drop));
-                }
-            });
+            if let Some(node) = node.upgrade() {
+                node.replicated.read_with(move |_| drop(turn));
+            }
         });
-    }
-
-    /// Begins the next turn. If this peer has lost its `leadership`, sends all waiting calls away.
-    fn pass_turn(self: &Arc<Self>, leadership: Result<(), ReadError>) {
-        if let Err(error) = leadership {
-            let waiting = self.turns.lock().abandon();
-            return waiting.into_iter().for_each(|(_, done)| done(error.clone().into()));
-        }
-
-        let Handover { next, refused } = self.turns.lock().end(Instant::now());
-        for (_, done) in refused {
-            done(KvReply::Busy);
-        }
-        if let Some(queued) = next {
-            self.take_turn(queued);
-        }
     }
 
     /// Serves `call` as a read, or appends it to the log.

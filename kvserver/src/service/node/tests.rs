@@ -82,6 +82,34 @@ fn an_ordinary_request_overtakes_requests_that_wait_for_a_turn() {
     assert_eq!(order, [('a', true), ('p', true), ('b', true), ('c', true)]);
 }
 
+#[test]
+fn the_leader_of_the_first_group_gives_out_the_turns_of_all_nodes() {
+    let cluster = steady_cluster();
+    let ask = |nth: usize| {
+        // A read makes sure that the node knows the leader.
+        cluster.servers[nth].client().execute(get("k")).unwrap();
+        let (sender, turn) = mpsc::channel();
+        cluster.node(nth).turns.ask(0, Box::new(move |turn| _ = sender.send(turn)));
+        turn
+    };
+
+    let at_follower = ask(cluster.a_follower()).recv_timeout(LONG).unwrap().expect("a turn");
+    let at_leader = ask(cluster.leader());
+    assert!(at_leader.try_recv().is_err(), "the follower has the turn");
+
+    // On a busy machine the leader's claim may have waited so long that it is refused.
+    drop(at_follower);
+    drop(at_leader.recv_timeout(LONG).expect("the end of the turn reaches the leader"));
+
+    // A node that cannot reach the leader gives out its own turns.
+    let _held = ask(cluster.leader()).recv_timeout(LONG).unwrap().expect("a turn");
+    let follower = cluster.a_follower();
+    cluster.connect(follower, false);
+    let (sender, turn) = mpsc::channel();
+    cluster.node(follower).turns.ask(0, Box::new(move |turn| _ = sender.send(turn)));
+    assert!(turn.recv_timeout(LONG).unwrap().is_some());
+}
+
 /// `KEYS` with a pattern that takes more steps than a trial has, and little time.
 fn long_ops() -> Vec<Op> {
     vec![Op::Keys { pattern: vec![b'x'; 1000].into() }; 110]

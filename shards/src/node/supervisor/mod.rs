@@ -174,6 +174,7 @@ impl Supervisor {
 
         let mut extras = KvExtras::default();
         extras.shard_state = Some(GroupShardState::new(group, Arc::clone(&self.groups.view)));
+        extras.group_number = group.0 - FIRST.0;
         extras.first_group = Some(self.groups.first.clone());
         Ok(KvServer::open_with(me, cluster, Box::new(persister), options, extras)?)
     }

@@ -10,7 +10,7 @@ fn clock() -> impl Fn(u64) -> Instant {
 #[test]
 fn requests_get_their_turns_one_at_a_time_in_the_order_of_arrival() {
     let at = clock();
-    let mut turns = Turns::default();
+    let mut turns = Queue::default();
     assert_eq!(turns.arrive('a', at(0)), Arrival::Begins('a'));
     assert_eq!(turns.arrive('b', at(1)), Arrival::Waits);
     assert_eq!(turns.arrive('c', at(2)), Arrival::Waits);
@@ -26,7 +26,7 @@ fn requests_get_their_turns_one_at_a_time_in_the_order_of_arrival() {
 #[test]
 fn a_request_is_refused_before_its_client_would_time_out() {
     let at = clock();
-    let mut turns = Turns::default();
+    let mut turns = Queue::default();
     for (request, millis) in [('a', 0), ('b', 1), ('c', 2), ('d', 800)] {
         turns.arrive(request, at(millis));
     }
@@ -35,13 +35,11 @@ fn a_request_is_refused_before_its_client_would_time_out() {
 }
 
 #[test]
-fn a_full_queue_refuses_at_once_and_an_abandoned_one_is_free() {
+fn a_full_queue_refuses_at_once() {
     let at = clock();
-    let mut turns = Turns::default();
+    let mut turns = Queue::default();
     for request in 0..=WAITING_MAX {
         turns.arrive(request, at(0));
     }
     assert_eq!(turns.arrive(999, at(0)), Arrival::Refused(999));
-    assert_eq!(turns.abandon().len(), WAITING_MAX);
-    assert_eq!(turns.arrive(7, at(0)), Arrival::Begins(7));
 }

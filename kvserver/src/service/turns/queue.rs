@@ -1,12 +1,4 @@
-//! The leader's queue of requests that may work for long.
-//!
-//! All clients wait while the store executes a request. So a batch may work for long only if it
-//! [takes a turn](oarlock_keyspace::Batch::takes_turn), and the leader admits one such batch at a time,
-//! in the order of their arrival. Between two turns it serves every other request that has waited. A
-//! short command thus waits for one long command at most, however many clients send long ones.
-//!
-//! A request that is no batch, such as a clerk's, is first executed as a
-//! [trial](oarlock_keyspace::Batch::trial), and joins the queue if it is too long for that.
+//! The requests that wait for a turn, in the order of their arrival.
 //!
 //! A request that would wait too long for its turn is refused before the log. So no backlog outlasts
 //! the clients that caused it.
@@ -22,10 +14,10 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 const REFUSAL_DEADLINE: Duration = Duration::from_millis(1500);
 
 /// No more requests than this can get their turn within [`WAIT_MAX`], since each is a long one.
-const WAITING_MAX: usize = 200;
+pub(super) const WAITING_MAX: usize = 200;
 
 /// The requests that wait for a turn. This type reads no clock, and takes no lock.
-pub(crate) struct Turns<R> {
+pub(super) struct Queue<R> {
     /// When the present turn began; `None` if no request has the turn.
     began: Option<Instant>,
     /// Oldest first, each with the time of its arrival.
@@ -34,8 +26,8 @@ pub(crate) struct Turns<R> {
 
 /// What becomes of a request that asks for a turn.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Arrival<R> {
-    /// It has the turn. The caller executes it, and then calls [`Turns::end`].
+pub(super) enum Arrival<R> {
+    /// It has the turn. The caller executes it, and then calls [`Queue::end`].
     Begins(R),
     Waits,
     Refused(R),
@@ -43,21 +35,21 @@ pub(crate) enum Arrival<R> {
 
 /// What the end of a turn decides.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Handover<R> {
-    /// The request that has the turn now. The caller executes it, and then calls [`Turns::end`].
-    pub(crate) next: Option<R>,
-    pub(crate) refused: Vec<R>,
+pub(super) struct Handover<R> {
+    /// The request that has the turn now. The caller executes it, and then calls [`Queue::end`].
+    pub(super) next: Option<R>,
+    pub(super) refused: Vec<R>,
 }
 
-impl<R> Default for Turns<R> {
+impl<R> Default for Queue<R> {
     fn default() -> Self {
         Self { began: None, waiting: VecDeque::new() }
     }
 }
 
-impl<R> Turns<R> {
+impl<R> Queue<R> {
     /// Takes a request that asks for a turn.
-    pub(crate) fn arrive(&mut self, request: R, now: Instant) -> Arrival<R> {
+    pub(super) fn arrive(&mut self, request: R, now: Instant) -> Arrival<R> {
         match self.began {
             None => {
                 self.began = Some(now);
@@ -72,8 +64,8 @@ impl<R> Turns<R> {
     }
 
     /// Ends the present turn, and gives the next one to the oldest request that may still have it.
-    pub(crate) fn end(&mut self, now: Instant) -> Handover<R> {
-        let took = self.began.take().map_or(Duration::ZERO, |began| now - began);
+    pub(super) fn end(&mut self, now: Instant) -> Handover<R> {
+        let took = self.turn_takes(now).unwrap_or_default();
         let mut refused = self.take_older_than(WAIT_MAX, now);
 
         let next = self.waiting.pop_front().map(|(_, request)| request);
@@ -84,10 +76,9 @@ impl<R> Turns<R> {
         Handover { next, refused }
     }
 
-    /// Ends the present turn and empties the queue, because this peer no longer leads.
-    pub(crate) fn abandon(&mut self) -> Vec<R> {
-        self.began = None;
-        self.waiting.drain(..).map(|(_, request)| request).collect()
+    /// How long the present turn has taken so far, if there is one.
+    pub(super) fn turn_takes(&self, now: Instant) -> Option<Duration> {
+        self.began.map(|began| now - began)
     }
 
     fn take_older_than(&mut self, age: Duration, now: Instant) -> Vec<R> {
