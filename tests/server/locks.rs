@@ -198,3 +198,18 @@ fn a_loaded_script_releases_a_lock_in_a_transaction_after_all_nodes_were_killed(
     }
     assert_eq!(transaction.query::<(i64, i64)>(&mut redis).unwrap(), (0, 1));
 }
+
+#[test]
+fn the_end_of_the_command_sends_no_hang_up_to_a_stopped_process_of_the_caller() {
+    let nodes = cluster();
+    // The command ends only when the watchdog has had the time to leave the session.
+    let command = "until [ $(cut -d' ' -f6 /proc/$PPID/stat) = $PPID ] || [ $((n += 1)) = 500 ]; \
+                   do sleep 0.01; done";
+    let script = r#"sleep 300 & kill -STOP $!; "$0" lock job --addr "$1" -- sh -c "$2"
+                    grep State /proc/$!/status; kill -KILL $!"#;
+
+    let mut caller = Command::new("setsid");
+    caller.args(["--wait", "sh", "-c", script, env!("CARGO_BIN_EXE_oarlock")]);
+    let output = caller.args([&nodes.client_addr(1), command]).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&output.stdout), "State:\tT (stopped)\n");
+}

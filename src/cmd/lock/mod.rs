@@ -6,7 +6,7 @@
 //! descendants.
 //!
 //! The command joins the front process's process group, and so can use the terminal. The watchdog
-//! has a process group of its own.
+//! has a process group of its own, and from then on a session too.
 
 mod args;
 mod clock;

@@ -10,7 +10,7 @@ use std::thread;
 
 use anyhow::Context as _;
 use crossbeam_channel::{Receiver, unbounded};
-use rustix::process::{Pid, Signal, WaitOptions, getpgid, getppid, wait};
+use rustix::process::{Pid, Signal, WaitOptions, getpgid, getppid, setpgid, setsid, wait};
 use signal_hook::consts::{SIGALRM, SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
 use signal_hook::iterator::Signals;
 
@@ -86,8 +86,22 @@ pub(super) fn run(args: &Args, parent: i32) -> anyhow::Result<u8> {
 fn start(parent: Pid, fencing_number: u64) -> anyhow::Result<Pid> {
     let mut command = args::child_with("--command-of");
     command.env("OARLOCK_FENCING_NUMBER", fencing_number.to_string());
-    command.process_group(getpgid(Some(parent))?.as_raw_pid());
-    Ok(Pid::from_child(&command.spawn().context("cannot start the command")?))
+    let group = getpgid(Some(parent))?;
+    command.process_group(group.as_raw_pid());
+    let command = command.spawn().context("cannot start the command")?;
+    leave_session(group);
+    Ok(Pid::from_child(&command))
+}
+
+/// Takes the watchdog out of the session of the process group `group`.
+///
+/// Under cron or `setsid`, the command would otherwise be the group's only link to another group of its
+/// session. Its end would orphan the group, and if any member is stopped, all would get SIGHUP.
+fn leave_session(group: Pid) {
+    // The leader of a process group cannot begin a session.
+    if setpgid(None, Some(group)).is_ok() && setsid().is_err() {
+        _ = setpgid(None, None);
+    }
 }
 
 /// A command that runs while the lock is held.
