@@ -253,6 +253,15 @@ fn the_rules_of_redis_cluster_apply_only_while_there_are_several_groups() {
 
     run_at(nodes, 1, "group remove 2");
     wait_for("a command may span slots again", || query::<()>(redis, "MSET a 1 b 2").ok());
+
+    // A restart must not replay a placement that still has the group.
+    let has_snapshot = || {
+        let mut files = std::fs::read_dir(nodes.dir_of(1)).unwrap().flatten();
+        files.any(|file| file.path().extension().is_some_and(|it| it == "snap"))
+    };
+    assert!(!has_snapshot());
+    wait_for("the group's removal", || (!nodes.dir_of(1).join("group-2").exists()).then_some(()));
+    assert!(has_snapshot());
 }
 
 #[test]

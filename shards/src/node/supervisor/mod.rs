@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, after, never, select};
 use oarlock_kvserver::{KvExtras, KvOptions, KvServer};
-use oarlock_raft::{Cluster, Configuration, Stopped};
+use oarlock_raft::{Cluster, Configuration, Stopped, TakeSnapshotError};
 use oarlock_storage::{DiskOptions, DiskPersister};
 
 use self::directories::{group_dir, group_dirs, remove_group_dir};
@@ -186,6 +186,12 @@ impl Supervisor {
                 continue;
             }
             if left_at.entry(group).or_insert_with(Instant::now).elapsed() < REMOVAL_DELAY {
+                continue;
+            }
+            // A node that replayed the placement from before would open the group again, empty. A full
+            // disk may have no room for the snapshot until the group is gone.
+            let saved = self.groups.first.replicated().take_snapshot(REMOVAL_DELAY);
+            if saved.is_err_and(|error| error != TakeSnapshotError::Failed) {
                 continue;
             }
             left_at.remove(&group);
