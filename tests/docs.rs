@@ -137,7 +137,9 @@ fn paths_in_code_spans_exist() {
         let prose = prose(page);
         let words = code_spans(&prose).flat_map(str::split_whitespace).flat_map(expand_braces);
         for path in words.filter(|word| looks_like_path(word)) {
-            if !repository.iter().any(|existing| existing.ends_with(&path)) {
+            // A student's crate has the library of the labs in its folder `suites`.
+            let path = path.strip_prefix("suites/").unwrap_or(&path);
+            if !repository.iter().any(|existing| existing.ends_with(path)) {
                 missing.push(format!("{}: {path}", page.display()));
             }
         }
