@@ -235,6 +235,7 @@ impl ClientSocket {
         now: Instant,
     ) -> Option<StoreRequest> {
         self.unconfirmed.add(result.unwrap_or_default());
+        self.unconfirmed.hold(now);
         let Phase::Active(conversation) = &mut self.phase else { return None };
         if let Some(eviction) = &mut self.eviction {
             let mut dropped = Vec::new();
@@ -268,6 +269,7 @@ impl ClientSocket {
 
     /// Passes received bytes to the conversation, if the connection is active.
     pub(super) fn feed(&mut self, bytes: &[u8], front: &FrontEnd, now: Instant) {
+        self.unconfirmed.end_hold();
         let is_blocked = self.has_replies();
         let Phase::Active(conversation) = &mut self.phase else { return };
         self.input.silent_since = Some(now);

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use oarlock_sync::stages;
 
 use self::scheduling::with_default_scheduling;
+use super::connection::unconfirmed::HOLD_MAX;
 use super::connection::{ClientSocket, addr_of};
 use super::event_queue::{EventQueue, Events};
 use super::server_state::drops::DropReason;
@@ -47,6 +48,9 @@ pub(super) struct EventLoop {
     deadlines: BTreeSet<(Instant, u64)>,
     /// Set once the port is closing. Connections that remain at this time are dropped.
     shutdown_deadline: Option<Instant>,
+    /// While the port is closing, the connections that pop no jobs are served until this time. A worker
+    /// may need one to note its last job.
+    serves_others_until: Option<Instant>,
 }
 
 impl EventLoop {
@@ -62,6 +66,7 @@ impl EventLoop {
             next_token: 0,
             deadlines: BTreeSet::new(),
             shutdown_deadline: None,
+            serves_others_until: None,
         }
     }
 
@@ -136,7 +141,8 @@ impl EventLoop {
         let batch = self.driver.batches.deadline();
         let permits = self.driver.permits.deadline();
         let deliveries = self.deliveries.deadline();
-        [connection, batch, permits, deliveries, self.shutdown_deadline].into_iter().flatten().min()
+        let closing = self.serves_others_until.or(self.shutdown_deadline);
+        [connection, batch, permits, deliveries, closing].into_iter().flatten().min()
     }
 
     /// Handles the events that other threads have queued.
@@ -161,12 +167,27 @@ impl EventLoop {
             self.accept(stream);
         }
 
-        let mut to_disconnect = events.to_disconnect;
-        if let Some(deadline) = events.shutdown_deadline {
-            self.shutdown_deadline = Some(deadline);
-            to_disconnect = self.sockets.keys().copied().collect();
+        for token in events.to_disconnect {
+            self.drive(token, |driver, socket| driver.on_disconnect(token, socket));
         }
-        for token in to_disconnect {
+        if let Some(deadline) = events.shutdown_deadline {
+            self.begin_shutdown(deadline);
+        }
+    }
+
+    /// Disconnects the workers. The others follow in the same round, unless the port has had workers.
+    fn begin_shutdown(&mut self, deadline: Instant) {
+        let now = self.driver.now;
+        let has_workers = self.driver.port.has_workers.load(Ordering::Relaxed);
+        let delay = HOLD_MAX.min(deadline.saturating_duration_since(now) / 2);
+        self.shutdown_deadline = Some(deadline);
+        self.serves_others_until = Some(if has_workers { now + delay } else { now });
+        self.disconnect(|socket| socket.unconfirmed.is_of_worker || socket.is_paused());
+    }
+
+    fn disconnect(&mut self, is_chosen: impl Fn(&ClientSocket) -> bool) {
+        let chosen = self.sockets.iter().filter(|(_, socket)| is_chosen(socket));
+        for token in chosen.map(|(token, _)| *token).collect::<Vec<_>>() {
             self.drive(token, |driver, socket| driver.on_disconnect(token, socket));
         }
     }
@@ -207,6 +228,10 @@ impl EventLoop {
 
     /// Handles each connection whose deadline has passed.
     fn on_deadlines(&mut self) {
+        if self.serves_others_until.take_if(|at| *at <= self.driver.now).is_some() {
+            self.disconnect(|_| true);
+        }
+
         while let Some(&(at, token)) = self.deadlines.first()
             && at <= self.driver.now
         {

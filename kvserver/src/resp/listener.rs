@@ -6,7 +6,7 @@
 use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -59,8 +59,10 @@ impl RespListener {
         let threads = front.options.threads.max(1);
         let loops = (0..threads).map(|_| Ok(LoopHandle::new(EventQueue::new(Poller::new()?))));
         let loops = loops.collect::<io::Result<_>>()?;
+        let connections = AtomicUsize::new(0);
+        let has_workers = AtomicBool::new(false);
         let dispatcher = Arc::new(Dispatcher {
-            port: Arc::new(PortState { front, other, connections: AtomicUsize::new(0), loops }),
+            port: Arc::new(PortState { front, other, connections, has_workers, loops }),
             turn: AtomicUsize::new(0),
             is_closing: Mutex::new(false),
             closing: Condvar::new(),
@@ -105,6 +107,8 @@ impl RespListener {
 
     /// Closes the port: stops accepting, answers the commands that have already arrived, closes all
     /// connections, and joins all threads. A second call does nothing.
+    ///
+    /// If clients have popped jobs, their connections are closed first, and the others a second later.
     ///
     /// Must not be called from one of the port's own threads.
     pub fn shutdown(&self) {

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::io::{self, ErrorKind, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::{Answer, Op, OpError};
@@ -62,6 +62,8 @@ pub(super) struct PortState {
     pub(super) other: Option<OtherProtocol>,
     /// The number of connections, including those that are still queued for an event loop.
     pub(super) connections: AtomicUsize,
+    /// Whether any client has got a delivery.
+    pub(super) has_workers: AtomicBool,
     pub(super) loops: Arc<[LoopHandle]>,
 }
 
@@ -159,6 +161,9 @@ impl Driver {
         let deferred = (!self.may_keep_answers(token, socket, answers, bytes))
             .then(|| vec![Answer::Error(OpError::Deferred); answers.len()]);
         let mut retry = socket.answer(deferred.as_deref().map_or(result, Ok), took, self.now);
+        if socket.unconfirmed.is_of_worker && !self.port.has_workers.load(Ordering::Relaxed) {
+            self.port.has_workers.store(true, Ordering::Relaxed);
+        }
 
         // A client that has closed its side has probably left, so its command must not take a turn
         // from the connected clients.

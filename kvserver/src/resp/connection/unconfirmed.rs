@@ -1,7 +1,10 @@
-//! The deliveries to one connection whose replies the client's machine has not acknowledged yet.
+//! The deliveries to one connection that are not confirmed yet.
 //!
 //! A reply has arrived once TCP has acknowledged its last byte. All offsets here count the bytes of
 //! the connection's replies from its beginning.
+//!
+//! Celery notes a job that has arrived on a second connection, and drops it if the node has died by
+//! then. So a delivery is *held* until its client sends more, or has had the time for such a note.
 
 use std::collections::VecDeque;
 use std::net::TcpStream;
@@ -13,6 +16,9 @@ use oarlock_keyspace::{Answer, Receipt};
 /// A connection that acknowledges nothing for this long has failed. That is half the time after
 /// which the store returns a delivery by itself.
 const STALL_MAX: Duration = Duration::from_secs(5);
+
+/// The longest time for which a delivery is held.
+pub(in crate::resp) const HOLD_MAX: Duration = Duration::from_secs(1);
 
 /// The end of a reply that waits behind a postponed command, and so has no place yet.
 const UNPLACED: u64 = u64::MAX;
@@ -26,6 +32,10 @@ pub(in crate::resp) struct Unconfirmed {
     acknowledged: u64,
     /// Since when the oldest reply has been under way without any byte being acknowledged.
     stalled_since: Option<Instant>,
+    /// No delivery is confirmed before this time.
+    held_until: Option<Instant>,
+    /// Whether the connection has ever had a delivery.
+    pub(in crate::resp) is_of_worker: bool,
 }
 
 impl Unconfirmed {
@@ -44,7 +54,20 @@ impl Unconfirmed {
         unplaced.for_each(|(_, end)| *end = offset);
     }
 
-    /// Removes the deliveries whose replies lie within the first `acknowledged` bytes.
+    /// Holds the deliveries, if there are any. A hold that has begun is not prolonged.
+    pub(in crate::resp) fn hold(&mut self, now: Instant) {
+        if !self.is_empty() {
+            self.is_of_worker = true;
+            self.held_until.get_or_insert(now + HOLD_MAX);
+        }
+    }
+
+    pub(in crate::resp) fn end_hold(&mut self) {
+        self.held_until = None;
+    }
+
+    /// Removes the deliveries whose replies lie within the first `acknowledged` bytes, unless they are
+    /// held.
     pub(in crate::resp) fn take_arrived(
         &mut self,
         acknowledged: u64,
@@ -58,7 +81,10 @@ impl Unconfirmed {
         let arrived = self.count_within(acknowledged);
         let is_under_way = self.deliveries.get(arrived).is_some_and(|(_, end)| *end != UNPLACED);
         self.stalled_since = is_under_way.then(|| self.stalled_since.unwrap_or(now));
-        self.deliveries.drain(..arrived).map(|(receipt, _)| receipt)
+
+        self.held_until.take_if(|until| *until <= now);
+        let confirmed = if self.held_until.is_some() { 0 } else { arrived };
+        self.deliveries.drain(..confirmed).map(|(receipt, _)| receipt)
     }
 
     /// Removes the deliveries whose replies do not lie within the first `len` bytes.

@@ -1,8 +1,8 @@
 //! Decides for each delivery whether the client has received its reply.
 //!
-//! A delivery is confirmed once the client's machine has acknowledged the reply. It is handed back if
-//! the connection fails or stalls before that. No event tells of an acknowledgement. So a connection
-//! with a reply under way is looked at whenever it has any event, and every 20 ms.
+//! A delivery is confirmed once the client's machine has acknowledged the reply, and its hold has ended.
+//! It is handed back if the connection fails or stalls before the acknowledgement. No event tells of
+//! that. So a connection with a delivery is looked at whenever it has any event, and every 20 ms.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -84,6 +84,7 @@ impl Deliveries {
         }
         let ClientSocket { phase, stream, written_bytes, mut unconfirmed, .. } = socket;
         drop(phase);
+        unconfirmed.end_hold();
         self.settlements.add(unconfirmed.take_beyond(written_bytes), HandBack, now);
 
         let mut closed = ClosedConnection { stream, written_bytes, unconfirmed };

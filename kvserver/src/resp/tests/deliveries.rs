@@ -11,7 +11,7 @@ use socket2::{Domain, SockRef, Socket, Type};
 
 use super::port::{Port, exchange, expect_replies};
 use super::*;
-use crate::resp::connection::unconfirmed::Unconfirmed;
+use crate::resp::connection::unconfirmed::{HOLD_MAX, Unconfirmed};
 
 /// A reply of this length does not fit into a client's receive buffer of [`RECEIVE_BYTES`].
 const LONG_BYTES: usize = 24 << 10;
@@ -167,6 +167,32 @@ fn a_port_that_shuts_down_confirms_first_even_if_it_must_try_again() {
 
     port.listener.shutdown();
     assert_eq!(pending(&port.store.state.lock()), 0);
+}
+
+#[test]
+fn a_port_that_shuts_down_lets_a_worker_note_its_job_on_another_connection() {
+    let port = port_with(&["job"]);
+    let mut second = port.connect();
+    exchange(&mut second, "PING\r\n", "+PONG\r\n");
+    let mut worker = port.connect();
+    exchange(&mut worker, "LPOP q\r\n", "$3\r\njob\r\n");
+
+    std::thread::scope(|scope| {
+        scope.spawn(|| port.listener.shutdown());
+        assert_eq!(worker.read(&mut [0]).unwrap(), 0, "the worker gets no further job");
+        exchange(&mut second, "HSET unacked job 1\r\n", ":1\r\n");
+        assert_eq!(second.read(&mut [0]).unwrap(), 0);
+    });
+}
+
+#[test]
+fn a_delivery_that_has_arrived_is_confirmed_only_after_its_hold() {
+    let port = port_with(&["job"]);
+    let mut worker = port.connect();
+    let asked = Instant::now();
+    exchange(&mut worker, "LPOP q\r\n", "$3\r\njob\r\n");
+    port.wait_for(|state| pending(state) == 0);
+    assert!(asked.elapsed() >= HOLD_MAX);
 }
 
 #[test]
