@@ -48,8 +48,8 @@ pub(crate) enum Built {
     Refused(String),
 }
 
-/// Builds the student's crate in `folder`. It shares no build with another crate, because two
-/// submissions would write the same test binary.
+/// Builds the student's crate in `folder`, with its own `target`. Cargo's progress goes to standard
+/// error.
 ///
 /// # Errors
 ///
@@ -60,6 +60,7 @@ pub(crate) fn build_apart(folder: &Path) -> anyhow::Result<Built> {
         .current_dir(folder)
         .env("CARGO_BUILD_BUILD_DIR", "target")
         .env("CARGO_INCREMENTAL", "0")
+        .stderr(Stdio::inherit())
         .output()
         .context("cargo does not start; install Rust, and put cargo on the PATH")?;
     let messages = String::from_utf8_lossy(&output.stdout);
@@ -68,8 +69,8 @@ pub(crate) fn build_apart(folder: &Path) -> anyhow::Result<Built> {
     }
 
     let errors = errors_in(&messages, |target| target == TARGET);
-    let others = errors_in(&messages, |_| true) + &String::from_utf8_lossy(&output.stderr);
-    ensure!(!errors.is_empty(), "cargo cannot build the suites:\n{}", others.trim_end());
+    let others = errors_in(&messages, |_| true);
+    ensure!(!errors.is_empty(), "{others}cargo did not build the suites ({})", output.status);
     Ok(Built::Refused(errors))
 }
 

@@ -104,6 +104,24 @@ fn only_the_sources_of_a_submission_count() {
 }
 
 #[test]
+fn a_later_submission_gets_unchanged_suites_and_no_source_of_an_earlier_one() {
+    let playground = Playground::new();
+    fs::create_dir_all(playground.path("alice/src")).unwrap();
+    fs::write(playground.path("alice/src/first.rs"), "").unwrap();
+    playground.grade("right", "2C 7", &["--seeds", "5..5"]);
+
+    let folders = fs::read_dir(playground.path("lab-logs")).unwrap().flatten();
+    let kept = folders.map(|folder| folder.path()).find(|path| path.join("suites").exists());
+    fs::write(kept.unwrap().join("tests/labs.rs"), "spoilt").unwrap();
+    fs::remove_file(playground.path("alice/src/first.rs")).unwrap();
+    fs::remove_dir_all(playground.path("fake/crate")).unwrap();
+
+    assert!(playground.grade("right", "2C 7", &["--seeds", "5..5"]).status.success());
+    assert!(!playground.path("fake/crate/src/first.rs").exists());
+    assert_ne!(fs::read_to_string(playground.path("fake/crate/tests/labs.rs")).unwrap(), "spoilt");
+}
+
+#[test]
 fn a_submission_that_spins_or_floods_its_log_gets_a_grade() {
     let playground = Playground::new();
     let output = playground.grade("right", "2D 9", &["--seeds", "1..1", "--limit", "1"]);

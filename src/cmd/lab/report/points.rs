@@ -15,8 +15,8 @@ pub(crate) struct Points(BTreeMap<Part, u32>);
 impl Points {
     pub(crate) fn read(file: &Path) -> anyhow::Result<Self> {
         let shown = file.display();
-        let text = fs::read_to_string(file).with_context(|| format!("{shown} cannot be read"))?;
-        Self::parse(&text).with_context(|| shown.to_string())
+        let bytes = fs::read(file).with_context(|| format!("{shown} cannot be read"))?;
+        Self::parse(&text_of(&bytes)).with_context(|| shown.to_string())
     }
 
     /// Parses the text of a file. A `#` begins a comment.
@@ -53,6 +53,19 @@ impl Points {
     }
 }
 
+/// The text of a file in UTF-8 or UTF-16, without its byte-order mark. Any other encoding differs only
+/// in the comments.
+fn text_of(bytes: &[u8]) -> String {
+    let of_utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        String::from_utf16_lossy(&Vec::from_iter(bytes.as_chunks().0.iter().copied().map(unit)))
+    };
+    match bytes {
+        [0xFF, 0xFE, text @ ..] => of_utf16(text, u16::from_le_bytes),
+        [0xFE, 0xFF, text @ ..] => of_utf16(text, u16::from_be_bytes),
+        [0xEF, 0xBB, 0xBF, text @ ..] | text => String::from_utf8_lossy(text).into_owned(),
+    }
+}
+
 fn parse_line(line: &str) -> Option<(Part, u32)> {
     let (part, most) = line.split_once(char::is_whitespace)?;
     Some((part.parse().ok()?, most.trim().parse().ok()?))
@@ -67,6 +80,16 @@ mod tests {
         let points = Points::parse("# Raft\n\n2b\t 20 # replication\r\n1 0\n").unwrap();
         let parts: Vec<_> = points.parts().map(|(part, most)| format!("{part}={most}")).collect();
         assert_eq!(parts, ["1=0", "2B=20"]);
+    }
+
+    #[test]
+    fn a_file_is_read_as_editors_save_it() {
+        let text = "\u{feff}2A 10 # für Wahlen\r\n";
+        let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
+        for bytes in [text.as_bytes(), &little, &big, b"2A 10 # f\xfcr Wahlen"] {
+            assert_eq!(Points::parse(&text_of(bytes)).unwrap(), Points::parse("2A 10").unwrap());
+        }
     }
 
     #[test]

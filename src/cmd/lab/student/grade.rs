@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 
-use super::files;
+use super::{files, workshop};
 use crate::cmd::lab::binary::{self, Built};
 use crate::cmd::lab::choose::Test;
 use crate::cmd::lab::job::{Case, RunSettings};
@@ -17,6 +17,9 @@ use crate::cmd::lab::run::{jobs_or_cores, run_cases};
 use crate::cmd::lab::seeds::Seeds;
 use crate::cmd::shared::process::output;
 use crate::cmd::shared::process::signals::stop_requests;
+
+/// The folder for logs, unless the user names another.
+const LOGS: &str = "lab-logs";
 
 /// A run may take this many times its processor time in real time. Only a run that waits for
 /// something outside the scheduler gets that far.
@@ -66,7 +69,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     args.files.check()?;
 
     let scratch = tempfile::tempdir().context("no temporary folder can be made")?;
-    let binary = match build(&args.dir, scratch.path())? {
+    let binary = match build(args, scratch.path())? {
         Built::Binary(binary) => binary,
         Built::Refused(messages) => {
             output::say(format_args!("{messages}{} does not compile", args.dir.display()))?;
@@ -99,22 +102,27 @@ fn logs(args: &Args) -> anyhow::Result<PathBuf> {
     if let Some(logs) = &args.logs {
         return Ok(logs.clone());
     }
-    Ok(Path::new("lab-logs").join(args.dir.canonicalize()?.file_name().unwrap_or_default()))
+    Ok(Path::new(LOGS).join(args.dir.canonicalize()?.file_name().unwrap_or_default()))
 }
 
-/// Builds the `src` of `submission` in a fresh crate in `folder`.
-fn build(submission: &Path, folder: &Path) -> anyhow::Result<Built> {
-    let shown = submission.display();
-    ensure!(submission.is_dir(), "there is no folder {shown}; name the folder of a submission");
-    files::write(folder, files::frame())?;
+/// Builds the `src` of the submission, and puts the test binary into `scratch`.
+fn build(args: &Args, scratch: &Path) -> anyhow::Result<Built> {
+    let shown = args.dir.display();
+    ensure!(args.dir.is_dir(), "there is no folder {shown}; name the folder of a submission");
 
-    copy(&submission.join("src"), &folder.join("src"))
-        .with_context(|| format!("the sources in {shown} cannot be copied"))?;
-    if !folder.join("src/lib.rs").is_file() {
+    let sources = args.dir.join("src");
+    let is_plain = |path: &Path| path.exists() && !path.is_symlink();
+    if !is_plain(&sources) || !is_plain(&sources.join("lib.rs")) {
+        ensure!(
+            !args.dir.join("lib.rs").exists(),
+            "{shown} is a folder `src`; name the one above it"
+        );
         return Ok(Built::Refused("error: the submission has no file src/lib.rs\n".to_owned()));
     }
-    output::remark(format_args!("building {shown}, which takes up to a minute"));
-    binary::build_apart(folder)
+    output::remark(format_args!("building {shown}"));
+    workshop::build(args.logs.as_deref().unwrap_or(Path::new(LOGS)), scratch, |folder| {
+        copy(&sources, folder).with_context(|| format!("the sources in {shown} cannot be copied"))
+    })
 }
 
 /// Copies a file, or a folder with all that it holds. Links and special files are left out.
@@ -124,7 +132,7 @@ fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
         metadata => metadata?.file_type(),
     };
     if kind.is_file() {
-        fs::copy(from, to)?;
+        fs::write(to, fs::read(from)?)?;
     } else if kind.is_dir() {
         fs::create_dir(to)?;
         for entry in fs::read_dir(from)? {

@@ -6,3 +6,4 @@ pub(crate) mod files;
 pub(crate) mod grade;
 pub(crate) mod new;
 pub(crate) mod show;
+mod workshop;

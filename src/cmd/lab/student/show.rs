@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 
-use super::files;
+use super::{files, workshop};
 use crate::cmd::lab::binary::{self, Built};
 use crate::cmd::lab::choose::{Test, choose};
 use crate::cmd::lab::job::{Case, RunSettings, Verdict};
 use crate::cmd::lab::pool::{Ended, run_all};
 use crate::cmd::lab::schedule::Schedule;
+use crate::cmd::lab::seeds::one_seed;
 use crate::cmd::shared::process::output;
 use crate::cmd::shared::process::signals::stop_requests;
 
@@ -36,7 +37,7 @@ pub(crate) struct Args {
     #[arg(required_unless_present = "lectures", value_name = "PART|TEST")]
     patterns: Vec<String>,
     /// The seed of the run.
-    #[arg(long, default_value = "1", value_name = "S")]
+    #[arg(long, default_value = "1", value_name = "S", value_parser = one_seed)]
     seed: u64,
     /// Run the answer instead of your code. The page does not show the answer's source.
     #[arg(long)]
@@ -54,7 +55,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let scratch = tempfile::tempdir().context("no temporary folder can be made")?;
     let (binary, logs) = if args.answer || args.lectures {
         // The answer's page must not replace that of the student's run with the same seed.
-        (build_answer(scratch.path())?, args.logs.join("answer"))
+        (build_answer(&args.logs, scratch.path())?, args.logs.join("answer"))
     } else {
         let advice = "run this in a crate that `oarlock lab new` wrote, or add --answer";
         files::current_crate().context(advice)?;
@@ -89,12 +90,10 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Builds the suites on the answers in `folder`.
-fn build_answer(folder: &Path) -> anyhow::Result<PathBuf> {
-    files::write(folder, files::frame())?;
-    files::write(&folder.join("src"), files::below("answers"))?;
-    output::remark("building the answer, which takes up to a minute");
-    match binary::build_apart(folder)? {
+/// Builds the suites on the answers, and puts the test binary into `scratch`.
+fn build_answer(logs: &Path, scratch: &Path) -> anyhow::Result<PathBuf> {
+    output::remark("building the answer");
+    match workshop::build(logs, scratch, |folder| files::write(folder, files::below("answers")))? {
         Built::Binary(binary) => Ok(binary),
         Built::Refused(messages) => bail!("the answer does not compile:\n{messages}"),
     }

@@ -1,0 +1,71 @@
+//! Builds a `src` against fresh copies of the suites. The crate for that stays below the folder of the
+//! logs, so that the next build finds the suites and their dependencies compiled.
+
+use std::fs::{self, File};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::io::ErrorKind;
+use std::path::Path;
+
+use anyhow::Context as _;
+
+use super::files;
+use crate::cmd::lab::binary::{self, Built};
+use crate::cmd::shared::process::output;
+
+/// Builds the sources that `fill` writes into the folder it is given, and copies the test binary into
+/// `scratch`. Builds that share `logs` take turns.
+pub(super) fn build(
+    logs: &Path,
+    scratch: &Path,
+    fill: impl FnOnce(&Path) -> anyhow::Result<()>,
+) -> anyhow::Result<Built> {
+    let folder = logs.join(format!("build-{:x}", hash_of_frame()));
+    let lock = fs::create_dir_all(&folder).and_then(|()| File::create(folder.join("lock")));
+    let lock = lock.with_context(|| format!("{} cannot be made", folder.display()))?;
+    if lock.try_lock().is_err() {
+        output::remark("waiting for another build");
+        lock.lock()?;
+    }
+
+    restore_frame(&folder)?;
+    let sources = folder.join("src");
+    remove(&sources)?;
+    fill(&sources)?;
+    let built = binary::build_apart(&folder);
+    // The sources may be the answer, or those of another student.
+    remove(&sources)?;
+
+    let built = built?;
+    let Built::Binary(binary) = built else { return Ok(built) };
+    let copy = scratch.join("labs");
+    fs::copy(&binary, &copy).with_context(|| format!("{} cannot be copied", binary.display()))?;
+    Ok(Built::Binary(copy))
+}
+
+fn remove(folder: &Path) -> anyhow::Result<()> {
+    match fs::remove_dir_all(folder) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        result => result.with_context(|| format!("{} cannot be removed", folder.display())),
+    }
+}
+
+/// Tells the suites of this program from those of other versions.
+fn hash_of_frame() -> u64 {
+    let mut hasher = DefaultHasher::new();
+    files::frame().for_each(|file| file.hash(&mut hasher));
+    hasher.finish()
+}
+
+/// Writes each file of the suites that is missing or has been changed. The others keep their times, so
+/// cargo does not compile them again.
+fn restore_frame(folder: &Path) -> anyhow::Result<()> {
+    let differs = |(path, text): &(&str, &str)| {
+        !fs::read(folder.join(path)).is_ok_and(|found| found == text.as_bytes())
+    };
+    for (path, text) in files::frame().filter(differs) {
+        // A file that cannot be removed cannot be written either, and that error names it.
+        _ = fs::remove_file(folder.join(path));
+        files::write(folder, [(path, text)])?;
+    }
+    Ok(())
+}
