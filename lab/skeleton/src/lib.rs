@@ -5,6 +5,16 @@
 // The skeleton has fields and arguments that nothing uses yet. Remove this line once they are used.
 #![allow(dead_code, unused_variables)]
 
+// These print as those of `std` do, but end a thread that prints without end.
+#[allow(unused_macros)]
+macro_rules! println {
+    ($($text:tt)*) => {{ oarlock_lab::rt::count_printed_line(); std::println!($($text)*) }};
+}
+#[allow(unused_macros)]
+macro_rules! eprintln {
+    ($($text:tt)*) => {{ oarlock_lab::rt::count_printed_line(); std::eprintln!($($text)*) }};
+}
+
 pub mod kv;
 // Lab 1 runs in real time, so it may use what `clippy.toml` forbids.
 #[allow(clippy::disallowed_methods, clippy::disallowed_types)]

@@ -63,6 +63,11 @@ impl RaftCluster {
                 return leader;
             }
         }
+        assert!(
+            self.connected_states().any(|(_, term, _)| term > 0),
+            "expected one leader, found none: no server has left term 0. Does the election timer \
+             read `rt::now`? `cargo clippy` finds the clock of `std`"
+        );
         panic!("expected one leader, found none: no connected server claimed to lead for 5 s");
     }
 
@@ -78,8 +83,9 @@ impl RaftCluster {
     /// Checks that at this moment no connected server claims to lead.
     #[track_caller]
     pub fn check_no_leader(&self) {
-        let leaders = self.leaders();
-        assert!(leaders.is_empty(), "expected no leader, found {leaders:?}");
+        if let Some((term, leader)) = self.leaders().first() {
+            panic!("expected no leader, but S{leader} claims to lead in term {term}");
+        }
     }
 
     /// How many servers have applied a command at `index`, and that command.

@@ -15,7 +15,7 @@ use crate::record::{Fate, Kind};
 use crate::rt::current::record;
 use crate::rt::journal::Message;
 use crate::rt::monitor::Monitor;
-use crate::rt::task::Wait;
+use crate::rt::task::{FOR_REPLY, Wait};
 use crate::rt::thread::{enter, spawn_after};
 use crate::rt::{now, sleep};
 
@@ -56,7 +56,7 @@ impl End {
 
     #[track_caller]
     fn call_encoded(&self, method: &'static str, args: Message) -> Option<Message> {
-        let wait = Wait::new("waits for the reply to a call");
+        let wait = Wait::new(FOR_REPLY);
         self.network.of_run.check_caller(wait);
         let (id, plan) = self.plan(method, args);
 

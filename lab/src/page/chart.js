@@ -3,6 +3,8 @@
 
 const GUTTER = 44;
 const AXIS_HEIGHT = 16;
+// Room for the labels below the last lane.
+const FOOT_HEIGHT = 6;
 const BAND_HEIGHT = 14;
 const FONT = "11px system-ui, 'DejaVu Sans', sans-serif";
 // Below this zoom labels would cover each other.
@@ -77,7 +79,7 @@ class Chart {
   resize() {
     const lanes = this.run.lanes.length;
     this.laneHeight = Math.max(38, Math.min(64, Math.floor((innerHeight * 0.46) / lanes)));
-    this.canvas.style.height = AXIS_HEIGHT + lanes * this.laneHeight + 'px';
+    this.canvas.style.height = AXIS_HEIGHT + lanes * this.laneHeight + FOOT_HEIGHT + 'px';
   }
 
   xOf(event) {
@@ -115,10 +117,18 @@ class Chart {
     }
 
     box(pen, '#fff', 0, 0, GUTTER - 4, height);
+    this.run.lanes.forEach((lane, number) => lane.beginsGroup && this.drawGroup(pen, lane, number));
     pen.font = 'bold ' + FONT;
     this.run.lanes.forEach((lane, number) =>
       write(pen, COLOURS.ink, lane.name, 0, this.yOf(number)),
     );
+  }
+
+  // Draws the line above the first lane of a group, with the group's name.
+  drawGroup(pen, lane, number) {
+    const top = this.yOf(number) - this.laneHeight / 2;
+    box(pen, COLOURS.faint, 0, top, this.width, 1);
+    write(pen, COLOURS.faint, `group ${lane.beginsGroup}`, 0, top + 7);
   }
 
   // Calls `draw` for each span in view, with the edges of its part in view. A span lasts from its

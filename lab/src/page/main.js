@@ -68,6 +68,13 @@ function showFailure() {
   moveTo(run.failure);
 }
 
+function showFirstElection() {
+  const isElected = event =>
+    run.lanes[event.lane]?.roles.some(span => span.event === event && span.role === 'leader');
+  const isMessage = event => event.kind === 'message';
+  moveTo(view.shown.find(isElected) ?? view.shown.find(isMessage) ?? view.shown.at(-1));
+}
+
 function showHeartbeats(isOn) {
   const offset = view.cursor.x - view.left;
   view.showsHeartbeats = isOn;
@@ -168,4 +175,4 @@ listenToControls();
 listenToMouse();
 chart.resize();
 if (run.failure) showFailure();
-else moveTo(view.shown.find(event => event.kind === 'message') ?? view.shown.at(-1));
+else showFirstElection();

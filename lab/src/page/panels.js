@@ -65,7 +65,7 @@ function showLogs(run, cursor) {
   document.getElementById('logs-title').textContent = `Logs at ${seconds(cursor.at)}`;
   const peers = run.lanes.map(lane => [lane, stateAt(lane, cursor)]).filter(([, state]) => state);
   if (peers.length === 0)
-    return panel.replaceChildren('No peer has reported its state through inspect() yet.');
+    return panel.replaceChildren('No log is known at this point. The page takes logs from inspect().');
 
   const blame = cursor.blame ?? { lanes: [], index: null };
   const columns = columnsOf(

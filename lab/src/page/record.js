@@ -34,9 +34,9 @@ function textOf(value) {
   if (Array.isArray(value)) return `[${value.map(textOf).join(', ')}]`;
   if (typeof value === 'string') return JSON.stringify(value);
   if (value === null || typeof value !== 'object') return String(value);
-  return `{ ${Object.entries(value)
-    .map(([name, field]) => `${name}: ${textOf(field)}`)
-    .join(', ')} }`;
+  // Lists go last, so that they push no term or index out of view.
+  const fields = Object.entries(value).sort(([, a], [, b]) => Array.isArray(a) - Array.isArray(b));
+  return `{ ${fields.map(([name, field]) => `${name}: ${textOf(field)}`).join(', ')} }`;
 }
 
 function arraysIn(value) {
@@ -132,6 +132,9 @@ class Reader {
   log(line) {
     if (line.topic !== 'TEST')
       return this.add(line, 'log', line.server, `${line.topic} ${line.text}`);
+    const [, group, first] = line.text.match(/^group (\d+) starts: S(\d+)/) ?? [];
+    if (this.lanes[first]) this.lanes[first].beginsGroup = group;
+
     // The lanes already show a step such as `disconnect(2)`.
     const isFault = /^\w+\(\d+\)$/.test(line.text);
     this.add(line, 'test', null, `test: ${line.text}`, isFault ? '' : line.text);

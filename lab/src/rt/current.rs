@@ -2,6 +2,7 @@
 //!
 //! A thread may also belong to no run. The runtime then works in real time, and watches nothing.
 
+use std::cell::Cell;
 use std::fmt;
 use std::panic::{self, Location};
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
@@ -220,5 +221,29 @@ pub(crate) fn unrecorded<T>(body: impl FnOnce() -> T) -> T {
 pub(crate) fn set_inspector(inspector: impl Fn() + Send + Sync + 'static) {
     if let Some(world) = Current::get().world {
         world.state.lock().inspector = Some(Arc::new(inspector));
+    }
+}
+
+/// Counts a line that the calling thread prints. A thread that prints without end fails its run, and is
+/// ended before the test framework has kept gigabytes of its output.
+#[track_caller]
+pub fn count_printed_line() {
+    const LINES_MAX: u32 = 10_000;
+    thread_local! {
+        /// The run's steps at the last line, and the lines since the last step.
+        static PRINTED: Cell<(u64, u32)> = const { Cell::new((0, 0)) };
+    }
+
+    let current = Current::get();
+    let Some(world) = current.world.as_ref().filter(|world| world.has_turns()) else { return };
+    let steps = world.steps.load(SeqCst);
+    let (steps_before, lines_before) = PRINTED.get();
+    let lines = if steps == steps_before { lines_before + 1 } else { 1 };
+    PRINTED.set((steps, lines));
+
+    if lines > LINES_MAX {
+        let at = short(Location::caller());
+        current.fail(format!("{} prints without end at {at}, and never sleeps", current.task));
+        current.end_if_told();
     }
 }

@@ -54,7 +54,7 @@ pub(crate) mod world;
 pub use std::sync::mpsc::{RecvError, RecvTimeoutError, SendError, TryRecvError};
 
 pub use channel::{Receiver, Sender, channel, sync_channel};
-pub use current::{is_virtual, trace};
+pub use current::{count_printed_line, is_virtual, trace};
 pub use mutex::{Condvar, Mutex, MutexGuard};
 pub use thread::{JoinHandle, Scope, scope, spawn};
 pub use time::{Instant, now, random, sleep};

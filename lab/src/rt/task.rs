@@ -9,6 +9,9 @@ use std::time::{Duration, Instant};
 
 use crate::plain::Plain;
 
+/// What a thread does during a call to another server.
+pub(crate) const FOR_REPLY: &str = "waits for the reply to a call";
+
 /// A line of source code.
 pub(crate) type Line = &'static Location<'static>;
 

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::monitor::Monitor;
 use super::supervisor::supervise;
-use super::task::Process;
+use super::task::{FOR_REPLY, Process, Wait};
 use super::thread::{crash, enter};
 use super::world::Settings;
 use super::*;
@@ -149,6 +150,42 @@ fn a_hang_tells_where_each_thread_waits() {
     });
     assert_says(&failure, &["all threads wait", &format!("an empty channel at {line}")]);
     assert_says(&run(1, false, || sleep(3 * MINUTE)), &["not done after 120s", "sleeps at"]);
+}
+
+#[test]
+fn a_thread_that_prints_without_end_is_ended_but_not_one_that_sleeps_in_between() {
+    let line = below(3);
+    let failure = run(1, false, || {
+        loop {
+            count_printed_line();
+        }
+    });
+    assert_says(&failure, &[&format!("prints without end at {line}")]);
+
+    let prints_much = || {
+        for _ in 0..3 {
+            (0..9000).for_each(|_| count_printed_line());
+            sleep(MILLISECOND);
+        }
+    };
+    assert_eq!(run(1, false, prints_much), "");
+}
+
+#[test]
+fn a_lock_that_is_held_during_a_call_is_named_first() {
+    let line = below(5);
+    let failure = run(1, false, || {
+        let state = Arc::new(Mutex::new(()));
+        let caller = Arc::clone(&state);
+        spawn(move || {
+            let _held = caller.lock();
+            Monitor::new(()).wait(Wait::new(FOR_REPLY), |()| None::<()>);
+        });
+        sleep(MILLISECOND);
+        drop(state.lock());
+    });
+    let cause = format!("the lock taken at {line} is held during a call, and then: a deadlock");
+    assert!(failure.starts_with(&cause), "{failure}");
 }
 
 #[test]

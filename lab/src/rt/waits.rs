@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::task::{Task, short};
+use super::task::{FOR_REPLY, Task, short};
 
 /// A wait for a lock is worth telling once it has lasted this long.
 const LONG: Duration = Duration::from_millis(100);
@@ -32,6 +32,16 @@ pub(super) fn of_locks(tasks: &Tasks, now: Duration) -> String {
         ))
     };
     list("Threads wait for locks:", awaited.into_iter().filter_map(describe))
+}
+
+/// Names the line of a lock that is held during a call, if threads have long waited for such a lock.
+pub(super) fn lock_held_in_call(tasks: &Tasks, now: Duration) -> Option<String> {
+    let wait_of = |task: &Arc<Task>| task.state.lock().wait;
+    let long_waits = tasks.values().filter_map(wait_of).filter(|(_, since)| now >= *since + LONG);
+    let mut holders = long_waits.filter_map(|(wait, _)| wait.holder);
+    let is_in_call = |id| tasks.get(&id).and_then(wait_of).is_some_and(|it| it.0.what == FOR_REPLY);
+    let holder = holders.find(|holder| is_in_call(holder.task))?;
+    Some(format!("the lock taken at {} is held during a call", short(holder.at)))
 }
 
 /// What each thread does.

@@ -172,9 +172,13 @@ impl World {
             return;
         }
         let now = self.time(&state);
+        // A broken rule has its own cause.
+        let is_explained = failure.as_ref().is_none_or(|failure| failure.rule.is_some());
+        let cause = waits::lock_held_in_call(&state.tasks, now).filter(|_| !is_explained);
+        let cause = cause.map(|cause| cause + ", and then: ").unwrap_or_default();
         state.failure = failure.map(|failure| Failure {
             t: now.as_micros() as u64,
-            message: failure.message + &waits::of_locks(&state.tasks, now),
+            message: cause + &failure.message + &waits::of_locks(&state.tasks, now),
             ..failure
         });
         state.idle_workers.drain(..).for_each(|worker| worker.thread.unpark());
@@ -190,7 +194,9 @@ impl World {
     /// Fails the run, and tells where every thread waits.
     pub(super) fn fail_as_hung(self: &Arc<Self>, why: &str) {
         let threads = waits::of_all(&self.state.lock().tasks);
-        self.end(Some(Failure::new(format!("a hang: {why}{threads}"))));
+        let cure =
+            "A method that the test calls, such as `make`, must return: give each loop a thread.";
+        self.end(Some(Failure::new(format!("a hang: {why}{threads}\n{cure}"))));
     }
 
     /// Lets `task` run, on a worker if it has no thread yet.

@@ -77,7 +77,10 @@ impl Logs {
         }
         let Some(term) = old.term_at(index) else { return Ok(()) };
         if change.stays_leader() {
-            let what = format!("S{peer} deletes its entry {index}@{term} while it leads");
+            let mut what = format!("S{peer} deletes its entry {index}@{term} while it leads");
+            if change.new.snapshot_index == 0 {
+                what += " (or `inspect` does not report its snapshot)";
+            }
             let rule = "Figure 3, Leader Append-Only";
             return Err(Failure::of_rule(rule, what, &[peer]).at_index(index));
         }
@@ -150,7 +153,10 @@ impl Logs {
         let Change { peer, old, new, .. } = *change;
         let (commit, last) = (new.commit_index, new.last_index());
         if commit > last {
-            let what = format!("S{peer} commits index {commit}, but its log ends at {last}");
+            let mut what = format!("S{peer} commits index {commit}, but its log ends at {last}");
+            if last == 0 {
+                what += " (or `inspect` does not report its log and its snapshot)";
+            }
             let rule = format!("{APPEND_ENTRIES}, step 5");
             return Err(Failure::of_rule(&rule, what, &[peer]).at_index(commit));
         }

@@ -88,7 +88,12 @@ impl Test {
 pub(crate) fn choose(all: &[Test], wanted: &[String]) -> anyhow::Result<Vec<Test>> {
     for pattern in wanted {
         if !all.iter().any(|test| test.matches(pattern)) {
-            bail!("no test is meant by {pattern:?}; there are\n{}", list_by_part(all));
+            bail!(
+                "no test is meant by {pattern:?}; there are\n{}\nIn place of {pattern:?}, name parts \
+                 or pieces of these names, with spaces between them. Raft's 3A to 3D of 2025 are 2A \
+                 to 2D here.",
+                list_by_part(all)
+            );
         }
     }
     let matches = |test: &&Test| wanted.iter().any(|pattern| test.matches(pattern));

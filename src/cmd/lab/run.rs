@@ -15,7 +15,7 @@ use super::page::{Provenance, page, write_part};
 use super::pool::{Ended, run_all};
 use super::report::{self, Points, Report, check_folder_of, points_table};
 use super::schedule::Schedule;
-use super::seeds::Seeds;
+use super::seeds::{Seeds, one_seed};
 use super::student::files::current_crate;
 use super::summary::{failure_message, show_progress, summary};
 use super::tally::Tally;
@@ -33,6 +33,10 @@ const EXPECTED_SECONDS: f64 = 10.0;
 ///
 /// Each run of a test is a process of its own. Only the logs of failed runs are kept. Every test
 /// runs once before any runs twice. Ctrl-C stops the runs and prints the results so far.
+///
+/// The table has the shortest, median and longest time of each test, which in a student's crate is
+/// virtual time. `on` is the storage, and `undecided` counts the runs whose check for
+/// linearizability ran out of time. The other columns are medians; `-` is not measured.
 ///
 /// Environment variables that no option sets are passed on to the tests.
 #[derive(clap::Args)]
@@ -57,11 +61,11 @@ pub(crate) struct Args {
     /// How many tests run at the same time [default: the number of processor cores].
     #[arg(long, value_name = "J")]
     jobs: Option<NonZeroUsize>,
-    /// The storage for the servers' durable state; a student's crate has only memory [default: disk].
+    /// The storage for the servers' durable state [default: disk; a student's crate has only memory].
     #[arg(long, value_enum)]
     persister: Option<Persisters>,
     /// The seed of every run's random choices [default: a fresh one for each run].
-    #[arg(long, value_name = "S")]
+    #[arg(long, value_name = "S", value_parser = one_seed)]
     seed: Option<u64>,
     /// Run each test with each of these seeds; both ends count.
     #[arg(long, value_name = "FIRST..LAST", conflicts_with_all = ["seed", "times"])]

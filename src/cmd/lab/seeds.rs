@@ -26,6 +26,11 @@ impl FromStr for Seeds {
     }
 }
 
+/// Parses the value of `--seed`.
+pub(crate) fn one_seed(text: &str) -> Result<u64, &'static str> {
+    text.parse().map_err(|_| "expected one whole number; `lab run --seeds 1..3` takes several")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -65,6 +65,8 @@ fn what_a_students_crate_cannot_do_is_refused() {
     check_refused(lab(dir.path(), "run 2A --raft toy"), "leave out --raft");
     check_refused(lab(dir.path(), "run 2A --persister both"), "leave out --persister");
     check_refused(lab(dir.path(), "answer 9Z"), "name one of");
+    check_refused(lab(dir.path(), "grade src"), "name the one above it");
+    check_refused(lab(dir.path(), "run 2A --seed 1..3"), "--seeds 1..3");
 
     let elsewhere = tempfile::tempdir().unwrap();
     check_refused(lab(elsewhere.path(), "answer 2A"), "`oarlock lab new`");

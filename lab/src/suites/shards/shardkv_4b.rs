@@ -104,7 +104,7 @@ pub fn join_leave_4b(shards: Shards) {
     sleep_ms(1000);
     lab.check_logs();
     lab.crash_group(A);
-    lab.suspect("the group that left a second ago is down, and must not be needed any more");
+    lab.suspect("the group that left a second ago is down. Had its shards arrived by then?");
     data.check_all();
     lab.end();
 }
