@@ -57,7 +57,8 @@ impl Points {
 /// in the comments.
 fn text_of(bytes: &[u8]) -> String {
     let of_utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        String::from_utf16_lossy(&Vec::from_iter(bytes.as_chunks().0.iter().copied().map(unit)))
+        let units: Vec<u16> = bytes.as_chunks().0.iter().copied().map(unit).collect();
+        String::from_utf16_lossy(&units)
     };
     match bytes {
         [0xFF, 0xFE, text @ ..] => of_utf16(text, u16::from_le_bytes),
