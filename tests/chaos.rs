@@ -1,5 +1,5 @@
 //! Two minutes of chaos on real processes. The tests run a fixed list of seeds from the campaign
-//! that `cargo run --release -p oarlock-chaos -- --minutes 60` runs for any length of time. They
+//! that `cargo run --release --bin oarlock-chaos -- --minutes 60` runs for any length of time. They
 //! use network namespaces where the machine has them; a shorter test uses proxies, and runs
 //! everywhere.
 
