@@ -1,0 +1,183 @@
+//! `oarlock serve`: runs one node, with its groups, its peer server and its Redis front end.
+
+mod args;
+mod clients;
+mod end;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use anyhow::Context as _;
+use oarlock::{Site, SiteOptions};
+use oarlock_kvserver::resp::{FrontEnd, RespListener, RespOptions};
+use oarlock_kvserver::{KvExtras, KvOptions, Level};
+use oarlock_raft::{Options, PeerId};
+use oarlock_rpc::tcp::Secret;
+use oarlock_shards::node::ShardedNode;
+use oarlock_storage::DiskOptions;
+
+pub(crate) use self::args::Args;
+use self::clients::{read_password, resp_options, rpc_on_client_address};
+use self::end::{linger_if_removed, wait_for_end};
+use super::backup;
+use super::member::hints::hints;
+use super::member::list::MemberList;
+use super::member::reach::Prober;
+use super::shared::join;
+use super::shared::member::Member;
+use super::shared::node_service::NodeService;
+use super::shared::process::{logging, memory, open_files, signals};
+use super::shared::secret::read_secret;
+
+/// Warns if a script within its limits could end this node. The check takes the memory for a
+/// moment, so it runs before other threads need theirs.
+fn check_memory_for_scripts() {
+    if let Err(error) = oarlock_lua::check_memory() {
+        log::warn!(
+            "the largest scripts need {} MiB, which this process cannot get: {error}. Such a script \
+             would stop this node; if clients run scripts, raise the limits (ulimit -d, ulimit -v)",
+            oarlock_lua::PROCESS_BYTES_MAX >> 20
+        );
+    }
+}
+
+pub(crate) fn run(args: Args) -> anyhow::Result<()> {
+    memory::settle(args.memory)?;
+    let _logging = logging::start().context("cannot start the thread that logs")?;
+    backup::refuse_to_serve(&args.dir)?;
+    check_memory_for_scripts();
+    let password = args.password_file.as_deref().map(read_password).transpose()?;
+    let secret = args.secret_file.as_deref().map(read_secret).transpose()?;
+
+    let list = MemberList::new(own_member(&args), args.listen_host.clone(), &args.peers)?;
+    let site = site_options(&args, &list, secret.clone())?;
+
+    // Bind both addresses first: if one is in use, nothing on disk is touched.
+    let client_listener = oarlock::listen_on_all(&args.client_addr, args.listen_host.as_deref())?;
+    let (cluster, persister, peer_listener) = Site::prepare(&site)?.split();
+    memory::log_limit();
+    // Up to here a signal ends the process at once, so that a hanging name lookup cannot delay a
+    // stop.
+    let stop_requests = signals::stop_requests().context("cannot listen for signals")?;
+
+    let identity = peer_listener.identity();
+    let client_addrs = list.client_addrs(args.id, &args.client_addr);
+    let options = kv_options(&args, client_addrs);
+    let disk = DiskOptions {
+        cluster_id: Some(identity.cluster_id),
+        segment_bytes: args.segment_bytes,
+        ..DiskOptions::new(args.id)
+    };
+    let extras = kv_extras(&args);
+    let groups =
+        ShardedNode::open_with(cluster, Box::new(persister), options, &args.dir, disk, extras)?;
+    let groups = Arc::new(groups);
+    let kv = groups.first();
+
+    let node =
+        Arc::new(NodeService::new(site.id, Arc::clone(&groups), Prober { identity, secret }));
+    let [to_clients, to_peers] =
+        [groups.to_clients(), groups.to_peers()].map(|to| to.with("Node", Arc::clone(&node) as _));
+    let bound_for_clients = client_listener.local_addrs()?;
+    let bound_for_peers = peer_listener.local_addrs()?;
+    let peer_server = peer_listener.serve(Arc::new(to_peers))?;
+
+    let room = open_files::make_room_for_node(RespOptions::default().clients_max);
+    let (other, rpc_servers) =
+        rpc_on_client_address(identity, to_clients, node, room.rpc_connections, password.is_some());
+    let front = FrontEnd::new(groups.store(), resp_options(room.clients, password));
+    let resp = RespListener::start(client_listener, front, Some(other))?;
+    log::info!(
+        "node {} of cluster {} serves clients on {}, peers on {}, from {}",
+        args.id,
+        identity.cluster_id,
+        joined(&bound_for_clients),
+        joined(&bound_for_peers),
+        args.dir.display()
+    );
+    for hint in hints(args.id, &list, &kv.replicated().raft().configuration()) {
+        log::warn!("{hint}");
+    }
+
+    let ended = wait_for_end(&groups, &args, &stop_requests);
+    #[cfg(feature = "stages")]
+    write_stages();
+    let reason = kv.replicated().raft().stopped();
+    let began = Instant::now();
+    resp.shutdown();
+    linger_if_removed(reason.as_ref(), &groups, &stop_requests);
+
+    for server in &rpc_servers {
+        server.shutdown();
+    }
+    peer_server.shutdown();
+    groups.kill();
+
+    if let Some(reason) = reason {
+        return Err(reason.into());
+    }
+    ended?;
+    log::info!("stopped in {:.1?}", began.elapsed());
+    Ok(())
+}
+
+fn own_member(args: &Args) -> Member {
+    let client_addr = Some(args.client_addr.clone());
+    Member { id: args.id, peer_addr: args.peer_addr.clone(), client_addr }
+}
+
+fn site_options(
+    args: &Args,
+    list: &MemberList,
+    secret: Option<Secret>,
+) -> anyhow::Result<SiteOptions> {
+    let cluster_id = match &args.join {
+        Some(addr) => join::cluster_to_join(&args.dir, args.id, addr, args.cluster_id)?,
+        None => args.cluster_id,
+    };
+    Ok(SiteOptions {
+        id: PeerId(args.id),
+        members: list.members.iter().map(|(&id, member)| (id, member.address())).collect(),
+        dir: args.dir.clone(),
+        cluster_id,
+        joins: args.join.is_some(),
+        listen_host: list.listen_host.clone(),
+        secret,
+        segment_bytes: Some(args.segment_bytes),
+    })
+}
+
+fn kv_options(args: &Args, client_addrs: BTreeMap<PeerId, String>) -> KvOptions {
+    if args.lease_reads.is_some() {
+        log::warn!(target: "CLNT", "--lease-reads has no effect: a leader always asks the other nodes before it answers a read");
+    }
+    KvOptions {
+        raft: Options { may_found: !(args.no_bootstrap || args.founded), ..Options::default() },
+        client_addrs,
+        forward: true,
+        snapshot_log_bytes: Some(args.snapshot_log_bytes),
+        ..KvOptions::default()
+    }
+}
+
+fn kv_extras(args: &Args) -> KvExtras {
+    let mut extras = KvExtras::default();
+    extras.hold_level = args.hold_level.map(Level::new);
+    extras
+}
+
+/// Writes the times at which each write passed each stage to the file named by `OARLOCK_STAGES`.
+#[cfg(feature = "stages")]
+fn write_stages() {
+    let Some(path) = std::env::var_os("OARLOCK_STAGES") else { return };
+    if let Err(error) = oarlock_sync::stages::write(std::path::Path::new(&path)) {
+        log::error!("no stages in {}: {error}", path.display());
+    }
+}
+
+/// Formats addresses for a log line.
+fn joined(addresses: &[SocketAddr]) -> String {
+    addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ")
+}
