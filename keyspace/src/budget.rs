@@ -14,8 +14,8 @@ use std::cell::Cell;
 
 use oarlock_sync::large_work;
 
-use crate::level::Rules;
 use crate::level::prices::{Cost, Work};
+use crate::level::{Level, Rules};
 use crate::operation::{ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, OpError};
 
 /// The steps of a trial: 5 ms.
@@ -114,6 +114,17 @@ impl Budget {
     /// The budget that all operations of a request share.
     pub(crate) fn shared(rules: &'static Rules) -> Self {
         Self::of_unit(Allowance::Shared, rules, 0)
+    }
+
+    /// A budget without limits, for work outside a request: reading or writing a file.
+    pub(crate) fn unlimited() -> Self {
+        let answer_bytes_max = usize::MAX / (2 * ANSWER_COPIES);
+        Self {
+            answer_bytes_left: answer_bytes_max.into(),
+            answer_bytes_max,
+            work_max: Cost { steps: usize::MAX, bytes: usize::MAX },
+            ..Self::shared(Level::TWO.rules())
+        }
     }
 
     /// The budget of the unit whose first operation is at `position` in its request.

@@ -12,6 +12,7 @@
 //! - `collection` keeps lists, hashes, sets, sorted sets and streams in trees of records.
 //! - [`commands`] has the Redis commands, by data type. Their [`reply`] is encoded here, too.
 //! - `deliveries` keeps what a pop has taken until its client has received it.
+//! - [`rdb_file`] reads and writes the files of Redis.
 //! - [`execute`] runs the operations ([`Op`]) of one request, by the rules of the keyspace's [`Level`].
 //!
 //! ```
@@ -67,5 +68,5 @@ pub use operation::{
     ELEMENT_BYTES_MAX, Expiry, KEY_BYTES_MAX, Op, OpError, PATTERN_BYTES_MAX, Protocol, Receipt,
     Settlement, VALUE_BYTES_MAX, Watched,
 };
-pub use rdb::DUMP_OVERHEAD_BYTES;
+pub use rdb::{DUMP_OVERHEAD_BYTES, file as rdb_file};
 pub use settings::Settings;

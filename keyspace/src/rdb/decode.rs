@@ -5,15 +5,17 @@ use std::borrow::Cow;
 use super::format::{DecodeError, require, value_type};
 use super::item::{Block, Item};
 use super::listpack::Listpack;
-use super::reader::Reader;
+use super::reader::{Reader, Source};
 use super::stream;
 use super::ziplist::Ziplist;
+use crate::budget::Budget;
 use crate::collection::Closed;
 use crate::commands::hash::value::Hash;
 use crate::commands::list::value::{End, List};
 use crate::commands::set::value::Set;
 use crate::commands::sorted_set::value::{Scored, SortedSet};
 use crate::database::{Database, check_lengths};
+use crate::key::Kind;
 use crate::level::prices::Work;
 
 /// A value that is not in the keyspace yet.
@@ -29,33 +31,44 @@ pub(super) fn value<'a>(
     value_type: u8,
     reader: &mut Reader<'a, '_>,
 ) -> Result<Decoded<'a>, DecodeError> {
-    let closed = match value_type {
-        value_type::STRING => return reader.string().map(Decoded::String),
-        value_type::LIST => list(data, key, Packing::Plain, reader),
-        value_type::LIST_ZIPLIST => list(data, key, Packing::Ziplist, reader),
-        value_type::LIST_QUICKLIST => list(data, key, Packing::Ziplists, reader),
-        value_type::LIST_QUICKLIST_2 => list(data, key, Packing::Listpacks, reader),
-        value_type::SET => set(data, key, Packing::Plain, reader),
-        value_type::SET_INTSET => set(data, key, Packing::Intset, reader),
-        value_type::SET_LISTPACK => set(data, key, Packing::Listpack, reader),
-        value_type::HASH => hash(data, key, Packing::PlainPairs, reader),
-        value_type::HASH_ZIPLIST => hash(data, key, Packing::Ziplist, reader),
-        value_type::HASH_LISTPACK => hash(data, key, Packing::Listpack, reader),
-        value_type::SORTED_SET
-        | value_type::SORTED_SET_TEXT
-        | value_type::SORTED_SET_ZIPLIST
-        | value_type::SORTED_SET_LISTPACK => sorted_set(data, key, value_type, reader),
-        value_type::STREAM_1 | value_type::STREAM_2 | value_type::STREAM_3 => {
-            stream::decode(data, key, value_type, reader)
-        }
+    let closed = match (kind_of(value_type), Packing::of(value_type)) {
+        (Some(Kind::String), _) => return reader.string().map(Decoded::String),
+        (Some(Kind::List), Some(packing)) => list(data, key, packing, reader),
+        (Some(Kind::Set), Some(packing)) => set(data, key, packing, reader),
+        (Some(Kind::Hash), Some(packing)) => hash(data, key, packing, reader),
+        (Some(Kind::SortedSet), _) => sorted_set(data, key, value_type, reader),
+        (Some(Kind::Stream), _) => stream::decode(data, key, value_type, reader),
         _ => Err(DecodeError::UnknownType(value_type)),
     };
     closed.map(Decoded::Collection)
 }
 
+/// The kind of the values of this type, if [`value`] takes them.
+pub(super) fn kind_of(value_type: u8) -> Option<Kind> {
+    Some(match value_type {
+        value_type::STRING => Kind::String,
+        value_type::LIST
+        | value_type::LIST_ZIPLIST
+        | value_type::LIST_QUICKLIST
+        | value_type::LIST_QUICKLIST_2 => Kind::List,
+        value_type::SET | value_type::SET_INTSET | value_type::SET_LISTPACK => Kind::Set,
+        value_type::HASH | value_type::HASH_ZIPLIST | value_type::HASH_LISTPACK => Kind::Hash,
+        value_type::SORTED_SET
+        | value_type::SORTED_SET_TEXT
+        | value_type::SORTED_SET_ZIPLIST
+        | value_type::SORTED_SET_LISTPACK => Kind::SortedSet,
+        value_type::STREAM_1
+        | value_type::STREAM_2
+        | value_type::STREAM_3
+        | value_type::STREAM_4
+        | value_type::STREAM_5 => Kind::Stream,
+        _ => return None,
+    })
+}
+
 /// How the strings of a collection are laid out.
 #[derive(Clone, Copy)]
-enum Packing {
+pub(super) enum Packing {
     /// A count, and so many strings.
     Plain,
     /// A count, and twice so many strings.
@@ -73,12 +86,34 @@ enum Packing {
 type Add<'f> = &'f mut dyn FnMut(&[u8]) -> Result<(), DecodeError>;
 
 impl Packing {
+    /// The layout of this type, if its values have nothing but strings.
+    pub(super) fn of(value_type: u8) -> Option<Self> {
+        Some(match value_type {
+            value_type::LIST | value_type::SET => Self::Plain,
+            value_type::HASH => Self::PlainPairs,
+            value_type::SET_INTSET => Self::Intset,
+            value_type::LIST_ZIPLIST
+            | value_type::HASH_ZIPLIST
+            | value_type::SORTED_SET_ZIPLIST => Self::Ziplist,
+            value_type::SET_LISTPACK
+            | value_type::HASH_LISTPACK
+            | value_type::SORTED_SET_LISTPACK => Self::Listpack,
+            value_type::LIST_QUICKLIST => Self::Ziplists,
+            value_type::LIST_QUICKLIST_2 => Self::Listpacks,
+            _ => return None,
+        })
+    }
+
     /// Calls `add` with each string.
-    fn unpack(self, reader: &mut Reader<'_, '_>, add: Add<'_>) -> Result<(), DecodeError> {
+    pub(super) fn unpack<'b>(
+        self,
+        reader: &mut impl Source<'b>,
+        add: Add<'_>,
+    ) -> Result<(), DecodeError> {
         const NODE_OF_ONE_STRING: u64 = 1;
         const NODE_OF_LISTPACK: u64 = 2;
 
-        let budget = reader.budget;
+        let budget = reader.budget();
         match self {
             Self::Plain => (0..reader.length()?).try_for_each(|_| add(&reader.string()?)),
             Self::PlainPairs => {
@@ -99,9 +134,9 @@ impl Packing {
     }
 
     /// Calls `add` with two strings at a time.
-    fn unpack_pairs(
+    pub(super) fn unpack_pairs<'b>(
         self,
-        reader: &mut Reader<'_, '_>,
+        reader: &mut impl Source<'b>,
         mut add: impl FnMut(&[u8], &[u8]) -> Result<(), DecodeError>,
     ) -> Result<(), DecodeError> {
         let mut first = Vec::new();
@@ -185,42 +220,53 @@ fn sorted_set(
     reader: &mut Reader<'_, '_>,
 ) -> Result<Closed, DecodeError> {
     let mut set = SortedSet::new(data, key)?;
-    let mut add = |member: &[u8], score: f64| {
+    unpack_scored(value_type, reader, |member, score| {
         check_lengths(key, member.len())?;
         require(!score.is_nan() && set.score(member)?.is_none())?;
         Ok(set.insert_new(Scored { member, score })?)
-    };
-    let add_text = |member: &[u8], score: &[u8]| add(member, parse_score(data, score)?);
-
-    match value_type {
-        value_type::SORTED_SET_ZIPLIST => Packing::Ziplist.unpack_pairs(reader, add_text)?,
-        value_type::SORTED_SET_LISTPACK => Packing::Listpack.unpack_pairs(reader, add_text)?,
-        _ => {
-            for _ in 0..reader.length()? {
-                let member = reader.string()?;
-                let score = match value_type {
-                    value_type::SORTED_SET => f64::from_le_bytes(reader.array()?),
-                    _ => take_text_score(data, reader)?,
-                };
-                add(&member, score)?;
-            }
-        }
-    }
+    })?;
     require(set.len() > 0).map(|()| set.close())
+}
+
+/// Calls `add` with each member of a sorted set, and its score.
+pub(super) fn unpack_scored<'b>(
+    value_type: u8,
+    reader: &mut impl Source<'b>,
+    mut add: impl FnMut(&[u8], f64) -> Result<(), DecodeError>,
+) -> Result<(), DecodeError> {
+    let budget = reader.budget();
+    if let Some(packing) = Packing::of(value_type) {
+        return packing
+            .unpack_pairs(reader, |member, text| add(member, parse_score(budget, text)?));
+    }
+
+    let mut member = Vec::new();
+    (0..reader.length()?).try_for_each(|_| {
+        (*reader.string()?).clone_into(&mut member);
+        let score = match value_type {
+            value_type::SORTED_SET => f64::from_le_bytes(reader.array()?),
+            _ => take_text_score(reader)?,
+        };
+        add(&member, score)
+    })
 }
 
 /// A score as Redis wrote it before version 4.0: a byte that is its length or names it, and its
 /// text.
-fn take_text_score(data: &Database<'_>, reader: &mut Reader<'_, '_>) -> Result<f64, DecodeError> {
-    match reader.byte()? {
-        255 => Ok(f64::NEG_INFINITY),
-        254 => Ok(f64::INFINITY),
-        253 => Ok(f64::NAN),
-        len => parse_score(data, reader.bytes(len.into())?),
+fn take_text_score<'b>(reader: &mut impl Source<'b>) -> Result<f64, DecodeError> {
+    match reader.array()? {
+        [255] => Ok(f64::NEG_INFINITY),
+        [254] => Ok(f64::INFINITY),
+        [253] => Ok(f64::NAN),
+        [len] => {
+            let text = (0..len).map(|_| reader.array().map(|[byte]| byte));
+            let text = text.collect::<Result<Vec<u8>, _>>()?;
+            parse_score(reader.budget(), &text)
+        }
     }
 }
 
-fn parse_score(data: &Database<'_>, text: &[u8]) -> Result<f64, DecodeError> {
-    data.budget.charge(Work::ParseDouble { len: text.len() })?;
+fn parse_score(budget: &Budget, text: &[u8]) -> Result<f64, DecodeError> {
+    budget.charge(Work::ParseDouble { len: text.len() })?;
     str::from_utf8(text).ok().and_then(|text| text.parse().ok()).ok_or(DecodeError::Damaged)
 }

@@ -12,8 +12,20 @@ use crate::database::Database;
 use crate::key::Kind;
 use crate::operation::OpError;
 
-/// Appends the type and the content of the collection at `key`, which exists and is of this kind.
-pub(super) fn collection(
+/// The type in which values of this kind are written.
+pub(super) fn type_of(kind: Kind) -> u8 {
+    match kind {
+        Kind::String => value_type::STRING,
+        Kind::List => value_type::LIST,
+        Kind::Set => value_type::SET,
+        Kind::Hash => value_type::HASH,
+        Kind::SortedSet => value_type::SORTED_SET,
+        Kind::Stream => value_type::STREAM_3,
+    }
+}
+
+/// Appends the content of the collection at `key`, which exists and is of this kind.
+pub(super) fn content(
     data: &Database<'_>,
     key: &[u8],
     kind: Kind,
@@ -30,19 +42,16 @@ pub(super) fn collection(
 }
 
 fn list(list: &List<'_>, writer: &mut Writer<'_>) -> Result<(), OpError> {
-    writer.bytes(&[value_type::LIST])?;
     writer.count(list.len())?;
     list.range(0..list.len()).try_for_each(|element| writer.string(element?))
 }
 
 fn set(set: &Set<'_>, writer: &mut Writer<'_>) -> Result<(), OpError> {
-    writer.bytes(&[value_type::SET])?;
     writer.count(set.len())?;
     set.members().try_for_each(|member| writer.string(member?))
 }
 
 fn hash(hash: &Hash<'_>, writer: &mut Writer<'_>) -> Result<(), OpError> {
-    writer.bytes(&[value_type::HASH])?;
     writer.count(hash.len())?;
     for element in hash.fields() {
         let element = element?;
@@ -53,7 +62,6 @@ fn hash(hash: &Hash<'_>, writer: &mut Writer<'_>) -> Result<(), OpError> {
 }
 
 fn sorted_set(set: &SortedSet<'_>, writer: &mut Writer<'_>) -> Result<(), OpError> {
-    writer.bytes(&[value_type::SORTED_SET])?;
     writer.count(set.len())?;
     // Redis loads a set fastest if the highest score comes first.
     for scored in set.range(0..set.len(), End::Max) {

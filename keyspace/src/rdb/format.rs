@@ -23,6 +23,8 @@ pub(super) mod value_type {
     pub(crate) const STREAM_2: u8 = 19;
     pub(crate) const SET_LISTPACK: u8 = 20;
     pub(crate) const STREAM_3: u8 = 21;
+    pub(crate) const STREAM_4: u8 = 26;
+    pub(crate) const STREAM_5: u8 = 27;
 }
 
 /// The first byte of an encoded string or length. Below `LENGTH_14_BITS`, the byte is the length.
@@ -41,6 +43,8 @@ pub(super) enum DecodeError {
     Damaged,
     /// The value has a type of a module, or of a later version of Redis.
     UnknownType(u8),
+    /// The value is a stream with pending entries that belong to no consumer.
+    ReleasedEntries,
     /// The value exceeds a limit of the store.
     Store(OpError),
 }
@@ -59,6 +63,10 @@ impl From<DecodeError> for CommandError {
                 "Bad data format: the RDB type {number} is not supported; values of modules and \
                  hashes with expiring fields must be copied by commands"
             )),
+            DecodeError::ReleasedEntries => Self::new(
+                "Bad data format: pending entries without a consumer are not supported; \
+                 XAUTOCLAIM those that XNACK has released",
+            ),
             DecodeError::Store(error) => error.into(),
         }
     }

@@ -27,10 +27,12 @@ pub(super) fn decompress(mut compressed: &[u8], len_max: usize) -> Option<Vec<u8
         let extra_len = if upper_bits == LONG_MATCH { next_byte()? } else { 0 };
         let len = MATCH_LEN_OFFSET + upper_bits + extra_len;
         let distance = (lower_bits << 8) + next_byte()? + 1;
-        // Byte by byte, since a match may overlap the bytes that it produces.
+        // In rounds, since a match may overlap the bytes that it produces.
         let start = value.len().checked_sub(distance)?;
-        for index in start..start + len {
-            value.push(value[index]);
+        let end = value.len() + len;
+        while value.len() < end {
+            let count = (value.len() - start).min(end - value.len());
+            value.extend_from_within(start..start + count);
         }
     }
     Some(value)

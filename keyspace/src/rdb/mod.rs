@@ -1,6 +1,6 @@
 //! Values in the encoding of Redis's RDB files, which `DUMP` and `RESTORE` use too.
 //!
-//! Decoding takes every encoding of Redis 2.6 to 7.2, and trusts no byte of it. Encoding uses the
+//! Decoding takes every encoding of Redis 2.6 to 7.2 and the streams of Redis 8, and trusts no byte of it. Encoding uses the
 //! plain forms, which all versions of Redis read. Both charge the command's budget as they go.
 //!
 //! From the bottom up:
@@ -12,9 +12,11 @@
 //! - `decode`, `encode`: a value of any type.
 //! - `payload`: a value with a version and a checksum, as `DUMP` returns it.
 //! - `lenient`: the decoding of level 1.
+//! - `file`: whole files.
 
 mod decode;
 mod encode;
+pub mod file;
 mod format;
 mod item;
 mod lenient;

@@ -28,28 +28,37 @@ pub const DUMP_OVERHEAD_BYTES: usize = 16;
 const VERSION: u16 = 9;
 
 /// The version of Redis 7.2, the first to have room for all that a stream knows of its consumers.
-const STREAM_VERSION: u16 = 11;
+pub(super) const STREAM_VERSION: u16 = 11;
+
+/// The version and the checksum.
+pub(super) const TRAILER_BYTES: usize = 10;
 
 pub(super) static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
 /// The payload for `key`, if that exists. It is charged as a reply.
 pub(crate) fn dump(data: &Database<'_>, key: &[u8]) -> Result<Option<Vec<u8>>, OpError> {
     let kind = data.value(key).map_or(Kind::String, |value| value.kind);
-    let mut payload = if kind == Kind::String {
+    let value = if kind == Kind::String {
         let Some(value) = data.get_for_reply(key)? else { return Ok(None) };
         data.budget.charge(Work::Dump { len: value.len() })?;
         encode_string(&value)
     } else {
-        let mut writer = Writer { out: Vec::new(), budget: &data.budget };
-        encode::collection(data, key, kind, &mut writer)?;
+        let mut writer = Writer::new(&data.budget);
+        writer.bytes(&[encode::type_of(kind)])?;
+        encode::content(data, key, kind, &mut writer)?;
         data.budget.charge_reply(writer.out.len())?;
         data.budget.charge(Work::Dump { len: writer.out.len() })?;
         writer.out
     };
 
-    payload.extend(if kind == Kind::Stream { STREAM_VERSION } else { VERSION }.to_le_bytes());
+    Ok(Some(seal(value, if kind == Kind::Stream { STREAM_VERSION } else { VERSION })))
+}
+
+/// Makes a payload of a type and a value.
+pub(super) fn seal(mut payload: Vec<u8>, version: u16) -> Vec<u8> {
+    payload.extend(version.to_le_bytes());
     payload.extend(CRC.checksum(&payload).to_le_bytes());
-    Ok(Some(payload))
+    payload
 }
 
 /// Level 1 has fixed these bytes, in which even a short length has 32 bits.

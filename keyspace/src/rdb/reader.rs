@@ -14,7 +14,33 @@ use crate::level::prices::Work;
 use crate::operation::{ELEMENT_BYTES_MAX, OpError};
 
 /// The longest string after decompression. It may be a block that has one of the longest elements.
-const DECOMPRESSED_BYTES_MAX: usize = 2 * ELEMENT_BYTES_MAX;
+pub(super) const DECOMPRESSED_BYTES_MAX: usize = 2 * ELEMENT_BYTES_MAX;
+
+/// Where a decoder takes its input from: a payload in memory, or a file.
+pub(super) trait Source<'b> {
+    fn budget(&self) -> &'b Budget;
+    fn array<const LEN: usize>(&mut self) -> Result<[u8; LEN], DecodeError>;
+    fn length(&mut self) -> Result<u64, DecodeError>;
+    fn string(&mut self) -> Result<Cow<'_, [u8]>, DecodeError>;
+}
+
+impl<'b> Source<'b> for Reader<'_, 'b> {
+    fn budget(&self) -> &'b Budget {
+        self.budget
+    }
+
+    fn array<const LEN: usize>(&mut self) -> Result<[u8; LEN], DecodeError> {
+        Reader::array(self)
+    }
+
+    fn length(&mut self) -> Result<u64, DecodeError> {
+        Reader::length(self)
+    }
+
+    fn string(&mut self) -> Result<Cow<'_, [u8]>, DecodeError> {
+        Reader::string(self)
+    }
+}
 
 /// The bytes that have not been read.
 pub(super) struct Reader<'a, 'b> {

@@ -15,11 +15,10 @@ use std::borrow::Cow;
 use super::format::{DecodeError, require};
 use super::item::{Block, Item};
 use super::listpack::{Items, Listpack};
-use super::writer::Writer;
+use super::writer::{Sink, Writer};
 use crate::budget::Budget;
 use crate::commands::stream::id::StreamId;
 use crate::commands::stream::value::{Entry, Stream};
-use crate::database::check_lengths;
 use crate::level::prices::Work;
 use crate::operation::OpError;
 
@@ -37,13 +36,16 @@ const FULL_BYTES: usize = 4096;
 const ITEM_MEMORY_BYTES: usize = 192;
 const UNCHARGED_ITEMS_MAX: usize = 100;
 
-/// Appends the live entries of a node to `stream`.
+/// A function that takes the next entry: its id, and its fields and values in turn.
+type Add<'f> = &'f mut dyn FnMut(StreamId, &[Cow<'_, [u8]>]) -> Result<(), DecodeError>;
+
+/// Calls `add` with each live entry of a node.
 pub(super) fn decode(
     master_id: StreamId,
     block: &[u8],
-    stream: &mut Stream<'_>,
+    budget: &Budget,
+    add: Add<'_>,
 ) -> Result<(), DecodeError> {
-    let budget = stream.chunks.budget();
     let mut node = Listpack::open(block, budget)?;
     let live_count = take_count(&mut node)?;
     let deleted_count = take_count(&mut node)?;
@@ -51,7 +53,7 @@ pub(super) fn decode(
     let master_fields = take_items(&mut node, field_count, budget)?;
     require(take_count(&mut node)? == 0)?;
 
-    let len_before = stream.len();
+    let mut added_count = 0;
     for _ in 0..live_count.saturating_add(deleted_count) {
         let flags = node.item()?.to_integer()?;
         let id = StreamId {
@@ -68,10 +70,12 @@ pub(super) fn decode(
         take_count(&mut node)?;
 
         if flags & IS_DELETED == 0 {
-            append(stream, id, &items)?;
+            require(!items.is_empty())?;
+            add(id, &items.iter().map(|item| item.to_bytes()).collect::<Vec<_>>())?;
+            added_count += 1;
         }
     }
-    require(node.next_item()?.is_none() && stream.len() - len_before == live_count)
+    require(node.next_item()?.is_none() && added_count == live_count)
 }
 
 fn take_count(node: &mut Listpack<'_>) -> Result<usize, DecodeError> {
@@ -94,17 +98,19 @@ fn take_items<'a>(
     Ok(items)
 }
 
-fn append(stream: &mut Stream<'_>, id: StreamId, items: &[Item<'_>]) -> Result<(), DecodeError> {
-    require(id > stream.body.history.last_id && !items.is_empty())?;
-    let items: Vec<Cow<'_, [u8]>> = items.iter().map(|item| item.to_bytes()).collect();
-    items.iter().try_for_each(|item| check_lengths(&[], item.len()))?;
-    Ok(stream.append(id, &items)?)
-}
-
 /// Appends the entries of `stream`: the number of nodes, and for each its master id and its
 /// listpack.
 pub(super) fn encode_all(stream: &Stream<'_>, writer: &mut Writer<'_>) -> Result<(), OpError> {
-    let mut nodes = Writer { out: Vec::new(), budget: writer.budget };
+    // The number comes first. A file may get more nodes than fit into memory, so they are made twice.
+    let discard = |_: &[u8]| Ok(());
+    let sink = writer.sink.map(|_| &discard as Sink<'_>);
+    let mut nodes = Writer { sink, ..Writer::new(writer.budget) };
+    writer.count(encode_nodes(stream, &mut nodes)?)?;
+    if sink.is_some() { encode_nodes(stream, writer).map(drop) } else { writer.bytes(&nodes.out) }
+}
+
+/// Appends the nodes, and returns their number.
+fn encode_nodes(stream: &Stream<'_>, writer: &mut Writer<'_>) -> Result<usize, OpError> {
     let mut node_count = 0;
     let mut entries = stream.entries(0..stream.len());
     while let Some(master) = entries.next().transpose()? {
@@ -119,13 +125,11 @@ pub(super) fn encode_all(stream: &Stream<'_>, writer: &mut Writer<'_>) -> Result
             entry_count += 1;
         }
 
-        nodes.string(&master.id.to_bytes())?;
-        nodes.string(&head(master, entry_count).into_listpack_with(&body))?;
+        writer.string(&master.id.to_bytes())?;
+        writer.string(&head(master, entry_count).into_listpack_with(&body))?;
         node_count += 1;
     }
-
-    writer.count(node_count)?;
-    writer.bytes(&nodes.out)
+    Ok(node_count)
 }
 
 fn head(master: Entry<'_>, entry_count: usize) -> Items {

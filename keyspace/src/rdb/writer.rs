@@ -1,18 +1,30 @@
-//! Appends lengths, strings and numbers to a reply that is being made.
+//! Appends lengths, strings and numbers to a reply that is being made, or to a file.
 
 use super::format::{LENGTH_14_BITS, LENGTH_32_BITS, LENGTH_64_BITS};
 use crate::budget::Budget;
 use crate::level::prices::Work;
 use crate::operation::OpError;
 
+/// A function that takes the next bytes of a file.
+pub(super) type Sink<'a> = &'a dyn Fn(&[u8]) -> Result<(), OpError>;
+
 /// The bytes so far. They never exceed the room that the request's answers have.
 pub(super) struct Writer<'a> {
     pub(super) out: Vec<u8>,
     pub(super) budget: &'a Budget,
+    /// If there is one, it gets the bytes, and `out` stays empty.
+    pub(super) sink: Option<Sink<'a>>,
 }
 
-impl Writer<'_> {
+impl<'a> Writer<'a> {
+    pub(super) fn new(budget: &'a Budget) -> Self {
+        Self { out: Vec::new(), budget, sink: None }
+    }
+
     pub(super) fn bytes(&mut self, bytes: &[u8]) -> Result<(), OpError> {
+        if let Some(sink) = self.sink {
+            return sink(bytes);
+        }
         if !self.budget.has_room_for_answer(self.out.len() + bytes.len()) {
             return Err(OpError::AnswerTooLarge);
         }

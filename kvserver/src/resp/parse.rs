@@ -147,7 +147,12 @@ impl PartialCommand {
     /// it can hold the longest value.
     fn extra_bytes_allowed(&self) -> usize {
         match &*self.arguments {
-            [name, _key, _time] if name.eq_ignore_ascii_case(b"RESTORE") => DUMP_OVERHEAD_BYTES,
+            [name, _key, _time]
+                if name.eq_ignore_ascii_case(b"RESTORE")
+                    || name.eq_ignore_ascii_case(b"RESTORE-ASKING") =>
+            {
+                DUMP_OVERHEAD_BYTES
+            }
             _ => 0,
         }
     }

@@ -11,8 +11,10 @@
 //! snapshot whenever the changes fill their share of the memory, and read on from that snapshot.
 //! These snapshots are in [`Scratch`] files.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use oarlock_keyspace::Keyspace;
 use oarlock_kvserver::sharding::{Kind, MovingRecord};
 use oarlock_kvserver::{KvMachine, Request};
 use oarlock_raft::{
@@ -20,6 +22,7 @@ use oarlock_raft::{
 };
 use oarlock_storage::inspect::Scratch;
 
+use super::messages::FIRST;
 use super::shard_state::{GroupShardState, GroupState};
 use super::view::SharedView;
 use crate::config::GroupId;
@@ -109,6 +112,30 @@ impl Replayed {
             replayed.save(scratch)?;
         }
         Ok(replayed)
+    }
+
+    /// The groups of the cluster with their slots, according to the first group's `snapshot` and
+    /// `entries`. A move that is under way counts as not begun.
+    pub fn groups_in(
+        snapshot: Option<&Snapshot>,
+        entries: &[Entry],
+        scratch: &Arc<Scratch>,
+    ) -> Result<BTreeMap<GroupId, Vec<Slots>>, String> {
+        let first = Self::replay(FIRST, snapshot, entries, Some(scratch))?;
+        let config = &first.state.controller.placement.settled;
+        let slots_of = |group| {
+            let mut slots = SlotSet::default();
+            for shard in 0..config.shards() {
+                slots.set(&config.slots_of(shard), config.owner(shard) == Some(group));
+            }
+            (group, slots.ranges().collect())
+        };
+        Ok(config.groups().keys().copied().map(slots_of).collect())
+    }
+
+    /// The group's keys.
+    pub fn keyspace(&self) -> &Keyspace {
+        self.store.keyspace()
     }
 
     fn replay(

@@ -53,7 +53,7 @@ pub(super) struct GroupState {
     /// The fencing number of a log entry is the entry's index plus this offset.
     pub(super) index_offset: u64,
     /// Used in the first group only.
-    controller: ControllerState,
+    pub(super) controller: ControllerState,
 }
 
 impl Wire for GroupState {}

@@ -32,6 +32,20 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         handler: restore,
         ..DEFAULTS
     },
+    DataCommand {
+        name: "restore-asking",
+        summary: "RESTORE, as MIGRATE sends it from a node of Redis Cluster",
+        since: "3.0.0",
+        level: Level::TWO,
+        group: Group::Generic,
+        arity: AtLeast(4),
+        flags: &[Write, DenyOom],
+        categories: &[Category::Dangerous],
+        keys: Keys::FIRST,
+        key_flags: &[Ow, Update],
+        handler: restore,
+        ..DEFAULTS
+    },
 ];
 
 /// `DUMP key`

@@ -1,0 +1,173 @@
+//! Writes RDB files: of a keyspace, or of payloads that a server's `DUMP` has returned.
+
+use std::cell::{Cell, RefCell};
+use std::io::{self, BufWriter, Read, Write};
+
+use crc::{Digest, Table};
+
+use super::opcode;
+use crate::budget::Budget;
+use crate::database::Database;
+use crate::key::DATABASES;
+use crate::keyspace::Keyspace;
+use crate::operation::OpError;
+use crate::rdb::encode;
+use crate::rdb::format::value_type;
+use crate::rdb::payload::{CRC, TRAILER_BYTES};
+use crate::rdb::writer::Writer;
+
+/// The format of Redis 7.2, which later versions of Redis and of Valkey read too.
+const REDIS_HEADER: &[u8] = b"REDIS0011";
+const VALKEY_HEADER: &[u8] = b"VALKEY080";
+
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// Writes an RDB file key by key.
+pub struct RdbWriter<W: Write> {
+    out: BufWriter<Summed<W>>,
+    db: Option<u64>,
+}
+
+/// Computes the checksum of all that is written.
+struct Summed<W> {
+    out: W,
+    digest: Digest<'static, u64, Table<16>>,
+}
+
+impl<W: Write> Write for Summed<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let len = self.out.write(bytes)?;
+        self.digest.update(&bytes[..len]);
+        Ok(len)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
+}
+
+impl<W: Write> RdbWriter<W> {
+    /// Begins a file for values with Redis's types, or with Valkey's.
+    pub fn begin(out: W, is_valkey: bool) -> io::Result<Self> {
+        let mut out = BufWriter::with_capacity(BUFFER_BYTES, Summed { out, digest: CRC.digest() });
+        out.write_all(if is_valkey { VALKEY_HEADER } else { REDIS_HEADER })?;
+        Ok(Self { out, db: None })
+    }
+
+    /// Writes a key whose value is in `payload`, and reads all `payload_len` bytes of that.
+    pub fn copy_payload(
+        &mut self,
+        (db, key): (u64, &[u8]),
+        expiry_millis: Option<u64>,
+        mut payload: impl Read,
+        payload_len: u64,
+    ) -> io::Result<()> {
+        let value_len = payload_len.checked_sub(1 + TRAILER_BYTES as u64);
+        let value_len = value_len.ok_or_else(|| io::Error::other("a payload is too short"))?;
+        let mut value_type = [0];
+        payload.read_exact(&mut value_type)?;
+
+        self.begin_key((db, key), expiry_millis, value_type[0])?;
+        io::copy(&mut payload.by_ref().take(value_len), &mut self.out)?;
+        payload.read_exact(&mut [0; TRAILER_BYTES])
+    }
+
+    /// Writes a library of functions.
+    pub fn functions(&mut self, code: &[u8]) -> io::Result<()> {
+        self.encode(&Budget::unlimited(), |writer| {
+            writer.bytes(&[opcode::FUNCTIONS])?;
+            writer.string(code)
+        })
+    }
+
+    /// Ends the file, and returns its destination.
+    pub fn finish(mut self) -> io::Result<W> {
+        self.out.write_all(&[opcode::END])?;
+        let Summed { mut out, digest } =
+            self.out.into_inner().map_err(io::IntoInnerError::into_error)?;
+        out.write_all(&digest.finalize().to_le_bytes())?;
+        Ok(out)
+    }
+
+    fn begin_key(
+        &mut self,
+        (db, key): (u64, &[u8]),
+        expiry_millis: Option<u64>,
+        value_type: u8,
+    ) -> io::Result<()> {
+        let is_other_db = self.db.replace(db) != Some(db);
+        self.encode(&Budget::unlimited(), |writer| {
+            if is_other_db {
+                writer.bytes(&[opcode::SELECT])?;
+                writer.length(db)?;
+            }
+            if let Some(millis) = expiry_millis {
+                writer.bytes(&[opcode::EXPIRY_MILLIS])?;
+                writer.bytes(&millis.min(i64::MAX.unsigned_abs()).to_le_bytes())?;
+            }
+            writer.bytes(&[value_type])?;
+            writer.string(key)
+        })
+    }
+
+    /// Lends `encode` a writer whose bytes go to the file at once.
+    fn encode(
+        &mut self,
+        budget: &Budget,
+        encode: impl FnOnce(&mut Writer<'_>) -> Result<(), OpError>,
+    ) -> io::Result<()> {
+        let out = RefCell::new(&mut self.out);
+        let failure = Cell::new(None);
+        let sink = |bytes: &[u8]| {
+            out.borrow_mut().write_all(bytes).map_err(|error| {
+                failure.set(Some(error));
+                OpError::AnswerTooLarge
+            })
+        };
+        let encoded = encode(&mut Writer { sink: Some(&sink), ..Writer::new(budget) });
+        encoded
+            .map_err(|error| failure.take().unwrap_or_else(|| io::Error::other(error.to_string())))
+    }
+}
+
+/// What [`export`] has written.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Exported {
+    /// How many keys the file has.
+    pub keys: u64,
+    /// Whether pops had taken elements that no client had confirmed yet. The file lacks those.
+    pub lacks_deliveries: bool,
+}
+
+/// Writes all keys of `keyspace` to `out`. After each key, `on_key` is told how many there are by now.
+pub fn export(
+    keyspace: &Keyspace,
+    out: impl Write,
+    mut on_key: impl FnMut(u64),
+) -> io::Result<Exported> {
+    let mut file = RdbWriter::begin(out, false)?;
+    let mut data = Database::reading(keyspace, keyspace.clock);
+    data.budget = Budget::unlimited();
+
+    let mut keys = 0;
+    let records = keyspace.tree.iter_from(0);
+    for record in records.take_while(|record| record.key.space() < DATABASES) {
+        let Some(key) = record.key.of_client() else { continue };
+        let Some(value) = record.value.filter(|value| keyspace.is_alive(value)) else { continue };
+        data.db = record.key.space();
+
+        let expiry_millis = value.deadline.map(|deadline| keyspace.clock.unix_millis_of(deadline));
+        let value_type = encode::type_of(value.kind);
+        file.begin_key((data.db.into(), key), expiry_millis, value_type)?;
+        file.encode(&data.budget, |writer| match value_type {
+            value_type::STRING => writer.string(value.bytes),
+            _ => encode::content(&data, key, value.kind, writer),
+        })?;
+        keys += 1;
+        on_key(keys);
+    }
+
+    file.finish()?.flush()?;
+    Ok(Exported { keys, lacks_deliveries: keyspace.pending_deliveries().records > 0 })
+}

@@ -1,0 +1,32 @@
+//! Whole RDB files: reads those of Redis and Valkey, and writes a keyspace as one.
+//!
+//! Both take memory for one element at a time, however large the file and its values are.
+//!
+//! ```text
+//! "REDIS" and four digits, or "VALKEY" and three
+//! records: a byte that is an opcode, and its fields; or a value's type, a key and the value
+//! u8   255
+//! u64  CRC-64 of all bytes before it; 0 if the server computes none
+//! ```
+//!
+//! From the bottom up:
+//! - `opcode`: the numbers that begin a record which is no key.
+//! - `window`: the bytes of a file, a piece at a time.
+//! - `part`: the parts of a value, and the reasons why a store cannot hold one.
+//! - `values`: finds the end of a value, or takes it apart.
+//! - `records`: the reader of a file.
+//! - `stream_head`: the groups of a stream without its entries, as a payload of `RESTORE`.
+//! - `export`: the writer of a file.
+
+mod export;
+mod opcode;
+mod part;
+mod records;
+mod stream_head;
+mod values;
+mod window;
+
+pub use export::{Exported, RdbWriter, export};
+pub use part::{EntryId, Obstacle, Part};
+pub use records::{FileError, KeyRecord, RdbReader, Record};
+pub use stream_head::StreamHead;

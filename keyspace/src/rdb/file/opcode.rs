@@ -1,0 +1,15 @@
+//! The bytes that begin a record of an RDB file which is no key.
+
+/// Valkey's: a slot is being moved to this server. Redis uses the number for modules' data on keys.
+pub(super) const SLOT_IMPORT: u8 = 243;
+pub(super) const SLOT_SIZES: u8 = 244;
+pub(super) const FUNCTIONS: u8 = 245;
+pub(super) const MODULE_DATA: u8 = 247;
+pub(super) const IDLE_TIME: u8 = 248;
+pub(super) const FREQUENCY: u8 = 249;
+pub(super) const PROPERTY: u8 = 250;
+pub(super) const DATABASE_SIZES: u8 = 251;
+pub(super) const EXPIRY_MILLIS: u8 = 252;
+pub(super) const EXPIRY_SECONDS: u8 = 253;
+pub(super) const SELECT: u8 = 254;
+pub(super) const END: u8 = 255;

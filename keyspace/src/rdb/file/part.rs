@@ -1,0 +1,95 @@
+//! The parts of a value in an RDB file, and the reasons why a store cannot hold a key.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use crate::commands::stream::id::StreamId;
+use crate::operation::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+
+/// The id of an entry of a stream.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct EntryId(pub(super) StreamId);
+
+impl fmt::Display for EntryId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.0.millis, self.0.sequence)
+    }
+}
+
+/// A part of a value. A stream has its entries, its history, and then its groups. Each group is
+/// followed by its consumers, and each consumer by its pending entries.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum Part<'a> {
+    /// A whole string, an element of a list, or a member of a set.
+    Bytes(&'a [u8]),
+    /// A field of a hash, and its value.
+    Field(&'a [u8], &'a [u8]),
+    /// A member of a sorted set, and its score.
+    Scored(&'a [u8], f64),
+    /// An entry of a stream: its id, and its fields and values in turn.
+    Entry(EntryId, &'a [Cow<'a, [u8]>]),
+    /// What a stream knows of its former entries.
+    History {
+        /// The highest id that was ever added.
+        last_id: EntryId,
+        /// The highest id that `XDEL` has deleted.
+        max_deleted_id: EntryId,
+        /// How many entries were ever added.
+        entries_added: u64,
+    },
+    /// A consumer group.
+    Group {
+        /// Its name.
+        name: &'a [u8],
+        /// The last entry that it was given.
+        last_id: EntryId,
+        /// How many entries it has read, if that is known.
+        entries_read: Option<u64>,
+    },
+    /// A consumer of the last group.
+    Consumer {
+        /// Its name.
+        name: &'a [u8],
+        /// The Unix time of its last attempt to read.
+        seen_millis: u64,
+        /// The Unix time at which it last got an entry.
+        active_millis: Option<u64>,
+    },
+    /// A pending entry of the last consumer.
+    Pending {
+        /// The entry, which may have been deleted.
+        id: EntryId,
+        /// The Unix time of its last delivery.
+        delivered_millis: u64,
+        /// How often it was delivered.
+        delivery_count: u64,
+    },
+}
+
+/// Why a store cannot hold a key as it is in the file.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Obstacle {
+    /// The key itself is over the limit.
+    #[error("the key is longer than {} KiB", KEY_BYTES_MAX >> 10)]
+    KeyTooLong,
+    /// A string, or a string in a collection, is over the limit.
+    #[error("its value, or an element of it, is longer than {} MiB", VALUE_BYTES_MAX >> 20)]
+    ValueTooLong,
+    /// The value belongs to a module, which calls its type so.
+    #[error("it has the type {0} of a module")]
+    Module(String),
+    /// The value is an array.
+    #[error("it is an array, a type that Oarlock does not have")]
+    Array,
+    /// The value is a hash in the encoding of Redis 2.4.
+    #[error("it has an encoding of Redis 2.4; load and save the file with a later Redis")]
+    Zipmap,
+    /// The value is a hash, and some of its fields expire.
+    #[error("fields of this hash expire, and in Oarlock only keys do; HPERSIST them at the source")]
+    ExpiringFields,
+    /// The value is a stream with pending entries that belong to no consumer.
+    #[error("XNACK has left pending entries without a consumer; XAUTOCLAIM them at the source")]
+    ReleasedEntries,
+}

@@ -1,0 +1,375 @@
+//! Reads an RDB file record by record. A value stays in the file until its parts are asked for.
+
+use std::io::{self, Cursor, Read, Seek};
+use std::ops::Range;
+
+use super::opcode;
+use super::part::{Obstacle, Part};
+use super::values::kind_in_file;
+use super::window::{Input, WINDOW_BYTES, Window};
+use crate::budget::Budget;
+use crate::key::Kind;
+use crate::operation::{KEY_BYTES_MAX, OpError, VALUE_BYTES_MAX};
+use crate::rdb::decode::kind_of;
+use crate::rdb::format::{DecodeError, require, value_type};
+use crate::rdb::payload::{CRC, STREAM_VERSION, TRAILER_BYTES, seal};
+use crate::rdb::reader::Source as _;
+
+/// The name of the format, and the version's digits.
+const HEADER_BYTES: usize = 9;
+
+/// Files end with a checksum from this version on.
+const CHECKSUM_VERSION: u32 = 5;
+
+/// Why a file cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum FileError {
+    /// The file does not begin like an RDB file.
+    #[error("it is no RDB file: it does not begin with REDIS or VALKEY and a version")]
+    NoRdbFile,
+    /// The file ends too early.
+    #[error(
+        "it ends at offset {len}, within the record at offset {record}: it is cut off, or a length in that record is damaged"
+    )]
+    Cut {
+        /// The file's length.
+        len: u64,
+        /// Where the last record begins.
+        record: u64,
+    },
+    /// A record is not what a server writes.
+    #[error("it is damaged in the record at offset {record}, before offset {offset}")]
+    Damaged {
+        /// How far the record could be read.
+        offset: u64,
+        /// Where the record begins.
+        record: u64,
+    },
+    /// A record has a type that this reader does not know, so its end is unknown too.
+    #[error(
+        "the record at offset {record} has the unknown type {number}: it is damaged, or needs a later version of Oarlock"
+    )]
+    UnknownType {
+        /// The type or opcode.
+        number: u8,
+        /// Where the record begins.
+        record: u64,
+    },
+    /// The server was receiving slots, of which the file has only some keys.
+    #[error(
+        "the record at offset {0} says that slots were being moved to the server; save it again when the move has ended"
+    )]
+    SlotsMoving(u64),
+    /// The checksum at this offset is not that of the bytes before it.
+    #[error("it is damaged: the checksum at offset {0} is not that of the bytes before it")]
+    Checksum(u64),
+    /// Bytes follow the file's end, which is at this offset.
+    #[error(
+        "it goes on after its end at offset {0}; if it is an append-only file, load it with Redis and SAVE"
+    )]
+    Trailing(u64),
+    /// Reading has failed.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+/// A record that holds data.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Record {
+    /// A key and its value.
+    Key(KeyRecord),
+    /// A library of functions, with the first line of its code.
+    Functions(String),
+    /// Data of the module with this name that belongs to no key.
+    ModuleData(String),
+}
+
+/// A key, and where its value is.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct KeyRecord {
+    /// Where the record begins.
+    pub offset: u64,
+    /// The number of the key's database.
+    pub db: u64,
+    /// The key; empty if it is too long even to be read.
+    pub key: Vec<u8>,
+    /// The Unix time at which the key expires.
+    pub expiry_millis: Option<u64>,
+    /// About how many bytes the value has after decompression; at least as many as in the file.
+    pub unpacked_bytes: u64,
+    is_key_too_long: bool,
+    value_type: u8,
+    value: Range<u64>,
+}
+
+impl KeyRecord {
+    /// The value's kind, unless a store has no such kind.
+    pub fn kind(&self) -> Option<Kind> {
+        kind_in_file(self.value_type)
+    }
+
+    /// Whether `RESTORE` knows the value's encoding, and takes a payload of its length.
+    pub fn fits_restore(&self) -> bool {
+        /// The longest encoding of a string's length that fits, in front of the longest string.
+        const LENGTH_BYTES: usize = 5;
+
+        let len = self.value.end - self.value.start;
+        kind_of(self.value_type).is_some() && len <= (VALUE_BYTES_MAX + LENGTH_BYTES) as u64
+    }
+}
+
+/// Reads an RDB file of Redis 2.6 to 8, or of Valkey. It trusts no byte.
+pub struct RdbReader<R> {
+    window: Window<R>,
+    budget: Budget,
+    is_valkey: bool,
+    has_checksum: bool,
+    db: u64,
+    /// Where the next record begins.
+    next: u64,
+}
+
+impl<R: Read + Seek> RdbReader<R> {
+    /// Reads the file's header.
+    pub fn open(file: R) -> Result<Self, FileError> {
+        let mut reader = Self::new(file)?;
+        let Ok(header) = reader.input().array::<HEADER_BYTES>() else {
+            let failure = reader.window.failure.take();
+            let failure = failure.filter(|error| error.kind() != io::ErrorKind::UnexpectedEof);
+            return Err(failure.map_or(FileError::NoRdbFile, FileError::Io));
+        };
+        let digits = header.strip_prefix(b"REDIS").or(header.strip_prefix(b"VALKEY"));
+        let version = digits.and_then(|digits| str::from_utf8(digits).ok()?.parse::<u32>().ok());
+
+        reader.has_checksum = version.ok_or(FileError::NoRdbFile)? >= CHECKSUM_VERSION;
+        reader.is_valkey = header.starts_with(b"VALKEY");
+        reader.next = HEADER_BYTES as u64;
+        Ok(reader)
+    }
+
+    fn new(file: R) -> io::Result<Self> {
+        let window = Window::new(file)?;
+        let budget = Budget::unlimited();
+        Ok(Self { window, budget, is_valkey: false, has_checksum: false, db: 0, next: 0 })
+    }
+
+    fn input(&mut self) -> Input<'_, R> {
+        Input { window: &mut self.window, budget: &self.budget }
+    }
+
+    /// How many bytes of the file are before the next record.
+    pub fn position(&self) -> u64 {
+        self.next
+    }
+
+    /// The next record, or `None` at the end of the file.
+    pub fn next_record(&mut self) -> Result<Option<Record>, FileError> {
+        let mut expiry_millis = None;
+        loop {
+            let offset = self.next;
+            self.window.position = offset;
+            let [first] = self.input().array().map_err(|error| self.explain(error, offset))?;
+            if first == opcode::END {
+                return Ok(None);
+            }
+            if first == opcode::SLOT_IMPORT && self.is_valkey {
+                return Err(FileError::SlotsMoving(offset));
+            }
+
+            let record = self.take_record(first, offset, &mut expiry_millis);
+            let record = record.map_err(|error| self.explain(error, offset))?;
+            self.next = self.window.position;
+            if record.is_some() {
+                return Ok(record);
+            }
+        }
+    }
+
+    /// Takes the record that begins with the byte `first`. It may only tell of the next key.
+    fn take_record(
+        &mut self,
+        first: u8,
+        offset: u64,
+        expiry_millis: &mut Option<u64>,
+    ) -> Result<Option<Record>, DecodeError> {
+        let mut input = Input { window: &mut self.window, budget: &self.budget };
+        match first {
+            opcode::SELECT => self.db = input.length()?,
+            opcode::EXPIRY_MILLIS => {
+                *expiry_millis = Some(i64::from_le_bytes(input.array()?).try_into().unwrap_or(0));
+            }
+            opcode::EXPIRY_SECONDS => {
+                *expiry_millis = Some(1000 * u64::from(u32::from_le_bytes(input.array()?)));
+            }
+            opcode::PROPERTY => input.skip_strings(2)?,
+            opcode::FREQUENCY => input.window.skip(1)?,
+            opcode::IDLE_TIME => _ = input.length()?,
+            opcode::DATABASE_SIZES => (0..2).try_for_each(|_| input.length().map(drop))?,
+            opcode::SLOT_SIZES => (0..3).try_for_each(|_| input.length().map(drop))?,
+            opcode::MODULE_DATA => return Ok(Some(Record::ModuleData(input.skip_module()?))),
+            opcode::FUNCTIONS => {
+                let code = input.string()?;
+                let first_line = code.split(|byte| *byte == b'\n').next().unwrap_or_default();
+                return Ok(Some(Record::Functions(first_line.escape_ascii().to_string())));
+            }
+            opcode::SLOT_IMPORT.. => return Err(DecodeError::UnknownType(first)),
+            value_type => return self.take_key(value_type, offset, *expiry_millis).map(Some),
+        }
+        Ok(None)
+    }
+
+    fn take_key(
+        &mut self,
+        value_type: u8,
+        offset: u64,
+        expiry_millis: Option<u64>,
+    ) -> Result<Record, DecodeError> {
+        // Valkey and Redis number their types differently from those of Redis 7.2 on.
+        let is_shared = value_type <= value_type::STREAM_3;
+        let is_of_valkey = value_type == value_type::STREAM_3 + 1;
+        if !is_shared && is_of_valkey != self.is_valkey {
+            return Err(DecodeError::UnknownType(value_type));
+        }
+
+        let key = match self.input().string().map(std::borrow::Cow::into_owned) {
+            Err(DecodeError::Store(_)) => None,
+            key => Some(key?),
+        };
+        let begin = self.window.position;
+        self.window.skipped_bytes = 0;
+        self.input().skip_value(value_type)?;
+
+        let value = begin..self.window.position;
+        Ok(Record::Key(KeyRecord {
+            offset,
+            db: self.db,
+            is_key_too_long: key.as_ref().is_none_or(|key| key.len() > KEY_BYTES_MAX),
+            key: key.unwrap_or_default(),
+            expiry_millis,
+            unpacked_bytes: self.window.skipped_bytes.max(value.end - value.start),
+            value_type,
+            value,
+        }))
+    }
+
+    /// After the last record: reads the whole file again, and compares its checksum with the one at
+    /// its end. Returns the checksum.
+    pub fn verify_checksum(&mut self) -> Result<u64, FileError> {
+        let end = self.next + 1;
+        let computed = self.checksum_up_to(end).map_err(|error| self.explain(error, self.next))?;
+        if self.has_checksum {
+            let stored = self.input().array().map_err(|error| self.explain(error, self.next))?;
+            if ![0, computed].contains(&u64::from_le_bytes(stored)) {
+                return Err(FileError::Checksum(end));
+            }
+        }
+        if self.window.position < self.window.len {
+            return Err(FileError::Trailing(self.window.position));
+        }
+        Ok(computed)
+    }
+
+    fn checksum_up_to(&mut self, end: u64) -> Result<u64, DecodeError> {
+        let mut digest = CRC.digest();
+        self.window.position = 0;
+        while self.window.position < end {
+            let len = (end - self.window.position).min(WINDOW_BYTES as u64);
+            digest.update(self.window.take(len as usize)?);
+        }
+        Ok(digest.finalize())
+    }
+
+    /// Calls `visit` with each part of the value, up to an error. Returns why a store cannot hold the
+    /// key, if it cannot; `visit` has then seen only some parts, or none.
+    pub fn visit<E: From<FileError>>(
+        &mut self,
+        record: &KeyRecord,
+        mut visit: impl FnMut(Part<'_>) -> Result<(), E>,
+    ) -> Result<Option<Obstacle>, E> {
+        if record.is_key_too_long {
+            return Ok(Some(Obstacle::KeyTooLong));
+        }
+
+        let mut of_caller = None;
+        self.window.position = record.value.start;
+        let visited = self.input().visit_value(record.value_type, &mut |part| {
+            if longest_string(part) > VALUE_BYTES_MAX {
+                return Err(OpError::ValueTooLong.into());
+            }
+            of_caller = visit(part).err();
+            require(of_caller.is_none())
+        });
+        match (visited, of_caller) {
+            (_, Some(error)) => Err(error),
+            (Ok(obstacle), _) => Ok(obstacle),
+            (Err(DecodeError::Store(_)), _) => Ok(Some(Obstacle::ValueTooLong)),
+            (Err(error), _) => Err(self.explain(error, record.offset).into()),
+        }
+    }
+
+    /// Why a store cannot hold the key, if it cannot. This reads only a value that may be such.
+    pub fn obstacle(&mut self, record: &KeyRecord) -> Result<Option<Obstacle>, FileError> {
+        let is_plain = kind_of(record.value_type).is_some()
+            && record.value_type != value_type::STREAM_5
+            && record.unpacked_bytes <= VALUE_BYTES_MAX as u64;
+        if is_plain && !record.is_key_too_long {
+            return Ok(None);
+        }
+        self.visit(record, |_| Ok(()))
+    }
+
+    /// The payload of `RESTORE` for a value that [fits](KeyRecord::fits_restore).
+    pub fn payload(&mut self, record: &KeyRecord) -> Result<Vec<u8>, FileError> {
+        assert!(record.fits_restore(), "the record at {} fits no RESTORE", record.offset);
+        let len = (record.value.end - record.value.start) as usize;
+        let mut payload = Vec::with_capacity(1 + len + TRAILER_BYTES);
+        payload.push(record.value_type);
+
+        self.window.position = record.value.start;
+        let copied = self.window.take(len).map(|bytes| payload.extend_from_slice(bytes));
+        copied.map_err(|error| self.explain(error, record.offset))?;
+        Ok(seal(payload, STREAM_VERSION))
+    }
+
+    fn explain(&mut self, error: DecodeError, record: u64) -> FileError {
+        match (self.window.failure.take(), error) {
+            (Some(error), _) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                FileError::Cut { len: self.window.len, record }
+            }
+            (Some(error), _) => FileError::Io(error),
+            (None, DecodeError::UnknownType(number)) => FileError::UnknownType { number, record },
+            (None, _) => FileError::Damaged { offset: self.window.position, record },
+        }
+    }
+}
+
+impl<'a> RdbReader<Cursor<&'a [u8]>> {
+    /// Like [`visit`](Self::visit), for the value in a payload of `DUMP`. Returns the value's kind.
+    pub fn visit_payload(
+        payload: &'a [u8],
+        mut visit: impl FnMut(Part<'_>),
+    ) -> Result<Option<Kind>, FileError> {
+        let mut reader = Self::new(Cursor::new(payload))?;
+        let visited = reader.input().array().and_then(|[value_type]| {
+            reader.input().visit_value(value_type, &mut |part| {
+                visit(part);
+                Ok(())
+            })?;
+            Ok(kind_in_file(value_type))
+        });
+        visited.map_err(|error| reader.explain(error, 0))
+    }
+}
+
+fn longest_string(part: Part<'_>) -> usize {
+    match part {
+        Part::Bytes(bytes) | Part::Scored(bytes, _) => bytes.len(),
+        Part::Group { name, .. } | Part::Consumer { name, .. } => name.len(),
+        Part::Field(field, value) => field.len().max(value.len()),
+        Part::Entry(_, items) => items.iter().map(|item| item.len()).max().unwrap_or(0),
+        Part::History { .. } | Part::Pending { .. } => 0,
+    }
+}

@@ -1,0 +1,271 @@
+//! Finds the end of a value in a file, or takes the value apart.
+
+use std::io::{Read, Seek};
+
+use super::part::{EntryId, Obstacle, Part};
+use super::window::Input;
+use crate::commands::stream::id::StreamId;
+use crate::commands::stream::value::History;
+use crate::key::Kind;
+use crate::rdb::decode::{Packing, kind_of, unpack_scored};
+use crate::rdb::format::{DecodeError, require, value_type};
+use crate::rdb::item::Block as _;
+use crate::rdb::listpack::Listpack;
+use crate::rdb::reader::Source as _;
+use crate::rdb::{stream, stream_node};
+
+/// A function that takes the next part of a value.
+pub(super) type Visit<'f> = &'f mut dyn FnMut(Part<'_>) -> Result<(), DecodeError>;
+
+/// The types that files have, and that `RESTORE` does not take.
+const MODULE: u8 = 7;
+const HASH_ZIPMAP: u8 = 9;
+const HASH_EXPIRING: u8 = 24;
+const HASH_EXPIRING_LISTPACK: u8 = 25;
+const ARRAY: u8 = 28;
+
+/// Valkey has this number for its hashes with expiring fields. No release of Redis writes it.
+const HASH_EXPIRING_VALKEY: u8 = 22;
+
+/// The kind of the values of this type, if a store has that kind.
+pub(super) fn kind_in_file(value_type: u8) -> Option<Kind> {
+    match value_type {
+        HASH_EXPIRING | HASH_EXPIRING_LISTPACK | HASH_EXPIRING_VALKEY => Some(Kind::Hash),
+        _ => kind_of(value_type),
+    }
+}
+
+impl<R: Read + Seek> Input<'_, R> {
+    /// Passes over a value, and decompresses nothing.
+    pub(super) fn skip_value(&mut self, value_type: u8) -> Result<(), DecodeError> {
+        match value_type {
+            value_type::STRING
+            | value_type::LIST_ZIPLIST
+            | value_type::SET_INTSET
+            | value_type::SET_LISTPACK
+            | value_type::HASH_ZIPLIST
+            | value_type::HASH_LISTPACK
+            | value_type::SORTED_SET_ZIPLIST
+            | value_type::SORTED_SET_LISTPACK
+            | HASH_ZIPMAP => self.skip_strings(1),
+            value_type::LIST | value_type::SET | value_type::LIST_QUICKLIST => {
+                self.repeat(|input| input.skip_strings(1))
+            }
+            value_type::HASH => self.repeat(|input| input.skip_strings(2)),
+            value_type::LIST_QUICKLIST_2 => {
+                self.repeat(|input| input.length().and_then(|_| input.skip_strings(1)))
+            }
+            value_type::SORTED_SET => {
+                self.repeat(|input| input.skip_strings(1).and_then(|()| input.skip_number()))
+            }
+            value_type::SORTED_SET_TEXT => self.repeat(Self::skip_text_scored),
+            HASH_EXPIRING => {
+                self.skip_number()?;
+                self.repeat(|input| input.length().and_then(|_| input.skip_strings(2)))
+            }
+            HASH_EXPIRING_LISTPACK => self.skip_number().and_then(|()| self.skip_strings(1)),
+            HASH_EXPIRING_VALKEY => {
+                self.repeat(|input| input.skip_strings(2).and_then(|()| input.skip_number()))
+            }
+            MODULE => self.skip_module().map(drop),
+            ARRAY => self.skip_array(),
+            _ if kind_of(value_type) == Some(Kind::Stream) => {
+                self.repeat(|input| input.skip_strings(2))?;
+                self.length()?;
+                stream::take_history(self, value_type, 0)?;
+                self.visit_groups(value_type, &mut |_| Ok(())).map(drop)
+            }
+            _ => Err(DecodeError::UnknownType(value_type)),
+        }
+    }
+
+    /// Passes over the data of a module, and returns the name of its type.
+    pub(super) fn skip_module(&mut self) -> Result<String, DecodeError> {
+        const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+        const END: u64 = 0;
+        const SIGNED: u64 = 1;
+        const UNSIGNED: u64 = 2;
+        const FLOAT: u64 = 3;
+        const DOUBLE: u64 = 4;
+        const STRING: u64 = 5;
+
+        // An id has nine letters of six bits each, and then a version.
+        let id = self.length()?;
+        let letter = |nth: u32| char::from(LETTERS[(id >> (58 - 6 * nth)) as usize % 64]);
+        loop {
+            match self.length()? {
+                END => return Ok((0..9).map(letter).collect()),
+                SIGNED | UNSIGNED => _ = self.length()?,
+                FLOAT => self.window.skip(4)?,
+                DOUBLE => self.skip_number()?,
+                STRING => self.skip_strings(1)?,
+                _ => return Err(DecodeError::Damaged),
+            }
+        }
+    }
+
+    /// Takes a count, and calls `take` so many times.
+    fn repeat(
+        &mut self,
+        mut take: impl FnMut(&mut Self) -> Result<(), DecodeError>,
+    ) -> Result<(), DecodeError> {
+        (0..self.length()?).try_for_each(|_| take(self))
+    }
+
+    pub(super) fn skip_strings(&mut self, count: usize) -> Result<(), DecodeError> {
+        (0..count).try_for_each(|_| self.skip_string().map(drop))
+    }
+
+    /// Passes over a time or a score.
+    fn skip_number(&mut self) -> Result<(), DecodeError> {
+        self.window.skip(8)
+    }
+
+    fn skip_text_scored(&mut self) -> Result<(), DecodeError> {
+        self.skip_strings(1)?;
+        let [len] = self.array()?;
+        // The three highest lengths stand for scores that are no finite numbers.
+        self.window.skip(if len < 253 { len.into() } else { 0 })
+    }
+
+    /// An array has a count, perhaps the index of its last insertion, and for each element an index,
+    /// a tag and a value.
+    fn skip_array(&mut self) -> Result<(), DecodeError> {
+        const STRING: u64 = 0;
+        const INTEGER: u64 = 1;
+        const DOUBLE: u64 = 2;
+        const SHORT_STRING: u64 = 3;
+
+        let count = self.length()?;
+        if self.length()? != 0 {
+            self.length()?;
+        }
+        (0..count).try_for_each(|_| match self.length().and_then(|_| self.length())? {
+            STRING | SHORT_STRING => self.skip_strings(1),
+            INTEGER | DOUBLE => self.skip_number(),
+            _ => Err(DecodeError::Damaged),
+        })
+    }
+
+    /// Calls `visit` with each part of a value.
+    pub(super) fn visit_value(
+        &mut self,
+        value_type: u8,
+        visit: Visit<'_>,
+    ) -> Result<Option<Obstacle>, DecodeError> {
+        match (value_type, kind_of(value_type), Packing::of(value_type)) {
+            (MODULE, ..) => return Ok(Some(Obstacle::Module(self.skip_module()?))),
+            (ARRAY, ..) => return Ok(Some(Obstacle::Array)),
+            (HASH_ZIPMAP, ..) => return Ok(Some(Obstacle::Zipmap)),
+            (HASH_EXPIRING | HASH_EXPIRING_LISTPACK | HASH_EXPIRING_VALKEY, ..) => {
+                let expires = self.visit_expiring_hash(value_type, visit)?;
+                return Ok(expires.then_some(Obstacle::ExpiringFields));
+            }
+            (_, Some(Kind::Stream), _) => return self.visit_stream(value_type, visit),
+            (_, Some(Kind::String), _) => visit(Part::Bytes(&self.string()?))?,
+            (_, Some(Kind::SortedSet), _) => {
+                unpack_scored(value_type, self, |member, score| {
+                    require(!score.is_nan())?;
+                    visit(Part::Scored(member, score))
+                })?;
+            }
+            (_, Some(Kind::Hash), Some(packing)) => {
+                packing.unpack_pairs(self, |field, value| visit(Part::Field(field, value)))?;
+            }
+            (_, _, Some(packing)) => packing.unpack(self, &mut |it| visit(Part::Bytes(it)))?,
+            _ => return Err(DecodeError::UnknownType(value_type)),
+        }
+        Ok(None)
+    }
+
+    /// Returns whether any field expires. A hash keeps this type after `HPERSIST`.
+    fn visit_expiring_hash(
+        &mut self,
+        value_type: u8,
+        visit: Visit<'_>,
+    ) -> Result<bool, DecodeError> {
+        let is_valkey = value_type == HASH_EXPIRING_VALKEY;
+        let mut expires = false;
+        if !is_valkey {
+            self.skip_number()?;
+        }
+
+        if value_type == HASH_EXPIRING_LISTPACK {
+            let budget = self.budget;
+            let block = self.string()?;
+            let mut items = Listpack::open(&block, budget)?;
+            while let Some(field) = items.next_item()? {
+                visit(Part::Field(&field.to_bytes(), &items.item()?.to_bytes()))?;
+                expires |= items.item()?.to_integer()? != 0;
+            }
+            return Ok(expires);
+        }
+
+        self.repeat(|input| {
+            expires |= !is_valkey && input.length()? != 0;
+            let field = input.string()?.into_owned();
+            visit(Part::Field(&field, &input.string()?))?;
+            expires |= is_valkey && i64::from_le_bytes(input.array()?) >= 0;
+            Ok(())
+        })?;
+        Ok(expires)
+    }
+
+    fn visit_stream(
+        &mut self,
+        version: u8,
+        visit: Visit<'_>,
+    ) -> Result<Option<Obstacle>, DecodeError> {
+        let budget = self.budget;
+        let mut len = 0;
+        let mut top_id = StreamId::MIN;
+        self.repeat(|input| {
+            let master_id = stream::take_master_id(input)?;
+            stream_node::decode(master_id, &input.string()?, budget, &mut |id, items| {
+                require(id > top_id)?;
+                top_id = id;
+                len += 1;
+                visit(Part::Entry(EntryId(id), items))
+            })
+        })?;
+
+        require(self.length()? == len)?;
+        let History { last_id, max_deleted_id, entries_added } =
+            stream::take_history(self, version, len)?;
+        require(last_id >= top_id)?;
+        let [last_id, max_deleted_id] = [last_id, max_deleted_id].map(EntryId);
+        visit(Part::History { last_id, max_deleted_id, entries_added })?;
+        self.visit_groups(version, visit)
+    }
+
+    fn visit_groups(
+        &mut self,
+        version: u8,
+        visit: Visit<'_>,
+    ) -> Result<Option<Obstacle>, DecodeError> {
+        let mut has_released = false;
+        self.repeat(|input| {
+            let mut group = stream::take_group(input, version)?;
+            let last_id = EntryId(group.last_id);
+            visit(Part::Group { name: &group.name, last_id, entries_read: group.entries_read })?;
+
+            input.repeat(|input| {
+                let stream::ConsumerHead { name, seen_millis, active_millis } =
+                    stream::take_consumer(input, version)?;
+                visit(Part::Consumer { name: &name, seen_millis, active_millis })?;
+                input.repeat(|input| {
+                    let pending = group.take_pending(input)?;
+                    visit(Part::Pending {
+                        id: EntryId(pending.id),
+                        delivered_millis: pending.delivered_millis,
+                        delivery_count: pending.delivery_count,
+                    })
+                })
+            })?;
+            has_released |= group.finish(input, version)?;
+            Ok(())
+        })?;
+        stream::skip_producers(self, version)?;
+        Ok(has_released.then_some(Obstacle::ReleasedEntries))
+    }
+}
