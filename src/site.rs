@@ -211,7 +211,8 @@ impl Connect for Dialer {
         options.call_timeout = CALL_TIMEOUT;
         options.secret.clone_from(&self.secret);
         let end = TcpEnd::connect(options);
-        let end = end.map_err(|error| log::error!(target: "NETW", "to node {peer}: {error}"));
+        let end = end
+            .map_err(|error| log::error!(target: "NETW", "cannot connect to node {peer}: {error}"));
         Some(Arc::new(end.ok()?))
     }
 }

@@ -246,7 +246,7 @@ impl KvServer {
         let builder = thread::Builder::new().name(format!("kv{me}-level"));
         let level_thread = builder.spawn({
             let node = Arc::clone(&node);
-            move || node.keep_level(was_empty)
+            oarlock_sync::log_scope::inherit(move || node.keep_level(was_empty))
         })?;
         inner.threads.lock().push(level_thread);
 

@@ -179,7 +179,7 @@ impl Raft {
         let sink = sink(&shared);
         spawn(&shared, me, "log-writer", move |shared| log_writer_thread(shared, writer))?;
         spawn(&shared, me, APPLIER, move |shared| applier_thread(shared, sink))?;
-        let members = Members::connect(&shared, me, connect);
+        let members = Members::connect(&shared, connect);
         spawn(&shared, me, "members", move |shared| members.run(shared))?;
         spawn(&shared, me, "replication", replication_thread)?;
         spawn(&shared, me, "election", election_thread)?;
@@ -360,7 +360,7 @@ struct RaftService {
 impl Service for RaftService {
     fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
         let Some((args, header)) = PeerHeader::split(args) else {
-            log::warn!(target: "NETW", "{method}: a message of another build");
+            log::warn!(target: "NETW", "ignored the call {method}, which came from an incompatible version");
             return Ok(());
         };
 
@@ -406,5 +406,5 @@ impl Service for RaftService {
 /// Decodes a request. One that cannot be decoded comes from another build; it is logged and gets no
 /// reply.
 fn decode<T: Wire>(method: &str, args: &[u8]) -> Option<T> {
-    codec::decode(args).map_err(|error| log::warn!(target: "NETW", "{method}: {error}")).ok()
+    codec::decode(args).map_err(|error| log::warn!(target: "NETW", "ignored the call {method}, which cannot be read: {error}")).ok()
 }

@@ -53,6 +53,8 @@ pub(crate) struct Args {
     /// or the container's. The data may be larger than this.
     #[arg(long, value_name = "SIZE", value_parser = size::parse)]
     memory: Option<usize>,
+    #[command(flatten)]
+    log: process::logging::LogArgs,
 }
 
 /// How long the nodes may take to elect their first leader.
@@ -74,7 +76,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
         args.hold_level.map(|level| ["--hold-level".to_owned(), level.to_string()]),
         node_memory_bytes.map(|bytes| ["--memory".to_owned(), format!("{}M", bytes >> 20)]),
     ];
-    let node_flags = node_flags.into_iter().flatten().flatten().collect();
+    let node_flags =
+        node_flags.into_iter().flatten().flatten().chain(args.log.to_flags()).collect();
     let mut cluster = Cluster { node_flags, ..Cluster::default() };
     for member in members.iter().filter(|member| !file.joins(member.id)) {
         cluster.start_node(&args.dir, member, &members, &file)?;

@@ -119,12 +119,16 @@ impl<M: StateMachine<Output: Wire>> Service for LeaderService<M> {
                 Ok(AskReadIndex { .. }) => self.0.ask_read_index(move |index| {
                     answer(reply, ReadIndex(index.ok()));
                 }),
-                Err(error) => log::warn!(target: "CLNT", "{method}: {error}"),
+                Err(error) => {
+                    log::warn!(target: "CLNT", "ignored the call {method}, which cannot be read: {error}")
+                }
             }
         } else if method == CHANGE_MEMBERS.name {
             match codec::decode(args) {
                 Ok(request) => self.change_members(request, reply),
-                Err(error) => log::warn!(target: "CONF", "{method}: {error}"),
+                Err(error) => {
+                    log::warn!(target: "CONF", "ignored the call {method}, which cannot be read: {error}")
+                }
             }
         } else {
             return Err(UnknownMethod(method.to_owned()));

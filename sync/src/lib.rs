@@ -7,6 +7,7 @@
 #[cfg(feature = "interleavings")]
 mod clock;
 pub mod large_work;
+pub mod log_scope;
 #[cfg(feature = "interleavings")]
 pub mod model;
 #[cfg(feature = "interleavings")]

@@ -1,11 +1,11 @@
-//! The members thread. It connects to members as they join, logs health issues, and stops the peer
+//! The members thread. It connects to members as they join, logs what changes, and stops the peer
 //! when it has been removed from the cluster (section 6) or contradicted by a leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::health_log::HealthLog;
+use super::change_log::ChangeLog;
 use crate::cluster::Connect;
 use crate::error::Stopped;
 use crate::peer::Shared;
@@ -20,7 +20,6 @@ type Addresses = BTreeMap<PeerId, String>;
 
 /// The state of the members thread.
 pub(crate) struct Members {
-    me: PeerId,
     connect: Arc<dyn Connect>,
     /// The members at the last update.
     known: Addresses,
@@ -32,22 +31,22 @@ pub(crate) struct Members {
 
 impl Members {
     /// Connects to the current members.
-    pub(crate) fn connect(shared: &Shared, me: PeerId, connect: Arc<dyn Connect>) -> Self {
+    pub(crate) fn connect(shared: &Shared, connect: Arc<dyn Connect>) -> Self {
         let known = Addresses::new();
         let connected = Addresses::new();
-        let mut members = Self { me, connect, known, connected, retry_at: None };
+        let mut members = Self { connect, known, connected, retry_at: None };
         members.update_connections(shared, shared.look(|rules, _| rules.other_members()));
         members
     }
 
     /// The thread's body.
     pub(crate) fn run(mut self, shared: &Arc<Shared>) {
-        let mut health_log = HealthLog::default();
+        let mut change_log = ChangeLog::default();
         loop {
             // `None` means that the peer must stop.
             let due = |rules: &mut Rules, now| match (rules.other_members(), self.retry_at) {
                 _ if rules.is_removed() || rules.contradiction().is_some() => Due::Now(None),
-                _ if health_log.has_changed(rules) => Due::Now(Some(self.known.clone())),
+                _ if change_log.has_changed(rules) => Due::Now(Some(self.known.clone())),
                 (wanted, None) if wanted == self.known => Due::WhenWoken,
                 (wanted, Some(at)) if wanted == self.known && now < at => Due::At(at),
                 (wanted, _) => Due::Now(Some(wanted)),
@@ -56,13 +55,13 @@ impl Members {
             if let Some(contradiction) =
                 shared.look(|rules, _| rules.contradiction().map(str::to_owned))
             {
-                log::error!(target: "CONF", "S{} stops: {contradiction}", self.me);
+                log::error!(target: "CONF", "this node stops: {contradiction}");
                 shared.stop(Stopped::contradicted(&contradiction));
                 break;
             }
-            health_log.log_changes(shared);
+            change_log.log_changes(shared);
             let Some(wanted) = wanted else {
-                log::info!(target: "CONF", "S{} was removed from its cluster", self.me);
+                log::info!(target: "CONF", "this node was removed from its cluster");
                 shared.stop(Stopped::removed());
                 break;
             };
@@ -90,7 +89,7 @@ impl Members {
                 shared.set_end(peer, Some(end));
                 self.connected.insert(peer, address.clone());
             } else if self.known.get(&peer) != Some(address) {
-                log::warn!(target: "CONF", "S{} cannot reach member {peer} at {address:?}", self.me);
+                log::warn!(target: "CONF", "node {peer} cannot be reached at the address {address:?}");
             }
         }
 

@@ -18,8 +18,8 @@
 #![expect(clippy::disallowed_methods, reason = "this is the module that locks and reads the clock")]
 
 pub(crate) mod applier;
+mod change_log;
 pub(crate) mod election;
-mod health_log;
 pub(crate) mod jobs;
 pub(crate) mod log_writer;
 pub(crate) mod members;
@@ -284,7 +284,7 @@ impl Shared {
 
     /// Logs `error` and stops the peer.
     pub(crate) fn fail(&self, error: &impl Display) {
-        log::error!(target: "PERS", "{error}; this peer stops");
+        log::error!(target: "PERS", "{error}; this node stops");
         self.stop(Stopped(error.to_string()));
     }
 
@@ -365,7 +365,7 @@ impl Shared {
             (wake.entries_to_send, &self.entries_to_send),
             (wake.log_writer, &self.log_writer),
             (wake.committed, &self.committed),
-            (wake.members, &self.members),
+            (wake.members || wake.leader, &self.members),
             (wake.leader, &self.leader),
         ];
         for (_, condvar) in woken.into_iter().filter(|(wake, _)| *wake) {

@@ -43,6 +43,7 @@ fn write(shared: &Shared, stage: &dyn SnapshotStage, frozen: FrozenState) {
     drop(frozen);
     match written {
         Ok(Some(staged)) => {
+            log::info!(target: "SNAP", "wrote a snapshot of the data up to entry {index}");
             // Do not wait until the snapshot is durable: on a full disk that could take long.
             let garbage = shared.step(|rules, _| rules.snapshot_written(staged, why, true));
             // Removing a file or freeing the log is too slow to do under the lock.
@@ -51,7 +52,7 @@ fn write(shared: &Shared, stage: &dyn SnapshotStage, frozen: FrozenState) {
         Ok(None) => shared.snapshot_failed(),
         Err(error @ SnapshotError::Damaged(_)) => shared.fail(&error),
         Err(error) => {
-            log::warn!(target: "SNAP", "no snapshot at {index}: {error}");
+            log::warn!(target: "SNAP", "cannot write a snapshot, so the log keeps growing: {error}");
             shared.snapshot_failed();
         }
     }

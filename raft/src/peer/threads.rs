@@ -4,7 +4,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
-use oarlock_sync::thread;
+use oarlock_sync::{log_scope, thread};
 
 use crate::error::Stopped;
 use crate::peer::Shared;
@@ -31,12 +31,12 @@ pub(crate) fn spawn(
     }
 
     let name = format!("raft-{me}-{name}");
-    let thread = builder.name(name.clone()).spawn(move || {
+    let thread = builder.name(name.clone()).spawn(log_scope::inherit(move || {
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| body(&for_body))) {
             for_body.stop(Stopped(format!("thread {name} panicked")));
             resume_unwind(panic);
         }
-    })?;
+    }))?;
     shared.keep_thread(thread);
     Ok(())
 }

@@ -84,6 +84,8 @@ impl<M: StateMachine> MachineSink<M> {
             ApplyWork::Restore(snapshot) => {
                 self.last_snapshot_bytes = snapshot.len_of_longest_part() as u64;
                 self.served.restore(&snapshot).map_err(|why| stop(shared, &why))?;
+                let index = snapshot.meta.last_included.index;
+                log::info!(target: "SNAP", "loaded a snapshot of the data up to entry {index}");
             }
             ApplyWork::Published(snapshot, applied) => {
                 self.last_snapshot_bytes = snapshot.len_of_longest_part() as u64;
@@ -226,7 +228,7 @@ impl<M: StateMachine> MachineSink<M> {
             Ok(CapturedState::Large(state)) => {
                 shared.queue_job(Job::Write(FrozenState { meta, why, state }));
             }
-            Err(error) => report_failed_snapshot(shared, &meta, &error),
+            Err(error) => report_failed_snapshot(shared, &error),
         }
     }
 
@@ -237,8 +239,10 @@ impl<M: StateMachine> MachineSink<M> {
         shared: &Shared,
         why: SnapshotReason,
     ) {
-        match self.spiller.stage.write_all(meta.clone(), content) {
+        let index = meta.last_included.index;
+        match self.spiller.stage.write_all(meta, content) {
             Ok(staged) => {
+                log::info!(target: "SNAP", "wrote a snapshot of the data up to entry {index}");
                 self.last_snapshot_bytes = content.len() as u64;
                 // Do not wait until the snapshot is durable: on a full disk that could block reads
                 // for long.
@@ -246,7 +250,7 @@ impl<M: StateMachine> MachineSink<M> {
                 // Removing a file or freeing the log is too slow to do under the lock.
                 drop(garbage);
             }
-            Err(error) => report_failed_snapshot(shared, &meta, &error.into()),
+            Err(error) => report_failed_snapshot(shared, &error.into()),
         }
     }
 }
@@ -259,8 +263,8 @@ fn log_is_long(limit: u64, unsaved_bytes: u64) -> SnapshotReason {
 }
 
 /// Reports that a snapshot could not be written. The log is kept, and a later attempt follows.
-fn report_failed_snapshot(shared: &Shared, meta: &SnapshotMeta, error: &SnapshotError) {
-    log::warn!(target: "SNAP", "no snapshot at {}: {error}; the log is kept", meta.last_included.index);
+fn report_failed_snapshot(shared: &Shared, error: &SnapshotError) {
+    log::warn!(target: "SNAP", "cannot write a snapshot, so the log keeps growing: {error}");
     shared.snapshot_failed();
 }
 

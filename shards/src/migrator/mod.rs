@@ -98,9 +98,8 @@ impl Migrator<'_> {
 
             if retries.elapsed() >= warn_after {
                 warn_after *= 2;
-                let servers = self.placement.servers(group);
                 let reason = refusal.as_deref().unwrap_or("no leader answers");
-                log::warn!(target: "MOVE", "a move waits for {group} at {servers:?}: {reason}");
+                log::warn!(target: "MOVE", "a move of slots waits for {group}: {reason}");
             }
             if (self.is_outdated)() {
                 return Err(Error::Superseded);

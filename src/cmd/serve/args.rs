@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use crate::cmd::shared::member::{Member, check_address, check_host};
+use crate::cmd::shared::process::logging::LogArgs;
 use crate::cmd::shared::{level, size};
 
 /// Run one node of a cluster. The same command line starts it again.
@@ -79,6 +80,8 @@ pub(crate) struct Args {
     /// version: 1 is the level of 0.1.0. The cluster rises once no node has this flag.
     #[arg(long, value_name = "LEVEL", value_parser = level::parse)]
     pub(super) hold_level: Option<u32>,
+    #[command(flatten)]
+    pub(super) log: LogArgs,
     /// Stop when standard input closes, which happens when the parent process ends.
     #[arg(long, hide = true)]
     pub(super) stop_with_stdin: bool,

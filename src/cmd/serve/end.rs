@@ -85,9 +85,9 @@ pub(super) fn linger_if_removed(
 /// Transfers the leadership before this node stops, so that clients do not wait for an election.
 fn transfer_leadership(kv: &KvServer) {
     match kv.replicated().transfer_leadership(HAND_OVER_TIMEOUT) {
-        Ok(leader) => log::info!("node {leader} leads now"),
+        Ok(leader) => log::info!("passed the leadership on: node {leader} leads now"),
         Err(LeadershipTransferError::NotLeader { .. }) => {}
-        Err(error) => log::info!("leadership is not passed on: {error}"),
+        Err(error) => log::info!("stopping without passing the leadership on: {error}"),
     }
 }
 

@@ -15,7 +15,7 @@ use oarlock_kvserver::resp::{FrontEnd, RespListener, RespOptions};
 use oarlock_kvserver::{KvExtras, KvOptions, Level};
 use oarlock_raft::{Options, PeerId};
 use oarlock_rpc::tcp::Secret;
-use oarlock_shards::node::ShardedNode;
+use oarlock_shards::node::{ShardedNode, group_dirs};
 use oarlock_storage::DiskOptions;
 
 pub(crate) use self::args::Args;
@@ -45,7 +45,8 @@ fn check_memory_for_scripts() {
 
 pub(crate) fn run(args: Args) -> anyhow::Result<()> {
     memory::settle(args.memory)?;
-    let _logging = logging::start().context("cannot start the thread that logs")?;
+    let _logging = logging::start(&args.log).context("cannot start the thread that logs")?;
+    logging::name_node(args.id, !group_dirs(&args.dir).is_empty());
     backup::refuse_to_serve(&args.dir)?;
     check_memory_for_scripts();
     let password = args.password_file.as_deref().map(read_password).transpose()?;
@@ -90,7 +91,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<()> {
     let front = FrontEnd::new(groups.store(), resp_options(room.clients, password));
     let resp = RespListener::start(client_listener, front, Some(other))?;
     log::info!(
-        "node {} of cluster {} serves clients on {}, peers on {}, from {}",
+        "node {} of cluster {} serves clients on {} and other nodes on {}; its data is in {}",
         args.id,
         identity.cluster_id,
         joined(&bound_for_clients),
@@ -151,7 +152,9 @@ fn site_options(
 
 fn kv_options(args: &Args, client_addrs: BTreeMap<PeerId, String>) -> KvOptions {
     if args.lease_reads.is_some() {
-        log::warn!(target: "CLNT", "--lease-reads has no effect: a leader always asks the other nodes before it answers a read");
+        log::warn!(
+            "--lease-reads has no effect: a leader always asks the other nodes before it answers a read"
+        );
     }
     KvOptions {
         raft: Options { may_found: !(args.no_bootstrap || args.founded), ..Options::default() },

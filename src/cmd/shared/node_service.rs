@@ -50,7 +50,9 @@ impl Service for NodeService {
             match codec::decode(args) {
                 Ok(request) => self.change(request, reply),
                 // The sender is of another release, and gets no answer.
-                Err(error) => log::warn!(target: "CONF", "{method}: {error}"),
+                Err(error) => {
+                    log::warn!(target: "CONF", "ignored the call {method}, which cannot be read: {error}")
+                }
             }
         } else if method == REACH.name {
             if let Ok(request) = codec::decode(args) {

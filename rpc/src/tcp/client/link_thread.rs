@@ -4,6 +4,9 @@ use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::Duration;
 
+use log::Level;
+
+use crate::Lane;
 use crate::tcp::client::dial::{DialError, dial};
 use crate::tcp::client::link::{CloseOnExit, Link};
 use crate::tcp::connection::incoming::{ReadError, read_frames};
@@ -27,10 +30,7 @@ pub(crate) fn run(link: &Link) {
             Ok((stream, keys)) => {
                 backoff = options.backoff_min;
                 last_failure = None;
-                // The connection may be to one of the alternative addresses.
-                let found =
-                    stream.peer_addr().map_or_else(|_| String::new(), |at| format!(" at {at}"));
-                log::info!(target: "NETW", "connected to {}{found} ({:?})", options.address, link.lane);
+                note_connection(link, &stream);
                 note_failure(link, &mut last_failure, receive(link, stream, keys).to_string());
             }
             Err(DialError::Closed) => return,
@@ -70,12 +70,26 @@ fn receive(link: &Link, stream: TcpStream, keys: Option<Keys>) -> ReadError {
     end
 }
 
+/// An end has two links to the same listener, so operators are told only of the urgent one.
+fn level_for(link: &Link, level: Level) -> Level {
+    if link.lane == Lane::Urgent { level } else { Level::Debug }
+}
+
+fn note_connection(link: &Link, stream: &TcpStream) {
+    // The listener may have a name, or may have answered at one of the alternative addresses.
+    let found = stream.peer_addr().ok().map(|at| at.to_string());
+    let found = found.filter(|at| *at != link.options.address);
+    let found = found.map_or_else(String::new, |at| format!(", found at {at}"));
+    let listener = link.options.listener_name();
+    log::log!(target: "NETW", level_for(link, Level::Info), "connected to {listener}{found}");
+}
+
 /// Logs why there is no connection, unless the reason is the same as last time.
 fn note_failure(link: &Link, last: &mut Option<String>, reason: String) {
     if last.as_ref() != Some(&reason) {
-        let address = &link.options.address;
-        let lane = link.lane;
-        log::warn!(target: "NETW", "no connection to {address} ({lane:?}): {reason}");
+        let listener = link.options.listener_name();
+        let level = level_for(link, Level::Warn);
+        log::log!(target: "NETW", level, "no connection to {listener}: {reason}");
         *last = Some(reason);
     }
 }

@@ -84,6 +84,14 @@ impl EndOptions {
         Hello { dialer: self.dialer, listener_id: self.listener_id, lane, role: self.role }
     }
 
+    /// The listener, as the log names it.
+    pub(crate) fn listener_name(&self) -> String {
+        match self.listener_id {
+            0 => self.address.clone(),
+            id => format!("node {id} at {}", self.address),
+        }
+    }
+
     /// The name of a thread of this end.
     pub(crate) fn thread_name(&self, lane: Lane, duty: &str) -> String {
         let lane = match lane {

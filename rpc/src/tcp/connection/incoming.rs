@@ -21,9 +21,9 @@ const CORKED_MAX: usize = 32;
 /// Why no more frames come.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReadError {
-    #[error("closed by the remote")]
+    #[error("the other side has closed it")]
     Closed,
-    #[error("closed here")]
+    #[error("this side has closed it")]
     ClosedHere,
     #[error(transparent)]
     Io(#[from] io::Error),

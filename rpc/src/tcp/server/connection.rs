@@ -110,7 +110,7 @@ fn serve_requests(
         if let Err(unknown) = outcome
             && !std::mem::replace(&mut unknown_logged, true)
         {
-            log::warn!(target: "NETW", "{} calls in vain: {unknown}", Dialer(remote, hello));
+            log::warn!(target: "NETW", "{} may be of a newer version: {unknown}", Dialer(remote, hello));
         }
         Ok(())
     }))

@@ -119,6 +119,7 @@ fn a_dialer_that_is_refused_logs_the_reason_once() {
     let end = TcpEnd::connect(options).unwrap();
     assert_eq!(end.call(ECHO, vec![1]).wait(), None);
     let address = fixture.addr().to_string();
+    let id = fixture.me.node_id;
     let refused_again = || {
         let lines = LOG.0.lock();
         let count = |level, what: &str| {
@@ -126,7 +127,7 @@ fn a_dialer_that_is_refused_logs_the_reason_once() {
             lines.iter().filter(|(at, line)| *at == level && about(line)).count()
         };
         let again = count(log::Level::Debug, "again");
-        (again, count(log::Level::Warn, &format!("no connection to {address}")))
+        (again, count(log::Level::Warn, &format!("no connection to node {id} at {address}")))
     };
     eventually("it has been refused some more times", || refused_again().0 >= 3);
     assert_eq!(refused_again().1, 1);

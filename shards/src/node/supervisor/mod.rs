@@ -20,6 +20,7 @@ use crossbeam_channel::{Receiver, Sender, after, never, select};
 use oarlock_kvserver::{KvExtras, KvOptions, KvServer};
 use oarlock_raft::{Cluster, Configuration, Stopped, TakeSnapshotError};
 use oarlock_storage::{DiskOptions, DiskPersister};
+use oarlock_sync::log_scope;
 
 use self::directories::{group_dir, group_dirs, remove_group_dir};
 use super::links::{GroupLinks, Links};
@@ -127,13 +128,15 @@ impl Supervisor {
             }
 
             if let Err(reason) = memory::check(self.groups.me, placement.groups().len()) {
-                log::warn!(target: "MOVE", "{group} may end this node: {reason}");
+                log::warn!(target: "MOVE", "with {group}, this node may run out of memory: {reason}");
             }
 
             let is_new = !placement.settled.groups().contains_key(&group);
-            match self.open_group(group, placement.servers(group), is_new) {
+            let open = || self.open_group(group, placement.servers(group), is_new);
+            match log_scope::within(Some(group.0), open) {
                 Ok(server) => {
-                    log::info!(target: "MOVE", "{group} has started");
+                    let tell = || log::info!(target: "MOVE", "the group now runs on this node");
+                    log_scope::within(Some(group.0), tell);
                     self.groups.insert(group, server);
                 }
                 Err(error) if is_new => {
@@ -202,7 +205,9 @@ impl Supervisor {
             self.groups.view.update(|view| _ = view.owned.remove(&group));
 
             match remove_group_dir(&self.dir, &dir) {
-                Ok(()) => log::info!(target: "MOVE", "{group} has been removed"),
+                Ok(()) => {
+                    log::info!(target: "MOVE", "{group} has left the cluster; its folder is removed")
+                }
                 Err(error) => {
                     log::warn!(target: "MOVE", "cannot remove {}: {error}", dir.display());
                 }

@@ -1,5 +1,6 @@
 //! Runs the migrator on the node that leads the first group.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crossbeam_channel::Receiver;
@@ -35,12 +36,25 @@ pub(super) fn carry_out(groups: &Arc<LocalGroups>, placement: &Placement, stop: 
         is_outdated: &is_outdated,
     };
 
+    log::info!(target: "MOVE", "moving {}", describe(placement));
     if migrator.run() {
+        log::info!(target: "MOVE", "all slots have arrived at their new groups");
         // If this call fails, the supervisor starts another migrator, which repeats it.
         let (promise, answered) = promise();
         groups.call(FIRST, &ShardCommand::Settle(next.num()), |_| promise.keep(()));
         answered.wait();
     }
+}
+
+/// How many slots move between which groups, as the log says it.
+fn describe(placement: &Placement) -> String {
+    let moves = placement.moves();
+    let count: usize = moves.iter().map(|each| each.slots.len()).sum();
+    let names = |groups: BTreeSet<GroupId>| {
+        groups.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ")
+    };
+    let from = names(moves.iter().filter_map(|each| each.from).collect());
+    format!("{count} slots from {from} to {}", names(moves.iter().map(|each| each.to).collect()))
 }
 
 /// The migrator's end to a group. It passes each step to this node's member of the group, and

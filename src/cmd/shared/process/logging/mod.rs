@@ -1,0 +1,236 @@
+//! A node's logger. A dedicated thread writes the lines to standard error.
+//!
+//! Standard error may block, on a full pipe or a paused terminal, and some threads log while they
+//! hold locks. So threads only put their events into a queue. While the queue is full, events are
+//! dropped, and a line says how many.
+
+mod args;
+mod line;
+mod repeats;
+
+use std::backtrace::{Backtrace, BacktraceStatus};
+use std::io::{self, Write};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TrySendError, bounded};
+use log::{Level, Log, Metadata, Record};
+use parking_lot::Mutex;
+
+use self::args::Format;
+pub(crate) use self::args::LogArgs;
+use self::line::Event;
+use self::repeats::Repeats;
+use super::output;
+
+/// The capacity of the queue.
+const EVENTS_MAX: usize = 4096;
+
+/// How long all threads together may wait for room in a full queue. The allowance is renewed when
+/// the queue is half empty. It is shorter than any election time-out.
+const WAIT_ALLOWANCE: Duration = Duration::from_millis(50);
+
+/// How long the program waits at its end for the last lines to be written.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The format of this process's log, once it has one.
+static FORMAT: OnceLock<Format> = OnceLock::new();
+/// This node's id; 0 until it is known.
+static NODE: AtomicU64 = AtomicU64::new(0);
+static HAS_GROUPS: AtomicBool = AtomicBool::new(false);
+
+/// Dropping this guard waits until the queued lines are written.
+pub(crate) struct Logging(Sender<Queued>);
+
+enum Queued {
+    /// An event, and how many were dropped just before it.
+    Event(Event, u64),
+    /// A marker. The writing thread drops it when all earlier events are written.
+    End(#[expect(dead_code, reason = "it is there to be dropped")] Sender<()>),
+}
+
+/// Starts the logger.
+pub(crate) fn start(args: &LogArgs) -> io::Result<Logging> {
+    let format = *FORMAT.get_or_init(|| args.log_format.unwrap_or_default());
+    let filter = env_logger::Builder::new().parse_filters(&args.filter()).build();
+    let level_max = filter.filter();
+    let (sender, receiver) = bounded(EVENTS_MAX);
+    let write = move || write_all(&receiver, format, level_max <= Level::Info, io::stderr());
+    thread::Builder::new().name("oarlock-log".to_owned()).spawn(write)?;
+
+    let queue = Mutex::new(Queue { sender: sender.clone(), lost: 0, allowance: WAIT_ALLOWANCE });
+    log::set_boxed_logger(Box::new(Logger { filter, queue })).map_err(io::Error::other)?;
+    log::set_max_level(level_max);
+
+    // The default panic hook writes to standard error directly, and could block.
+    std::panic::set_hook(Box::new(|panic| {
+        let backtrace = Backtrace::capture();
+        let is_captured = backtrace.status() == BacktraceStatus::Captured;
+        let backtrace = if is_captured { format!("\n{backtrace}") } else { String::new() };
+        let thread = thread::current();
+        log::error!(target: "PANIC", "thread {}: {panic}{backtrace}", thread.name().unwrap_or("?"));
+    }));
+    Ok(Logging(sender))
+}
+
+/// From now on each line names the node `id`. It names its group too if the node `has_groups`, or
+/// once a second group has logged a line.
+pub(crate) fn name_node(id: u64, has_groups: bool) {
+    NODE.store(id, Ordering::Relaxed);
+    HAS_GROUPS.fetch_or(has_groups, Ordering::Relaxed);
+}
+
+fn line_of(event: &Event, format: Format) -> String {
+    let is_of_further_group = event.group.is_some_and(|group| group > 1);
+    let had_groups = HAS_GROUPS.fetch_or(is_of_further_group, Ordering::Relaxed);
+    let node = Some(NODE.load(Ordering::Relaxed)).filter(|id| *id > 0);
+    event.line(format, node, had_groups || is_of_further_group)
+}
+
+/// Prints the program's last error on standard error, and waits at most a second for the write.
+pub(crate) fn print_with_timeout(text: String) {
+    let line = match FORMAT.get() {
+        Some(Format::Json) => line_of(&Event::new(Level::Error, text), Format::Json),
+        _ => text + "\n",
+    };
+    let (written, is_written) = bounded(0);
+    let say = move || {
+        output::remark_on_line(line);
+        drop::<Sender<()>>(written);
+    };
+    if thread::Builder::new().spawn(say).is_ok() {
+        let _ = is_written.recv_timeout(FLUSH_TIMEOUT);
+    }
+}
+
+impl Drop for Logging {
+    fn drop(&mut self) {
+        let deadline = Instant::now() + FLUSH_TIMEOUT;
+        let (written, is_written) = bounded(0);
+        if self.0.send_deadline(Queued::End(written), deadline).is_ok() {
+            let _ = is_written.recv_deadline(deadline);
+        }
+    }
+}
+
+/// The writing thread's body.
+fn write_all(queue: &Receiver<Queued>, format: Format, holds_repeats: bool, mut out: impl Write) {
+    let mut repeats = Repeats::default();
+    // An error of standard error cannot be reported anywhere.
+    let mut write = |event: Event| _ = out.write_all(line_of(&event, format).as_bytes());
+    loop {
+        let next = match repeats.deadline() {
+            Some(deadline) => queue.recv_deadline(deadline),
+            None => queue.recv().map_err(RecvTimeoutError::from),
+        };
+        let now = Instant::now();
+        repeats.take_due(now).into_iter().for_each(&mut write);
+
+        match next {
+            Ok(Queued::Event(event, lost)) => {
+                if lost > 0 {
+                    let message = format!("{lost} lines were lost here: standard error took none");
+                    write(Event::new(Level::Warn, message));
+                }
+                let event = if holds_repeats { repeats.admit(event, now) } else { Some(event) };
+                event.into_iter().for_each(&mut write);
+            }
+            Ok(Queued::End(_)) => repeats.take_all().into_iter().for_each(&mut write),
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return,
+        }
+    }
+}
+
+struct Logger {
+    /// It only decides which events are logged.
+    filter: env_logger::Logger,
+    queue: Mutex<Queue>,
+}
+
+impl Log for Logger {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        self.filter.enabled(metadata)
+    }
+
+    fn log(&self, record: &Record<'_>) {
+        if self.filter.matches(record) {
+            let event = Event {
+                site: (record.file_static().unwrap_or_default(), record.line().unwrap_or(0)),
+                topic: record.target().to_owned(),
+                ..Event::new(record.level(), record.args().to_string())
+            };
+            self.queue.lock().push(event);
+        }
+    }
+
+    fn flush(&self) {}
+}
+
+/// The sending side of the queue.
+struct Queue {
+    sender: Sender<Queued>,
+    /// How many events were dropped since the last one that was queued.
+    lost: u64,
+    /// How much longer threads may wait for room.
+    allowance: Duration,
+}
+
+impl Queue {
+    fn push(&mut self, event: Event) {
+        if self.sender.len() <= EVENTS_MAX / 2 {
+            self.allowance = WAIT_ALLOWANCE;
+        }
+        let is_queued = self.send(Queued::Event(event, self.lost));
+        self.lost = if is_queued { 0 } else { self.lost + 1 };
+    }
+
+    /// Queues `queued`, waiting while the allowance lasts. Returns whether that succeeded.
+    fn send(&mut self, queued: Queued) -> bool {
+        let Err(TrySendError::Full(queued)) = self.sender.try_send(queued) else { return true };
+        if self.allowance.is_zero() {
+            return false;
+        }
+        let began = Instant::now();
+        let is_queued = self.sender.send_timeout(queued, self.allowance).is_ok();
+        self.allowance = self.allowance.saturating_sub(began.elapsed());
+        is_queued
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn threads_that_log_do_not_wait_for_a_reader_and_lost_lines_are_counted() {
+        let (sender, receiver) = bounded(EVENTS_MAX);
+        let mut queue = Queue { sender, lost: 0, allowance: WAIT_ALLOWANCE };
+        let began = Instant::now();
+        for number in 0..EVENTS_MAX * 2 {
+            queue.push(Event::new(Level::Info, number.to_string()));
+        }
+        assert!(
+            began.elapsed() < WAIT_ALLOWANCE * 20,
+            "one waits, and no other: {:?}",
+            began.elapsed()
+        );
+        let read = |count| {
+            let mut out = Vec::new();
+            let (sender, some) = bounded(EVENTS_MAX);
+            receiver.iter().take(count).for_each(|event| sender.send(event).unwrap());
+            drop(sender);
+            write_all(&some, Format::Text, false, &mut out);
+            let message = |line: &str| line.split_once(' ').unwrap().1[6..].to_owned();
+            String::from_utf8(out).unwrap().lines().map(message).collect::<Vec<_>>()
+        };
+        let numbers = (0..EVENTS_MAX).map(|number| number.to_string());
+        assert_eq!(read(EVENTS_MAX), numbers.collect::<Vec<_>>());
+        queue.push(Event::new(Level::Info, "more".to_owned()));
+        queue.push(Event::new(Level::Info, "and more".to_owned()));
+        let lost = format!("{EVENTS_MAX} lines were lost here: standard error took none");
+        assert_eq!(read(2), [&lost, "more", "and more"]);
+    }
+}

@@ -1,0 +1,29 @@
+//! Tells a logger which group a line is about.
+//!
+//! A process may run peers of many groups, and the code of a peer does not know its group. So a
+//! thread has a group while it opens a peer, and the threads of that peer inherit it.
+
+use std::cell::Cell;
+
+thread_local! {
+    static GROUP: Cell<Option<u64>> = const { Cell::new(None) };
+}
+
+/// The group that this thread works for, if it works for only one.
+pub fn group() -> Option<u64> {
+    GROUP.get()
+}
+
+/// Runs `work` on this thread, for `group`.
+pub fn within<T>(group: Option<u64>, work: impl FnOnce() -> T) -> T {
+    let outer = GROUP.replace(group);
+    let value = work();
+    GROUP.set(outer);
+    value
+}
+
+/// Wraps the `body` of a new thread, so that it works for the same group as this thread.
+pub fn inherit<T>(body: impl FnOnce() -> T) -> impl FnOnce() -> T {
+    let group = group();
+    move || within(group, body)
+}
