@@ -50,6 +50,7 @@ pub use configuration::{Configuration, NewClusterError, first_of_new_cluster};
 pub use error::{OpenError, ReadError, RestoreError, SnapshotError, Stopped, SubmitError};
 pub use oarlock_storage::Spill;
 pub use options::{LeaseReads, Options};
+pub use peer::counters::{Counters, Histogram};
 pub use raft::{
     ApplyMsg, CommittedState, LeadershipTransferError, PeerStatus, Raft, RoleName, Start, Status,
 };

@@ -33,6 +33,7 @@ use crate::message::{
 use crate::options::Options;
 use crate::peer::Shared;
 use crate::peer::applier::{Sink, applier_thread};
+use crate::peer::counters::Counters;
 use crate::peer::election::election_thread;
 use crate::peer::log_writer::{LogWriter, log_writer_thread};
 use crate::peer::members::Members;
@@ -261,6 +262,11 @@ impl Raft {
     /// This peer's current view of the cluster.
     pub fn status(&self) -> Status {
         self.inner.shared.look(status_of)
+    }
+
+    /// What has happened at this peer since its start, for monitoring.
+    pub fn counters(&self) -> Counters {
+        self.inner.shared.counters()
     }
 
     /// Whether this peer leads, or has heard from the leader within the shortest election time-out.

@@ -19,6 +19,7 @@
 
 pub(crate) mod applier;
 mod change_log;
+pub(crate) mod counters;
 pub(crate) mod election;
 pub(crate) mod jobs;
 pub(crate) mod log_writer;
@@ -43,6 +44,7 @@ use oarlock_sync::{Condvar, Mutex, MutexGuard};
 
 use crate::error::Stopped;
 use crate::mutation::{AfterDurable, Seq, Until};
+use crate::peer::counters::Counters;
 use crate::peer::jobs::Job;
 use crate::peer::senders::PeerSenders;
 use crate::peer_header::PeerHeader;
@@ -63,6 +65,7 @@ struct State {
     jobs: VecDeque<Job>,
     /// Dropped when the peer stops, which disconnects every [`Shared::stop_signal`].
     stop_signal: Option<Sender<()>>,
+    counters: Counters,
 }
 
 /// The state that the threads of one peer share.
@@ -95,6 +98,7 @@ impl Shared {
             senders: PeerSenders::default(),
             jobs: VecDeque::new(),
             stop_signal: Some(sender),
+            counters: Counters::default(),
         };
         Arc::new_cyclic(|this| Self {
             this: Weak::clone(this),
@@ -212,6 +216,9 @@ impl Shared {
         let Ok(mut guard) = self.running() else { return };
         let state = &mut *guard;
         let now = oarlock_sync::now();
+        state.counters.log_writes.record(state.rules.writes_for(now));
+        state.counters.snapshots += u64::from(written.snapshot.is_some());
+
         let replaced = state.rules.on_written(through, written, now);
         stages::mark(Stage::Synced, state.rules.mutations().durable_index(), now);
         let is_durable = |(until, ..): &mut (Until, _, _)| state.rules.mutations().has(*until);
@@ -288,6 +295,14 @@ impl Shared {
         self.stop(Stopped(error.to_string()));
     }
 
+    /// What has happened at this peer since its start.
+    pub(crate) fn counters(&self) -> Counters {
+        let state = self.state.lock();
+        let mut counters = state.counters.clone();
+        counters.writing_for = state.rules.writes_for(oarlock_sync::now());
+        counters
+    }
+
     /// Why the peer stopped, if it has.
     pub(crate) fn stopped(&self) -> Option<Stopped> {
         self.state.lock().stopped.clone()
@@ -360,6 +375,10 @@ impl Shared {
         }
 
         let wake = state.rules.take_wake();
+        if wake.leader && state.rules.leader().is_some() {
+            state.counters.note_leader(state.rules.current_term());
+        }
+
         let woken = [
             (wake.election, &self.election),
             (wake.entries_to_send, &self.entries_to_send),

@@ -221,6 +221,11 @@ impl Rules {
         self.group_commit.write_takes
     }
 
+    /// How long the write to the log that is under way has taken so far.
+    pub(crate) fn writes_for(&self, now: Instant) -> Duration {
+        self.group_commit.writes_for(now)
+    }
+
     pub(crate) fn last_applied(&self) -> Index {
         self.applied.index
     }
