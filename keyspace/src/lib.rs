@@ -54,6 +54,7 @@ mod watches;
 
 pub use activity::Activity;
 pub use bytes::{Bytes, LogEntry};
+pub use commands::generic::queues::{Queue, QueueSearch};
 pub use commands::generic::scan::{CURSORS_PER_SLOT, typed_scan_of};
 pub use commands::parse_integer;
 pub use database::Database;

@@ -7,6 +7,7 @@
 //! by its position, so a row never moves.
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -33,6 +34,8 @@ enum Kind {
     Bytes,
     /// A number within this range.
     Integer(RangeInclusive<u64>),
+    /// A number of microseconds, or -1 for never, which is kept as [`NEVER`].
+    MicrosOrNever,
     /// One of these words, kept as its position. `why` explains that there are no others.
     Choice { words: &'static [&'static str], why: &'static str },
     /// Letters for the classes of keyspace notifications, kept as bits.
@@ -40,7 +43,7 @@ enum Kind {
 }
 
 /// All settings.
-pub(crate) static SETTINGS: [Setting; 5] = [
+pub(crate) static SETTINGS: [Setting; 8] = [
     Setting { name: "maxmemory", kind: Kind::Bytes, default: 0, level: Level::TWO },
     Setting {
         name: "maxmemory-policy",
@@ -73,6 +76,28 @@ pub(crate) static SETTINGS: [Setting; 5] = [
         default: 0,
         level: Level::TWO,
     },
+    Setting {
+        name: "cluster-enabled",
+        kind: Kind::Choice {
+            words: &["yes", "no"],
+            why: "It says whether nodes describe themselves as a Redis cluster",
+        },
+        default: 0,
+        level: Level::TWO,
+    },
+    Setting {
+        name: "slowlog-log-slower-than",
+        kind: Kind::MicrosOrNever,
+        default: 10_000,
+        level: Level::TWO,
+    },
+    // An entry takes up to 5 KiB at each node.
+    Setting {
+        name: "slowlog-max-len",
+        kind: Kind::Integer(0..=10_000),
+        default: 128,
+        level: Level::TWO,
+    },
 ];
 
 /// Positions in [`SETTINGS`].
@@ -81,6 +106,12 @@ const MAXMEMORY_POLICY: usize = 1;
 pub(crate) const SCRIPT_MAX_STEPS: usize = 2;
 const NOTIFY_KEYSPACE_EVENTS: usize = 3;
 const REDELIVER_POPS: usize = 4;
+const CLUSTER_ENABLED: usize = 5;
+const SLOWLOG_LOG_SLOWER_THAN: usize = 6;
+const SLOWLOG_MAX_LEN: usize = 7;
+
+/// The value of a setting of microseconds that is switched off.
+const NEVER: u64 = u64::MAX;
 
 /// Positions among the words of `redeliver-pops`.
 const BLOCKING_POPS: u64 = 0;
@@ -115,6 +146,11 @@ impl Setting {
                 )),
                 Err(_) => Err("argument couldn't be parsed into an integer".into()),
             },
+            Kind::MicrosOrNever => match text.parse::<i64>() {
+                Ok(micros @ -1..) => Ok(micros.cast_unsigned()),
+                Ok(_) => Err(format!("argument must be between -1 and {} inclusive", i64::MAX)),
+                Err(_) => Err("argument couldn't be parsed into an integer".into()),
+            },
             Kind::Choice { words, why } => {
                 let position = words.iter().position(|word| word.eq_ignore_ascii_case(text));
                 position.map(|position| position as u64).ok_or_else(|| {
@@ -131,6 +167,7 @@ impl Setting {
         match &self.kind {
             Kind::Bytes => true,
             Kind::Integer(range) => range.contains(&value),
+            Kind::MicrosOrNever => value.cast_signed() >= -1,
             Kind::Choice { words, .. } => value < words.len() as u64,
             Kind::Notifications => Notifications(value).is_valid(),
         }
@@ -139,6 +176,7 @@ impl Setting {
     fn show(&self, value: u64) -> String {
         match &self.kind {
             Kind::Bytes | Kind::Integer(_) => value.to_string(),
+            Kind::MicrosOrNever => value.cast_signed().to_string(),
             Kind::Choice { words, .. } => words[value as usize].to_owned(),
             Kind::Notifications => Notifications(value).show(),
         }
@@ -176,6 +214,22 @@ impl Settings {
     /// The most steps that one script may take.
     pub fn script_max_steps(&self) -> u64 {
         self.value(SCRIPT_MAX_STEPS)
+    }
+
+    /// Whether nodes describe themselves to clients as a Redis cluster.
+    pub fn is_cluster_enabled(&self) -> bool {
+        self.value(CLUSTER_ENABLED) == 0
+    }
+
+    /// A command that takes this long or longer enters the slow log; `None` if no command does.
+    pub fn slow_log_threshold(&self) -> Option<Duration> {
+        let micros = self.value(SLOWLOG_LOG_SLOWER_THAN);
+        (micros != NEVER).then(|| Duration::from_micros(micros))
+    }
+
+    /// The most entries of a node's slow log.
+    pub fn slow_log_len_max(&self) -> usize {
+        self.value(SLOWLOG_MAX_LEN) as usize
     }
 
     /// The keyspace notifications that are switched on.

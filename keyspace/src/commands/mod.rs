@@ -61,6 +61,7 @@ pub static DATA_COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
         generic::object::COMMANDS,
         generic::publish::COMMANDS,
         generic::scan::COMMANDS,
+        generic::slot::COMMANDS,
         generic::sort::COMMANDS,
         hash::read::COMMANDS,
         hash::write::COMMANDS,

@@ -4,7 +4,7 @@
 //! The rules are those of Redis Cluster: there is database 0 only, and the keys of a command must
 //! share a slot.
 
-use crate::key::{hash_tag, key_slot};
+use crate::key::{SLOTS, hash_tag, key_slot};
 use crate::operation::{ANSWER_BYTES_MAX, Answer, OpError};
 
 /// The rule by which a command finds its groups.
@@ -30,6 +30,8 @@ pub enum Routing {
     /// Like [`ByKeys`](Self::ByKeys), for `SORT`. The keys that its patterns name must be in the same
     /// slot, whatever takes the place of their `*`.
     ByKeysAndPatterns,
+    /// The group that owns the slot whose number is the first argument of the subcommand.
+    BySlot,
 }
 
 /// The groups that an operation needs.
@@ -118,6 +120,11 @@ impl Merge {
             (merged, _) => merged,
         }
     }
+}
+
+/// The slot with the number `text`, if there is one.
+pub(crate) fn parse_slot(text: &[u8]) -> Option<u16> {
+    str::from_utf8(text).ok()?.parse().ok().filter(|slot| *slot < SLOTS)
 }
 
 /// Whether an encoded reply is null, or the null array.

@@ -5,7 +5,7 @@
 
 use crate::bytes::Bytes;
 use crate::commands::error::CommandError;
-use crate::commands::routing::{Routing, Scope};
+use crate::commands::routing::{Routing, Scope, parse_slot};
 use crate::commands::waiting::row::{Wait, Waiting};
 use crate::level::Level;
 use crate::operation::{Op, OpError};
@@ -417,6 +417,10 @@ impl<H> Spec<H> {
                 let mut patterns =
                     sort_values(arguments, "BY").chain(sort_values(arguments, "GET"));
                 patterns.try_for_each(|at| scope.check_pattern(&arguments[at])).map(|()| scope)
+            }
+            // Any group can reply that the slot is invalid.
+            Routing::BySlot => {
+                Ok(arguments.get(2).and_then(|it| parse_slot(it)).map_or(Scope::Any, Scope::Slot))
             }
             Routing::AllKeys(_) | Routing::AllKeysAsOperation => Ok(Scope::AllKeys),
             Routing::AllScripts(_) => Ok(Scope::AllScripts),

@@ -6,7 +6,9 @@ pub(crate) mod keys;
 pub(crate) mod memory;
 pub(crate) mod object;
 pub(crate) mod publish;
+pub(crate) mod queues;
 pub(crate) mod scan;
+pub(crate) mod slot;
 pub(crate) mod sort;
 
 #[cfg(test)]
