@@ -2,10 +2,12 @@
 
 use std::array;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::time::Duration;
 
 use oarlock_keyspace::key::{DEADLINES, DELIVERIES, SCRIPTS};
 use oarlock_keyspace::tree::totals::Totals;
-use oarlock_keyspace::{DATABASES, Level};
+use oarlock_keyspace::{DATABASES, Level, Settings};
+use parking_lot::Mutex;
 
 /// Numbers about the state, which other threads can read without asking the state machine.
 ///
@@ -44,6 +46,44 @@ impl PublishedLevel {
     pub(super) fn set(&self, level: Level) {
         self.0.store(level.number(), Ordering::Release);
     }
+}
+
+/// The settings of this peer's state.
+#[derive(Debug)]
+pub(crate) struct PublishedSettings {
+    all: Mutex<Settings>,
+    /// The front end reads this one for each request, so it takes no lock. `u64::MAX` means never.
+    slow_log_micros: AtomicU64,
+}
+
+impl Default for PublishedSettings {
+    fn default() -> Self {
+        let all = Settings::default();
+        Self { slow_log_micros: slow_log_micros(&all).into(), all: Mutex::new(all) }
+    }
+}
+
+impl PublishedSettings {
+    pub(crate) fn get(&self) -> Settings {
+        self.all.lock().clone()
+    }
+
+    pub(crate) fn slow_log_threshold(&self) -> Option<Duration> {
+        let micros = self.slow_log_micros.load(Ordering::Relaxed);
+        (micros != u64::MAX).then(|| Duration::from_micros(micros))
+    }
+
+    pub(super) fn set(&self, settings: &Settings) {
+        let mut all = self.all.lock();
+        if *all != *settings {
+            all.clone_from(settings);
+            self.slow_log_micros.store(slow_log_micros(settings), Ordering::Relaxed);
+        }
+    }
+}
+
+fn slow_log_micros(settings: &Settings) -> u64 {
+    settings.slow_log_threshold().map_or(u64::MAX, |threshold| threshold.as_micros() as u64)
 }
 
 /// How many keys a peer has. Like the [`Gauges`], these numbers are for display only.

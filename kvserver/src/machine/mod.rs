@@ -26,8 +26,8 @@ use oarlock_rpc::codec::{self, CodecError};
 use oarlock_storage::Payload;
 use parking_lot::Mutex;
 
-pub(crate) use gauges::PublishedLevel;
 pub use gauges::{Gauges, KeyCounts};
+pub(crate) use gauges::{PublishedLevel, PublishedSettings};
 
 use crate::listeners::Listeners;
 use crate::service::messages::Request;
@@ -79,7 +79,7 @@ pub struct KvMachine {
     gauges: Arc<Gauges>,
     pub(crate) key_counts: Arc<Mutex<KeyCounts>>,
     /// The settings, for threads that must not wait for the applier.
-    pub(crate) published_settings: Arc<Mutex<Settings>>,
+    pub(crate) published_settings: Arc<PublishedSettings>,
     /// The level, for threads that must not wait for the applier.
     pub(crate) published_level: Arc<PublishedLevel>,
     timing_observer: Option<TimingObserver>,
@@ -337,12 +337,7 @@ impl KvMachine {
             self.key_counts.lock().set_data(totals);
             self.gauges.set_data(totals);
         }
-        let mut settings = self.published_settings.lock();
-        if *settings != *self.keyspace.settings() {
-            settings.clone_from(self.keyspace.settings());
-        }
-        drop(settings);
-
+        self.published_settings.set(self.keyspace.settings());
         self.published_level.set(self.level());
         self.gauges.set_sessions(self.sessions.len());
     }

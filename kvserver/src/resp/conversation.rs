@@ -12,7 +12,9 @@ mod in_flight;
 mod input;
 mod level_note;
 mod local;
+mod lookups;
 mod memory;
+mod observe;
 mod pending;
 mod subscribed;
 
@@ -25,6 +27,7 @@ use oarlock_keyspace::commands::{CommandError, CommandResult, Planned};
 use oarlock_keyspace::reply::{Reply, Writer};
 
 use self::in_flight::{InFlight, Sent, TransactionCopy};
+use self::observe::Observer;
 use self::pending::{Blocked, Input, Subscribing};
 use super::commands::context::{ClientState, Command, Context, Handler, Mute};
 use super::commands::sentinel;
@@ -84,6 +87,7 @@ pub(super) struct Conversation {
     turn_time: Duration,
     /// The client's last command, until the client list has been told of it.
     unreported_command: Option<&'static Command>,
+    observer: Observer,
 }
 
 impl Conversation {
@@ -104,6 +108,7 @@ impl Conversation {
             rejected: None,
             turn_time: Duration::ZERO,
             unreported_command: None,
+            observer: Observer::default(),
         }
     }
 
@@ -159,6 +164,8 @@ impl Conversation {
         let result = noted.as_deref().map_or(result, Ok);
         let InFlight { sent, takes_turn } =
             self.in_flight.take().expect("the store answers only requests in flight");
+        let answers = result.unwrap_or_default();
+        self.observer.on_answered(&sent, answers, took, &self.front, &self.state.client);
         if result.is_err_and(|error| self.hangs_up_at(error, &sent)) {
             self.end_wait();
             self.state.is_closing = true;
@@ -211,6 +218,7 @@ impl Conversation {
     fn send(&mut self, request: StoreRequest, sent: Sent) -> StoreRequest {
         // The request may publish messages, which later subscriptions must not overtake.
         self.subscribing.caught_up_to = 0;
+        self.observer.on_sent(&request.ops);
         self.in_flight = Some(InFlight { sent, takes_turn: request.sharing == Sharing::Turn });
         request
     }

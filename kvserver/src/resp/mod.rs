@@ -56,11 +56,15 @@ pub use oarlock_keyspace::Protocol;
 pub use oarlock_keyspace::commands::Arguments as Words;
 pub use parse::{ParseLimits, Parser, ProtocolError};
 pub use released_reply::{Reply, Writer};
+pub use server_state::figures::FrontEndFigures;
+pub use server_state::health::{HealthSummary, NodeHealth};
+pub use server_state::slow_log::SlowCommand;
 pub use server_state::{FrontEnd, RespOptions};
 pub use serving::OtherProtocol;
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use oarlock_raft::PeerId;
 use oarlock_rpc::promise;
@@ -131,6 +135,12 @@ pub trait Store: Send + Sync + 'static {
         Settings::default()
     }
 
+    /// One of the [`settings`](Self::settings). The front end asks for each request, so this should
+    /// take no lock.
+    fn slow_log_threshold(&self) -> Option<Duration> {
+        self.settings().slow_log_threshold()
+    }
+
     /// The status of this node. Must not block.
     fn status(&self) -> NodeStatus;
 
@@ -182,6 +192,10 @@ impl Store for LocalClient {
 
     fn settings(&self) -> Settings {
         LocalClient::settings(self)
+    }
+
+    fn slow_log_threshold(&self) -> Option<Duration> {
+        LocalClient::slow_log_threshold(self)
     }
 
     fn status(&self) -> NodeStatus {

@@ -180,6 +180,24 @@ impl SentPipeline {
         Unanswered { commands: self.commands.len(), is_any_executed }
     }
 
+    /// The commands of the request in flight, in the order of its operations.
+    pub(super) fn commands_in_flight(&self) -> impl Iterator<Item = CommandId> {
+        let is_in_flight = |nth: usize| !matches!(self.early.get(nth), Some(Some(_)));
+        self.commands
+            .iter()
+            .enumerate()
+            .filter(move |(nth, _)| is_in_flight(*nth))
+            .map(|it| it.1.id)
+    }
+
+    /// The operation of the command in flight at `position`, if there is a copy of it.
+    pub(super) fn copy_of(&self, position: usize) -> Option<&Op> {
+        let uncopied = self.commands.len() - self.again.ops.len();
+        let mut in_flight = self.early.iter().enumerate().filter(|(_, early)| early.is_none());
+        let nth = if self.early.is_empty() { position } else { in_flight.nth(position)?.0 };
+        self.again.ops.get(nth.checked_sub(uncopied)?)
+    }
+
     /// Writes the same error as the reply to every command that has not been executed.
     pub(super) fn fail(
         self,

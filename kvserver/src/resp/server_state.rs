@@ -4,12 +4,15 @@
 pub(super) mod account;
 pub(super) mod clients;
 pub(super) mod drops;
+pub(super) mod figures;
+pub(super) mod health;
+pub(super) mod slow_log;
 pub(super) mod subscriptions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -20,6 +23,9 @@ use parking_lot::Mutex;
 use self::account::{MemoryAccount, UNIT_BYTES};
 use self::clients::{Client, Clients};
 use self::drops::{DropReason, Drops};
+use self::figures::{FrontEndFigures, RequestStats};
+use self::health::{HealthSource, HealthSummary};
+use self::slow_log::{SlowCommand, SlowLog, Word};
 use self::subscriptions::{Subscriber, Subscriptions};
 use super::Store;
 use super::event_queue::ClientHandle;
@@ -77,6 +83,7 @@ pub struct FrontEnd {
     pub(super) started: Instant,
     /// The hosts from which a client has asked this node, as a Sentinel, for its master.
     pub(super) sentinel_hosts: Mutex<BTreeSet<String>>,
+    health: OnceLock<HealthSource>,
 }
 
 impl FrontEnd {
@@ -95,6 +102,7 @@ impl FrontEnd {
             stats: Stats::default(),
             started: Instant::now(),
             sentinel_hosts: Mutex::default(),
+            health: OnceLock::new(),
         })
     }
 
@@ -161,6 +169,60 @@ impl FrontEnd {
     }
 }
 
+/// Monitoring.
+impl FrontEnd {
+    /// Lets `INFO` and `CLUSTER` show the health of the whole cluster. `source` runs on an event loop
+    /// for each such command, and must not block. Only the first call has an effect.
+    pub fn show_health_of(&self, source: impl Fn() -> HealthSummary + Send + Sync + 'static) {
+        _ = self.health.set(Box::new(source));
+    }
+
+    /// The health of the cluster, if the program knows it.
+    pub(super) fn health(&self) -> Option<HealthSummary> {
+        self.health.get().map(|source| source())
+    }
+
+    /// The present values of the counters. `CONFIG RESETSTAT` sets most of them to zero.
+    pub fn figures(&self) -> FrontEndFigures {
+        let stats = &self.stats;
+        let calls = stats.commands.iter().map(|command| command.calls.load(Ordering::Relaxed));
+        FrontEndFigures {
+            clients: self.clients.len() as u64,
+            clients_max: self.options.clients_max as u64,
+            clients_bytes: self.memory.held_bytes() as u64,
+            resident_bytes: figures::resident_bytes() as u64,
+            connections: stats.connections.load(Ordering::Relaxed),
+            dropped_clients: DropReason::ALL.iter().map(|reason| stats.drops.count(*reason)).sum(),
+            commands: calls.sum(),
+            errors: stats.errors.lock().values().sum(),
+            hits: stats.requests.hits(),
+            misses: stats.requests.misses(),
+            slow_commands: stats.slow_log.added(),
+            latency: stats.requests.latency(),
+        }
+    }
+
+    /// The newest `count` entries of the slow log, the newest first.
+    pub fn slow_commands(&self, count: usize) -> Vec<SlowCommand> {
+        self.stats.slow_log.newest(count)
+    }
+
+    /// Whether a command that `took` this long belongs in the slow log.
+    pub(super) fn is_slow(&self, took: Duration) -> bool {
+        self.store.slow_log_threshold().is_some_and(|threshold| took >= threshold)
+    }
+
+    /// Adds a command of `client` to the slow log.
+    pub(super) fn log_slow<'a>(
+        &self,
+        words: impl Iterator<Item = Word<'a>>,
+        took: Duration,
+        client: &Client,
+    ) {
+        self.stats.slow_log.add(words, took, client, self.store.settings().slow_log_len_max());
+    }
+}
+
 /// There are counters for this many commands and subcommands.
 pub(super) const COMMANDS_MAX: usize = 1024;
 
@@ -179,6 +241,8 @@ pub(super) struct Stats {
     pub(super) drops: Drops,
     pub(super) bytes_in: AtomicU64,
     pub(super) bytes_out: AtomicU64,
+    pub(super) requests: Box<RequestStats>,
+    pub(super) slow_log: SlowLog,
 }
 
 /// The counters of one command.
@@ -203,6 +267,8 @@ impl Default for Stats {
             drops: Drops::default(),
             bytes_in: AtomicU64::new(0),
             bytes_out: AtomicU64::new(0),
+            requests: Box::default(),
+            slow_log: SlowLog::default(),
         }
     }
 }
@@ -257,6 +323,7 @@ impl Stats {
         self.drops.reset();
         zero(&self.bytes_in);
         zero(&self.bytes_out);
+        self.requests.reset();
         self.errors.lock().clear();
     }
 }

@@ -139,7 +139,12 @@ impl LocalClient {
 
     /// The settings as far as this node has applied them.
     pub fn settings(&self) -> Settings {
-        self.shared.node.settings.lock().clone()
+        self.shared.node.settings.get()
+    }
+
+    /// One of these settings, without a lock.
+    pub(crate) fn slow_log_threshold(&self) -> Option<Duration> {
+        self.shared.node.settings.slow_log_threshold()
     }
 
     /// See [`Store::catch_up`](crate::resp::Store::catch_up).

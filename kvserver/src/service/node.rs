@@ -5,14 +5,16 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use oarlock_keyspace::clock::Stamp;
-use oarlock_keyspace::{Answer, Batch, Op, OpError, Settings};
+use oarlock_keyspace::{Answer, Batch, Op, OpError};
 use oarlock_raft::{PeerId, ReadError, Replicated, SubmitError};
 use oarlock_rpc::codec;
 use oarlock_rpc::{Completion, End};
 use parking_lot::Mutex;
 
 use crate::listeners::Listeners;
-use crate::machine::{ApplyResult, Gauges, KeyCounts, KvMachine, PublishedLevel};
+use crate::machine::{
+    ApplyResult, Gauges, KeyCounts, KvMachine, PublishedLevel, PublishedSettings,
+};
 use crate::service::level::keeper::LevelKeeper;
 use crate::service::messages::{Admission, KvCall, KvReply, QueuedCall};
 use crate::service::read_index;
@@ -43,7 +45,7 @@ pub(crate) struct Node {
     /// The state machine publishes these four, so that they can be read without waiting for it.
     pub(crate) gauges: Arc<Gauges>,
     pub(crate) key_counts: Arc<Mutex<KeyCounts>>,
-    pub(crate) settings: Arc<Mutex<Settings>>,
+    pub(crate) settings: Arc<PublishedSettings>,
     pub(crate) level: Arc<PublishedLevel>,
     pub(crate) level_keeper: Arc<LevelKeeper>,
     pub(crate) listeners: Arc<Listeners>,

@@ -125,6 +125,16 @@ impl ShardedNode {
         self.groups.view.get().groups().into_iter().filter_map(level_of).collect()
     }
 
+    /// All groups, each with the number of its slots, as far as this node has applied their moves.
+    pub fn slot_counts(&self) -> BTreeMap<GroupId, usize> {
+        self.groups.view.get().slot_counts().clone()
+    }
+
+    /// Whether slots are moving between groups, as far as this node knows.
+    pub fn is_moving(&self) -> bool {
+        self.groups.view.get().is_moving()
+    }
+
     /// All groups as one store, for the Redis front end.
     pub fn store(&self) -> Arc<dyn Store> {
         Arc::new(self.router.clone())

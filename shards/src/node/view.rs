@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use crossbeam_channel::Sender;
 
@@ -22,6 +22,8 @@ pub(super) struct View {
     pub(super) last_group: u64,
     /// The slots that each group owns, according to its local member.
     pub(super) owned: BTreeMap<GroupId, SlotSet>,
+    /// Computed at its first use after a change of the view.
+    pub(super) slot_counts: OnceLock<BTreeMap<GroupId, usize>>,
 }
 
 impl View {
@@ -54,6 +56,17 @@ impl View {
 
     pub(super) fn likely_owner(&self, slot: u16) -> GroupId {
         self.possible_owners(slot)[0]
+    }
+
+    /// All groups, each with the number of slots whose likely owner it is.
+    pub(super) fn slot_counts(&self) -> &BTreeMap<GroupId, usize> {
+        self.slot_counts.get_or_init(|| {
+            let mut counts: BTreeMap<_, _> = self.groups().into_iter().map(|it| (it, 0)).collect();
+            for (slots, owner) in self.ranges() {
+                *counts.entry(owner).or_default() += slots.len();
+            }
+            counts
+        })
     }
 
     /// All slots, divided into ranges with the same likely owner.
@@ -103,7 +116,9 @@ impl SharedView {
 
     pub(super) fn update(&self, change: impl FnOnce(&mut View)) {
         let mut view = self.view.lock().unwrap_or_else(PoisonError::into_inner);
-        change(Arc::make_mut(&mut view));
+        let changed = Arc::make_mut(&mut view);
+        change(changed);
+        changed.slot_counts.take();
         self.is_sharded.store(view.groups().len() > 1, Ordering::Relaxed);
     }
 

@@ -14,6 +14,7 @@ use oarlock_raft::PeerId;
 
 use super::command::help;
 use super::prelude::*;
+use crate::resp::server_state::health::{HealthSummary, NodeHealth};
 use crate::status::NodeStatus;
 
 pub(super) static COMMANDS: &[Command] = &[
@@ -37,7 +38,7 @@ pub(super) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "cluster|info",
-        summary: "Tells whether there is a leader",
+        summary: "Tells whether every group has a leader, and how many nodes are not sound",
         since: "3.0.0",
         group: Group::Cluster,
         arity: Exactly(2),
@@ -53,6 +54,26 @@ pub(super) static COMMANDS: &[Command] = &[
         arity: Exactly(2),
         flags: &[Stale],
         handler: Local(myid),
+        ..DEFAULTS
+    },
+    Command {
+        name: "cluster|myshardid",
+        summary: "Returns the name of this node's shard",
+        since: "7.2.0",
+        group: Group::Cluster,
+        arity: Exactly(2),
+        flags: &[Stale],
+        handler: Local(myshardid),
+        ..DEFAULTS
+    },
+    Command {
+        name: "cluster|replicas",
+        summary: "Lists the replicas of a master",
+        since: "5.0.0",
+        group: Group::Cluster,
+        arity: Exactly(3),
+        flags: &[Admin, Stale],
+        handler: Local(replicas),
         ..DEFAULTS
     },
     Command {
@@ -158,6 +179,30 @@ impl<'a> Shard<'a> {
     fn nodes(&self) -> impl Iterator<Item = &Node<'a>> {
         iter::once(&self.master).chain(&self.replicas)
     }
+
+    /// The line of one of these nodes in `CLUSTER NODES`. A lost node cannot become a master.
+    fn line_of(&self, node: &Node<'_>, status: &NodeStatus, health: &HealthSummary) -> String {
+        let Node { id, host, port } = node;
+        let is_master = *id == self.master.id;
+        let myself = if *id == status.id { "myself," } else { "" };
+        let (role, master) =
+            if is_master { ("master", "-".into()) } else { ("slave", member_name(self.master.id)) };
+        let (flag, link) = match health.of(*id) {
+            Some(NodeHealth::Dead) => (",fail", "disconnected"),
+            Some(NodeHealth::Lost) => (",nofailover", "connected"),
+            _ => ("", "connected"),
+        };
+
+        let name = member_name(*id);
+        let term = status.term;
+        let mut line =
+            format!("{name} {host}:{port}@{port} {myself}{role}{flag} {master} 0 0 {term} {link}");
+        for slots in self.slots.iter().filter(|_| is_master) {
+            // Writing to a string cannot fail.
+            _ = write!(line, " {}-{}", slots.start, slots.end - 1);
+        }
+        line
+    }
 }
 
 /// `ASKING`, `READONLY` and `READWRITE`. They steer redirections, and this store never redirects.
@@ -170,6 +215,17 @@ pub(super) fn myid(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     Ok(Reply::bulk(member_name(context.front.store.status().id)))
 }
 
+/// `CLUSTER MYSHARDID`. With one group all nodes are one shard, and otherwise each node is one.
+fn myshardid(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    /// Keeps the names of shards apart from those of nodes.
+    const PREFIX: char = 'f';
+
+    check_enabled(context)?;
+    let store = &context.front.store;
+    let number = if store.slot_leaders().is_some() { store.status().id.0 } else { 0 };
+    Ok(Reply::bulk(format!("{PREFIX}{number:039x}")))
+}
+
 /// `CLUSTER KEYSLOT key`
 fn keyslot(_: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     Ok(Reply::integer(key_slot(args.take()?)))
@@ -177,31 +233,68 @@ fn keyslot(_: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 
 /// `CLUSTER INFO`
 fn info(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    check_enabled(context)?;
     let status = context.front.store.status();
-    let state = if status.leader.is_some() { "ok" } else { "fail" };
+    let health = context.front.health();
+    let state = if has_leaders(&status, health.as_ref()) { "ok" } else { "fail" };
+    let failed = health.as_ref().map_or(0, |health| health.slots_without_leader);
+    let served = usize::from(SLOTS).saturating_sub(failed);
+
     let shards = shards_of(context, &status);
     let size = shards.iter().filter(|shard| !shard.slots.is_empty()).count().max(1);
     let members = status.members.len();
     let term = status.term;
-    Ok(Reply::text(format!(
+    let mut text = format!(
         "cluster_enabled:1\r\ncluster_state:{state}\r\ncluster_slots_assigned:{SLOTS}\r\n\
-         cluster_slots_ok:{SLOTS}\r\ncluster_slots_pfail:0\r\ncluster_slots_fail:0\r\n\
+         cluster_slots_ok:{served}\r\ncluster_slots_pfail:0\r\ncluster_slots_fail:{failed}\r\n\
          cluster_known_nodes:{members}\r\ncluster_size:{size}\r\ncluster_current_epoch:{term}\r\n\
          cluster_my_epoch:{term}\r\n"
-    )))
+    );
+    for (name, number) in health.iter().flat_map(|health| health_figures(&status, health)) {
+        // Writing to a string cannot fail.
+        _ = write!(text, "{name}:{number}\r\n");
+    }
+    Ok(Reply::text(text))
 }
 
-/// `CLUSTER SLOTS`
+/// Whether this node knows the leader of every group.
+pub(super) fn has_leaders(status: &NodeStatus, health: Option<&HealthSummary>) -> bool {
+    status.leader.is_some() && health.is_none_or(|health| health.groups_without_leader == 0)
+}
+
+/// The figures on health that `INFO` and `CLUSTER INFO` share.
+pub(super) fn health_figures(
+    status: &NodeStatus,
+    health: &HealthSummary,
+) -> [(&'static str, usize); 10] {
+    [
+        ("cluster_is_ready", health.is_ready.into()),
+        ("cluster_is_lost", (health.of(status.id) == Some(NodeHealth::Lost)).into()),
+        ("cluster_may_stop_one_more", health.may_stop_one_more.into()),
+        ("cluster_findings", health.findings.len()),
+        ("cluster_groups", health.groups),
+        ("cluster_groups_without_leader", health.groups_without_leader),
+        ("cluster_nodes_dead", health.count(NodeHealth::Dead)),
+        ("cluster_nodes_lost", health.count(NodeHealth::Lost)),
+        ("cluster_nodes_lagging", health.count(NodeHealth::Lagging)),
+        ("cluster_nodes_disk_full", health.full_disks),
+    ]
+}
+
+/// `CLUSTER SLOTS`. As in Redis, it leaves out dead replicas.
 fn slots(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    check_enabled(context)?;
     let describe_node = |node: &Node<'_>| {
-        let metadata = Reply::Array(Vec::new());
+        let metadata = Reply::Map(Vec::new());
         let name = Reply::bulk(member_name(node.id));
         Reply::Array(vec![Reply::bulk(node.host), Reply::integer(node.port), name, metadata])
     };
 
     let status = context.front.store.status();
+    let health = context.front.health().unwrap_or_default();
     let mut ranges = Vec::new();
-    for shard in shards_of(context, &status) {
+    for mut shard in shards_of(context, &status) {
+        shard.replicas.retain(|replica| health.of(replica.id) != Some(NodeHealth::Dead));
         for slots in &shard.slots {
             let items = first_and_last(slots).into_iter().chain(shard.nodes().map(describe_node));
             ranges.push(Reply::Array(items.collect()));
@@ -212,10 +305,17 @@ fn slots(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
 
 /// `CLUSTER SHARDS`
 fn shards(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    check_enabled(context)?;
     let status = context.front.store.status();
+    let health = context.front.health().unwrap_or_default();
     let describe_shard = |shard: &Shard<'_>| {
         let describe_node = |node: &Node<'_>| {
             let role = if node.id == shard.master.id { "master" } else { "replica" };
+            let health = match health.of(node.id) {
+                None => "online",
+                Some(NodeHealth::Dead) => "fail",
+                Some(NodeHealth::Lost | NodeHealth::Lagging) => "loading",
+            };
             Reply::map([
                 ("id", Reply::bulk(member_name(node.id))),
                 ("port", Reply::integer(node.port)),
@@ -223,7 +323,7 @@ fn shards(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
                 ("endpoint", Reply::bulk(node.host)),
                 ("role", Reply::bulk(role)),
                 ("replication-offset", Reply::integer(status.commit_index)),
-                ("health", Reply::bulk("online")),
+                ("health", Reply::bulk(health)),
             ])
         };
         Reply::map([
@@ -236,40 +336,60 @@ fn shards(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
 
 /// `CLUSTER NODES`
 fn nodes(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
+    check_enabled(context)?;
     // If this command succeeds, StackExchange.Redis switches to its cluster mode, in which it refuses
     // commands on keys of several slots.
     if context.state.client.details().lib_name.starts_with("SE.Redis") {
-        return Err(CommandError::new("This instance has cluster support disabled"));
+        return Err(disabled());
     }
 
     let status = context.front.store.status();
-    let line_of = |Node { id, host, port }: &Node<'_>, role: &str| {
-        let name = member_name(*id);
-        let myself = if *id == status.id { "myself," } else { "" };
-        format!("{name} {host}:{port}@{port} {myself}{role} 0 0 {} connected", status.term)
-    };
-
+    let health = context.front.health().unwrap_or_default();
     let mut text = String::new();
     for shard in shards_of(context, &status) {
-        text += &line_of(&shard.master, "master -");
-        for slots in &shard.slots {
-            // Writing to a string cannot fail.
-            _ = write!(text, " {}-{}", slots.start, slots.end - 1);
-        }
-        text.push('\n');
-
-        let replica_role = format!("slave {}", member_name(shard.master.id));
-        for replica in &shard.replicas {
-            text += &line_of(replica, &replica_role);
+        for node in shard.nodes() {
+            text += &shard.line_of(node, &status, &health);
             text.push('\n');
         }
     }
     Ok(Reply::text(text))
 }
 
+/// `CLUSTER REPLICAS name`
+fn replicas(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
+    check_enabled(context)?;
+    let name = String::from_utf8_lossy(args.take()?);
+    let is_named = |node: &Node<'_>| member_name(node.id) == name;
+
+    let status = context.front.store.status();
+    let shards = shards_of(context, &status);
+    let Some(shard) = shards.iter().find(|shard| is_named(&shard.master)) else {
+        return Err(CommandError::new(if nodes_of(&status).iter().any(is_named) {
+            "The specified node is not a master".to_owned()
+        } else {
+            format!("Unknown node {name:.128}")
+        }));
+    };
+
+    let health = context.front.health().unwrap_or_default();
+    let lines = shard.replicas.iter().map(|replica| shard.line_of(replica, &status, &health));
+    Ok(Reply::Array(lines.map(Reply::bulk).collect()))
+}
+
 /// Whether `CLUSTER SLOTS` can direct clients, which needs the client address of at least one member.
-pub(super) fn is_enabled(status: &NodeStatus) -> bool {
-    status.members.iter().any(|member| member.client_addr.is_some())
+pub(super) fn is_enabled(context: &Context<'_>, status: &NodeStatus) -> bool {
+    let has_address = status.members.iter().any(|member| member.client_addr.is_some());
+    has_address && check_enabled(context).is_ok()
+}
+
+/// Fails if the setting `cluster-enabled` is off.
+fn check_enabled(context: &Context<'_>) -> CommandResult<()> {
+    if context.front.store.settings().is_cluster_enabled() { Ok(()) } else { Err(disabled()) }
+}
+
+/// Clients look for this text.
+fn disabled() -> CommandError {
+    CommandError::new("This instance has cluster support disabled")
 }
 
 /// A member's name in the form that clients expect: forty hexadecimal digits.

@@ -11,6 +11,7 @@ use oarlock_keyspace::{Bytes, Protocol, Watched};
 use crate::resp::pipeline::Ops;
 use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::clients::Client;
+use crate::resp::server_state::slow_log::Word;
 use crate::resp::server_state::subscriptions::Subscriber;
 
 /// The row of a command in the front end's table.
@@ -66,6 +67,7 @@ impl Context<'_> {
 
         // A fast command takes less time than reading the clock would.
         let began = (!command.has(Flag::Fast)).then(Instant::now);
+        let arguments = args.rest();
         let result = function(self, args);
         let took = began.map_or(Duration::ZERO, |began| began.elapsed());
 
@@ -74,6 +76,11 @@ impl Context<'_> {
             took,
             result.as_ref().err().map(CommandError::code),
         );
+        if self.front.is_slow(took) {
+            let name = command.name.split('|').map(str::as_bytes);
+            let words = name.chain(arguments.iter().map(|argument| &**argument));
+            self.front.log_slow(words.map(Word::whole), took, &self.state.client);
+        }
         (result, took)
     }
 }

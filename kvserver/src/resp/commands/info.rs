@@ -13,6 +13,7 @@ use super::prelude::*;
 use crate::machine::KeyCounts;
 use crate::resp::server_state::clients::{Blocking, ClientDetails};
 use crate::resp::server_state::drops::DropReason;
+use crate::resp::server_state::figures::resident_bytes;
 use crate::resp::server_state::subscriptions::Topic;
 use crate::status::NodeStatus;
 
@@ -61,6 +62,7 @@ static SECTIONS: &[Section] = &[
     Section { title: "Latencystats", is_default: false, fields: |_, _| Fields::new() },
     Section { title: "Errorstats", is_default: true, fields: errorstats_section },
     Section { title: "Cluster", is_default: true, fields: cluster_section },
+    Section { title: "Health", is_default: false, fields: health_section },
     Section { title: "Raft", is_default: true, fields: raft_section },
     Section { title: "Keyspace", is_default: true, fields: keyspace_section },
 ];
@@ -176,6 +178,8 @@ fn stats_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
         "total_net_output_bytes": count(&stats.bytes_out),
         "rejected_connections": stats.drops.count(DropReason::Maxclients),
         "expired_keys": key_counts.expired,
+        "keyspace_hits": stats.requests.hits(),
+        "keyspace_misses": stats.requests.misses(),
         "pubsub_channels": context.front.subscriptions.name_count(Topic::Channel),
         "pubsub_patterns": context.front.subscriptions.name_count(Topic::Pattern),
         "pubsubshard_channels": context.front.subscriptions.name_count(Topic::ShardChannel),
@@ -204,17 +208,34 @@ fn errorstats_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
 }
 
 /// Exporters for Redis pass on only numbers, and only under names of this form.
-fn cluster_section(_: &Context<'_>, status: &NodeStatus) -> Fields {
-    fields! {
-        "cluster_enabled": u8::from(cluster::is_enabled(status)),
-        "cluster_has_leader": u8::from(status.leader.is_some()),
+fn cluster_section(context: &Context<'_>, status: &NodeStatus) -> Fields {
+    let health = context.front.health();
+    let has_room = status.has_room && !health.as_ref().is_some_and(|it| it.is_own_disk_full);
+    let mut fields = fields! {
+        "cluster_enabled": u8::from(cluster::is_enabled(context, status)),
+        "cluster_has_leader": u8::from(cluster::has_leaders(status, health.as_ref())),
         "cluster_is_leader": u8::from(status.leader == Some(status.id)),
         "cluster_term": status.term,
         "cluster_commit_index": status.commit_index,
         "cluster_last_applied": status.last_applied,
-        "cluster_disk_has_room": u8::from(status.has_room),
+        "cluster_disk_has_room": u8::from(has_room),
         "cluster_disk_write_usec": status.write_takes.as_micros(),
+    };
+    if let Some(health) = health {
+        let figures = cluster::health_figures(status, &health);
+        fields.extend(figures.map(|(name, number)| (name.to_owned(), number.to_string())));
     }
+    fields
+}
+
+/// One sentence for each thing that is wrong in the cluster.
+fn health_section(context: &Context<'_>, _: &NodeStatus) -> Fields {
+    let findings = context.front.health().unwrap_or_default().findings;
+    // Clients split a value that has an equals sign into further fields.
+    let line = |(nth, sentence): (usize, String)| {
+        (format!("finding{nth}"), sentence.replace(['\r', '\n', '='], " "))
+    };
+    findings.into_iter().enumerate().map(line).collect()
 }
 
 fn raft_section(context: &Context<'_>, status: &NodeStatus) -> Fields {
@@ -303,13 +324,6 @@ fn cpu() -> Fields {
         "used_cpu_sys_children": "0.000000",
         "used_cpu_user_children": "0.000000",
     }
-}
-
-/// How much memory the process has; 0 if the system does not tell.
-fn resident_bytes() -> usize {
-    let pages = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    let resident = pages.split(' ').nth(1).and_then(|field| field.parse::<usize>().ok());
-    resident.unwrap_or(0) * rustix::param::page_size()
 }
 
 /// A number of bytes with one decimal place and a binary unit, such as `1.5K`.

@@ -15,5 +15,6 @@ mod prelude;
 pub(super) mod pubsub;
 pub(super) mod sentinel;
 mod server;
+mod slowlog;
 pub(super) mod table;
 pub(super) mod transactions;

@@ -7,7 +7,8 @@ use oarlock_keyspace::commands::{DATA_COMMANDS, Table};
 
 use super::context::Handler;
 use super::{
-    client, cluster, command, config, connection, info, pubsub, sentinel, server, transactions,
+    client, cluster, command, config, connection, info, pubsub, sentinel, server, slowlog,
+    transactions,
 };
 use crate::resp::server_state::COMMANDS_MAX;
 
@@ -23,11 +24,12 @@ pub(crate) static COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
         pubsub::COMMANDS,
         sentinel::COMMANDS,
         server::COMMANDS,
+        slowlog::COMMANDS,
         transactions::COMMANDS,
     ];
     let own = files.concat();
 
-    // The front end has rows of its own for `CONFIG` and `CONFIG GET`.
+    // The front end has rows of its own for `CLUSTER`, `CONFIG` and `CONFIG GET`.
     let is_own = |name| own.iter().any(|command| command.name == name);
     let on_data = DATA_COMMANDS.rows().iter().filter(|command| !is_own(command.name));
     let on_data = on_data.map(|command| {

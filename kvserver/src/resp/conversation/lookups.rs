@@ -1,0 +1,103 @@
+//! Tells from the reply to a read how many of its keys were found: the hits and misses of `INFO`.
+//!
+//! The node of the client counts, so a read counts once, whichever nodes execute it. That node has only
+//! the reply. So a reply of nothing is a miss even if the key exists, as for a missing field of a hash.
+
+use std::sync::LazyLock;
+
+use oarlock_keyspace::commands::{CommandId, Flag, Group, Keys};
+use oarlock_keyspace::{Answer, Op};
+
+use crate::resp::commands::context::Command;
+use crate::resp::commands::table::COMMANDS;
+
+/// How the replies of a command show a missing key.
+#[derive(Clone, Copy, Debug)]
+enum Miss {
+    /// The command is no read of keys.
+    NotCounted,
+    /// The reply is null or empty.
+    Nothing,
+    /// The reply is this one.
+    Reply(&'static [u8]),
+    /// The reply has a null for each missing key.
+    NullItem,
+    /// The reply is the number of keys that exist.
+    Uncounted,
+}
+
+/// Indexed by [`CommandId`].
+static MISSES: LazyLock<Vec<Miss>> =
+    LazyLock::new(|| COMMANDS.rows().iter().map(miss_of).collect());
+
+fn miss_of(command: &Command) -> Miss {
+    let reads_keys = command.has(Flag::ReadOnly)
+        && command.keys != Keys::None
+        && command.group != Group::Scripting;
+    match command.name {
+        "mget" => Miss::NullItem,
+        "exists" | "touch" => Miss::Uncounted,
+        "type" => Miss::Reply(b"+none\r\n"),
+        "ttl" | "pttl" | "expiretime" | "pexpiretime" => Miss::Reply(b":-2\r\n"),
+        "strlen" | "llen" | "hlen" | "scard" | "zcard" | "xlen" => Miss::Reply(b":0\r\n"),
+        "getex" | "getdel" | "getset" => Miss::Nothing,
+        _ if reads_keys => Miss::Nothing,
+        _ => Miss::NotCounted,
+    }
+}
+
+/// The hits and the misses of `command`, which has got `answer`. `op` finds its operation.
+pub(super) fn hits_and_misses<'a>(
+    command: CommandId,
+    answer: &Answer,
+    op: impl FnOnce() -> Option<&'a Op>,
+) -> (u64, u64) {
+    const HIT: (u64, u64) = (1, 0);
+    const MISS: (u64, u64) = (0, 1);
+
+    match (MISSES[usize::from(command)], answer) {
+        (Miss::NotCounted, _) => (0, 0),
+        (_, Answer::Bytes(_)) => HIT,
+        (_, Answer::Nil) => MISS,
+        (_, Answer::Reply(reply)) if reply.starts_with(b"-") => (0, 0),
+        (Miss::Nothing, Answer::Reply(reply)) if is_nothing(reply) => MISS,
+        (Miss::Reply(missing), Answer::Reply(reply)) if **reply == *missing => MISS,
+        (Miss::NullItem, Answer::Reply(reply)) => count_items(reply),
+        (Miss::Uncounted, Answer::Reply(reply)) => {
+            let Some(Op::Command { words, .. }) = op() else { return (0, 0) };
+            let hits = split_header(reply).and_then(|(number, _)| number).unwrap_or(0);
+            (hits, (words.len() as u64 - 1).saturating_sub(hits))
+        }
+        (_, Answer::Reply(_)) => HIT,
+        _ => (0, 0),
+    }
+}
+
+fn is_nothing(reply: &[u8]) -> bool {
+    matches!(reply, b"$-1\r\n" | b"*-1\r\n" | b"_\r\n" | b"*0\r\n" | b"%0\r\n" | b"~0\r\n")
+}
+
+/// The numbers of byte strings and of nulls in an encoded array of these.
+fn count_items(reply: &[u8]) -> (u64, u64) {
+    let mut rest = split_header(reply).map_or(&[][..], |(_, items)| items);
+    let mut strings = 0;
+    let mut nulls = 0;
+    while let Some((len, after)) = split_header(rest) {
+        rest = after;
+        if let Some(len) = len {
+            strings += 1;
+            rest = rest.get(len as usize + "\r\n".len()..).unwrap_or_default();
+        } else {
+            nulls += 1;
+        }
+    }
+    (strings, nulls)
+}
+
+/// The number in the first line of an encoded value, unless the value is null, and the bytes after
+/// that line.
+fn split_header(encoded: &[u8]) -> Option<(Option<u64>, &[u8])> {
+    let end = encoded.iter().position(|byte| *byte == b'\r')?;
+    let number = str::from_utf8(encoded.get(1..end)?).ok()?.parse().ok();
+    Some((number, encoded.get(end + "\r\n".len()..)?))
+}

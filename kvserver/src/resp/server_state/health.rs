@@ -1,0 +1,59 @@
+//! The health of the whole cluster, as far as `INFO` and `CLUSTER` show it.
+//!
+//! The front end asks no other node. The program that runs it knows the cluster's health, and gives
+//! the front end a function that sums it up.
+
+use std::collections::BTreeMap;
+
+use oarlock_raft::PeerId;
+
+/// Sums up what the program knows now. It must not block.
+pub(in crate::resp) type HealthSource = Box<dyn Fn() -> HealthSummary + Send + Sync>;
+
+/// The health of all members of all groups.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HealthSummary {
+    /// Whether this node should get clients.
+    pub is_ready: bool,
+    /// Whether each group keeps its majority if any one node stops.
+    pub may_stop_one_more: bool,
+    /// The number of groups.
+    pub groups: usize,
+    /// The number of groups whose leader this node does not know.
+    pub groups_without_leader: usize,
+    /// The number of slots of those groups.
+    pub slots_without_leader: usize,
+    /// The nodes that are not sound.
+    pub unsound_nodes: BTreeMap<PeerId, NodeHealth>,
+    /// How many nodes have no room on their disks.
+    pub full_disks: usize,
+    /// Whether this node is one of them, in any of its groups.
+    pub is_own_disk_full: bool,
+    /// One sentence for each thing that is wrong, the worst first.
+    pub findings: Vec<String>,
+}
+
+/// What is wrong with a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum NodeHealth {
+    /// The node does not answer.
+    Dead,
+    /// The node has lost the data of a group, and neither votes nor counts in it.
+    Lost,
+    /// The node is far behind the other members of a group.
+    Lagging,
+}
+
+impl HealthSummary {
+    /// What is wrong with `node`, if anything is.
+    pub(in crate::resp) fn of(&self, node: PeerId) -> Option<NodeHealth> {
+        self.unsound_nodes.get(&node).copied()
+    }
+
+    /// The number of nodes with this health.
+    pub(in crate::resp) fn count(&self, health: NodeHealth) -> usize {
+        self.unsound_nodes.values().filter(|other| **other == health).count()
+    }
+}
