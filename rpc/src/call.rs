@@ -4,6 +4,7 @@
 use std::fmt;
 use std::time::Instant;
 
+use crate::denial::Denial;
 use crate::promise::{Awaited, promise};
 
 /// The lane of a connection that a method uses.
@@ -77,15 +78,23 @@ pub trait End: Send + Sync + 'static {
 /// It runs exactly once. If the completion is dropped unused, the callback gets `None`.
 pub struct Completion(Option<Callback>);
 
-type Callback = Box<dyn FnOnce(Option<Vec<u8>>) + Send>;
+type Callback = Box<dyn FnOnce(Verdict) + Send>;
+
+/// The reply, `None` if nothing came back, or the denial.
+type Verdict = Result<Option<Vec<u8>>, Denial>;
 
 /// Takes a service's reply, now or later, from any thread. If the slot is dropped, the caller gets
 /// `None`.
 pub type ReplySlot = Completion;
 
 impl Completion {
-    /// A completion that runs `f` with the outcome.
+    /// A completion that runs `f` with the outcome. A denied call has the outcome `None`.
     pub fn new(f: impl FnOnce(Option<Vec<u8>>) + Send + 'static) -> Self {
+        Self::with_denial(move |verdict| f(verdict.unwrap_or_default()))
+    }
+
+    /// A completion that runs `f` with the outcome, or with the denial.
+    pub fn with_denial(f: impl FnOnce(Result<Option<Vec<u8>>, Denial>) + Send + 'static) -> Self {
         Self(Some(Box::new(f)))
     }
 
@@ -97,7 +106,15 @@ impl Completion {
     /// Delivers the result: a reply, or `None`.
     pub fn complete(mut self, outcome: Option<Vec<u8>>) {
         if let Some(f) = self.0.take() {
-            f(outcome);
+            f(Ok(outcome));
+        }
+    }
+
+    /// Tells the caller that the call was not executed, and why it should not try again. A caller of
+    /// an earlier release gets `None`.
+    pub fn deny(mut self, denial: Denial) {
+        if let Some(f) = self.0.take() {
+            f(Err(denial));
         }
     }
 }
@@ -105,7 +122,7 @@ impl Completion {
 impl Drop for Completion {
     fn drop(&mut self) {
         if let Some(f) = self.0.take() {
-            f(None);
+            f(Ok(None));
         }
     }
 }
@@ -118,23 +135,33 @@ impl fmt::Debug for Completion {
 
 /// The handle of a call in flight.
 #[derive(Debug)]
-pub struct Call(Awaited<Option<Vec<u8>>>);
+pub struct Call(Awaited<Verdict>);
 
 impl Call {
     /// A handle and the completion that resolves it.
     pub fn pair() -> (Self, Completion) {
         let (promise, awaited) = promise();
-        (Self(awaited), Completion::new(move |outcome| promise.keep(outcome)))
+        (Self(awaited), Completion::with_denial(move |verdict| promise.keep(verdict)))
     }
 
     /// Waits for the outcome: the reply, or `None` if nothing came back.
     pub fn wait(self) -> Option<Vec<u8>> {
-        self.0.wait().flatten()
+        self.reply().unwrap_or_default()
     }
 
     /// Waits until `deadline`. Returns the handle as the error if the call is still in flight.
     pub fn wait_until(self, deadline: Instant) -> Result<Option<Vec<u8>>, Self> {
-        self.0.wait_until(deadline).map(Option::flatten).map_err(Self)
+        self.0.wait_until(deadline).map(|verdict| verdict?.unwrap_or_default()).map_err(Self)
+    }
+
+    /// Like [`wait`](Self::wait), but fails if the call was denied.
+    pub fn reply(self) -> Result<Option<Vec<u8>>, Denial> {
+        self.0.wait().unwrap_or(Ok(None))
+    }
+
+    /// Like [`reply`](Self::reply), but returns `None` at `deadline`.
+    pub fn reply_until(self, deadline: Instant) -> Result<Option<Vec<u8>>, Denial> {
+        self.0.wait_until(deadline).ok().flatten().unwrap_or(Ok(None))
     }
 
     /// Whether the outcome is here, so that [`Call::wait`] would not block.

@@ -3,7 +3,8 @@
 //!
 //! An [`End`] is the client side of a connection. It offers one operation: call a method with some
 //! bytes, and get the reply's bytes or `None`. `None` means that the call was lost, refused or
-//! timed out, or that the server is dead; the caller never learns which. Two networks implement the
+//! timed out, or that the server is dead; the caller never learns which. Only a caller that asks for
+//! it learns of a [`Denial`], which no retry would change. Two networks implement the
 //! interface: [`tcp`] in this crate, and the labs' simulated network in `oarlock-labrpc`. Both
 //! carry the bytes that [`codec`] produces.
 //!
@@ -11,6 +12,7 @@
 
 mod call;
 pub mod codec;
+mod denial;
 #[cfg(all(test, feature = "interleavings"))]
 mod interleavings;
 mod promise;
@@ -18,5 +20,6 @@ mod router;
 pub mod tcp;
 
 pub use call::{Call, Completion, End, Lane, Method, ReplySlot, Service, UnknownMethod};
+pub use denial::Denial;
 pub use promise::{Awaited, Promise, promise};
 pub use router::Router;

@@ -14,6 +14,10 @@ pub(crate) const BODY_LEN_MAX: usize = MAX_BYTES + BODY_LEN_MIN + 1 + METHOD_LEN
 const REQUEST: u8 = 1;
 const REPLY: u8 = 2;
 const NO_REPLY: u8 = 3;
+const DENIAL: u8 = 4;
+
+/// The longest reason of a denial, in bytes.
+const REASON_LEN_MAX: usize = 1024;
 
 /// Why a frame cannot be written, or why bytes are not a frame.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -34,6 +38,10 @@ pub(crate) enum Frame<'a> {
     },
     NoReply {
         call_id: u64,
+    },
+    Denial {
+        call_id: u64,
+        reason: &'a [u8],
     },
     /// A reply that has taken over the buffer that it was read into.
     LongReply {
@@ -59,6 +67,12 @@ pub(crate) fn reply(call_id: u64, payload: &[u8]) -> Result<Vec<u8>, FrameError>
 /// The frame that says that a call gets no reply.
 pub(crate) fn no_reply(call_id: u64) -> Vec<u8> {
     encode(NO_REPLY, call_id, &[], &[]).expect("an empty payload is not too long")
+}
+
+/// The frame that says why a call is denied.
+pub(crate) fn denial(call_id: u64, reason: &str) -> Vec<u8> {
+    let reason = &reason.as_bytes()[..reason.len().min(REASON_LEN_MAX)];
+    encode(DENIAL, call_id, &[], reason).expect("a reason is not too long")
 }
 
 fn encode(
@@ -134,6 +148,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Frame<'_>, FrameError> {
         }
         REPLY => Ok(Frame::Reply { call_id, payload: rest }),
         NO_REPLY if rest.is_empty() => Ok(Frame::NoReply { call_id }),
+        DENIAL => Ok(Frame::Denial { call_id, reason: rest }),
         kind => Err(FrameError(format!("a frame of kind {kind} with {} bytes", rest.len()))),
     }
 }

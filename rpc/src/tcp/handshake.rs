@@ -4,13 +4,15 @@
 //! The layout is in the [module's documentation](super). The messages have no checksum, because the
 //! receiver compares every field that matters with the value it expects.
 
-use std::io::{self, ErrorKind, Read, Write};
-use std::net::TcpStream;
+use std::io::{self, Read, Write};
 use std::time::Instant;
 
 use crate::Lane;
 use crate::tcp::Identity;
+use crate::tcp::credentials::Credentials;
+use crate::tcp::encryption::session::TlsError;
 use crate::tcp::encryption::{Keys, Secret};
+use crate::tcp::stream::Stream;
 
 /// The first byte of every connection. No text protocol begins with it, so that a port can be
 /// shared by peeking at one byte.
@@ -23,6 +25,17 @@ const MAGIC_SEALED: [u8; 4] = [FIRST_BYTE, b'O', b'A', b'E'];
 pub const VERSION_MIN: u16 = 1;
 /// The highest version of the protocol that this build speaks.
 pub const VERSION_MAX: u16 = 1;
+
+/// What a port that takes only TLS answers to plaintext. It is an error in the protocol of Redis, and
+/// a dialer knows it by its first four bytes.
+pub const TLS_REQUIRED: &str = "-TLSREQUIRED this address takes only TLS connections; turn TLS on in \
+    the client, as with --tls or rediss://\r\n";
+
+/// The flags of a client's hello.
+const KNOWS_DENIALS: u8 = 1;
+const HAS_CREDENTIALS: u8 = 2;
+/// The code of [`Refusal::Denied`].
+const DENIED: u8 = 10;
 
 /// Magic, two versions, and the length of the body.
 const HELLO_PREFIX_LEN: usize = 10;
@@ -45,7 +58,7 @@ pub(crate) enum Role {
 }
 
 /// The first message of a dialer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Hello {
     /// The dialling node. A client sends node id 0, and the cluster that it wants or 0.
     pub(crate) dialer: Identity,
@@ -53,6 +66,9 @@ pub(crate) struct Hello {
     pub(crate) listener_id: u64,
     pub(crate) lane: Lane,
     pub(crate) role: Role,
+    /// Whether the dialer can read the frame of a denial. Only a client says so.
+    pub(crate) knows_denials: bool,
+    pub(crate) credentials: Option<Credentials>,
 }
 
 /// Why one side refuses a connection.
@@ -83,6 +99,8 @@ pub(crate) enum Refusal {
     Secret,
     #[error("expected another secret: give every node the same")]
     OtherSecret,
+    #[error("{0}")]
+    Denied(String),
 }
 
 impl Refusal {
@@ -98,6 +116,7 @@ impl Refusal {
             Self::NoSecret => 7,
             Self::Secret => 8,
             Self::OtherSecret => 9,
+            Self::Denied(_) => DENIED,
         }
     }
 }
@@ -111,25 +130,41 @@ pub(crate) enum HandshakeError {
     /// The other side refuses this one.
     #[error("refused by the remote (code {code}): {reason}")]
     RefusedByRemote { code: u8, reason: String },
+    /// The listener's gate denies this client, or TLS does not come about.
+    #[error("{0}")]
+    Denied(String),
     #[error("the handshake failed: {0}")]
-    Io(#[from] io::Error),
+    Io(io::Error),
+}
+
+impl From<io::Error> for HandshakeError {
+    fn from(error: io::Error) -> Self {
+        match TlsError::within(&error) {
+            Some(why) => Self::Denied(why.to_string()),
+            None => Self::Io(error),
+        }
+    }
 }
 
 impl Hello {
     fn encode(&self, min: u16, max: u16) -> Vec<u8> {
-        let mut bytes = MAGIC.to_vec();
-        bytes.extend(min.to_le_bytes());
-        bytes.extend(max.to_le_bytes());
-        bytes.extend((HELLO_BODY_LEN as u16).to_le_bytes());
-        bytes.extend(self.dialer.cluster_id.to_le_bytes());
-        bytes.extend(self.dialer.node_id.to_le_bytes());
-        bytes.extend(self.listener_id.to_le_bytes());
-        bytes.extend([self.lane as u8, self.role as u8]);
-        bytes
+        let words = [self.dialer.cluster_id, self.dialer.node_id, self.listener_id];
+        let mut body = words.map(u64::to_le_bytes).concat();
+        body.extend([self.lane as u8, self.role as u8]);
+        if self.role == Role::Client {
+            let knows_denials = if self.knows_denials { KNOWS_DENIALS } else { 0 };
+            body.push(knows_denials | self.credentials.as_ref().map_or(0, |_| HAS_CREDENTIALS));
+            if let Some(credentials) = &self.credentials {
+                credentials.encode(&mut body);
+            }
+        }
+
+        let prefix = [min, max, body.len() as u16].map(u16::to_le_bytes).concat();
+        [&MAGIC[..], &prefix, &body].concat()
     }
 
     fn decode(body: &[u8]) -> Result<Self, Refusal> {
-        let Some(body) = body.first_chunk::<HELLO_BODY_LEN>() else {
+        let Some((body, rest)) = body.split_first_chunk::<HELLO_BODY_LEN>() else {
             return Err(Refusal::Malformed("it is too short"));
         };
 
@@ -138,12 +173,21 @@ impl Hello {
         };
         let lane = [Lane::Urgent, Lane::Bulk].get(usize::from(body[24]));
         let role = [Role::Peer, Role::Client].get(usize::from(body[25]));
+        let role = *role.ok_or(Refusal::Malformed("an unknown role"))?;
+
+        let flags = rest.first().filter(|_| role == Role::Client).map_or(0, |flags| *flags);
+        let damaged = Refusal::Malformed("its credentials are damaged");
+        let decode = || Credentials::decode(&rest[1..]).ok_or(damaged);
+        let credentials = (flags & HAS_CREDENTIALS != 0).then(decode).transpose()?;
+
         let dialer = Identity { cluster_id: word(0), node_id: word(8) };
         Ok(Self {
             dialer,
             listener_id: word(16),
             lane: *lane.ok_or(Refusal::Malformed("an unknown lane"))?,
-            role: *role.ok_or(Refusal::Malformed("an unknown role"))?,
+            role,
+            knows_denials: flags & KNOWS_DENIALS != 0,
+            credentials,
         })
     }
 
@@ -179,16 +223,16 @@ fn choose_version(min: u16, max: u16) -> Result<u16, Refusal> {
 /// With a `secret`, only a listener that has the same one can read the hello, and the returned keys
 /// encrypt everything that follows.
 pub(crate) fn dial(
-    stream: &TcpStream,
+    stream: &mut Stream,
     hello: &Hello,
     secret: Option<&Secret>,
     deadline: Instant,
 ) -> Result<Option<Keys>, HandshakeError> {
     let hello = hello.encode(VERSION_MIN, VERSION_MAX);
-    let mut source = DeadlineReader(stream, deadline);
+    let mut source = stream.until(deadline);
     let keys = if let Some(secret) = secret {
         let (initiator, first) = secret.initiate(&hello);
-        (&*stream).write_all(&sealed(&first))?;
+        source.stream.write_all(&sealed(&first))?;
         let magic = read(&mut source)?;
         if magic != MAGIC_SEALED {
             read_answer(magic, &mut source)?;
@@ -201,31 +245,31 @@ pub(crate) fn dial(
         // Prove possession of the keys, which a replay of a recorded hello cannot do.
         let mut proof = Vec::new();
         keys.sealer.seal(&[], &mut proof);
-        (&*stream).write_all(&proof)?;
+        source.stream.write_all(&proof)?;
         Some(keys)
     } else {
-        (&*stream).write_all(&hello)?;
+        source.stream.write_all(&hello)?;
         read_answer(read(&mut source)?, &mut source)?;
         None
     };
-    stream.set_read_timeout(None)?;
+    stream.socket().set_read_timeout(None)?;
     Ok(keys)
 }
 
-/// The listener's side: reads the dialer's hello and answers it. `serves` says which roles are
-/// served.
+/// The listener's side: reads the dialer's hello and answers it. `admit` decides on a hello that is
+/// meant for this listener.
 ///
 /// With a `secret`, the dialer must have the same one. `on_secret` is called when its hello has
 /// been decrypted, before it proves that the hello was not a replay.
 pub(crate) fn accept(
-    stream: &TcpStream,
+    stream: &mut Stream,
     me: Identity,
     secret: Option<&Secret>,
-    serves: impl Fn(Role) -> bool,
+    admit: impl FnOnce(&Hello) -> Result<(), Refusal>,
     on_secret: impl FnOnce(),
     deadline: Instant,
 ) -> Result<(Hello, Option<Keys>), HandshakeError> {
-    let mut source = DeadlineReader(stream, deadline);
+    let mut source = stream.until(deadline);
     let magic = read(&mut source)?;
     let (received, responder) = if magic == MAGIC_SEALED {
         let message = read_sealed(&mut source)?;
@@ -235,12 +279,12 @@ pub(crate) fn accept(
         match opened {
             Ok((responder, hello)) => {
                 let hello = &mut &*hello;
-                (read_hello(read(hello)?, hello, me, serves), Some(responder))
+                (read_hello(read(hello)?, hello, me, admit), Some(responder))
             }
             Err(refusal) => (Err(refusal.into()), None),
         }
     } else {
-        let received = read_hello(magic, &mut source, me, serves);
+        let received = read_hello(magic, &mut source, me, admit);
         (if secret.is_some() { refuse_without_secret(received) } else { received }, None)
     };
 
@@ -259,7 +303,7 @@ pub(crate) fn accept(
         }
         None => (None, answer),
     };
-    let written = (&*stream).write_all(&answer);
+    let written = source.stream.write_all(&answer);
 
     // A refusal is returned even if the dialer is gone and cannot read it.
     let (hello, _) = received?;
@@ -268,7 +312,7 @@ pub(crate) fn accept(
         on_secret();
         keys.opener.read_proof(&mut source)?;
     }
-    stream.set_read_timeout(None)?;
+    stream.socket().set_read_timeout(None)?;
     Ok((hello, keys))
 }
 
@@ -281,25 +325,6 @@ fn refuse_without_secret(
         Err(HandshakeError::Refused(Refusal::Magic(_) | Refusal::Role(Role::Client))) => received,
         Ok(_) | Err(HandshakeError::Refused(_)) => Err(Refusal::NoSecret.into()),
         Err(_) => received,
-    }
-}
-
-/// A socket whose reads fail after a deadline.
-struct DeadlineReader<'a>(&'a TcpStream, Instant);
-
-impl Read for DeadlineReader<'_> {
-    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        let left = self.1.saturating_duration_since(Instant::now());
-        if left.is_zero() {
-            return Err(ErrorKind::TimedOut.into());
-        }
-        self.0.set_read_timeout(Some(left))?;
-        let mut stream = self.0;
-        stream.read(bytes).map_err(|e| match e.kind() {
-            // Some systems report a read time-out as `WouldBlock`.
-            ErrorKind::WouldBlock => ErrorKind::TimedOut.into(),
-            _ => e,
-        })
     }
 }
 
@@ -332,12 +357,20 @@ fn read_sealed(source: &mut impl Read) -> Result<Vec<u8>, HandshakeError> {
 
 /// Reads the listener's answer, after its `magic`. Fails unless the listener has accepted.
 fn read_answer(magic: [u8; 4], source: &mut impl Read) -> Result<(), HandshakeError> {
+    if TLS_REQUIRED.as_bytes().starts_with(&magic) {
+        let why = "this address takes only TLS connections; give --tls, or --tls-ca with the \
+                   certificate of the authority";
+        return Err(HandshakeError::Denied(why.to_owned()));
+    }
     if magic != MAGIC {
         return Err(Refusal::Magic(magic).into());
     }
 
     let [code, v0, v1, reason_len] = read::<{ ANSWER_PREFIX_LEN - MAGIC.len() }>(source)?;
     let reason = read_vec(source, reason_len.into())?;
+    if code == DENIED {
+        return Err(HandshakeError::Denied(String::from_utf8_lossy(&reason).into_owned()));
+    }
     if code != 0 {
         // Escape the text, because it comes from the remote and goes into the log.
         let reason = String::from_utf8_lossy(&reason).escape_debug().to_string();
@@ -354,7 +387,7 @@ fn read_hello(
     magic: [u8; 4],
     source: &mut impl Read,
     me: Identity,
-    serves: impl Fn(Role) -> bool,
+    admit: impl FnOnce(&Hello) -> Result<(), Refusal>,
 ) -> Result<(Hello, u16), HandshakeError> {
     if magic != MAGIC {
         return Err(Refusal::Magic(magic).into());
@@ -373,9 +406,7 @@ fn read_hello(
     let version = choose_version(min, max)?;
     let hello = Hello::decode(&body)?;
     hello.check(me)?;
-    if !serves(hello.role) {
-        return Err(Refusal::Role(hello.role).into());
-    }
+    admit(&hello)?;
     Ok((hello, version))
 }
 
@@ -390,71 +421,4 @@ fn encode_answer(code: u8, version: u16, reason: &str) -> Vec<u8> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const ME: Identity = Identity { cluster_id: 7, node_id: 2 };
-
-    fn hello(role: Role, cluster_id: u64, listener_id: u64) -> Hello {
-        let dialer = Identity { cluster_id, node_id: 1 };
-        Hello { dialer, listener_id, lane: Lane::Bulk, role }
-    }
-
-    #[test]
-    fn a_hello_has_the_documented_bytes() {
-        let mut expected = vec![0xA7, 0x4F, 0x41, 0x52, 1, 0, 2, 0, 26, 0];
-        for word in [7u64, 1, 2] {
-            expected.extend(word.to_le_bytes());
-        }
-
-        expected.extend([1, 0]);
-        let hello = hello(Role::Peer, 7, 2);
-        assert_eq!(hello.encode(1, 2), expected);
-        assert_eq!(Hello::decode(&expected[10..]), Ok(hello));
-
-        // A later version appends.
-        expected.push(99);
-        assert_eq!(Hello::decode(&expected[10..]), Ok(hello));
-        assert!(!FIRST_BYTE.is_ascii());
-    }
-
-    #[test]
-    fn a_hello_that_makes_no_sense_is_refused() {
-        let good = hello(Role::Peer, 7, 2).encode(1, 1)[10..].to_vec();
-        assert_eq!(Hello::decode(&good[..25]), Err(Refusal::Malformed("it is too short")));
-        for at in [24, 25] {
-            let mut bad = good.clone();
-            bad[at] = 2;
-            assert!(matches!(Hello::decode(&bad), Err(Refusal::Malformed(_))), "at {at}");
-        }
-    }
-
-    #[test]
-    fn a_peer_must_name_its_cluster_and_its_listener_and_a_client_need_not() {
-        assert_eq!(hello(Role::Peer, 7, 2).check(ME), Ok(()));
-        let other_cluster = Err(Refusal::Cluster { expected: 7, found: 8 });
-        let other_node = Err(Refusal::Node { expected: 2, found: 3 });
-        assert_eq!(hello(Role::Peer, 8, 2).check(ME), other_cluster);
-        assert_eq!(hello(Role::Peer, 7, 3).check(ME), other_node);
-        assert!(hello(Role::Peer, 0, 2).check(ME).is_err());
-        assert!(hello(Role::Peer, 7, 0).check(ME).is_err());
-        assert_eq!(hello(Role::Client, 0, 0).check(ME), Ok(()));
-        assert_eq!(hello(Role::Client, 8, 0).check(ME), other_cluster);
-        assert_eq!(hello(Role::Client, 0, 3).check(ME), other_node);
-    }
-
-    #[test]
-    fn the_highest_common_version_is_chosen() {
-        assert_eq!(choose_version(VERSION_MIN, VERSION_MAX + 5), Ok(VERSION_MAX));
-        assert_eq!(choose_version(0, VERSION_MIN), Ok(VERSION_MIN));
-        assert!(choose_version(VERSION_MAX + 1, VERSION_MAX + 2).is_err());
-        assert!(choose_version(0, VERSION_MIN - 1).is_err());
-    }
-
-    #[test]
-    fn an_answer_has_the_documented_bytes() {
-        let bytes = [&[0xA7, 0x4F, 0x41, 0x52, 3, 0, 0, 2][..], b"no"].concat();
-        assert_eq!(encode_answer(3, 0, "no"), bytes);
-        assert_eq!(encode_answer(3, 0, &"n".repeat(300)).len(), 8 + 255);
-    }
-}
+mod tests;

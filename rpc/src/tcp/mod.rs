@@ -20,6 +20,9 @@
 //! | 26 | 8 | node id of the intended listener; 0 from a client that does not care |
 //! | 34 | 1 | lane: 0 urgent, 1 bulk |
 //! | 35 | 1 | role: 0 peer, 1 client |
+//! | 36 | 1 | from a client, flags: 1 it knows frames of kind 4, 2 credentials follow |
+//! | 37 | 1 + n | credentials: length of the user's name, and the name in UTF-8 |
+//! | | 2 + n | credentials: length of the password, at most 512, and the password |
 //!
 //! | offset | bytes | the listener's answer |
 //! |---|---|---|
@@ -31,6 +34,9 @@
 //!
 //! Bytes that do not begin with the magic get no answer. The handshake detects misconfigured nodes;
 //! it authenticates a node only if both sides have a [`Secret`].
+//!
+//! A listener with a [`Gate`] may deny a client, with the code 10. With TLS, all that this page
+//! describes travels inside the TLS connection.
 //!
 //! # With a secret
 //!
@@ -48,10 +54,10 @@
 //! |---|---|---|
 //! | 0 | 4 | length of everything after the checksum |
 //! | 4 | 4 | CRC-32 (IEEE) of everything after the checksum |
-//! | 8 | 1 | kind: 1 request, 2 reply, 3 no reply |
+//! | 8 | 1 | kind: 1 request, 2 reply, 3 no reply, 4 denial |
 //! | 9 | 8 | call id, chosen by the caller |
 //! | 17 | 1 + n | requests only: length of the method's name, and the name in UTF-8 |
-//! | | rest | arguments or reply |
+//! | | rest | arguments, reply, or the reason of the denial in UTF-8 |
 //!
 //! TCP's own checksum has only 16 bits. A corruption that passed it would be written to a
 //! follower's log under a valid checksum, and never be detected. The CRC costs about 0.1 ns per
@@ -69,22 +75,33 @@
 mod address;
 mod client;
 mod connection;
+mod credentials;
 mod encryption;
 mod frame;
 mod handshake;
 mod names;
 mod server;
 mod socket;
+mod stream;
 mod threads;
+#[cfg(feature = "tls")]
+mod tls;
 
 #[cfg(test)]
 mod tests;
 
 pub use address::{Address, NotAnAddress, parse_lone_host};
 pub use client::{DialError, EndOptions, TcpEnd, try_connect};
+pub use credentials::Credentials;
+pub use encryption::session::{TlsAcceptor, TlsConnector, TlsError, TlsSession};
 pub use encryption::{NotASecret, Secret};
-pub use handshake::{FIRST_BYTE, MAGIC, VERSION_MAX, VERSION_MIN};
-pub use server::{Accepting, Listener, ServerOptions, TcpServer};
+pub use handshake::{FIRST_BYTE, MAGIC, TLS_REQUIRED, VERSION_MAX, VERSION_MIN};
+#[cfg(feature = "tls")]
+pub use rustls;
+pub use server::{Accepting, Admission, Caller, Gate, Listener, ServerOptions, TcpServer};
+pub use stream::Stream;
+#[cfg(feature = "tls")]
+pub use tls::{ClientCertificates, TlsClient, TlsFiles, TlsServer};
 
 /// The id of a node and of its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Sender, unbounded};
 use socket2::{Domain, Protocol, Socket, Type};
 
-use crate::Lane;
 use crate::tcp::client::options::EndOptions;
-use crate::tcp::encryption::Keys;
 use crate::tcp::handshake::{self, HandshakeError};
 use crate::tcp::names::{Answer, NAMES};
 use crate::tcp::socket;
+use crate::tcp::stream::{Parts, Stream};
+use crate::{Denial, Lane};
 
 /// How long a dial waits for the first look-up of a name. The look-up continues in the background,
 /// and a later dial uses its result.
@@ -44,12 +44,16 @@ pub enum DialError {
     /// The end was closed meanwhile.
     #[error("the end is closed")]
     Closed,
+    /// The listener does not accept the credentials, or TLS does not come about.
+    #[error(transparent)]
+    Denied(Denial),
 }
 
-impl From<HandshakeError> for DialError {
-    fn from(error: HandshakeError) -> Self {
+impl DialError {
+    fn of_handshake(name: &str, error: HandshakeError) -> Self {
         match error {
             HandshakeError::Io(error) => Self::Handshake(error),
+            HandshakeError::Denied(why) => Self::Denied(Denial::of_connection(name, &why)),
             refused => Self::Refused(refused.to_string()),
         }
     }
@@ -89,7 +93,10 @@ pub(crate) fn dial(
     options: &EndOptions,
     lane: Lane,
     register: &dyn Fn(Option<Interrupt>) -> bool,
-) -> Result<(TcpStream, Option<Keys>), DialError> {
+) -> Result<Parts, DialError> {
+    let denied = |why: String| DialError::Denied(Denial::of_connection(&options.address, &why));
+    options.check().map_err(denied)?;
+
     // Report the error of the first address, which is the one that log lines name.
     let mut failure = None;
     for name in iter::once(&options.address).chain(&options.other_addresses) {
@@ -101,8 +108,10 @@ pub(crate) fn dial(
             }
         };
         for &address in &*addresses {
-            match dial_address(options, lane, address, register) {
+            match dial_address(options, lane, name, address, register) {
                 Ok(connected) => return Ok(connected),
+                // A denial says more than the silence of the name's other addresses.
+                Err(e @ DialError::Denied(_)) => failure = Some(e),
                 Err(e) => _ = failure.get_or_insert(e),
             }
         }
@@ -135,9 +144,10 @@ fn look_up(
 fn dial_address(
     options: &EndOptions,
     lane: Lane,
+    name: &str,
     address: SocketAddr,
     register: &dyn Fn(Option<Interrupt>) -> bool,
-) -> Result<(TcpStream, Option<Keys>), DialError> {
+) -> Result<Parts, DialError> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))
         .map_err(DialError::Connect)?;
     let handle = socket.try_clone().map_err(DialError::Connect)?;
@@ -154,8 +164,24 @@ fn dial_address(
     }
 
     socket::tune(&stream).map_err(DialError::Connect)?;
+    shake_hands(options, lane, name, stream).map_err(|error| DialError::of_handshake(name, error))
+}
+
+/// Performs the handshake of TLS, if the options ask for it, and then Oarlock's own.
+fn shake_hands(
+    options: &EndOptions,
+    lane: Lane,
+    name: &str,
+    socket: TcpStream,
+) -> Result<Parts, HandshakeError> {
     let deadline = Instant::now() + options.handshake_timeout;
-    let hello = options.hello(lane);
-    let keys = handshake::dial(&stream, &hello, options.secret.as_ref(), deadline)?;
-    Ok((stream, keys))
+    let mut stream = match &options.tls {
+        Some(tls) => {
+            Stream::connect_tls(socket, tls.begin(name).map_err(io::Error::from)?, deadline)?
+        }
+        None => Stream::from(socket),
+    };
+    let keys =
+        handshake::dial(&mut stream, &options.hello(lane), options.secret.as_ref(), deadline)?;
+    Ok(stream.split(keys))
 }

@@ -15,7 +15,7 @@ use crate::tcp::client::dial::Interrupt;
 use crate::tcp::client::options::EndOptions;
 use crate::tcp::client::timer::Timer;
 use crate::tcp::connection::outgoing::Outgoing;
-use crate::{Completion, Lane};
+use crate::{Completion, Denial, Lane};
 
 /// One lane of an end.
 pub(crate) struct Link {
@@ -44,8 +44,9 @@ enum Phase {
         waits_for: Option<Interrupt>,
     },
     Connected(Arc<Outgoing>),
-    /// The last dial failed or the connection broke; the next dial is not due yet.
-    Down,
+    /// The last dial failed or the connection broke; the next dial is not due yet. If the dial was
+    /// denied, so are the calls.
+    Down(Option<Denial>),
     /// The end is being dropped.
     Closed,
 }
@@ -94,7 +95,12 @@ impl Link {
                 held.push(Held { call_id, frame });
                 None
             }
-            Phase::Unused | Phase::Dialling { .. } | Phase::Down | Phase::Closed => {
+            Phase::Down(Some(denial)) => {
+                let denial = denial.clone();
+                drop(state);
+                return done.deny(denial);
+            }
+            Phase::Unused | Phase::Dialling { .. } | Phase::Down(None) | Phase::Closed => {
                 drop(state);
                 return done.complete(None);
             }
@@ -121,6 +127,14 @@ impl Link {
         }
     }
 
+    /// Denies one call, if it is still in flight.
+    pub(crate) fn deny(&self, call_id: u64, reason: &str) {
+        let call = self.state.lock().calls.remove(&call_id);
+        if let Some(call) = call {
+            call.done.deny(Denial::of_call(&self.options.address, reason));
+        }
+    }
+
     /// Fails the calls that have timed out, and returns the next deadline.
     pub(crate) fn expire(&self, now: Instant) -> Option<Instant> {
         loop {
@@ -143,10 +157,10 @@ impl Link {
         loop {
             match state.phase {
                 Phase::Unused => self.changed.wait(&mut state),
-                Phase::Down if Instant::now() < deadline => {
+                Phase::Down(_) if Instant::now() < deadline => {
                     self.changed.wait_until(&mut state, deadline);
                 }
-                Phase::Down => state.phase = Phase::dialling(),
+                Phase::Down(_) => state.phase = Phase::dialling(),
                 Phase::Dialling { .. } | Phase::Connected(_) => return true,
                 Phase::Closed => return false,
             }
@@ -189,14 +203,18 @@ impl Link {
     }
 
     /// Enters the down phase after a failed dial or a broken connection, and fails all calls.
-    pub(crate) fn down(&self) {
+    pub(crate) fn down(&self, denial: Option<&Denial>) {
         let mut state = self.state.lock();
         if !matches!(state.phase, Phase::Closed) {
-            let phase = std::mem::replace(&mut state.phase, Phase::Down);
+            let phase = std::mem::replace(&mut state.phase, Phase::Down(denial.cloned()));
             let calls = std::mem::take(&mut state.calls);
             drop(state);
             drop(phase);
-            drop(calls);
+            if let Some(denial) = denial {
+                for call in calls.into_values() {
+                    call.done.deny(denial.clone());
+                }
+            }
         }
     }
 
@@ -210,7 +228,7 @@ impl Link {
         match phase {
             Phase::Connected(out) => out.close(),
             Phase::Dialling { waits_for: Some(waits_for), .. } => waits_for.interrupt(),
-            Phase::Dialling { .. } | Phase::Unused | Phase::Down | Phase::Closed => {}
+            Phase::Dialling { .. } | Phase::Unused | Phase::Down(_) | Phase::Closed => {}
         }
         drop(calls);
     }

@@ -9,10 +9,10 @@ use log::Level;
 use crate::Lane;
 use crate::tcp::client::dial::{DialError, dial};
 use crate::tcp::client::link::{CloseOnExit, Link};
-use crate::tcp::connection::incoming::{ReadError, read_frames};
+use crate::tcp::connection::incoming::{ReadError, Remote, read_frames};
 use crate::tcp::connection::outgoing::{Outgoing, Writer};
-use crate::tcp::encryption::Keys;
 use crate::tcp::frame::Frame;
+use crate::tcp::stream::Parts;
 
 /// The body of the thread; it ends when the link is closed.
 pub(crate) fn run(link: &Link) {
@@ -26,17 +26,22 @@ pub(crate) fn run(link: &Link) {
     // A broken connection is also followed by a pause, or a remote that accepts and closes would be
     // dialled in a tight loop.
     while link.wait_to_dial(pause) {
+        let mut denied = None;
         match dial(&link.options, link.lane, &|waits_for| link.register_interrupt(waits_for)) {
-            Ok((stream, keys)) => {
+            Ok(parts) => {
                 backoff = options.backoff_min;
                 last_failure = None;
-                note_connection(link, &stream);
-                note_failure(link, &mut last_failure, receive(link, stream, keys).to_string());
+                note_connection(link, &parts.socket);
+                note_failure(link, &mut last_failure, receive(link, parts).to_string());
             }
             Err(DialError::Closed) => return,
+            Err(DialError::Denied(denial)) => {
+                note_failure(link, &mut last_failure, denial.to_string());
+                denied = Some(denial);
+            }
             Err(e) => note_failure(link, &mut last_failure, e.to_string()),
         }
-        link.down();
+        link.down(denied.as_ref());
         // Jitter: pause for 50 to 100 % of the backoff, so that the ends that lost the same peer do
         // not all redial together.
         pause = backoff.mul_f64(0.5 + fastrand::f64() / 2.0);
@@ -45,9 +50,8 @@ pub(crate) fn run(link: &Link) {
 }
 
 /// Reads replies until the connection ends, and returns the reason.
-fn receive(link: &Link, stream: TcpStream, keys: Option<Keys>) -> ReadError {
-    let (sealer, opener) = keys.map(Keys::split).unzip();
-    let out = Arc::new(Outgoing::new(stream, sealer, link.options.unsent_bytes_max));
+fn receive(link: &Link, Parts { socket, sealer, opener }: Parts) -> ReadError {
+    let out = Arc::new(Outgoing::new(socket, sealer, link.options.unsent_bytes_max));
     let writer = match Writer::spawn(&out, link.options.thread_name(link.lane, "out")) {
         Ok(writer) => writer,
         Err(e) => return e.into(),
@@ -56,16 +60,19 @@ fn receive(link: &Link, stream: TcpStream, keys: Option<Keys>) -> ReadError {
         return ReadError::ClosedHere;
     }
 
-    let end = read_frames(&out, opener, false, |frame| {
+    let end = read_frames(&out, opener, Remote::Server, |frame| {
         match frame {
             Frame::Reply { call_id, payload } => link.finish(call_id, Some(payload.to_vec())),
             Frame::LongReply { call_id, payload } => link.finish(call_id, Some(payload)),
             Frame::NoReply { call_id } => link.finish(call_id, None),
+            Frame::Denial { call_id, reason } => {
+                link.deny(call_id, &String::from_utf8_lossy(reason));
+            }
             Frame::Request { .. } => return Err(ReadError::Direction),
         }
         Ok(())
     });
-    link.down();
+    link.down(None);
     drop(writer);
     end
 }

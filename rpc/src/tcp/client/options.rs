@@ -1,10 +1,13 @@
 //! The settings of a [`TcpEnd`](super::TcpEnd).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::Lane;
 use crate::tcp::Identity;
+use crate::tcp::credentials::Credentials;
 use crate::tcp::encryption::Secret;
+use crate::tcp::encryption::session::TlsConnector;
 use crate::tcp::handshake::{Hello, Role};
 
 /// The longest pause between two dials of a peer. It is short because a restarted node cannot serve
@@ -27,6 +30,11 @@ pub struct EndOptions {
     /// The cluster's secret. If set, the listener must have the same one, and all traffic is
     /// encrypted. Default: none.
     pub secret: Option<Secret>,
+    /// The user and the password that a client gives. Without `tls` or `secret` they travel in
+    /// plaintext. A listener of an earlier release ignores them. Default: none.
+    pub credentials: Option<Credentials>,
+    /// If set, the connections use TLS. It excludes `secret`. Default: none.
+    pub tls: Option<Arc<dyn TlsConnector>>,
     /// How long one address may take to connect. Default: 1 s.
     pub connect_timeout: Duration,
     /// How long the listener may take to answer the handshake. Default: 2 s.
@@ -71,6 +79,8 @@ impl EndOptions {
             listener_id,
             role,
             secret: None,
+            credentials: None,
+            tls: None,
             connect_timeout: Duration::from_secs(1),
             handshake_timeout: Duration::from_secs(2),
             call_timeout: Duration::from_secs(5),
@@ -81,7 +91,17 @@ impl EndOptions {
     }
 
     pub(crate) fn hello(&self, lane: Lane) -> Hello {
-        Hello { dialer: self.dialer, listener_id: self.listener_id, lane, role: self.role }
+        let Self { dialer, listener_id, role, .. } = *self;
+        let credentials = self.credentials.clone();
+        Hello { dialer, listener_id, lane, role, knows_denials: true, credentials }
+    }
+
+    /// Fails with a sentence if no dial with these options can succeed.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        if self.tls.is_some() && self.secret.is_some() {
+            return Err("a connection uses TLS or a secret; give only one of them".to_owned());
+        }
+        self.credentials.as_ref().map_or(Ok(()), Credentials::check_lengths)
     }
 
     /// The listener, as the log names it.

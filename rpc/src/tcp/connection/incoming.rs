@@ -5,9 +5,11 @@
 
 use std::io::{self, ErrorKind, Read};
 use std::net::TcpStream;
+use std::time::Duration;
 
 use crate::tcp::connection::outgoing::Outgoing;
-use crate::tcp::encryption::records::{CLEAR_LEN_MAX, Opener};
+use crate::tcp::encryption::halves::Opener;
+use crate::tcp::encryption::records::CLEAR_LEN_MAX;
 use crate::tcp::frame::{self, Frame, FrameError};
 use crate::tcp::socket;
 
@@ -17,6 +19,19 @@ const BUFFER_LEN: usize = 128 << 10;
 const BUFFER_LEN_KEPT: usize = 1 << 20;
 /// The most frames that are handled before their corked replies are sent.
 const CORKED_MAX: usize = 32;
+/// The longest frame of a guest, in bytes.
+const GUEST_FRAME_LEN_MAX: usize = 64 << 10;
+/// A guest that sends nothing for this long loses its connection.
+const GUEST_SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// The other side of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Remote {
+    Server,
+    Caller,
+    /// A caller that has not authenticated.
+    Guest,
+}
 
 /// Why no more frames come.
 #[derive(Debug, thiserror::Error)]
@@ -33,6 +48,8 @@ pub(crate) enum ReadError {
     Direction,
     #[error("a record that was changed on its way, or never sealed")]
     Changed,
+    #[error("it has not authenticated, and has been silent for too long or has sent too much")]
+    GuestLimit,
 }
 
 /// A connection's incoming bytes, decrypted if the connection is encrypted.
@@ -53,21 +70,29 @@ impl Read for Source<'_> {
 /// Reads frames from `out`'s connection until it ends, and calls `on_frame` for each. `opener`
 /// decrypts an encrypted connection.
 ///
-/// Replies to the frames of one read are sent together. With `backpressure`, reading pauses while
-/// the remote is not reading its replies, so that they cannot pile up. Only one side of a
-/// connection may use that, or both could wait for ever.
+/// Replies to the frames of one read are sent together. A server pauses its reading while the remote
+/// is not reading its replies, so that they cannot pile up. Only one side of a connection may do
+/// that, or both could wait for ever.
 pub(crate) fn read_frames(
     out: &Outgoing,
     opener: Option<Opener>,
-    backpressure: bool,
+    remote: Remote,
     mut on_frame: impl FnMut(Frame<'_>) -> Result<(), ReadError>,
 ) -> ReadError {
     let mut incoming = Incoming::new();
     let mut source = Source { stream: out.stream(), opener };
+    let is_guest = remote == Remote::Guest;
+    if is_guest && let Err(e) = out.stream().set_read_timeout(Some(GUEST_SILENCE_MAX)) {
+        return e.into();
+    }
+
     loop {
         match incoming.fill(&mut source) {
             Ok(0) => return ReadError::Closed,
             Ok(_) => {}
+            Err(e) if is_guest && e.kind() == ErrorKind::WouldBlock => {
+                return ReadError::GuestLimit;
+            }
             Err(e) if socket::is_transient(&e) => {}
             // Only decryption returns this kind of error.
             Err(e) if e.kind() == ErrorKind::InvalidData => {
@@ -76,12 +101,15 @@ pub(crate) fn read_frames(
             Err(e) => return e.into(),
         }
         loop {
+            if is_guest && incoming.next_len().is_some_and(|len| len > GUEST_FRAME_LEN_MAX) {
+                return ReadError::GuestLimit;
+            }
             match handle_batch(&mut incoming, out, &mut on_frame) {
                 Ok(true) => {}
                 Ok(false) => break,
                 Err(e) => return e,
             }
-            if backpressure && !out.wait_for_room() {
+            if remote != Remote::Server && !out.wait_for_room() {
                 return ReadError::ClosedHere;
             }
         }
@@ -128,6 +156,11 @@ impl Incoming {
         let len = source.read(&mut self.buffer[self.end..])?;
         self.end += len;
         Ok(len)
+    }
+
+    /// The length that the next frame claims.
+    fn next_len(&self) -> Option<usize> {
+        frame::frame_len(&self.buffer[self.start..self.end]).ok().flatten()
     }
 
     /// The next whole frame, if all of it is here.
@@ -184,7 +217,7 @@ impl Incoming {
 
         if self.buffer.len() - self.end < CLEAR_LEN_MAX {
             // Double the buffer, but not beyond what the frame needs, if its length is known.
-            let claimed = frame::frame_len(&self.buffer[..self.end]).ok().flatten();
+            let claimed = self.next_len();
             let needed = claimed.map_or(usize::MAX, |len| len.max(self.end) + CLEAR_LEN_MAX);
             self.buffer.resize(needed.min(2 * self.buffer.len()), 0);
         }

@@ -15,7 +15,7 @@ use std::thread::JoinHandle;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::write_buffer::WriteBuffer;
-use crate::tcp::encryption::records::Sealer;
+use crate::tcp::encryption::halves::Sealer;
 use crate::tcp::socket;
 
 /// A sender leaves more unsent bytes than this to the writer thread, because copying them takes
@@ -254,9 +254,9 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
-    use crate::tcp::connection::incoming::{ReadError, read_frames};
+    use crate::tcp::connection::incoming::{ReadError, Remote, read_frames};
     use crate::tcp::encryption::Keys;
-    use crate::tcp::encryption::records::Opener;
+    use crate::tcp::encryption::halves::Opener;
     use crate::tcp::frame::{self, Frame};
 
     const UNSENT_MAX: usize = 1 << 20;
@@ -304,7 +304,7 @@ mod tests {
                 });
             }
             let mut next = [0; SENDERS as usize];
-            let end = read_frames(&far, opener, false, |frame| {
+            let end = read_frames(&far, opener, Remote::Server, |frame| {
                 let Frame::Reply { call_id, payload } = frame else { panic!("{frame:?}") };
                 let sender = (call_id / FRAMES) as usize;
                 assert_eq!(call_id % FRAMES, next[sender], "sender {sender}");
@@ -327,7 +327,7 @@ mod tests {
     #[test]
     fn encrypted_frames_of_one_sender_arrive_in_order() {
         let (near, far) = Keys::pair();
-        frames_arrive_in_order(Some(near.sealer), Some(far.opener));
+        frames_arrive_in_order(Some(near.split().0), Some(far.split().1));
     }
 
     #[test]

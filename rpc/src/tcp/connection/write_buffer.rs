@@ -2,7 +2,8 @@
 
 use std::io::{self, ErrorKind};
 
-use crate::tcp::encryption::records::{CLEAR_LEN_MAX, Sealer};
+use crate::tcp::encryption::halves::Sealer;
+use crate::tcp::encryption::records::CLEAR_LEN_MAX;
 
 /// The most bytes in one write, so that waiters see progress in between.
 const WRITE_LEN_MAX: usize = 1 << 20;

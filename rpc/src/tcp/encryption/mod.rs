@@ -7,7 +7,9 @@
 //!
 //! In this module, to *seal* is to encrypt and authenticate, and to *open* is the reverse.
 
+pub(crate) mod halves;
 pub(crate) mod records;
+pub(crate) mod session;
 
 use std::fmt;
 use std::str::FromStr;
@@ -136,8 +138,8 @@ impl Keys {
         (Self::for_dialer(asking, &second).expect("it is the same secret").0, far)
     }
 
-    pub(crate) fn split(self) -> (Sealer, Opener) {
-        (self.sealer, self.opener)
+    pub(crate) fn split(self) -> (halves::Sealer, halves::Opener) {
+        (halves::Sealer::Noise(self.sealer), halves::Opener::Noise(self.opener))
     }
 }
 

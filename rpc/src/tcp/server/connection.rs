@@ -2,20 +2,21 @@
 //! service.
 
 use std::io;
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
-use crate::tcp::connection::incoming::{ReadError, read_frames};
+use crate::tcp::connection::incoming::{ReadError, Remote, read_frames};
 use crate::tcp::connection::outgoing::{Outgoing, Writer};
-use crate::tcp::encryption::Keys;
 use crate::tcp::frame::{self, Frame};
-use crate::tcp::handshake::{self, HandshakeError, Hello, Role};
+use crate::tcp::handshake::{self, HandshakeError, Hello, Refusal, Role};
+use crate::tcp::server::gate::{Admission, Caller, Gate};
 use crate::tcp::server::options::ServerOptions;
 use crate::tcp::server::refusals::RefusalLog;
 use crate::tcp::server::registry::Registry;
 use crate::tcp::socket;
-use crate::{Completion, Lane, Service};
+use crate::tcp::stream::{Parts, Stream};
+use crate::{Completion, Denial, Lane};
 
 /// The cause code for logging aborted handshakes. Refusals have their own codes.
 const ABORTED: u8 = 0;
@@ -23,17 +24,23 @@ const ABORTED: u8 = 0;
 /// The state that the threads of a server share.
 pub(crate) struct Shared {
     pub(crate) options: ServerOptions,
+    pub(crate) gate: Option<Gate>,
     pub(crate) registry: Registry,
     pub(crate) refusals: RefusalLog,
 }
 
 impl Shared {
-    /// The service for dialers of this role.
-    pub(crate) fn service(&self, role: Role) -> Option<&Arc<dyn Service>> {
-        match role {
-            Role::Peer => self.options.peer_service.as_ref(),
-            Role::Client => self.options.client_service.as_ref(),
-        }
+    /// Decides which service `caller` gets for its `hello`.
+    fn admit(&self, hello: &Hello, caller: Caller) -> Result<Admission, Refusal> {
+        let service = match (hello.role, &self.gate) {
+            (Role::Client, Some(gate)) => {
+                let caller = Caller { credentials: hello.credentials.clone(), ..caller };
+                return gate(&caller).map_err(|denial| Refusal::Denied(denial.to_string()));
+            }
+            (Role::Client, None) => &self.options.client_service,
+            (Role::Peer, _) => &self.options.peer_service,
+        };
+        service.clone().map(Admission::to).ok_or(Refusal::Role(hello.role))
     }
 
     /// The name of a thread of this server.
@@ -43,15 +50,8 @@ impl Shared {
 }
 
 /// The body of a connection's reader thread, from the handshake until the connection ends.
-pub(crate) fn serve(shared: &Shared, id: u64, stream: TcpStream, remote: SocketAddr) {
-    let deadline = Instant::now() + shared.options.handshake_timeout;
-    let serves = |role| shared.service(role).is_some();
-    let ServerOptions { identity, secret, .. } = &shared.options;
-    let handshake_result = socket::tune(&stream).map_err(HandshakeError::from).and_then(|()| {
-        let on_secret = || shared.registry.note_secret(id);
-        handshake::accept(&stream, *identity, secret.as_ref(), serves, on_secret, deadline)
-    });
-    let (hello, keys) = match handshake_result {
+pub(crate) fn serve(shared: &Shared, id: u64, stream: Stream, remote: SocketAddr) {
+    let (hello, admission, parts) = match shake_hands(shared, id, stream, remote) {
         Ok(accepted) => accepted,
         Err(HandshakeError::Refused(refusal)) => {
             shared.refusals.log(remote, refusal.code(), refusal);
@@ -65,13 +65,13 @@ pub(crate) fn serve(shared: &Shared, id: u64, stream: TcpStream, remote: SocketA
         }
     };
 
-    if !shared.registry.complete_handshake(id) {
+    if !shared.registry.complete_handshake(id, admission.is_guest) {
         return;
     }
 
-    let Some(service) = shared.service(hello.role) else { return };
+    let hello = &hello;
     log::debug!(target: "NETW", "{} connected", Dialer(remote, hello));
-    let end = serve_requests(shared, (stream, keys), service.as_ref(), remote, hello);
+    let end = serve_requests(shared, parts, &admission, remote, hello);
     let end = end.unwrap_or_else(ReadError::Io);
 
     let by_remote = matches!(end, ReadError::Closed | ReadError::Io(_));
@@ -80,7 +80,7 @@ pub(crate) fn serve(shared: &Shared, id: u64, stream: TcpStream, remote: SocketA
         && hello.role == Role::Peer
         && hello.lane == Lane::Urgent
     {
-        service.hung_up(hello.dialer.node_id);
+        admission.service.hung_up(hello.dialer.node_id);
     }
 
     match end {
@@ -91,22 +91,44 @@ pub(crate) fn serve(shared: &Shared, id: u64, stream: TcpStream, remote: SocketA
     }
 }
 
+fn shake_hands(
+    shared: &Shared,
+    id: u64,
+    mut stream: Stream,
+    remote: SocketAddr,
+) -> Result<(Hello, Admission, Parts), HandshakeError> {
+    let ServerOptions { identity, secret, handshake_timeout, .. } = &shared.options;
+    let deadline = Instant::now() + *handshake_timeout;
+    socket::tune(stream.socket())?;
+    if stream.is_tls() && secret.is_some() {
+        return Err(Refusal::Malformed("it uses TLS, which excludes a secret").into());
+    }
+
+    let caller = Caller::of(&stream, remote);
+    let mut admission = None;
+    let admit = |hello: &Hello| shared.admit(hello, caller).map(|it| admission = Some(it));
+    let on_secret = || shared.registry.note_secret(id);
+    let (hello, keys) =
+        handshake::accept(&mut stream, *identity, secret.as_ref(), admit, on_secret, deadline)?;
+    Ok((hello, admission.expect("an accepted hello was admitted"), stream.split(keys)))
+}
+
 fn serve_requests(
     shared: &Shared,
-    (stream, keys): (TcpStream, Option<Keys>),
-    service: &dyn Service,
+    Parts { socket, sealer, opener }: Parts,
+    Admission { service, is_guest }: &Admission,
     remote: SocketAddr,
-    hello: Hello,
+    hello: &Hello,
 ) -> io::Result<ReadError> {
-    let (sealer, opener) = keys.map(Keys::split).unzip();
-    let out = Arc::new(Outgoing::new(stream, sealer, shared.options.unsent_bytes_max));
+    let out = Arc::new(Outgoing::new(socket, sealer, shared.options.unsent_bytes_max));
     let _writer = Writer::spawn(&out, shared.thread_name("out"))?;
     let mut unknown_logged = false;
-    Ok(read_frames(&out, opener, true, |frame| {
+    let caller = if *is_guest { Remote::Guest } else { Remote::Caller };
+    Ok(read_frames(&out, opener, caller, |frame| {
         let Frame::Request { call_id, method, args } = frame else {
             return Err(ReadError::Direction);
         };
-        let outcome = service.handle(method, args, reply_slot(&out, call_id));
+        let outcome = service.handle(method, args, reply_slot(&out, call_id, hello.knows_denials));
         if let Err(unknown) = outcome
             && !std::mem::replace(&mut unknown_logged, true)
         {
@@ -117,9 +139,19 @@ fn serve_requests(
 }
 
 /// The slot for the reply to one call. It does not keep the connection open.
-fn reply_slot(out: &Arc<Outgoing>, call_id: u64) -> Completion {
+fn reply_slot(out: &Arc<Outgoing>, call_id: u64, knows_denials: bool) -> Completion {
     let out = Arc::downgrade(out);
-    Completion::new(move |outcome| reply(&out, call_id, outcome))
+    Completion::with_denial(move |verdict| match verdict {
+        Err(denial) if knows_denials => deny(&out, call_id, &denial),
+        verdict => reply(&out, call_id, verdict.unwrap_or_default()),
+    })
+}
+
+fn deny(out: &Weak<Outgoing>, call_id: u64, denial: &Denial) {
+    let Some(out) = out.upgrade() else { return };
+    if !out.send(frame::denial(call_id, &denial.to_string())) {
+        out.send_always(frame::no_reply(call_id));
+    }
 }
 
 fn reply(out: &Weak<Outgoing>, call_id: u64, outcome: Option<Vec<u8>>) {
@@ -136,9 +168,9 @@ fn reply(out: &Weak<Outgoing>, call_id: u64, outcome: Option<Vec<u8>>) {
 }
 
 /// Formats the remote side for log lines.
-struct Dialer(SocketAddr, Hello);
+struct Dialer<'a>(SocketAddr, &'a Hello);
 
-impl std::fmt::Display for Dialer {
+impl std::fmt::Display for Dialer<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self(remote, hello) = self;
         match hello.role {

@@ -1,6 +1,7 @@
 //! The server side: accepts connections, and passes their requests to services.
 
 mod connection;
+mod gate;
 mod listener;
 mod options;
 mod refusals;
@@ -12,9 +13,11 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+pub use gate::{Admission, Caller, Gate};
 pub use listener::{Accepting, Listener};
 pub use options::ServerOptions;
 
+use crate::tcp::stream::Stream;
 use connection::Shared;
 use refusals::RefusalLog;
 use registry::{NotAdmitted, Registry};
@@ -43,15 +46,26 @@ impl TcpServer {
         server.local_addr = Some(listener.local_addr()?);
         let shared = Arc::clone(&server.shared);
         let name = shared.thread_name("accept");
-        let accepting = listener.accept(&name, move |stream| serve_stream(&shared, stream))?;
+        let accepting =
+            listener.accept(&name, move |stream| serve_stream(&shared, stream.into()))?;
         *server.accepting.get_mut() = Some(accepting);
         Ok(server)
     }
 
     /// A server without a listener, for the streams that [`TcpServer::serve_stream`] gets.
     pub fn unbound(options: ServerOptions) -> Self {
+        Self::new(options, None)
+    }
+
+    /// Like [`unbound`](Self::unbound), but `gate` chooses the service for each client, in place of
+    /// [`ServerOptions::client_service`].
+    pub fn with_gate(options: ServerOptions, gate: Gate) -> Self {
+        Self::new(options, Some(gate))
+    }
+
+    fn new(options: ServerOptions, gate: Option<Gate>) -> Self {
         let registry = Registry::new(options.connections_max, options.handshaking_max);
-        let shared = Arc::new(Shared { options, registry, refusals: RefusalLog::default() });
+        let shared = Arc::new(Shared { options, gate, registry, refusals: RefusalLog::default() });
         Self { shared, local_addr: None, accepting: Mutex::new(None) }
     }
 
@@ -65,6 +79,11 @@ impl TcpServer {
     ///
     /// Returns at once. The connection is closed if the server has too many.
     pub fn serve_stream(&self, stream: TcpStream) {
+        self.serve(stream.into());
+    }
+
+    /// Like [`serve_stream`](Self::serve_stream), for a connection that may use TLS.
+    pub fn serve(&self, stream: Stream) {
         serve_stream(&self.shared, stream);
     }
 
@@ -85,8 +104,9 @@ impl Drop for TcpServer {
     }
 }
 
-fn serve_stream(shared: &Arc<Shared>, stream: TcpStream) {
-    let (remote, shutdown_handle) = match (stream.peer_addr(), stream.try_clone()) {
+fn serve_stream(shared: &Arc<Shared>, stream: Stream) {
+    let socket = stream.socket();
+    let (remote, shutdown_handle) = match (socket.peer_addr(), socket.try_clone()) {
         (Ok(remote), Ok(shutdown_handle)) => (remote, shutdown_handle),
         (Err(e), _) | (_, Err(e)) => {
             log::debug!(target: "NETW", "a connection was gone before it was served: {e}");

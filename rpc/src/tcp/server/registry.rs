@@ -41,6 +41,15 @@ struct Entry {
     reader: JoinHandle<()>,
 }
 
+impl Entry {
+    /// Closes the connection, whose reader then removes the entry.
+    fn close(&mut self) {
+        self.stage = Stage::Decided;
+        // This fails only if the remote has closed the connection already.
+        let _ = self.stream.shutdown(Shutdown::Both);
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     /// The dialer has not sent a hello yet.
@@ -48,6 +57,8 @@ enum Stage {
     /// The dialer's hello was encrypted with the right secret. It still has to prove that the hello
     /// was not a replay.
     Proving,
+    /// The handshake is complete, but the dialer has not authenticated.
+    Guest,
     /// The handshake is complete, or the connection was closed.
     Decided,
 }
@@ -90,11 +101,12 @@ impl Registry {
 
     /// Marks a connection's handshake as complete. Returns false if the connection was closed
     /// meanwhile.
-    pub(crate) fn complete_handshake(&self, id: u64) -> bool {
+    pub(crate) fn complete_handshake(&self, id: u64, is_guest: bool) -> bool {
         let mut state = self.0.lock();
         let stopped = state.stopped;
         let Some(entry) = state.live.get_mut(&id) else { return false };
-        !stopped && std::mem::replace(&mut entry.stage, Stage::Decided) != Stage::Decided
+        let next = if is_guest { Stage::Guest } else { Stage::Decided };
+        !stopped && std::mem::replace(&mut entry.stage, next) != Stage::Decided
     }
 
     /// Removes a connection whose reader is about to end.
@@ -142,7 +154,7 @@ impl State {
             return Err(NotAdmitted::Stopped);
         }
 
-        if self.live.len() >= self.connections_max {
+        if self.live.len() >= self.connections_max && !self.close_oldest_guest() {
             let count = self.live.len();
             let what = format!("there are {count} connections already, as many as allowed");
             return Err(NotAdmitted::Refused(what));
@@ -161,15 +173,19 @@ impl State {
         Ok(())
     }
 
+    /// Returns false if there is no guest.
+    fn close_oldest_guest(&mut self) -> bool {
+        let oldest = self.live.values_mut().find(|entry| entry.stage == Stage::Guest);
+        oldest.map(Entry::close).is_some()
+    }
+
     /// Closes the oldest connection in `stage`, if the stage is full.
     fn make_room(&mut self, stage: Stage) {
         let mut in_stage = self.live.values_mut().filter(|entry| entry.stage == stage);
         if let Some(oldest) = in_stage.next()
             && in_stage.count() + 1 >= self.handshaking_max
         {
-            oldest.stage = Stage::Decided;
-            // This fails only if the remote has closed the connection already.
-            let _ = oldest.stream.shutdown(Shutdown::Both);
+            oldest.close();
         }
     }
 }

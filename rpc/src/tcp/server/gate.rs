@@ -1,0 +1,59 @@
+//! The gate, which decides for each connection of a client what that client may call.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use crate::tcp::credentials::Credentials;
+use crate::tcp::stream::Stream;
+use crate::{Denial, Service};
+
+/// Chooses the service for a client's connection, or denies the connection. A dialer gets the first
+/// 255 bytes of the denial.
+///
+/// It runs on the connection's own thread, while the dialer waits for the answer to its hello.
+pub type Gate = Arc<dyn Fn(&Caller) -> Result<Admission, Denial> + Send + Sync>;
+
+/// What a server knows of a client that has dialled it.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Caller {
+    /// The user and the password in the client's hello. The server has not checked them.
+    pub credentials: Option<Credentials>,
+    /// The common name in the client's certificate, which TLS has verified.
+    pub certificate_name: Option<String>,
+    /// Whether the connection comes from this machine. So does one through a local proxy.
+    pub is_local: bool,
+    /// The client's address.
+    pub address: SocketAddr,
+}
+
+impl Caller {
+    /// The client at `address`, the other end of `stream`, before it has sent its hello.
+    pub(crate) fn of(stream: &Stream, address: SocketAddr) -> Self {
+        // A socket that listens on [::] reports IPv4 peers as IPv4-mapped IPv6 addresses.
+        let is_local = address.ip().to_canonical().is_loopback()
+            || stream.socket().local_addr().is_ok_and(|local| local.ip() == address.ip());
+        Self { credentials: None, certificate_name: stream.certificate_name(), is_local, address }
+    }
+}
+
+/// A [`Gate`]'s consent to a connection.
+#[derive(Clone)]
+pub struct Admission {
+    pub(crate) service: Arc<dyn Service>,
+    pub(crate) is_guest: bool,
+}
+
+impl Admission {
+    /// The connection is served by `service`.
+    pub fn to(service: Arc<dyn Service>) -> Self {
+        Self { service, is_guest: false }
+    }
+
+    /// The same for a *guest*, a client that has not authenticated although it should. A guest's
+    /// connection is closed at a request of more than 64 KiB, after 60 s of silence, and when the
+    /// server is full and another connection needs its place.
+    pub fn as_guest_to(service: Arc<dyn Service>) -> Self {
+        Self { service, is_guest: true }
+    }
+}

@@ -1,0 +1,213 @@
+//! The client's settings: which servers it trusts, and when it shows a certificate of its own.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use parking_lot::Mutex;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{
+    ResolvesClientCert, Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name,
+};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::sign::CertifiedKey;
+use rustls::{
+    CertificateError, ClientConfig, ClientConnection, DigitallySignedStruct, Error, RootCertStore,
+    SignatureScheme,
+};
+
+use super::files::{Contents, PemFile, Renewable, TlsFiles, fields, provider};
+use super::session::Session;
+use crate::tcp::encryption::session::{TlsConnector, TlsError, TlsSession};
+
+/// Where the distributions of Linux keep the public authorities.
+const SYSTEM_AUTHORITIES: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
+
+/// A new connection looks for renewed files if the last look is this long ago.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The client's side of TLS. New connections take renewed files.
+///
+/// It accepts a server whose certificate names the dialled host and is signed by one of the
+/// authorities, or is itself among them. It also accepts a server that has the client's own certificate
+/// and key, under any name: so a tool reaches the node whose files it shares.
+pub struct TlsClient {
+    config: Renewable<ClientConfig>,
+    looked_at: Mutex<Instant>,
+}
+
+impl TlsClient {
+    /// Reads and checks `files`. Without authorities, the client trusts those of the system, or those
+    /// in the file that `SSL_CERT_FILE` names.
+    pub fn load(files: TlsFiles) -> Result<Self, TlsError> {
+        let config = Renewable::load(files, Box::new(build))?;
+        Ok(Self { config, looked_at: Mutex::new(Instant::now()) })
+    }
+
+    fn renew_if_due(&self) {
+        let mut looked_at = self.looked_at.lock();
+        if looked_at.elapsed() < LOOK_INTERVAL {
+            return;
+        }
+        *looked_at = Instant::now();
+        drop(looked_at);
+
+        if let Err(error) = self.config.renew(false) {
+            log::debug!(target: "NETW", "the earlier files for TLS stay in use: {error}");
+        }
+    }
+}
+
+impl fmt::Debug for TlsClient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("TlsClient").field(&self.config.files).finish()
+    }
+}
+
+impl TlsConnector for TlsClient {
+    fn begin(&self, address: &str) -> Result<Box<dyn TlsSession>, TlsError> {
+        let host = address.rsplit_once(':').map_or(address, |(host, _port)| host);
+        let host = host.trim_matches(['[', ']']);
+        let without_zone = host.split_once('%').map_or(host, |(host, _zone)| host);
+        let name = ServerName::try_from(without_zone.to_owned())
+            .map_err(|_| TlsError(format!("no certificate can name the host {host:?}")))?;
+
+        self.renew_if_due();
+        let connection = ClientConnection::new(self.config.current(), name);
+        connection.map(Session::boxed).map_err(|error| TlsError(error.to_string()))
+    }
+}
+
+fn build(contents: &Contents) -> Result<ClientConfig, TlsError> {
+    let identity = contents.identity()?.map(Arc::new);
+    let own = identity.as_ref().map(|identity| identity.cert[0].clone());
+    let (roots, listed) = match &contents.authorities {
+        Some(file) => (file.roots()?, file.certificates()?),
+        None => (system_roots()?, Vec::new()),
+    };
+    let algorithms = provider().signature_verification_algorithms;
+
+    let mut config = ClientConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .expect("ring supports the default versions")
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(Verifier { roots, listed, own, algorithms }))
+        .with_client_cert_resolver(Arc::new(OwnCertificate(identity)));
+    config.resumption = Resumption::disabled();
+    Ok(config)
+}
+
+fn system_roots() -> Result<RootCertStore, TlsError> {
+    let named = std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty());
+    let found = || SYSTEM_AUTHORITIES.iter().map(PathBuf::from).find(|path| path.exists());
+
+    let mut roots = RootCertStore::empty();
+    if let Some(path) = named.map(PathBuf::from).or_else(found) {
+        roots.add_parsable_certificates(PemFile::read(&path)?.certificates()?);
+    }
+    Ok(roots)
+}
+
+/// Decides whether a server's certificate is accepted, as [`TlsClient`] describes.
+#[derive(Debug)]
+struct Verifier {
+    roots: RootCertStore,
+    /// The certificates in the file of authorities, among which a self-signed server is.
+    listed: Vec<CertificateDer<'static>>,
+    own: Option<CertificateDer<'static>>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        shown: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let parsed = ParsedCertificate::try_from(shown)?;
+        let is_own = self.own.as_ref() == Some(shown);
+        if is_own || self.listed.contains(shown) {
+            check_known(shown)?;
+        } else {
+            let Self { roots, algorithms, .. } = self;
+            verify_server_cert_signed_by_trust_anchor(
+                &parsed,
+                roots,
+                intermediates,
+                now,
+                algorithms.all,
+            )?;
+        }
+
+        if !is_own {
+            verify_server_name(&parsed, name)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+/// Checks a server's certificate that is in one of the client's files, and so needs no signature.
+fn check_known(certificate: &CertificateDer<'_>) -> Result<(), CertificateError> {
+    let fields = fields(certificate);
+    let now = SystemTime::now();
+    if fields.not_after.time() < now {
+        Err(CertificateError::Expired)
+    } else if fields.not_before.time() > now {
+        Err(CertificateError::NotValidYet)
+    } else if !fields.is_for_servers() {
+        Err(CertificateError::InvalidPurpose)
+    } else {
+        Ok(())
+    }
+}
+
+/// Shows the client's certificate only if the server could accept it. A tool that has found a node's
+/// certificate in its environment would otherwise be refused where certificates are optional.
+#[derive(Debug)]
+struct OwnCertificate(Option<Arc<CertifiedKey>>);
+
+impl ResolvesClientCert for OwnCertificate {
+    fn resolve(&self, authorities: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        let identity = self.0.as_ref()?;
+        let mut issuers = identity.cert.iter().map(|der| fields(der).issuer);
+        let is_wanted = authorities.is_empty() || issuers.any(|it| authorities.contains(&it));
+        (is_wanted && fields(&identity.cert[0]).is_for_clients()).then(|| Arc::clone(identity))
+    }
+
+    fn has_certs(&self) -> bool {
+        self.0.is_some()
+    }
+}

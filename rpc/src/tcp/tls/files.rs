@@ -1,0 +1,272 @@
+//! The files of TLS: reads them, checks them, and makes new settings when they have changed.
+//!
+//! A change is found by comparing contents. So it does not matter whether a file is written in place,
+//! renamed, or reached through a link that is swapped.
+
+use std::fmt::Display;
+use std::fs::File;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use parking_lot::Mutex;
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::pem::{self, PemObject as _};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
+use rustls::{InconsistentKeys, RootCertStore};
+
+use super::certificate::Certificate;
+use crate::tcp::encryption::session::TlsError;
+
+/// The longest file, in bytes. A system's list of all public authorities has a twentieth of that.
+const FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// The files of one side, in PEM format.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TlsFiles {
+    /// This side's certificate, followed by those of any intermediate authorities.
+    pub certificate: Option<PathBuf>,
+    /// The private key of that certificate.
+    pub key: Option<PathBuf>,
+    /// The certificates of the authorities, of which one must have signed the other side's.
+    pub authorities: Option<PathBuf>,
+}
+
+impl TlsFiles {
+    /// The files with these paths.
+    pub fn new(
+        certificate: Option<PathBuf>,
+        key: Option<PathBuf>,
+        authorities: Option<PathBuf>,
+    ) -> Self {
+        Self { certificate, key, authorities }
+    }
+
+    fn read(&self) -> Result<Contents, TlsError> {
+        let read = |path: &Option<PathBuf>| path.as_deref().map(PemFile::read).transpose();
+        Ok(Contents {
+            certificate: read(&self.certificate)?,
+            key: read(&self.key)?,
+            authorities: read(&self.authorities)?,
+        })
+    }
+
+    /// Whether any path names a pipe or a device, which can be read only once.
+    fn has_pipe(&self) -> bool {
+        let paths = [&self.certificate, &self.key, &self.authorities].into_iter().flatten();
+        paths.filter_map(|path| path.metadata().ok()).any(|it| !it.is_file() && !it.is_dir())
+    }
+}
+
+#[allow(deprecated, reason = "the provider with post-quantum key exchange needs CMake")]
+pub(super) fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
+/// The text of one file.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct PemFile {
+    path: PathBuf,
+    text: String,
+}
+
+impl PemFile {
+    pub(super) fn read(path: &Path) -> Result<Self, TlsError> {
+        let mut bytes = Vec::new();
+        let read =
+            File::open(path).and_then(|it| it.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+        read.map_err(|error| TlsError(format!("cannot read {}: {error}", path.display())))?;
+
+        // PEM is ASCII. Dropping all other bytes undoes byte-order marks and UTF-16.
+        let ascii = bytes.iter().filter(|byte| (1..0x80).contains(*byte));
+        let ascii: String = ascii.map(|byte| char::from(*byte)).collect();
+        let lines: Vec<&str> = ascii.lines().map(str::trim).collect();
+
+        // Joined files may lack the line break between them.
+        let text = lines.join("\n").replace("----------BEGIN", "-----\n-----BEGIN");
+        let file = Self { path: path.to_owned(), text };
+        if bytes.len() as u64 > FILE_BYTES_MAX {
+            return Err(file.error("is longer than 4 MiB; name a file in PEM format"));
+        }
+        Ok(file)
+    }
+
+    /// The error that this file `is_wrong`.
+    pub(super) fn error(&self, is_wrong: impl Display) -> TlsError {
+        TlsError(format!("{} {is_wrong}", self.path.display()))
+    }
+
+    /// The error that the `nth` section whose label ends with `label` is damaged.
+    fn damaged(&self, label: &str, nth: usize) -> TlsError {
+        let ending = format!("{label}-----");
+        let begins = |line: &&str| line.starts_with("-----BEGIN") && line.ends_with(&ending);
+        let mut sections = self.text.lines().zip(1..).filter(|(line, _)| begins(line));
+        let line = sections.nth(nth).map_or(self.text.lines().count(), |(_, number)| number);
+        let what = label.to_lowercase();
+        self.error(format_args!(
+            "has a {what} that is cut off or damaged, from line {line}; copy the file again"
+        ))
+    }
+
+    /// All certificates, of which there is at least one. [`Certificate::parse`] accepts each.
+    pub(super) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+        let mut all = Vec::new();
+        for found in CertificateDer::pem_slice_iter(self.text.as_bytes()) {
+            let whole = found.ok().filter(|der| Certificate::parse(der).is_some());
+            all.push(whole.ok_or_else(|| self.damaged("CERTIFICATE", all.len()))?);
+        }
+        if all.is_empty() {
+            return Err(self.error(if self.text.contains("PRIVATE KEY-----") {
+                "has a key, but no certificate; name the file that has BEGIN CERTIFICATE"
+            } else {
+                "has no certificate in PEM format (BEGIN CERTIFICATE); convert one in DER format \
+                 with `openssl x509 -inform der`"
+            }));
+        }
+        Ok(all)
+    }
+
+    fn key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
+        if self.text.contains("BEGIN ENCRYPTED") || self.text.contains("Proc-Type: 4,ENCRYPTED") {
+            return Err(self.error("has a key with a pass phrase; remove that with `openssl pkey`"));
+        }
+        PrivateKeyDer::from_pem_slice(self.text.as_bytes()).map_err(|error| match error {
+            pem::Error::NoItemsFound => self.error(
+                "has no private key in PEM format; name the file that has BEGIN PRIVATE KEY",
+            ),
+            _ => self.damaged("PRIVATE KEY", 0),
+        })
+    }
+
+    /// The certificates as authorities, of which at least one has not expired.
+    pub(super) fn roots(&self) -> Result<RootCertStore, TlsError> {
+        let certificates = self.certificates()?;
+        let ends = certificates.iter().map(|der| fields(der).not_after);
+        let last = ends.max_by_key(|end| end.time()).expect("there is a certificate");
+        if last.time() < SystemTime::now() {
+            return Err(self.error(format_args!("expired on {last}; renew the authority")));
+        }
+
+        let mut roots = RootCertStore::empty();
+        for (nth, certificate) in certificates.into_iter().enumerate() {
+            roots.add(certificate).map_err(|_| self.damaged("CERTIFICATE", nth))?;
+        }
+        Ok(roots)
+    }
+}
+
+/// The fields of a certificate from [`PemFile::certificates`].
+pub(super) fn fields<'a>(der: &'a CertificateDer<'_>) -> Certificate<'a> {
+    Certificate::parse(der).expect("it was parsed when its file was read")
+}
+
+/// The texts of [`TlsFiles`].
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Contents {
+    pub(super) certificate: Option<PemFile>,
+    key: Option<PemFile>,
+    pub(super) authorities: Option<PemFile>,
+}
+
+impl Contents {
+    /// This side's certificates with their key, if they are valid now and belong together.
+    pub(super) fn identity(&self) -> Result<Option<CertifiedKey>, TlsError> {
+        let (file, key_file) = match (&self.certificate, &self.key) {
+            (Some(file), Some(key_file)) => (file, key_file),
+            (Some(file), None) => return Err(file.error("needs its key (--tls-key)")),
+            (None, Some(file)) => return Err(file.error("needs its certificate (--tls-cert)")),
+            (None, None) => return Ok(None),
+        };
+        let chain = file.certificates()?;
+        check_usable(&fields(&chain[0])).map_err(|why| file.error(why))?;
+
+        let key = provider().key_provider.load_private_key(key_file.key()?).map_err(|_| {
+            key_file.error(
+                "has a key that is damaged or of an unsupported kind; use ECDSA with P-256 or \
+                 P-384, Ed25519, or RSA with 2,048 to 4,096 bits",
+            )
+        })?;
+        let identity = CertifiedKey::new(chain, key);
+        match identity.keys_match() {
+            Ok(()) => Ok(Some(identity)),
+            Err(rustls::Error::InconsistentKeys(InconsistentKeys::KeyMismatch)) => Err(key_file
+                .error(format_args!(
+                    "is not the key of the first certificate in {}; name the key that the \
+                     certificate was made for, and put that certificate before its authorities",
+                    file.path.display()
+                ))),
+            Err(error) => Err(file.error(format_args!("cannot be used ({error}); make a new one"))),
+        }
+    }
+}
+
+fn check_usable(certificate: &Certificate<'_>) -> Result<(), String> {
+    let Certificate { not_before, not_after, is_version_1, .. } = certificate;
+    let now = SystemTime::now();
+    if not_after.time() < now {
+        Err(format!("expired on {not_after}; renew the certificate"))
+    } else if not_before.time() > now {
+        Err(format!("is not valid before {not_before}; check this machine's clock"))
+    } else if *is_version_1 {
+        Err("is of X.509 version 1; sign it again with an extension such as subjectAltName".into())
+    } else {
+        Ok(())
+    }
+}
+
+/// Makes settings from the contents of files.
+type Build<T> = Box<dyn Fn(&Contents) -> Result<T, TlsError> + Send + Sync>;
+
+/// Settings that follow their files.
+pub(super) struct Renewable<T> {
+    pub(super) files: TlsFiles,
+    build: Build<T>,
+    state: Mutex<State<T>>,
+}
+
+struct State<T> {
+    settings: Arc<T>,
+    /// What `settings` were made from.
+    contents: Contents,
+    /// What the last look has found.
+    seen: Result<Contents, TlsError>,
+}
+
+impl<T> Renewable<T> {
+    pub(super) fn load(files: TlsFiles, build: Build<T>) -> Result<Self, TlsError> {
+        let contents = files.read()?;
+        let settings = Arc::new(build(&contents)?);
+        let state = Mutex::new(State { settings, seen: Ok(contents.clone()), contents });
+        Ok(Self { files, build, state })
+    }
+
+    pub(super) fn current(&self) -> Arc<T> {
+        Arc::clone(&self.state.lock().settings)
+    }
+
+    /// Reads the files again, and returns whether there are new settings. After an error the old
+    /// ones stay. If the files `must_rest`, they count only once two looks in a row have found the same.
+    pub(super) fn renew(&self, must_rest: bool) -> Result<bool, TlsError> {
+        if self.files.has_pipe() {
+            return Ok(false);
+        }
+        let found = self.files.read();
+
+        let mut state = self.state.lock();
+        let is_at_rest = std::mem::replace(&mut state.seen, found.clone()) == found;
+        if (must_rest && !is_at_rest) || found.as_ref() == Ok(&state.contents) {
+            return Ok(false);
+        }
+        drop(state);
+
+        let contents = found?;
+        let settings = Arc::new((self.build)(&contents)?);
+        let mut state = self.state.lock();
+        state.settings = settings;
+        state.contents = contents;
+        Ok(true)
+    }
+}
