@@ -63,7 +63,8 @@ impl ExecuteError {
 /// Why a call of a [`crate::Clerk`] failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClerkError {
-    /// No server executed the request by the deadline, and none will.
+    /// No server executed the request by the deadline, and none will. Or the servers have
+    /// [denied](crate::Clerk::denial) it.
     #[error("no server accepted the request in time; it has no effect")]
     NotExecuted,
     /// No answer came by the deadline, or the store no longer keeps the answer. The request may

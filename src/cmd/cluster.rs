@@ -10,10 +10,11 @@ use anyhow::{Context as _, bail, ensure};
 use crossbeam_channel::Receiver;
 use oarlock_kvserver::NodeRole;
 use oarlock_raft::memory;
-use oarlock_rpc::tcp::{EndOptions, Identity, TcpEnd};
+use oarlock_rpc::tcp::{Identity, TcpEnd};
 
 use super::group;
 use super::member::change::{self, tell_addresses};
+use super::shared::access::Connector;
 use super::shared::cluster_file::ClusterFile;
 use super::shared::lost_directories;
 use super::shared::member::Member;
@@ -152,6 +153,7 @@ struct Cluster {
     leader: Option<(u64, u64)>,
     /// Further arguments for every node.
     node_flags: Vec<String>,
+    connector: Connector,
 }
 
 impl Cluster {
@@ -167,7 +169,7 @@ impl Cluster {
         // Insist on the identity: a node of another cluster may hold the port, and ours has then
         // ended.
         let identity = Identity { cluster_id: file.cluster_id, node_id: member.id };
-        let mut options = EndOptions::client(&node.client_addr).insist_on(identity);
+        let mut options = self.connector.end_options(&node.client_addr).insist_on(identity);
         options.call_timeout = POLL_INTERVAL;
         self.ends.insert(member.id, TcpEnd::connect(options)?);
         self.nodes.push(node);
@@ -185,7 +187,7 @@ impl Cluster {
             let Some(member) = members.iter().find(|member| member.id == new) else { continue };
             self.start_node(dir, member, members, file)?;
             let Some(leader) = self.leader_addr() else { continue };
-            if let Err(error) = change::replace(leader, old, member) {
+            if let Err(error) = change::replace(leader, &self.connector, old, member) {
                 remark(format_args!(
                     "node {new} has not taken the place of node {old}: {error:#}. Run this again to try again"
                 ));
@@ -201,7 +203,7 @@ impl Cluster {
     fn grow(&self, count: u16, stop_requests: &Receiver<()>) -> anyhow::Result<bool> {
         let Some(leader) = self.leader_addr().filter(|_| count > 1) else { return Ok(true) };
         let goes_on = Cell::new(true);
-        let table = group::grow_to(leader, count, &|time| {
+        let table = group::grow_to(leader, &self.connector, count, &|time| {
             goes_on.set(stop_requests.recv_timeout(time).is_err());
             goes_on.get()
         });
@@ -222,7 +224,7 @@ impl Cluster {
     /// cluster-aware clients get them. The ports may have changed since the last run.
     fn tell_addresses(&self, members: &[Member]) {
         let Some(leader) = self.leader_addr() else { return };
-        if let Err(error) = tell_addresses(leader, members) {
+        if let Err(error) = tell_addresses(leader, &self.connector, members) {
             remark(format_args!("clients may be told old addresses of the nodes: {error:#}"));
         }
     }
@@ -345,8 +347,8 @@ impl Cluster {
         let deadline = Instant::now() + POLL_INTERVAL;
         let running = self.nodes.iter().filter(|node| node.is_running());
         let mut answers = running
-            .filter_map(|node| node_messages::ask_status(&self.ends[&node.member.id], deadline))
-            .filter_map(|cluster| leader_of(&cluster));
+            .map(|node| node_messages::ask_status(&self.ends[&node.member.id], deadline))
+            .filter_map(|answer| leader_of(&answer.ok()??));
         answers.next()
     }
 }

@@ -5,10 +5,10 @@ mod levels;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use oarlock_rpc::tcp::{EndOptions, TcpEnd};
+use oarlock_rpc::tcp::TcpEnd;
 
 use self::levels::Levels;
-use super::shared::member::check_address;
+use super::shared::access::{ADDR_VARIABLE, Access, one_address};
 use super::shared::node_messages::{ClusterStatus, MemberReport, ask_status, no_answer};
 use super::shared::process::output::{json, say, write};
 use super::shared::process::table::aligned;
@@ -18,24 +18,27 @@ use super::shared::process::table::aligned;
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// The client address of any node.
-    #[arg(long, default_value = "127.0.0.1:7001", value_parser = check_address)]
+    #[arg(long, env = ADDR_VARIABLE, default_value = "127.0.0.1:7001", value_parser = one_address)]
     addr: String,
     /// Print JSON instead of a table.
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    access: Access,
 }
 
 /// The node that is asked waits two seconds for its peers, so this command waits longer.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
-    let mut options = EndOptions::client(&args.addr);
+    let connector = args.access.connector()?;
+    let mut options = connector.end_options(&args.addr);
     options.call_timeout = STATUS_TIMEOUT;
     let end = TcpEnd::connect(options)?;
     let asked_for_levels = levels::ask(&end);
-    let cluster =
-        ask_status(&end, Instant::now() + STATUS_TIMEOUT).with_context(|| no_answer(&args.addr))?;
-    let levels = Levels::collect(&cluster, asked_for_levels);
+    let cluster = ask_status(&end, Instant::now() + STATUS_TIMEOUT)?
+        .with_context(|| no_answer(&args.addr))?;
+    let levels = Levels::collect(&cluster, asked_for_levels, &connector);
 
     if args.json {
         let mut json = json(&cluster)?;

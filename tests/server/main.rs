@@ -3,6 +3,7 @@
 //! - `processes`: starting, killing and asking nodes; `ports`: where they listen (no tests).
 //! - `clients`: what Redis clients and the program's own commands see, at any node.
 //! - `scripts`: values, exit codes, pipes and signals, as shell scripts use them.
+//! - `access`: passwords and TLS, for Redis clients and for the program's own commands.
 //! - `addresses`: usual and wrong spellings, names with several addresses, nodes that move.
 //! - `crashes`: `kill -9` of one node or all, with a writer that counts acknowledged writes.
 //! - `deliveries`: workers that block at a node which is killed, or restarted in order.
@@ -26,6 +27,7 @@
 //! - `logs`: a standard error that is not read.
 //! - `lab`: `oarlock lab`, on a script that acts like a test binary, and on a student's crate.
 
+mod access;
 mod addresses;
 mod backups;
 mod bench;

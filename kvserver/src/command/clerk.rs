@@ -10,6 +10,7 @@ use oarlock_rpc::{Call, End, codec};
 use super::call::{self, Link};
 use super::error::Error;
 use super::value::Value;
+use crate::error::ClerkError;
 use crate::service::clerk::{Clerk, earlier, pause_until};
 use crate::service::waits::messages::{HOLD, KV_WAIT, Step, WaitCall, WaitReply};
 use crate::sessions::table::ClientId;
@@ -89,7 +90,10 @@ impl Link for ClerkLink<'_> {
     fn execute(&mut self, op: Op, batch: Option<Batch>) -> Result<Answer, Error> {
         let ops = [op].into_iter().chain(batch.map(Op::Batch)).collect();
         let deadline = Instant::now().checked_add(self.clerk.command_timeout);
-        self.clerk.execute(ops, deadline)?.first().cloned().ok_or(Error::UnknownResult)
+        match (self.clerk.execute(ops, deadline), self.clerk.denial()) {
+            (Err(ClerkError::NotExecuted), Some(denial)) => Err(Error::Denied(denial.clone())),
+            (answers, _) => answers?.first().cloned().ok_or(Error::UnknownResult),
+        }
     }
 
     fn next_attempt(

@@ -1,6 +1,7 @@
 //! The error of a command that a Rust program sends.
 
 use oarlock_keyspace::commands::CommandError;
+use oarlock_rpc::Denial;
 
 use crate::error::{ClerkError, ExecuteError};
 use crate::service::messages::REQUEST_BYTES_MAX;
@@ -31,6 +32,9 @@ pub enum Error {
         /// The cause, as far as it is known.
         reason: String,
     },
+    /// The servers do not admit the clerk, or do not allow it this command. It was not executed.
+    #[error(transparent)]
+    Denied(Denial),
     /// No reply came in time, or the store no longer keeps it.
     #[error("no reply to the command; it may or may not take effect")]
     UnknownResult,

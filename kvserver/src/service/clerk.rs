@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use oarlock_keyspace::{Answer, Answers, Condition, Op};
 use oarlock_raft::Index;
-use oarlock_rpc::{Call, End, codec};
+use oarlock_rpc::{Call, Denial, End, codec};
 
 use crate::error::ClerkError;
 use crate::service::messages::{KV_REQUEST, KvCall, KvReply};
@@ -26,6 +26,11 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 const ROUND_PAUSE: Duration = Duration::from_millis(30);
 
 /// A client of the store.
+///
+/// Its ends carry its credentials and its settings for TLS: see
+/// [`EndOptions`](oarlock_rpc::tcp::EndOptions). If the servers deny a call, the call fails without
+/// waiting for its deadline, and [`denial`](Self::denial) says why. The methods that retry forever
+/// then panic.
 pub struct Clerk {
     ends: Vec<Arc<dyn End>>,
     /// The index in `ends` of the server to try first: the one that answered last.
@@ -34,6 +39,7 @@ pub struct Clerk {
     next_seq: u64,
     /// Whether [`open_session`](Self::open_session) has succeeded.
     has_session: bool,
+    denial: Option<Denial>,
     pub(crate) try_timeout: Duration,
     pub(crate) command_timeout: Duration,
 }
@@ -48,6 +54,7 @@ impl Clerk {
             client: ClientId::random(0),
             next_seq: 1,
             has_session: false,
+            denial: None,
             try_timeout: TRY_TIMEOUT,
             command_timeout: COMMAND_TIMEOUT,
         }
@@ -75,6 +82,11 @@ impl Clerk {
         let last = &self.ends[self.leader];
         self.leader = ends.iter().position(|end| Arc::ptr_eq(end, last)).unwrap_or(0);
         self.ends = ends;
+    }
+
+    /// The denial that has ended the last call, if one has: a wrong password, for example.
+    pub fn denial(&self) -> Option<&Denial> {
+        self.denial.as_ref()
     }
 
     /// The value of `key`, or the empty string if the key does not exist. Retries forever.
@@ -212,8 +224,10 @@ impl Clerk {
     }
 
     fn execute_forever(&mut self, op: Op) -> Answer {
-        self.execute_one(op, None)
-            .unwrap_or_else(|error| panic!("a request was not executed: {error}"))
+        self.execute_one(op, None).unwrap_or_else(|error| match &self.denial {
+            Some(denial) => panic!("a request was denied: {denial}"),
+            None => panic!("a request was not executed: {error}"),
+        })
     }
 
     /// The server that comes `steps` after the one that answered last.
@@ -279,13 +293,18 @@ impl Clerk {
 
     /// Sends `call` to one server after another, until one gives a final reply or `deadline`
     /// passes.
+    ///
+    /// A denial of the call is final. A denial of the connection is final after a round in which no
+    /// server has replied, since the others may have another password or certificate.
     fn try_servers(
         &mut self,
         call: &KvCall,
         deadline: Option<Instant>,
     ) -> Result<Response, ClerkError> {
+        self.denial = None;
         let args = codec::encode(call).map_err(|_| ClerkError::TooLarge)?;
         let mut may_have_taken_effect = false;
+        let mut round = Round::default();
         for tries in 1u64.. {
             let now = Instant::now();
             if deadline.is_some_and(|deadline| now >= deadline) {
@@ -293,35 +312,54 @@ impl Clerk {
             }
 
             let until = earlier(now + self.try_timeout, deadline);
-            let reply = self.ends[self.leader].call(KV_REQUEST, args.clone()).wait_until(until);
-            let reply = reply.ok().flatten().and_then(|bytes| codec::decode(&bytes).ok());
-            match reply {
-                Some(KvReply::Answers(answers)) => return Ok(Response::Answers(answers)),
-                Some(KvReply::Refused(Refused::NoSession { renew_at }))
+            let reply = self.ends[self.leader].call(KV_REQUEST, args.clone()).reply_until(until);
+            round.has_reply |= matches!(reply, Ok(Some(_)));
+            match reply.map(|bytes| codec::decode(&bytes?).ok()) {
+                Ok(Some(KvReply::Answers(answers))) => return Ok(Response::Answers(answers)),
+                Ok(Some(KvReply::Refused(Refused::NoSession { renew_at })))
                     if !may_have_taken_effect || call.request.ops.is_empty() =>
                 {
                     return Ok(Response::NoSession { renew_at });
                 }
-                Some(KvReply::Refused(_)) => return Err(ClerkError::UnknownResult),
-                Some(KvReply::TooLarge) => return Err(ClerkError::TooLarge),
-                None
-                | Some(
-                    KvReply::Unknown { .. } | KvReply::Stopped { may_have_taken_effect: true },
+                Ok(Some(KvReply::Refused(_))) => return Err(ClerkError::UnknownResult),
+                Ok(Some(KvReply::TooLarge)) => return Err(ClerkError::TooLarge),
+                Ok(
+                    None
+                    | Some(
+                        KvReply::Unknown { .. } | KvReply::Stopped { may_have_taken_effect: true },
+                    ),
                 ) => {
                     may_have_taken_effect = !call.is_read();
                 }
                 // This attempt was not executed.
-                Some(_) => {}
+                Ok(Some(_)) => {}
+                Err(denial) if denial.is_of_connection() => _ = round.denial.get_or_insert(denial),
+                Err(denial) => {
+                    self.denial = Some(denial);
+                    break;
+                }
             }
 
             self.leader = (self.leader + 1) % self.ends.len();
             if tries.is_multiple_of(self.ends.len() as u64) {
+                let Round { denial, has_reply } = std::mem::take(&mut round);
+                self.denial = denial.filter(|_| !has_reply);
+                if self.denial.is_some() {
+                    break;
+                }
                 pause_until(earlier(Instant::now() + ROUND_PAUSE, deadline));
             }
         }
 
         Err(if may_have_taken_effect { ClerkError::UnknownResult } else { ClerkError::NotExecuted })
     }
+}
+
+/// What the clerk has met since it began to ask each server once.
+#[derive(Default)]
+struct Round {
+    denial: Option<Denial>,
+    has_reply: bool,
 }
 
 /// A final reply with which the clerk can continue.

@@ -25,7 +25,7 @@ use oarlock_shards::node::{FIRST, group_dir, group_dirs};
 
 use self::source::Source;
 use super::group;
-use super::shared::member::check_address;
+use super::shared::access::{ADDR_VARIABLE, Access, Connector, one_address};
 use super::shared::process::exit::UselessToRestart;
 use super::shared::process::output::{remark, say};
 use super::shared::process::program;
@@ -37,11 +37,14 @@ pub(crate) struct Args {
     /// The directory to create; it must not exist yet.
     dir: PathBuf,
     /// The client address of the node to copy, preferably a follower. It keeps serving clients.
-    #[arg(long, default_value = "127.0.0.1:7001", value_parser = check_address)]
+    #[arg(long, env = ADDR_VARIABLE, default_value = "127.0.0.1:7001", value_parser = one_address)]
     addr: String,
+    #[command(flatten)]
+    access: Access,
 }
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
+    let connector = args.access.connector()?;
     let dir = &args.dir;
     ensure!(!dir.exists(), "{} is there already; name a new directory", dir.display());
     let name = dir.file_name().with_context(|| format!("{} has no name", dir.display()))?;
@@ -55,7 +58,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     }
     made.with_context(|| format!("cannot make {}", incomplete.display()))?;
 
-    let copied = back_up(&args.addr, &incomplete, dir);
+    let copied = back_up(&args.addr, &connector, &incomplete, dir);
     if copied.is_err() {
         // If the removal fails, the next backup reports the leftover directory.
         drop(fs::remove_dir_all(&incomplete));
@@ -70,9 +73,14 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
 }
 
 /// Builds the backup in the directory `incomplete`, and renames that to `dir` when it is whole.
-fn back_up(addr: &str, incomplete: &Path, dir: &Path) -> anyhow::Result<String> {
+fn back_up(
+    addr: &str,
+    connector: &Connector,
+    incomplete: &Path,
+    dir: &Path,
+) -> anyhow::Result<String> {
     rehearse(incomplete)?;
-    let description = copy(addr, incomplete)?;
+    let description = copy(addr, connector, incomplete)?;
     put_in_place(incomplete, dir)?;
     Ok(description)
 }
@@ -81,22 +89,22 @@ fn back_up(addr: &str, incomplete: &Path, dir: &Path) -> anyhow::Result<String> 
 ///
 /// Groups are copied one after the other, so a slot that moves meanwhile could be missing from both
 /// copies. The backup fails in that case.
-fn copy(addr: &str, dir: &Path) -> anyhow::Result<String> {
-    let source = Source::at(addr)?;
+fn copy(addr: &str, connector: &Connector, dir: &Path) -> anyhow::Result<String> {
+    let source = Source::at(addr, connector)?;
     if let Some(contents) = source.copy(None, dir)? {
         let last = contents.last_index;
         let bytes = contents.snapshot.map_or(0, |head| head.bytes);
         return Ok(format!("all up to entry {last}, with a snapshot of {bytes} bytes"));
     }
 
-    let before = group::at_rest(addr)?;
+    let before = group::at_rest(addr, connector)?;
     for group in before.groups.iter().map(|each| each.group) {
         remark(format_args!("copying {group}"));
         let position = if group == FIRST { dir.to_owned() } else { group_dir(dir, group) };
         source.copy(Some(group), &position)?;
     }
 
-    let is_unmoved = group::at_rest(addr)?.settled == before.settled;
+    let is_unmoved = group::at_rest(addr, connector)?.settled == before.settled;
     ensure!(is_unmoved, "slots have moved meanwhile; try again");
     Ok(format!("{} groups", before.groups.len()))
 }

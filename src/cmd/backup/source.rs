@@ -10,14 +10,15 @@ use oarlock::storage::inspect::Copy;
 use oarlock::storage::{Identity, SnapshotMeta, StorageError};
 use oarlock_kvserver::MemberRole;
 use oarlock_rpc::codec::{self, Wire};
-use oarlock_rpc::tcp::{self, EndOptions, TcpEnd};
-use oarlock_rpc::{End as _, Method};
+use oarlock_rpc::tcp::{self, TcpEnd};
+use oarlock_rpc::{Denial, End as _, Method};
 use oarlock_shards::GroupId;
 
 use super::message::{
     BEGIN, BEGIN_GROUP, Begin, BeginGroup, BeginReply, Contents, PIECE, Piece, PieceRequest,
     Position, SnapshotHead,
 };
+use crate::cmd::shared::access::Connector;
 use crate::cmd::shared::node_messages;
 use crate::cmd::shared::node_messages::{AskGroup, ClusterStatus, GROUP, MemberReport};
 use crate::cmd::shared::process::exit::NoAnswer;
@@ -38,13 +39,13 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 pub(super) struct Source(TcpEnd);
 
 impl Source {
-    pub(super) fn at(addr: &str) -> anyhow::Result<Self> {
-        let mut options = EndOptions::client(addr);
+    pub(super) fn at(addr: &str, connector: &Connector) -> anyhow::Result<Self> {
+        let mut options = connector.end_options(addr);
         options.call_timeout = PIECE_TIMEOUT;
         // A load balancer may put several nodes behind one address: stay with the one that
         // answered.
         let first = TcpEnd::connect(options.clone())?;
-        let cluster = node_messages::ask_status(&first, Instant::now() + STATUS_TIMEOUT)
+        let cluster = node_messages::ask_status(&first, Instant::now() + STATUS_TIMEOUT)?
             .with_context(|| {
                 NoAnswer(format!("no answer; {}", node_messages::likely_cause(addr)))
             })?;
@@ -98,16 +99,14 @@ impl Source {
                     None => self.ask(BEGIN, &Begin { at_least }),
                     Some(group) => self.ask(BEGIN_GROUP, &BeginGroup { group, at_least }),
                 };
-                match begun {
+                match begun? {
                     Some(BeginReply::Ready(contents)) => return Ok(Some(contents)),
                     Some(BeginReply::Behind) => thread::sleep(RETRY_PAUSE),
                     Some(BeginReply::SeveralGroups) => return Ok(None),
                     Some(BeginReply::Busy) => bail!(
                         "a backup of that node is under way, or was broken off less than a minute ago; ask another"
                     ),
-                    None => bail!(
-                        "no answer; where clients need a password, run this on the machine of that node"
-                    ),
+                    None => bail!("no answer; has the node stopped?"),
                 }
             }
 
@@ -121,19 +120,19 @@ impl Source {
 
     fn status(&self, group: Option<GroupId>) -> anyhow::Result<ClusterStatus> {
         let Some(group) = group else {
-            let cluster = node_messages::ask_status(&self.0, Instant::now() + STATUS_TIMEOUT);
+            let cluster = node_messages::ask_status(&self.0, Instant::now() + STATUS_TIMEOUT)?;
             return cluster
                 .with_context(|| NoAnswer("no answer; is a node running there?".to_owned()));
         };
-        self.ask(GROUP, &AskGroup(group))
+        self.ask(GROUP, &AskGroup(group))?
             .with_context(|| format!("{group} does not run at that node; ask another, with --addr"))
     }
 
-    fn ask<Q: Wire, A: Wire>(&self, method: Method, question: &Q) -> Option<A> {
+    fn ask<Q: Wire, A: Wire>(&self, method: Method, question: &Q) -> Result<Option<A>, Denial> {
         let args = codec::encode(question).expect("a few numbers fit");
         // The call has a time-out of its own.
-        let bytes = self.0.call(method, args).wait()?;
-        codec::decode(&bytes).ok()
+        let bytes = self.0.call(method, args).reply()?;
+        Ok(bytes.and_then(|bytes| codec::decode(&bytes).ok()))
     }
 
     fn copy_pieces(&self, contents: &Contents, dir: &Path) -> anyhow::Result<()> {
@@ -174,7 +173,7 @@ impl Source {
         // Long enough for one more attempt after a lost answer.
         let deadline = Instant::now() + PIECE_TIMEOUT + LAG_MAX;
         loop {
-            match self.ask(PIECE, &PieceRequest { number, position }) {
+            match self.ask(PIECE, &PieceRequest { number, position })? {
                 Some(Piece::Refused(why)) => bail!("{why}"),
                 Some(piece) => return Ok(piece),
                 None if Instant::now() >= deadline => bail!("the node has stopped answering"),

@@ -3,11 +3,14 @@
 
 use std::collections::VecDeque;
 use std::io::{self, Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use anyhow::Context as _;
+use oarlock_rpc::tcp::Stream;
+
+use super::options::{Plan, Target};
 use super::protocol::{Answer, Decoded, Protocol, Request};
-use super::protocol_kind::ProtocolKind;
 use super::workload::Kind;
 
 /// The initial size of the input buffer, which grows for longer answers.
@@ -28,7 +31,7 @@ pub(super) struct Pending {
 
 /// One client's connection.
 pub(super) struct Connection {
-    pub(super) stream: TcpStream,
+    pub(super) stream: Stream,
     protocol: Box<dyn Protocol>,
     /// The input buffer: decoded bytes up to `decoded`, undecoded bytes up to `received`, and
     /// free space after that.
@@ -44,16 +47,15 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn open(
-        addr: SocketAddr,
-        kind: ProtocolKind,
-        timeout: Duration,
-    ) -> io::Result<Self> {
-        let stream = TcpStream::connect_timeout(&addr, timeout)?;
-        stream.set_nodelay(true)?;
-        stream.set_nonblocking(true)?;
+    /// Connects to `target`. The handshake of TLS and `AUTH` block, each for `timeout` at most.
+    pub(super) fn open(target: &Target, plan: &Plan, timeout: Duration) -> anyhow::Result<Self> {
+        let Target { name, addr } = target;
+        let socket = TcpStream::connect_timeout(addr, timeout)
+            .with_context(|| format!("cannot connect to {addr}; is a node running there?"))?;
+        let stream = plan.connector.redis_stream_over(socket, name, timeout)?;
+        stream.socket().set_nonblocking(true)?;
 
-        let mut protocol = kind.new_protocol();
+        let mut protocol = plan.protocol.new_protocol();
         let mut output = Vec::new();
         protocol.hello(&mut output);
         Ok(Self {
@@ -88,7 +90,10 @@ impl Connection {
         }
         self.output.clear();
         self.sent = 0;
-        Ok(false)
+        match self.stream.flush() {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(true),
+            flushed => flushed.map(|()| false),
+        }
     }
 
     /// Queues a reminder if the oldest request has waited for `after` or longer.
@@ -106,8 +111,16 @@ impl Connection {
         _ = self.send();
     }
 
-    /// Reads from the socket once.
+    /// Reads from the socket once, and takes all plaintext that this yields.
     pub(super) fn receive(&mut self) -> io::Result<()> {
+        self.read()?;
+        while self.stream.has_unread() {
+            self.read()?;
+        }
+        Ok(())
+    }
+
+    fn read(&mut self) -> io::Result<()> {
         self.input.copy_within(self.decoded..self.received, 0);
         self.received -= self.decoded;
         self.decoded = 0;

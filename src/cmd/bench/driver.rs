@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
 use rustix::event::{self, PollFd, PollFlags, Timespec};
 use rustix::fd::OwnedFd;
@@ -122,9 +122,7 @@ pub(super) fn run(plan: &Plan, workload: Workload) -> anyhow::Result<Results> {
 
     for client in 0..plan.clients {
         driver.clients.push(None);
-        let addr = driver.addr_of(client);
-        let connected = driver.connect(client);
-        connected.with_context(|| format!("cannot connect to {addr}; is a node running there?"))?;
+        driver.connect(client)?;
     }
 
     if driver.sweep.is_some() {
@@ -147,19 +145,16 @@ pub(super) fn run(plan: &Plan, workload: Workload) -> anyhow::Result<Results> {
 }
 
 impl Driver<'_> {
-    fn addr_of(&self, client: usize) -> std::net::SocketAddr {
+    fn connect(&mut self, client: usize) -> anyhow::Result<()> {
         // The offset grows with the attempts, so that reconnects move on to other nodes.
-        self.plan.addrs[(client + self.connects / self.plan.clients) % self.plan.addrs.len()]
-    }
-
-    fn connect(&mut self, client: usize) -> std::io::Result<()> {
-        let addr = self.addr_of(client);
+        let Plan { targets, clients, .. } = self.plan;
+        let target = &targets[(client + self.connects / clients) % targets.len()];
         let is_first = self.connects < self.plan.clients;
         let timeout = if is_first { CONNECT_TIMEOUT } else { RECONNECT_TIMEOUT };
         self.connects += 1;
-        let connection = Connection::open(addr, self.plan.protocol, timeout)?;
+        let connection = Connection::open(target, self.plan, timeout)?;
         let token = EventData::new_u64(client as u64);
-        epoll::add(&self.poll, &connection.stream, token, EventFlags::IN)?;
+        epoll::add(&self.poll, connection.stream.socket(), token, EventFlags::IN)?;
         self.clients[client] = Some(connection);
         // A client that reconnects resumes at once. The first connections wait for the start.
         if !is_first {
@@ -482,7 +477,7 @@ impl Driver<'_> {
             if is_left != connection.waits_for_room {
                 connection.waits_for_room = is_left;
                 let token = EventData::new_u64(client as u64);
-                epoll::modify(&self.poll, &connection.stream, token, flags)?;
+                epoll::modify(&self.poll, connection.stream.socket(), token, flags)?;
             }
             Ok(())
         });

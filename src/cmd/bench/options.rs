@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 
 use super::protocol_kind::ProtocolKind;
+use crate::cmd::shared::access::{ADDR_VARIABLE, Access, Connector};
 use crate::cmd::shared::member::check_address;
 
 /// The most requests that one client may have in flight.
@@ -22,6 +23,7 @@ const SECONDS_MAX: f64 = 86_400.0;
 pub(crate) struct Args {
     /// The address of a node; give the flag once for each. Clients are spread over the nodes.
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = check_address,
+          env = ADDR_VARIABLE,
           default_values = ["127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003"])]
     pub(super) addr: Vec<String>,
     /// The number of clients, each with its own connection.
@@ -84,6 +86,8 @@ pub(crate) struct Args {
     /// end.
     #[arg(long)]
     pub(super) keep: bool,
+    #[command(flatten)]
+    access: Access,
 }
 
 impl Args {
@@ -95,7 +99,8 @@ impl Args {
 
 /// The settings of a run, with host names resolved and numbers checked.
 pub(super) struct Plan {
-    pub(super) addrs: Vec<SocketAddr>,
+    pub(super) targets: Vec<Target>,
+    pub(super) connector: Connector,
     pub(super) clients: usize,
     pub(super) pipeline: usize,
     pub(super) warmup: Duration,
@@ -107,16 +112,24 @@ pub(super) struct Plan {
     pub(super) keeps: bool,
 }
 
+/// A node under test.
+pub(super) struct Target {
+    /// The address as it was given, which the node's certificate must name.
+    pub(super) name: String,
+    pub(super) addr: SocketAddr,
+}
+
 /// Resolves `addr`. If the name stands for several addresses, takes the first that accepts a
 /// connection.
-fn resolve(addr: &str) -> anyhow::Result<SocketAddr> {
+fn resolve(addr: &str) -> anyhow::Result<Target> {
     let found = addr.to_socket_addrs().with_context(|| format!("no such address: {addr}"))?;
     let found: Vec<SocketAddr> = found.collect();
 
     let accepts = |addr: &&SocketAddr| TcpStream::connect_timeout(addr, CONNECT_TIMEOUT).is_ok();
     let accepting = if found.len() > 1 { found.iter().find(accepts) } else { None };
     let chosen = accepting.or(found.first()).copied();
-    chosen.with_context(|| format!("{addr} resolves to no address"))
+    let chosen = chosen.with_context(|| format!("{addr} resolves to no address"))?;
+    Ok(Target { name: addr.to_owned(), addr: chosen })
 }
 
 /// Checks the value of the flag `--name`, which is a number of seconds from `least` to a day.
@@ -152,8 +165,15 @@ pub(super) fn plan(args: &Args) -> anyhow::Result<Plan> {
         "--pipeline is available only with --protocol redis"
     );
 
+    let connector = args.access.connector()?;
+    ensure!(
+        connector.is_plain() || args.protocol() == ProtocolKind::Redis,
+        "TLS and passwords are available only with --protocol redis"
+    );
+
     Ok(Plan {
-        addrs: args.addr.iter().map(|addr| resolve(addr)).collect::<anyhow::Result<_>>()?,
+        connector,
+        targets: args.addr.iter().map(|addr| resolve(addr)).collect::<anyhow::Result<_>>()?,
         clients: usize::try_from(args.clients).expect("bounded"),
         pipeline: usize::try_from(args.pipeline).expect("bounded"),
         warmup: seconds("warmup", args.warmup, 0.0)?,

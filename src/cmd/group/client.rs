@@ -3,11 +3,12 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
-use oarlock_rpc::tcp::{EndOptions, TcpEnd};
-use oarlock_rpc::{End as _, codec};
+use oarlock_rpc::tcp::TcpEnd;
+use oarlock_rpc::{Denial, End as _, codec};
 use oarlock_shards::Error;
 use oarlock_shards::node::{GROUPS_CALL, GroupChange, GroupsCall, GroupsReply, Report};
 
+use crate::cmd::shared::access::Connector;
 use crate::cmd::shared::node_messages::likely_cause;
 use crate::cmd::shared::process::exit::{NoAnswer, UnknownResult};
 use crate::cmd::shared::process::output::remark;
@@ -30,9 +31,10 @@ pub(super) struct GroupsClient<'a> {
 impl<'a> GroupsClient<'a> {
     pub(super) fn connect(
         addr: &'a str,
+        connector: &Connector,
         pause: &'a dyn Fn(Duration) -> bool,
     ) -> anyhow::Result<Self> {
-        let mut options = EndOptions::client(addr);
+        let mut options = connector.end_options(addr);
         options.call_timeout = CALL_TIMEOUT;
         Ok(Self { addr, end: TcpEnd::connect(options)?, pause })
     }
@@ -71,7 +73,9 @@ impl<'a> GroupsClient<'a> {
                     latest = Some(report);
                     answered_at = Instant::now();
                 }
-                Err(error) if answered_at.elapsed() > SILENCE_MAX => return Err(error),
+                Err(error) if error.is::<Denial>() || answered_at.elapsed() > SILENCE_MAX => {
+                    return Err(error);
+                }
                 Err(_) => {}
             }
         }
@@ -82,18 +86,14 @@ impl<'a> GroupsClient<'a> {
         let addr = self.addr;
         let is_change = call.0.is_some();
 
-        let reply = self.end.call(GROUPS_CALL, codec::encode(call)?).wait();
+        let reply = self.end.call(GROUPS_CALL, codec::encode(call)?).reply()?;
         let reply = reply.and_then(|bytes| codec::decode(&bytes).ok());
         match reply.map(|GroupsReply(result)| result) {
             Some(Ok(report)) => Ok(report),
             None | Some(Err(Error::UnknownResult)) if is_change => bail!(UnknownResult(
                 "the change may or may not have been made; see `oarlock group list`".to_owned()
             )),
-            None => bail!(NoAnswer(format!(
-                "no answer from {addr}; {} \
-                 If the node requires a password from clients, run this command on its machine",
-                likely_cause(addr)
-            ))),
+            None => bail!(NoAnswer(format!("no answer from {addr}; {}", likely_cause(addr)))),
             Some(Err(Error::NotExecuted)) => {
                 bail!(NoAnswer(format!("{addr} cannot reach a leader; see `oarlock status`")))
             }

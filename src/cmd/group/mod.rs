@@ -9,7 +9,7 @@ use oarlock_shards::node::{GroupChange, GroupReport, Report};
 use oarlock_shards::{GroupId, SLOTS, Slots};
 
 use self::client::GroupsClient;
-use super::shared::member::check_address;
+use super::shared::access::{ADDR_VARIABLE, Access, Connector, one_address};
 use super::shared::process::output::{remark, write};
 use super::shared::process::table::aligned;
 
@@ -32,8 +32,10 @@ pub(crate) struct Args {
     #[command(subcommand)]
     action: Action,
     /// The client address of any node.
-    #[arg(long, global = true, default_value = "127.0.0.1:7001", value_parser = check_address)]
+    #[arg(long, global = true, env = ADDR_VARIABLE, default_value = "127.0.0.1:7001", value_parser = one_address)]
     addr: String,
+    #[command(flatten)]
+    access: Access,
 }
 
 #[derive(clap::Subcommand)]
@@ -74,7 +76,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<()> {
         Action::Move { slots, group } => Some(GroupChange::Move(slots, GroupId(group))),
     };
 
-    let client = GroupsClient::connect(&args.addr, &sleep)?;
+    let client = GroupsClient::connect(&args.addr, &args.access.connector()?, &sleep)?;
     let mut report = client.report()?;
     if let Some(change) = change {
         report = client.wait_for_moves(Some(report))?;
@@ -88,8 +90,8 @@ pub(crate) fn run(args: Args) -> anyhow::Result<()> {
 }
 
 /// Waits until no slots move in the cluster at `addr`, and returns the report of its groups.
-pub(crate) fn at_rest(addr: &str) -> anyhow::Result<Report> {
-    GroupsClient::connect(addr, &sleep)?.wait_for_moves(None)
+pub(crate) fn at_rest(addr: &str, connector: &Connector) -> anyhow::Result<Report> {
+    GroupsClient::connect(addr, connector, &sleep)?.wait_for_moves(None)
 }
 
 /// Adds groups until the cluster at `addr` has `count` of them, and returns their table.
@@ -97,10 +99,11 @@ pub(crate) fn at_rest(addr: &str) -> anyhow::Result<Report> {
 /// `pause` waits for the given time, and returns `false` if the user has asked to stop.
 pub(crate) fn grow_to(
     addr: &str,
+    connector: &Connector,
     count: u16,
     pause: &dyn Fn(Duration) -> bool,
 ) -> anyhow::Result<String> {
-    let client = GroupsClient::connect(addr, pause)?;
+    let client = GroupsClient::connect(addr, connector, pause)?;
     let mut report = client.wait_for_moves(None)?;
 
     let missing = count.saturating_sub(report.groups.len() as u16);

@@ -14,6 +14,7 @@ use crate::cmd::shared::servers::Servers;
 #[derive(Clone, clap::Args)]
 #[command(after_help = "\
 The command gets a fencing number in OARLOCK_FENCING_NUMBER, greater than that of every earlier holder.
+It inherits the environment otherwise unchanged: no flag of this command is passed on to it.
 If the lock cannot be renewed, the command and its children get SIGTERM, and SIGKILL before the lock expires.
 If this process and its watchdog are both killed, the command is killed too, but its children live on.
 The exit code is that of the command; 4 if no node answers, 6 if the lock was lost, 7 if --wait has passed.")]

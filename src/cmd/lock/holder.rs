@@ -18,6 +18,9 @@ const RENEWALS: u32 = 5;
 /// The time-out of a renewal and of the release. The program cannot end during such a call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The pause after a renewal that was denied. The nodes may admit the next one, before the lock expires.
+const DENIED_PAUSE: Duration = Duration::from_millis(100);
+
 /// An event for the watchdog's main thread.
 pub(super) enum Event {
     Signal(i32),
@@ -62,13 +65,21 @@ pub(super) fn hold(
     let _ = events.send(Event::Taken { fencing_number, valid_until: held.valid_until });
 
     let left_at_renewal = args.ttl / RENEWALS * (RENEWALS - 1);
-    while alarm.recv_until(release, held.valid_until - left_at_renewal)
-        == Err(RecvTimeoutError::Timeout)
-    {
+    let mut due = held.valid_until - left_at_renewal;
+    let mut has_told_denial = false;
+    while alarm.recv_until(release, due) == Err(RecvTimeoutError::Timeout) {
         if held.renew(&mut nodes, CALL_TIMEOUT) == Ok(false) {
             return Err(lost(args, "its key has expired, or a client has changed it"));
         }
         let _ = events.send(Event::Renewed { valid_until: held.valid_until });
+
+        due = held.valid_until - left_at_renewal;
+        if let Some(denial) = nodes.clerk().denial() {
+            due = BootTime::now() + DENIED_PAUSE;
+            if !std::mem::replace(&mut has_told_denial, true) {
+                logging::print_with_timeout(format!("oarlock: cannot renew the lock: {denial}"));
+            }
+        }
     }
 
     if nodes.clerk().unlock(held.lock, Instant::now() + CALL_TIMEOUT) == Ok(false) {
@@ -96,13 +107,16 @@ fn take(args: &Args, nodes: &mut Nodes) -> anyhow::Result<Held> {
         || args.wait.map_or(Duration::MAX, |wait| wait.saturating_sub(began.instant.elapsed()));
 
     let first = nodes.clerk().try_lock(&key, args.ttl, began.instant + PATIENCE);
-    let first = first.map_err(|error| args.servers.explain(&error))?;
+    let first = first.map_err(|error| args.servers.explain(&error, nodes.clerk()))?;
     let mut taken = first.map(|lock| Held::new(lock, began));
     if taken.is_none() && !left().is_zero() {
         logging::print_with_timeout(format!("oarlock: waiting for the lock \"{}\"", args.name));
     }
 
     loop {
+        if let Some(denial) = nodes.clerk().denial().filter(|it| !it.is_of_connection()) {
+            return Err(denial.clone().into());
+        }
         taken = match taken {
             Some(held) if held.valid_until > BootTime::now() + args.ttl / 2 => return Ok(held),
             Some(mut held) => (held.renew(nodes, PATIENCE) == Ok(true)).then_some(held),

@@ -2,15 +2,15 @@
 //! these name. So the lock outlives the node that it was taken at.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 use oarlock_kvserver::Clerk;
-use oarlock_rpc::tcp::{EndOptions, Identity, TcpEnd};
+use oarlock_rpc::tcp::{Identity, TcpEnd};
 use oarlock_rpc::{Completion, End, codec};
 
+use crate::cmd::shared::access::Connector;
 use crate::cmd::shared::node_messages::{Ask, CLUSTER, ClusterStatus, MemberReport};
 use crate::cmd::shared::servers::Servers;
 
@@ -20,6 +20,7 @@ pub(super) const ASK_INTERVAL: Duration = Duration::from_secs(10);
 /// A clerk that follows the cluster's members.
 pub(super) struct Nodes {
     clerk: Clerk,
+    connector: Connector,
     given: Vec<Arc<dyn End>>,
     /// The members by their id and client address.
     learned: BTreeMap<(u64, String), Arc<dyn End>>,
@@ -29,10 +30,12 @@ pub(super) struct Nodes {
 
 impl Nodes {
     /// Begins to connect to `servers`, and asks them for the members.
-    pub(super) fn connect(servers: &Servers) -> io::Result<Self> {
-        let given = servers.ends()?;
+    pub(super) fn connect(servers: &Servers) -> anyhow::Result<Self> {
+        let connector = servers.access.connector()?;
+        let given = servers.ends(&connector)?;
         let nodes = Self {
             clerk: Clerk::new(given.clone()),
+            connector,
             given,
             learned: BTreeMap::new(),
             asked_at: Instant::now(),
@@ -81,7 +84,7 @@ impl Nodes {
 
             // From this machine the address may lead to another cluster, as 127.0.0.1 can.
             let identity = Identity { cluster_id: cluster.cluster_id, node_id: member.id };
-            let options = EndOptions::client(&addr).insist_on(identity);
+            let options = self.connector.end_options(&addr).insist_on(identity);
 
             // If no thread can be started for a member, the next answer tries again.
             let connect = || TcpEnd::connect(options).ok().map(|end| Arc::new(end) as Arc<dyn End>);

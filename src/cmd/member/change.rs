@@ -11,13 +11,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use oarlock_kvserver::MemberRole;
 use oarlock_raft::{Change, ChangeError, ChangeState, PeerId, Stopped};
-use oarlock_rpc::End as _;
-use oarlock_rpc::codec;
-use oarlock_rpc::tcp::{DialError, EndOptions, Identity, TcpEnd, try_connect};
+use oarlock_rpc::tcp::{DialError, Identity, TcpEnd, try_connect};
+use oarlock_rpc::{Denial, End as _, codec};
 
 use super::admission;
 use super::reach::{REACH, ReachReply, ReachRequest, Unreachable};
-use crate::cmd::shared::member::{Member, check_address};
+use crate::cmd::shared::access::{ADDR_VARIABLE, Access, Connector, one_address};
+use crate::cmd::shared::member::Member;
 use crate::cmd::shared::node_messages;
 use crate::cmd::shared::node_messages::{
     CHANGE, ChangeReply, ChangeRequest, ClusterStatus, MemberReport,
@@ -31,6 +31,8 @@ use crate::cmd::shared::process::table::aligned;
 pub(crate) struct Args {
     #[command(subcommand)]
     action: Action,
+    #[command(flatten)]
+    access: Access,
 }
 
 #[derive(clap::Subcommand)]
@@ -77,7 +79,7 @@ enum Action {
 #[derive(clap::Args)]
 struct Target {
     /// The client address of any node.
-    #[arg(long, default_value = "127.0.0.1:7001", value_parser = check_address)]
+    #[arg(long, env = ADDR_VARIABLE, default_value = "127.0.0.1:7001", value_parser = one_address)]
     addr: String,
     /// Give up after this many seconds. A new node that has not caught up by then is removed again.
     #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(..=1_000_000))]
@@ -90,61 +92,72 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long `oarlock cluster` waits for a new node to catch up.
 const REPLACE_TIMEOUT: Duration = Duration::from_secs(60);
-const NEEDS_PASSWORD: &str = "(where clients need a password, run this on the machine of a node)";
 /// The pause between two requests for the same change.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) fn run(args: Args) -> anyhow::Result<()> {
+    let connector = &args.access.connector()?;
     match args.action {
         Action::List(target) => {
-            let (_, cluster) = connect(&target)?;
+            let (_, cluster) = connect(&target, connector)?;
             Ok(output::write(table(&cluster).as_bytes())?)
         }
         Action::Add { member, target } => {
-            let (end, cluster) = connect(&target)?;
-            check_client_addr(&cluster, &member)?;
+            let (end, cluster) = connect(&target, connector)?;
+            check_client_addr(&cluster, &member, connector)?;
             let change = Change::default().adding(PeerId(member.id), member.address());
-            carry_out(end, &cluster, &target, &change)
+            carry_out(end, &cluster, &target, connector, &change)
         }
         Action::Move { member, target } => {
-            let (end, cluster) = connect(&target)?;
+            let (end, cluster) = connect(&target, connector)?;
             check_member(&cluster, member.id)?;
             let change = Change::default().relocating(PeerId(member.id), member.address());
             wait_until_reached(&end, &target, &change)?;
-            check_client_addr(&cluster, &member)?;
-            carry_out(end, &cluster, &target, &change)
+            check_client_addr(&cluster, &member, connector)?;
+            carry_out(end, &cluster, &target, connector, &change)
         }
         Action::Remove { id, target } => {
-            let (end, cluster) = connect(&target)?;
+            let (end, cluster) = connect(&target, connector)?;
             check_member(&cluster, id)?;
-            carry_out(end, &cluster, &target, &Change::default().removing(PeerId(id)))
+            carry_out(end, &cluster, &target, connector, &Change::default().removing(PeerId(id)))
         }
-        Action::Replace { old, new, target } => replace_at(&target, old, &new),
+        Action::Replace { old, new, target } => replace_at(&target, connector, old, &new),
     }
 }
 
-fn replace_at(target: &Target, old: u64, new: &Member) -> anyhow::Result<()> {
-    let (end, cluster) = connect(target)?;
+fn replace_at(
+    target: &Target,
+    connector: &Connector,
+    old: u64,
+    new: &Member,
+) -> anyhow::Result<()> {
+    let (end, cluster) = connect(target, connector)?;
     check_member(&cluster, old)?;
-    check_client_addr(&cluster, new)?;
+    check_client_addr(&cluster, new, connector)?;
     let change = Change::default().adding(PeerId(new.id), new.address());
-    carry_out(end, &cluster, target, &change.removing(PeerId(old)))
+    carry_out(end, &cluster, target, connector, &change.removing(PeerId(old)))
 }
 
 /// Replaces node `old` by `new`. `addr` is the client address of any member.
-pub(crate) fn replace(addr: &str, old: u64, new: &Member) -> anyhow::Result<()> {
-    replace_at(&Target { addr: addr.to_owned(), timeout: REPLACE_TIMEOUT.as_secs() }, old, new)
+pub(crate) fn replace(
+    addr: &str,
+    connector: &Connector,
+    old: u64,
+    new: &Member,
+) -> anyhow::Result<()> {
+    let target = Target { addr: addr.to_owned(), timeout: REPLACE_TIMEOUT.as_secs() };
+    replace_at(&target, connector, old, new)
 }
 
-fn end_to(addr: &str) -> anyhow::Result<TcpEnd> {
-    let mut options = EndOptions::client(addr);
+fn end_to(addr: &str, connector: &Connector) -> anyhow::Result<TcpEnd> {
+    let mut options = connector.end_options(addr);
     options.call_timeout = ANSWER_TIMEOUT;
     Ok(TcpEnd::connect(options)?)
 }
 
-fn connect(target: &Target) -> anyhow::Result<(TcpEnd, ClusterStatus)> {
-    let end = end_to(&target.addr)?;
-    let cluster = node_messages::ask_status(&end, Instant::now() + ANSWER_TIMEOUT)
+fn connect(target: &Target, connector: &Connector) -> anyhow::Result<(TcpEnd, ClusterStatus)> {
+    let end = end_to(&target.addr, connector)?;
+    let cluster = node_messages::ask_status(&end, Instant::now() + ANSWER_TIMEOUT)?
         .with_context(|| node_messages::no_answer(&target.addr))?;
     ensure!(
         !cluster.members.is_empty(),
@@ -173,8 +186,8 @@ fn wait_until_reached(end: &TcpEnd, target: &Target, change: &Change) -> anyhow:
     loop {
         let request = ReachRequest { forwarded: false, moved: change.relocate.clone() };
         let args = codec::encode(&request).expect("a few addresses fit a message");
-        let answer = end.call(REACH, args).wait_until(Instant::now() + PROBE_TIMEOUT);
-        let answer = answer.ok().flatten().and_then(|bytes| codec::decode(&bytes).ok());
+        let answer = end.call(REACH, args).reply_until(Instant::now() + PROBE_TIMEOUT)?;
+        let answer = answer.and_then(|bytes| codec::decode(&bytes).ok());
 
         let is_late = Instant::now() >= deadline;
         match answer {
@@ -187,9 +200,7 @@ fn wait_until_reached(end: &TcpEnd, target: &Target, change: &Change) -> anyhow:
                 last_printed = why;
             }
             None if is_late => {
-                return Err(
-                    NoAnswer(format!("no answer from {} {NEEDS_PASSWORD}", target.addr)).into()
-                );
+                return Err(NoAnswer(format!("no answer from {}", target.addr)).into());
             }
             _ => {}
         }
@@ -199,14 +210,20 @@ fn wait_until_reached(end: &TcpEnd, target: &Target, change: &Change) -> anyhow:
 
 /// Fails if a different node answers at the member's client address. If nothing answers there, this
 /// only prints a note: the address may be right, and merely unreachable from this machine.
-fn check_client_addr(cluster: &ClusterStatus, member: &Member) -> anyhow::Result<()> {
+fn check_client_addr(
+    cluster: &ClusterStatus,
+    member: &Member,
+    connector: &Connector,
+) -> anyhow::Result<()> {
     let Some(addr) = &member.client_addr else { return Ok(()) };
     let node = Identity { cluster_id: cluster.cluster_id, node_id: member.id };
-    match try_connect(&EndOptions::client(addr).insist_on(node)) {
+    // No password goes to an address at which any program may listen.
+    match try_connect(&connector.anonymous().end_options(addr).insist_on(node)) {
         Ok(()) => {}
         Err(DialError::Refused(why)) => {
             bail!("{addr} is not where node {} listens for clients: {why}", member.id)
         }
+        Err(DialError::Denied(why)) => remark(format_args!("note: {why}")),
         Err(error) => remark(format_args!(
             "note: from here no node answers clients at {addr} ({error}), but clients will be sent there"
         )),
@@ -216,13 +233,17 @@ fn check_client_addr(cluster: &ClusterStatus, member: &Member) -> anyhow::Result
 
 /// Records the addresses of `members` in the configuration of the cluster at `addr`. If they are
 /// unchanged, nothing is written.
-pub(crate) fn tell_addresses(addr: &str, members: &[Member]) -> anyhow::Result<()> {
+pub(crate) fn tell_addresses(
+    addr: &str,
+    connector: &Connector,
+    members: &[Member],
+) -> anyhow::Result<()> {
     let target = Target { addr: addr.to_owned(), timeout: ANSWER_TIMEOUT.as_secs() };
-    let (end, cluster) = connect(&target)?;
+    let (end, cluster) = connect(&target, connector)?;
     let is_member = |member: &&Member| cluster.members.iter().any(|known| known.id == member.id);
     let relocate = members.iter().filter(is_member).map(|m| (PeerId(m.id), m.address())).collect();
     let change = Change { relocate, ..Change::default() };
-    pursue(end, &cluster, &target, &change, &|_| {}).map(drop)
+    pursue(end, &cluster, &target, connector, &change, &|_| {}).map(drop)
 }
 
 /// Carries out the change, and prints its progress and its result.
@@ -230,9 +251,10 @@ fn carry_out(
     end: TcpEnd,
     cluster: &ClusterStatus,
     target: &Target,
+    connector: &Connector,
     change: &Change,
 ) -> anyhow::Result<()> {
-    let done = pursue(end, cluster, target, change, &|state| remark(state))?;
+    let done = pursue(end, cluster, target, connector, change, &|state| remark(state))?;
     Ok(say(done)?)
 }
 
@@ -242,6 +264,7 @@ fn pursue(
     mut end: TcpEnd,
     cluster: &ClusterStatus,
     target: &Target,
+    connector: &Connector,
     change: &Change,
     progress: &dyn Fn(&ChangeState),
 ) -> anyhow::Result<String> {
@@ -258,7 +281,11 @@ fn pursue(
 
     let mut last_state: Option<ChangeState> = None;
     loop {
-        let reply = ask(&end, change);
+        let reply = match ask(&end, change) {
+            // The address that the user gave has admitted this command, but another member may not.
+            Err(denial) if denial.is_of_connection() => None,
+            reply => reply?,
+        };
         let is_answered = reply.is_some();
         match reply {
             Some(Ok(ChangeState::Done(configuration))) => {
@@ -280,7 +307,7 @@ fn pursue(
             // An election is under way.
             Some(Err(ChangeError::NotLeader { .. })) => {}
             None | Some(Err(ChangeError::Stopped(_))) => {
-                end = end_to(addrs.next().expect("the cycle has no end"))?;
+                end = end_to(addrs.next().expect("the cycle has no end"), connector)?;
             }
             Some(Err(error)) => bail!("{error}"),
         }
@@ -292,12 +319,11 @@ fn pursue(
     }
 }
 
-fn ask(end: &TcpEnd, change: &Change) -> Option<Result<ChangeState, ChangeError>> {
+fn ask(end: &TcpEnd, change: &Change) -> Result<Option<Result<ChangeState, ChangeError>>, Denial> {
     let request = ChangeRequest { forwarded: false, change: change.clone() };
     let args = codec::encode(&request).expect("a few addresses fit a message");
-    let bytes =
-        end.call(CHANGE, args).wait_until(Instant::now() + ANSWER_TIMEOUT).ok().flatten()?;
-    Some(codec::decode::<ChangeReply>(&bytes).ok()?.0)
+    let bytes = end.call(CHANGE, args).reply_until(Instant::now() + ANSWER_TIMEOUT)?;
+    Ok(bytes.and_then(|bytes| codec::decode(&bytes).ok()).map(|ChangeReply(result)| result))
 }
 
 /// Builds the error for a change that has run out of time. If the `new` members are still catching
@@ -314,7 +340,7 @@ fn give_up(
         let why = if is_answered {
             format!("no leader for {seconds} s: does a majority run? See `oarlock status`")
         } else {
-            format!("no answer within {seconds} s {NEEDS_PASSWORD}")
+            format!("no answer within {seconds} s")
         };
         return NoAnswer(why).into();
     };
@@ -330,7 +356,7 @@ fn give_up(
 
     let learners = Change { remove: new, ..Change::default() };
     match ask(end, &learners) {
-        Some(Ok(_)) => anyhow!(
+        Ok(Some(Ok(_))) => anyhow!(
             "{state}, after {seconds} s; nothing was changed. Does it run, at that address, with \
              --join? Allow more time with --timeout"
         ),

@@ -66,9 +66,8 @@ pub(crate) struct Args {
     #[arg(long, value_name = "MAX_DRIFT_PERCENT",
           value_parser = clap::value_parser!(u32).range(0..=50))]
     pub(super) lease_reads: Option<u32>,
-    /// A file whose first line is the password that clients must give (`AUTH`). With a password,
-    /// `oarlock put`, `oarlock member` and the like work only on this machine; other machines can
-    /// still ask for the status.
+    /// A file whose first line is the password that clients must give (`AUTH`). `oarlock put`,
+    /// `oarlock member` and the like need it too, except on this machine; `oarlock status` does not.
     #[arg(long, value_name = "FILE")]
     pub(super) password_file: Option<PathBuf>,
     /// A file whose first line is the nodes' shared secret: 64 hexadecimal digits, as from `openssl

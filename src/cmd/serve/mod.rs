@@ -3,6 +3,7 @@
 mod args;
 mod clients;
 mod end;
+mod gate;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,22 +15,23 @@ use oarlock::{Site, SiteOptions};
 use oarlock_kvserver::resp::{FrontEnd, RespListener, RespOptions};
 use oarlock_kvserver::{KvExtras, KvOptions, Level};
 use oarlock_raft::{Options, PeerId};
-use oarlock_rpc::tcp::Secret;
+use oarlock_rpc::tcp::{Credentials, Secret};
 use oarlock_shards::node::{ShardedNode, group_dirs};
 use oarlock_storage::DiskOptions;
 
 pub(crate) use self::args::Args;
-use self::clients::{read_password, resp_options, rpc_on_client_address};
+use self::clients::{resp_options, rpc_on_client_address};
 use self::end::{linger_if_removed, wait_for_end};
 use super::backup;
 use super::member::hints::hints;
 use super::member::list::MemberList;
 use super::member::reach::Prober;
+use super::shared::access::Connector;
 use super::shared::join;
 use super::shared::member::Member;
 use super::shared::node_service::NodeService;
 use super::shared::process::{logging, memory, open_files, signals};
-use super::shared::secret::read_secret;
+use super::shared::secret::{read_password, read_secret};
 
 /// Warns if a script within its limits could end this node. The check takes the memory for a
 /// moment, so it runs before other threads need theirs.
@@ -53,7 +55,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<()> {
     let secret = args.secret_file.as_deref().map(read_secret).transpose()?;
 
     let list = MemberList::new(own_member(&args), args.listen_host.clone(), &args.peers)?;
-    let site = site_options(&args, &list, secret.clone())?;
+    let site = site_options(&args, &list, secret.clone(), &own_connector(password.as_deref())?)?;
 
     // Bind both addresses first: if one is in use, nothing on disk is touched.
     let client_listener = oarlock::listen_on_all(&args.client_addr, args.listen_host.as_deref())?;
@@ -86,8 +88,8 @@ pub(crate) fn run(args: Args) -> anyhow::Result<()> {
     let peer_server = peer_listener.serve(Arc::new(to_peers))?;
 
     let room = open_files::make_room_for_node(RespOptions::default().clients_max);
-    let (other, rpc_servers) =
-        rpc_on_client_address(identity, to_clients, node, room.rpc_connections, password.is_some());
+    let (other, rpc_server) =
+        rpc_on_client_address(identity, to_clients, room.rpc_connections, password.clone());
     let front = FrontEnd::new(groups.store(), resp_options(room.clients, password));
     let resp = RespListener::start(client_listener, front, Some(other))?;
     log::info!(
@@ -110,9 +112,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<()> {
     resp.shutdown();
     linger_if_removed(reason.as_ref(), &groups, &stop_requests);
 
-    for server in &rpc_servers {
-        server.shutdown();
-    }
+    rpc_server.shutdown();
     peer_server.shutdown();
     groups.kill();
 
@@ -129,13 +129,19 @@ fn own_member(args: &Args) -> Member {
     Member { id: args.id, peer_addr: args.peer_addr.clone(), client_addr }
 }
 
+/// How this node connects to the client addresses of other nodes.
+fn own_connector(password: Option<&str>) -> anyhow::Result<Connector> {
+    Connector::new(password.map(|it| Credentials::new(Credentials::DEFAULT_USER, it)), None)
+}
+
 fn site_options(
     args: &Args,
     list: &MemberList,
     secret: Option<Secret>,
+    connector: &Connector,
 ) -> anyhow::Result<SiteOptions> {
     let cluster_id = match &args.join {
-        Some(addr) => join::cluster_to_join(&args.dir, args.id, addr, args.cluster_id)?,
+        Some(addr) => join::cluster_to_join(&args.dir, args.id, addr, args.cluster_id, connector)?,
         None => args.cluster_id,
     };
     Ok(SiteOptions {

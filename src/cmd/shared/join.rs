@@ -7,11 +7,13 @@ use anyhow::{Context as _, bail, ensure};
 use oarlock::StartError;
 use oarlock_kvserver::MemberRole;
 use oarlock_raft::Stopped;
-use oarlock_rpc::tcp::{DialError, EndOptions, Identity, TcpEnd, try_connect};
+use oarlock_rpc::Denial;
+use oarlock_rpc::tcp::{DialError, Identity, TcpEnd, try_connect};
 use oarlock_storage::DiskPersister;
 
+use super::access::Connector;
 use super::node_messages;
-use super::node_messages::MemberReport;
+use super::node_messages::{ClusterStatus, MemberReport};
 
 /// The time-out for connecting, and for the handshake, in the optional check of an existing
 /// directory.
@@ -31,17 +33,18 @@ pub(crate) fn cluster_to_join(
     id: u64,
     addr: &str,
     given_id: Option<u64>,
+    connector: &Connector,
 ) -> anyhow::Result<Option<u64>> {
     if let Some(found) = DiskPersister::read_identity(dir).map_err(StartError::from)? {
-        warn_of_leftover(dir, found.cluster_id, addr);
+        warn_of_leftover(dir, found.cluster_id, addr, connector);
         return Ok(given_id);
     }
 
-    let mut options = EndOptions::client(addr);
-    options.call_timeout = STATUS_TIMEOUT;
-    let end = TcpEnd::connect(options)?;
-    let cluster = node_messages::ask_status(&end, Instant::now() + STATUS_TIMEOUT)
-        .with_context(|| format!("no answer from {addr}; {}", node_messages::likely_cause(addr)))?;
+    // The other node's password may differ from this node's, so it is given only where it is needed.
+    let cluster = match ask_status(addr, &connector.anonymous()) {
+        Err(error) if error.is::<Denial>() => ask_status(addr, connector)?,
+        other => other?,
+    };
 
     // A node that is itself waiting to join knows no members, so it cannot tell whether `id` is
     // new.
@@ -75,11 +78,20 @@ pub(crate) fn cluster_to_join(
     Ok(Some(cluster.cluster_id))
 }
 
+fn ask_status(addr: &str, connector: &Connector) -> anyhow::Result<ClusterStatus> {
+    let mut options = connector.end_options(addr);
+    options.call_timeout = STATUS_TIMEOUT;
+    let end = TcpEnd::connect(options)?;
+    node_messages::ask_status(&end, Instant::now() + STATUS_TIMEOUT)?
+        .with_context(|| format!("no answer from {addr}; {}", node_messages::likely_cause(addr)))
+}
+
 /// Warns if the directory belongs to a different cluster than the node at `addr`. The node starts
 /// anyway: the directory may be right, and another cluster may have taken over the address. No
 /// answer is needed either, because all nodes may be starting at once.
-fn warn_of_leftover(dir: &Path, cluster_id: u64, addr: &str) {
-    let mut options = EndOptions::client(addr).insist_on(Identity { cluster_id, node_id: 0 });
+fn warn_of_leftover(dir: &Path, cluster_id: u64, addr: &str, connector: &Connector) {
+    let cluster = Identity { cluster_id, node_id: 0 };
+    let mut options = connector.anonymous().end_options(addr).insist_on(cluster);
     options.connect_timeout = LEFTOVER_CHECK_TIMEOUT;
     options.handshake_timeout = LEFTOVER_CHECK_TIMEOUT;
     if let Err(DialError::Refused(why)) = try_connect(&options) {

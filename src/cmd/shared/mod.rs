@@ -1,5 +1,6 @@
 //! Code that is not a subcommand itself: the parts that subcommands are built from.
 
+pub(crate) mod access;
 pub(crate) mod cluster_file;
 pub(crate) mod join;
 pub(crate) mod level;
@@ -13,4 +14,3 @@ pub(crate) mod progress;
 pub(crate) mod secret;
 pub(crate) mod servers;
 pub(crate) mod size;
-pub(crate) mod unauthenticated;

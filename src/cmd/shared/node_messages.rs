@@ -10,7 +10,7 @@ use oarlock_kvserver::{Level, LevelReport, MemberRole, NodeStatus};
 use oarlock_raft::{Change, ChangeError, ChangeState};
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::tcp::TcpEnd;
-use oarlock_rpc::{End as _, Method};
+use oarlock_rpc::{Denial, End as _, Method};
 use oarlock_shards::GroupId;
 use serde::{Deserialize, Serialize};
 
@@ -134,10 +134,10 @@ fn is_full(mut stream: TcpStream) -> io::Result<bool> {
 }
 
 /// Asks the node at `end` for the cluster's status. `None` if no valid answer comes in time.
-pub(crate) fn ask_status(end: &TcpEnd, deadline: Instant) -> Option<ClusterStatus> {
+pub(crate) fn ask_status(end: &TcpEnd, deadline: Instant) -> Result<Option<ClusterStatus>, Denial> {
     let question = codec::encode(&Ask).expect("an empty question fits");
-    let bytes = end.call(CLUSTER, question).wait_until(deadline).ok().flatten()?;
-    codec::decode(&bytes).ok()
+    let bytes = end.call(CLUSTER, question).reply_until(deadline)?;
+    Ok(bytes.and_then(|bytes| codec::decode(&bytes).ok()))
 }
 
 #[cfg(test)]

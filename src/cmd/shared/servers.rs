@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use oarlock_kvserver::{Clerk, ClerkError, OpError};
 use oarlock_rpc::End;
-use oarlock_rpc::tcp::{EndOptions, TcpEnd};
+use oarlock_rpc::tcp::TcpEnd;
 
+use super::access::{ADDR_VARIABLE, Access, Connector};
 use super::member::check_address;
 use super::process::exit::{NoAnswer, UnknownResult};
 
@@ -18,11 +19,14 @@ pub(crate) struct Servers {
     /// The client addresses of some nodes. Not all nodes need to be listed.
     #[arg(
         long,
+        env = ADDR_VARIABLE,
         value_delimiter = ',',
         value_parser = check_address,
         default_value = "127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003"
     )]
     addr: Vec<String>,
+    #[command(flatten)]
+    pub(crate) access: Access,
 }
 
 impl Servers {
@@ -30,25 +34,29 @@ impl Servers {
         &self,
         call: impl FnOnce(&mut Clerk, Instant) -> Result<T, ClerkError>,
     ) -> anyhow::Result<T> {
-        call(&mut Clerk::new(self.ends()?), Instant::now() + PATIENCE)
-            .map_err(|error| self.explain(&error))
+        let mut clerk = Clerk::new(self.ends(&self.access.connector()?)?);
+        call(&mut clerk, Instant::now() + PATIENCE).map_err(|error| self.explain(&error, &clerk))
     }
 
     /// Begins to connect to each address.
-    pub(crate) fn ends(&self) -> std::io::Result<Vec<Arc<dyn End>>> {
+    pub(crate) fn ends(&self, connector: &Connector) -> std::io::Result<Vec<Arc<dyn End>>> {
         let ends = self.addr.iter().map(|address| {
-            Ok(Arc::new(TcpEnd::connect(EndOptions::client(address))?) as Arc<dyn End>)
+            Ok(Arc::new(TcpEnd::connect(connector.end_options(address))?) as Arc<dyn End>)
         });
         ends.collect()
     }
 
-    /// Adds the addresses to a clerk's error, and gives the error its exit code.
-    pub(crate) fn explain(&self, error: &ClerkError) -> anyhow::Error {
+    /// Adds the addresses to the last error of `clerk`, and gives the error its exit code.
+    pub(crate) fn explain(&self, error: &ClerkError, clerk: &Clerk) -> anyhow::Error {
         let message = format!("asked {}: {error}", self.addr.join(", "));
-        match error {
-            ClerkError::NotExecuted => NoAnswer(message).into(),
-            ClerkError::UnknownResult => UnknownResult(message).into(),
-            ClerkError::Op(OpError::WrongType) => anyhow::anyhow!(
+        match (error, clerk.denial()) {
+            (ClerkError::NotExecuted, Some(denial)) => denial.clone().into(),
+            (ClerkError::NotExecuted, None) => NoAnswer(message).into(),
+            (ClerkError::UnknownResult, Some(denial)) => {
+                UnknownResult(format!("{message}; {denial}")).into()
+            }
+            (ClerkError::UnknownResult, None) => UnknownResult(message).into(),
+            (ClerkError::Op(OpError::WrongType), _) => anyhow::anyhow!(
                 "the key holds another type than a string; use a Redis client, whose TYPE names it"
             ),
             _ => anyhow::Error::msg(message),

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use oarlock_kvserver::{Level, LevelReport};
 use oarlock_raft::PeerId;
-use oarlock_rpc::tcp::{EndOptions, Identity, TcpEnd};
+use oarlock_rpc::tcp::{Identity, TcpEnd};
 use oarlock_rpc::{Call, End as _, codec};
 use oarlock_shards::GroupId;
 use oarlock_shards::node::FIRST;
 use serde_json::{Value, json};
 
+use crate::cmd::shared::access::Connector;
 use crate::cmd::shared::node_messages::{
     CLUSTER_LEVELS, ClusterLevels, ClusterStatus, MemberReport, NodeLevels,
 };
@@ -33,14 +34,14 @@ pub(super) struct Levels(BTreeMap<u64, Option<NodeLevels>>);
 impl Levels {
     /// Waits for the answer to `asked`. A node of 0.1.0 gives none, and then the other members are
     /// asked at their client addresses.
-    pub(super) fn collect(cluster: &ClusterStatus, asked: Call) -> Self {
+    pub(super) fn collect(cluster: &ClusterStatus, asked: Call, connector: &Connector) -> Self {
         if let Some(told) = answer_of(asked) {
             return Self::new(cluster, told);
         }
 
         let connect = |member: &MemberReport| {
             let identity = Identity { cluster_id: cluster.cluster_id, node_id: member.id };
-            let mut options = EndOptions::client(client_addr(member)?).insist_on(identity);
+            let mut options = connector.end_options(client_addr(member)?).insist_on(identity);
             options.call_timeout = MEMBER_TIMEOUT;
             Some((member.id, TcpEnd::connect(options).ok()?))
         };

@@ -5,10 +5,10 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// Files reserved for the node itself: segments, snapshots and peer connections.
 const RESERVED_FILES: u64 = 256;
 
-/// The most RPC connections (of clerks and subcommands) in each of a node's two RPC servers.
+/// The most RPC connections (of clerks and subcommands) of a node.
 const RPC_CONNECTIONS_MAX: u64 = 1024;
 
-/// The files that one RPC connection in each of the two servers takes, in sum.
+/// The files for each RPC connection: it takes two, and may briefly overlap with one that it displaces.
 const FILES_PER_RPC_CONNECTION: u64 = 4;
 
 /// How many connections a node accepts.
@@ -16,7 +16,7 @@ const FILES_PER_RPC_CONNECTION: u64 = 4;
 pub(crate) struct ConnectionLimits {
     /// Connections of Redis clients.
     pub(crate) clients: usize,
-    /// RPC connections, in each of the two servers.
+    /// RPC connections.
     pub(crate) rpc_connections: usize,
 }
 

@@ -1,0 +1,19 @@
+//! Passwords and TLS, for Redis clients and for the program's own commands.
+
+mod passwords;
+
+use std::process::Output;
+
+/// Checks that a command has failed with the code 1, and says `words`. A command that has tried
+/// until its time ran out has another code.
+#[track_caller]
+fn assert_denied(output: &Output, words: &str) {
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(error.contains(words), "expected {words:?} in: {error}");
+    assert_eq!(output.status.code(), Some(1), "{error}");
+}
+
+#[track_caller]
+fn assert_done(output: &Output) {
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}

@@ -1,0 +1,46 @@
+//! The tools at a node that has a password.
+
+use std::fs;
+
+use super::{assert_denied, assert_done};
+use crate::processes::{Nodes, Start, oarlock};
+
+#[test]
+fn every_tool_gives_the_password_and_ends_at_once_if_it_is_wrong() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("password").display().to_string();
+    fs::write(&file, "\u{feff}sesame\r\n").unwrap();
+    let args = vec!["--password-file".to_owned(), file.clone()];
+    let nodes = Nodes::start_in(dir, Start { args, ..Start::default() });
+    nodes.leader();
+
+    // The environment is the node's own, with a list of addresses.
+    let tool = |line: &str| {
+        let mut command = oarlock(line.split(' '));
+        command.env("OARLOCK_ADDR", [1, 2].map(|id| nodes.client_addr(id)).join(","));
+        command.env("OARLOCK_PASSWORD_FILE", &file).current_dir(nodes.path());
+        command
+    };
+    for line in [
+        "put k v",
+        "get k",
+        "append k w",
+        "status",
+        "member list",
+        "group list",
+        "lock name -- true",
+        "backup copy",
+        "bench --clients 2 --keys 5 --seconds 0.05 --warmup 0",
+    ] {
+        let wrong = tool(line).env("OARLOCK_PASSWORD", "barley").output().unwrap();
+        assert_denied(&wrong, if line.starts_with("bench") { "WRONGPASS" } else { "is wrong" });
+        assert_done(&tool(line).output().unwrap());
+    }
+
+    let mut flag_first = tool(&format!("get k --password-file {file}"));
+    flag_first.env_remove("OARLOCK_PASSWORD_FILE").env("OARLOCK_PASSWORD", "barley");
+    assert_eq!(flag_first.output().unwrap().stdout, b"vw\n");
+    assert_denied(&tool("member --user bob list").output().unwrap(), "is wrong");
+    let long = tool("get k").env("OARLOCK_PASSWORD", "x".repeat(513)).output().unwrap();
+    assert_denied(&long, "use one of at most 512");
+}
