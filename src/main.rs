@@ -35,10 +35,16 @@ enum Command {
     Log(cmd::log::Args),
     Mr(cmd::mr::Args),
     Snapshot(cmd::snapshot::Args),
+    Completions(cmd::manual::CompletionsArgs),
+    Man(cmd::manual::ManArgs),
 }
 
 fn main() -> ExitCode {
     let arguments = cmd::kv::escape_values(&Cli::command(), std::env::args_os().collect());
+    let arguments = match cmd::serve::settings::complete(&Cli::command(), arguments) {
+        Ok(arguments) => arguments,
+        Err(error) => return fail(&error),
+    };
     let result = match Cli::parse_from(arguments).command {
         Command::Cluster(args) => cmd::cluster::run(&args),
         Command::Serve(args) => cmd::serve::run(args),
@@ -58,12 +64,13 @@ fn main() -> ExitCode {
         Command::Log(args) => cmd::log::run(&args),
         Command::Mr(args) => cmd::mr::run(args),
         Command::Snapshot(args) => cmd::snapshot::run(&args),
+        Command::Completions(args) => cmd::manual::completions(Cli::command(), &args),
+        Command::Man(args) => cmd::manual::man(Cli::command(), &args),
     };
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            logging::print_with_timeout(format!("oarlock: {error:#}"));
-            ExitCode::from(exit::code_of(&error))
-        }
-    }
+    result.map_or_else(|error| fail(&error), |()| ExitCode::SUCCESS)
+}
+
+fn fail(error: &anyhow::Error) -> ExitCode {
+    logging::print_with_timeout(format!("oarlock: {error:#}"));
+    ExitCode::from(exit::code_of(error))
 }

@@ -28,7 +28,7 @@ pub struct Configuration {
     learners: BTreeSet<PeerId>,
     /// The members' addresses. Only [`Connect`](crate::Connect) interprets them.
     addresses: BTreeMap<PeerId, String>,
-    /// Former voters. Their ids are never given to other peers.
+    /// Former voters, and retired learners. Their ids are never given to other peers.
     retired: BTreeSet<PeerId>,
     /// The storage id of each voter that a leader has heard from. A voter counts in a majority only
     /// with this storage id (`rules/storage_identity.rs`).
@@ -206,6 +206,16 @@ impl Configuration {
         let mut next = self.clone();
         next.learners.insert(peer);
         next.addresses.insert(peer, address);
+        next
+    }
+
+    /// This configuration with the learner `peer` retired.
+    pub(crate) fn with_retired_learner(&self, peer: PeerId) -> Self {
+        assert!(self.is_learner(peer), "S{peer} is no learner");
+        let mut next = self.clone();
+        next.learners.remove(&peer);
+        next.retired.insert(peer);
+        next.forget_non_members();
         next
     }
 

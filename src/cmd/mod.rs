@@ -8,6 +8,7 @@ pub(crate) mod kv;
 pub(crate) mod lab;
 pub(crate) mod lock;
 pub(crate) mod log;
+pub(crate) mod manual;
 pub(crate) mod member;
 pub(crate) mod mr;
 pub(crate) mod serve;

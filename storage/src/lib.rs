@@ -56,6 +56,7 @@ mod storage_id;
 mod tests;
 
 pub use bytes::SnapshotBytes;
+pub use disk::directory::{DISCOVERY_FILE, SET_ASIDE_PREFIX};
 pub use disk::{DiskOptions, DiskPersister};
 pub use entry::{Entry, EntryId, HardState};
 pub use error::StorageError;

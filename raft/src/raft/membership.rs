@@ -79,6 +79,15 @@ impl Raft {
         self.shared().step(|rules, now| rules.advance_membership_change(change, now))?
     }
 
+    /// Removes a learner for good: its id is never used again. A [`Change`] that removes a learner
+    /// leaves its id free, so that the change that added it can be tried again.
+    ///
+    /// Returns at once, and says whether the removal has begun. It has not if this peer does not
+    /// lead, if another change is under way, or if `learner` is no learner.
+    pub fn retire_learner(&self, learner: PeerId) -> bool {
+        self.shared().step(|rules, now| rules.retire_learner(learner, now)).unwrap_or(false)
+    }
+
     /// The configuration in force at this peer, which may not be committed yet.
     pub fn configuration(&self) -> Configuration {
         self.shared().look(|rules, _| rules.configuration().clone())

@@ -117,6 +117,15 @@ impl Rules {
         Ok(ChangeState::Committing(self.configuration().clone()))
     }
 
+    /// Removes the learner `peer` and retires its id. Returns whether that has begun.
+    pub(crate) fn retire_learner(&mut self, peer: PeerId, now: Instant) -> bool {
+        let may = self.may_change_configuration() && self.configuration().is_learner(peer);
+        if may {
+            self.append_configuration(&self.configuration().with_retired_learner(peer), now);
+        }
+        may
+    }
+
     /// The configuration after `change`, if the change removed this peer and that is committed.
     pub(crate) fn left_by(&self, change: &Change) -> Option<Configuration> {
         if !change.remove.contains(&self.me) || !self.is_removed() {

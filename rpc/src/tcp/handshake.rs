@@ -85,6 +85,8 @@ pub(crate) enum Refusal {
          have bootstrapped other clusters"
     )]
     Cluster { expected: u64, found: u64 },
+    #[error("the node here is empty, and has no number yet")]
+    Empty,
     #[error("expected a dialer for node {expected}, found one for node {found}")]
     Node { expected: u64, found: u64 },
     #[error("expected another role, found a {0:?}: none are served here")]
@@ -110,7 +112,7 @@ impl Refusal {
             Self::Magic(_) => 1,
             Self::Version { .. } => 2,
             Self::Cluster { .. } => 3,
-            Self::Node { .. } => 4,
+            Self::Node { .. } | Self::Empty => 4,
             Self::Role(_) => 5,
             Self::Malformed(_) => 6,
             Self::NoSecret => 7,
@@ -197,7 +199,12 @@ impl Hello {
         let expected = me.cluster_id;
         let found = self.dialer.cluster_id;
         if found != expected && !(is_client && found == 0) {
-            return Err(Refusal::Cluster { expected, found });
+            let is_empty = expected == 0 && me.node_id == 0;
+            return Err(if is_empty {
+                Refusal::Empty
+            } else {
+                Refusal::Cluster { expected, found }
+            });
         }
 
         let expected = me.node_id;

@@ -160,6 +160,11 @@ impl ShardedNode {
         view.groups().len() > 1 || group_dirs(&self.dir).keys().any(|group| !view.has_left(*group))
     }
 
+    /// Whether every group that this node knows of has started here.
+    pub fn runs_all_groups(&self) -> bool {
+        self.groups.view.get().groups().into_iter().all(|group| self.groups.server(group).is_some())
+    }
+
     /// Whether every group has finished adopting the voters of the first group.
     pub fn groups_have_same_members(&self) -> bool {
         let cluster_members = self.groups.cluster_members();

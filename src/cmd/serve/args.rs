@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use super::{discovery, settings};
 use crate::cmd::shared::member::{Member, check_address, check_host};
 use crate::cmd::shared::process::logging::LogArgs;
 use crate::cmd::shared::{level, size};
@@ -9,19 +10,34 @@ use crate::cmd::shared::{level, size};
 /// Run one node of a cluster. The same command line starts it again.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// This node's id, from 1. No other node of the cluster may ever have it.
-    #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
-    pub(super) id: u64,
+    #[command(flatten)]
+    pub(super) discovery: discovery::Flags,
+    #[command(flatten)]
+    settings: settings::Flags,
+    /// This node's id, from 1. No other node of the cluster may ever have it. Not with --members.
+    #[arg(id = "id", long, value_name = "ID", required_unless_present = "list",
+          value_parser = clap::value_parser!(u64).range(1..))]
+    pub(super) given_id: Option<u64>,
     /// This node's data directory; created if it does not exist.
     #[arg(long)]
     pub(super) dir: PathBuf,
     /// The address for clients. With 0.0.0.0 or [::] the node listens on all addresses of the
-    /// machine, and cluster-aware clients are told only its port.
-    #[arg(long, value_name = "HOST:PORT", value_parser = check_address)]
-    pub(super) client_addr: String,
+    /// machine, and cluster-aware clients are told only its port. With --members the default is
+    /// the peer address with a port that is 100 lower: 7001.
+    #[arg(long = "client-addr", value_name = "HOST:PORT", required_unless_present = "list",
+          value_parser = check_address)]
+    pub(super) given_client_addr: Option<String>,
     /// The address for the other nodes, as they have it in --peer. They cannot connect to 0.0.0.0:
-    /// see --listen-host.
-    #[arg(long, value_name = "HOST:PORT", value_parser = check_address)]
+    /// see --listen-host. With --members the default is this machine's address among them.
+    #[arg(long = "peer-addr", value_name = "HOST:PORT", required_unless_present = "list",
+          value_parser = check_address)]
+    pub(super) given_peer_addr: Option<String>,
+    // The id and the addresses as given or as found; `identity::settle` fills them in.
+    #[arg(skip)]
+    pub(super) id: u64,
+    #[arg(skip)]
+    pub(super) client_addr: String,
+    #[arg(skip)]
     pub(super) peer_addr: String,
     /// Listen on this host, with the ports above, if the machine does not have the hosts above
     /// itself: 0.0.0.0 in a container, for example.

@@ -26,16 +26,17 @@ const LINGER: Duration = Duration::from_secs(1);
 const LINGER_LEADERLESS_MAX: Duration = Duration::from_secs(10);
 
 /// Waits until the node is told to stop, or has stopped by itself. An error says why it cannot go
-/// on.
+/// on. A node with `--members` outlasts its removal, until it gets one of the `dismissals`.
 pub(super) fn wait_for_end(
     groups: &ShardedNode,
     args: &Args,
     stop_requests: &Receiver<()>,
+    dismissals: &Receiver<anyhow::Error>,
 ) -> anyhow::Result<()> {
     let kv = groups.first();
     let dir = args.dir.display();
-    let stdin_ended = if args.stop_with_stdin { stdin_end()? } else { never() };
-    let failed = kv.replicated().raft().stop_signal();
+    let stdin_ended = parent_end(args)?;
+    let mut failed = kv.replicated().raft().stop_signal();
     let directory_check = tick(DIRECTORY_CHECK_INTERVAL);
     loop {
         select! {
@@ -49,7 +50,13 @@ pub(super) fn wait_for_end(
                 log::info!("the program that started this node has ended: stopping");
                 return Ok(());
             }
-            recv(failed) -> _ => return Ok(()),
+            recv(failed) -> _ => {
+                if stop_reason(groups, args).is_some() {
+                    return Ok(());
+                }
+                failed = never();
+            }
+            recv(dismissals) -> why => return Err(why?),
             recv(groups.failed()) -> why => bail!(why?),
             recv(directory_check) -> _ => {
                 if matches!(DiskPersister::read_identity(&args.dir), Ok(None)) {
@@ -58,6 +65,12 @@ pub(super) fn wait_for_end(
             }
         }
     }
+}
+
+/// Why the first group has stopped, if that ends the node.
+pub(super) fn stop_reason(groups: &ShardedNode, args: &Args) -> Option<Stopped> {
+    let reason = groups.first().replicated().raft().stopped();
+    reason.filter(|reason| !args.discovery.is_given() || *reason != Stopped::removed())
 }
 
 /// Keeps a removed node running a little longer. The `oarlock member` command that removed it may
@@ -91,8 +104,12 @@ fn transfer_leadership(kv: &KvServer) {
     }
 }
 
-/// A channel that gets a message when standard input ends.
-fn stdin_end() -> std::io::Result<Receiver<()>> {
+/// A channel that gets a message when standard input ends, if the node is to stop then.
+pub(super) fn parent_end(args: &Args) -> std::io::Result<Receiver<()>> {
+    if !args.stop_with_stdin {
+        return Ok(never());
+    }
+
     let (sender, receiver) = bounded(1);
     std::thread::Builder::new().name("stdin".to_owned()).spawn(move || {
         let mut discarded = [0; 64];

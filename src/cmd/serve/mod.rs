@@ -2,8 +2,11 @@
 
 mod args;
 mod clients;
+mod discovery;
 mod end;
 mod gate;
+mod identity;
+pub(crate) mod settings;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -21,7 +24,8 @@ use oarlock_storage::DiskOptions;
 
 pub(crate) use self::args::Args;
 use self::clients::{resp_options, rpc_on_client_address};
-use self::end::{linger_if_removed, wait_for_end};
+use self::discovery::Rejoin;
+use self::end::{linger_if_removed, stop_reason, wait_for_end};
 use super::backup;
 use super::member::hints::hints;
 use super::member::list::MemberList;
@@ -46,20 +50,26 @@ fn check_memory_for_scripts() {
 }
 
 pub(crate) fn run(args: Args) -> anyhow::Result<()> {
+    serve(args).map_err(|error| if error.is::<Rejoin>() { Rejoin::start_again() } else { error })
+}
+
+fn serve(mut args: Args) -> anyhow::Result<()> {
     memory::settle(args.memory)?;
     let _logging = logging::start(&args.log).context("cannot start the thread that logs")?;
-    logging::name_node(args.id, !group_dirs(&args.dir).is_empty());
     backup::refuse_to_serve(&args.dir)?;
     check_memory_for_scripts();
     let password = args.password_file.as_deref().map(read_password).transpose()?;
     let secret = args.secret_file.as_deref().map(read_secret).transpose()?;
 
+    let mut discovery = identity::settle(&mut args, secret.as_ref())?;
+    logging::name_node(args.id, !group_dirs(&args.dir).is_empty());
     let list = MemberList::new(own_member(&args), args.listen_host.clone(), &args.peers)?;
     let site = site_options(&args, &list, secret.clone(), &own_connector(password.as_deref())?)?;
 
     // Bind both addresses first: if one is in use, nothing on disk is touched.
     let client_listener = oarlock::listen_on_all(&args.client_addr, args.listen_host.as_deref())?;
-    let (cluster, persister, peer_listener) = Site::prepare(&site)?.split();
+    let (mut cluster, persister, peer_listener) = Site::prepare(&site)?.split();
+    discovery.as_mut().map_or(Ok(()), |discovery| discovery.complete(&mut cluster))?;
     memory::log_limit();
     // Up to here a signal ends the process at once, so that a hanging name lookup cannot delay a
     // stop.
@@ -77,7 +87,6 @@ pub(crate) fn run(args: Args) -> anyhow::Result<()> {
     let groups =
         ShardedNode::open_with(cluster, Box::new(persister), options, &args.dir, disk, extras)?;
     let groups = Arc::new(groups);
-    let kv = groups.first();
 
     let node =
         Arc::new(NodeService::new(site.id, Arc::clone(&groups), Prober { identity, secret }));
@@ -85,7 +94,10 @@ pub(crate) fn run(args: Args) -> anyhow::Result<()> {
         [groups.to_clients(), groups.to_peers()].map(|to| to.with("Node", Arc::clone(&node) as _));
     let bound_for_clients = client_listener.local_addrs()?;
     let bound_for_peers = peer_listener.local_addrs()?;
-    let peer_server = peer_listener.serve(Arc::new(to_peers))?;
+    let (peer_server, dismissals) = match discovery {
+        Some(discovery) => discovery.run(&groups, peer_listener, Arc::new(to_peers))?,
+        None => (peer_listener.serve(Arc::new(to_peers))?, crossbeam_channel::never()),
+    };
 
     let room = open_files::make_room_for_node(RespOptions::default().clients_max);
     let (other, rpc_server) =
@@ -100,14 +112,12 @@ pub(crate) fn run(args: Args) -> anyhow::Result<()> {
         joined(&bound_for_peers),
         args.dir.display()
     );
-    for hint in hints(args.id, &list, &kv.replicated().raft().configuration()) {
-        log::warn!("{hint}");
-    }
+    warn_of_differences(&args, &list, &groups);
 
-    let ended = wait_for_end(&groups, &args, &stop_requests);
+    let ended = wait_for_end(&groups, &args, &stop_requests, &dismissals);
     #[cfg(feature = "stages")]
     write_stages();
-    let reason = kv.replicated().raft().stopped();
+    let reason = stop_reason(&groups, &args);
     let began = Instant::now();
     resp.shutdown();
     linger_if_removed(reason.as_ref(), &groups, &stop_requests);
@@ -122,6 +132,15 @@ pub(crate) fn run(args: Args) -> anyhow::Result<()> {
     ended?;
     log::info!("stopped in {:.1?}", began.elapsed());
     Ok(())
+}
+
+/// Warns where the command line disagrees with the cluster. With `--members` the leader resolves that.
+fn warn_of_differences(args: &Args, list: &MemberList, groups: &ShardedNode) {
+    if !args.discovery.is_given() {
+        for hint in hints(args.id, list, &groups.first().replicated().raft().configuration()) {
+            log::warn!("{hint}");
+        }
+    }
 }
 
 fn own_member(args: &Args) -> Member {

@@ -68,7 +68,7 @@ impl NodeProcess {
         let program = std::env::current_exe().context("cannot find this program's own file")?;
         let child = Command::new(program)
             .args(&args)
-            .arg("--stop-with-stdin")
+            .args(["--stop-with-stdin", "--ignore-environment"])
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(stderr)

@@ -15,6 +15,12 @@ const IDENTITY: &str = "IDENTITY";
 /// The suffix of temporary files.
 pub(crate) const TEMP_SUFFIX: &str = ".tmp";
 
+/// The file in which a node that finds its cluster by itself notes how far it has come. It is older
+/// than the store, which never reads it.
+pub const DISCOVERY_FILE: &str = "DISCOVERY";
+/// The prefix of the subdirectories that keep the files of removed nodes. The store ignores them.
+pub const SET_ASIDE_PREFIX: &str = "set-aside-";
+
 /// The identity stored in the directory; `None` if it has none.
 pub(crate) fn read_identity(files: &Files) -> Result<Option<Identity>, StorageError> {
     Ok(read(files)?.map(|(identity, _)| identity))
@@ -98,6 +104,9 @@ pub(crate) fn write_identity(
 pub(crate) fn check_nothing_is_lost(files: &Files) -> Result<(), StorageError> {
     for name in files.list()? {
         if LockFile::is_name(&name) || name.ends_with(TEMP_SUFFIX) || name == "lost+found" {
+            continue;
+        }
+        if name == DISCOVERY_FILE || name.starts_with(SET_ASIDE_PREFIX) {
             continue;
         }
         let is_blank = match name.as_str() {

@@ -150,6 +150,12 @@ impl DiskPersister {
         directory::read_identity(&Files::new(Arc::new(RealFs), dir))
     }
 
+    /// Checks that [`open`](Self::open) would make a new store in `dir`, which exists and has no
+    /// identity. Fails if it holds the remains of a store, or another program's files.
+    pub fn check_is_empty(dir: &Path) -> Result<(), StorageError> {
+        directory::check_nothing_is_lost(&Files::new(Arc::new(RealFs), dir))
+    }
+
     /// The node and cluster that this directory belongs to.
     pub fn identity(&self) -> Identity {
         self.identity

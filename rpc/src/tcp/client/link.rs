@@ -119,6 +119,10 @@ impl Link {
         matches!(self.state.lock().phase, Phase::Connected(_))
     }
 
+    pub(crate) fn is_closed(&self) -> bool {
+        matches!(self.state.lock().phase, Phase::Closed)
+    }
+
     /// Completes one call, if it is still in flight.
     pub(crate) fn finish(&self, call_id: u64, outcome: Option<Vec<u8>>) {
         let call = self.state.lock().calls.remove(&call_id);

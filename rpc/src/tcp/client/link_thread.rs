@@ -32,7 +32,11 @@ pub(crate) fn run(link: &Link) {
                 backoff = options.backoff_min;
                 last_failure = None;
                 note_connection(link, &parts.socket);
-                note_failure(link, &mut last_failure, receive(link, parts).to_string());
+                let reason = receive(link, parts).to_string();
+                // Closing the end breaks its connection, which is no failure.
+                if !link.is_closed() {
+                    note_failure(link, &mut last_failure, reason);
+                }
             }
             Err(DialError::Closed) => return,
             Err(DialError::Denied(denial)) => {

@@ -12,6 +12,8 @@ use oarlock_storage::StorageError;
 
 /// Any other failure: a missing key, a refused change, a damaged directory, a failed check.
 const FAILED: u8 = 1;
+/// A setting in the environment or in a file is wrong.
+pub(crate) const WRONG_USAGE: u8 = 2;
 /// The node cannot run, and restarting it unchanged would fail again.
 const USELESS_TO_RESTART: u8 = 3;
 /// No node answered in time, or none led: nothing was done.

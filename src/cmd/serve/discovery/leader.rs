@@ -1,0 +1,191 @@
+//! Decides which change of members the leader makes next. These rules have no clock and no I/O.
+//!
+//! # Why no answered write is lost
+//!
+//! Every step here is an ordinary change of members: a new node catches up as a learner, and voters
+//! change by joint consensus. So a wrong decision costs a copy of the data, and never a write. Without
+//! a majority no step is committed. The other groups make the same changes, so a voter leaves only
+//! while each of them has a leader without it.
+//!
+//! # Why a number is used once
+//!
+//! A number is first committed as a learner, and only then told to the one directory that it was
+//! chosen for. Only the leader's memory links the two. So a later leader tells the number to no
+//! directory: if the node has not taken it yet, that leader retires it and chooses the next. These
+//! rules never drop a learner without retiring it, so no later choice can fall on its number.
+//!
+//! # Why a crash leaves nothing behind
+//!
+//! Each step follows from the committed configuration and one round of answers. A learner is promoted
+//! if it answers, and retired if another directory has its address or it stays silent.
+//!
+//! # When a voter leaves
+//!
+//! Never while it answers. A silent voter is *gone* if another directory answers at its address, or if
+//! it is in no answering member's list and none of their look-ups has failed. A new node replaces a
+//! gone voter. Without a new node, a gone voter is removed after the stated time, while the cluster has
+//! more voters than any member expects.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::report::{Answers, DirectoryId, Place, Report, peer_of};
+
+/// A member that has not replied to Raft for this long, nor to the round, is silent. It is as long as
+/// the other groups take to notice that they have lost their majority.
+pub(super) const SILENT_AFTER: Duration = Duration::from_secs(1);
+
+/// A member of the committed configuration.
+#[derive(Clone, Debug)]
+pub(super) struct Seat {
+    pub(super) address: String,
+    pub(super) is_voter: bool,
+    /// The time since its last reply to Raft, or since the election.
+    pub(super) silence: Duration,
+    pub(super) match_index: u64,
+}
+
+/// All that a leader's decision depends on.
+#[derive(Debug)]
+pub(super) struct Situation<'a> {
+    pub(super) cluster: u64,
+    pub(super) seats: &'a BTreeMap<u64, Seat>,
+    pub(super) retired: &'a BTreeSet<u64>,
+    /// The learners that this leader has added in this term, by their directories.
+    pub(super) numbers: &'a BTreeMap<DirectoryId, u64>,
+    /// The answers of this round, the leader's own among them.
+    pub(super) answers: &'a Answers,
+    pub(super) level: u32,
+    pub(super) have_all_groups_leaders: bool,
+    pub(super) remove_after: Duration,
+}
+
+/// A change of members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Decision {
+    Move { node: u64, address: String },
+    Admit { node: u64, directory: DirectoryId, address: String },
+    Promote { node: u64, replaces: Option<u64> },
+    Retire { learner: u64 },
+    Remove { voter: u64 },
+}
+
+impl Situation<'_> {
+    /// The next change, if one is due.
+    pub(super) fn decide(&self) -> Option<Decision> {
+        self.moved()
+            .or_else(|| self.abandoned_learner())
+            .or_else(|| self.newcomer())
+            .or_else(|| self.surplus_voter())
+            .or_else(|| self.promotion())
+    }
+
+    fn moved(&self) -> Option<Decision> {
+        self.seats.iter().find_map(|(&node, seat)| {
+            let address = self.reports_of(node).next()?.address.clone();
+            let has_stayed = self.reports_of(node).any(|report| report.address == seat.address);
+            (!has_stayed).then_some(Decision::Move { node, address })
+        })
+    }
+
+    fn abandoned_learner(&self) -> Option<Decision> {
+        let is_abandoned = |&(&node, seat): &(&u64, &Seat)| {
+            let is_overdue = seat.silence >= self.remove_after;
+            let is_found = self.reports_of(node).next().is_some();
+            !seat.is_voter && !is_found && (self.is_displaced(node) || is_overdue)
+        };
+        self.seats.iter().find(is_abandoned).map(|(&learner, _)| Decision::Retire { learner })
+    }
+
+    fn newcomer(&self) -> Option<Decision> {
+        let taken = self.members().filter_map(|report| report.standing.place);
+        let used = self.seats.keys().chain(self.retired).copied().chain(taken.map(|it| it.node));
+        let unused = used.max().unwrap_or(0) + 1;
+
+        self.answers.values().find_map(|report| {
+            let directory = report.standing.directory;
+            let node = match report.standing.place {
+                None if self.numbers.contains_key(&directory) => return None,
+                None => unused,
+                // An operator has made this directory with `--join`, or has removed it as a learner.
+                Some(Place { node, .. }) => node,
+            };
+            let is_new = !self.seats.contains_key(&node) && !self.retired.contains(&node);
+            let is_fit =
+                report.standing.cluster() == Some(self.cluster) && report.level >= self.level;
+            let address = report.address.clone();
+            (is_new && is_fit).then_some(Decision::Admit { node, directory, address })
+        })
+    }
+
+    /// Promotes the learner that has come furthest, so that a slow one delays no other.
+    fn promotion(&self) -> Option<Decision> {
+        let is_ready = |&(&node, seat): &(&u64, &Seat)| {
+            !seat.is_voter && self.reports_of(node).any(|report| report.level >= self.level)
+        };
+        let ready = self.seats.iter().filter(is_ready);
+        let (&node, seat) = ready.max_by_key(|(_, seat)| seat.match_index)?;
+
+        let is_former_self =
+            |voter: &u64| peer_of(&self.seats[voter].address) == peer_of(&seat.address);
+        let mut absent = self.voters().filter(|&voter| self.reports_of(voter).next().is_none());
+        let former = absent.clone().find(is_former_self);
+        let replaces = former.or_else(|| absent.find(|&voter| self.is_unlisted(voter)));
+
+        // Adding a voter beside one that is about to leave would enlarge the majority for nothing.
+        let may_leave = |voter| self.is_silent(voter) && self.have_all_groups_leaders;
+        match replaces {
+            Some(voter) if may_leave(voter) => Some(Decision::Promote { node, replaces }),
+            Some(voter) if former.is_some() || self.is_silent(voter) => None,
+            _ => Some(Decision::Promote { node, replaces: None }),
+        }
+    }
+
+    fn surplus_voter(&self) -> Option<Decision> {
+        let expected = self.members().map(|report| report.expect).max()?;
+        if self.voters().count() <= expected || !self.have_all_groups_leaders {
+            return None;
+        }
+
+        let is_overdue = |voter: u64| self.seats[&voter].silence >= self.remove_after;
+        let is_gone = |voter| self.is_unlisted(voter) || self.is_displaced(voter);
+        let voter =
+            self.voters().find(|&it| self.is_silent(it) && is_overdue(it) && is_gone(it))?;
+        Some(Decision::Remove { voter })
+    }
+
+    fn voters(&self) -> impl Iterator<Item = u64> + Clone {
+        self.seats.iter().filter(|(_, seat)| seat.is_voter).map(|(&node, _)| node)
+    }
+
+    /// The answers of the nodes that have a directory of this cluster, and were not removed.
+    fn members(&self) -> impl Iterator<Item = &Report> {
+        let is_ours =
+            |place: Place| place.cluster == self.cluster && !self.retired.contains(&place.node);
+        self.answers.values().filter(move |report| report.standing.place.is_some_and(is_ours))
+    }
+
+    fn reports_of(&self, node: u64) -> impl Iterator<Item = &Report> {
+        let place = Some(Place { cluster: self.cluster, node });
+        self.answers.values().filter(move |report| report.standing.place == place)
+    }
+
+    fn is_silent(&self, node: u64) -> bool {
+        self.seats[&node].silence >= SILENT_AFTER && self.reports_of(node).next().is_none()
+    }
+
+    /// Whether another directory answers at the address of `node`.
+    fn is_displaced(&self, node: u64) -> bool {
+        self.answers.get(peer_of(&self.seats[&node].address)).is_some_and(|report| {
+            let Some(place) = report.standing.place else {
+                return self.numbers.get(&report.standing.directory) != Some(&node);
+            };
+            place != Place { cluster: self.cluster, node }
+        })
+    }
+
+    fn is_unlisted(&self, node: u64) -> bool {
+        let address = peer_of(&self.seats[&node].address);
+        self.members().all(|it| it.listed.as_ref().is_some_and(|listed| !listed.contains(address)))
+    }
+}

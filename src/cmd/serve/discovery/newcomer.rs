@@ -1,0 +1,154 @@
+//! The life of an empty node: it asks the listed nodes in rounds until it has a place in a cluster.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::list::Flags;
+use super::notice::Notice;
+use super::record::Record;
+use super::report::{Place, Report, peer_of};
+use super::rules::{Circumstances, Obstacle, Step, step_of_empty};
+use super::survey::{Desk, Survey};
+use crate::cmd::shared::process::program;
+
+/// The pause between two rounds at first, and once the node has waited for `EAGER_FOR`.
+const PAUSE_EAGER: Duration = Duration::from_millis(100);
+const PAUSE: Duration = Duration::from_millis(500);
+const EAGER_FOR: Duration = Duration::from_secs(5);
+
+pub(super) struct Newcomer<'a> {
+    pub(super) flags: &'a Flags,
+    pub(super) dir: &'a Path,
+    pub(super) may_bootstrap: bool,
+    pub(super) record: &'a mut Record,
+    pub(super) desk: &'a Desk,
+    pub(super) survey: Survey,
+}
+
+impl Newcomer<'_> {
+    /// Returns the node's place once it is on disk.
+    pub(super) fn find_place(mut self) -> anyhow::Result<Place> {
+        let mut notice = Notice::default();
+        let mut stepped_at = Instant::now();
+        let mut leaders = BTreeSet::new();
+        loop {
+            let look_up_error = self.desk.refresh_list(self.flags);
+            let own = self.desk.report();
+            let answers = self.survey.round(&own, &self.addresses(&own) | &leaders);
+            let fellows = answers.values().filter(|it| it.standing.cluster() == own.standing.wants);
+            leaders = fellows.filter_map(|report| report.leader.clone()).collect();
+
+            let is_plan_overdue = stepped_at.elapsed() >= self.flags.remove_after;
+            let circumstances =
+                Circumstances { may_bootstrap: self.may_bootstrap, is_plan_overdue };
+            match step_of_empty(&own, &answers, circumstances) {
+                Step::Agree(plan) => self.record.change(|standing| standing.agreed.push(plan))?,
+                Step::Want(cluster) => {
+                    log::info!("this node is empty, and asks to join cluster {cluster}");
+                    self.record.change(|standing| standing.wants = Some(cluster))?;
+                }
+                Step::Take(place) => {
+                    self.record.change(|standing| standing.place = Some(place))?;
+                    self.desk.update(|report| report.standing = self.record.standing().clone());
+                    return Ok(place);
+                }
+                Step::Wait(obstacle) => {
+                    let why = look_up_error.unwrap_or_else(|| self.explain(&obstacle, &own));
+                    notice.set(Some(format!("this node is empty, and waits: {why}")));
+                    thread::sleep(if stepped_at.elapsed() < EAGER_FOR {
+                        PAUSE_EAGER
+                    } else {
+                        PAUSE
+                    });
+                    continue;
+                }
+            }
+            self.desk.update(|report| report.standing = self.record.standing().clone());
+            stepped_at = Instant::now();
+        }
+    }
+
+    /// The listed nodes, the founders of the latest plan, and the members that have called.
+    fn addresses(&self, own: &Report) -> BTreeSet<String> {
+        let founders = own.standing.agreed.last().into_iter().flat_map(|plan| &plan.founders);
+        let founders = founders.map(|(address, _)| peer_of(address).to_owned());
+        own.listed.iter().flatten().cloned().chain(founders).chain(self.desk.callers()).collect()
+    }
+
+    fn explain(&self, obstacle: &Obstacle, own: &Report) -> String {
+        let expect = own.expect;
+        let start_over = format!(
+            "If nothing worth keeping was ever stored, stop all nodes, empty {} on each, and start them",
+            self.dir.display()
+        );
+        let recover = format!(
+            "If most directories are lost for good, go on from a remaining one or from a backup: {} \
+             log new-cluster DIR ID=HOST:PORT/HOST:PORT",
+            program()
+        );
+        match obstacle {
+            Obstacle::NotListed => {
+                format!("its address {} is not among the members; list it", peer_of(&own.address))
+            }
+            Obstacle::Silent(addresses) => format!(
+                "a new cluster needs all nodes, because a silent one may hold data. {}Start them with \
+                 the same command line. {recover}",
+                self.failures(addresses)
+            ),
+            Obstacle::TooFew(count) => format!(
+                "a new cluster needs {expect} nodes, each with its own address and directory, and \
+                 {count} are listed. Start the others with the same command line"
+            ),
+            Obstacle::Agreement => {
+                "the other nodes have not agreed to bootstrap with the same nodes. \
+                                    Give all the same list, and see their logs"
+                    .to_owned()
+            }
+            Obstacle::FoundersGone => format!(
+                "most nodes with which it had agreed to bootstrap are gone, and may hold data. Bring \
+                 their directories back. {start_over}"
+            ),
+            Obstacle::NoCluster => {
+                "it may not bootstrap (--no-bootstrap), and no listed node has a \
+                                    cluster. Start the nodes that have their directories"
+                    .to_owned()
+            }
+            Obstacle::KnowsCluster(address) => format!(
+                "the node at {address} knows of a cluster, of which no listed node answers. Start the \
+                 nodes that have their directories. {start_over}"
+            ),
+            Obstacle::Clusters(clusters) => {
+                let each =
+                    clusters.iter().map(|(id, address)| format!("{address} of cluster {id}"));
+                let each = each.collect::<Vec<_>>().join(", ");
+                format!(
+                    "the listed nodes are of different clusters: {each}. List those of one only"
+                )
+            }
+            Obstacle::NoLeader(cluster) => format!(
+                "cluster {cluster} exists, but no leader that runs with --members answers. {}Start a \
+                 majority of its nodes with their directories. {recover}",
+                self.failures(self.survey.failures.keys())
+            ),
+            Obstacle::Level(level) => format!(
+                "the cluster is at level {level}, and this node offers level {}. Upgrade it, or start \
+                 it without --hold-level",
+                own.level
+            ),
+            Obstacle::Number => {
+                "the leader has not given it a number yet. Can the leader reach it?".to_owned()
+            }
+        }
+    }
+
+    /// A sentence for each of `addresses` on why it has not answered.
+    fn failures<'a>(&self, addresses: impl IntoIterator<Item = &'a String>) -> String {
+        let sentence = |address| {
+            let why = self.survey.failures.get(address)?;
+            Some(format!("No answer from {address}: {why}. "))
+        };
+        addresses.into_iter().filter_map(sentence).collect()
+    }
+}

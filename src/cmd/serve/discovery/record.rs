@@ -1,0 +1,167 @@
+//! The file in a node's directory that records its [`Standing`], and the setting aside of a directory.
+//!
+//! The directory itself may be a mount point, so it is never renamed. Its files move into a
+//! subdirectory instead.
+
+use std::fs::{self, File, TryLockError};
+use std::io::{self, ErrorKind, Write as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail};
+use oarlock::StartError;
+use oarlock_storage::{DISCOVERY_FILE, DiskPersister, SET_ASIDE_PREFIX};
+use serde::{Deserialize, Serialize};
+
+use super::report::{Place, Standing};
+use crate::cmd::shared::process::exit::UselessToRestart;
+
+/// How far the store in the directory has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Store {
+    /// No store has served under this record.
+    #[default]
+    Unused,
+    /// A store may have voted. If it is missing, the directory has lost its place.
+    Used,
+    /// The store is being set aside.
+    Leaving,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Content {
+    standing: Standing,
+    store: Store,
+}
+
+/// The record of a directory. No other process has it while this value lives.
+pub(super) struct Record {
+    dir: PathBuf,
+    content: Content,
+    /// The open directory, which is locked.
+    handle: File,
+}
+
+impl Record {
+    /// Reads the record of `dir`, or makes one. Finishes setting the directory aside, if that is due.
+    pub(super) fn open(dir: &Path) -> anyhow::Result<Self> {
+        let handle = create_durably(dir).and_then(|()| File::open(dir));
+        let handle = handle.with_context(|| format!("cannot use {}", dir.display()))?;
+        // Some network file systems cannot lock a directory. The store has a lock of its own.
+        if let Err(TryLockError::WouldBlock) = handle.try_lock() {
+            bail!("{} is in use by another node; give each node its own --dir", dir.display());
+        }
+
+        let mut found = read(&dir.join(DISCOVERY_FILE))?;
+        let wants = found.as_ref().and_then(|found| found.standing.cluster());
+        if let Some(leaving) = found.take_if(|found| found.store == Store::Leaving) {
+            set_aside(dir, &leaving.standing)
+                .with_context(|| format!("cannot set the files in {} aside", dir.display()))?;
+        }
+
+        let identity = DiskPersister::read_identity(dir).map_err(StartError::from)?;
+        let place = identity.map(|it| Place { cluster: it.cluster_id, node: it.node_id });
+        if place.is_none() {
+            DiskPersister::check_is_empty(dir).map_err(StartError::from)?;
+        }
+
+        let describes_store = |found: &Content| match place {
+            Some(_) => found.standing.place == place,
+            None => found.store == Store::Unused,
+        };
+        let record = |content| Self { dir: dir.to_owned(), content, handle };
+        if let Some(found) = found.filter(describes_store) {
+            return Ok(record(found));
+        }
+
+        let standing = Standing { directory: random_id()?, agreed: Vec::new(), wants, place };
+        let record = record(Content { standing, store: Store::Unused });
+        record.save()?;
+        Ok(record)
+    }
+
+    pub(super) fn standing(&self) -> &Standing {
+        &self.content.standing
+    }
+
+    /// Changes the standing durably.
+    pub(super) fn change(&mut self, change: impl FnOnce(&mut Standing)) -> anyhow::Result<()> {
+        change(&mut self.content.standing);
+        self.save()
+    }
+
+    /// Notes the state of the store durably. An unchanged state needs no room on the disk.
+    pub(super) fn mark(&mut self, store: Store) -> anyhow::Result<()> {
+        if std::mem::replace(&mut self.content.store, store) == store {
+            return Ok(());
+        }
+        self.save()
+    }
+
+    fn save(&self) -> anyhow::Result<()> {
+        let path = self.dir.join(DISCOVERY_FILE);
+        let write = || -> io::Result<()> {
+            let temporary = path.with_extension("tmp");
+            let mut file = File::create(&temporary)?;
+            file.write_all(&serde_json::to_vec(&self.content)?)?;
+            file.sync_all()?;
+            fs::rename(&temporary, &path)?;
+            self.handle.sync_all()
+        };
+        write().with_context(|| format!("cannot write {}", path.display()))
+    }
+}
+
+/// Creates `dir` and its missing parents, so that they outlast a power cut.
+fn create_durably(dir: &Path) -> io::Result<()> {
+    let dir = std::path::absolute(dir)?;
+    let missing = dir.ancestors().take_while(|ancestor| !ancestor.exists()).count();
+    fs::create_dir_all(&dir)?;
+    dir.ancestors().skip(1).take(missing).try_for_each(|parent| File::open(parent)?.sync_all())
+}
+
+fn read(path: &Path) -> anyhow::Result<Option<Content>> {
+    let bytes = match fs::read(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        read => read.with_context(|| format!("cannot read {}", path.display()))?,
+    };
+    let content = serde_json::from_slice(&bytes).map_err(|error| {
+        let path = path.display();
+        UselessToRestart(format!(
+            "{path} is damaged: {error}. Remove this one file, and start again"
+        ))
+    })?;
+    Ok(Some(content))
+}
+
+/// An id from the kernel. Clones of one image may agree in all that seeds other generators.
+fn random_id() -> anyhow::Result<u64> {
+    let mut bytes = [0; 8];
+    File::open("/dev/urandom")
+        .and_then(|mut source| io::Read::read_exact(&mut source, &mut bytes))
+        .context("cannot read /dev/urandom")?;
+    Ok(u64::from_le_bytes(bytes))
+}
+
+/// Moves the store in `dir` into a subdirectory. After a crash, the next call moves the rest.
+fn set_aside(dir: &Path, standing: &Standing) -> io::Result<()> {
+    let node = standing.place.map_or(0, |place| place.node);
+    let aside = dir.join(format!("{SET_ASIDE_PREFIX}node-{node}-{:08x}", standing.directory >> 32));
+    fs::create_dir_all(&aside)?;
+
+    let entries: Vec<_> = fs::read_dir(dir)?.collect::<Result<_, _>>()?;
+    for entry in entries {
+        let name = entry.file_name();
+        let is_aside = name.to_string_lossy().starts_with(SET_ASIDE_PREFIX);
+        if !is_aside && name != DISCOVERY_FILE && name != "lost+found" {
+            fs::rename(entry.path(), aside.join(name))?;
+        }
+    }
+    File::open(&aside)?.sync_all()?;
+    File::open(dir)?.sync_all()?;
+
+    let aside = aside.display();
+    log::warn!(
+        "the files of node {node} are now in {aside}; delete that once the cluster is healthy"
+    );
+    Ok(())
+}

@@ -1,0 +1,64 @@
+//! Lets Raft reach a member at the address where it was found, before the configuration has that
+//! address. If all nodes have moved at once, no leader could be elected to record it otherwise.
+//!
+//! The handshake checks the cluster and the node, so a wrong address does no harm.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+use oarlock_raft::{Connect, PeerId};
+use oarlock_rpc::{Completion, End, Method};
+use parking_lot::Mutex;
+
+use super::report::peer_of;
+
+/// Makes connections that can be pointed at another address.
+pub(super) struct Redirects {
+    dialer: Arc<dyn Connect>,
+    /// Each member's latest connection, with the peer address that it dials first.
+    ends: Mutex<BTreeMap<PeerId, (Weak<MovableEnd>, String)>>,
+}
+
+struct MovableEnd(Mutex<Arc<dyn End>>);
+
+impl Redirects {
+    pub(super) fn new(dialer: Arc<dyn Connect>) -> Arc<Self> {
+        Arc::new(Self { dialer, ends: Mutex::default() })
+    }
+
+    /// Dials `peer` at `peer_addr` from now on, if this node has a connection to that member.
+    pub(super) fn point(&self, peer: PeerId, peer_addr: &str) {
+        let mut ends = self.ends.lock();
+        let Some((end, dialed)) = ends.get_mut(&peer).filter(|(_, at)| at != peer_addr) else {
+            return;
+        };
+        let Some(end) = end.upgrade() else { return };
+        let Some(new) = self.dialer.connect(peer, peer_addr) else { return };
+        peer_addr.clone_into(dialed);
+        drop(ends);
+
+        log::info!("node {peer} was found at {peer_addr}");
+        let old = std::mem::replace(&mut *end.0.lock(), new);
+        // Dropping an end waits for its threads, so no lock may be held here.
+        drop(old);
+    }
+}
+
+impl Connect for Redirects {
+    fn connect(&self, peer: PeerId, address: &str) -> Option<Arc<dyn End>> {
+        let end = Arc::new(MovableEnd(Mutex::new(self.dialer.connect(peer, address)?)));
+        self.ends.lock().insert(peer, (Arc::downgrade(&end), peer_of(address).to_owned()));
+        Some(end)
+    }
+}
+
+impl End for MovableEnd {
+    fn start(&self, method: Method, args: Vec<u8>, done: Completion) {
+        let end = Arc::clone(&self.0.lock());
+        end.start(method, args, done);
+    }
+
+    fn is_connected(&self) -> bool {
+        self.0.lock().is_connected()
+    }
+}

@@ -1,0 +1,312 @@
+//! The thread `discovery` of a running node. At the leader it makes the changes of members that
+//! `leader.rs` decides. At any node it finds members that have moved, and learns of its own removal.
+//!
+//! While the members are the listed nodes and all is well, it only looks the list up.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use oarlock_raft::{Change, ChangeState, Configuration, HealthIssue, PeerId, Raft, Status, Term};
+use oarlock_shards::node::ShardedNode;
+
+use super::leader::{Decision, SILENT_AFTER, Seat, Situation};
+use super::list::Flags;
+use super::notice::Notice;
+use super::redirect::Redirects;
+use super::report::{Answers, DirectoryId, Place, Report, Rulings, peer_of};
+use super::rules::{Verdict, verdict_on};
+use super::survey::{Desk, Survey};
+
+/// The pause between two rounds, and that after a step of a change.
+const PAUSE: Duration = Duration::from_millis(500);
+const PAUSE_IN_CHANGE: Duration = Duration::from_millis(50);
+const LOOK_UP_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the leader waits for a majority, or pursues one decision, before it looks again.
+const STEP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Why the node must end.
+#[derive(Debug)]
+pub(super) enum Dismissal {
+    /// The directory is to be set aside, for this reason.
+    SetAside(&'static str),
+    /// Most listed nodes are of this other cluster.
+    Foreign { cluster: u64, address: String },
+}
+
+pub(super) struct Steward {
+    pub(super) flags: Flags,
+    pub(super) place: Place,
+    pub(super) groups: Arc<ShardedNode>,
+    pub(super) desk: Arc<Desk>,
+    pub(super) redirects: Arc<Redirects>,
+    pub(super) survey: Survey,
+    pub(super) memory: Memory,
+}
+
+/// What the thread keeps from round to round.
+#[derive(Default)]
+pub(super) struct Memory {
+    /// The term in which this node has chosen `numbers`.
+    term: Term,
+    numbers: BTreeMap<DirectoryId, u64>,
+    released: BTreeSet<u64>,
+    last_decision: Option<Decision>,
+    /// The leaders that members named in the last round.
+    leaders: BTreeSet<String>,
+    of_list: Notice,
+    of_strangers: Notice,
+    of_change: Notice,
+}
+
+impl Steward {
+    /// Runs until the node must end. The thread is not joined, because a look-up may hang.
+    pub(super) fn run(mut self) -> Dismissal {
+        let mut look_up_at = Instant::now();
+        loop {
+            if Instant::now() >= look_up_at {
+                let error = self.desk.refresh_list(&self.flags);
+                let warning = error.map(|error| format!("{error}; meanwhile no member is removed"));
+                self.memory.of_list.set(warning);
+                look_up_at = Instant::now() + LOOK_UP_INTERVAL;
+            }
+            match self.round() {
+                Ok(pause) => thread::sleep(pause),
+                Err(dismissal) => return dismissal,
+            }
+        }
+    }
+
+    fn raft(&self) -> &Raft {
+        self.groups.first().replicated().raft()
+    }
+
+    /// Asks the other nodes if need be, and acts. Returns the pause until the next round.
+    fn round(&mut self) -> Result<Duration, Dismissal> {
+        let status = self.raft().status();
+        let is_led = self.raft().stopped().is_none() && self.raft().hears_leader();
+        if is_led && status.trouble == Some(HealthIssue::LostMemory) {
+            return Err(Dismissal::SetAside("its directory lacks what it once acknowledged"));
+        }
+
+        let leader = status.leader.and_then(|leader| status.configuration.address(leader));
+        self.desk.update(|report| report.leader = leader.map(|it| peer_of(it).to_owned()));
+        self.publish_rulings();
+
+        let own = self.desk.report();
+        let addresses = self.addresses_to_ask(&own, &status, is_led);
+        let answers = self.survey.round(&own, addresses);
+        match verdict_on(&own, &answers) {
+            Some(Verdict::Released) => return Err(Dismissal::SetAside("it was removed")),
+            Some(Verdict::Void) => {
+                return Err(Dismissal::SetAside("the others have bootstrapped without it"));
+            }
+            Some(Verdict::Foreign { cluster, address }) => {
+                return Err(Dismissal::Foreign { cluster, address });
+            }
+            None => self.learn_from(&own, &answers),
+        }
+
+        let has_acted = own.rulings.is_some() && self.lead(&answers);
+        Ok(if has_acted { PAUSE_IN_CHANGE } else { PAUSE })
+    }
+
+    /// No address while all is well, as far as this node is concerned.
+    fn addresses_to_ask(&self, own: &Report, status: &Status, is_led: bool) -> BTreeSet<String> {
+        let configuration = &status.configuration;
+        let members = configuration.members();
+        let recorded = members.iter().filter_map(|&member| configuration.address(member));
+        let recorded: BTreeSet<String> = recorded.map(|it| peer_of(it).to_owned()).collect();
+        let listed = own.listed.clone().unwrap_or_default();
+        let callers = self.desk.callers();
+
+        let is_recorded = configuration.address(status.id) == Some(&own.address);
+        let is_well = if status.leader == Some(status.id) {
+            let all_answer = status.peers.iter().all(|peer| peer.last_contact < SILENT_AFTER);
+            let has_guests = !callers.is_empty() || !listed.is_subset(&recorded);
+            all_answer && !has_guests && configuration.learners().is_empty()
+        } else {
+            is_led && configuration.is_voter(status.id)
+        };
+        if is_well && is_recorded {
+            return BTreeSet::new();
+        }
+        [recorded, listed, callers, self.memory.leaders.clone()].into_iter().flatten().collect()
+    }
+
+    /// Follows the members that have moved, and warns of listed nodes of other clusters.
+    fn learn_from(&mut self, own: &Report, answers: &Answers) {
+        let mut strangers = Vec::new();
+        self.memory.leaders.clear();
+        for (address, report) in answers {
+            let Some(Place { cluster, node }) = report.standing.place else { continue };
+            if cluster == self.place.cluster {
+                self.redirects.point(PeerId(node), peer_of(&report.address));
+                self.memory.leaders.extend(report.leader.clone());
+            } else if own.listed.as_ref().is_some_and(|listed| listed.contains(address)) {
+                strangers.push(format!(
+                    "the listed node at {address} is of cluster {cluster}, not of {}, and is \
+                     ignored: take it off the list, or start it with an empty directory",
+                    self.place.cluster
+                ));
+            }
+        }
+        self.memory.of_strangers.set((!strangers.is_empty()).then(|| strangers.join("; ")));
+    }
+
+    /// The committed configuration, if this node leads and no change is under way. Forgets the
+    /// numbers that were chosen in another term, or are no learners' any more.
+    fn settled_configuration(&mut self) -> Option<Configuration> {
+        let (term, _) = self.raft().get_state();
+        let state = self.raft().pursue_change(&Change::default());
+        if std::mem::replace(&mut self.memory.term, term) != term {
+            self.memory.numbers.clear();
+        }
+
+        let Ok(ChangeState::Done(configuration)) = state else { return None };
+        if self.raft().get_state() != (term, true) {
+            return None;
+        }
+        self.memory.numbers.retain(|_, node| configuration.is_learner(PeerId(*node)));
+        Some(configuration)
+    }
+
+    /// Renews the rulings in this node's report. Those of a change under way stay as they were.
+    fn publish_rulings(&mut self) {
+        let Some(configuration) = self.settled_configuration() else {
+            if !self.raft().get_state().1 {
+                self.desk.update(|report| report.rulings = None);
+            }
+            return;
+        };
+
+        let retired = configuration.retired();
+        if retired.len() > self.memory.released.len() && self.runs_all_groups() {
+            let groups: Vec<_> = self.other_groups().map(|raft| raft.configuration()).collect();
+            // A group that has no voters here has not reached this node yet.
+            let has_left =
+                |group: &Configuration, node| !group.voters().is_empty() && !group.is_voter(node);
+            let released =
+                retired.iter().filter(|&&node| groups.iter().all(|it| has_left(it, node)));
+            self.memory.released.extend(released.map(|node| node.0));
+        }
+
+        let rulings = Rulings {
+            numbers: self.memory.numbers.clone(),
+            released: self.memory.released.clone(),
+            level: self.groups.first().required_level().number(),
+        };
+        self.desk.update(|report| report.rulings = Some(rulings));
+    }
+
+    fn other_groups(&self) -> impl Iterator<Item = Raft> {
+        let servers = self.groups.levels().into_keys().skip(1);
+        let servers = servers.filter_map(|group| self.groups.member_of(group));
+        servers.map(|server| server.replicated().raft().clone())
+    }
+
+    /// Whether all groups have started here. A leader that has just started must first apply its log
+    /// to know them, and the read waits for that.
+    fn runs_all_groups(&self) -> bool {
+        let read =
+            self.groups.first().replicated().read_until(|_| (), Instant::now() + STEP_TIMEOUT);
+        read.is_ok() && self.groups.runs_all_groups()
+    }
+
+    /// Takes the next step of a change, if one is due. Returns whether one was.
+    fn lead(&mut self, answers: &Answers) -> bool {
+        let Some(configuration) = self.settled_configuration() else { return true };
+        let status = self.raft().status();
+        let seat_of = |member: PeerId| {
+            let progress = status.peers.iter().find(|peer| peer.id == member);
+            let seat = Seat {
+                address: configuration.address(member).unwrap_or_default().to_owned(),
+                is_voter: configuration.is_voter(member),
+                silence: progress.map_or(Duration::ZERO, |peer| peer.last_contact),
+                match_index: progress.map_or(0, |peer| peer.match_index),
+            };
+            (member.0, seat)
+        };
+        let seats = configuration.members().into_iter().map(seat_of).collect();
+        // Only a silent voter can leave, so the groups are not asked while all members answer.
+        let are_led = status.peers.iter().any(|peer| peer.last_contact >= SILENT_AFTER)
+            && self.runs_all_groups()
+            && self.other_groups().all(|group| group.hears_leader());
+        let situation = Situation {
+            cluster: self.place.cluster,
+            seats: &seats,
+            retired: &configuration.retired().iter().map(|node| node.0).collect(),
+            numbers: &self.memory.numbers,
+            answers,
+            level: self.groups.first().required_level().number(),
+            have_all_groups_leaders: are_led,
+            remove_after: self.flags.remove_after,
+        };
+
+        let decision = situation.decide();
+        let mut error = None;
+        if let Some(decision) = &decision {
+            if self.memory.last_decision.as_ref() != Some(decision) {
+                log::info!("{}", describe(decision));
+            }
+            error = self.carry_out(decision, &seats).err();
+        }
+        let has_acted = decision.is_some() && error.is_none();
+        self.memory.of_change.set(error.map(|error| format!("the members cannot change: {error}")));
+        self.memory.last_decision = decision;
+        has_acted
+    }
+
+    fn carry_out(
+        &mut self,
+        decision: &Decision,
+        seats: &BTreeMap<u64, Seat>,
+    ) -> anyhow::Result<()> {
+        let mut change = Change::default();
+        match *decision {
+            Decision::Retire { learner } => {
+                self.raft().retire_learner(PeerId(learner));
+                return Ok(());
+            }
+            Decision::Admit { node, directory, ref address } => {
+                // The first step of this change only adds the learner.
+                let state = self.raft().pursue_change(&change.adding(PeerId(node), address))?;
+                if matches!(state, ChangeState::CatchingUp(_)) {
+                    self.memory.numbers.insert(directory, node);
+                }
+                return Ok(());
+            }
+            Decision::Move { node, ref address } => {
+                change = change.relocating(PeerId(node), address)
+            }
+            Decision::Promote { node, replaces } => {
+                change = change.adding(PeerId(node), &seats[&node].address);
+                change.remove.extend(replaces.map(PeerId));
+            }
+            Decision::Remove { voter } => change = change.removing(PeerId(voter)),
+        }
+
+        self.raft().pursue_change_for(&change, STEP_TIMEOUT)?;
+        Ok(())
+    }
+}
+
+fn describe(decision: &Decision) -> String {
+    match decision {
+        Decision::Move { node, address } => format!("node {node} has moved to {address}"),
+        Decision::Admit { node, address, .. } => {
+            format!("the node at {address} joins as node {node}")
+        }
+        Decision::Promote { node, replaces: None } => {
+            format!("node {node} becomes a voter once it has caught up")
+        }
+        Decision::Promote { node, replaces: Some(old) } => {
+            format!("node {node} replaces node {old} once it has caught up")
+        }
+        Decision::Retire { learner } => {
+            format!("node {learner} has not finished joining, and is removed")
+        }
+        Decision::Remove { voter } => format!("node {voter} is gone and silent, and is removed"),
+    }
+}

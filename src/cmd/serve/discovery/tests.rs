@@ -1,0 +1,390 @@
+//! A model of machines that run the rules, with crashes, wipes, lost messages and differing views of
+//! the list. Raft is an atomic change of members that needs the usual majorities.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use fastrand::Rng;
+
+use super::leader::{Decision, Seat, Situation};
+use super::report::{Answers, DirectoryId, Place, Report, Rulings, Standing};
+use super::rules::{Circumstances, Step, Verdict, step_of_empty, verdict_on};
+
+const SEEDS: u64 = 400;
+const EXPECT: usize = 3;
+const MACHINES: usize = 5;
+/// A step of the model is 100 ms.
+const STEP: Duration = Duration::from_millis(100);
+const REMOVE_AFTER: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+struct Machine {
+    disk: Standing,
+    /// The directory that is hidden or unmounted at the moment.
+    other_disk: Option<Standing>,
+    is_up: bool,
+    listed: Option<BTreeSet<String>>,
+    /// The answers of the round under way, and the machines that it has yet to ask.
+    round: Option<(Answers, Vec<usize>)>,
+}
+
+/// A cluster that has had a majority of its founders.
+struct Cluster {
+    id: u64,
+    seats: BTreeMap<u64, Seat>,
+    retired: BTreeSet<u64>,
+    leader: Option<usize>,
+    numbers: BTreeMap<DirectoryId, u64>,
+}
+
+struct World {
+    random: Rng,
+    machines: Vec<Machine>,
+    /// The name stands for so many machines.
+    size: usize,
+    is_stormy: bool,
+    cluster: Option<Cluster>,
+    owners: BTreeMap<(u64, u64), DirectoryId>,
+}
+
+fn address(machine: usize) -> String {
+    format!("m{machine}:1")
+}
+
+impl World {
+    fn new(seed: u64, size: usize) -> Self {
+        let mut random = Rng::with_seed(seed);
+        let empty = |_| Standing { directory: random.u64(..), ..Standing::default() };
+        let machines = (0..MACHINES).map(empty).map(|disk| Machine { disk, ..Machine::default() });
+        let machines = machines.collect();
+        Self { random, machines, size, is_stormy: true, cluster: None, owners: BTreeMap::new() }
+    }
+
+    fn empty_disk(&mut self) -> Standing {
+        Standing { directory: self.random.u64(..), ..Standing::default() }
+    }
+
+    fn report(&self, at: usize) -> Report {
+        let led = self.cluster.as_ref().filter(|cluster| cluster.leader == Some(at));
+        let rulings = |cluster: &Cluster| Rulings {
+            numbers: cluster.numbers.clone(),
+            released: cluster.retired.clone(),
+            level: 0,
+        };
+        Report {
+            standing: self.machines[at].disk.clone(),
+            address: address(at),
+            listed: self.machines[at].listed.clone(),
+            expect: EXPECT,
+            rulings: led.map(rulings),
+            ..Report::default()
+        }
+    }
+
+    fn running(&self, cluster: u64) -> BTreeMap<u64, usize> {
+        let node_of = |(at, machine): (usize, &Machine)| {
+            let place = machine.disk.place.filter(|it| machine.is_up && it.cluster == cluster)?;
+            Some((place.node, at))
+        };
+        self.machines.iter().enumerate().filter_map(node_of).collect()
+    }
+
+    fn crash(&mut self, at: usize) {
+        self.machines[at].is_up = false;
+        self.machines[at].round = None;
+        if let Some(cluster) = self.cluster.as_mut().filter(|it| it.leader == Some(at)) {
+            cluster.leader = None;
+        }
+    }
+
+    /// Exchanges the machine's directory for its other one, or for an empty one.
+    fn swap_disk(&mut self, at: usize, is_wipe: bool) {
+        self.crash(at);
+        let empty = self.empty_disk();
+        let machine = &mut self.machines[at];
+        let next = machine.other_disk.take_if(|_| !is_wipe).unwrap_or(empty);
+        let former = std::mem::replace(&mut machine.disk, next);
+        if !is_wipe {
+            machine.other_disk = Some(former);
+        }
+    }
+
+    fn run(&mut self, steps: usize) {
+        for _ in 0..steps {
+            let at = self.random.usize(..MACHINES);
+            if at >= self.size || (self.is_stormy && self.random.u8(..20) == 0) {
+                self.crash(at);
+            } else {
+                self.machines[at].is_up = true;
+                // Some machines get far ahead of the others.
+                (0..self.random.usize(1..=12)).for_each(|_| self.advance(at));
+            }
+            self.run_raft();
+        }
+    }
+
+    /// Begins a round of the machine, asks one other machine, or ends the round.
+    fn advance(&mut self, at: usize) {
+        let Some((mut answers, mut unasked)) = self.machines[at].round.take() else {
+            let is_seen = |_: &usize| !self.is_stormy || self.random.u8(..4) > 0;
+            let seen: BTreeSet<usize> = (0..self.size).filter(is_seen).collect();
+            let has_failed = self.is_stormy && self.random.u8(..10) == 0;
+            self.machines[at].listed =
+                (!has_failed).then(|| seen.iter().copied().map(address).collect());
+
+            let disk = &self.machines[at].disk;
+            let founders = || disk.agreed.last().into_iter().flat_map(|plan| &plan.founders);
+            let is_asked = |other: &usize| {
+                let is_founder = founders().any(|(known, _)| *known == address(*other));
+                *other != at && (seen.contains(other) || is_founder || disk.place.is_some())
+            };
+            let mut unasked: Vec<usize> = (0..MACHINES).filter(is_asked).collect();
+            self.random.shuffle(&mut unasked);
+            self.machines[at].round = Some((Answers::new(), unasked));
+            return;
+        };
+
+        let Some(other) = unasked.pop() else { return self.conclude(at, answers) };
+        if self.machines[other].is_up && !(self.is_stormy && self.random.u8(..8) == 0) {
+            answers.insert(address(other), self.report(other));
+        }
+        self.machines[at].round = Some((answers, unasked));
+    }
+
+    fn conclude(&mut self, at: usize, mut answers: Answers) {
+        let own = self.report(at);
+        answers.insert(address(at), own.clone());
+        if own.standing.place.is_some() {
+            match verdict_on(&own, &answers) {
+                Some(Verdict::Released | Verdict::Void) => self.set_aside(at),
+                _ if own.rulings.is_some() => self.lead(&answers),
+                _ => {}
+            }
+            return;
+        }
+
+        let is_plan_overdue = self.size == EXPECT || self.is_hasty();
+        let circumstances = Circumstances { may_bootstrap: true, is_plan_overdue };
+        let disk = &mut self.machines[at].disk;
+        match step_of_empty(&own, &answers, circumstances) {
+            Step::Agree(plan) => disk.agreed.push(plan),
+            Step::Want(cluster) => disk.wants = Some(cluster),
+            Step::Take(place) => {
+                disk.place = Some(place);
+                let earlier = self.owners.insert((place.cluster, place.node), disk.directory);
+                assert_eq!(earlier, None, "two directories have had {place:?}");
+            }
+            Step::Wait(_) => {}
+        }
+    }
+
+    /// Whether silent founders are given up at once. Only safety can be asked for then.
+    fn is_hasty(&self) -> bool {
+        self.machines[0].disk.directory.is_multiple_of(2)
+    }
+
+    fn set_aside(&mut self, at: usize) {
+        let place = self.machines[at].disk.place.unwrap();
+        let is_needed = |it: &Cluster| it.id == place.cluster && !it.retired.contains(&place.node);
+        assert!(!self.cluster.as_ref().is_some_and(is_needed), "{place:?} is set aside");
+        self.swap_disk(at, true);
+        self.machines[at].disk.wants = Some(place.cluster);
+    }
+
+    /// Lets time pass, bootstraps a plan that a majority has founded, and elects a leader.
+    fn run_raft(&mut self) {
+        for plan in self.machines.iter().filter_map(|machine| machine.disk.founded()) {
+            let id = plan.cluster();
+            let numbers = 1..=plan.founders.len() as u64;
+            let founded = numbers.filter(|&node| self.owners.contains_key(&(id, node)));
+            if 2 * founded.count() > plan.founders.len() {
+                let seats = (1..).zip(&plan.founders).map(|(node, (at, _))| (node, seat(at, true)));
+                let (seats, retired, numbers) = (seats.collect(), BTreeSet::new(), BTreeMap::new());
+                let cluster = self.cluster.get_or_insert(Cluster {
+                    id,
+                    seats,
+                    retired,
+                    leader: None,
+                    numbers,
+                });
+                assert_eq!(cluster.id, id, "there are two clusters");
+            }
+        }
+
+        let Some(running) = self.cluster.as_ref().map(|it| self.running(it.id)) else { return };
+        let cluster = self.cluster.as_mut().unwrap();
+        for (node, seat) in &mut cluster.seats {
+            seat.silence =
+                if running.contains_key(node) { Duration::ZERO } else { seat.silence + STEP };
+        }
+        if !has_majority(&cluster.seats, &running) {
+            cluster.leader = None;
+        } else if cluster.leader.is_none() {
+            let is_voter = |node: &u64| cluster.seats.get(node).is_some_and(|seat| seat.is_voter);
+            let voters: Vec<_> = running.iter().filter(|(node, _)| is_voter(node)).collect();
+            cluster.leader = self.random.choice(voters).map(|(_, &at)| at);
+            cluster.numbers.clear();
+        }
+    }
+
+    fn lead(&mut self, answers: &Answers) {
+        let running = self.running(self.cluster.as_ref().unwrap().id);
+        let cluster = self.cluster.as_mut().unwrap();
+        let situation = Situation {
+            cluster: cluster.id,
+            seats: &cluster.seats,
+            retired: &cluster.retired,
+            numbers: &cluster.numbers,
+            answers,
+            level: 0,
+            have_all_groups_leaders: true,
+            remove_after: REMOVE_AFTER,
+        };
+
+        let mut seats = cluster.seats.clone();
+        let leaves = match situation.decide() {
+            Some(Decision::Admit { node, directory, address }) => {
+                seats.insert(node, seat(&address, false));
+                cluster.numbers.insert(directory, node);
+                None
+            }
+            Some(Decision::Promote { node, replaces }) if running.contains_key(&node) => {
+                seats.get_mut(&node).unwrap().is_voter = true;
+                replaces
+            }
+            Some(Decision::Retire { learner: node } | Decision::Remove { voter: node }) => {
+                Some(node)
+            }
+            _ => None,
+        };
+
+        if let Some(node) = leaves.filter(|node| seats.remove(node).unwrap().is_voter) {
+            assert!(!cluster.seats[&node].silence.is_zero(), "node {node} answers, and is removed");
+            assert!(seats.values().filter(|it| it.is_voter).count() >= EXPECT, "too few are left");
+        }
+        if has_majority(&seats, &running) {
+            cluster.seats = seats;
+            cluster.retired.extend(leaves);
+            cluster
+                .numbers
+                .retain(|_, node| cluster.seats.get(node).is_some_and(|it| !it.is_voter));
+        }
+    }
+
+    /// Ends the storm, and checks that the members then become the listed machines.
+    fn check_settles(&mut self) {
+        self.is_stormy = false;
+        let is_settled = |world: &Self| {
+            let Some(cluster) = &world.cluster else { return false };
+            let running = world.running(cluster.id);
+            let are_voters = cluster.seats.values().all(|seat| seat.is_voter);
+            are_voters && running.len() == world.size && running.keys().eq(cluster.seats.keys())
+        };
+        for _ in 0..100 {
+            if is_settled(self) {
+                self.is_stormy = true;
+                return;
+            }
+            self.run(10);
+        }
+        let disks: Vec<_> = self.machines.iter().map(|machine| &machine.disk).collect();
+        panic!("stuck: {:?} {disks:#?}", self.cluster.as_ref().map(|cluster| &cluster.seats));
+    }
+}
+
+fn seat(address: &str, is_voter: bool) -> Seat {
+    Seat { address: address.to_owned(), is_voter, silence: Duration::ZERO, match_index: 0 }
+}
+
+fn has_majority(seats: &BTreeMap<u64, Seat>, running: &BTreeMap<u64, usize>) -> bool {
+    let voters = || seats.iter().filter(|(_, seat)| seat.is_voter);
+    2 * voters().filter(|(node, _)| running.contains_key(node)).count() > voters().count()
+}
+
+/// Runs `scene` for each seed, or for the one in `OARLOCK_SEED`. `OARLOCK_SEEDS` asks for more.
+fn for_each_seed(share: u64, scene: impl Fn(u64) + std::panic::RefUnwindSafe) {
+    let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
+    let all = 0..number("OARLOCK_SEEDS").unwrap_or(SEEDS) / share;
+    for seed in number("OARLOCK_SEED").map_or(all, |seed| seed..seed + 1) {
+        assert!(std::panic::catch_unwind(|| scene(seed)).is_ok(), "OARLOCK_SEED={seed}");
+    }
+}
+
+#[test]
+fn differing_views_and_crashes_make_one_cluster() {
+    for_each_seed(1, |seed| {
+        let mut world = World::new(seed, MACHINES);
+        world.run(100);
+        if !world.is_hasty() {
+            world.check_settles();
+        }
+    });
+}
+
+#[test]
+fn two_directories_that_come_and_go_make_no_second_cluster() {
+    for_each_seed(1, |seed| {
+        let mut world = World::new(seed, EXPECT);
+        for _ in 0..10 {
+            let (at, steps) = (world.random.usize(..2), world.random.usize(..30));
+            let is_wipe = world.random.u8(..4) == 0;
+            world.run(steps);
+            world.swap_disk(at, is_wipe);
+        }
+    });
+}
+
+#[test]
+fn members_follow_the_list_and_no_number_is_used_twice() {
+    for_each_seed(8, |seed| {
+        let mut world = World::new(seed, EXPECT);
+        world.run(50);
+        world.check_settles();
+        for size in [EXPECT, MACHINES, MACHINES, EXPECT] {
+            world.size = size;
+            // One machine loses its directory several times, also while it joins.
+            let at = world.random.usize(..size);
+            for _ in 0..if size == world.cluster.as_ref().unwrap().seats.len() { 4 } else { 0 } {
+                let (is_wipe, steps) = (world.random.bool(), world.random.usize(..40));
+                world.swap_disk(at, is_wipe);
+                world.run(steps);
+            }
+            world.check_settles();
+        }
+    });
+}
+
+#[test]
+fn a_silent_voter_stays_while_it_is_listed_or_a_look_up_fails() {
+    let silent = Seat { silence: REMOVE_AFTER, ..seat(&address(3), true) };
+    let mut seats: BTreeMap<_, _> = (1..).zip((0..3).map(|at| seat(&address(at), true))).collect();
+    seats.insert(4, silent);
+
+    let decide = |follower_lists: Option<usize>, expect, have_all_groups_leaders| {
+        let report = |at: usize, size: Option<usize>| {
+            let place = Some(Place { cluster: 7, node: at as u64 + 1 });
+            let standing = Standing { place, ..Standing::default() };
+            let listed = size.map(|size| (0..size).map(address).collect());
+            (
+                address(at),
+                Report { standing, address: address(at), listed, expect, ..Report::default() },
+            )
+        };
+        let situation = Situation {
+            cluster: 7,
+            seats: &seats,
+            retired: &BTreeSet::new(),
+            numbers: &BTreeMap::new(),
+            answers: &Answers::from([report(0, Some(1)), report(1, follower_lists)]),
+            level: 0,
+            have_all_groups_leaders,
+            remove_after: REMOVE_AFTER,
+        };
+        situation.decide()
+    };
+    assert_eq!(decide(Some(3), 3, true), Some(Decision::Remove { voter: 4 }));
+    assert_eq!(decide(Some(4), 3, true), None, "one member lists it");
+    assert_eq!(decide(None, 3, true), None, "a look-up has failed");
+    assert_eq!(decide(Some(3), 4, true), None, "four are expected");
+    assert_eq!(decide(Some(3), 3, false), None, "another group may need it");
+}

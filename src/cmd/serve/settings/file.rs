@@ -1,0 +1,75 @@
+//! Reads the settings of a TOML file, each with its line.
+
+use toml::de::{DeTable, DeValue};
+
+/// One `name = value` of a file.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Entry {
+    pub(super) line: usize,
+    /// In lower case and with hyphens. A table's name comes first: `cert` in `[tls]` is `tls-cert`.
+    pub(super) name: String,
+    /// One value, or the elements of an array.
+    pub(super) values: Vec<String>,
+}
+
+/// The entries of `text` in the order of their lines, or a line and what is wrong with it.
+pub(super) fn parse(text: &str) -> Result<Vec<Entry>, (usize, String)> {
+    // Curly quotes may be part of a value, so they are replaced only in a file that is no TOML.
+    let plain = if DeTable::parse(text).is_ok() { text.to_owned() } else { straightened(text) };
+    let line_at = |offset: usize| plain.bytes().take(offset).filter(|&it| it == b'\n').count() + 1;
+
+    let table = DeTable::parse(&plain).map_err(|error| {
+        let line = line_at(error.span().map_or(0, |span| span.start));
+        let form = r#"write each setting once, with text in quotes: dir = "/var/lib/oarlock""#;
+        (line, format!("{}; {form}", error.message().trim()))
+    })?;
+
+    let mut entries = Vec::new();
+    collect(table.get_ref(), "", &line_at, &mut entries)?;
+    entries.sort_by_key(|entry| entry.line);
+    Ok(entries)
+}
+
+/// Undoes what word processors and web pages make of quotes, spaces and hyphens.
+fn straightened(text: &str) -> String {
+    let text = text.replace(['“', '”', '„', '‟', '«', '»'], "\"").replace(['‘', '’', '‚'], "'");
+    text.replace(['\u{a0}', '\u{202f}'], " ").replace(['‐', '‑', '–'], "-").replace('\u{200b}', "")
+}
+
+fn collect(
+    table: &DeTable<'_>,
+    prefix: &str,
+    line_at: &dyn Fn(usize) -> usize,
+    entries: &mut Vec<Entry>,
+) -> Result<(), (usize, String)> {
+    for (key, value) in table {
+        let line = line_at(key.span().start);
+        let key = key.get_ref().trim_start_matches('-').to_lowercase().replace('_', "-");
+        let name = format!("{prefix}{key}");
+        let values = match value.get_ref() {
+            DeValue::Table(inner) => {
+                collect(inner, &format!("{name}-"), line_at, entries)?;
+                continue;
+            }
+            DeValue::Array(elements) => elements.iter().map(|it| word_of(it.get_ref())).collect(),
+            single => word_of(single).map(|word| vec![word]),
+        };
+        let wrong = || (line, format!("{name} takes text in quotes, a number, true or false"));
+        let values = values.ok_or_else(wrong)?;
+        entries.push(Entry { line, name, values });
+    }
+    Ok(())
+}
+
+/// The value as a command line has it.
+fn word_of(value: &DeValue<'_>) -> Option<String> {
+    match value {
+        DeValue::String(text) => Some(text.to_string()),
+        DeValue::Integer(number) => {
+            Some(i128::from_str_radix(number.as_str(), number.radix()).ok()?.to_string())
+        }
+        DeValue::Float(number) => Some(number.as_str().to_owned()),
+        DeValue::Boolean(truth) => Some(truth.to_string()),
+        _ => None,
+    }
+}

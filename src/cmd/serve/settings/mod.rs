@@ -1,0 +1,260 @@
+//! Lets every flag of `oarlock serve` come from the environment or from a file.
+//!
+//! The settings become further arguments before clap parses the command line. They follow from clap's
+//! description of the command, so a new flag needs no code here. A flag hides the variable of its name,
+//! and both hide the file's entry. They also hide settings that conflict with them.
+
+mod file;
+#[cfg(test)]
+mod tests;
+pub(super) mod text;
+
+use std::collections::BTreeMap;
+use std::error::Error as _;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use clap::{Arg, ArgAction, Command};
+
+use crate::cmd::shared::process::exit::{Failure, WRONG_USAGE};
+use crate::cmd::shared::process::output::remark;
+
+const PREFIX: &str = "OARLOCK_";
+
+// The flags that say where further settings come from.
+#[derive(clap::Args)]
+#[group(skip)]
+pub(crate) struct Flags {
+    /// A TOML file with further flags, such as: dir = "/var/lib/oarlock". A flag may also be a
+    /// variable, such as `OARLOCK_DIR`. Flags come before variables, and variables before the file.
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Take no flags from the environment.
+    #[arg(long, hide = true)]
+    ignore_environment: bool,
+}
+
+/// A flag with its values, and where it was written.
+struct Setting<'a> {
+    flag: &'a Arg,
+    values: Vec<OsString>,
+    origin: String,
+}
+
+/// Returns `arguments` with the settings of the environment and the file, if they start `serve`.
+pub(crate) fn complete(cli: &Command, arguments: Vec<OsString>) -> anyhow::Result<Vec<OsString>> {
+    let is_named = |(name, value): (OsString, _)| Some((name.into_string().ok()?, value));
+    let environment = std::env::vars_os().filter_map(is_named).collect();
+    complete_from(cli, arguments, &environment).map_err(|why| Failure(WRONG_USAGE, why).into())
+}
+
+fn complete_from(
+    cli: &Command,
+    mut arguments: Vec<OsString>,
+    environment: &BTreeMap<String, OsString>,
+) -> Result<Vec<OsString>, String> {
+    let is_serve = arguments.get(1).is_some_and(|name| name == "serve");
+    let wants_help = arguments.iter().any(|argument| argument == "-h" || argument == "--help");
+    let Some(serve) = cli.find_subcommand("serve").filter(|_| is_serve && !wants_help) else {
+        return Ok(arguments);
+    };
+
+    let flags = serve.get_arguments().filter(|flag| flag.get_long().is_some());
+    let mut given: Vec<&Arg> =
+        flags.filter(|it| value_in(&arguments, name_of(it)).is_some()).collect();
+    if value_in(&arguments, "ignore-environment").is_none() {
+        let before = given.len();
+        add(serve, from_environment(serve, environment), &mut given, &mut arguments)?;
+        given[before..].iter().for_each(|flag| note_if_tools_read(cli, flag));
+    }
+    if let Some(file) = value_in(&arguments, "config").filter(|file| !file.is_empty()) {
+        add(serve, from_file(serve, Path::new(&file))?, &mut given, &mut arguments)?;
+    }
+    Ok(arguments)
+}
+
+/// A variable that the tools read too may have been set for them, so the node says that it takes it.
+fn note_if_tools_read(cli: &Command, flag: &Arg) {
+    let variable = variable_of(flag);
+    let mut tools_flags = cli.get_subcommands().flat_map(Command::get_arguments);
+    if tools_flags.any(|other| other.get_env().is_some_and(|name| *name == *variable)) {
+        let name = name_of(flag);
+        remark(format_args!(
+            "note: this node takes --{name} from {variable}, which the tools read too"
+        ));
+    }
+}
+
+fn variable_of(flag: &Arg) -> String {
+    format!("{PREFIX}{}", name_of(flag).to_uppercase().replace('-', "_"))
+}
+
+fn name_of(flag: &Arg) -> &str {
+    flag.get_long().unwrap_or_default()
+}
+
+/// The flags that may be settings.
+fn settable(serve: &Command) -> impl Iterator<Item = &Arg> {
+    serve.get_arguments().filter(|flag| flag.get_long().is_some() && !flag.is_hide_set())
+}
+
+/// What follows the flag `name` in `arguments`, or `None` if the flag is not among them.
+fn value_in(arguments: &[OsString], name: &str) -> Option<OsString> {
+    arguments.iter().enumerate().find_map(|(at, argument)| {
+        match argument.to_string_lossy().strip_prefix("--")?.strip_prefix(name)? {
+            "" => Some(arguments.get(at + 1).cloned().unwrap_or_default()),
+            rest => rest.strip_prefix('=').map(OsString::from),
+        }
+    })
+}
+
+/// Appends the `settings` of one source, except those that the flags `given` so far hide.
+fn add<'a>(
+    serve: &Command,
+    settings: Vec<Setting<'a>>,
+    given: &mut Vec<&'a Arg>,
+    arguments: &mut Vec<OsString>,
+) -> Result<(), String> {
+    let excludes = |one: &Arg, other: &Arg| serve.get_arg_conflicts_with(one).contains(&other);
+    let clash =
+        |one: &Arg, other: &Arg| one == other || excludes(one, other) || excludes(other, one);
+
+    let mut added: Vec<Setting<'a>> = Vec::new();
+    for setting in settings {
+        let Setting { flag, origin, .. } = &setting;
+        if given.iter().any(|earlier| clash(earlier, flag)) {
+            continue;
+        }
+        if let Some(other) = added.iter().find(|other| clash(other.flag, flag)) {
+            let [name, other_name] = [flag, other.flag].map(name_of);
+            let at = &other.origin;
+            return Err(format!("{origin}: {name} does not go with {other_name} ({at}); keep one"));
+        }
+        arguments.extend(arguments_of(&setting).map_err(|why| format!("{origin}: {why}"))?);
+        added.push(setting);
+    }
+    given.extend(added.iter().map(|setting| setting.flag));
+    Ok(())
+}
+
+/// Checks the values of `setting`, and writes them as arguments.
+fn arguments_of(Setting { flag, values, .. }: &Setting<'_>) -> Result<Vec<OsString>, String> {
+    let name = name_of(flag);
+    if values.len() != 1 && !matches!(flag.get_action(), ArgAction::Append) {
+        return Err(format!("{name} takes one value, not a list"));
+    }
+
+    if !flag.get_action().takes_values() {
+        return match values[0].to_string_lossy().trim().to_lowercase().as_str() {
+            "true" | "yes" | "on" | "1" => Ok(vec![format!("--{name}").into()]),
+            "false" | "no" | "off" | "0" => Ok(Vec::new()),
+            other => Err(format!("{name} is true or false, not {other:?}")),
+        };
+    }
+
+    let alone =
+        Arg::new("value").long(name.to_owned()).value_parser(flag.get_value_parser().clone());
+    let alone = alone.value_delimiter(flag.get_value_delimiter());
+    let parser = Command::new("serve").no_binary_name(true).arg(alone);
+    let argument_of = |value: &OsString| {
+        let mut argument = OsString::from(format!("--{name}="));
+        argument.push(value);
+        let Err(error) = parser.clone().try_get_matches_from([&argument]) else {
+            return Ok(argument);
+        };
+        let choices = flag.get_possible_values();
+        let choices: Vec<_> = choices.iter().map(clap::builder::PossibleValue::get_name).collect();
+        let why = match error.source() {
+            Some(why) => why.to_string(),
+            None if choices.is_empty() => "see `oarlock serve --help`".to_owned(),
+            None => format!("choose one of {}", choices.join(", ")),
+        };
+        Err(format!("{name} cannot be \"{}\": {why}", value.display()))
+    };
+    values.iter().map(argument_of).collect()
+}
+
+/// The settings among the variables. Others with the prefix belong to the tools, the tests or
+/// Kubernetes, so only a name that is nearly a flag's gets a warning. An empty variable is unset.
+fn from_environment<'a>(
+    serve: &'a Command,
+    environment: &BTreeMap<String, OsString>,
+) -> Vec<Setting<'a>> {
+    /// So many letters of a name allow for one that is wrong.
+    const LETTERS_PER_SLIP: usize = 5;
+
+    let mut settings = Vec::new();
+    for (variable, value) in environment.iter().filter(|(_, value)| !value.is_empty()) {
+        let Some(name) = variable.strip_prefix(PREFIX) else { continue };
+        let name = name.to_lowercase().replace('_', "-");
+        let Some((distance, flag)) = nearest(serve, &name) else { continue };
+
+        if distance == 0 {
+            settings.push(Setting { flag, values: split(flag, value), origin: variable.clone() });
+        } else if distance <= (name.len() / LETTERS_PER_SLIP).clamp(1, 2) {
+            let meant = variable_of(flag);
+            remark(format_args!(
+                "warning: {variable} is no setting, and is ignored; is it {meant}?"
+            ));
+        }
+    }
+    settings
+}
+
+/// The values of a variable. Commas or spaces separate those of a flag that may be repeated.
+fn split(flag: &Arg, value: &OsString) -> Vec<OsString> {
+    match value.to_str() {
+        Some(text) if matches!(flag.get_action(), ArgAction::Append) => {
+            let words = text.split(|c: char| c == ',' || c.is_whitespace());
+            words.filter(|word| !word.is_empty()).map(OsString::from).collect()
+        }
+        Some(text) => vec![text.trim().into()],
+        None => vec![value.clone()],
+    }
+}
+
+fn from_file<'a>(serve: &'a Command, path: &Path) -> Result<Vec<Setting<'a>>, String> {
+    let text = text::read(path).map_err(|error| format!("{error:#}"))?;
+    let at = |line: usize| format!("{}:{line}", path.display());
+    let entries = file::parse(&text).map_err(|(line, why)| format!("{}: {why}", at(line)))?;
+
+    let setting_of = |file::Entry { line, name, values }| {
+        let origin = at(line);
+        match nearest(serve, &name) {
+            _ if name == "config" => {
+                Err(format!("{origin}: a file cannot name another; remove this"))
+            }
+            Some((0, flag)) => {
+                Ok(Setting { flag, values: values.iter().map(OsString::from).collect(), origin })
+            }
+            other => Err(format!(
+                "{origin}: there is no setting {name}; the nearest is {}, and `oarlock serve --help` \
+                 lists all",
+                other.map_or("none", |(_, flag)| name_of(flag))
+            )),
+        }
+    };
+    entries.into_iter().map(setting_of).collect()
+}
+
+/// The flag whose name is nearest to `name`, and its distance.
+fn nearest<'a>(serve: &'a Command, name: &str) -> Option<(usize, &'a Arg)> {
+    let measured = settable(serve).map(|flag| (distance(name, name_of(flag)), flag));
+    // A name that contains the flag's, as `data-dir` does, is nearer than its distance says.
+    let contains = |flag: &Arg| name.split('-').any(|word| word == name_of(flag));
+    measured.min_by_key(|&(distance, flag)| (distance > 2 && !contains(flag), distance))
+}
+
+/// How many letters must be added, removed or changed to make `one` into `other`.
+fn distance(one: &str, other: &str) -> usize {
+    let mut row: Vec<usize> = (0..=other.chars().count()).collect();
+    for (done, letter) in one.chars().enumerate() {
+        let mut diagonal = std::mem::replace(&mut row[0], done + 1);
+        for (at, other_letter) in other.chars().enumerate() {
+            let changed = diagonal + usize::from(letter != other_letter);
+            diagonal = row[at + 1];
+            row[at + 1] = changed.min(diagonal + 1).min(row[at] + 1);
+        }
+    }
+    row[row.len() - 1]
+}

@@ -1,0 +1,80 @@
+//! Settings from the command line, the environment and a file, and the errors that they get.
+
+use clap::Args as _;
+
+use super::*;
+use crate::cmd::serve::Args;
+
+/// The arguments that are added to `flags`, with these variables and a file of these bytes.
+fn added(flags: &str, variables: &[(&str, &str)], file: &[u8]) -> Result<String, String> {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("node.toml");
+    std::fs::write(&path, file).unwrap();
+
+    let cli = Command::new("oarlock").subcommand(Args::augment_args(Command::new("serve")));
+    let mut arguments: Vec<OsString> = vec!["oarlock".into(), "serve".into(), "--config".into()];
+    arguments.push(path.into());
+    arguments.extend(flags.split_whitespace().map(OsString::from));
+    let environment = variables.iter().map(|&(name, value)| (name.into(), value.into())).collect();
+
+    let all = complete_from(&cli, arguments.clone(), &environment)?;
+    Ok(all[arguments.len()..].join(" ".as_ref()).into_string().unwrap())
+}
+
+#[test]
+fn flags_come_before_variables_and_variables_before_the_file() {
+    let variables =
+        [("OARLOCK_DIR", "b"), ("OARLOCK_MEMORY", "1G"), ("OARLOCK_NO_BOOTSTRAP", "no")];
+    let file = b"dir = 'c'\nmemory = '2G'\nexpect = 3\nno-bootstrap = true";
+    assert_eq!(added("--dir=a", &variables, file).unwrap(), "--memory=1G --expect=3");
+    assert_eq!(added("--id 1", &[("OARLOCK_MEMBERS", "a,b")], b"").unwrap(), "");
+    assert_eq!(added("--ignore-environment", &variables, b"").unwrap(), "");
+}
+
+#[test]
+fn variables_of_other_programs_are_no_settings() {
+    let names = ["PORT", "SERVICE_HOST", "PEER_PORT", "SEED", "ADDR", "USER", "STOP_WITH_STDIN"];
+    let names = names.map(|name| format!("OARLOCK_{name}"));
+    let mut variables: Vec<_> = names.iter().map(|name| (name.as_str(), "1")).collect();
+    variables.extend([("OARLOCK_DIR", ""), ("OARLOCK_PEER", "1=a:1, 2=b:1")]);
+    assert_eq!(added("", &variables, b"").unwrap(), "--peer=1=a:1 --peer=2=b:1");
+}
+
+#[test]
+fn a_file_is_read_as_editors_save_it() {
+    let plain = "# nœud\nDIR = \"d\"\nmembers = [\"a\", \"b\"]\n[segment]\nbytes = 65_536";
+    let utf16 = |unit: fn(u16) -> [u8; 2], text: &str| text.encode_utf16().flat_map(unit).collect();
+    let files: [Vec<u8>; 7] = [
+        plain.into(),
+        format!("\u{feff}{}\r\n", plain.replace('\n', "\r\n")).into(),
+        utf16(u16::to_le_bytes, &format!("\u{feff}{plain}")),
+        utf16(u16::to_be_bytes, &format!("\u{feff}{plain}")),
+        utf16(u16::to_le_bytes, plain),
+        "dir\u{a0}= “d”\nmembers = [‘a’, „b“]\nsegment_bytes = 0x10000".into(),
+        b"dir = \x93d\x94 # \xe9\nmembers = ['a', 'b']\nsegment-bytes = '65536'".into(),
+    ];
+    for file in files {
+        let expected = "--dir=d --members=a --members=b --segment-bytes=65536";
+        assert_eq!(added("", &[], &file).as_deref(), Ok(expected), "{file:?}");
+    }
+}
+
+#[test]
+fn a_wrong_setting_is_named_with_its_line_and_its_cure() {
+    for (file, expected) in [
+        ("\nmembrs = 'a'", "node.toml:2: there is no setting membrs; the nearest is members"),
+        ("data_dir = 'a'", "the nearest is dir"),
+        ("\n\ndir = /var/lib", "node.toml:3: "),
+        ("dir = /var/lib", "with text in quotes"),
+        ("dir = ['a', 'b']", "node.toml:1: dir takes one value"),
+        ("\npeer-addr = 'a'", "node.toml:2: peer-addr cannot be \"a\": \"a\" is no address"),
+        ("no-bootstrap = 'perhaps'", "true or false"),
+        ("id = 1\nmembers = 'a,b'", "node.toml:2: members does not go with id"),
+        ("segment-bytes = 65536\nsegment_bytes = 65536", "node.toml:2: "),
+    ] {
+        let error = added("", &[], file.as_bytes()).unwrap_err();
+        assert!(error.contains(expected), "{file}: {error}");
+    }
+    let error = added("", &[("OARLOCK_EXPECT", "x")], b"").unwrap_err();
+    assert!(error.starts_with("OARLOCK_EXPECT: expect cannot be \"x\""), "{error}");
+}
