@@ -359,7 +359,9 @@ const CASES: &[&str] = &[
 
 fn main() {
     let callable = DATA_COMMANDS.rows().iter().filter(|row| {
-        row.group != Group::Scripting && !row.is_subcommand() && row.name != "config"
+        row.group != Group::Scripting
+            && !row.is_subcommand()
+            && !matches!(row.name, "acl" | "config")
     });
     for command in callable {
         let call = format!("call('{}'", command.name);

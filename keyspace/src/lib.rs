@@ -11,6 +11,7 @@
 //! - [`Database`] is one database as a request sees it, within that request's budget.
 //! - `collection` keeps lists, hashes, sets, sorted sets and streams in trees of records.
 //! - [`commands`] has the Redis commands, by data type. Their [`reply`] is encoded here, too.
+//! - [`users`] are among the settings, and have rights to commands, keys and channels.
 //! - `deliveries` keeps what a pop has taken until its client has received it.
 //! - [`rdb_file`] reads and writes the files of Redis.
 //! - [`execute`] runs the operations ([`Op`]) of one request, by the rules of the keyspace's [`Level`].
@@ -50,6 +51,7 @@ pub mod reply;
 mod settings;
 pub mod snapshot;
 pub mod tree;
+pub mod users;
 mod watches;
 
 pub use activity::Activity;

@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::encoding::{Input, put_varint};
+use crate::encoding::{Input, length, put_varint};
 use crate::events::Notifications;
 use crate::level::Level;
+use crate::users::user::{USER_BYTES_MAX, Users};
 
 /// The row of one setting. Every value is kept as a number.
 #[derive(Debug)]
@@ -191,13 +192,14 @@ fn parse_bytes(text: &str) -> Option<u64> {
     number.checked_mul(*factor)
 }
 
-/// The values of all settings of a store.
+/// The values of all settings of a store, and its users.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
     /// How often settings were changed.
     changes: u64,
     /// By their position in the table. The settings after the last one here have their defaults.
     values: Vec<u64>,
+    users: Users,
 }
 
 impl Settings {
@@ -249,6 +251,16 @@ impl Settings {
         rows.map(|(position, setting)| (setting.name, setting.show(self.value(position))))
     }
 
+    /// The users that `ACL SETUSER` has made or changed.
+    pub fn users(&self) -> &Users {
+        &self.users
+    }
+
+    /// How often settings or users were changed.
+    pub fn changes(&self) -> u64 {
+        self.changes
+    }
+
     /// Whether these settings have had more changes than `other`, an earlier or later copy of them.
     pub fn is_newer_than(&self, other: &Self) -> bool {
         self.changes > other.changes
@@ -268,11 +280,19 @@ impl Settings {
         }
     }
 
+    /// Replaces the users, as one change.
+    pub(crate) fn change_users(&mut self, users: Users) {
+        self.changes += 1;
+        self.users = users;
+    }
+
     /// Whether a store of `level` can have these settings.
     pub(crate) fn are_valid_at(&self, level: Level) -> bool {
         let mut rows = SETTINGS.iter().filter(|setting| setting.level <= level);
         let is_valid = |value: &u64| rows.next().is_some_and(|setting| setting.allows(*value));
-        self.values.iter().all(is_valid) && (self.changes == 0) == self.values.is_empty()
+        let is_unchanged = self.values.is_empty() && self.users.is_empty();
+        self.values.iter().all(is_valid)
+            && if self.changes == 0 { is_unchanged } else { has_settings(level) }
     }
 
     /// Appends the settings to the head of a snapshot's section, if `level` has any.
@@ -285,6 +305,13 @@ impl Settings {
         for value in &self.values {
             put_varint(out, *value);
         }
+
+        let records: Vec<String> = self.users.clone().into();
+        put_varint(out, records.len() as u64);
+        for record in records {
+            out.extend(length(record.len()));
+            out.extend(record.as_bytes());
+        }
     }
 
     /// Reads what [`write`](Self::write) wrote.
@@ -292,10 +319,17 @@ impl Settings {
         if !has_settings(level) {
             return Ok(Self::default());
         }
-        let mut settings = Self { changes: input.varint("setting")?, values: Vec::new() };
+        let mut settings = Self { changes: input.varint("setting")?, ..Self::default() };
         for _ in 0..input.varint("setting")? {
             settings.values.push(input.varint("setting")?);
         }
+
+        let mut records = Vec::new();
+        for _ in 0..input.varint("user")? {
+            records
+                .push(String::from_utf8_lossy(input.bytes("user", USER_BYTES_MAX)?).into_owned());
+        }
+        settings.users = records.try_into()?;
 
         if !settings.are_valid_at(level) {
             return Err(format!("the settings are not those of level {level}"));

@@ -22,6 +22,12 @@ pub trait Host {
         true
     }
 
+    /// Whether the script may run `command`, and the price of finding that out, in steps.
+    /// `redis.acl_check_cmd` asks this.
+    fn allows(&self, _command: &[&[u8]]) -> (bool, u64) {
+        (true, 0)
+    }
+
     /// Says whether the script wants the replies of RESP3 from now on, some of which have another
     /// shape. `redis.setresp` calls this. Each run begins with RESP2.
     fn set_resp3(&mut self, _is_resp3: bool) {}

@@ -1,14 +1,19 @@
 //! The two ends of a command's way: the operation that the front end sends for it, and the call of
 //! its function in the state machine.
 
+use std::sync::Arc;
+
 use crate::bytes::Bytes;
 use crate::commands::args::{Args, Arguments};
 use crate::commands::error::CommandError;
-use crate::commands::spec::{Group, ReplySize, Spec};
+use crate::commands::properties::Group;
+use crate::commands::routing::Routing;
+use crate::commands::spec::{ReplySize, Spec};
 use crate::commands::table::Table;
 use crate::database::Database;
 use crate::operation::{ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Op, Protocol, VALUE_BYTES_MAX};
 use crate::reply::Reply;
+use crate::users::user::User;
 
 /// A reply without a value takes at most this many bytes, plus [`ANSWER_ITEM_BYTES`] for each
 /// argument of its command.
@@ -46,6 +51,8 @@ pub struct Context<'a> {
     pub(crate) is_over_maxmemory: bool,
     /// Whether the command stands outside a transaction, and its sender settles deliveries.
     pub(crate) notes_deliveries: bool,
+    /// The user whose rights limit the commands of a script, if any does.
+    pub(crate) user: Option<Arc<User>>,
 }
 
 impl Context<'_> {
@@ -82,8 +89,8 @@ impl DataCommand {
         db: u8,
         protocol: Protocol,
     ) -> CommandResult<Planned> {
-        // Typed operations are on database 0.
-        if db == 0
+        // Typed operations are on database 0, and the settings belong to no database.
+        if (db == 0 || self.routing == Routing::Settings)
             && let Some(to_operation) = self.to_operation
             && let Some(op) = to_operation(&mut arguments)?
         {

@@ -84,6 +84,6 @@ impl From<OpError> for CommandError {
 }
 
 /// The beginning of an argument, to be quoted in an error message.
-pub(crate) fn quoted(argument: &[u8]) -> Cow<'_, str> {
+pub fn quoted(argument: &[u8]) -> Cow<'_, str> {
     String::from_utf8_lossy(&argument[..argument.len().min(QUOTED_BYTES_MAX)])
 }

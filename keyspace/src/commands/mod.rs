@@ -10,6 +10,7 @@
 //! must be deterministic, and what it replies, writes and costs changes only with a level.
 #![expect(clippy::unnecessary_wraps, reason = "all commands have one signature, and some may fail")]
 
+mod acl;
 mod args;
 mod bitmap;
 mod config;
@@ -21,12 +22,13 @@ pub(crate) mod hash;
 mod hyperloglog;
 pub(crate) mod list;
 mod prelude;
+pub(crate) mod properties;
 pub(crate) mod routing;
 pub(crate) mod scripting;
 pub(crate) mod server;
 pub(crate) mod set;
 pub(crate) mod sorted_set;
-mod spec;
+pub(crate) mod spec;
 pub(crate) mod stream;
 pub(crate) mod string;
 mod table;
@@ -35,15 +37,15 @@ pub(crate) mod waiting;
 
 use std::sync::LazyLock;
 
+pub use acl::bad_rule;
 pub(crate) use args::RunningArguments;
 pub use args::{Args, Arguments, database, integer, parse_integer};
 pub use config::{ENCODING_PARAMETERS, FIXED_PARAMETERS, parameter_filter};
 pub use context::{CommandResult, Context, DataCommand, Handler, Planned};
-pub use error::CommandError;
+pub use error::{CommandError, quoted};
+pub use properties::{Category, Flag, Group, KeyFlag};
 pub use routing::{Merge, Routing, Scope};
-pub use spec::{
-    Arity, Category, CommandId, Flag, Group, KeyFlag, Keys, ReplySize, Spec, ToOperation,
-};
+pub use spec::{Arity, CommandId, Keys, ReplySize, Spec, ToOperation};
 pub use table::Table;
 pub use waiting::call::{Attempt, Finding, WaitingCall};
 pub use waiting::row::{AwaitedKey, Waiting};
@@ -51,6 +53,7 @@ pub use waiting::row::{AwaitedKey, Waiting};
 /// All commands that the state machine runs.
 pub static DATA_COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
     let files = [
+        acl::COMMANDS,
         bitmap::bitfield::COMMANDS,
         bitmap::bits::COMMANDS,
         config::COMMANDS,

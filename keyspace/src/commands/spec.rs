@@ -5,6 +5,7 @@
 
 use crate::bytes::Bytes;
 use crate::commands::error::CommandError;
+use crate::commands::properties::{Category, Flag, Group, KeyFlag};
 use crate::commands::routing::{Routing, Scope, parse_slot};
 use crate::commands::waiting::row::{Wait, Waiting};
 use crate::level::Level;
@@ -40,6 +41,8 @@ pub struct Spec<H> {
     pub keys: Keys,
     /// How the command uses its keys.
     pub key_flags: &'static [KeyFlag],
+    /// How it uses the keys after the first, if that is different.
+    pub later_key_flags: &'static [KeyFlag],
     /// Which groups of a sharded store execute the command.
     pub routing: Routing,
     /// How large the reply can be.
@@ -130,130 +133,6 @@ pub enum ReplySize {
     Unbounded,
 }
 
-/// Declares an enum whose variants have a name in the Redis protocol.
-macro_rules! named_enum {
-    ($(#[$doc:meta])* $type:ident { $($(#[$variant_doc:meta])* $variant:ident = $name:literal,)* }) => {
-        $(#[$doc])*
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        #[non_exhaustive]
-        pub enum $type {
-            $(#[doc = concat!("`", $name, "`.")] $(#[$variant_doc])* $variant,)*
-        }
-
-        impl $type {
-            /// Every variant, in the order of the declaration.
-            pub const ALL: &[Self] = &[$(Self::$variant),*];
-
-            /// The name in the Redis protocol.
-            pub fn name(self) -> &'static str {
-                match self {
-                    $(Self::$variant => $name,)*
-                }
-            }
-        }
-    };
-}
-
-named_enum! {
-    /// A chapter of Redis's manual.
-    Group {
-        Bitmap = "bitmap",
-        Cluster = "cluster",
-        Connection = "connection",
-        /// Commands on keys of any type.
-        Generic = "generic",
-        Hash = "hash",
-        HyperLogLog = "hyperloglog",
-        List = "list",
-        PubSub = "pubsub",
-        /// A script cannot call these commands, and a build without the feature `scripts` lacks them.
-        Scripting = "scripting",
-        Sentinel = "sentinel",
-        Server = "server",
-        Set = "set",
-        SortedSet = "sorted-set",
-        Stream = "stream",
-        String = "string",
-        Transactions = "transactions",
-    }
-}
-
-named_enum! {
-    /// A property of a command, as Redis defines it. The flags without a note are only shown to clients.
-    Flag {
-        /// The command may change keys, so it goes through the log.
-        Write = "write",
-        /// The command goes through the log though it has no flag `write`. Redis does not show this flag.
-        MayReplicate = "may_replicate",
-        ReadOnly = "readonly",
-        /// The command may add to the data, so it is refused above `maxmemory`.
-        DenyOom = "denyoom",
-        Admin = "admin",
-        PubSub = "pubsub",
-        /// A script cannot call the command.
-        NoScript = "noscript",
-        Blocking = "blocking",
-        Loading = "loading",
-        Stale = "stale",
-        /// The front end does not measure how long such a command of its own takes.
-        Fast = "fast",
-        /// A client may give the command before the password.
-        NoAuth = "no_auth",
-        AllowBusy = "allow_busy",
-        SkipSlowlog = "skip_slowlog",
-        MovableKeys = "movablekeys",
-    }
-}
-
-named_enum! {
-    /// How a command uses a key, in the terms of Redis's key specifications. They are only shown to clients.
-    KeyFlag {
-        /// The command only reads the key.
-        Ro = "RO",
-        /// The command reads and changes the key.
-        Rw = "RW",
-        /// The command overwrites the key without reading it.
-        Ow = "OW",
-        /// The command removes the key.
-        Rm = "RM",
-        /// The client learns the value.
-        Access = "access",
-        Update = "update",
-        Insert = "insert",
-        Delete = "delete",
-        /// The use depends on the command's options.
-        VariableFlags = "variable_flags",
-        /// The argument is a shard channel, which is routed like a key.
-        NotKey = "not_key",
-    }
-}
-
-named_enum! {
-    /// A category of commands for access control, in Redis's order.
-    Category {
-        Keyspace = "@keyspace",
-        Read = "@read",
-        Write = "@write",
-        Set = "@set",
-        SortedSet = "@sortedset",
-        List = "@list",
-        Hash = "@hash",
-        String = "@string",
-        Bitmap = "@bitmap",
-        HyperLogLog = "@hyperloglog",
-        Stream = "@stream",
-        PubSub = "@pubsub",
-        Admin = "@admin",
-        Fast = "@fast",
-        Slow = "@slow",
-        Blocking = "@blocking",
-        Dangerous = "@dangerous",
-        Connection = "@connection",
-        Transaction = "@transaction",
-        Scripting = "@scripting",
-    }
-}
-
 impl<H> Spec<H> {
     /// The values of the fields that a row leaves out.
     pub const fn defaults(handler: H) -> Self {
@@ -268,6 +147,7 @@ impl<H> Spec<H> {
             categories: &[],
             keys: Keys::None,
             key_flags: &[],
+            later_key_flags: &[],
             routing: Routing::ByKeys,
             reply_size: ReplySize::Short,
             to_operation: None,
@@ -290,6 +170,7 @@ impl<H> Spec<H> {
             categories: self.categories,
             keys: self.keys,
             key_flags: self.key_flags,
+            later_key_flags: self.later_key_flags,
             routing: self.routing,
             reply_size: self.reply_size,
             to_operation: self.to_operation,
@@ -339,8 +220,12 @@ impl<H> Spec<H> {
     /// Whether the command belongs to an ACL category.
     pub fn is_in(&self, category: Category) -> bool {
         let is_implied = match category {
-            Category::Keyspace => self.group == Group::Generic && !self.has(Flag::NoScript),
-            Category::Read => self.has(Flag::ReadOnly),
+            Category::Keyspace => {
+                let is_sort = self.routing == Routing::ByKeysAndPatterns;
+                self.group == Group::Generic && !self.has(Flag::NoScript) && !is_sort
+            }
+            Category::Read => self.has(Flag::ReadOnly) && self.group != Group::Scripting,
+            Category::Geo => false,
             Category::Write => self.has(Flag::Write),
             Category::Set => self.group == Group::Set,
             Category::SortedSet => self.group == Group::SortedSet,
@@ -393,6 +278,24 @@ impl<H> Spec<H> {
         leading.into_iter().chain(arguments.iter().skip(first).take(span).step_by(step))
     }
 
+    /// How the command uses the key at this position among its keys.
+    pub fn flags_of_key(&self, position: usize) -> &'static [KeyFlag] {
+        if position == 0 || self.later_key_flags.is_empty() {
+            self.key_flags
+        } else {
+            self.later_key_flags
+        }
+    }
+
+    /// The arguments that name further keys by a pattern, as those of `SORT` do.
+    pub(crate) fn key_patterns_in<'a>(
+        &self,
+        arguments: &'a [Bytes],
+    ) -> impl Iterator<Item = &'a Bytes> + use<'a, H> {
+        let arguments = if self.routing == Routing::ByKeysAndPatterns { arguments } else { &[] };
+        sort_values(arguments, "BY").chain(sort_values(arguments, "GET")).map(|at| &arguments[at])
+    }
+
     /// Whether `option` is among the arguments that follow the required ones.
     pub(crate) fn has_option(&self, arguments: &[Bytes], option: &str) -> bool {
         let (Arity::Exactly(required) | Arity::AtLeast(required)) = self.arity;
@@ -414,9 +317,8 @@ impl<H> Spec<H> {
             }
             Routing::ByKeysAndPatterns => {
                 let scope = Scope::of_keys(self.keys_in(arguments))?;
-                let mut patterns =
-                    sort_values(arguments, "BY").chain(sort_values(arguments, "GET"));
-                patterns.try_for_each(|at| scope.check_pattern(&arguments[at])).map(|()| scope)
+                let mut patterns = self.key_patterns_in(arguments);
+                patterns.try_for_each(|pattern| scope.check_pattern(pattern)).map(|()| scope)
             }
             // Any group can reply that the slot is invalid.
             Routing::BySlot => {

@@ -22,8 +22,7 @@ fn may_grow<B: AsRef<[u8]>>(context: &Context<'_>, op: &Op<B>) -> bool {
         | Op::IncrBy { .. }
         | Op::MSet { .. }
         | Op::MSetNx { .. } => true,
-        Op::Command { words, .. } => command_may_grow(context, words),
-        _ => false,
+        _ => op.words().is_some_and(|words| command_may_grow(context, words)),
     }
 }
 

@@ -54,7 +54,7 @@ pub fn check_supported<B: AsRef<[u8]>>(ops: &[Op<B>]) -> Result<(), Unsupported>
     }
 
     for op in ops {
-        if let Op::Command { words, .. } = op
+        if let Some(words) = op.words()
             && let Some(command) = words.first().and_then(|name| DATA_COMMANDS.find(name.as_ref()))
             && !command.is_supported()
         {
@@ -83,6 +83,7 @@ pub fn execute<B: AsRef<[u8]>>(data: Database<'_>, ops: &[Op<B>]) -> Answers {
         protocol: Protocol::Resp2,
         is_over_maxmemory: false,
         notes_deliveries: false,
+        user: None,
     };
     let answers = match Batch::split(ops) {
         (ops, Some(batch)) => batch::execute(&mut context, ops, batch),
@@ -133,11 +134,21 @@ fn execute_in_order<B: AsRef<[u8]>>(
 }
 
 fn execute_one<B: AsRef<[u8]>>(context: &mut Context<'_>, op: &Op<B>) -> Result<Answer, OpError> {
-    let Op::Command { db, protocol, writes, words } = op else {
+    let (Op::Command { db, protocol, writes, words }
+    | Op::Restricted { db, protocol, writes, words, .. }) = op
+    else {
         return typed::execute(&mut context.data, op);
     };
     if *db >= DATABASES {
         return Err(OpError::NoSuchDatabase);
+    }
+
+    if let Op::Restricted { user, .. } = op {
+        context.user = context.data.keyspace().settings().users().get(user.as_ref()).cloned();
+        if context.user.is_none() {
+            let error = CommandError::with_code("NOPERM", "the script's user has been deleted");
+            return Ok(Answer::Reply(Reply::from(error).encode(*protocol).into()));
+        }
     }
 
     let entry = context.data.entry;
@@ -147,6 +158,7 @@ fn execute_one<B: AsRef<[u8]>>(context: &mut Context<'_>, op: &Op<B>) -> Result<
     context.data.db = *db;
     let answer = answer_command(context, &arguments, *writes);
     context.data.db = 0;
+    context.user = None;
 
     match (answer, mem::take(&mut context.data.noting)) {
         (Ok(Answer::Reply(reply)), Noting::Done(receipt)) => {

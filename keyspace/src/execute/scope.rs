@@ -8,10 +8,12 @@ use crate::operation::{Op, OpError};
 /// The keys that an operation names. An operation on a whole database names none.
 pub fn keys_of(op: &Op) -> Vec<&[u8]> {
     match op {
-        Op::Command { words, .. } => match DATA_COMMANDS.resolve(words) {
-            Ok(command) => command.keys_in(words).map(AsRef::as_ref).collect(),
-            Err(_) => Vec::new(),
-        },
+        Op::Command { words, .. } | Op::Restricted { words, .. } => {
+            match DATA_COMMANDS.resolve(words) {
+                Ok(command) => command.keys_in(words).map(AsRef::as_ref).collect(),
+                Err(_) => Vec::new(),
+            }
+        }
         Op::Get { key }
         | Op::StrLen { key }
         | Op::Put { key, .. }
@@ -45,14 +47,16 @@ pub fn keys_of(op: &Op) -> Vec<&[u8]> {
 /// The groups that `op` needs in a store of several groups, or why none can execute it.
 pub fn scope_of(op: &Op) -> Result<Scope, OpError> {
     match op {
-        Op::Command { db, words, .. } => match DATA_COMMANDS.resolve(words) {
-            Ok(command) if command.routing == Routing::AllKeysAsOperation => {
-                Err(OpError::NeedsOneGroup)
+        Op::Command { db, words, .. } | Op::Restricted { db, words, .. } => {
+            match DATA_COMMANDS.resolve(words) {
+                Ok(command) if command.routing == Routing::AllKeysAsOperation => {
+                    Err(OpError::NeedsOneGroup)
+                }
+                Ok(command) => command.scope(*db, words),
+                // Any group can reply that the command is unknown.
+                Err(_) => Ok(Scope::Any),
             }
-            Ok(command) => command.scope(*db, words),
-            // Any group can reply that the command is unknown.
-            Err(_) => Ok(Scope::Any),
-        },
+        }
         Op::DbSize | Op::Keys { .. } => Ok(Scope::AllKeys),
         Op::Scan { cursor, .. } | Op::ScanKind { cursor, .. } => {
             let slot = (cursor / CURSORS_PER_SLOT).min(u64::from(SLOTS - 1));

@@ -229,6 +229,9 @@ pub enum Op<B = Bytes> {
     /// [`Op::Scan`] for the keys of the type with this number. Only a router makes it, from level 2 on.
     #[doc(hidden)]
     ScanKind { cursor: u64, count: u64, pattern: Option<B>, kind: u8 },
+    /// [`Op::Command`] for a script that may do only what `user` may. A node makes it, from level 2 on.
+    #[doc(hidden)]
+    Restricted { db: u8, protocol: Protocol, writes: bool, words: Vec<B>, user: B },
 }
 
 /// When a key expires. A time that has come deletes the key.
@@ -304,6 +307,14 @@ impl Op {
 }
 
 impl<B> Op<B> {
+    /// The name and the arguments of the Redis command, unless this is a typed operation.
+    pub fn words(&self) -> Option<&[B]> {
+        match self {
+            Self::Command { words, .. } | Self::Restricted { words, .. } => Some(words),
+            _ => None,
+        }
+    }
+
     /// Whether this operation changes nothing, so that it need not go through the log.
     pub fn is_read(&self) -> bool {
         matches!(
@@ -319,6 +330,7 @@ impl<B> Op<B> {
                 | Self::TimeToLive { .. }
                 | Self::IfUnchanged { .. }
                 | Self::Command { writes: false, .. }
+                | Self::Restricted { writes: false, .. }
                 | Self::Sharded { writes: false, .. }
                 | Self::Batch(_)
         )
@@ -340,6 +352,7 @@ impl<B> Op<B> {
                 | Self::Expire { .. }
                 | Self::TimeToLive { .. }
                 | Self::Command { .. }
+                | Self::Restricted { .. }
                 | Self::Stamp(_)
                 | Self::Sharded { .. }
         )
@@ -354,7 +367,8 @@ impl<B> Op<B> {
             | Self::GetDel { .. }
             | Self::Set { get: true, .. }
             | Self::SetExpiring { get: true, .. }
-            | Self::Command { .. } => VALUE,
+            | Self::Command { .. }
+            | Self::Restricted { .. } => VALUE,
             Self::MGet { keys } => keys.len().saturating_mul(VALUE),
             Self::Keys { .. } | Self::Scan { .. } | Self::ScanKind { .. } => ANSWER_BYTES_MAX,
             _ => 0,

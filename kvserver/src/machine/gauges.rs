@@ -54,12 +54,18 @@ pub(crate) struct PublishedSettings {
     all: Mutex<Settings>,
     /// The front end reads this one for each request, so it takes no lock. `u64::MAX` means never.
     slow_log_micros: AtomicU64,
+    /// It reads this one for each command.
+    changes: AtomicU64,
 }
 
 impl Default for PublishedSettings {
     fn default() -> Self {
         let all = Settings::default();
-        Self { slow_log_micros: slow_log_micros(&all).into(), all: Mutex::new(all) }
+        Self {
+            slow_log_micros: slow_log_micros(&all).into(),
+            changes: 0.into(),
+            all: Mutex::new(all),
+        }
     }
 }
 
@@ -73,10 +79,14 @@ impl PublishedSettings {
         (micros != u64::MAX).then(|| Duration::from_micros(micros))
     }
 
+    pub(crate) fn changes(&self) -> u64 {
+        self.changes.load(Ordering::Acquire)
+    }
+
     pub(super) fn set(&self, settings: &Settings) {
-        let mut all = self.all.lock();
-        if *all != *settings {
-            all.clone_from(settings);
+        if settings.changes() != self.changes() {
+            self.all.lock().clone_from(settings);
+            self.changes.store(settings.changes(), Ordering::Release);
             self.slow_log_micros.store(slow_log_micros(settings), Ordering::Relaxed);
         }
     }

@@ -297,7 +297,7 @@ impl CommandQueue {
 
         let size = if batch.takes_turn {
             AnswerSize::OfTurn
-        } else if ops.iter().any(|op| matches!(op, Op::Command { .. })) {
+        } else if ops.iter().any(|op| op.words().is_some()) {
             AnswerSize::OpenEnded(answer_bytes_max)
         } else {
             AnswerSize::AtMost(answer_bytes_max)

@@ -16,6 +16,7 @@ mod lookups;
 mod memory;
 mod observe;
 mod pending;
+mod rights;
 mod subscribed;
 
 use std::sync::Arc;
@@ -28,7 +29,7 @@ use oarlock_keyspace::reply::{Reply, Writer};
 
 use self::in_flight::{InFlight, Sent, TransactionCopy};
 use self::observe::Observer;
-use self::pending::{Blocked, Input, Subscribing};
+use self::pending::{Admission, Blocked, Input, Subscribing};
 use super::commands::context::{ClientState, Command, Context, Handler, Mute};
 use super::commands::sentinel;
 use super::commands::table::COMMANDS;
@@ -81,6 +82,7 @@ pub(super) struct Conversation {
     /// False once the connection is ending.
     may_sleep: bool,
     subscribing: Subscribing,
+    admission: Admission,
     /// The last pipeline that failed with an error which clients retry.
     rejected: Option<RejectedPipeline>,
     /// How long the commands that the front end answers itself have taken in this turn.
@@ -105,6 +107,7 @@ impl Conversation {
             blocked: None,
             may_sleep: true,
             subscribing: Subscribing::default(),
+            admission: Admission::default(),
             rejected: None,
             turn_time: Duration::ZERO,
             unreported_command: None,
@@ -120,7 +123,7 @@ impl Conversation {
 
     /// Whether the client has given the password, or none is required.
     pub(super) fn is_authenticated(&self) -> bool {
-        self.state.is_authenticated
+        self.state.is_authenticated()
     }
 
     /// Whether a request to the store is in flight.
@@ -145,6 +148,7 @@ impl Conversation {
 
     /// Handles the commands that have been fed, and appends the replies to `out`.
     pub(super) fn advance(&mut self, now: Instant, out: &mut Vec<u8>) -> Next {
+        self.review_login();
         let next = self.take_turn(now, out);
         self.report_to_client_list(now, self.parser.unread_bytes());
         next
@@ -171,6 +175,12 @@ impl Conversation {
             self.state.is_closing = true;
             return None;
         }
+
+        let sent = match sent {
+            Sent::Users(sent) => return self.on_users(sent, result, out),
+            commands => commands,
+        };
+        self.note_answered();
 
         let result = result.map_err(|error| {
             let reply = in_flight::error_reply(error, takes_turn, &*self.front.store);
@@ -202,7 +212,9 @@ impl Conversation {
             (Sent::Transaction(TransactionCopy { sent, is_muted, .. }), result) => {
                 self.reply_to_transaction(sent, is_muted, result, took, out);
             }
+            (Sent::Users(_), _) => unreachable!("a read of the users has no reply"),
         }
+        self.admission.changes_users &= !self.pipeline.is_empty();
         self.release_messages(out);
         None
     }
@@ -243,7 +255,7 @@ impl Conversation {
                 return Next::More;
             }
 
-            let request = match self.held.take().or_else(|| self.next_input()) {
+            let request = match self.next_input() {
                 Some(Input::Data { command, planned, bytes }) => {
                     self.add_to_pipeline(command, planned, bytes, out)
                 }
@@ -252,6 +264,9 @@ impl Conversation {
                     self.held = input;
                     self.send_pipeline(out)
                 }
+                Some(
+                    Input::NeedsUsers(command, arguments) | Input::Unchecked(command, arguments),
+                ) => Some(self.read_users(command, arguments)),
                 Some(Input::Local(command, arguments)) if self.must_catch_up(command) => {
                     self.catch_up(command, arguments, now);
                     None
@@ -369,7 +384,6 @@ impl Conversation {
         state.client.update(|details| {
             details.last_command = command.name;
             details.last_active = now;
-            details.is_authenticated = state.is_authenticated;
             details.query_bytes = query_bytes;
             details.queued =
                 state.transaction.as_ref().map(|transaction| transaction.commands.len());
@@ -386,5 +400,5 @@ impl Drop for Conversation {
 }
 
 fn parse_limits(state: &ClientState) -> ParseLimits {
-    if state.is_authenticated { ParseLimits::NORMAL } else { ParseLimits::UNAUTHENTICATED }
+    if state.is_authenticated() { ParseLimits::NORMAL } else { ParseLimits::UNAUTHENTICATED }
 }

@@ -252,7 +252,8 @@ impl EventLoop {
         let is_over_limit = connections > options.clients_max;
         if connections > options.clients_max + DETECTING_MAX {
             // Silent connections must not lock out clients that know the password.
-            let has_made_room = options.password.is_some() && self.close_oldest_unauthenticated();
+            let has_made_room =
+                self.driver.port.front.needs_password() && self.close_oldest_unauthenticated();
             if !has_made_room {
                 return self.driver.port.reject_connection(stream);
             }

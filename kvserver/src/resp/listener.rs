@@ -156,8 +156,8 @@ impl Dispatcher {
     /// event loops then soon make room by closing unauthenticated connections.
     fn wait_for_room(&self) {
         let mut is_closing = self.is_closing.lock();
-        while self.port.front.options.password.is_some()
-            && self.port.connections.load(Ordering::Relaxed) >= self.connections_max()
+        while self.port.connections.load(Ordering::Relaxed) >= self.connections_max()
+            && self.port.front.needs_password()
             && !*is_closing
         {
             self.closing.wait_for(&mut is_closing, ACCEPT_PAUSE);

@@ -16,7 +16,8 @@
 //! |---|---|
 //! | `parse` | turns bytes into commands |
 //! | `event_queue` | the sockets and events that an event loop waits for |
-//! | `server_state` | the options, client list, counters and memory that all connections share |
+//! | `server_state` | the options, users, client list, counters and memory that all connections share |
+//! | `visitor` | applies the users to programs that are no Redis clients |
 //! | `pipeline` | turns one client's pipelined commands into one request to the store |
 //! | `commands` | the command table, transactions, and the commands about connection and node |
 //! | `rejection` | rejects the rest of a pipeline after an error that clients retry |
@@ -46,6 +47,7 @@ mod server_state;
 mod serving;
 #[cfg(test)]
 mod tests;
+mod visitor;
 
 #[expect(deprecated, reason = "programs that were written for earlier releases name it")]
 pub use crate::deprecated::Line;
@@ -56,11 +58,13 @@ pub use oarlock_keyspace::Protocol;
 pub use oarlock_keyspace::commands::Arguments as Words;
 pub use parse::{ParseLimits, Parser, ProtocolError};
 pub use released_reply::{Reply, Writer};
+pub use server_state::admin_right::AdminRight;
 pub use server_state::figures::FrontEndFigures;
 pub use server_state::health::{HealthSummary, NodeHealth};
 pub use server_state::slow_log::SlowCommand;
 pub use server_state::{FrontEnd, RespOptions};
 pub use serving::OtherProtocol;
+pub use visitor::{Claim, NotAllowed, Visitor};
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -141,6 +145,11 @@ pub trait Store: Send + Sync + 'static {
         self.settings().slow_log_threshold()
     }
 
+    /// The [changes](Settings::changes) of these settings. The front end asks before each command.
+    fn settings_changes(&self) -> u64 {
+        self.settings().changes()
+    }
+
     /// The status of this node. Must not block.
     fn status(&self) -> NodeStatus;
 
@@ -196,6 +205,10 @@ impl Store for LocalClient {
 
     fn slow_log_threshold(&self) -> Option<Duration> {
         LocalClient::slow_log_threshold(self)
+    }
+
+    fn settings_changes(&self) -> u64 {
+        LocalClient::settings_changes(self)
     }
 
     fn status(&self) -> NodeStatus {

@@ -2,12 +2,15 @@
 //! for `INFO`.
 
 pub(super) mod account;
+pub(super) mod admin_right;
 pub(super) mod clients;
+pub(super) mod denials;
 pub(super) mod drops;
 pub(super) mod figures;
 pub(super) mod health;
 pub(super) mod slow_log;
 pub(super) mod subscriptions;
+pub(super) mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -22,11 +25,13 @@ use parking_lot::Mutex;
 
 use self::account::{MemoryAccount, UNIT_BYTES};
 use self::clients::{Client, Clients};
+use self::denials::Denials;
 use self::drops::{DropReason, Drops};
 use self::figures::{FrontEndFigures, RequestStats};
 use self::health::{HealthSource, HealthSummary};
 use self::slow_log::{SlowCommand, SlowLog, Word};
 use self::subscriptions::{Subscriber, Subscriptions};
+use self::users::KnownUsers;
 use super::Store;
 use super::event_queue::ClientHandle;
 use crate::error::ExecuteError;
@@ -38,7 +43,7 @@ const CLIENTS_MIN: usize = 1000;
 /// The options of a front end.
 #[derive(Clone, Debug)]
 pub struct RespOptions {
-    /// The password that `AUTH` must give. With `None`, clients need no password.
+    /// The password of the default user, until `ACL SETUSER` gives it others. With `None` it needs none.
     pub password: Option<String>,
     /// The most clients at a time. Default: 10,000. Beyond 1,000, each client also needs 8 KiB of
     /// `clients_bytes_max`.
@@ -77,6 +82,8 @@ pub struct FrontEnd {
     pub(super) listeners: Option<Arc<Listeners>>,
     pub(super) options: RespOptions,
     pub(super) clients: Clients,
+    pub(super) users: Arc<KnownUsers>,
+    pub(super) denials: Denials,
     pub(super) subscriptions: Arc<Subscriptions>,
     pub(super) stats: Stats,
     pub(super) memory: Arc<MemoryAccount>,
@@ -94,6 +101,8 @@ impl FrontEnd {
         options.clients_max = options.clients_max.min(affordable.max(CLIENTS_MIN));
         Arc::new(Self {
             listeners: store.listeners(),
+            users: KnownUsers::new(Arc::clone(&store), options.password.as_deref()),
+            denials: Denials::default(),
             store,
             memory: Arc::new(MemoryAccount::new(options.clients_bytes_max)),
             options,
@@ -112,9 +121,8 @@ impl FrontEnd {
         addrs: Option<(SocketAddr, SocketAddr)>,
         handle: Option<ClientHandle>,
     ) -> Option<Arc<Client>> {
-        let RespOptions { clients_max, password, .. } = &self.options;
         let (client, displaced) =
-            self.clients.add(*clients_max, password.is_none(), addrs, handle)?;
+            self.clients.add(self.options.clients_max, !self.needs_password(), addrs, handle)?;
         if let Some(displaced) = displaced {
             self.record_displaced(&displaced.addr);
             displaced.disconnect();
@@ -161,11 +169,9 @@ impl FrontEnd {
         }
     }
 
-    /// Whether `given` is the password. The time taken does not reveal where the two differ.
-    pub(super) fn is_password(&self, given: &[u8]) -> bool {
-        let Some(password) = &self.options.password else { return false };
-        let differing = password.bytes().zip(given).fold(0, |acc, (a, b)| acc | (a ^ b));
-        differing == 0 && password.len() == given.len()
+    /// Whether a new connection must authenticate.
+    pub fn needs_password(&self) -> bool {
+        self.users.log_in_anonymously().is_none()
     }
 }
 

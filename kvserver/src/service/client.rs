@@ -147,6 +147,11 @@ impl LocalClient {
         self.shared.node.settings.slow_log_threshold()
     }
 
+    /// See [`Store::settings_changes`](crate::resp::Store::settings_changes).
+    pub fn settings_changes(&self) -> u64 {
+        self.shared.node.settings.changes()
+    }
+
     /// See [`Store::catch_up`](crate::resp::Store::catch_up).
     pub(crate) fn catch_up(&self, done: impl FnOnce(Result<(), ExecuteError>) + Send + 'static) {
         let node = Arc::downgrade(&self.shared.node);

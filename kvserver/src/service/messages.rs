@@ -191,6 +191,7 @@ fn may_be_long(op: &Op) -> bool {
     matches!(
         op,
         Op::Command { .. }
+            | Op::Restricted { .. }
             | Op::Keys { .. }
             | Op::Scan { .. }
             | Op::ScanKind { .. }

@@ -88,7 +88,11 @@ pub fn deposed_leader_2a(theatre: Theatre) {
     let term = stage.state(new).term;
 
     stage.relink(|from, _| (from == old).then_some(true));
-    let steps_down = await_that(PATIENCE, || stage.state(old).role != Role::Leader);
+    // No heartbeat reaches the old leader, so it may win a later term between two looks.
+    let steps_down = await_that(PATIENCE, || {
+        let state = stage.state(old);
+        state.role != Role::Leader || state.term > term
+    });
     let what =
         format!("S{old} goes on leading, though the replies to its calls have the term {term}");
     require(steps_down, "section 5.1", &[old, new], what);

@@ -192,10 +192,13 @@ impl Stage {
 /// Waits until `condition` holds, for at most `patience`. Returns whether it holds.
 pub(super) fn await_that(patience: Duration, condition: impl Fn() -> bool) -> bool {
     let deadline = now() + patience;
-    while !condition() && now() < deadline {
+    while !condition() {
+        if now() >= deadline {
+            return false;
+        }
         sleep(LOOK_EVERY);
     }
-    condition()
+    true
 }
 
 /// Fails the run unless `holds`, because `servers` have broken `rule`.

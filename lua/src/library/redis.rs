@@ -95,15 +95,23 @@ fn execute(lua: &Stack<'_>) -> Result<Reply> {
     Ok(reply)
 }
 
-/// `redis.acl_check_cmd(name, ...)`: true for every known command, since the only user may run all
-/// of them.
+/// `redis.acl_check_cmd(name, ...)`: whether the script's user may run this command.
 fn acl_check_cmd(lua: &mut Stack<'_>) -> Result<Return> {
-    match lua.item(1) {
-        Item::String(name) if lua.with_host(|host| host.knows(name)) => {
-            lua.return_one(Item::Boolean(true))
-        }
-        _ => throw(lua, "Invalid command passed to redis.acl_check_cmd()"),
+    if !matches!(lua.item(1), Item::String(name) if lua.with_host(|host| host.knows(name))) {
+        return throw(lua, "Invalid command passed to redis.acl_check_cmd()");
     }
+
+    let text_at = |at| match lua.item(at) {
+        Item::String(text) => Cow::Borrowed(text),
+        // Among the numbers only a count of keys matters.
+        Item::Number(number) => (number as i64).to_string().into_bytes().into(),
+        _ => Cow::default(),
+    };
+    let arguments: Vec<_> = (1..=lua.len()).map(text_at).collect();
+    let command: Vec<&[u8]> = arguments.iter().map(AsRef::as_ref).collect();
+    let (is_allowed, steps) = lua.with_host(|host| host.allows(&command));
+    lua.spend(steps as usize)?;
+    lua.return_one(Item::Boolean(is_allowed))
 }
 
 /// `redis.error_reply(text)`. The first word is the error code; a text of one word gets `ERR`.

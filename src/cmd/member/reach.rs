@@ -35,6 +35,13 @@ pub(crate) struct Unreachable {
     pub(crate) is_taken: bool,
 }
 
+impl Unreachable {
+    /// Only a leader probes.
+    pub(crate) fn without_leader() -> Self {
+        Self { why: "no node leads".to_owned(), is_taken: false }
+    }
+}
+
 impl Wire for ReachRequest {}
 impl Wire for ReachReply {}
 

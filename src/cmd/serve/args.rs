@@ -82,10 +82,15 @@ pub(crate) struct Args {
     #[arg(long, value_name = "MAX_DRIFT_PERCENT",
           value_parser = clap::value_parser!(u32).range(0..=50))]
     pub(super) lease_reads: Option<u32>,
-    /// A file whose first line is the password that clients must give (`AUTH`). `oarlock put`,
-    /// `oarlock member` and the like need it too, except on this machine; `oarlock status` does not.
+    /// A file whose first line is the password that clients must give (`AUTH`), until `ACL SETUSER`
+    /// gives the default user others. `oarlock put`, `oarlock member` and the like need it too, except
+    /// on this machine while the cluster has no users; `oarlock status` does not.
     #[arg(long, value_name = "FILE")]
     pub(super) password_file: Option<PathBuf>,
+    /// A file with a password for the user oarlock-rescue, which then has all rights at this node. Use it
+    /// when the passwords of all administrators are lost.
+    #[arg(long, value_name = "FILE")]
+    pub(super) rescue_password_file: Option<PathBuf>,
     /// A file whose first line is the nodes' shared secret: 64 hexadecimal digits, as from `openssl
     /// rand -hex 32`. Nodes then encrypt their connections, and reject nodes without the secret.
     /// Give all nodes the same secret or none, and stop all of them before you change it.

@@ -3,10 +3,11 @@
 use std::net::TcpStream;
 use std::sync::Arc;
 
-use oarlock_kvserver::resp::{OtherProtocol, RespOptions};
+use oarlock_kvserver::resp::{FrontEnd, OtherProtocol, RespOptions};
 use oarlock_rpc::tcp::{Caller, FIRST_BYTE, Identity, ServerOptions, TcpServer};
 use oarlock_rpc::{Router, Service};
 
+use super::args::Args;
 use super::gate;
 use crate::cmd::shared::process::memory;
 
@@ -15,12 +16,12 @@ pub(super) fn rpc_on_client_address(
     identity: Identity,
     to_clients: Router,
     connections_max: usize,
-    password: Option<String>,
+    front: Arc<FrontEnd>,
 ) -> (OtherProtocol, Arc<TcpServer>) {
     let mut options = ServerOptions::new(identity);
     options.connections_max = connections_max.min(memory::rpc_connections_max());
     let all: Arc<dyn Service> = Arc::new(to_clients);
-    let admit = move |caller: &Caller| gate::admit(caller, password.as_deref(), Arc::clone(&all));
+    let admit = move |caller: &Caller| gate::admit(caller, &front, Arc::clone(&all));
     let server = Arc::new(TcpServer::with_gate(options, Arc::new(admit)));
 
     let serving = Arc::clone(&server);
@@ -36,4 +37,20 @@ pub(super) fn resp_options(clients_max: usize, password: Option<String>) -> Resp
     let clients_bytes_max = defaults.clients_bytes_max.min(memory::clients_bytes_max());
     let threads = defaults.threads.min(clients_bytes_max / CLIENTS_BYTES_PER_EVENT_LOOP).max(1);
     RespOptions { clients_max, clients_bytes_max, password, threads, ..defaults }
+}
+
+/// Says what the node's own passwords leave open. The users may not be applied yet at this time.
+pub(super) fn warn_of_passwords(args: &Args, front: &FrontEnd) {
+    if args.password_file.is_some() && !front.has_users() {
+        log::warn!(
+            "as long as the cluster has no users, programs on this machine need no password to read and \
+             change keys and members; make a user with ACL SETUSER to end that"
+        );
+    }
+    if args.rescue_password_file.is_some() {
+        log::warn!(
+            "the user oarlock-rescue has all rights at this node; restart it without \
+             --rescue-password-file once you have set a new password"
+        );
+    }
 }

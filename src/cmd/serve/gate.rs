@@ -1,43 +1,130 @@
 //! Decides what a tool or a clerk may call on the client address.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
-use oarlock_rpc::tcp::{Admission, Caller, Credentials};
-use oarlock_rpc::{Denial, ReplySlot, Service, UnknownMethod};
+use oarlock_kvserver::resp::{AdminRight, Claim, FrontEnd, NotAllowed, Visitor};
+use oarlock_kvserver::{KV_REQUEST, KV_STATUS, KvReply};
+use oarlock_raft::ChangeError;
+use oarlock_rpc::tcp::{Admission, Caller};
+use oarlock_rpc::{Denial, Method, ReplySlot, Service, UnknownMethod, codec};
+use oarlock_shards::node::{GROUPS_CALL, GroupsCall, GroupsReply};
 
-use crate::cmd::shared::node_messages::{CLUSTER, CLUSTER_LEVELS};
+use crate::cmd::backup;
+use crate::cmd::member::admission::ADMIT;
+use crate::cmd::member::reach::{REACH, ReachReply, Unreachable};
+use crate::cmd::shared::node_messages::{
+    CHANGE, CLUSTER, CLUSTER_LEVELS, ChangeReply, GROUP, LEVELS,
+};
 
-/// Decides what `caller` gets of `all` calls, at a node that has this `password`.
+/// The calls that only tell how the cluster is. A node that joins makes them too, and has no user.
+const OPEN_CALLS: [Method; 5] = [CLUSTER, CLUSTER_LEVELS, GROUP, LEVELS, KV_STATUS];
+
+const ADMIN_CALLS: [(Method, AdminRight); 7] = [
+    (CHANGE, AdminRight::Member),
+    (ADMIT, AdminRight::Member),
+    (REACH, AdminRight::Member),
+    (GROUPS_CALL, AdminRight::Group),
+    (backup::BEGIN, AdminRight::Backup),
+    (backup::BEGIN_GROUP, AdminRight::Backup),
+    (backup::PIECE, AdminRight::Backup),
+];
+
+/// Decides what `caller` gets of `all` calls.
 pub(super) fn admit(
     caller: &Caller,
-    password: Option<&str>,
+    front: &Arc<FrontEnd>,
     all: Arc<dyn Service>,
 ) -> Result<Admission, Denial> {
-    let Some(password) = password else { return Ok(Admission::to(all)) };
-    let is_right = |given: &Credentials| {
-        given.user() == Credentials::DEFAULT_USER && given.has_password(password.as_bytes())
+    let claim = match (&caller.credentials, &caller.certificate_name) {
+        (Some(given), _) => Claim::Password(given.user(), given.password()),
+        (None, Some(name)) => Claim::Certificate(name),
+        (None, None) => Claim::None,
     };
-    match &caller.credentials {
-        Some(given) if is_right(given) => Ok(Admission::to(all)),
-        Some(_) => Err(Denial::new(
-            "the user or the password is wrong; check --user, --password-file and OARLOCK_PASSWORD",
-        )),
-        None if caller.is_local => Ok(Admission::to(all)),
-        None => Ok(Admission::as_guest_to(Arc::new(StatusOnly(all)))),
+    let visitor = Visitor::new(Arc::clone(front), claim, caller.address.to_string());
+    let login = visitor.check_login();
+
+    let is_trusted_without_users = caller.is_local && caller.credentials.is_none();
+    let guarded =
+        Arc::new(Guarded { all, visitor, front: Arc::clone(front), is_trusted_without_users });
+    match login {
+        Err(wrong @ NotAllowed::WrongPassword) => Err(explain(&wrong)),
+        Err(NotAllowed::NeedsPassword) if !guarded.is_trusted() => {
+            Ok(Admission::as_guest_to(guarded))
+        }
+        Err(NotAllowed::UsersUnknown) if front.needs_password() && !caller.is_local => {
+            Ok(Admission::as_guest_to(guarded))
+        }
+        _ => Ok(Admission::to(guarded)),
     }
 }
 
-/// Passes on the calls of `oarlock status`, which a joining node makes too, and denies all others.
-struct StatusOnly(Arc<dyn Service>);
+/// Passes on the calls of one connection that its user may make.
+struct Guarded {
+    all: Arc<dyn Service>,
+    visitor: Visitor,
+    front: Arc<FrontEnd>,
+    /// `--password-file` alone does not protect a node from its own machine.
+    is_trusted_without_users: bool,
+}
 
-impl Service for StatusOnly {
+impl Service for Guarded {
     fn handle(&self, method: &str, args: &[u8], reply: ReplySlot) -> Result<(), UnknownMethod> {
-        if method == CLUSTER.name || method == CLUSTER_LEVELS.name {
-            return self.0.handle(method, args, reply);
+        match self.check(method, args) {
+            Ok(args) => return self.all.handle(method, &args, reply),
+            Err(NotAllowed::NeedsPassword) if self.is_trusted() => {
+                return self.all.handle(method, args, reply);
+            }
+            Err(NotAllowed::UsersUnknown) => reply.complete(reply_without_leader(method)),
+            Err(refusal) => reply.deny(explain(&refusal)),
         }
-        reply.deny(Denial::new(
-            "this needs the password; give it with --password-file, or in OARLOCK_PASSWORD",
-        ));
         Ok(())
     }
+}
+
+impl Guarded {
+    fn is_trusted(&self) -> bool {
+        self.is_trusted_without_users && !self.front.has_users()
+    }
+
+    /// Returns the arguments to pass on.
+    fn check<'a>(&self, method: &str, args: &'a [u8]) -> Result<Cow<'a, [u8]>, NotAllowed> {
+        let lists_groups =
+            method == GROUPS_CALL.name && matches!(codec::decode(args), Ok(GroupsCall(None)));
+        if lists_groups || OPEN_CALLS.iter().any(|open| open.name == method) {
+            return Ok(args.into());
+        }
+        match ADMIN_CALLS.iter().find(|(admin, _)| admin.name == method) {
+            Some((_, right)) => self.visitor.check(*right).map(|()| args.into()),
+            None => self.visitor.check_call(method, args),
+        }
+    }
+}
+
+/// The reply that tells the caller that nothing was done, and that it may try again.
+fn reply_without_leader(method: &str) -> Option<Vec<u8>> {
+    let reply = if method == KV_REQUEST.name {
+        codec::encode(&KvReply::NotLeader { leader: None })
+    } else if method == CHANGE.name {
+        codec::encode(&ChangeReply(Err(ChangeError::NotLeader { leader: None })))
+    } else if method == REACH.name {
+        codec::encode(&ReachReply(Some(Unreachable::without_leader())))
+    } else if method == GROUPS_CALL.name {
+        codec::encode(&GroupsReply(Err(oarlock_shards::Error::NotExecuted)))
+    } else {
+        return None;
+    };
+    reply.ok()
+}
+
+/// Adds what to type.
+fn explain(refusal: &NotAllowed) -> Denial {
+    let cure = match refusal {
+        NotAllowed::NeedsPassword => {
+            "give them with --user and --password-file, or in OARLOCK_USER and OARLOCK_PASSWORD"
+        }
+        NotAllowed::WrongPassword => "check --user, --password-file and OARLOCK_PASSWORD",
+        _ => "name another with --user, or add the right with ACL SETUSER",
+    };
+    Denial::new(format!("{refusal}; {cure}"))
 }

@@ -23,7 +23,7 @@ use oarlock_shards::node::{ShardedNode, group_dirs};
 use oarlock_storage::DiskOptions;
 
 pub(crate) use self::args::Args;
-use self::clients::{resp_options, rpc_on_client_address};
+use self::clients::{resp_options, rpc_on_client_address, warn_of_passwords};
 use self::discovery::Rejoin;
 use self::end::{linger_if_removed, stop_reason, wait_for_end};
 use super::backup;
@@ -59,6 +59,7 @@ fn serve(mut args: Args) -> anyhow::Result<()> {
     backup::refuse_to_serve(&args.dir)?;
     check_memory_for_scripts();
     let password = args.password_file.as_deref().map(read_password).transpose()?;
+    let rescue_password = args.rescue_password_file.as_deref().map(read_password).transpose()?;
     let secret = args.secret_file.as_deref().map(read_secret).transpose()?;
 
     let mut discovery = identity::settle(&mut args, secret.as_ref())?;
@@ -100,9 +101,11 @@ fn serve(mut args: Args) -> anyhow::Result<()> {
     };
 
     let room = open_files::make_room_for_node(RespOptions::default().clients_max);
-    let (other, rpc_server) =
-        rpc_on_client_address(identity, to_clients, room.rpc_connections, password.clone());
     let front = FrontEnd::new(groups.store(), resp_options(room.clients, password));
+    rescue_password.inspect(|password| front.set_rescue_password(password));
+    warn_of_passwords(&args, &front);
+    let (other, rpc_server) =
+        rpc_on_client_address(identity, to_clients, room.rpc_connections, Arc::clone(&front));
     let resp = RespListener::start(client_listener, front, Some(other))?;
     log::info!(
         "node {} of cluster {} serves clients on {} and other nodes on {}; its data is in {}",

@@ -139,7 +139,7 @@ impl NodeService {
         let configuration = self.raft().configuration();
         let probe = move || {
             let first_unreachable = match leader {
-                None => Some(Unreachable { why: "no node leads".to_owned(), is_taken: false }),
+                None => Some(Unreachable::without_leader()),
                 Some(_) => prober.first_unreachable(&request.moved, &configuration),
             };
             reply.complete(codec::encode(&ReachReply(first_unreachable)).ok());

@@ -62,7 +62,8 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         arity: AtLeast(4),
         flags: &[Write, DenyOom],
         keys: Keys::Range { first: 2, last: None, step: 1 },
-        key_flags: &[Rw, Access, Update],
+        key_flags: &[Ow, Update],
+        later_key_flags: &[Ro, Access],
         handler: bitop,
         ..DEFAULTS
     },

@@ -71,7 +71,8 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         arity: Exactly(3),
         flags: &[Write],
         keys: Keys::FIRST_TWO,
-        key_flags: &[Rw, Access, Update],
+        key_flags: &[Rw, Access, Delete],
+        later_key_flags: &[Ow, Update],
         handler: rename,
         ..DEFAULTS
     },
@@ -83,7 +84,8 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         arity: Exactly(3),
         flags: &[Write, Fast],
         keys: Keys::FIRST_TWO,
-        key_flags: &[Rw, Access, Update],
+        key_flags: &[Rw, Access, Delete],
+        later_key_flags: &[Ow, Insert],
         handler: renamenx,
         ..DEFAULTS
     },
@@ -95,7 +97,8 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         arity: AtLeast(3),
         flags: &[Write, DenyOom],
         keys: Keys::FIRST_TWO,
-        key_flags: &[Rw, Access, Update],
+        key_flags: &[Ro, Access],
+        later_key_flags: &[Ow, Update],
         routing: Routing::OneGroupOnlyWithOption("DB"),
         handler: copy,
         ..DEFAULTS

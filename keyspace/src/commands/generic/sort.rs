@@ -22,6 +22,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         since: "1.0.0",
         flags: &[Write, DenyOom, MovableKeys],
         keys: Keys::FirstAndStored,
+        later_key_flags: &[Ow, Update],
         ..SORT
     },
     DataCommand {

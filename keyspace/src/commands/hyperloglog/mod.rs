@@ -43,6 +43,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         flags: &[Write, DenyOom],
         keys: Keys::ALL,
         key_flags: &[Rw, Access, Insert],
+        later_key_flags: &[Ro, Access],
         handler: pfmerge,
         ..HYPERLOGLOG
     },

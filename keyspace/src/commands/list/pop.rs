@@ -90,6 +90,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         flags: &[Write, DenyOom],
         keys: Keys::FIRST_TWO,
         key_flags: &[Rw, Access, Delete],
+        later_key_flags: &[Rw, Insert],
         reply_size: ReplySize::Elements,
         handler: lmove,
         ..LIST
@@ -102,6 +103,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         flags: &[Write, DenyOom, Blocking],
         keys: Keys::FIRST_TWO,
         key_flags: &[Rw, Access, Delete],
+        later_key_flags: &[Rw, Insert],
         reply_size: ReplySize::Elements,
         waiting: Some(&MOVE),
         handler: lmove,
@@ -115,6 +117,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         flags: &[Write, DenyOom],
         keys: Keys::FIRST_TWO,
         key_flags: &[Rw, Access, Delete],
+        later_key_flags: &[Rw, Insert],
         reply_size: ReplySize::Elements,
         handler: rpoplpush,
         ..LIST
@@ -127,6 +130,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         flags: &[Write, DenyOom, Blocking],
         keys: Keys::FIRST_TWO,
         key_flags: &[Rw, Access, Delete],
+        later_key_flags: &[Rw, Insert],
         reply_size: ReplySize::Elements,
         waiting: Some(&MOVE),
         handler: rpoplpush,

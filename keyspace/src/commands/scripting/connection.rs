@@ -22,17 +22,21 @@ pub(super) static CONNECTION_COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(
 });
 
 static ANSWERED: &[DataCommand] = &[
-    DataCommand { name: "echo", arity: Exactly(2), handler: echo, ..DEFAULTS },
-    DataCommand { name: "ping", arity: AtLeast(1), handler: ping, ..DEFAULTS },
-    DataCommand { name: "select", arity: Exactly(2), handler: select, ..DEFAULTS },
+    DataCommand { name: "echo", arity: Exactly(2), handler: echo, ..CONNECTION },
+    DataCommand { name: "ping", arity: AtLeast(1), handler: ping, ..CONNECTION },
+    DataCommand { name: "select", arity: Exactly(2), handler: select, ..CONNECTION },
     // As in Redis, a script does not wait, and counts no replica.
     DataCommand {
         name: "wait",
         arity: Exactly(3),
         handler: |_, _| Ok(Reply::Integer(0)),
-        ..DEFAULTS
+        flags: &[Loading],
+        ..CONNECTION
     },
 ];
+
+const CONNECTION: DataCommand =
+    DataCommand { group: Group::Connection, flags: &[Fast], ..DEFAULTS };
 
 /// Commands of Redis that would block, or that concern one connection or one node. A script is told
 /// that they are not allowed; any other name that is not on data is unknown to it.

@@ -12,6 +12,9 @@ use crate::commands::routing::Scope;
 use crate::level::prices::Call;
 use crate::operation::Protocol;
 
+/// A step pays for this many comparisons of a name with a user's rules.
+const COMPARISONS_PER_STEP: usize = 4;
+
 /// The store as one running script sees it.
 pub(super) struct Host<'a, 'b> {
     pub(super) context: &'a mut Context<'b>,
@@ -32,9 +35,12 @@ impl lua::Host for Host<'_, '_> {
         let written_before = self.written_bytes();
 
         let level = self.context.data.level();
-        let (result, command) = match self.context.commands.resolve_at(level, &arguments) {
-            Ok(command) => (self.run_data_command(command, &arguments), command.name),
-            Err(_) => (self.run_connection_command(&arguments), ""),
+        let (allowed, check_steps) = self.check_rights(&arguments);
+        let (result, command) = match (allowed, self.context.commands.resolve_at(level, &arguments))
+        {
+            (Err(error), _) => (Err(error), ""),
+            (Ok(()), Ok(command)) => (self.run_data_command(command, &arguments), command.name),
+            (Ok(()), Err(_)) => (self.run_connection_command(&arguments), ""),
         };
 
         // Level 1 charges the budget nothing for these bytes.
@@ -56,7 +62,7 @@ impl lua::Host for Host<'_, '_> {
             Err(CommandError::Store(error)) if error.is_over_budget() => Some(error),
             _ => budget.check_spent().err(),
         };
-        let steps = if self.exceeded.is_some() { u64::MAX } else { steps as u64 };
+        let steps = if self.exceeded.is_some() { u64::MAX } else { steps as u64 + check_steps };
         let reply = result.unwrap_or_else(|error| error.worded_by(level.rules()).into());
         (self.handover.begin(reply), steps)
     }
@@ -71,12 +77,39 @@ impl lua::Host for Host<'_, '_> {
         on_data.or(CONNECTION_COMMANDS.find_at(level, name)).is_some()
     }
 
+    fn allows(&self, arguments: &[&[u8]]) -> (bool, u64) {
+        if self.context.user.is_none() {
+            return (true, 0);
+        }
+        let bytes: usize = arguments.iter().map(|argument| argument.len()).sum();
+        let arguments: RunningArguments = arguments.iter().copied().map(Bytes::from).collect();
+        let (allowed, steps) = self.check_rights(&arguments);
+        (allowed.is_ok(), steps + (arguments.len() + bytes / COMPARISONS_PER_STEP) as u64)
+    }
+
     fn set_resp3(&mut self, is_resp3: bool) {
         self.context.protocol = if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
     }
 }
 
 impl Host<'_, '_> {
+    /// Fails if the script's user may not run this command. Also returns the steps of the check.
+    fn check_rights(&self, arguments: &[Bytes]) -> (CommandResult<()>, u64) {
+        let Some(user) = &self.context.user else { return (Ok(()), 0) };
+        let level = self.context.data.level();
+        let on_data = self.context.commands.resolve_at(level, arguments).ok();
+        let Some(command) = on_data.or_else(|| CONNECTION_COMMANDS.find_at(level, &arguments[0]))
+        else {
+            return (Ok(()), 0);
+        };
+
+        let mut comparisons = 0;
+        let allowed = user.check_counting(command, arguments, &mut comparisons).map_err(|denial| {
+            CommandError::new(format!("ACL failure in script: {}", denial.to_error(user).message()))
+        });
+        (allowed, (comparisons / COMPARISONS_PER_STEP) as u64)
+    }
+
     /// The bytes that the script has written so far.
     fn written_bytes(&self) -> usize {
         self.context.data.keyspace().tree.bytes_written_since_begin()

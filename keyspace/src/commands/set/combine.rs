@@ -26,6 +26,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         flags: &[Write, DenyOom],
         keys: Keys::ALL,
         key_flags: &[Rw, Update],
+        later_key_flags: &[Ro, Access],
         handler: sinterstore,
         ..SET
     },
@@ -60,6 +61,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         flags: &[Write, DenyOom],
         keys: Keys::ALL,
         key_flags: &[Ow, Update],
+        later_key_flags: &[Ro, Access],
         handler: sunionstore,
         ..SET
     },
@@ -83,6 +85,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         flags: &[Write, DenyOom],
         keys: Keys::ALL,
         key_flags: &[Ow, Update],
+        later_key_flags: &[Ro, Access],
         handler: sdiffstore,
         ..SET
     },

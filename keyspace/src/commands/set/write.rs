@@ -33,6 +33,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         flags: &[Write, Fast],
         keys: Keys::FIRST_TWO,
         key_flags: &[Rw, Access, Delete],
+        later_key_flags: &[Rw, Insert],
         handler: smove,
         ..SET
     },

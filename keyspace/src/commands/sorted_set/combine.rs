@@ -28,6 +28,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         flags: &[Write, DenyOom, MovableKeys],
         keys: Keys::FirstAndCounted,
         key_flags: &[Ow, Update],
+        later_key_flags: &[Ro, Access],
         handler: zunionstore,
         ..SORTED_SET
     },
@@ -51,6 +52,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         flags: &[Write, DenyOom, MovableKeys],
         keys: Keys::FirstAndCounted,
         key_flags: &[Ow, Update],
+        later_key_flags: &[Ro, Access],
         handler: zinterstore,
         ..SORTED_SET
     },
@@ -74,6 +76,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         flags: &[Write, DenyOom, MovableKeys],
         keys: Keys::FirstAndCounted,
         key_flags: &[Ow, Update],
+        later_key_flags: &[Ro, Access],
         handler: zdiffstore,
         ..SORTED_SET
     },

@@ -85,6 +85,7 @@ pub(crate) static COMMANDS: &[DataCommand] = &[
         flags: &[Write, DenyOom],
         keys: Keys::FIRST_TWO,
         key_flags: &[Ow, Update],
+        later_key_flags: &[Ro, Access],
         handler: zrangestore,
         ..SORTED_SET
     },

@@ -52,6 +52,7 @@ fn run(keyspace: &mut Keyspace, lines: &[&str]) -> (CommandResult, Cost) {
         protocol,
         is_over_maxmemory: false,
         notes_deliveries: false,
+        user: None,
     };
 
     let savepoint = context.data.begin();

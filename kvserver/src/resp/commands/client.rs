@@ -10,6 +10,7 @@ use oarlock_keyspace::{Bytes, parse_integer};
 use super::command::help;
 use super::context::Mute;
 use super::prelude::*;
+use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::clients::{Blocking, Client};
 use crate::resp::server_state::drops::DropReason;
 
@@ -153,9 +154,6 @@ pub(super) static COMMANDS: &[Command] = &[
         ..DEFAULTS
     },
 ];
-
-/// The only user.
-pub(super) const DEFAULT_USER: &[u8] = b"default";
 
 /// The longest name of a client or of its library, in bytes.
 const NAME_BYTES_MAX: usize = 256;
@@ -325,7 +323,7 @@ fn kill(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
         return Ok(Reply::ok());
     }
 
-    let filter = KillFilter::parse(args)?;
+    let filter = KillFilter::parse(context.front, args)?;
     let own_id = context.state.client.id;
     clients
         .retain(|client| filter.matches(client) && !(filter.skips_caller && client.id == own_id));
@@ -358,10 +356,11 @@ enum KillCondition<'a> {
     LocalAddress(&'a Bytes),
     Type(ClientType),
     AgeAtLeast(Duration),
+    User(&'a Bytes),
 }
 
 impl<'a> KillFilter<'a> {
-    fn parse(mut args: Args<'a>) -> CommandResult<Self> {
+    fn parse(front: &FrontEnd, mut args: Args<'a>) -> CommandResult<Self> {
         let mut conditions = Vec::new();
         let mut skips_caller = true;
         while let Some(option) = args.take_keyword() {
@@ -378,8 +377,9 @@ impl<'a> KillFilter<'a> {
                     let age = Duration::from_secs(positive(value, "maxage")?);
                     conditions.push(KillCondition::AgeAtLeast(age));
                 }
-                // Every client is the default user.
-                b"USER" if &**value == DEFAULT_USER => {}
+                b"USER" if front.users.get(value).is_some() => {
+                    conditions.push(KillCondition::User(value));
+                }
                 b"USER" => {
                     let user = String::from_utf8_lossy(value);
                     return Err(CommandError::new(format!("No such user '{user}'")));
@@ -399,6 +399,7 @@ impl<'a> KillFilter<'a> {
             KillCondition::LocalAddress(address) => client.local_addr.as_bytes() == &**address,
             KillCondition::Type(client_type) => ClientType::of(client) == client_type,
             KillCondition::AgeAtLeast(age) => client.connected.elapsed() >= age,
+            KillCondition::User(name) => client.details().user.as_bytes() == &**name,
         })
     }
 }

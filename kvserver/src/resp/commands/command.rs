@@ -235,8 +235,10 @@ fn getkeys(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
 /// `COMMAND GETKEYSANDFLAGS command [argument …]`
 fn getkeysandflags(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
     let command = resolve_with_keys(context.commands, args.rest())?;
-    let with_flags = |key: &Bytes| Reply::Array(vec![Reply::bulk(key.clone()), key_flags(command)]);
-    Ok(Reply::Array(command.keys_in(args.rest()).map(with_flags).collect()))
+    let with_flags = |(position, key): (usize, &Bytes)| {
+        Reply::Array(vec![Reply::bulk(key.clone()), key_flags(command, position)])
+    };
+    Ok(Reply::Array(command.keys_in(args.rest()).enumerate().map(with_flags).collect()))
 }
 
 /// The row of the command in `arguments`, if it is a well-formed command with keys.
@@ -277,7 +279,7 @@ fn find_all<'a>(
 fn describe(table: &Table<Handler>, command: &Command) -> Reply {
     let flags = command.flags.iter().filter(|flag| **flag != MayReplicate).map(|flag| flag.name());
     let positions = KeyPositions::of(command);
-    let key_specs = positions.map(|positions| key_spec(command, positions));
+    let key_specs = positions.map(|positions| key_specs(command, positions)).unwrap_or_default();
     let KeyPositions { first, last, step } = positions.unwrap_or_default();
     let tips = Vec::new();
     let subcommands =
@@ -291,7 +293,7 @@ fn describe(table: &Table<Handler>, command: &Command) -> Reply {
         Reply::Integer(step),
         set_of(categories(command)),
         Reply::Array(tips),
-        Reply::Array(key_specs.into_iter().collect()),
+        Reply::Array(key_specs),
         Reply::Array(subcommands.collect()),
     ])
 }
@@ -319,8 +321,19 @@ impl KeyPositions {
     }
 }
 
+/// One key specification, or two if the command uses its first key in another way than the others.
+fn key_specs(command: &Command, all: KeyPositions) -> Vec<Reply> {
+    if command.later_key_flags.is_empty() || all.first == all.last {
+        return vec![key_spec(key_flags(command, 0), all)];
+    }
+    vec![
+        key_spec(key_flags(command, 0), KeyPositions { last: all.first, ..all }),
+        key_spec(key_flags(command, 1), KeyPositions { first: all.first + 1, ..all }),
+    ]
+}
+
 /// The *key specification*, with which Redis 7 tells where a command's keys are and how it uses them.
-fn key_spec(command: &Command, KeyPositions { first, last, step }: KeyPositions) -> Reply {
+fn key_spec(flags: Reply, KeyPositions { first, last, step }: KeyPositions) -> Reply {
     // Here the last key counts from the first key, unless it counts from the end.
     let last = if last < 0 { last } else { last - first };
     let begin = Reply::map([("index", Reply::Integer(first))]);
@@ -330,7 +343,7 @@ fn key_spec(command: &Command, KeyPositions { first, last, step }: KeyPositions)
         ("limit", Reply::Integer(0)),
     ]);
     Reply::map([
-        ("flags", key_flags(command)),
+        ("flags", flags),
         ("begin_search", Reply::map([("type", Reply::bulk("index")), ("spec", begin)])),
         ("find_keys", Reply::map([("type", Reply::bulk("range")), ("spec", range)])),
     ])
@@ -358,8 +371,9 @@ fn categories(command: &Command) -> impl Iterator<Item = &'static str> {
         .map(|category| category.name())
 }
 
-fn key_flags(command: &Command) -> Reply {
-    set_of(command.key_flags.iter().map(|flag| flag.name()))
+/// The flags of the key at this position among the command's keys.
+fn key_flags(command: &Command, position: usize) -> Reply {
+    set_of(command.flags_of_key(position).iter().map(|flag| flag.name()))
 }
 
 fn set_of(names: impl Iterator<Item = &'static str>) -> Reply {

@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
-use oarlock_keyspace::{Protocol, parse_integer};
+use oarlock_keyspace::users::{DEFAULT_USER, PasswordHash};
+use oarlock_keyspace::{Bytes, Protocol, parse_integer};
 
-use super::client::{DEFAULT_USER, set_name};
+use super::client::set_name;
 use super::context::{ClientState, Handler};
 use super::prelude::*;
+use crate::resp::server_state::denials::Refusal;
+use crate::resp::server_state::users::Proof;
 
 pub(super) static COMMANDS: &[Command] = &[
     Command {
@@ -41,7 +44,7 @@ pub(super) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "auth",
-        summary: "Authenticates this connection with the password",
+        summary: "Authenticates this connection as a user",
         since: "1.0.0",
         group: Group::Connection,
         arity: AtLeast(2),
@@ -117,27 +120,44 @@ fn select(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 
 /// `AUTH [user] password`
 fn auth(context: &mut Context<'_>, args: Args<'_>) -> CommandResult {
+    let default_user = DEFAULT_USER.as_bytes();
     match args.rest() {
-        [_] if context.front.options.password.is_none() => {
+        [_] if context.front.users.get(default_user).is_some_and(|it| it.passwords().is_none()) => {
             return Err(CommandError::new(NO_PASSWORD_SET));
         }
-        [password] => authenticate(context, DEFAULT_USER, password)?,
+        [password] => authenticate(context, default_user, password)?,
         [user, password] => authenticate(context, user, password)?,
         _ => return Err(CommandError::Syntax),
     }
     Ok(Reply::ok())
 }
 
-/// If the node has no password, any password of the default user is accepted, as in Redis.
+/// After a wrong password the client stays the user that it was.
 fn authenticate(context: &mut Context<'_>, user: &[u8], password: &[u8]) -> CommandResult<()> {
-    let is_accepted =
-        context.front.options.password.is_none() || context.front.is_password(password);
-    if user != DEFAULT_USER || !is_accepted {
+    let Some(login) = context.front.users.log_in(user, Proof::Password(PasswordHash::of(password)))
+    else {
+        context.front.denials.record(Refusal::of_login(user), context.state.client.line());
         let message = "invalid username-password pair or user is disabled.";
         return Err(CommandError::with_code("WRONGPASS", message));
-    }
-    context.state.is_authenticated = true;
+    };
+    context.state.set_login(Some(login));
     Ok(())
+}
+
+/// The user and the password among the `arguments` of `command`, if it is `AUTH` or `HELLO`.
+pub(in crate::resp) fn credentials_in<'a>(
+    command: &Command,
+    arguments: &'a [Bytes],
+) -> Option<(&'a [u8], &'a [u8])> {
+    match (command.name, arguments) {
+        ("auth", [_, password]) => Some((DEFAULT_USER.as_bytes(), password)),
+        ("auth", [_, user, password]) => Some((user, password)),
+        ("hello", [_, _, options @ ..]) => {
+            let option = options.windows(3).find(|words| words[0].eq_ignore_ascii_case(b"AUTH"))?;
+            Some((&option[1], &option[2]))
+        }
+        _ => None,
+    }
 }
 
 /// `HELLO [version [AUTH user password] [SETNAME name]]`
@@ -158,7 +178,7 @@ fn hello(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
             }
         }
     }
-    if !context.state.is_authenticated {
+    if !context.state.is_authenticated() {
         return Err(CommandError::with_code("NOAUTH", HELLO_NEEDS_AUTH));
     }
 

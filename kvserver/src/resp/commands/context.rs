@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::commands::{
-    Args, Arguments, CommandError, CommandId, CommandResult, DataCommand, Flag, Spec, Table,
+    Args, Arguments, CommandError, CommandId, CommandResult, DataCommand, Flag, Group, Planned,
+    Spec, Table,
 };
+use oarlock_keyspace::users::DEFAULT_USER;
 use oarlock_keyspace::{Bytes, Protocol, Watched};
 
 use crate::resp::pipeline::Ops;
@@ -13,6 +15,7 @@ use crate::resp::server_state::FrontEnd;
 use crate::resp::server_state::clients::Client;
 use crate::resp::server_state::slow_log::Word;
 use crate::resp::server_state::subscriptions::Subscriber;
+use crate::resp::server_state::users::Login;
 
 /// The row of a command in the front end's table.
 pub(crate) type Command = Spec<Handler>;
@@ -90,8 +93,8 @@ pub(crate) struct ClientState {
     /// The connection's entry in the client list.
     pub(in crate::resp) client: Arc<Client>,
     pub(crate) protocol: Protocol,
-    /// Whether the client has given the password, or none is required.
-    pub(crate) is_authenticated: bool,
+    /// `None` until the client has authenticated, if it must.
+    pub(in crate::resp) login: Option<Login>,
     /// The selected database.
     pub(crate) db: u8,
     pub(crate) mute: Mute,
@@ -109,10 +112,10 @@ pub(crate) struct ClientState {
 impl ClientState {
     /// The state of a new connection.
     pub(in crate::resp) fn new(client: Arc<Client>, front: &FrontEnd) -> Self {
-        Self {
+        let mut state = Self {
             client,
             protocol: Protocol::Resp2,
-            is_authenticated: front.options.password.is_none(),
+            login: None,
             db: 0,
             mute: Mute::No,
             transaction: None,
@@ -120,7 +123,36 @@ impl ClientState {
             subscriber: None,
             expects_data: false,
             is_closing: false,
+        };
+        state.set_login(front.users.log_in_anonymously());
+        state
+    }
+
+    pub(crate) fn is_authenticated(&self) -> bool {
+        self.login.is_some()
+    }
+
+    /// Changes the client's user, also in the client list.
+    pub(in crate::resp) fn set_login(&mut self, login: Option<Login>) {
+        self.client.update(|details| {
+            details.is_authenticated = login.is_some();
+            login.as_ref().map_or(DEFAULT_USER, |it| it.user.name()).clone_into(&mut details.user);
+        });
+        self.login = login;
+    }
+
+    /// The operation for a command on data. A script in it gets no more rights than the client has.
+    pub(crate) fn plan(
+        &self,
+        command: &DataCommand,
+        arguments: Arguments,
+        db: u8,
+    ) -> CommandResult<Planned> {
+        let mut planned = command.plan(arguments, db, self.protocol)?;
+        if let Some(login) = self.login.as_ref().filter(|_| command.group == Group::Scripting) {
+            login.user.restrict(&mut planned.op);
         }
+        Ok(planned)
     }
 
     /// About how much memory the queued commands, watched keys and subscriptions take, in bytes.

@@ -4,11 +4,12 @@
 //! `context` has the state that these functions see, and `table` joins the rows of both kinds.
 #![expect(clippy::unnecessary_wraps, reason = "all commands have one signature, and some may fail")]
 
+pub(super) mod acl;
 mod client;
 mod cluster;
 mod command;
 mod config;
-mod connection;
+pub(super) mod connection;
 pub(super) mod context;
 mod info;
 mod prelude;

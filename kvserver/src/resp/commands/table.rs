@@ -7,7 +7,7 @@ use oarlock_keyspace::commands::{DATA_COMMANDS, Table};
 
 use super::context::Handler;
 use super::{
-    client, cluster, command, config, connection, info, pubsub, sentinel, server, slowlog,
+    acl, client, cluster, command, config, connection, info, pubsub, sentinel, server, slowlog,
     transactions,
 };
 use crate::resp::server_state::COMMANDS_MAX;
@@ -15,6 +15,7 @@ use crate::resp::server_state::COMMANDS_MAX;
 /// All commands that a client can give.
 pub(crate) static COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
     let files = [
+        acl::COMMANDS,
         client::COMMANDS,
         cluster::COMMANDS,
         command::COMMANDS,
@@ -29,7 +30,7 @@ pub(crate) static COMMANDS: LazyLock<Table<Handler>> = LazyLock::new(|| {
     ];
     let own = files.concat();
 
-    // The front end has rows of its own for `CLUSTER`, `CONFIG` and `CONFIG GET`.
+    // The front end has rows of its own for `ACL`, `CLUSTER`, `CONFIG` and `CONFIG GET`.
     let is_own = |name| own.iter().any(|command| command.name == name);
     let on_data = DATA_COMMANDS.rows().iter().filter(|command| !is_own(command.name));
     let on_data = on_data.map(|command| {

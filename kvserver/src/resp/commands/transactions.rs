@@ -11,7 +11,7 @@ use oarlock_keyspace::commands::KeyFlag::Ro;
 use oarlock_keyspace::commands::{Arguments, Keys, database};
 use oarlock_keyspace::reply::Writer;
 use oarlock_keyspace::{
-    ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Bytes, Level, Op, OpError, Protocol, Watched,
+    ANSWER_BYTES_MAX, ANSWER_ITEM_BYTES, Answer, Bytes, Level, Op, OpError, Watched,
 };
 
 use super::context::{ClientState, Handler, Queued, Transaction, Watching};
@@ -207,12 +207,23 @@ pub(in crate::resp) fn exec(
     Ok(TransactionStep { request: Some(request), sent })
 }
 
-/// Queues a command for `EXEC`.
+/// Queues a command for the `EXEC` of the client's transaction.
 pub(crate) fn queue(
-    transaction: &mut Transaction,
+    state: &mut ClientState,
     command: &Command,
     arguments: Arguments,
-    protocol: Protocol,
+) -> CommandResult {
+    let mut transaction = state.transaction.take().expect("the client is inside MULTI");
+    let queued = queue_in(&mut transaction, state, command, arguments);
+    state.transaction = Some(transaction);
+    queued
+}
+
+fn queue_in(
+    transaction: &mut Transaction,
+    state: &ClientState,
+    command: &Command,
+    arguments: Arguments,
 ) -> CommandResult {
     let encoded_lens = arguments.iter().map(|argument| argument.len() + ARGUMENT_HEADER_BYTES);
     transaction.request_bytes += encoded_lens.sum::<usize>();
@@ -225,8 +236,7 @@ pub(crate) fn queue(
     }
 
     let queued = match command.handler {
-        Handler::Data(data_command) => match data_command.plan(arguments, transaction.db, protocol)
-        {
+        Handler::Data(data_command) => match state.plan(data_command, arguments, transaction.db) {
             Ok(planned) => {
                 transaction.answer_bytes_max =
                     transaction.answer_bytes_max.saturating_add(planned.answer_bytes_max);

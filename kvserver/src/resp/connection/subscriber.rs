@@ -29,6 +29,7 @@ impl ClientSocket {
         pattern: Option<&Bytes>,
     ) -> bool {
         let Phase::Active(conversation) = &mut self.phase else { return true };
+        conversation.review_login();
         if !conversation.subscribes_to(message, pattern) {
             return true;
         }

@@ -8,6 +8,7 @@ use crate::resp::Store;
 use crate::resp::commands::transactions::SentTransaction;
 use crate::resp::pipeline::{SentPipeline, StoreRequest};
 use crate::resp::server_state;
+use crate::resp::server_state::users::Read;
 
 /// A request that the store has not answered yet.
 pub(super) struct InFlight {
@@ -22,6 +23,13 @@ pub(super) enum Sent {
     Transaction(TransactionCopy),
     /// An attempt of the blocked command, with a copy of its request in case the store postpones it.
     Attempt(StoreRequest),
+    Users(UsersRead),
+}
+
+/// A read of the users, with a copy of its request in case the store postpones it.
+pub(super) struct UsersRead {
+    pub(super) read: Read,
+    pub(super) request: StoreRequest,
 }
 
 /// A `WATCH` or an `EXEC`, with a copy of its request in case the store postpones it.

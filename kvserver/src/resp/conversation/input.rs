@@ -5,19 +5,28 @@ use oarlock_keyspace::{Level, OpError};
 
 use super::Conversation;
 use super::pending::Input;
-use crate::resp::commands::context::{ClientState, Handler};
+use super::rights::NotAdmitted;
+use crate::resp::commands::context::{ClientState, Command, Handler};
 use crate::resp::commands::table::COMMANDS;
 use crate::resp::parse::{Parsed, TooLarge, memory_bytes};
 use crate::service::messages::REQUEST_BYTES_MAX;
 
 impl Conversation {
-    /// Parses the next command, if all of it has arrived.
+    /// The command that is held, or else the next one, if all of it has arrived.
     pub(super) fn next_input(&mut self) -> Option<Input> {
+        match self.held.take() {
+            Some(Input::Unchecked(command, arguments)) => {
+                return Some(self.assign(command, arguments));
+            }
+            Some(held) => return Some(held),
+            None => {}
+        }
+
         // Only an authenticated client may go on after a command that is too large.
         let (error, closes) = match self.parser.next() {
             Ok(None) => return None,
             Ok(Some(Parsed::Command(arguments))) => return Some(self.classify(arguments)),
-            Ok(Some(Parsed::TooLarge(reason))) if !self.state.is_authenticated => {
+            Ok(Some(Parsed::TooLarge(reason))) if !self.state.is_authenticated() => {
                 (CommandError::new(reason.protocol_error().to_string()), true)
             }
             Ok(Some(Parsed::TooLarge(TooLarge::Argument))) => (OpError::ValueTooLong.into(), false),
@@ -30,7 +39,7 @@ impl Conversation {
         Some(Input::Rejected { command: None, error, closes })
     }
 
-    /// Finds the command's row, checks that the client may give it, and decides who executes it.
+    /// Finds the command's row, and decides what becomes of the command.
     fn classify(&mut self, arguments: Arguments) -> Input {
         let command = match COMMANDS.resolve(&arguments) {
             Ok(command) => command,
@@ -38,12 +47,20 @@ impl Conversation {
                 return Input::Rejected { command: None, error, closes: is_http(&arguments[0]) };
             }
         };
-        let reject = |error| Input::Rejected { command: Some(command), error, closes: false };
         if !command.accepts(arguments.len()) {
-            return reject(CommandError::WrongArity(command.name));
+            let error = CommandError::WrongArity(command.name);
+            return Input::Rejected { command: Some(command), error, closes: false };
         }
-        if !self.state.is_authenticated && !command.has(Flag::NoAuth) {
-            return reject(CommandError::with_code("NOAUTH", "Authentication required."));
+        self.assign(command, arguments)
+    }
+
+    /// Checks that the client may give `command`, and decides who executes it.
+    fn assign(&mut self, command: &'static Command, mut arguments: Arguments) -> Input {
+        let reject = |error| Input::Rejected { command: Some(command), error, closes: false };
+        match self.admit(command, &mut arguments) {
+            Ok(()) => {}
+            Err(NotAdmitted::Yet) => return Input::NeedsUsers(command, arguments),
+            Err(NotAdmitted::Ever(error)) => return reject(error),
         }
         if let Err(error) = self.check_subscribed_mode(command) {
             return reject(error);
@@ -69,7 +86,7 @@ impl Conversation {
         if let Some(call) = WaitingCall::of(data_command, &arguments, db, protocol) {
             return Input::Waits { command, call: Box::new(call), bytes };
         }
-        match data_command.plan(arguments, db, protocol) {
+        match self.state.plan(data_command, arguments, db) {
             Ok(planned) => Input::Data { command, planned, bytes },
             Err(error) => Input::Failed(command, error),
         }

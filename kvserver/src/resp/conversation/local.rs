@@ -20,7 +20,7 @@ impl Conversation {
         arguments: Arguments,
         out: &mut Vec<u8>,
     ) -> Option<StoreRequest> {
-        let step = match (command.handler, &mut self.state.transaction) {
+        let step = match (command.handler, &self.state.transaction) {
             (Handler::Exec, _) => transactions::exec(&self.front, &mut self.state),
             (Handler::Watch, _) => transactions::watch(&mut self.state, &arguments),
             (Handler::ConfigGet(_), None) => Ok(transactions::config_get(&self.front, &arguments)),
@@ -30,10 +30,9 @@ impl Conversation {
                 | Handler::Select(_)
                 | Handler::ConfigGet(_)
                 | Handler::Subscription(_),
-                Some(transaction),
+                Some(_),
             ) => {
-                let queued =
-                    transactions::queue(transaction, command, arguments, self.state.protocol);
+                let queued = transactions::queue(&mut self.state, command, arguments);
                 self.reply(queued, out);
                 return None;
             }

@@ -13,7 +13,11 @@ impl Conversation {
     /// About how much memory the conversation holds, in bytes, without its request to the store.
     pub(in crate::resp) fn kept_bytes(&self) -> usize {
         let held_bytes = match &self.held {
-            Some(Input::Local(_, arguments)) => memory_bytes(arguments),
+            Some(
+                Input::Local(_, arguments)
+                | Input::NeedsUsers(_, arguments)
+                | Input::Unchecked(_, arguments),
+            ) => memory_bytes(arguments),
             Some(Input::Waits { bytes, .. }) => *bytes,
             _ => self.blocked.as_ref().map_or(0, |blocked| blocked.kept_bytes()),
         };
@@ -63,6 +67,8 @@ impl Conversation {
     pub(in crate::resp) fn abandon_request(&mut self) -> Unanswered {
         match self.in_flight.take().expect("a request was to be sent again").sent {
             Sent::Pipeline(sent) => sent.unanswered(),
+            // Its command is counted with the input.
+            Sent::Users(_) => Unanswered { commands: 0, is_any_executed: false },
             Sent::Transaction(_) | Sent::Attempt(_) => {
                 self.end_wait();
                 Unanswered { commands: 1, is_any_executed: false }

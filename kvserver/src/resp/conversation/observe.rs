@@ -73,6 +73,7 @@ impl Observer {
             Sent::Attempt(_) => {
                 tally.commands = usize::from(!answers.first().is_some_and(Answer::is_postponed));
             }
+            Sent::Users(_) => {}
         }
 
         front.stats.requests.count_latency(tally.commands, took);
@@ -91,6 +92,7 @@ impl Observer {
                 Sent::Pipeline(pipeline) => pipeline.copy_of(nth),
                 Sent::Transaction(copy) => copy.request.ops.get(nth),
                 Sent::Attempt(request) => request.ops.get(nth),
+                Sent::Users(_) => return,
             };
             match (op, self.put_lens) {
                 _ if answers.get(nth).is_some_and(Answer::is_postponed) => {}
@@ -138,7 +140,9 @@ impl Tally {
 fn with_words_of(op: &Op, log: &dyn Fn(&[Word<'_>])) {
     let log = |words: &[&[u8]]| log(&words.iter().copied().map(Word::whole).collect::<Vec<_>>());
     match op {
-        Op::Command { words, .. } => log(&words.iter().map(|word| &**word).collect::<Vec<_>>()),
+        Op::Command { words, .. } | Op::Restricted { words, .. } => {
+            log(&words.iter().map(|word| &**word).collect::<Vec<_>>());
+        }
         Op::Put { key, value } => log(&[b"SET", key, value]),
         Op::Get { key } => log(&[b"GET", key]),
         Op::DbSize => log(&[b"DBSIZE"]),

@@ -22,6 +22,10 @@ pub(super) enum Input {
     Waits { command: &'static Command, call: Box<WaitingCall>, bytes: usize },
     /// A command that the front end answers itself, or that is queued for `EXEC`.
     Local(&'static Command, Arguments),
+    /// A command that cannot be judged before the users have been read from the leader.
+    NeedsUsers(&'static Command, Arguments),
+    /// That command, once the read has begun.
+    Unchecked(&'static Command, Arguments),
     /// A command on data that fails without reaching the store.
     Failed(&'static Command, CommandError),
     /// Bytes that are no command, or a command that this client may not give.
@@ -80,4 +84,15 @@ pub(super) struct CatchUp {
     pub(super) deadline: Instant,
     /// How many bytes had arrived when the wait began.
     pub(super) fed: u64,
+}
+
+/// What a conversation keeps in order to judge commands by current users.
+#[derive(Default)]
+pub(super) struct Admission {
+    /// The commands that end at this offset in the input, or before it, need no further read of the users.
+    pub(super) read_up_to: u64,
+    /// Why that read has failed, if it has.
+    pub(super) read_error: Option<CommandError>,
+    /// Whether the client has given a command that changes users, and the store has not answered it.
+    pub(super) changes_users: bool,
 }

@@ -7,6 +7,7 @@ use std::task::Wake;
 use std::time::Instant;
 
 use oarlock_keyspace::Protocol;
+use oarlock_keyspace::users::DEFAULT_USER;
 use parking_lot::{Condvar, Mutex};
 
 use crate::resp::event_queue::ClientHandle;
@@ -37,6 +38,7 @@ pub(in crate::resp) struct ClientDetails {
     pub(in crate::resp) last_active: Instant,
     /// Whether the client has given the password, or none is required.
     pub(in crate::resp) is_authenticated: bool,
+    pub(in crate::resp) user: String,
     /// The bytes received but not yet executed when the last command began, including that command.
     pub(in crate::resp) query_bytes: usize,
     /// The number of queued commands, if the client is inside `MULTI`.
@@ -114,7 +116,15 @@ impl Client {
         let Self { id, addr, local_addr, .. } = self;
         let details = self.details();
         let ClientDetails {
-            name, lib_name, lib_ver, last_command, query_bytes, db, watched, ..
+            name,
+            lib_name,
+            lib_ver,
+            last_command,
+            query_bytes,
+            db,
+            watched,
+            user,
+            ..
         } = &details;
         let age = self.connected.elapsed().as_secs();
         let idle = details.last_active.elapsed().as_secs();
@@ -127,7 +137,7 @@ impl Client {
             "id={id} addr={addr} laddr={local_addr} fd=-1 name={name} age={age} idle={idle} \
              flags={flags} db={db} sub={channels} psub={patterns} ssub={shard_channels} \
              multi={multi} watch={watched} qbuf={query_bytes} qbuf-free=0 argv-mem=0 multi-mem=0 \
-             rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r cmd={last_command} user=default \
+             rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r cmd={last_command} user={user} \
              redir=-1 resp={resp} lib-name={lib_name} lib-ver={lib_ver}"
         )
     }
@@ -206,6 +216,7 @@ impl Clients {
             last_command: "NULL",
             last_active: now,
             is_authenticated,
+            user: DEFAULT_USER.to_owned(),
             query_bytes: 0,
             queued: None,
             db: 0,

@@ -24,7 +24,7 @@ pub(in crate::resp) enum DropReason {
     Timeout,
     /// The client sent something that is no command.
     Protocol,
-    /// Another client gave `CLIENT KILL`.
+    /// Another client gave `CLIENT KILL`, or deleted the user or took its rights.
     Killed,
     /// The node has as many clients as it allows.
     Maxclients,

@@ -12,6 +12,7 @@ mod port;
 mod settings;
 mod sockets;
 mod subscribers;
+mod users;
 mod waits;
 
 use std::collections::VecDeque;

@@ -38,6 +38,10 @@ impl Store for Router {
         self.groups.first_client.settings()
     }
 
+    fn settings_changes(&self) -> u64 {
+        self.groups.first_client.settings_changes()
+    }
+
     fn slow_log_threshold(&self) -> Option<Duration> {
         Store::slow_log_threshold(&*self.groups.first_client)
     }

@@ -1,0 +1,129 @@
+//! The named properties that a command's row can have, as Redis defines them.
+
+/// Declares an enum whose variants have a name in the Redis protocol.
+macro_rules! named_enum {
+    ($(#[$doc:meta])* $type:ident { $($(#[$variant_doc:meta])* $variant:ident = $name:literal,)* }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[non_exhaustive]
+        pub enum $type {
+            $(#[doc = concat!("`", $name, "`.")] $(#[$variant_doc])* $variant,)*
+        }
+
+        impl $type {
+            /// Every variant, in the order of the declaration.
+            pub const ALL: &[Self] = &[$(Self::$variant),*];
+
+            /// The name in the Redis protocol.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $name,)*
+                }
+            }
+        }
+    };
+}
+
+named_enum! {
+    /// A chapter of Redis's manual.
+    Group {
+        Bitmap = "bitmap",
+        Cluster = "cluster",
+        Connection = "connection",
+        /// Commands on keys of any type.
+        Generic = "generic",
+        Hash = "hash",
+        HyperLogLog = "hyperloglog",
+        List = "list",
+        PubSub = "pubsub",
+        /// A script cannot call these commands, and a build without the feature `scripts` lacks them.
+        Scripting = "scripting",
+        Sentinel = "sentinel",
+        Server = "server",
+        Set = "set",
+        SortedSet = "sorted-set",
+        Stream = "stream",
+        String = "string",
+        Transactions = "transactions",
+    }
+}
+
+named_enum! {
+    /// A property of a command, as Redis defines it. The flags without a note are only shown to clients.
+    Flag {
+        /// The command may change keys, so it goes through the log.
+        Write = "write",
+        /// The command goes through the log though it has no flag `write`. Redis does not show this flag.
+        MayReplicate = "may_replicate",
+        ReadOnly = "readonly",
+        /// The command may add to the data, so it is refused above `maxmemory`.
+        DenyOom = "denyoom",
+        Admin = "admin",
+        PubSub = "pubsub",
+        /// A script cannot call the command.
+        NoScript = "noscript",
+        Blocking = "blocking",
+        Loading = "loading",
+        Stale = "stale",
+        /// The front end does not measure how long such a command of its own takes.
+        Fast = "fast",
+        /// A client may give the command before the password.
+        NoAuth = "no_auth",
+        AllowBusy = "allow_busy",
+        SkipSlowlog = "skip_slowlog",
+        MovableKeys = "movablekeys",
+    }
+}
+
+named_enum! {
+    /// How a command uses a key, in the terms of Redis's key specifications. They decide which
+    /// right to the key a user needs.
+    KeyFlag {
+        /// The command only reads the key.
+        Ro = "RO",
+        /// The command reads and changes the key.
+        Rw = "RW",
+        /// The command overwrites the key without reading it.
+        Ow = "OW",
+        /// The command removes the key.
+        Rm = "RM",
+        /// The client learns the value.
+        Access = "access",
+        Update = "update",
+        Insert = "insert",
+        Delete = "delete",
+        /// The use depends on the command's options.
+        VariableFlags = "variable_flags",
+        /// The argument is a shard channel, which is routed like a key.
+        NotKey = "not_key",
+    }
+}
+
+named_enum! {
+    /// A category of commands for access control, in Redis's order. Scripts are checked against
+    /// it, so the categories of a command on data change only with a level.
+    Category {
+        Keyspace = "@keyspace",
+        Read = "@read",
+        Write = "@write",
+        Set = "@set",
+        SortedSet = "@sortedset",
+        List = "@list",
+        Hash = "@hash",
+        String = "@string",
+        Bitmap = "@bitmap",
+        HyperLogLog = "@hyperloglog",
+        /// No command is in it, but rules may name it.
+        Geo = "@geo",
+        Stream = "@stream",
+        PubSub = "@pubsub",
+        Admin = "@admin",
+        Fast = "@fast",
+        Slow = "@slow",
+        Blocking = "@blocking",
+        Dangerous = "@dangerous",
+        Connection = "@connection",
+        Transaction = "@transaction",
+        Scripting = "@scripting",
+    }
+}

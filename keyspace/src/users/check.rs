@@ -1,0 +1,196 @@
+//! Whether a user may run a command. The command's row says which keys it reads and writes.
+
+use super::rule::{CommandRule, KeyAccess, Subject};
+use super::selector::Selector;
+use super::user::User;
+use crate::bytes::Bytes;
+use crate::commands::error::{CommandError, quoted};
+use crate::commands::properties::{Flag, Group, KeyFlag};
+use crate::commands::spec::{ReplySize, Spec};
+
+/// Why a user may not run a command.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Denial {
+    /// The kind of thing that the user has no right to.
+    pub denied: Denied,
+    /// Its name.
+    pub object: Bytes,
+}
+
+/// What a user can lack the right to. A later variant tells more than an earlier one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Denied {
+    /// A command.
+    Command,
+    /// A key.
+    Key,
+    /// A channel, or a pattern of channels.
+    Channel,
+}
+
+impl Denied {
+    /// The word for it in messages.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Command => "command",
+            Self::Key => "key",
+            Self::Channel => "channel",
+        }
+    }
+}
+
+impl Denial {
+    /// The denial of the command with this name.
+    pub fn of_command(name: &str) -> Self {
+        Self { denied: Denied::Command, object: name.into() }
+    }
+
+    /// A sentence that names `user` and the object.
+    pub fn describe(&self, user: &User) -> String {
+        let verb = if self.denied == Denied::Command { "run" } else { "access" };
+        let name = user.name();
+        let object = quoted(&self.object);
+        format!("User {name} has no permissions to {verb} the '{object}' {}", self.denied.name())
+    }
+
+    /// The error for the client. Its text is Redis's, by which libraries tell the kinds apart.
+    pub fn to_error(&self, user: &User) -> CommandError {
+        let message = match self.denied {
+            Denied::Command => self.describe(user),
+            other => format!("No permissions to access a {}", other.name()),
+        };
+        CommandError::with_code("NOPERM", message)
+    }
+}
+
+impl User {
+    /// Fails unless the user may run `command` with these `arguments`, which begin with its name.
+    pub fn check<H>(&self, command: &Spec<H>, arguments: &[Bytes]) -> Result<(), Denial> {
+        self.check_counting(command, arguments, &mut 0)
+    }
+
+    /// Like [`check`](Self::check), and adds the work to `comparisons`.
+    pub(crate) fn check_counting<H>(
+        &self,
+        command: &Spec<H>,
+        arguments: &[Bytes],
+        comparisons: &mut usize,
+    ) -> Result<(), Denial> {
+        if command.has(Flag::NoAuth) {
+            return Ok(());
+        }
+
+        let mut telling: Option<Denial> = None;
+        for selector in self.selectors() {
+            let Err(denial) = selector.check(command, arguments, comparisons) else {
+                return Ok(());
+            };
+            if telling.as_ref().is_none_or(|earlier| denial.denied > earlier.denied) {
+                telling = Some(denial);
+            }
+        }
+        Err(telling.expect("a user has a selector"))
+    }
+
+    /// Whether the user may get the messages of the channel or the pattern `name`.
+    pub fn may_subscribe(&self, name: &[u8], is_pattern: bool) -> bool {
+        self.selectors().iter().any(|selector| selector.has_channel(name, is_pattern, &mut 0))
+    }
+}
+
+impl Selector {
+    fn check<H>(
+        &self,
+        command: &Spec<H>,
+        arguments: &[Bytes],
+        comparisons: &mut usize,
+    ) -> Result<(), Denial> {
+        *comparisons += self.commands.len();
+        let last_rule = self.commands.iter().rfind(|rule| rule.is_about(command, arguments));
+        if !last_rule.map_or(self.allows_other_commands, |rule| rule.allows) {
+            return Err(Denial::of_command(command.name));
+        }
+
+        let deny = |denied, object: &Bytes| Err(Denial { denied, object: object.clone() });
+        if command.group == Group::PubSub {
+            let (channels, are_patterns) = channels_in(command, arguments);
+            let mut channels = channels.iter();
+            return match channels.find(|name| !self.has_channel(name, are_patterns, comparisons)) {
+                Some(channel) => deny(Denied::Channel, channel),
+                None => Ok(()),
+            };
+        }
+
+        for (position, key) in command.keys_in(arguments).enumerate() {
+            let needed = access_of(command, position, arguments);
+            let mut globs = self.keys.iter().filter(|(access, _)| access.includes(needed));
+            if !globs.any(|(_, glob)| glob.matches(key, comparisons)) {
+                return deny(Denied::Key, key);
+            }
+        }
+
+        // The keys that a pattern of `SORT` names depend on the data.
+        match command.key_patterns_in(arguments).find(|pattern| pattern.contains(&b'*')) {
+            Some(pattern) if !self.has_all_keys(KeyAccess::READ) => deny(Denied::Key, pattern),
+            _ => Ok(()),
+        }
+    }
+
+    /// As in Redis, a pattern needs a rule with the very same text.
+    fn has_channel(&self, name: &[u8], is_pattern: bool, comparisons: &mut usize) -> bool {
+        self.channels.iter().any(|glob| {
+            if is_pattern {
+                glob.matches_all() || glob.text.as_bytes() == name
+            } else {
+                glob.matches(name, comparisons)
+            }
+        })
+    }
+}
+
+impl CommandRule {
+    fn is_about<H>(&self, command: &Spec<H>, arguments: &[Bytes]) -> bool {
+        let name = match &self.subject {
+            Subject::Category(category) => return command.is_in(*category),
+            Subject::Name(name) => name.as_str(),
+        };
+        let is_first_argument = |wanted: &str| {
+            arguments.get(1).is_some_and(|first| first.eq_ignore_ascii_case(wanted.as_bytes()))
+        };
+        name == command.name
+            || subcommand_of(name, command.name).is_some()
+            || subcommand_of(command.name, name).is_some_and(is_first_argument)
+    }
+}
+
+/// The part of `name` after `parent|`, if it begins so.
+fn subcommand_of<'a>(parent: &str, name: &'a str) -> Option<&'a str> {
+    name.strip_prefix(parent)?.strip_prefix('|')
+}
+
+/// What `command` does to the key at this position among its keys.
+fn access_of<H>(command: &Spec<H>, position: usize, arguments: &[Bytes]) -> KeyAccess {
+    let flags = command.flags_of_key(position);
+    let returns_value = match command.reply_size {
+        ReplySize::ValueWithOption(option) => command.has_option(arguments, option),
+        _ => true,
+    };
+    let changes = [KeyFlag::Update, KeyFlag::Insert, KeyFlag::Delete];
+    KeyAccess {
+        reads: flags.contains(&KeyFlag::Access) && returns_value,
+        writes: changes.iter().any(|flag| flags.contains(flag)),
+    }
+}
+
+/// The channels that a command of publish and subscribe needs, and whether they are patterns.
+fn channels_in<'a, H>(command: &Spec<H>, arguments: &'a [Bytes]) -> (&'a [Bytes], bool) {
+    let names = arguments.get(1..).unwrap_or_default();
+    match command.name {
+        "publish" | "spublish" => (names.get(..1).unwrap_or_default(), false),
+        "subscribe" | "ssubscribe" => (names, false),
+        "psubscribe" => (names, true),
+        _ => (&[], false),
+    }
+}

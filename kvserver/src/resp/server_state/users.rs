@@ -1,0 +1,268 @@
+//! The users as this node knows them, and the login of one connection.
+//!
+//! A node that has just started may not have applied the entries that define the users, and would let
+//! every client in. So it trusts its own state only once it has caught up with a leader. Until then it
+//! *reads* the users from the leader, and trusts that answer for a second. A login that was granted
+//! without either is checked again.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use oarlock_keyspace::users::{DEFAULT_USER, PasswordHash, RESCUE_USER, User, Users};
+use oarlock_keyspace::{Answer, Bytes, Op, Protocol};
+use parking_lot::Mutex;
+
+use crate::error::ExecuteError;
+use crate::resp::Store;
+use crate::resp::parse::{ParseLimits, Parser};
+
+/// How long the users that were read from the leader count as current.
+const READ_LIFETIME: Duration = Duration::from_secs(1);
+
+/// The users of the store, and this node's own passwords.
+pub(in crate::resp) struct KnownUsers {
+    store: Arc<dyn Store>,
+    /// The password of the default user, unless the store has one for it.
+    own_password: Option<PasswordHash>,
+    /// The default user until it is changed.
+    unchanged_default: Arc<User>,
+    rescuer: Mutex<Option<Arc<User>>>,
+    /// How often this node has had reason to think that it is behind. Its start is the first.
+    doubts: AtomicU64,
+    /// The last doubt after which the node has caught up.
+    caught_up_after: AtomicU64,
+    /// The number of changes of `read.users`.
+    read_changes: AtomicU64,
+    read: Mutex<ReadUsers>,
+}
+
+/// What the leader has told this node.
+#[derive(Default)]
+struct ReadUsers {
+    users: Users,
+    /// The last read that has ended, and when it did.
+    last: Option<(Read, Instant)>,
+    is_catching_up: bool,
+}
+
+/// A read of the users that has begun.
+#[derive(Clone, Copy)]
+pub(in crate::resp) struct Read {
+    doubts: u64,
+}
+
+/// How a connection has shown who it is.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::resp) enum Proof {
+    None,
+    Password(PasswordHash),
+    /// A client certificate with the user's name.
+    Certificate,
+}
+
+/// The user that a connection acts as.
+#[derive(Clone, Debug)]
+pub(in crate::resp) struct Login {
+    pub(in crate::resp) user: Arc<User>,
+    /// The number of changes at which `user` was current.
+    changes: u64,
+    /// Present until the proof has been checked against current users.
+    unconfirmed: Option<Proof>,
+}
+
+/// What has become of a login.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::resp) enum Review {
+    Unchanged,
+    OtherRights,
+    /// The proof is not valid after all.
+    Lapsed,
+    Deleted,
+}
+
+impl KnownUsers {
+    pub(super) fn new(store: Arc<dyn Store>, own_password: Option<&str>) -> Arc<Self> {
+        let this = Arc::new(Self {
+            store,
+            own_password: own_password.map(|password| PasswordHash::of(password.as_bytes())),
+            unchanged_default: Arc::new(User::with_all_rights(DEFAULT_USER)),
+            rescuer: Mutex::default(),
+            doubts: AtomicU64::new(1),
+            caught_up_after: AtomicU64::new(0),
+            read_changes: AtomicU64::new(0),
+            read: Mutex::default(),
+        });
+        this.catch_up();
+        this
+    }
+
+    pub(in crate::resp) fn set_rescue_password(&self, password: &str) {
+        let user =
+            User::with_all_rights(RESCUE_USER).with_password(PasswordHash::of(password.as_bytes()));
+        *self.rescuer.lock() = Some(Arc::new(user));
+    }
+
+    pub(in crate::resp) fn own_password(&self) -> Option<PasswordHash> {
+        self.own_password
+    }
+
+    /// The users that the store has.
+    pub(in crate::resp) fn stored(&self) -> Users {
+        let own = self.store.settings();
+        let read = self.read.lock();
+        let is_behind = own.changes() < self.read_changes.load(Ordering::Acquire);
+        if is_behind { read.users.clone() } else { own.users().clone() }
+    }
+
+    /// The user of this name, with this node's own passwords.
+    pub(in crate::resp) fn get(&self, name: &[u8]) -> Option<Arc<User>> {
+        if name == RESCUE_USER.as_bytes() {
+            return self.rescuer.lock().clone();
+        }
+        let stored = self.stored().get(name).cloned();
+        if name != DEFAULT_USER.as_bytes() {
+            return stored;
+        }
+
+        let user = stored.unwrap_or_else(|| Arc::clone(&self.unchanged_default));
+        Some(match self.own_password.filter(|_| user.passwords().is_none()) {
+            Some(password) => Arc::new(User::clone(&user).with_password(password)),
+            None => user,
+        })
+    }
+
+    /// The login of the user `name`, if `proof` is good for it.
+    pub(in crate::resp) fn log_in(&self, name: &[u8], proof: Proof) -> Option<Login> {
+        // Both are read before the user is, so that a change in between leads to a review.
+        let unconfirmed = (!self.are_current()).then_some(proof);
+        let changes = self.changes();
+        let user = self.get(name).filter(|user| proof.is_good_for(user))?;
+        Some(Login { user, changes, unconfirmed })
+    }
+
+    /// The login of a connection that has not named a user, if it gets one.
+    pub(in crate::resp) fn log_in_anonymously(&self) -> Option<Login> {
+        self.log_in(DEFAULT_USER.as_bytes(), Proof::None)
+    }
+
+    /// Brings `login` up to date. As in Redis, it outlasts the password that it was granted for.
+    pub(in crate::resp) fn review(&self, login: &mut Login) -> Review {
+        let proof = login.unconfirmed;
+        let is_confirmed_now = login.unconfirmed.take_if(|_| self.are_current()).is_some();
+        let changes = self.changes();
+        if changes == login.changes && !is_confirmed_now {
+            return Review::Unchanged;
+        }
+
+        let user = match self.get(login.user.name().as_bytes()) {
+            Some(user)
+                if proof.map_or(user.is_same_as(&login.user), |it| it.is_good_for(&user)) =>
+            {
+                user
+            }
+            _ if proof.is_some() => return Review::Lapsed,
+            _ => return Review::Deleted,
+        };
+        let has_same_rights = user.selectors() == login.user.selectors();
+        login.user = user;
+        login.changes = changes;
+        if has_same_rights { Review::Unchanged } else { Review::OtherRights }
+    }
+
+    /// Whether this node can vouch for its users.
+    pub(in crate::resp) fn are_current(&self) -> bool {
+        let doubts = self.doubts.load(Ordering::Acquire);
+        let is_recent =
+            |(read, at): (Read, Instant)| read.doubts == doubts && at.elapsed() < READ_LIFETIME;
+        self.caught_up_after.load(Ordering::Acquire) == doubts
+            || self.read.lock().last.is_some_and(is_recent)
+    }
+
+    /// Notes that a change of users was answered, which this node may not have applied yet.
+    pub(in crate::resp) fn doubt(&self) {
+        self.doubts.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// The operation that reads the users from the leader. Its answer goes to [`end_read`](Self::end_read).
+    pub(in crate::resp) fn begin_read(self: &Arc<Self>) -> (Op, Read) {
+        let read = Read { doubts: self.doubts.load(Ordering::Acquire) };
+        if self.caught_up_after.load(Ordering::Acquire) != read.doubts {
+            self.catch_up();
+        }
+        let words = ["acl", "since", &self.changes().to_string()].map(Bytes::from).into();
+        (Op::Command { db: 0, protocol: Protocol::Resp2, writes: false, words }, read)
+    }
+
+    /// Takes the leader's answer. Returns false if that does not tell the users.
+    pub(in crate::resp) fn end_read(&self, read: Read, answer: &Answer) -> bool {
+        let Answer::Reply(reply) = answer else { return false };
+        let newer = parse_users(reply);
+        // A store of level 1 does not know the command, and has no users.
+        if newer.is_none() && **reply != *b"$-1\r\n" && !reply.starts_with(b"-ERR unknown command")
+        {
+            return false;
+        }
+
+        let mut state = self.read.lock();
+        if let Some((changes, users)) = newer.filter(|(changes, _)| *changes > self.changes()) {
+            state.users = users;
+            self.read_changes.store(changes, Ordering::Release);
+        }
+        if state.last.is_none_or(|(last, _)| last.doubts <= read.doubts) {
+            state.last = Some((read, Instant::now()));
+        }
+        true
+    }
+
+    /// Reads the users from the leader, and blocks meanwhile.
+    pub(in crate::resp) fn read_now(self: &Arc<Self>) -> Result<(), ExecuteError> {
+        let (op, read) = self.begin_read();
+        let answers = self.store.execute(vec![op])?;
+        if self.end_read(read, &answers[0]) { Ok(()) } else { Err(ExecuteError::Busy) }
+    }
+
+    fn changes(&self) -> u64 {
+        self.store.settings_changes().max(self.read_changes.load(Ordering::Acquire))
+    }
+
+    /// Begins to wait until this node has applied what the leader has, unless it waits already.
+    fn catch_up(self: &Arc<Self>) {
+        if std::mem::replace(&mut self.read.lock().is_catching_up, true) {
+            return;
+        }
+        let doubts = self.doubts.load(Ordering::Acquire);
+        let this = Arc::downgrade(self);
+        self.store.catch_up(Box::new(move |result| {
+            let Some(this) = this.upgrade() else { return };
+            if result.is_ok() {
+                this.caught_up_after.store(doubts, Ordering::Release);
+            }
+            this.read.lock().is_catching_up = false;
+        }));
+    }
+}
+
+impl Proof {
+    fn is_good_for(self, user: &User) -> bool {
+        match self {
+            Self::None => user.accepts(None),
+            Self::Password(password) => user.accepts(Some(password)),
+            Self::Certificate => user.is_on() && user.name() != RESCUE_USER,
+        }
+    }
+}
+
+/// The number of changes and the users in a reply to `ACL SINCE`, which has the form of a command.
+fn parse_users(reply: &[u8]) -> Option<(u64, Users)> {
+    if !reply.starts_with(b"*") {
+        return None;
+    }
+    let mut parser = Parser::new(ParseLimits::NORMAL);
+    parser.feed(reply);
+    let words = parser.next_command().ok()??;
+
+    let mut texts = words.iter().map(|word| String::from_utf8_lossy(word).into_owned());
+    let changes = texts.next()?.parse().ok()?;
+    Some((changes, texts.collect::<Vec<_>>().try_into().ok()?))
+}

@@ -1,0 +1,182 @@
+//! Users: their passwords and rights, and a node whose users lag behind.
+
+use super::port::{Port, exchange, read_all};
+use super::*;
+use crate::Level;
+
+const NOAUTH: &str = "-NOAUTH Authentication required.\r\n";
+
+/// A client of a store at the highest level, with all rights.
+fn admin_with(options: RespOptions) -> TestClient {
+    let client = TestClient::with(options);
+    let mut state = client.store.state.lock();
+    state.index += 1;
+    state.machine.apply_at(1, Request::raise_level(Level::HIGHEST)).unwrap();
+    drop(state);
+    client
+}
+
+fn admin() -> TestClient {
+    admin_with(RespOptions::default())
+}
+
+impl TestClient {
+    /// Another client of the same node.
+    fn beside(&self) -> Self {
+        let front = Arc::clone(&self.front);
+        Self { store: Arc::clone(&self.store), connection: front.connect().unwrap(), front }
+    }
+
+    /// A client of a node that has just started, and has applied no entry yet.
+    fn of_restarted_node(&self) -> Self {
+        let mut state = self.store.state.lock();
+        state.is_lagging = true;
+        state.catching_up = Some(Vec::new());
+        drop(state);
+        let front = FrontEnd::new(Arc::clone(&self.store) as _, RespOptions::default());
+        Self { store: Arc::clone(&self.store), connection: front.connect().unwrap(), front }
+    }
+}
+
+#[test]
+fn a_user_has_its_rights_also_in_transactions() {
+    let mut admin = admin();
+    admin.check_dialogue("ACL SETUSER app on >a ~app:* +@all -@dangerous; SET secret 1 => +OK");
+    admin.beside().check_dialogue(
+        "AUTH app b => -WRONGPASS invalid username-password pair or user is disabled.
+         AUTH app a; ACL WHOAMI => +OK $3 app
+         SET app:1 v; GET secret; GET app:1 => +OK -NOPERM No permissions to access a key $1 v
+         FLUSHALL => -NOPERM User app has no permissions to run the 'flushall' command
+         ACL SETUSER app ~* => no permissions to run the 'acl|setuser' command
+         WATCH secret => -NOPERM No permissions to access a key
+         MULTI; DEL app:1; DEL secret; EXEC => -EXECABORT Transaction discarded because of previous errors.
+         RESET; EXISTS app:1 secret => :2",
+    );
+
+    let log = admin.send_lines("ACL LOG 1").replace("\r\n", " ");
+    assert!(
+        log.contains("reason $3 key $7 context $5 multi $6 object $6 secret $8 username $3 app"),
+        "{log}"
+    );
+    admin.check_dialogue(
+        "ACL DRYRUN app GET secret => User app has no permissions to access the 'secret' key
+         ACL SETUSER app +gte => '+gte': Unknown command or category name in ACL
+         ACL SETUSER app -shutdown -@geo +oarlock|backup; ACL USERS => +OK *2 $3 app $7 default",
+    );
+}
+
+#[cfg(feature = "scripts")]
+#[test]
+fn a_script_is_restricted_also_if_its_user_loses_a_right_before_exec() {
+    let mut admin = admin();
+    let mut app = admin.beside();
+    admin.check_dialogue("ACL SETUSER app on >a ~* &* +@all => +OK");
+    app.send_lines("AUTH app a\nMULTI\nEVAL \"return redis.call('flushall')\" 0");
+    admin.check_dialogue("ACL SETUSER app -flushall; SET k v => +OK");
+    assert!(app.send_lines("EXEC").contains("ACL failure in script"));
+    assert!(
+        app.send_lines("EVAL \"return redis.call('flushall')\" 0")
+            .contains("ACL failure in script")
+    );
+
+    app.check_dialogue("MULTI; DEL k => +QUEUED");
+    admin.check_dialogue("ACL SETUSER app -del => +OK");
+    app.check_dialogue("EXEC; GET k => previous errors. $1 v");
+}
+
+#[test]
+fn a_password_is_changed_without_an_error() {
+    let mut admin =
+        admin_with(RespOptions { password: Some("file".into()), ..RespOptions::default() });
+    let mut old = admin.beside();
+    old.check_dialogue("AUTH file => +OK");
+    admin.check_dialogue(
+        "AUTH file; ACL SETUSER default >new; AUTH new; AUTH file => +OK +OK +OK +OK",
+    );
+    admin.check_dialogue("ACL SETUSER default <file; AUTH file => user is disabled.");
+    old.check_dialogue("SET k v => +OK");
+
+    // The node's password stays in force if the store has none.
+    admin.check_dialogue("ACL SETUSER default nopass => +OK");
+    assert_eq!(admin.beside().send_lines("GET k\nAUTH file"), format!("{NOAUTH}+OK\r\n"));
+}
+
+#[test]
+fn a_deleted_user_loses_its_connections_even_if_its_name_is_used_again() {
+    let mut admin = admin();
+    let mut app = admin.beside();
+    admin.check_dialogue("ACL SETUSER app on >a ~* +@all => +OK");
+    app.check_dialogue("AUTH app a => +OK");
+    admin.check_dialogue("ACL DELUSER app; ACL SETUSER app on >b ~* +@all => :1 +OK");
+    assert_eq!(app.send(b"SET k v\r\n"), (String::new(), Flow::Close));
+}
+
+#[test]
+fn subscribers_and_waiters_get_nothing_that_they_have_lost_the_right_to() {
+    let port = Port::at_highest_level(2);
+    let mut admin = port.connect();
+    exchange(&mut admin, "ACL SETUSER app on nopass ~jobs &news +@all\r\n", "+OK\r\n");
+    let mut subscriber = port.connect();
+    let denied = "+OK\r\n-NOPERM No permissions to access a channel\r\n";
+    exchange(&mut subscriber, "AUTH app a\r\nPSUBSCRIBE new?\r\n", denied);
+    exchange(
+        &mut subscriber,
+        "SUBSCRIBE news\r\n",
+        "*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n",
+    );
+    let mut worker = port.connect();
+    exchange(&mut worker, "AUTH app a\r\nBLPOP jobs 0\r\n", "+OK\r\n");
+    port.wait_for_info("blocked_clients", |count| count == 1);
+
+    exchange(&mut admin, "ACL SETUSER app resetkeys resetchannels\r\n", "+OK\r\n");
+    exchange(&mut admin, "PUBLISH news m\r\nRPUSH jobs j\r\n", ":1\r\n:1\r\n");
+    assert_eq!(read_all(subscriber) + &read_all(worker), "");
+    exchange(&mut admin, "LLEN jobs\r\n", ":1\r\n");
+}
+
+#[test]
+fn a_node_that_has_not_applied_the_users_lets_no_one_in() {
+    let mut admin = admin();
+    admin.check_dialogue(
+        "ACL SETUSER admin on >a ~* +@all; ACL SETUSER default off; SET k v => +OK",
+    );
+
+    assert_eq!(admin.of_restarted_node().send_lines("GET k\nCLIENT LIST"), NOAUTH.repeat(2));
+    admin.of_restarted_node().check_dialogue("AUTH admin a; GET k => +OK $1 v");
+
+    // Without a leader a right password is not called wrong, and no command on data is let through.
+    let mut client = admin.of_restarted_node();
+    admin.store.state.lock().has_no_leader = true;
+    admin.requests();
+    for line in [
+        "AUTH admin a",
+        "DEL k",
+        "MULTI\nDEL k\nEXEC",
+        "CLIENT REPLY OFF\nDEL k\nCLIENT REPLY ON\nDEL k",
+    ] {
+        admin.fail_next(ExecuteError::NoLeader { reason: "none".into() });
+        assert!(client.send_lines(line).contains("-CLUSTERDOWN"), "{line}");
+    }
+    assert_eq!(admin.requests(), []);
+    assert_eq!(client.send_lines("PING\nGET k"), format!("+PONG\r\n{NOAUTH}"));
+}
+
+#[test]
+fn a_follower_that_lags_knows_a_new_password_and_a_new_right_at_once() {
+    let mut admin = admin();
+    let lagging = FrontEnd::new(Arc::clone(&admin.store) as _, RespOptions::default());
+    let mut app =
+        TestClient { connection: lagging.connect().unwrap(), front: lagging, ..admin.beside() };
+    admin.store.state.lock().is_lagging = true;
+    admin.store.state.lock().catching_up = Some(Vec::new());
+
+    admin.check_dialogue("ACL SETUSER app on >a ~* => +OK");
+    app.check_dialogue("AUTH app a => +OK");
+    admin.check_dialogue("ACL SETUSER app +get => +OK");
+    app.check_dialogue("GET k => $-1");
+
+    // The node that has answered a change applies it to the very next command.
+    admin.check_dialogue("AUTH app a => +OK");
+    admin.beside().check_dialogue("ACL SETUSER app -get => +OK");
+    admin.check_dialogue("GET k => no permissions to run the 'get' command");
+}
