@@ -90,8 +90,8 @@ pub fn deposed_leader_2a(theatre: Theatre) {
     stage.relink(|from, _| (from == old).then_some(true));
     // No heartbeat reaches the old leader, so it may win a later term between two looks.
     let steps_down = await_that(PATIENCE, || {
-        let state = stage.state(old);
-        state.role != Role::Leader || state.term > term
+        let seen = stage.state(old);
+        seen.role != Role::Leader || seen.term > term
     });
     let what =
         format!("S{old} goes on leading, though the replies to its calls have the term {term}");
