@@ -23,6 +23,7 @@ enum Command {
     Cluster(cmd::cluster::Args),
     Serve(cmd::serve::Args),
     Status(cmd::status::Args),
+    Health(cmd::health::Args),
     Member(cmd::member::change::Args),
     Group(cmd::group::Args),
     Get(cmd::kv::GetArgs),
@@ -49,6 +50,10 @@ fn main() -> ExitCode {
         Command::Cluster(args) => cmd::cluster::run(&args),
         Command::Serve(args) => cmd::serve::run(args),
         Command::Status(args) => cmd::status::run(&args),
+        Command::Health(args) => match cmd::health::run(&args) {
+            Ok(code) => return code.into(),
+            Err(error) => Err(error),
+        },
         Command::Member(args) => cmd::member::change::run(args),
         Command::Group(args) => cmd::group::run(args),
         Command::Get(args) => cmd::kv::get(&args),

@@ -46,6 +46,10 @@ pub(crate) struct Args {
     /// The peer port of node 1. The further nodes take the following ports.
     #[arg(long, default_value_t = 7101)]
     peer_port: u16,
+    /// The port of node 1 for the console, /metrics, /livez and /readyz. The further nodes take the
+    /// following ports.
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    http_port: Option<u16>,
     /// Keep the cluster from rising above this level, so that an earlier version can run it again:
     /// 1 is the level of 0.1.0.
     #[arg(long, value_name = "LEVEL", value_parser = level::parse)]
@@ -79,7 +83,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     ];
     let node_flags =
         node_flags.into_iter().flatten().flatten().chain(args.log.to_flags()).collect();
-    let mut cluster = Cluster { node_flags, ..Cluster::default() };
+    let http_addrs = http_addrs(args, &members)?;
+    let mut cluster = Cluster { node_flags, http_addrs, ..Cluster::default() };
     for member in members.iter().filter(|member| !file.joins(member.id)) {
         cluster.start_node(&args.dir, member, &members, &file)?;
     }
@@ -144,6 +149,24 @@ fn members(args: &Args, ids: &[u64]) -> anyhow::Result<Vec<Member>> {
     Ok(ids.iter().zip(0..).map(member).collect())
 }
 
+/// The HTTP address of each of the `members`, if the command line gives a port for them.
+fn http_addrs(args: &Args, members: &[Member]) -> anyhow::Result<BTreeMap<u64, String>> {
+    let Some(first) = args.http_port.map(u64::from) else { return Ok(BTreeMap::new()) };
+    let nodes = args.nodes;
+    let last = first + nodes - 1;
+    ensure!(
+        u16::try_from(last).is_ok(),
+        "{nodes} nodes need ports up to {last}; choose lower ones"
+    );
+    for (flag, other) in [("--client-port", args.client_port), ("--peer-port", args.peer_port)] {
+        ensure!(
+            first.abs_diff(other.into()) >= nodes,
+            "{nodes} nodes from --http-port {first} and from {flag} {other} overlap"
+        );
+    }
+    Ok(members.iter().zip(first..).map(|(it, port)| (it.id, format!("127.0.0.1:{port}"))).collect())
+}
+
 /// The nodes' processes, and a connection to each.
 #[derive(Default)]
 struct Cluster {
@@ -154,6 +177,7 @@ struct Cluster {
     /// Further arguments for every node.
     node_flags: Vec<String>,
     connector: Connector,
+    http_addrs: BTreeMap<u64, String>,
 }
 
 impl Cluster {
@@ -165,7 +189,11 @@ impl Cluster {
         members: &[Member],
         file: &ClusterFile,
     ) -> anyhow::Result<()> {
-        let node = NodeProcess::start(dir, member, members, file, &self.node_flags)?;
+        let mut flags = self.node_flags.clone();
+        if let Some(addr) = self.http_addrs.get(&member.id) {
+            flags.extend(["--http-addr".to_owned(), addr.clone()]);
+        }
+        let node = NodeProcess::start(dir, member, members, file, &flags)?;
         // Insist on the identity: a node of another cluster may hold the port, and ours has then
         // ended.
         let identity = Identity { cluster_id: file.cluster_id, node_id: member.id };
@@ -298,12 +326,15 @@ impl Cluster {
         let lead = self.leader.map_or_else(String::new, |(leader, term)| {
             format!("node {leader} leads term {term}. Every node takes every command:\n")
         });
+        let console = self.http_addrs.values().next();
+        let console = console.map(|addr| format!("The console is at http://{addr}/\n"));
+        let console = console.unwrap_or_default();
         let oarlock = process::program();
         format!(
             "{table}\n{lead}  redis-cli -p {client_port} set greeting hello\n  \
                {oarlock} get greeting --addr 127.0.0.1:{client_port}\n  \
                {oarlock} status --addr 127.0.0.1:{client_port}\n\
-             Ctrl-C stops the cluster. Its data stays."
+             {console}Ctrl-C stops the cluster. Its data stays."
         )
     }
 

@@ -4,6 +4,8 @@ pub(crate) mod backup;
 pub(crate) mod bench;
 pub(crate) mod cluster;
 pub(crate) mod group;
+pub(crate) mod health;
+pub(crate) mod http;
 pub(crate) mod kv;
 pub(crate) mod lab;
 pub(crate) mod lock;

@@ -20,6 +20,7 @@
 //! - `bench`: `oarlock bench`, on a cluster, and on a store that forgets.
 //! - `garbage`: arbitrary bytes on a node's ports.
 //! - `groups`: several groups, and slots that move between them.
+//! - `health`: `oarlock health`, the HTTP address, the console, the slow log, and the alert rules.
 //! - `levels`: a node holds the level back, and the cluster rises when it lets go.
 //! - `listeners`: clients that wait for a list or subscribe, while leaders die and slots move.
 //! - `lost_directories`: nodes that restart without their data.
@@ -41,6 +42,7 @@ mod expiry;
 mod full_disks;
 mod garbage;
 mod groups;
+mod health;
 mod injected_errors;
 mod lab;
 mod levels;

@@ -16,6 +16,8 @@ use oarlock_rpc::{Denial, End as _, codec};
 
 use super::admission;
 use super::reach::{REACH, ReachReply, ReachRequest, Unreachable};
+use crate::cmd::health::calls::ask_health;
+use crate::cmd::health::finding::{Finding, Kind};
 use crate::cmd::shared::access::{ADDR_VARIABLE, Access, Connector, one_address};
 use crate::cmd::shared::member::Member;
 use crate::cmd::shared::node_messages;
@@ -105,6 +107,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<()> {
         Action::Add { member, target } => {
             let (end, cluster) = connect(&target, connector)?;
             check_client_addr(&cluster, &member, connector)?;
+            check_not_lost(&end, &cluster, member.id)?;
             let change = Change::default().adding(PeerId(member.id), member.address());
             carry_out(end, &cluster, &target, connector, &change)
         }
@@ -177,6 +180,22 @@ fn check_member(cluster: &ClusterStatus, id: u64) -> anyhow::Result<()> {
         ids.join(", ")
     );
     Ok(())
+}
+
+/// Fails for a member that has lost its data. Adding it again would change nothing.
+fn check_not_lost(end: &TcpEnd, cluster: &ClusterStatus, id: u64) -> anyhow::Result<()> {
+    let Some(member) = cluster.members.iter().find(|member| member.id == id) else { return Ok(()) };
+    if let Some(trouble) = member.status.as_ref().and_then(|status| status.trouble.as_ref()) {
+        bail!("nothing was changed: {trouble}");
+    }
+
+    let findings = ask_health(end)?.map(|health| health.findings).unwrap_or_default();
+    match findings.into_iter().find(|it| it.kind == Kind::LostGroup && it.node == Some(id)) {
+        Some(Finding { sentence, cure, command, .. }) => {
+            bail!("nothing was changed. {sentence} {cure} {}", command.unwrap_or_default())
+        }
+        None => Ok(()),
+    }
 }
 
 /// Waits until the leader can connect to the moved members at their new addresses.

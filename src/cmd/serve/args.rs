@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use super::{discovery, settings};
+use crate::cmd::http::HttpArgs;
 use crate::cmd::shared::member::{Member, check_address, check_host};
 use crate::cmd::shared::process::logging::LogArgs;
 use crate::cmd::shared::{level, size};
@@ -39,6 +40,8 @@ pub(crate) struct Args {
     pub(super) client_addr: String,
     #[arg(skip)]
     pub(super) peer_addr: String,
+    #[command(flatten)]
+    pub(super) http: HttpArgs,
     /// Listen on this host, with the ports above, if the machine does not have the hosts above
     /// itself: 0.0.0.0 in a container, for example.
     #[arg(long, value_name = "HOST", value_parser = check_host)]

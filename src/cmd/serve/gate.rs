@@ -11,6 +11,7 @@ use oarlock_rpc::{Denial, Method, ReplySlot, Service, UnknownMethod, codec};
 use oarlock_shards::node::{GROUPS_CALL, GroupsCall, GroupsReply};
 
 use crate::cmd::backup;
+use crate::cmd::health::calls::HEALTH;
 use crate::cmd::member::admission::ADMIT;
 use crate::cmd::member::reach::{REACH, ReachReply, Unreachable};
 use crate::cmd::shared::node_messages::{
@@ -18,7 +19,7 @@ use crate::cmd::shared::node_messages::{
 };
 
 /// The calls that only tell how the cluster is. A node that joins makes them too, and has no user.
-const OPEN_CALLS: [Method; 5] = [CLUSTER, CLUSTER_LEVELS, GROUP, LEVELS, KV_STATUS];
+const OPEN_CALLS: [Method; 6] = [CLUSTER, CLUSTER_LEVELS, GROUP, HEALTH, LEVELS, KV_STATUS];
 
 const ADMIN_CALLS: [(Method, AdminRight); 7] = [
     (CHANGE, AdminRight::Member),

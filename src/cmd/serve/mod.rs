@@ -6,6 +6,7 @@ mod discovery;
 mod end;
 mod gate;
 mod identity;
+mod monitoring;
 pub(crate) mod settings;
 
 use std::collections::BTreeMap;
@@ -26,6 +27,7 @@ pub(crate) use self::args::Args;
 use self::clients::{resp_options, rpc_on_client_address, warn_of_passwords};
 use self::discovery::Rejoin;
 use self::end::{linger_if_removed, stop_reason, wait_for_end};
+use self::monitoring::Monitoring;
 use super::backup;
 use super::member::hints::hints;
 use super::member::list::MemberList;
@@ -62,6 +64,7 @@ fn serve(mut args: Args) -> anyhow::Result<()> {
     let rescue_password = args.rescue_password_file.as_deref().map(read_password).transpose()?;
     let secret = args.secret_file.as_deref().map(read_secret).transpose()?;
 
+    let mut monitoring = Monitoring::open(&args.http, None)?;
     let mut discovery = identity::settle(&mut args, secret.as_ref())?;
     logging::name_node(args.id, !group_dirs(&args.dir).is_empty());
     let list = MemberList::new(own_member(&args), args.listen_host.clone(), &args.peers)?;
@@ -106,6 +109,7 @@ fn serve(mut args: Args) -> anyhow::Result<()> {
     warn_of_passwords(&args, &front);
     let (other, rpc_server) =
         rpc_on_client_address(identity, to_clients, room.rpc_connections, Arc::clone(&front));
+    monitoring.start(&node.monitor, &front, &args.dir)?;
     let resp = RespListener::start(client_listener, front, Some(other))?;
     log::info!(
         "node {} of cluster {} serves clients on {} and other nodes on {}; its data is in {}",
@@ -118,6 +122,7 @@ fn serve(mut args: Args) -> anyhow::Result<()> {
     warn_of_differences(&args, &list, &groups);
 
     let ended = wait_for_end(&groups, &args, &stop_requests, &dismissals);
+    node.monitor.set_stopping();
     #[cfg(feature = "stages")]
     write_stages();
     let reason = stop_reason(&groups, &args);

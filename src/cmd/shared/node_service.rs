@@ -1,4 +1,4 @@
-//! The service behind `oarlock status`, `oarlock member` and `oarlock backup`: the methods named
+//! The service behind `oarlock status`, `health`, `member` and `backup`: the methods named
 //! `Node.…`.
 
 use std::collections::BTreeMap;
@@ -16,6 +16,8 @@ use super::node_messages::{
     ClusterStatus, GROUP, LEVELS, MemberReport, NodeLevels,
 };
 use crate::cmd::backup::{self, Backups, Begin, BeginGroup};
+use crate::cmd::health::calls::{HEALTH, REPORT};
+use crate::cmd::health::monitor::Monitor;
 use crate::cmd::member::admission::{ADMIT, Admission, AdmitReply};
 use crate::cmd::member::reach::{Prober, REACH, ReachReply, ReachRequest, Unreachable};
 
@@ -24,6 +26,7 @@ pub(crate) struct NodeService {
     pub(crate) me: PeerId,
     pub(crate) cluster_id: u64,
     pub(crate) server: KvServer,
+    pub(crate) monitor: Arc<Monitor>,
     groups: Arc<ShardedNode>,
     prober: Arc<Prober>,
     backups: Backups,
@@ -38,6 +41,10 @@ impl Service for NodeService {
             if let Some(member) = group.and_then(|AskGroup(group)| self.groups.member_of(group)) {
                 self.gather(&member, reply);
             }
+        } else if method == REPORT.name {
+            self.monitor.answer_report(reply);
+        } else if method == HEALTH.name {
+            self.monitor.answer_health(reply);
         } else if method == LEVELS.name {
             reply.complete(codec::encode(&self.levels()).ok());
         } else if method == CLUSTER_LEVELS.name {
@@ -86,6 +93,7 @@ impl NodeService {
             me,
             cluster_id,
             server: groups.first().clone(),
+            monitor: Monitor::new(me.0, Arc::clone(&groups)),
             groups,
             prober,
             backups: Backups::default(),

@@ -24,6 +24,10 @@ const UNKNOWN_RESULT: u8 = 5;
 pub(crate) const LOCK_LOST: u8 = 6;
 /// `lock`: the lock was not free in time.
 pub(crate) const LOCK_TAKEN: u8 = 7;
+/// `health`: all keys are served, but no node may be stopped, or not the given one.
+pub(crate) const NO_NODE_TO_SPARE: u8 = 8;
+/// `health`: some keys cannot be read, or cannot be written.
+pub(crate) const KEYS_NOT_SERVED: u8 = 9;
 /// `lock`: the command cannot be executed. Shells use the same code.
 pub(crate) const NOT_EXECUTABLE: u8 = 126;
 /// `lock`: the command does not exist. Shells use the same code.

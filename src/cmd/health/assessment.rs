@@ -1,0 +1,154 @@
+//! The health of a cluster as one node judges it. `oarlock health --json` prints this, and the metrics,
+//! the console, `/readyz`, `INFO` and `CLUSTER` all show parts of it.
+
+use oarlock_kvserver::MemberRole;
+use oarlock_kvserver::resp::{HealthSummary, NodeHealth};
+use oarlock_raft::PeerId;
+use serde::{Deserialize, Serialize};
+
+use super::finding::{Finding, Kind, Severity};
+use super::picture::{FIRST, Resources};
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Health {
+    /// The node that judges.
+    pub(crate) node: u64,
+    /// The state of the whole cluster in one sentence.
+    pub(crate) summary: String,
+    /// The worst first.
+    pub(crate) findings: Vec<Finding>,
+    pub(crate) verdict: Verdict,
+    pub(crate) readiness: Readiness,
+    pub(crate) nodes: Vec<Node>,
+    pub(crate) groups: Vec<Group>,
+}
+
+/// Which nodes may be stopped, one at a time, while every group keeps a sound majority.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Verdict {
+    /// Whether that holds for every node.
+    pub(crate) may_stop_one_more: bool,
+    /// The nodes for which it holds.
+    pub(crate) may_stop: Vec<u64>,
+    pub(crate) sentence: String,
+}
+
+/// Whether the node that judges should get clients.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Readiness {
+    pub(crate) is_ready: bool,
+    /// Whether the node is a sound voter in each of its groups.
+    pub(crate) is_sound_voter: bool,
+    pub(crate) sentence: String,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Node {
+    pub(crate) id: u64,
+    /// The worst state of its members.
+    pub(crate) state: State,
+    pub(crate) client_addr: Option<String>,
+    pub(crate) version: Option<String>,
+    pub(crate) resources: Option<Resources>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Group {
+    pub(crate) id: u64,
+    pub(crate) slots: usize,
+    pub(crate) leader: Option<u64>,
+    /// Whether the node that judges can send requests to the leader.
+    pub(crate) is_served_here: bool,
+    pub(crate) term: u64,
+    pub(crate) keys: u64,
+    pub(crate) data_bytes: u64,
+    pub(crate) members: Vec<Member>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Member {
+    pub(crate) node: u64,
+    pub(crate) role: MemberRole,
+    pub(crate) state: State,
+    /// How many committed entries the member's disk lacks, according to the leader.
+    pub(crate) lag_entries: Option<u64>,
+}
+
+/// The state of a member of a group, the worst first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum State {
+    /// Its node has not answered for seconds.
+    Dead,
+    /// It has lost its data, and neither votes nor counts.
+    Lost,
+    /// Its node answers, but does not run the group.
+    Missing,
+    /// Its disk is full.
+    Full,
+    /// It has not known the group's leader for seconds.
+    CutOff,
+    /// It is seconds behind the other members.
+    Lagging,
+    Stopping,
+    /// It has missed the latest question, or has just lost its leader.
+    Unknown,
+    Sound,
+}
+
+impl Group {
+    /// Whether the members for which `counts` holds are a majority of the voters. During a change of
+    /// members they must be a majority both of the old and of the new voters.
+    pub(crate) fn has_majority(&self, counts: impl Fn(&Member) -> bool) -> bool {
+        [MemberRole::Joining, MemberRole::Leaving].into_iter().all(|side| {
+            let is_voter =
+                |member: &&Member| member.role == MemberRole::Voter || member.role == side;
+            let voters = self.members.iter().filter(is_voter);
+            2 * voters.clone().filter(|member| counts(member)).count() > voters.count()
+        })
+    }
+
+    pub(crate) fn member(&self, node: u64) -> Option<&Member> {
+        self.members.iter().find(|member| member.node == node)
+    }
+
+    /// Whether clients need this group. A group that is being added has no slots yet.
+    pub(crate) fn is_needed(&self) -> bool {
+        self.slots > 0 || self.id == FIRST
+    }
+}
+
+impl Health {
+    /// Whether all keys can be read and written.
+    pub(crate) fn serves_all_keys(&self) -> bool {
+        self.findings.iter().all(|finding| finding.severity != Severity::Critical)
+    }
+
+    /// The part that `INFO` and `CLUSTER` show.
+    pub(crate) fn for_redis_clients(&self) -> HealthSummary {
+        let unserved =
+            self.groups.iter().filter(|group| group.is_needed() && !group.is_served_here);
+        let full_disks = self.findings.iter().filter(|finding| finding.kind == Kind::FullDisk);
+        let health_of = |node: &Node| {
+            let health = match node.state {
+                State::Dead => NodeHealth::Dead,
+                State::Lost => NodeHealth::Lost,
+                State::Missing | State::CutOff | State::Lagging => NodeHealth::Lagging,
+                State::Full | State::Stopping | State::Unknown | State::Sound => return None,
+            };
+            Some((PeerId(node.id), health))
+        };
+
+        let mut summary = HealthSummary::default();
+        summary.is_ready = self.readiness.is_ready;
+        summary.may_stop_one_more = self.verdict.may_stop_one_more;
+        summary.groups = self.groups.len();
+        summary.groups_without_leader = unserved.clone().count();
+        summary.slots_without_leader = unserved.map(|group| group.slots).sum();
+        summary.unsound_nodes = self.nodes.iter().filter_map(health_of).collect();
+        summary.full_disks = full_disks.clone().count();
+        summary.is_own_disk_full = full_disks.clone().any(|it| it.node == Some(self.node));
+        summary.findings = self.findings.iter().map(|finding| finding.sentence.clone()).collect();
+        summary
+    }
+}

@@ -1,0 +1,239 @@
+//! Keeps a node's picture of its cluster up to date. The thread `health` asks the other nodes once a
+//! second, and at once when `oarlock health` asks.
+//!
+//! A reader of the health never waits for another node. It gets the latest answers of the others,
+//! together with this node's own state of that moment.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Receiver, Sender, TrySendError, at, bounded, select};
+use oarlock_kvserver::KvServer;
+use oarlock_kvserver::resp::FrontEnd;
+use oarlock_rpc::ReplySlot;
+use oarlock_shards::node::ShardedNode;
+use parking_lot::Mutex;
+
+use super::assessment::Health;
+use super::finding::Finding;
+use super::peers::Peers;
+use super::picture::{Contact, MemberReport, NodeReport, Picture, Resources};
+use super::rules::assess;
+use super::trends::Trends;
+
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A round waits this long for the answers.
+const ROUND_TIMEOUT: Duration = Duration::from_millis(900);
+
+/// However many tools ask, rounds begin at least this far apart.
+const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(50);
+
+/// At most this many tools wait for the next round. Further ones get the picture of the last.
+const ASKERS_MAX: usize = 64;
+
+/// What the other parts of a node have to add to its health and to its metrics.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Notes {
+    /// All nodes show these.
+    pub(crate) findings: Vec<Finding>,
+    /// This node's `/metrics` shows these.
+    pub(crate) gauges: Vec<Gauge>,
+    pub(crate) resources: Resources,
+}
+
+/// A metric without labels.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Gauge {
+    /// The name without the prefix `oarlock_`.
+    pub(crate) name: &'static str,
+    pub(crate) help: &'static str,
+    pub(crate) value: f64,
+}
+
+type Source = Box<dyn Fn(&mut Notes) + Send>;
+
+pub(crate) struct Monitor {
+    me: u64,
+    groups: Arc<ShardedNode>,
+    peers: Peers,
+    trends: Mutex<Trends>,
+    sources: Mutex<Vec<Source>>,
+    /// What the sources said in the last round.
+    notes: Mutex<Notes>,
+    is_stopping: AtomicBool,
+    /// The calls of `oarlock health` that wait for the next round.
+    askers: (Sender<ReplySlot>, Receiver<ReplySlot>),
+}
+
+/// The thread of a [`Monitor`]. Dropping this value ends it.
+pub(crate) struct Watching {
+    stop: Option<Sender<()>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Monitor {
+    /// The monitor of node `me`. It knows no other node until it [watches](Self::watch).
+    pub(crate) fn new(me: u64, groups: Arc<ShardedNode>) -> Arc<Self> {
+        Arc::new(Self {
+            me,
+            groups,
+            peers: Peers::default(),
+            trends: Mutex::default(),
+            sources: Mutex::default(),
+            notes: Mutex::default(),
+            is_stopping: AtomicBool::new(false),
+            askers: bounded(ASKERS_MAX),
+        })
+    }
+
+    /// Starts the thread, and lets `front` show the health. `dir` is the node's directory.
+    pub(crate) fn watch(
+        self: &Arc<Self>,
+        front: &Arc<FrontEnd>,
+        dir: PathBuf,
+    ) -> io::Result<Watching> {
+        let monitor = Arc::clone(self);
+        front.show_health_of(move || monitor.health().for_redis_clients());
+
+        let front = Arc::downgrade(front);
+        self.add_source(move |notes| {
+            let figures = front.upgrade().map(|front| front.figures()).unwrap_or_default();
+            notes.resources.clients = figures.clients;
+            notes.resources.resident_bytes = figures.resident_bytes;
+            if let Ok(disk) = rustix::fs::statvfs(&dir) {
+                notes.resources.disk_bytes = disk.f_blocks.saturating_mul(disk.f_frsize);
+                notes.resources.disk_free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
+            }
+        });
+
+        let monitor = Arc::clone(self);
+        let (stop, stopped) = bounded(0);
+        let thread = thread::Builder::new().name("health".to_owned());
+        let thread = thread.spawn(move || monitor.run(&stopped))?;
+        Ok(Watching { stop: Some(stop), thread: Some(thread) })
+    }
+
+    /// This node's id.
+    pub(crate) fn node(&self) -> u64 {
+        self.me
+    }
+
+    /// Calls `source` in each round, so that it can add findings and gauges. It must not wait.
+    pub(crate) fn add_source(&self, source: impl Fn(&mut Notes) + Send + 'static) {
+        self.sources.lock().push(Box::new(source));
+    }
+
+    /// From now on this node is not ready, and no verdict counts on it.
+    pub(crate) fn set_stopping(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+    }
+
+    /// The health of the cluster, as far as this node knows it now.
+    pub(crate) fn health(&self) -> Health {
+        let now = Instant::now();
+        let mut picture = self.picture(now);
+        self.trends.lock().add_to(&mut picture, now);
+        assess(&picture)
+    }
+
+    pub(crate) fn notes(&self) -> Notes {
+        self.notes.lock().clone()
+    }
+
+    /// This node's member of each group that it runs, in the order of the groups.
+    pub(crate) fn local_members(&self) -> Vec<(u64, KvServer)> {
+        let groups = self.groups.slot_counts().into_keys();
+        groups.filter_map(|group| Some((group.0, self.groups.member_of(group)?))).collect()
+    }
+
+    /// Answers another node's question for this node's report.
+    pub(crate) fn answer_report(&self, reply: ReplySlot) {
+        reply.complete(serde_json::to_vec(&self.own_report()).ok());
+    }
+
+    /// Answers a tool's question for the health, after a new round. A script that stops one node after
+    /// the other must not get a verdict from before its last stop.
+    pub(crate) fn answer_health(&self, reply: ReplySlot) {
+        if let Err(TrySendError::Full(reply)) = self.askers.0.try_send(reply) {
+            reply.complete(serde_json::to_vec(&self.health()).ok());
+        }
+    }
+
+    fn own_report(&self) -> NodeReport {
+        let member = |(group, server): (u64, KvServer)| {
+            let writing_for = server.replicated().raft().counters().writing_for;
+            (group, MemberReport { status: server.status(), writing_for })
+        };
+        let Notes { findings, resources, .. } = self.notes();
+        NodeReport {
+            version: Some(env!("CARGO_PKG_VERSION").to_owned()),
+            is_stopping: self.is_stopping.load(Ordering::Relaxed),
+            slots: self.groups.slot_counts().into_iter().map(|(it, slots)| (it.0, slots)).collect(),
+            members: self.local_members().into_iter().map(member).collect(),
+            resources: Some(resources),
+            findings,
+        }
+    }
+
+    /// The picture without its trends.
+    fn picture(&self, now: Instant) -> Picture {
+        let mut nodes = self.peers.contacts(now);
+        nodes.insert(self.me, Contact::Answers(Arc::new(self.own_report())));
+        let unused_id = self.groups.first().replicated().raft().configuration().unused_id().0;
+        Picture { me: self.me, unused_id, nodes, ..Picture::default() }
+    }
+
+    fn run(&self, stopped: &Receiver<()>) {
+        let mut askers = Vec::new();
+        loop {
+            let began = Instant::now();
+            askers.extend(self.askers.1.try_iter());
+            self.collect_notes();
+
+            let (in_flight, all_ended) = bounded(0);
+            self.peers.ask(&self.local_members(), &in_flight);
+            drop(in_flight);
+            select! {
+                recv(all_ended) -> _ => {}
+                recv(at(began + ROUND_TIMEOUT)) -> _ => {}
+                recv(stopped) -> _ => return,
+            }
+
+            self.peers.end_round(began);
+            let picture = self.picture(Instant::now());
+            self.trends.lock().observe(&picture, self.groups.is_moving(), began);
+            if !askers.is_empty() {
+                let health = serde_json::to_vec(&self.health()).ok();
+                askers.drain(..).for_each(|reply: ReplySlot| reply.complete(health.clone()));
+            }
+
+            _ = stopped.recv_deadline(began + ROUND_INTERVAL_MIN);
+            select! {
+                recv(self.askers.1) -> asker => askers.extend(asker),
+                recv(at(began + ROUND_INTERVAL)) -> _ => {}
+                recv(stopped) -> _ => return,
+            }
+        }
+    }
+
+    fn collect_notes(&self) {
+        let mut notes = Notes::default();
+        for source in &*self.sources.lock() {
+            source(&mut notes);
+        }
+        *self.notes.lock() = notes;
+    }
+}
+
+impl Drop for Watching {
+    fn drop(&mut self) {
+        drop(self.stop.take());
+        // A panic of the thread has been printed already.
+        drop(self.thread.take().map(JoinHandle::join));
+    }
+}

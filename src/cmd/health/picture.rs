@@ -1,0 +1,121 @@
+//! What a node knows of all members of all groups: the input of the assessment.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use oarlock_kvserver::NodeStatus;
+use serde::{Deserialize, Serialize};
+
+use super::finding::Finding;
+
+/// The number of the first group, whose members are the nodes of the cluster.
+pub(crate) const FIRST: u64 = oarlock_shards::node::FIRST.0;
+
+/// What one node says of itself. It travels as JSON, so that later versions can add fields.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct NodeReport {
+    /// `None` if the node's version makes no report. Then only the statuses of its members are known.
+    pub(crate) version: Option<String>,
+    pub(crate) is_stopping: bool,
+    /// All groups that the node knows of, each with the number of its slots.
+    pub(crate) slots: BTreeMap<u64, usize>,
+    /// The node's member of each group that it runs.
+    pub(crate) members: BTreeMap<u64, MemberReport>,
+    pub(crate) resources: Option<Resources>,
+    /// What only this node can find.
+    pub(crate) findings: Vec<Finding>,
+}
+
+/// What a node says of its member of one group.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct MemberReport {
+    pub(crate) status: NodeStatus,
+    /// How long the write to the log that is under way has taken so far.
+    pub(crate) writing_for: Duration,
+}
+
+/// What a node uses of its machine.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Resources {
+    pub(crate) clients: u64,
+    pub(crate) resident_bytes: u64,
+    /// The size of the file system that holds the node's directory.
+    pub(crate) disk_bytes: u64,
+    pub(crate) disk_free_bytes: u64,
+}
+
+/// The outcome of the latest question to a node.
+#[derive(Clone, Debug)]
+pub(crate) enum Contact {
+    Answers(Arc<NodeReport>),
+    /// The node has not answered for this long.
+    Silent(Duration),
+}
+
+/// What has been going on in one group for a while.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Trend {
+    /// A member that has not applied this entry lags: another member had applied it seconds ago.
+    pub(crate) due_index: u64,
+    /// For how long the group has had a learner, or a joint configuration.
+    pub(crate) changing_for: Duration,
+    /// For how long each of these members has answered without knowing a leader.
+    pub(crate) leaderless_for: BTreeMap<u64, Duration>,
+}
+
+/// The cluster as one node sees it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Picture {
+    pub(crate) me: u64,
+    /// An id that no node has or had.
+    pub(crate) unused_id: u64,
+    /// This node, and all nodes that it has asked.
+    pub(crate) nodes: BTreeMap<u64, Contact>,
+    pub(crate) trends: BTreeMap<u64, Trend>,
+    /// For how long slots have been due to move while none has.
+    pub(crate) move_stalled_for: Duration,
+}
+
+impl Picture {
+    pub(crate) fn report(&self, node: u64) -> Option<&NodeReport> {
+        match self.nodes.get(&node)? {
+            Contact::Answers(report) => Some(report),
+            Contact::Silent(_) => None,
+        }
+    }
+
+    /// The reports of all nodes that answer.
+    pub(crate) fn reports(&self) -> impl Iterator<Item = (u64, &NodeReport)> {
+        self.nodes.keys().filter_map(|&node| Some((node, self.report(node)?)))
+    }
+
+    /// What `node` says of its member of `group`.
+    pub(crate) fn status(&self, node: u64, group: u64) -> Option<&NodeStatus> {
+        Some(&self.report(node)?.members.get(&group)?.status)
+    }
+
+    /// The statuses of all members of `group` that answer.
+    pub(crate) fn statuses(&self, group: u64) -> impl Iterator<Item = &NodeStatus> {
+        self.nodes.keys().filter_map(move |&node| self.status(node, group))
+    }
+
+    /// For how long `node` has not answered. Zero if it answers, or has not been asked yet.
+    pub(crate) fn silence(&self, node: u64) -> Duration {
+        match self.nodes.get(&node) {
+            Some(Contact::Silent(silence)) => *silence,
+            _ => Duration::ZERO,
+        }
+    }
+
+    /// All groups with the numbers of their slots, according to the node that has applied the most of
+    /// the first group's log, which has the controller.
+    pub(crate) fn slots(&self) -> BTreeMap<u64, usize> {
+        let informed = self.reports().filter(|(_, report)| !report.slots.is_empty());
+        let applied = |node| self.status(node, FIRST).map(|status| status.last_applied);
+        let best = informed.max_by_key(|(node, _)| (applied(*node), *node == self.me));
+        best.map(|(_, report)| report.slots.clone()).unwrap_or_default()
+    }
+}

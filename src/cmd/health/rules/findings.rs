@@ -1,0 +1,270 @@
+//! Turns the states of all members into findings. A fault that shows in several groups is one finding.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use oarlock_kvserver::{MemberRole, SLOTS};
+
+use crate::cmd::health::assessment::{Group, Member, State};
+use crate::cmd::health::finding::{Finding, Kind, Severity, capitalized, listed};
+use crate::cmd::health::picture::{FIRST, Picture};
+
+/// A disk is slow if its last writes took this long on average, or one write takes four times as long.
+const SLOW_WRITE: Duration = Duration::from_millis(500);
+
+/// A change of members or a move of slots is stuck after this long. `oarlock member` gives up then.
+const STUCK_AFTER: Duration = Duration::from_secs(60);
+
+/// All findings, the worst first.
+pub(super) fn all(picture: &Picture, groups: &[Group]) -> Vec<Finding> {
+    let mut faults: BTreeMap<(Kind, Option<u64>), Vec<&Group>> = BTreeMap::new();
+    for group in groups {
+        for kind in faults_of_group(picture, group) {
+            faults.entry((kind, None)).or_default().push(group);
+        }
+        for member in &group.members {
+            for kind in faults_of_member(picture, group, member) {
+                faults.entry((kind, Some(member.node))).or_default().push(group);
+            }
+        }
+    }
+
+    let mut findings = Vec::new();
+    for ((kind, node), affected) in faults {
+        let fault = Fault { picture, all_groups: groups, affected };
+        let mut finding = node.map_or_else(|| fault.of_groups(kind), |it| fault.of_node(kind, it));
+        finding.node = node;
+        finding.groups = fault.group_ids();
+        findings.push(finding);
+    }
+
+    findings.extend(stuck_move(picture));
+    if groups.iter().all(|group| group.member(picture.me).is_none()) {
+        findings.push(not_a_member(picture.me));
+    }
+    for (node, report) in picture.reports() {
+        findings
+            .extend(report.findings.iter().map(|it| Finding { node: Some(node), ..it.clone() }));
+    }
+    findings.sort_by_key(|finding| (finding.severity, finding.kind, finding.node));
+    findings
+}
+
+fn faults_of_group(picture: &Picture, group: &Group) -> impl Iterator<Item = Kind> {
+    let may_vote = |it: &Member| !matches!(it.state, State::Dead | State::Lost | State::Missing);
+    let may_write = |it: &Member| may_vote(it) && it.state != State::Full;
+    let has_full_disk = group.members.iter().any(|member| member.state == State::Full);
+    let outage = match group.leader {
+        None if group.members.is_empty() || group.has_majority(may_vote) => Some(Kind::NoLeader),
+        None => Some(Kind::LostMajority),
+        Some(_) => (has_full_disk && !group.has_majority(may_write)).then_some(Kind::WritesRefused),
+    };
+
+    let is_stuck = picture.trends.get(&group.id).is_some_and(|it| it.changing_for >= STUCK_AFTER);
+    outage.into_iter().chain(is_stuck.then_some(Kind::StuckChange))
+}
+
+fn faults_of_member(
+    picture: &Picture,
+    group: &Group,
+    member: &Member,
+) -> impl Iterator<Item = Kind> {
+    // A node learns of the other groups from the first, and its directory holds them all.
+    let first = picture.status(member.node, FIRST);
+    let has_lost_all = first.is_some_and(|first| first.trouble.is_some());
+    let is_informed = picture
+        .report(member.node)
+        .is_some_and(|report| report.version.is_none() || report.slots.contains_key(&group.id));
+    let by_state = match member.state {
+        State::Dead => Some(Kind::DeadNode),
+        State::Lost | State::Missing if has_lost_all => Some(Kind::LostNode),
+        State::Lost => Some(Kind::LostGroup),
+        State::Missing if is_informed => Some(Kind::MissingGroup),
+        State::Full => Some(Kind::FullDisk),
+        State::CutOff => Some(Kind::CutOff),
+        State::Lagging => Some(Kind::LaggingMember),
+        State::Missing | State::Stopping | State::Unknown | State::Sound => None,
+    };
+
+    let report = picture.report(member.node).and_then(|report| report.members.get(&group.id));
+    let is_slow = report
+        .is_some_and(|it| it.status.write_takes >= SLOW_WRITE || it.writing_for >= 4 * SLOW_WRITE);
+    by_state.into_iter().chain(is_slow.then_some(Kind::SlowDisk))
+}
+
+/// One kind of fault, and the groups in which it shows.
+struct Fault<'a> {
+    picture: &'a Picture,
+    all_groups: &'a [Group],
+    affected: Vec<&'a Group>,
+}
+
+impl Fault<'_> {
+    fn of_groups(&self, kind: Kind) -> Finding {
+        let is_plural = self.affected.len() > 1 && self.affected.len() < self.all_groups.len();
+        let has = if is_plural { "have" } else { "has" };
+        let subject = capitalized(&self.groups());
+        let keys = self.keys();
+        let absent = self.nodes_where(|it| !matches!(it.state, State::Sound | State::Unknown));
+
+        let mut finding = match kind {
+            Kind::LostMajority => Finding::new(
+                kind,
+                format!("{subject} {has} lost the majority, for lack of {absent}: {keys} served."),
+                "Start the nodes that are down, with their directories. Only if those are gone for \
+                 good, stop all nodes and begin anew from the directory with the latest log:",
+            )
+            .typing("oarlock log new-cluster DIRECTORY ID=HOST:PORT/HOST:PORT"),
+            Kind::WritesRefused => Finding::new(
+                kind,
+                format!("{subject} {has} no majority with room on disk: writes are refused."),
+                "Free space on the full disks, or enlarge them. Writes then resume by themselves.",
+            ),
+            Kind::StuckChange => return self.stuck_change(),
+            _ => Finding::new(
+                kind,
+                format!("{subject} {has} no leader: {keys} served."),
+                "An election takes about a second. If this lasts, check that the nodes reach each \
+                 other's peer addresses:",
+            )
+            .typing("oarlock member list"),
+        };
+        if self.affected.iter().any(|group| group.is_needed()) {
+            finding.severity = Severity::Critical;
+        }
+        finding
+    }
+
+    fn stuck_change(&self) -> Finding {
+        let changing = self.nodes_where(|member| member.role != MemberRole::Voter);
+        let sentence = format!(
+            "A change of members{} has not ended within a minute. It concerns {changing}.",
+            self.in_groups()
+        );
+        let cure = "A new node may still be catching up. Otherwise repeat the `oarlock member` \
+                    command that began the change, or withdraw a new node:";
+        Finding::new(Kind::StuckChange, sentence, cure).typing("oarlock member remove ID")
+    }
+
+    fn of_node(&self, kind: Kind, node: u64) -> Finding {
+        let in_groups = self.in_groups();
+        let groups = self.groups();
+        let finding = |predicate: String, cure: &str| {
+            Finding::new(kind, format!("Node {node} {predicate}."), cure)
+        };
+        match kind {
+            Kind::DeadNode => {
+                let seconds = self.picture.silence(node).as_secs();
+                let me = self.picture.me;
+                let cure = "Start it, or mend the network to it.";
+                let dead = finding(format!("has not answered node {me} for {seconds} s"), cure);
+                self.with_replacement(dead, node, " If it is gone for good, start")
+            }
+            Kind::LostNode => {
+                let predicate = "has lost its data, and neither votes nor counts".to_owned();
+                self.lost(finding(predicate, ""), node)
+            }
+            Kind::LostGroup => {
+                let predicate = format!("has lost its folder of {groups}, and has no vote there");
+                self.lost(finding(predicate, ""), node)
+            }
+            Kind::MissingGroup => finding(
+                format!("does not run {groups}"),
+                "A group starts within seconds. If this lasts, the node's log says why it cannot.",
+            ),
+            Kind::FullDisk => finding(
+                "has a full disk, and takes no new entries".to_owned(),
+                "Free space on that disk, or enlarge it. The node then goes on by itself.",
+            ),
+            Kind::CutOff => finding(
+                format!("does not hear the leader{in_groups}"),
+                "Check the network between the peer addresses of that node and of the leader.",
+            ),
+            Kind::SlowDisk => finding(
+                "needs more than half a second for a write to its log".to_owned(),
+                "Check its disk, and the other programs that use that disk.",
+            ),
+            _ => finding(
+                format!("is more than three seconds behind the other members{in_groups}"),
+                "After a restart it catches up by itself. If this lasts, check its processor, its \
+                 disk and its network.",
+            ),
+        }
+    }
+
+    /// Adds the cure to the finding of a lost node. Without a leader no node can be replaced, and the
+    /// node's own advice stands.
+    fn lost(&self, finding: Finding, node: u64) -> Finding {
+        let statuses = self.affected.iter().filter_map(|group| self.picture.status(node, group.id));
+        let mut unled = statuses.filter(|status| status.leader.is_none());
+        match unled.find_map(|status| status.trouble.as_deref()) {
+            Some(advice) if !self.has_leaders() => Finding { cure: capitalized(advice), ..finding },
+            _ => self.with_replacement(finding, node, "Start"),
+        }
+    }
+
+    /// Adds how to replace `node`, unless a group has no leader to do that. `verb` begins the sentence.
+    fn with_replacement(&self, mut finding: Finding, node: u64, verb: &str) -> Finding {
+        if !self.has_leaders() && !finding.cure.is_empty() {
+            return finding;
+        }
+        let new = self.picture.unused_id;
+        let rest = format!(" a node {new} with an empty directory and --join, and then:");
+        finding.cure.extend([verb, &rest]);
+        finding.typing(format!("oarlock member replace {node} {new}=HOST:PORT/HOST:PORT"))
+    }
+
+    fn has_leaders(&self) -> bool {
+        self.affected.iter().all(|group| group.leader.is_some())
+    }
+
+    fn group_ids(&self) -> Vec<u64> {
+        self.affected.iter().map(|group| group.id).collect()
+    }
+
+    /// The affected groups, as the subject or the object of a sentence.
+    fn groups(&self) -> String {
+        match self.all_groups.len() {
+            1 => "the cluster".to_owned(),
+            all if all == self.affected.len() => "every group".to_owned(),
+            _ => listed("group", &self.group_ids()),
+        }
+    }
+
+    fn in_groups(&self) -> String {
+        if self.all_groups.len() == 1 { String::new() } else { format!(" in {}", self.groups()) }
+    }
+
+    /// The keys of the affected groups, as the beginning of a sentence that ends with "served".
+    fn keys(&self) -> String {
+        match self.affected.iter().map(|group| group.slots).sum::<usize>() {
+            0 => "no slots are affected yet, and all keys are".to_owned(),
+            slots if slots == usize::from(SLOTS) => "no key is".to_owned(),
+            slots => format!("the keys of {slots} slots are not"),
+        }
+    }
+
+    /// Names the nodes whose member of an affected group meets `condition`.
+    fn nodes_where(&self, condition: impl Fn(&Member) -> bool) -> String {
+        let members = self.affected.iter().flat_map(|group| &group.members);
+        let mut nodes: Vec<u64> = members.filter(|it| condition(it)).map(|it| it.node).collect();
+        nodes.sort_unstable();
+        nodes.dedup();
+        listed("node", &nodes)
+    }
+}
+
+fn stuck_move(picture: &Picture) -> Option<Finding> {
+    let seconds = picture.move_stalled_for.as_secs();
+    let sentence = format!("Slots are due to move between groups, but none has for {seconds} s.");
+    let cure = "Slots with much data take long. A move also waits while a group has no leader:";
+    (picture.move_stalled_for >= STUCK_AFTER)
+        .then(|| Finding::new(Kind::StuckMove, sentence, cure).typing("oarlock group list"))
+}
+
+fn not_a_member(me: u64) -> Finding {
+    let sentence = format!("Node {me} is no member of a cluster.");
+    let finding = Finding::new(Kind::NotAMember, sentence, "If it is new, add it at any member:");
+    let command = format!("oarlock member add {me}=HOST:PORT/HOST:PORT");
+    Finding { node: Some(me), ..finding.typing(command) }
+}

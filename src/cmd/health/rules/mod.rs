@@ -1,0 +1,224 @@
+//! Judges a picture of the cluster. [`assess`] is pure: it has no clock, no lock and no I/O.
+//!
+//! Each member of each group first gets a state. The findings, the verdict and the readiness follow from
+//! those states. Only a member that has answered the latest question counts as sound, but a finding
+//! waits until a fault has lasted for a moment.
+
+mod findings;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use oarlock_kvserver::{MemberRole, MemberStatus, NodeStatus};
+
+use super::assessment::{Group, Health, Member, Node, Readiness, State, Verdict};
+use super::finding::{Finding, Severity, listed};
+use super::picture::{FIRST, Picture};
+
+/// A node that has not answered for this long is dead. It has then missed two questions.
+const DEAD_AFTER: Duration = Duration::from_millis(2500);
+
+/// A member that has not known the leader for this long is cut off. An election takes less.
+const CUT_OFF_AFTER: Duration = Duration::from_secs(2);
+
+/// The health of the cluster in `picture`.
+pub(crate) fn assess(picture: &Picture) -> Health {
+    let slots = picture.slots();
+    let groups: Vec<Group> = slots.iter().map(|(&id, &slots)| group(picture, id, slots)).collect();
+    let nodes = nodes(picture, &groups);
+    let findings = findings::all(picture, &groups);
+    Health {
+        node: picture.me,
+        summary: summary(&findings, &nodes, &groups),
+        verdict: verdict(&nodes, &groups),
+        readiness: readiness(picture, &groups),
+        findings,
+        nodes,
+        groups,
+    }
+}
+
+/// The status with the latest configuration of `group`: the leader's, or that of the longest log.
+fn best_status(picture: &Picture, group: u64) -> Option<&NodeStatus> {
+    let informed = picture.statuses(group).filter(|status| !status.members.is_empty());
+    informed.max_by_key(|status| (status.term, status.leader == Some(status.id), status.last_index))
+}
+
+fn group(picture: &Picture, id: u64, slots: usize) -> Group {
+    let led = picture.statuses(id).filter(|status| status.leader.is_some());
+    let leader = led.max_by_key(|status| status.term).and_then(|status| status.leader);
+    let leader = leader.map(|leader| leader.0);
+    let best = best_status(picture, id);
+
+    let member = |member: &MemberStatus| Member {
+        node: member.id.0,
+        role: member.role,
+        state: state(picture, id, member.id.0, leader.is_some()),
+        lag_entries: best.filter(|best| best.leader == Some(best.id)).map(|leader| {
+            member.match_index.map_or(0, |index| leader.commit_index.saturating_sub(index))
+        }),
+    };
+    let members: Vec<Member> = best.iter().flat_map(|best| &best.members).map(member).collect();
+
+    // A follower may hear a leader that its own requests do not reach.
+    let is_reached = |leader: u64| picture.silence(leader) < DEAD_AFTER;
+    let is_served_here = match picture.status(picture.me, id) {
+        Some(own) => own.leader.is_some_and(|leader| is_reached(leader.0)),
+        None => members.iter().all(|it| it.node != picture.me) && leader.is_some_and(is_reached),
+    };
+    Group {
+        id,
+        slots,
+        leader,
+        is_served_here,
+        term: best.map_or(0, |best| best.term),
+        keys: best.map_or(0, |best| best.keys),
+        data_bytes: best.map_or(0, |best| best.data_bytes),
+        members,
+    }
+}
+
+/// The state of the member of `group` on `node`.
+fn state(picture: &Picture, group: u64, node: u64, has_leader: bool) -> State {
+    let Some(report) = picture.report(node) else {
+        return if picture.silence(node) < DEAD_AFTER { State::Unknown } else { State::Dead };
+    };
+    let Some(status) = picture.status(node, group) else { return State::Missing };
+
+    let trend = picture.trends.get(&group);
+    let leaderless_for = trend.and_then(|trend| trend.leaderless_for.get(&node));
+    let lacks_leader = has_leader && status.leader.is_none();
+    if status.trouble.is_some() {
+        State::Lost
+    } else if !status.has_room {
+        State::Full
+    } else if lacks_leader && leaderless_for.is_some_and(|time| *time >= CUT_OFF_AFTER) {
+        State::CutOff
+    } else if has_leader && lags(picture, group, status) {
+        State::Lagging
+    } else if report.is_stopping {
+        State::Stopping
+    } else if lacks_leader {
+        State::Unknown
+    } else {
+        State::Sound
+    }
+}
+
+fn lags(picture: &Picture, group: u64, status: &NodeStatus) -> bool {
+    picture.trends.get(&group).is_some_and(|trend| status.last_applied < trend.due_index)
+}
+
+/// All nodes that are a member of any group.
+fn nodes(picture: &Picture, groups: &[Group]) -> Vec<Node> {
+    let mut states: BTreeMap<u64, State> = BTreeMap::new();
+    for member in groups.iter().flat_map(|group| &group.members) {
+        let worst = states.entry(member.node).or_insert(member.state);
+        *worst = member.state.min(*worst);
+    }
+
+    let node = |(id, state): (u64, State)| {
+        let views = picture.status(id, FIRST).into_iter().chain(picture.statuses(FIRST));
+        let mut listings = views.flat_map(|view| &view.members).filter(|it| it.id.0 == id);
+        let report = picture.report(id);
+        Node {
+            id,
+            state,
+            client_addr: listings.find_map(|member| member.client_addr.clone()),
+            version: report.and_then(|report| report.version.clone()),
+            resources: report.and_then(|report| report.resources),
+        }
+    };
+    states.into_iter().map(node).collect()
+}
+
+fn summary(findings: &[Finding], nodes: &[Node], groups: &[Group]) -> String {
+    let counted = |count: usize, noun: &str| match count {
+        1 => format!("1 {noun}"),
+        _ => format!("{count} {noun}s"),
+    };
+    if findings.iter().any(|finding| finding.severity == Severity::Critical) {
+        "Not all keys are served.".to_owned()
+    } else if findings.is_empty() {
+        let nodes = counted(nodes.len(), "node");
+        format!("All is well: {nodes}, {}.", counted(groups.len(), "group"))
+    } else {
+        let verb = if findings.len() == 1 { "needs" } else { "need" };
+        format!("All keys are served, but {} {verb} attention.", counted(findings.len(), "thing"))
+    }
+}
+
+fn verdict(nodes: &[Node], groups: &[Group]) -> Verdict {
+    let does_without = |group: &Group, node: u64| {
+        let stays = |member: &Member| member.state == State::Sound && member.node != node;
+        group.member(node).is_none() || (group.leader.is_some() && group.has_majority(stays))
+    };
+    let (spare, needed): (Vec<&Node>, Vec<&Node>) =
+        nodes.iter().partition(|node| groups.iter().all(|group| does_without(group, node.id)));
+    let running = |nodes: &[&Node]| -> Vec<u64> {
+        let is_running = |node: &&&Node| !matches!(node.state, State::Dead | State::Unknown);
+        nodes.iter().filter(is_running).map(|node| node.id).collect()
+    };
+
+    let may_stop_one_more = needed.is_empty() && !nodes.is_empty();
+    let unsound: Vec<u64> =
+        nodes.iter().filter(|node| node.state != State::Sound).map(|node| node.id).collect();
+    let why = if groups.iter().any(|group| group.leader.is_none()) {
+        "a group has no leader".to_owned()
+    } else if unsound.is_empty() {
+        "it takes three voters to do without one".to_owned()
+    } else {
+        format!("a majority would be lost, since it cannot count on {}", listed("node", &unsound))
+    };
+    let sentence = match running(&spare).as_slice() {
+        _ if may_stop_one_more => "Any one node may be stopped.".to_owned(),
+        [] => format!("No node may be stopped: {why}."),
+        spare => format!("No node but {} may be stopped: {why}.", listed("node", spare)),
+    };
+    Verdict { may_stop_one_more, may_stop: spare.iter().map(|node| node.id).collect(), sentence }
+}
+
+/// A node should get clients if it serves them as well as any other node does. A lost member and a
+/// learner do, because they forward. So does every node while one of several groups has no leader.
+fn readiness(picture: &Picture, groups: &[Group]) -> Readiness {
+    let me = picture.me;
+    let own_members = || groups.iter().filter_map(|group| group.member(me));
+    let needed = || groups.iter().filter(|group| group.is_needed());
+    let where_true = |holds: &dyn Fn(&Group) -> bool| -> Vec<u64> {
+        needed().filter(|group| holds(group)).map(|group| group.id).collect()
+    };
+    let cut_off = where_true(&|group| group.leader.is_some() && !group.is_served_here);
+    let behind = where_true(&|group| {
+        let own = picture.status(me, group.id).filter(|_| group.leader.is_some());
+        own.is_some_and(|own| lags(picture, group.id, own))
+    });
+
+    let obstacle = if picture.report(me).is_some_and(|own| own.is_stopping) {
+        Some("is stopping".to_owned())
+    } else if own_members().next().is_none() {
+        Some("is no member of a cluster".to_owned())
+    } else if !needed().any(|group| group.is_served_here) {
+        Some("reaches no leader".to_owned())
+    } else if !cut_off.is_empty() {
+        Some(format!("does not reach the leader of {}", listed("group", &cut_off)))
+    } else if !behind.is_empty() {
+        Some(format!("is far behind in {}", listed("group", &behind)))
+    } else {
+        None
+    };
+
+    let counts =
+        |member: &Member| member.state == State::Sound && member.role != MemberRole::Learner;
+    let is_sound_voter = obstacle.is_none() && own_members().all(counts);
+    let predicate = match &obstacle {
+        Some(obstacle) => obstacle,
+        None if is_sound_voter => "is ready",
+        None => {
+            "is ready for clients, but does not count towards the majority of each of its groups"
+        }
+    };
+    let sentence = format!("Node {me} {predicate}.");
+    Readiness { is_ready: obstacle.is_none(), is_sound_voter, sentence }
+}

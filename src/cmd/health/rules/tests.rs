@@ -1,0 +1,205 @@
+//! Pictures of clusters, and what the rules make of them.
+
+use std::sync::Arc;
+
+use oarlock_kvserver::NodeRole;
+use oarlock_raft::PeerId;
+
+use super::*;
+use crate::cmd::health::finding::Kind;
+use crate::cmd::health::picture::{Contact, MemberReport, NodeReport};
+
+const LONG: Duration = Duration::from_secs(100);
+
+fn status(node: u64, members: &[u64]) -> NodeStatus {
+    let member = |id: &u64| MemberStatus {
+        id: PeerId(*id),
+        role: MemberRole::Voter,
+        peer_addr: None,
+        client_addr: None,
+        match_index: None,
+        last_contact: None,
+    };
+    NodeStatus {
+        id: PeerId(node),
+        role: if node == members[0] { NodeRole::Leader } else { NodeRole::Follower },
+        term: 1,
+        leader: Some(PeerId(members[0])),
+        commit_index: 100,
+        last_applied: 100,
+        last_index: 100,
+        first_index: 1,
+        raft_state_bytes: 0,
+        has_room: true,
+        trouble: None,
+        write_takes: Duration::ZERO,
+        keys: 0,
+        data_bytes: 0,
+        sessions: 0,
+        members: members.iter().map(member).collect(),
+    }
+}
+
+/// A sound cluster as node 1 sees it. Each group has these members, and its first member leads.
+fn cluster(groups: &[&[u64]]) -> Picture {
+    let mut picture = Picture { me: 1, unused_id: 9, ..Picture::default() };
+    for &node in groups[0] {
+        let mut report = NodeReport { version: Some("0.2.0".to_owned()), ..NodeReport::default() };
+        for (group, members) in (1..).zip(groups) {
+            report.slots.insert(group, 16384 / groups.len());
+            picture.trends.entry(group).or_default().due_index = 90;
+            if members.contains(&node) {
+                let status = status(node, members);
+                report.members.insert(group, MemberReport { status, writing_for: Duration::ZERO });
+            }
+        }
+        picture.nodes.insert(node, Contact::Answers(Arc::new(report)));
+    }
+    picture
+}
+
+fn report(picture: &mut Picture, node: u64) -> &mut NodeReport {
+    let Some(Contact::Answers(report)) = picture.nodes.get_mut(&node) else { panic!("{node}") };
+    Arc::make_mut(report)
+}
+
+fn member(picture: &mut Picture, node: u64, group: u64) -> &mut NodeStatus {
+    &mut report(picture, node).members.get_mut(&group).unwrap().status
+}
+
+fn kinds(picture: &Picture) -> Vec<(Kind, Option<u64>)> {
+    assess(picture).findings.iter().map(|finding| (finding.kind, finding.node)).collect()
+}
+
+fn ready_nodes(picture: &Picture) -> Vec<u64> {
+    let is_ready = |me: &u64| assess(&Picture { me: *me, ..picture.clone() }).readiness.is_ready;
+    picture.reports().map(|(node, _)| node).filter(is_ready).collect()
+}
+
+#[test]
+fn a_sound_cluster_can_spare_a_node_only_if_it_has_three() {
+    let health = assess(&cluster(&[&[1, 2, 3], &[2, 1, 3]]));
+    assert_eq!(health.summary, "All is well: 3 nodes, 2 groups.");
+    assert!(health.verdict.may_stop_one_more && health.readiness.is_sound_voter);
+
+    let health = assess(&cluster(&[&[1, 2]]));
+    assert!(health.findings.is_empty() && health.verdict.may_stop.is_empty());
+}
+
+#[test]
+fn one_missed_question_forbids_a_stop_but_is_no_finding_yet() {
+    let mut picture = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
+    picture.nodes.insert(3, Contact::Silent(Duration::from_secs(1)));
+    assert_eq!((kinds(&picture), assess(&picture).verdict.may_stop), (vec![], vec![3]));
+
+    picture.nodes.insert(3, Contact::Silent(DEAD_AFTER));
+    let health = assess(&picture);
+    assert_eq!(kinds(&picture), [(Kind::DeadNode, Some(3))]);
+    assert_eq!(health.findings[0].groups, [1, 2]);
+    assert!(health.serves_all_keys() && !health.verdict.may_stop_one_more);
+}
+
+#[test]
+fn a_group_on_some_nodes_needs_only_those() {
+    let mut picture = cluster(&[&[1, 2, 3, 4, 5], &[3, 4, 5]]);
+    picture.nodes.insert(2, Contact::Silent(LONG));
+    assert!(assess(&picture).verdict.may_stop_one_more);
+    assert_eq!(ready_nodes(&picture), [1, 3, 4, 5]);
+
+    let mut picture = cluster(&[&[1, 2, 3, 4, 5], &[3, 4, 5]]);
+    picture.nodes.insert(5, Contact::Silent(LONG));
+    assert_eq!(assess(&picture).verdict.may_stop, [1, 2, 5]);
+}
+
+#[test]
+fn a_lost_member_gets_clients_but_counts_for_nothing() {
+    let mut picture = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
+    member(&mut picture, 3, 2).trouble = Some("lost".to_owned());
+    assert_eq!(kinds(&picture), [(Kind::LostGroup, Some(3))]);
+    assert_eq!(assess(&picture).verdict.may_stop, [3]);
+    assert_eq!(ready_nodes(&picture), [1, 2, 3]);
+    assert!(!assess(&Picture { me: 3, ..picture.clone() }).readiness.is_sound_voter);
+
+    member(&mut picture, 3, 1).trouble = Some("lost".to_owned());
+    assert_eq!(kinds(&picture), [(Kind::LostNode, Some(3))]);
+    let command = assess(&picture).findings[0].command.clone().unwrap();
+    assert!(command.starts_with("oarlock member replace 3 9="), "{command}");
+}
+
+#[test]
+fn nodes_stay_ready_while_one_of_two_groups_has_lost_its_majority() {
+    let mut picture = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
+    picture.nodes.insert(2, Contact::Silent(LONG));
+    member(&mut picture, 3, 2).trouble = Some("lost".to_owned());
+    member(&mut picture, 3, 2).leader = None;
+    member(&mut picture, 1, 2).leader = None;
+
+    let health = assess(&picture);
+    let expected = "Group 2 has lost the majority, for lack of nodes 2 and 3: \
+                    the keys of 8192 slots are not served.";
+    assert_eq!(health.findings[0].sentence, expected);
+    assert_eq!(health.for_redis_clients().slots_without_leader, 8192);
+    assert!(!health.serves_all_keys() && health.verdict.may_stop.is_empty());
+    assert_eq!(ready_nodes(&picture), [1, 3]);
+}
+
+#[test]
+fn a_node_that_is_cut_off_lags_or_stops_is_not_ready() {
+    let sound = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
+
+    let mut picture = sound.clone();
+    member(&mut picture, 2, 2).leader = None;
+    assert_eq!((kinds(&picture), ready_nodes(&picture)), (vec![], vec![1, 3]));
+    picture.trends.get_mut(&2).unwrap().leaderless_for.insert(2, CUT_OFF_AFTER);
+    assert_eq!(kinds(&picture), [(Kind::CutOff, Some(2))]);
+
+    let mut picture = sound.clone();
+    member(&mut picture, 3, 2).last_applied = 89;
+    assert_eq!(kinds(&picture), [(Kind::LaggingMember, Some(3))]);
+    assert_eq!(ready_nodes(&picture), [1, 2]);
+
+    let mut picture = sound.clone();
+    report(&mut picture, 1).is_stopping = true;
+    assert_eq!((ready_nodes(&picture), assess(&picture).verdict.may_stop), (vec![2, 3], vec![1]));
+
+    let mut picture = sound;
+    picture.nodes.insert(1, Contact::Silent(LONG));
+    assert_eq!(ready_nodes(&picture), [0_u64; 0]);
+}
+
+#[test]
+fn full_disks_are_critical_once_they_leave_no_majority() {
+    let mut picture = cluster(&[&[1, 2, 3]]);
+    member(&mut picture, 2, 1).has_room = false;
+    assert_eq!(kinds(&picture), [(Kind::FullDisk, Some(2))]);
+    assert!(assess(&picture).serves_all_keys());
+
+    member(&mut picture, 3, 1).has_room = false;
+    assert_eq!(kinds(&picture)[0], (Kind::WritesRefused, None));
+    assert!(!assess(&picture).serves_all_keys());
+    assert_eq!(ready_nodes(&picture), [1, 2, 3]);
+}
+
+#[test]
+fn a_joint_configuration_needs_both_majorities() {
+    let mut picture = cluster(&[&[1, 2, 3, 4]]);
+    member(&mut picture, 1, 1).members[2].role = MemberRole::Leaving;
+    member(&mut picture, 1, 1).members[3].role = MemberRole::Joining;
+    picture.nodes.insert(4, Contact::Silent(LONG));
+    assert_eq!(assess(&picture).verdict.may_stop, [3, 4]);
+
+    picture.trends.get_mut(&1).unwrap().changing_for = LONG;
+    assert_eq!(kinds(&picture), [(Kind::DeadNode, Some(4)), (Kind::StuckChange, None)]);
+}
+
+#[test]
+fn a_missing_group_a_slow_disk_and_a_stuck_move_are_found() {
+    let mut picture = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
+    report(&mut picture, 2).members.remove(&2);
+    report(&mut picture, 3).members.get_mut(&1).unwrap().writing_for = LONG;
+    picture.move_stalled_for = LONG;
+    let expected =
+        [(Kind::MissingGroup, Some(2)), (Kind::SlowDisk, Some(3)), (Kind::StuckMove, None)];
+    assert_eq!(kinds(&picture), expected);
+    assert_eq!(ready_nodes(&picture), [1, 3]);
+}

@@ -1,0 +1,86 @@
+//! Remembers enough of earlier pictures to tell a lasting fault from a passing one.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use oarlock_kvserver::MemberRole;
+
+use super::picture::{Picture, Trend};
+
+/// A member lags if it has not applied what another member had applied this long ago.
+const LAG_MAX: Duration = Duration::from_secs(3);
+
+/// Until this node has watched for [`LAG_MAX`], a member lags if it is this many entries behind.
+const LAG_ENTRIES_MAX: u64 = 1000;
+
+#[derive(Debug, Default)]
+pub(super) struct Trends {
+    groups: BTreeMap<u64, GroupPast>,
+    /// While slots move: the slots of each group, and since when they have been so.
+    moving: Option<(BTreeMap<u64, usize>, Instant)>,
+}
+
+#[derive(Debug, Default)]
+struct GroupPast {
+    /// The highest applied index of each round, the oldest first. Only the first may be older than
+    /// [`LAG_MAX`].
+    applied: VecDeque<(Instant, u64)>,
+    due_index: u64,
+    changing_since: Option<Instant>,
+    leaderless_since: BTreeMap<u64, Instant>,
+}
+
+impl Trends {
+    /// Takes the picture of the round of questions that `began` then.
+    pub(super) fn observe(&mut self, picture: &Picture, is_moving: bool, began: Instant) {
+        let slots = picture.slots();
+        self.groups.retain(|group, _| slots.contains_key(group));
+        for &group in slots.keys() {
+            self.groups.entry(group).or_default().observe(picture, group, began);
+        }
+
+        let unchanged = self.moving.take().filter(|(earlier, _)| *earlier == slots);
+        self.moving = is_moving.then(|| unchanged.unwrap_or((slots, began)));
+    }
+
+    /// Adds the trends to a picture that was taken at `now`.
+    pub(super) fn add_to(&self, picture: &mut Picture, now: Instant) {
+        let age = |since: Instant| now.saturating_duration_since(since);
+        let trend = |past: &GroupPast| Trend {
+            due_index: past.due_index,
+            changing_for: past.changing_since.map(age).unwrap_or_default(),
+            leaderless_for: past.leaderless_since.iter().map(|(it, at)| (*it, age(*at))).collect(),
+        };
+        picture.trends = self.groups.iter().map(|(group, past)| (*group, trend(past))).collect();
+        picture.move_stalled_for = self.moving.as_ref().map(|it| age(it.1)).unwrap_or_default();
+    }
+}
+
+impl GroupPast {
+    fn observe(&mut self, picture: &Picture, group: u64, began: Instant) {
+        let statuses = || picture.statuses(group);
+        let is_old = |(at, _): &(Instant, u64)| began.saturating_duration_since(*at) >= LAG_MAX;
+        let applied = statuses().map(|status| status.last_applied).max().unwrap_or(0);
+        // A round in which no other member has answered says nothing about how far the group is.
+        if statuses().count() > 1 {
+            self.applied.push_back((began, applied));
+        }
+        while self.applied.get(1).is_some_and(is_old) {
+            self.applied.pop_front();
+        }
+
+        self.due_index = match self.applied.front() {
+            Some(oldest) if is_old(oldest) => oldest.1,
+            _ => applied.saturating_sub(LAG_ENTRIES_MAX),
+        };
+
+        let leader = statuses().find(|status| status.leader == Some(status.id));
+        let is_changing =
+            leader.is_some_and(|it| it.members.iter().any(|it| it.role != MemberRole::Voter));
+        self.changing_since = is_changing.then(|| self.changing_since.unwrap_or(began));
+
+        let leaderless = statuses().filter(|status| leader.is_some() && status.leader.is_none());
+        let since = |node| (node, self.leaderless_since.get(&node).copied().unwrap_or(began));
+        self.leaderless_since = leaderless.map(|status| since(status.id.0)).collect();
+    }
+}

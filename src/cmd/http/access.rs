@@ -1,0 +1,74 @@
+//! Who may see the console and its data, which show keys and commands.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use oarlock_kvserver::resp::{AdminRight, Claim, FrontEnd, NotAllowed, Visitor};
+
+/// The user and the password of HTTP's Basic authentication.
+#[derive(Debug, PartialEq, Eq)]
+struct Login {
+    user: String,
+    password: Vec<u8>,
+}
+
+/// Fails unless a request of `client` with this header `Authorization` may see the console.
+pub(super) fn check(
+    front: &Arc<FrontEnd>,
+    authorization: Option<&[u8]>,
+    client: SocketAddr,
+) -> Result<(), NotAllowed> {
+    let login = authorization.and_then(Login::parse);
+    let claim = match &login {
+        Some(Login { user, password }) if user.is_empty() => Claim::Password("default", password),
+        Some(Login { user, password }) => Claim::Password(user, password),
+        None => Claim::None,
+    };
+    Visitor::new(Arc::clone(front), claim, client.to_string()).check(AdminRight::Console)
+}
+
+impl Login {
+    /// Reads the value of the header `Authorization`.
+    fn parse(header: &[u8]) -> Option<Self> {
+        let (scheme, encoded) = header.split_at_checked("Basic ".len())?;
+        if !scheme.eq_ignore_ascii_case(b"Basic ") {
+            return None;
+        }
+
+        let decoded = decode_base64(encoded.trim_ascii())?;
+        let colon = decoded.iter().position(|byte| *byte == b':')?;
+        let user = String::from_utf8_lossy(&decoded[..colon]).into_owned();
+        Some(Self { user, password: decoded[colon + 1..].to_vec() })
+    }
+}
+
+fn decode_base64(text: &[u8]) -> Option<Vec<u8>> {
+    const DIGITS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+
+    let mut bytes = Vec::new();
+    let mut bits = 0_u32;
+    let mut bit_count = 0;
+    for letter in text.iter().take_while(|letter| **letter != b'=') {
+        bits = (bits << 6) | DIGITS.iter().position(|digit| digit == letter)? as u32;
+        bit_count += 6;
+        if bit_count >= 8 {
+            bit_count -= 8;
+            bytes.push((bits >> bit_count) as u8);
+        }
+    }
+    Some(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_may_have_colons_and_any_letters() {
+        let login = Login::parse(b"basic ZGVmYXVsdDphOsO8Pj8=").unwrap();
+        assert_eq!((&*login.user, &*login.password), ("default", "a:ü>?".as_bytes()));
+        for header in ["", "Basic", "Basic !!!!", "Basic ZGVmYXVsdA==", "Bearer OmE="] {
+            assert_eq!(Login::parse(header.as_bytes()), None, "{header}");
+        }
+    }
+}

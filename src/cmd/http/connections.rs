@@ -1,0 +1,113 @@
+//! Gives each HTTP connection a thread, and limits their number and their time.
+//!
+//! A new connection is never refused. If there are too many, the oldest is closed. So clients that are
+//! slow or silent cannot keep a probe from being answered.
+
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use oarlock_rpc::tcp::{Accepting, Listener};
+use parking_lot::Mutex;
+
+const CONNECTIONS_MAX: usize = 32;
+
+/// A client has this long to send its request and to read the response.
+const CONNECTION_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// After the response, the node discards at most this many bytes while it waits for the client's end.
+const DISCARDED_BYTES_MAX: u64 = 64 << 10;
+
+const STACK_BYTES: usize = 256 << 10;
+
+/// The open connections, the oldest first.
+type Open = Mutex<VecDeque<Arc<TcpStream>>>;
+
+/// A socket whose reads and writes all fail after one deadline.
+pub(super) struct TimedSocket {
+    socket: Arc<TcpStream>,
+    deadline: Instant,
+    open: Arc<Open>,
+}
+
+/// Calls `serve` for each connection to `listener`, until the result is dropped.
+pub(super) fn accept(
+    listener: Listener,
+    serve: impl Fn(&mut TimedSocket) -> io::Result<()> + Send + Sync + 'static,
+) -> io::Result<Accepting> {
+    let serve = Arc::new(serve);
+    let open = Arc::new(Open::default());
+    listener.accept("http-accept", move |socket| {
+        let mut socket = TimedSocket::admit(socket, &open);
+        let serve = Arc::clone(&serve);
+        let thread = thread::Builder::new().name("http".to_owned()).stack_size(STACK_BYTES);
+        // Without a thread the connection is closed. A client's errors concern only that client.
+        drop(thread.spawn(move || serve(&mut socket).and_then(|()| socket.close())));
+    })
+}
+
+impl TimedSocket {
+    fn admit(socket: TcpStream, open: &Arc<Open>) -> Self {
+        let socket = Arc::new(socket);
+        let mut sockets = open.lock();
+        sockets.push_back(Arc::clone(&socket));
+        if sockets.len() > CONNECTIONS_MAX
+            && let Some(oldest) = sockets.pop_front()
+        {
+            // That ends the wait of its thread.
+            _ = oldest.shutdown(Shutdown::Both);
+        }
+        Self { socket, deadline: Instant::now() + CONNECTION_TIME_MAX, open: Arc::clone(open) }
+    }
+
+    pub(super) fn client_addr(&self) -> io::Result<SocketAddr> {
+        self.socket.peer_addr()
+    }
+
+    /// The next byte, which the next read gets again. 0 if the client has ended.
+    pub(super) fn peek_byte(&self) -> io::Result<u8> {
+        let mut byte = [0];
+        self.socket.set_read_timeout(self.time_left()?)?;
+        self.socket.peek(&mut byte)?;
+        Ok(byte[0])
+    }
+
+    /// Closing a socket with unread bytes would reset the connection, and the client could miss the
+    /// response. So this waits for the client's end.
+    fn close(&mut self) -> io::Result<()> {
+        self.socket.shutdown(Shutdown::Write)?;
+        io::copy(&mut self.take(DISCARDED_BYTES_MAX), &mut io::sink()).map(drop)
+    }
+
+    fn time_left(&self) -> io::Result<Option<Duration>> {
+        let left = self.deadline.saturating_duration_since(Instant::now());
+        if left.is_zero() { Err(ErrorKind::TimedOut.into()) } else { Ok(Some(left)) }
+    }
+}
+
+impl Read for TimedSocket {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.socket.set_read_timeout(self.time_left()?)?;
+        (&*self.socket).read(buffer)
+    }
+}
+
+impl Write for TimedSocket {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.socket.set_write_timeout(self.time_left()?)?;
+        (&*self.socket).write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Drop for TimedSocket {
+    fn drop(&mut self) {
+        self.open.lock().retain(|other| !Arc::ptr_eq(other, &self.socket));
+    }
+}

@@ -1,0 +1,88 @@
+//! The console: its embedded files, and the data that its script asks for.
+
+use std::fmt::Write as _;
+
+use oarlock_keyspace::Queue;
+use oarlock_kvserver::resp::SlowCommand;
+use serde_json::{Value, json};
+
+use super::history::Sample;
+use super::message::Response;
+use super::queues::Longest;
+use crate::cmd::health::assessment::Health;
+
+/// The page shows this many entries of the slow log.
+pub(super) const SLOW_COMMANDS_MAX: usize = 10;
+
+/// The page shows this many bytes of a key or of an argument.
+const TEXT_BYTES_MAX: usize = 200;
+
+/// The file of the page at `path`, if there is one.
+pub(super) fn file(path: &str) -> Option<Response> {
+    let (content_type, text) = match path {
+        "/" => ("text/html; charset=utf-8", include_str!("page/index.html")),
+        "/console.css" => ("text/css; charset=utf-8", include_str!("page/console.css")),
+        "/console.js" => ("text/javascript; charset=utf-8", include_str!("page/console.js")),
+        "/icon.svg" => ("image/svg+xml", include_str!("page/icon.svg")),
+        _ => return None,
+    };
+    Some(Response::ok(content_type, text.as_bytes()))
+}
+
+/// All that the page shows, except for the queues. `slow` is `None` if the visitor may see no key.
+pub(super) fn state(health: &Health, history: &[Sample], slow: Option<&[SlowCommand]>) -> Response {
+    let describe = |entry: &SlowCommand| {
+        json!({
+            "age": entry.at.elapsed().unwrap_or_default().as_secs(),
+            "took": entry.took.as_secs_f64(),
+            "words": entry.words.iter().map(|word| readable(word)).collect::<Value>(),
+            "client": readable(entry.client_name.as_bytes()),
+            "address": entry.client_addr,
+        })
+    };
+    let slow: Option<Value> = slow.map(|slow| slow.iter().map(describe).collect());
+    json_response(&json!({ "health": health, "history": history, "slow": slow }))
+}
+
+pub(super) fn queues(longest: &Longest) -> Response {
+    let describe = |queue: &Queue| json!({ "db": queue.db, "key": readable(&queue.key), "type": queue.kind.name(), "len": queue.len });
+    let queues: Value = longest.queues.iter().map(describe).collect();
+    json_response(&json!({ "queues": queues, "coverage": longest.coverage }))
+}
+
+fn json_response(value: &Value) -> Response {
+    Response::ok("application/json", value.to_string().into_bytes())
+}
+
+/// Any bytes as text. Bytes that are no UTF-8, and characters that are invisible or reorder their
+/// neighbours, are written as escapes.
+fn readable(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    for chunk in bytes[..bytes.len().min(TEXT_BYTES_MAX)].utf8_chunks() {
+        for letter in chunk.valid().chars() {
+            match letter {
+                '"' | '\'' => text.push(letter),
+                _ => text.extend(letter.escape_debug()),
+            }
+        }
+        for byte in chunk.invalid() {
+            // Writing to a string cannot fail.
+            _ = write!(text, "\\x{byte:02x}");
+        }
+    }
+    if bytes.len() > TEXT_BYTES_MAX {
+        text.push('…');
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_byte_of_a_key_is_hidden() {
+        assert_eq!(readable("größe:\"1\"".as_bytes()), "größe:\"1\"");
+        assert_eq!(readable(b"a\n\xff\xe2\x80\xaez"), r"a\n\xff\u{202e}z");
+    }
+}

@@ -1,0 +1,311 @@
+//! `/metrics`, in Prometheus's text format. Every number is read when Prometheus asks, from counters that
+//! the node keeps anyway. No label holds a key or a client's name, so the page needs no password.
+//!
+//! To add a metric, add a line here, or a gauge to a source of the monitor. `docs/monitoring.md` lists
+//! them all, and a test compares the two.
+
+use std::fmt;
+
+use oarlock_kvserver::resp::FrontEndFigures;
+use oarlock_kvserver::{Level, MemberRole, NodeStatus};
+use oarlock_raft::{Counters, Histogram, memory};
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, text};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::registry::Registry;
+
+use super::message::Response;
+use crate::cmd::health::assessment::{Group, Health, State};
+use crate::cmd::health::finding::{Finding, Severity, name_of};
+use crate::cmd::health::monitor::{Monitor, Notes};
+
+const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+type Labels = Vec<(&'static str, String)>;
+
+/// All numbers of one moment.
+#[derive(Debug)]
+struct Scrape {
+    health: Health,
+    notes: Notes,
+    front: FrontEndFigures,
+    members: Vec<LocalMember>,
+}
+
+/// This node's member of one group.
+#[derive(Debug)]
+struct LocalMember {
+    group: u64,
+    status: NodeStatus,
+    counters: Counters,
+    level: Level,
+}
+
+enum Value<'a> {
+    Gauge(u64),
+    Fraction(f64),
+    Counter(u64),
+    Durations(&'a Histogram),
+}
+
+/// Writes metrics.
+struct Output<'a>(DescriptorEncoder<'a>);
+
+/// The response with all metrics of this moment.
+pub(super) fn scrape(monitor: &Monitor, front: FrontEndFigures) -> Response {
+    let members = monitor.local_members().into_iter().map(|(group, server)| LocalMember {
+        group,
+        status: server.status(),
+        counters: server.replicated().raft().counters(),
+        level: server.level(),
+    });
+    let scrape = Scrape {
+        health: monitor.health(),
+        notes: monitor.notes(),
+        front,
+        members: members.collect(),
+    };
+
+    let mut registry = Registry::with_prefix("oarlock");
+    registry.register_collector(Box::new(scrape));
+    let mut body = String::new();
+    text::encode(&mut body, &registry).expect("writing to a string cannot fail");
+    Response::ok(CONTENT_TYPE, with_full_counter_names(&body).into_bytes())
+}
+
+/// The encoder writes `OpenMetrics`, whose comments name a counter without its `_total`. The older format
+/// has the full name there, and every tool reads it, also `promtool check metrics`.
+fn with_full_counter_names(encoded: &str) -> String {
+    let mut text = String::with_capacity(encoded.len());
+    for family in encoded.split("# HELP ").skip(1) {
+        let name = family.split(' ').next().unwrap_or_default();
+        text.push_str("# HELP ");
+        if family.contains(&format!("# TYPE {name} counter\n")) {
+            text.push_str(&family.replace(&format!("{name} "), &format!("{name}_total ")));
+        } else {
+            text.push_str(family);
+        }
+    }
+    text
+}
+
+impl Collector for Scrape {
+    fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let mut out = Output(encoder);
+        self.write_health(&mut out)?;
+        self.write_groups(&mut out)?;
+        self.write_members(&mut out)?;
+        self.write_clients(&mut out)?;
+        self.write_machine(&mut out)
+    }
+}
+
+impl Scrape {
+    fn write_health(&self, out: &mut Output<'_>) -> fmt::Result {
+        let Health { node, findings, verdict, readiness, .. } = &self.health;
+        let version = env!("CARGO_PKG_VERSION").to_owned();
+        let identity = vec![("node", node.to_string()), ("version", version)];
+        out.gauges("node_info", "This node's id and version", [(identity, 1)])?;
+        out.gauge("ready", "1 if this node should get clients", readiness.is_ready.into())?;
+        let may_stop = verdict.may_stop_one_more.into();
+        out.gauge("may_stop_one_more", "1 if any one node may be stopped", may_stop)?;
+
+        let count = |severity: Severity| {
+            let count = findings.iter().filter(|finding| finding.severity == severity).count();
+            (vec![("severity", name_of(severity))], count as u64)
+        };
+        let counts = [Severity::Critical, Severity::Warning].map(count);
+        out.gauges("findings", "The number of things that are wrong", counts)?;
+
+        let describe = |finding: &Finding| {
+            let mut labels =
+                vec![("kind", name_of(finding.kind)), ("severity", name_of(finding.severity))];
+            labels.extend(finding.node.map(|node| ("node", node.to_string())));
+            (labels, 1)
+        };
+        out.gauges("finding", "1 for each thing that is wrong", findings.iter().map(describe))
+    }
+
+    /// The groups of the whole cluster, as this node sees them.
+    fn write_groups(&self, out: &mut Output<'_>) -> fmt::Result {
+        let groups = &self.health.groups;
+        let mut gauges = |name, help, value: &dyn Fn(&Group) -> usize| {
+            out.gauges(name, help, groups.iter().map(|it| (of_group(it.id), value(it) as u64)))
+        };
+        let voters = |group: &Group, counts: &dyn Fn(State) -> bool| {
+            let voters = group.members.iter().filter(|member| member.role != MemberRole::Learner);
+            voters.filter(|member| counts(member.state)).count()
+        };
+        gauges("has_leader", "1 if this node reaches the group's leader", &|it| {
+            it.is_served_here.into()
+        })?;
+        gauges("slots", "The number of the group's slots", &|it| it.slots)?;
+        gauges("voters", "The number of the group's voters", &|it| voters(it, &|_| true))?;
+        let sound = |it: &Group| voters(it, &|state| state == State::Sound);
+        gauges("sound_voters", "The number of voters that answer and keep up", &sound)?;
+
+        let led = groups.iter().filter(|group| group.leader == Some(self.health.node));
+        let lags = led.flat_map(|group| {
+            group.members.iter().filter_map(|member| {
+                let mut labels = of_group(group.id);
+                labels.push(("node", member.node.to_string()));
+                Some((labels, member.lag_entries?))
+            })
+        });
+        out.gauges(
+            "member_lag_entries",
+            "At the leader: the committed entries that a member lacks",
+            lags,
+        )
+    }
+
+    /// This node's own member of each group.
+    fn write_members(&self, out: &mut Output<'_>) -> fmt::Result {
+        use Value::{Counter, Durations, Gauge};
+
+        let mut metric = |name, help, value: fn(&LocalMember) -> Value<'_>| {
+            out.family(name, help, self.members.iter().map(|it| (of_group(it.group), value(it))))
+        };
+        metric("is_leader", "1 if this node leads the group", |it| {
+            Gauge((it.status.leader == Some(it.status.id)).into())
+        })?;
+        metric("term", "The current term", |it| Gauge(it.status.term))?;
+        metric("leader_changes", "The terms with a leader that this node has seen", |it| {
+            Counter(it.counters.leader_changes)
+        })?;
+        metric("commit_index", "The last committed entry", |it| Gauge(it.status.commit_index))?;
+        metric("proposals_pending", "The entries that are not committed yet", |it| {
+            Gauge(it.status.last_index.saturating_sub(it.status.commit_index))
+        })?;
+        metric("unapplied_entries", "The committed entries that are not applied yet", |it| {
+            Gauge(it.status.commit_index.saturating_sub(it.status.last_applied))
+        })?;
+        metric("log_sync_seconds", "The time of a write to the log, with its sync", |it| {
+            Durations(&it.counters.log_writes)
+        })?;
+        metric("log_bytes", "The size of the log after the snapshot", |it| {
+            Gauge(it.status.raft_state_bytes)
+        })?;
+        metric("snapshots", "The snapshots written or received", |it| {
+            Counter(it.counters.snapshots)
+        })?;
+        metric("disk_has_room", "1 if the log has room", |it| Gauge(it.status.has_room.into()))?;
+        metric("keys", "The number of keys", |it| Gauge(it.status.keys))?;
+        metric("data_bytes", "The size of keys and values", |it| Gauge(it.status.data_bytes))?;
+        metric("level", "The group's level", |it| Gauge(it.level.number().into()))
+    }
+
+    fn write_clients(&self, out: &mut Output<'_>) -> fmt::Result {
+        let front = &self.front;
+        out.gauge("clients", "The connected Redis clients", front.clients)?;
+        out.gauge("clients_max", "The most clients that may connect", front.clients_max)?;
+        out.gauge("clients_memory_bytes", "The memory that clients hold", front.clients_bytes)?;
+        out.counter("connections", "The connections accepted", front.connections)?;
+        out.counter(
+            "dropped_clients",
+            "The clients refused or disconnected",
+            front.dropped_clients,
+        )?;
+        out.counter("commands", "The commands executed for this node's clients", front.commands)?;
+        out.counter("command_errors", "The replies that were errors", front.errors)?;
+        out.counter(
+            "slow_commands",
+            "The commands that entered the slow log",
+            front.slow_commands,
+        )?;
+        out.counter("keyspace_hits", "The reads that found something", front.hits)?;
+        out.counter("keyspace_misses", "The reads that found nothing", front.misses)?;
+        let latency = Value::Durations(&front.latency);
+        out.single(
+            "command_duration_seconds",
+            "The time until the store answers a command",
+            latency,
+        )
+    }
+
+    fn write_machine(&self, out: &mut Output<'_>) -> fmt::Result {
+        let resources = &self.notes.resources;
+        let resident = self.front.resident_bytes;
+        out.gauge(
+            "memory_resident_bytes",
+            "The process's memory, with mapped snapshots",
+            resident,
+        )?;
+        out.gauge("memory_limit_bytes", "The memory that the node may use", memory::limit().bytes)?;
+        out.gauge("disk_size_bytes", "The size of the node's file system", resources.disk_bytes)?;
+        out.gauge(
+            "disk_free_bytes",
+            "The free space of that file system",
+            resources.disk_free_bytes,
+        )?;
+
+        let mut gauges = self.notes.gauges.iter();
+        gauges.try_for_each(|it| out.single(it.name, it.help, Value::Fraction(it.value)))
+    }
+}
+
+fn of_group(group: u64) -> Labels {
+    vec![("group", group.to_string())]
+}
+
+impl Output<'_> {
+    fn gauge(&mut self, name: &str, help: &str, value: u64) -> fmt::Result {
+        self.single(name, help, Value::Gauge(value))
+    }
+
+    fn counter(&mut self, name: &str, help: &str, value: u64) -> fmt::Result {
+        self.single(name, help, Value::Counter(value))
+    }
+
+    fn single(&mut self, name: &str, help: &str, value: Value<'_>) -> fmt::Result {
+        value.encode(self.0.encode_descriptor(name, help, None, value.metric_type())?)
+    }
+
+    fn gauges(
+        &mut self,
+        name: &str,
+        help: &str,
+        series: impl IntoIterator<Item = (Labels, u64)>,
+    ) -> fmt::Result {
+        self.family(name, help, series.into_iter().map(|(labels, it)| (labels, Value::Gauge(it))))
+    }
+
+    /// Writes a metric with labels. Only a gauge may have no series.
+    fn family<'v>(
+        &mut self,
+        name: &str,
+        help: &str,
+        series: impl Iterator<Item = (Labels, Value<'v>)>,
+    ) -> fmt::Result {
+        let mut series = series.peekable();
+        let metric_type = series.peek().map_or(MetricType::Gauge, |(_, value)| value.metric_type());
+        let mut family = self.0.encode_descriptor(name, help, None, metric_type)?;
+        series.try_for_each(|(labels, value)| value.encode(family.encode_family(&labels)?))
+    }
+}
+
+impl Value<'_> {
+    fn metric_type(&self) -> MetricType {
+        match self {
+            Self::Gauge(_) | Self::Fraction(_) => MetricType::Gauge,
+            Self::Counter(_) => MetricType::Counter,
+            Self::Durations(_) => MetricType::Histogram,
+        }
+    }
+
+    fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
+        match self {
+            // The encoder fails for a number that is no `i64`.
+            Self::Gauge(value) => encoder.encode_gauge(&i64::try_from(*value).unwrap_or(i64::MAX)),
+            Self::Fraction(value) => encoder.encode_gauge(value),
+            Self::Counter(value) => encoder.encode_counter::<NoLabelSet, _, u64>(value, None),
+            Self::Durations(histogram) => {
+                let bounds = Histogram::BOUNDS_MICROS.map(|micros| f64::from(micros) / 1e6);
+                let bounds = bounds.into_iter().chain([f64::INFINITY]);
+                let buckets: Vec<(f64, u64)> = bounds.zip(histogram.counts).collect();
+                let sum = histogram.sum.as_secs_f64();
+                encoder.encode_histogram::<NoLabelSet>(sum, histogram.count(), &buckets, None)
+            }
+        }
+    }
+}

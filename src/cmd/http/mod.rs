@@ -1,0 +1,118 @@
+//! A node's HTTP address: `/livez`, `/readyz`, `/metrics`, and the console at `/`. It only reads.
+//!
+//! | file | job |
+//! |---|---|
+//! | `connections`, `message` | a small HTTP server, with its limits |
+//! | `routes`, `access` | which path shows what, and to whom |
+//! | `metrics` | the numbers for Prometheus |
+//! | `console`, `page` | the console's data and files |
+//! | `history`, `queues` | the charts' samples, and the search for the longest queues |
+
+mod access;
+mod connections;
+mod console;
+mod history;
+mod message;
+mod metrics;
+mod queues;
+mod routes;
+
+use std::io::{self, Write as _};
+use std::sync::Arc;
+use std::thread;
+
+use anyhow::{Context as _, anyhow};
+use crossbeam_channel::{Sender, bounded};
+use oarlock_kvserver::resp::FrontEnd;
+use oarlock_rpc::tcp::rustls::{self, ServerConnection};
+use oarlock_rpc::tcp::{Accepting, Listener, TlsServer};
+
+use self::connections::TimedSocket;
+use self::history::History;
+use self::message::{Request, exchange};
+use self::queues::QueueFinder;
+use self::routes::{Routes, RunningNode};
+use super::health::monitor::Monitor;
+use super::shared::member::check_address;
+
+// The flags of `oarlock serve` for its HTTP address.
+#[derive(clap::Args)]
+pub(crate) struct HttpArgs {
+    /// Serve the console, /metrics, /livez and /readyz at this address. --listen-host does not apply
+    /// to it.
+    #[arg(long, value_name = "HOST:PORT", value_parser = check_address)]
+    http_addr: Option<String>,
+}
+
+/// A running HTTP server. Dropping this value closes its address.
+pub(crate) struct HttpServer {
+    routes: Arc<Routes>,
+    _accepting: Accepting,
+    /// The thread of the history ends when this is dropped.
+    stop_history: Option<Sender<()>>,
+}
+
+impl HttpArgs {
+    /// Begins to answer at the address, if one is given. With `tls` the console needs HTTPS.
+    pub(crate) fn open(&self, tls: Option<Arc<TlsServer>>) -> anyhow::Result<Option<HttpServer>> {
+        let Some(address) = &self.http_addr else { return Ok(None) };
+        let listener = Listener::bind(address).map_err(|error| {
+            anyhow!(
+                "cannot listen on {address}: {error}; give --http-addr a free port, and an address \
+                 of this machine or 0.0.0.0"
+            )
+        })?;
+        let scheme = if tls.is_some() { "https" } else { "http" };
+        log::info!("the console and the metrics are at {scheme}://{}/", listener.local_addr()?);
+
+        let routes = Arc::new(Routes::default());
+        let served = Arc::clone(&routes);
+        let accepting =
+            connections::accept(listener, move |socket| serve(socket, &served, tls.as_deref()))?;
+        Ok(Some(HttpServer { routes, _accepting: accepting, stop_history: None }))
+    }
+}
+
+/// Answers the one request of a connection. A node with a certificate takes plaintext too, so that
+/// probes and Prometheus need none.
+fn serve(socket: &mut TimedSocket, routes: &Routes, tls: Option<&TlsServer>) -> io::Result<()> {
+    /// The first byte of a handshake of TLS.
+    const HANDSHAKE: u8 = 0x16;
+
+    let client = socket.client_addr()?;
+    let respond = |request: &Request| routes.respond(request, client);
+    let Some(tls) = tls else { return exchange(socket, respond) };
+    if socket.peek_byte()? != HANDSHAKE {
+        return exchange(socket, |request| routes.respond_without_console(request));
+    }
+
+    let mut session = ServerConnection::new(tls.config()).map_err(io::Error::other)?;
+    let mut stream = rustls::Stream::new(&mut session, socket);
+    exchange(&mut stream, respond)?;
+    stream.conn.send_close_notify();
+    stream.flush()
+}
+
+impl HttpServer {
+    /// From now on the address shows the node, which has started.
+    pub(crate) fn show(
+        &mut self,
+        monitor: &Arc<Monitor>,
+        front: &Arc<FrontEnd>,
+    ) -> anyhow::Result<()> {
+        let node = Arc::clone(self.routes.node.get_or_init(|| {
+            Arc::new(RunningNode {
+                monitor: Arc::clone(monitor),
+                front: Arc::clone(front),
+                history: History::default(),
+                queues: QueueFinder::default(),
+            })
+        }));
+
+        let (stop_history, stopped) = bounded(0);
+        self.stop_history = Some(stop_history);
+        let thread = thread::Builder::new().name("http-history".to_owned());
+        let thread = thread.spawn(move || node.history.run(&node.front, &node.monitor, &stopped));
+        thread.map(drop).context("cannot start the thread for the console's charts")
+    }
+}

@@ -1,0 +1,359 @@
+// The console's script. It asks its node for the state once a second, and draws it.
+//
+// Keys and names come from clients. They reach the page only as text nodes, never as markup.
+
+"use strict";
+
+const POLL_MILLIS = 1000;
+const ANSWER_MILLIS_MAX = 2500;
+const SVG = "http://www.w3.org/2000/svg";
+const SVG_TAGS = new Set(["svg", "path", "line", "text", "rect"]);
+
+/** The last state that the node has sent, and when. */
+let state = null;
+let answeredAt = null;
+/** The age in seconds that the pointer is at in a chart, if it is in one. */
+let pointedAge = null;
+
+// Building the page
+
+function element(tag, attributes, ...children) {
+  const node = SVG_TAGS.has(tag) ? document.createElementNS(SVG, tag) : document.createElement(tag);
+  for (const [name, value] of Object.entries(attributes)) node.setAttribute(name, value);
+  node.append(...children.flat().filter((child) => child !== null));
+  return node;
+}
+
+/** Changes only what differs, so that a selection of text survives. */
+function patch(target, source) {
+  const wanted = [...source.childNodes];
+  while (target.childNodes.length > wanted.length) target.lastChild.remove();
+  wanted.forEach((node, position) => {
+    const present = target.childNodes[position];
+    if (!present) return target.append(node);
+    if (present.nodeName !== node.nodeName) return present.replaceWith(node);
+    if (node.nodeType === Node.TEXT_NODE) {
+      if (present.data !== node.data) present.data = node.data;
+      return;
+    }
+
+    for (const name of present.getAttributeNames()) {
+      if (!node.hasAttribute(name)) present.removeAttribute(name);
+    }
+    for (const { name, value } of node.attributes) {
+      if (present.getAttribute(name) !== value) present.setAttribute(name, value);
+    }
+    patch(present, node);
+  });
+}
+
+function show(id, ...children) {
+  patch(document.getElementById(id), element("div", {}, ...children));
+}
+
+/** Each column is its title, its classes, and a function from a row to its cell. */
+function table(columns, rows, textIfEmpty) {
+  if (rows.length === 0) return element("p", { class: "empty" }, textIfEmpty);
+  const heads = columns.map(([title, classes]) => element("th", { class: classes }, title));
+  const cells = (row) => columns.map(([, classes, cell]) => element("td", { class: classes }, cell(row)));
+  return element("table", {},
+    element("thead", {}, element("tr", {}, heads)),
+    element("tbody", {}, rows.map((row) => element("tr", {}, cells(row)))));
+}
+
+// Numbers
+
+const digits = (number) => String(Number(number.toPrecision(3)));
+const whole = (number) => number.toLocaleString("en-US");
+
+function count(number) {
+  if (number >= 1e6) return `${digits(number / 1e6)}M`;
+  if (number >= 1e3) return `${digits(number / 1e3)}k`;
+  return String(Math.round(number));
+}
+
+function duration(seconds) {
+  if (seconds === 0) return "0";
+  return seconds >= 1 ? `${digits(seconds)} s` : `${digits(seconds * 1000)} ms`;
+}
+
+function size(bytes) {
+  const unit = Math.min(4, Math.floor(Math.log2(Math.max(bytes, 1)) / 10));
+  return `${digits(bytes / 1024 ** unit)} ${["B", "KiB", "MiB", "GiB", "TiB"][unit]}`;
+}
+
+function ago(seconds) {
+  const units = [["d", 86400], ["h", 3600], ["min", 60]];
+  const [name, length] = units.find(([, length]) => seconds >= length) ?? ["s", 1];
+  return `${Math.floor(seconds / length)} ${name} ago`;
+}
+
+// What is wrong
+
+/** The words and the colour for each state of a member. */
+const STATES = {
+  sound: ["sound", "good"],
+  dead: ["no answer", "critical"],
+  lost: ["data lost", "critical"],
+  missing: ["not running", "warning"],
+  full: ["disk full", "critical"],
+  cut_off: ["cut off", "warning"],
+  lagging: ["lagging", "warning"],
+  stopping: ["stopping", "neutral"],
+  unknown: ["unknown", "neutral"],
+};
+
+function showHealth(health) {
+  const tone = health.findings[0]?.severity ?? "good";
+  const finding = ({ severity, sentence, cure, command }) =>
+    element("div", { class: `finding ${severity}` },
+      element("p", {}, element("strong", {}, sentence)),
+      element("p", {}, cure),
+      command ? element("code", {}, command) : null);
+  show("health",
+    element("div", { class: "headline" },
+      element("h2", { class: `dot ${tone}` }, health.summary),
+      element("p", { class: "faint" }, health.verdict.sentence)),
+    health.findings.map(finding));
+
+  const readiness = health.readiness.is_ready ? "good" : "critical";
+  show("viewpoint", element("span", { class: `dot ${readiness}` }, health.readiness.sentence));
+  const mark = health.findings.length > 0 ? `(${health.findings.length}) ` : "";
+  document.title = `${mark}Oarlock, node ${health.node}`;
+}
+
+function showNodes({ nodes, groups, node: me }) {
+  const stateOf = ({ state }) => {
+    const [words, tone] = STATES[state];
+    return element("span", { class: `state dot ${tone}` }, words);
+  };
+  const resource = (format) => ({ resources }) => (resources ? format(resources) : "–");
+  const name = ({ id, version }) =>
+    element("span", { title: version ? `version ${version}` : "" },
+      String(id), id === me ? element("small", {}, " this") : null);
+  show("nodes", table([
+    ["Node", "", name],
+    ["State", "", stateOf],
+    ["Address", "faint", (node) => node.client_addr ?? "–"],
+    ["Leads", "number", (node) => String(groups.filter((group) => group.leader === node.id).length)],
+    ["Clients", "number optional", resource((used) => whole(used.clients))],
+    ["Memory", "number optional", resource((used) => size(used.resident_bytes))],
+    ["Disk free", "number optional", resource((used) => size(used.disk_free_bytes))],
+  ], nodes, "This node knows no members yet."));
+}
+
+function showGroups({ groups }) {
+  const members = (group) => group.members.map(({ node, role, state, lag_entries: lag }) => {
+    const [words, tone] = STATES[state];
+    const leads = node === group.leader;
+    const classes = `member ${state === "sound" ? "first" : tone} ${role.toLowerCase()} ${leads ? "leads" : ""}`;
+    const title = `${leads ? "leader" : role.toLowerCase()}, ${words}${lag ? `, lacks ${whole(lag)} entries` : ""}`;
+    return element("span", { class: classes, title }, state === "sound" ? String(node) : `${node} ${words}`);
+  });
+  const noLeader = (group) =>
+    group.leader === null ? element("span", { class: "state critical" }, "no leader") : null;
+  show("groups", table([
+    ["Group", "", (group) => String(group.id)],
+    ["Members", "wide", (group) => [...members(group), noLeader(group)]],
+    ["Term", "number optional", (group) => whole(group.term)],
+    ["Slots", "number optional", (group) => whole(group.slots)],
+    ["Keys", "number", (group) => whole(group.keys)],
+    ["Data", "number", (group) => size(group.data_bytes)],
+  ], groups, "This node knows no group yet."));
+}
+
+function showSlowLog(entries) {
+  const words = (entry) => element("code", { title: entry.words.join(" ") }, entry.words.join(" "));
+  const client = (entry) => element("span", { title: entry.address }, entry.client.slice(0, 24) || entry.address);
+  show("slow", table([
+    ["Command", "clipped", words],
+    ["Client", "faint optional", client],
+    ["Took", "number", (entry) => duration(entry.took)],
+    ["When", "number faint", (entry) => ago(entry.age)],
+  ], entries, "No command has been slow."));
+}
+
+function showWithheld() {
+  const why = "This node cannot check who you are before it has found a leader.";
+  for (const id of ["slow", "queues"]) show(id, element("p", { class: "empty" }, why));
+  show("coverage");
+}
+
+const COVERAGES = {
+  sample: "a sample: the search has not seen all keys yet",
+  long_queues: "all long ones, and a sample of the short ones",
+  all_keys: "of all lists, sorted sets and streams",
+};
+
+function showQueues({ queues, coverage }) {
+  const longest = Math.max(1, queues[0]?.len ?? 0);
+  const key = ({ db, key }) => [element("code", {}, key), db > 0 ? element("small", {}, ` in database ${db}`) : null];
+  const bar = ({ len }) => element("svg", { class: "bar", "aria-hidden": "true" },
+    element("rect", { width: `${Math.max(2, (100 * len) / longest)}%`, height: 6, rx: 2 }));
+  show("coverage", COVERAGES[coverage]);
+  show("queues", table([
+    ["Key", "wide", key],
+    ["Type", "faint", (queue) => (queue.type === "zset" ? "sorted set" : queue.type)],
+    ["", "optional", bar],
+    ["Length", "number", (queue) => whole(queue.len)],
+  ], queues, coverage === "all_keys" ? "There is no queue." : "None has been found yet."));
+}
+
+// Charts
+
+/** Each curve is its field in a sample, its name, and its colour. */
+const CHARTS = [
+  { id: "rate", title: "Commands", note: "per second, at this node", format: count, least: 10,
+    curves: [["commands", "all", "first"], ["errors", "errors", "critical"]] },
+  { id: "latency", title: "Latency", note: "of commands on data", format: duration, least: 0.001,
+    curves: [["latency_p50", "median", "first"], ["latency_p99", "p99", "second"]] },
+  { id: "syncs", title: "Log syncs", note: (sample) => `${count(sample?.syncs ?? 0)} per second`, format: duration, least: 0.001,
+    curves: [["sync_p50", "median", "first"], ["sync_p99", "p99", "second"]] },
+];
+
+/** The room for the curves, in pixels from the edges of a chart. */
+const PLOT = { left: 48, top: 6, bottom: 104 };
+
+/** The minutes that the charts span: as few as hold all samples. */
+function spanSeconds(history) {
+  return Math.min(300, 60 * Math.max(1, Math.ceil((history[0]?.age ?? 0) / 60)));
+}
+
+/** The least of 1, 2, 4, 6 or 10 times a power of ten that is not below `value`. */
+function roundUp(value) {
+  const power = 10 ** Math.floor(Math.log10(value));
+  return power * [1, 2, 4, 6, 10].find((factor) => factor * power >= value * 0.999);
+}
+
+function chartWidth(id) {
+  const card = document.getElementById(id);
+  return card.clientWidth - 2 * parseFloat(getComputedStyle(card).paddingLeft);
+}
+
+/** The points of `field`, in runs without a gap. */
+function runsOf(samples, field) {
+  const runs = [[]];
+  for (const sample of samples) {
+    if (sample[field] === null) runs.push([]);
+    else runs.at(-1).push([sample.age, sample[field]]);
+  }
+  return runs.filter((run) => run.length > 0);
+}
+
+function showChart({ id, title, note, format, least, curves }, history) {
+  const span = spanSeconds(history);
+  const samples = history.filter((sample) => sample.age <= span);
+  const top = roundUp(Math.max(least, ...curves.flatMap(([field]) => samples.map((sample) => sample[field] ?? 0))));
+  const width = chartWidth(id);
+  const x = (age) => (width - ((width - PLOT.left) * age) / span).toFixed(1);
+  const y = (value) => (PLOT.bottom - ((PLOT.bottom - PLOT.top) * value) / top).toFixed(1);
+
+  const grid = [0, top / 2, top].flatMap((value) => [
+    element("line", { class: "grid", x1: PLOT.left, x2: width, y1: y(value), y2: y(value) }),
+    element("text", { x: PLOT.left - 7, y: y(value), dy: 4, "text-anchor": "end" }, format(value)),
+  ]);
+  const times = [[span, "start", `${span / 60} min ago`], [0, "end", "now"]].map(([age, anchor, text]) =>
+    element("text", { x: x(age), y: PLOT.bottom + 16, "text-anchor": anchor }, text));
+
+  const paths = curves.flatMap(([field, , tone], position) => {
+    // A line of no errors would only colour the axis.
+    const isBlank = (at) => [at - 1, at, at + 1].every((near) => !samples[near]?.[field]);
+    const runs = runsOf(samples.map((sample, at) => (position > 0 && isBlank(at) ? { [field]: null } : sample)), field);
+    const line = (run) => `M${run.map(([age, value]) => `${x(age)} ${y(value)}`).join("L")}h0`;
+    const area = (run) => `${line(run)}V${PLOT.bottom}H${x(run[0][0])}Z`;
+    return [
+      position === 0 ? element("path", { class: `area ${tone}`, d: runs.map(area).join("") }) : null,
+      element("path", { class: `curve ${tone}`, d: runs.map(line).join("") }),
+    ];
+  });
+
+  const pointed = pointedAge === null ? undefined : samples.find((sample) => sample.age <= pointedAge);
+  const shown = pointed ?? samples.at(-1);
+  const cursor = pointed
+    ? element("line", { class: "cursor", x1: x(pointed.age), x2: x(pointed.age), y1: PLOT.top, y2: PLOT.bottom })
+    : null;
+  const legend = curves.map(([field, name, tone]) =>
+    element("span", { class: `dot ${tone}` }, element("b", {}, shown?.[field] == null ? "–" : format(shown[field])), name));
+  show(id,
+    element("h2", {}, title, element("small", {}, typeof note === "string" ? note : note(shown))),
+    element("p", { class: "legend" }, legend),
+    element("svg", { role: "img", "aria-label": `${title} in the last minutes` }, grid, times, paths, cursor));
+}
+
+function showCharts() {
+  if (state) CHARTS.forEach((chart) => showChart(chart, state.history));
+}
+
+function followPointer(id) {
+  const card = document.getElementById(id);
+  card.addEventListener("pointermove", (event) => {
+    const { right, width } = card.querySelector("svg").getBoundingClientRect();
+    pointedAge = (spanSeconds(state.history) * (right - event.clientX)) / (width - PLOT.left);
+    showCharts();
+  });
+  card.addEventListener("pointerleave", () => {
+    pointedAge = null;
+    showCharts();
+  });
+}
+
+// Asking the node
+
+async function ask(path) {
+  // A browser refuses a relative address if that of the page has a password in it.
+  const address = new URL(path, location.origin + location.pathname);
+  const response = await fetch(address, { signal: AbortSignal.timeout(ANSWER_MILLIS_MAX) });
+  if (!response.ok) throw Object.assign(new Error(response.statusText), { status: response.status });
+  return response.json();
+}
+
+function showSilence(error) {
+  const banner = document.getElementById("silence");
+  banner.hidden = error === null;
+  document.body.classList.toggle("stale", error !== null);
+  if (error === null) return;
+
+  const node = state ? `Node ${state.health.node}` : "The node";
+  const problem = error.status === 401
+    ? `${node} asks for another user or password. Load the page again.`
+    : `${node} does not answer. Open the console of another node, or run oarlock health.`;
+  const age = state ? ` The page shows the state of ${ago((Date.now() - answeredAt) / 1000)}.` : "";
+  show("silence", problem + age);
+  show("viewpoint");
+  document.title = "(!) Oarlock, no answer";
+}
+
+async function refreshState() {
+  try {
+    state = await ask("api/state");
+  } catch (error) {
+    return showSilence(error);
+  }
+  answeredAt = Date.now();
+  showSilence(null);
+  document.querySelector("main").hidden = false;
+  showHealth(state.health);
+  showNodes(state.health);
+  showGroups(state.health);
+  if (state.slow === null) showWithheld();
+  else showSlowLog(state.slow);
+  showCharts();
+}
+
+/** The search costs the node some work, so a page that is not visible does not ask for it. */
+async function refreshQueues() {
+  if (!document.hidden) await ask("api/queues").then(showQueues, () => {});
+}
+
+async function repeat(refresh) {
+  try {
+    await refresh();
+  } finally {
+    setTimeout(repeat, POLL_MILLIS, refresh);
+  }
+}
+
+CHARTS.forEach((chart) => followPointer(chart.id));
+addEventListener("resize", showCharts);
+repeat(refreshState);
+repeat(refreshQueues);

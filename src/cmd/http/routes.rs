@@ -1,0 +1,109 @@
+//! Answers each path of the HTTP address.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+
+use oarlock_kvserver::resp::{FrontEnd, NotAllowed};
+
+use super::history::History;
+use super::message::{Request, Response};
+use super::queues::QueueFinder;
+use super::{access, console, metrics};
+use crate::cmd::health::monitor::Monitor;
+
+const UNAVAILABLE: &str = "503 Service Unavailable";
+
+#[derive(Default)]
+pub(super) struct Routes {
+    /// Empty while the node starts.
+    pub(super) node: OnceLock<Arc<RunningNode>>,
+}
+
+/// All that the paths show.
+pub(super) struct RunningNode {
+    pub(super) monitor: Arc<Monitor>,
+    pub(super) front: Arc<FrontEnd>,
+    pub(super) history: History,
+    pub(super) queues: QueueFinder,
+}
+
+impl Routes {
+    pub(super) fn respond(&self, request: &Request, client: SocketAddr) -> Response {
+        self.respond_with(request, |node| {
+            match access::check(&node.front, request.authorization.as_deref(), client) {
+                Ok(()) => node.console(&request.path),
+                Err(NotAllowed::UsersUnknown) => node.console_without_keys(&request.path),
+                Err(refusal) => ask_for_login(&refusal),
+            }
+        })
+    }
+
+    /// For a request in plaintext to a node with a certificate. It makes no browser send a password.
+    pub(super) fn respond_without_console(&self, request: &Request) -> Response {
+        let why =
+            "This node has a certificate: open the console with https:// at the same address.";
+        self.respond_with(request, |_| Response::text("403 Forbidden", why))
+    }
+
+    /// Answers the open paths, and leaves all others to `console`.
+    fn respond_with(
+        &self,
+        request: &Request,
+        console: impl FnOnce(&RunningNode) -> Response,
+    ) -> Response {
+        match (&*request.path, self.node.get()) {
+            ("/livez", _) => Response::text("200 OK", "The node runs."),
+            (_, None) => Response::text(UNAVAILABLE, "The node is starting."),
+            ("/readyz", Some(node)) => node.readiness(&request.query),
+            ("/metrics", Some(node)) => metrics::scrape(&node.monitor, node.front.figures()),
+            (_, Some(node)) => console(node),
+        }
+    }
+}
+
+impl RunningNode {
+    fn readiness(&self, query: &str) -> Response {
+        let readiness = self.monitor.health().readiness;
+        let is_ready = match query {
+            "" => readiness.is_ready,
+            "voter" => readiness.is_sound_voter,
+            _ => return Response::text("400 Bad Request", "Ask for /readyz or /readyz?voter."),
+        };
+        let status = if is_ready { "200 OK" } else { UNAVAILABLE };
+        Response::text(status, &readiness.sentence)
+    }
+
+    fn console(&self, path: &str) -> Response {
+        match path {
+            "/api/state" => {
+                let slow = self.front.slow_commands(console::SLOW_COMMANDS_MAX);
+                console::state(&self.monitor.health(), &self.history.samples(), Some(&slow))
+            }
+            "/api/queues" => console::queues(&self.queues.longest(self.monitor.local_members())),
+            _ => console::file(path).unwrap_or_else(|| {
+                Response::text("404 Not Found", "There are /, /livez, /readyz and /metrics.")
+            }),
+        }
+    }
+
+    /// A node that has had no leader since its start cannot check a user, and the console is needed most
+    /// then. So it shows what `oarlock health` and `/metrics` tell without a password too.
+    fn console_without_keys(&self, path: &str) -> Response {
+        match path {
+            "/api/state" => console::state(&self.monitor.health(), &self.history.samples(), None),
+            _ => console::file(path).unwrap_or_else(|| {
+                Response::text(
+                    UNAVAILABLE,
+                    "The node cannot check users before it has found a leader.",
+                )
+            }),
+        }
+    }
+}
+
+fn ask_for_login(refusal: &NotAllowed) -> Response {
+    let why =
+        format!("The console is closed: {refusal}. The user of --password-file is `default`.");
+    Response::text("401 Unauthorized", &why)
+        .with_header(r#"WWW-Authenticate: Basic realm="Oarlock", charset="UTF-8""#)
+}

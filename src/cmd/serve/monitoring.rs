@@ -1,0 +1,47 @@
+//! Starts the parts that let an operator watch a node: its monitor of health, and its HTTP address.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use anyhow::Context as _;
+use oarlock_kvserver::resp::FrontEnd;
+use oarlock_rpc::tcp::TlsServer;
+
+use crate::cmd::health::certificate;
+use crate::cmd::health::monitor::{Monitor, Watching};
+use crate::cmd::http::{HttpArgs, HttpServer};
+
+/// Dropping this value closes the HTTP address, and ends the threads.
+pub(super) struct Monitoring {
+    http: Option<HttpServer>,
+    tls: Option<Arc<TlsServer>>,
+    watching: Option<Watching>,
+}
+
+impl Monitoring {
+    /// Opens the HTTP address. Its probes answer from now on, while the node may still wait for the
+    /// other nodes, or read its directory.
+    pub(super) fn open(args: &HttpArgs, tls: Option<Arc<TlsServer>>) -> anyhow::Result<Self> {
+        Ok(Self { http: args.open(tls.clone())?, tls, watching: None })
+    }
+
+    /// Begins to watch the cluster, and to show its health. `dir` is the node's directory.
+    pub(super) fn start(
+        &mut self,
+        monitor: &Arc<Monitor>,
+        front: &Arc<FrontEnd>,
+        dir: &Path,
+    ) -> anyhow::Result<()> {
+        if let Some(tls) = self.tls.clone() {
+            let me = monitor.node();
+            monitor.add_source(move |notes| {
+                certificate::note(me, tls.expires_at(), SystemTime::now(), notes);
+            });
+        }
+
+        let watching = monitor.watch(front, dir.to_owned());
+        self.watching = Some(watching.context("cannot start the thread that watches the health")?);
+        self.http.as_mut().map_or(Ok(()), |http| http.show(monitor, front))
+    }
+}

@@ -1,0 +1,116 @@
+//! Nodes with HTTP addresses, and a small HTTP client.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::process::{Child, Stdio};
+
+use crate::processes::{Nodes, PATIENCE, Start, free_ports, oarlock, wait_for};
+
+pub(super) struct Page {
+    pub(super) code: u16,
+    pub(super) head: String,
+    pub(super) body: String,
+}
+
+/// Sends `request` to this port. `None` if no whole response comes.
+pub(super) fn send(port: u16, request: &[u8]) -> Option<Page> {
+    let mut socket = TcpStream::connect(("127.0.0.1", port)).ok()?;
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.write_all(request).ok()?;
+
+    let mut response = String::new();
+    socket.read_to_string(&mut response).ok()?;
+    let (head, body) = response.split_once("\r\n\r\n")?;
+    let code = head.split(' ').nth(1)?.parse().ok()?;
+    Some(Page { code, head: head.to_owned(), body: body.to_owned() })
+}
+
+pub(super) fn try_get(port: u16, path: &str) -> Option<Page> {
+    send(port, format!("GET {path} HTTP/1.1\r\nHost: node\r\n\r\n").as_bytes())
+}
+
+#[track_caller]
+pub(super) fn get(port: u16, path: &str) -> Page {
+    try_get(port, path).expect("the node answers")
+}
+
+pub(super) fn wait_until_ready(port: u16) {
+    wait_for("the node is ready", || try_get(port, "/readyz").filter(|page| page.code == 200));
+}
+
+/// Starts three nodes. Node `id` has the HTTP port at position `id`.
+pub(super) fn three_nodes() -> (Nodes, Vec<u16>) {
+    let ports = free_ports(4);
+    let through = [1, 2, 3].map(|id| {
+        let script = format!("exec \"$@\" --http-addr 127.0.0.1:{}", ports[id]);
+        ["sh", "-c", &script, "sh"].map(str::to_owned).to_vec()
+    });
+    let nodes = Nodes::start_in(tempfile::tempdir().unwrap(), Start { through, args: Vec::new() });
+    ports[1..].iter().for_each(|port| wait_until_ready(*port));
+    (nodes, ports)
+}
+
+/// A cluster of one node. Dropping this value kills the node.
+pub(super) struct LoneNode {
+    pub(super) http_port: u16,
+    pub(super) client_addr: String,
+    password: &'static str,
+    child: Child,
+    dir: tempfile::TempDir,
+}
+
+impl LoneNode {
+    /// Starts the node, with a password unless that is empty.
+    pub(super) fn start(password: &'static str) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let ports = free_ports(3);
+        let [client_addr, peer_addr, http_addr] =
+            [0, 1, 2].map(|it| format!("127.0.0.1:{}", ports[it]));
+
+        let mut command = oarlock(["serve", "--id=1", "--dir=node", "--segment-bytes=1048576"]);
+        command.args(["--client-addr", &client_addr, "--peer-addr", &peer_addr]);
+        command.args(["--http-addr", &http_addr, "--stop-with-stdin"]);
+        if !password.is_empty() {
+            std::fs::write(dir.path().join("password"), password).unwrap();
+            command.arg("--password-file=password");
+        }
+        let child = command.current_dir(&dir).stdin(Stdio::piped()).stderr(Stdio::null()).spawn();
+
+        let node = Self { http_port: ports[2], client_addr, password, child: child.unwrap(), dir };
+        wait_until_ready(node.http_port);
+        node
+    }
+
+    pub(super) fn redis(&self) -> redis::Connection {
+        let url = format!("redis://:{}@{}/", self.password, self.client_addr).replace(":@", "");
+        let client = redis::Client::open(url).unwrap();
+        wait_for("a connection", || client.get_connection().ok())
+    }
+
+    pub(super) fn path(&self) -> &std::path::Path {
+        self.dir.path()
+    }
+}
+
+impl Drop for LoneNode {
+    fn drop(&mut self) {
+        self.child.kill().expect("it is ours");
+        self.child.wait().expect("it is ours");
+    }
+}
+
+/// The command whose words `line` has, with spaces between them.
+pub(super) fn command(line: &str) -> redis::Cmd {
+    let mut command = redis::Cmd::new();
+    command.arg(line.split(' ').collect::<Vec<_>>());
+    command
+}
+
+/// Sends a command that must succeed.
+#[track_caller]
+pub(super) fn ask<T: redis::FromRedisValue>(client: &mut redis::Connection, line: &str) -> T {
+    match command(line).query(client) {
+        Ok(reply) => reply,
+        Err(error) => panic!("{line}: {error}"),
+    }
+}
