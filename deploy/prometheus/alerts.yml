@@ -1,0 +1,102 @@
+# Alerts for Oarlock. A critical one means that clients get errors. `promtool test rules alerts_test.yml` tests them.
+groups:
+  - name: oarlock
+    rules:
+      - alert: OarlockNoLeader
+        expr: max by (job, group) (oarlock_has_leader) == 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "No node reaches a leader of group {{ $labels.group }}."
+          description: "Run `oarlock health`, which says what to do."
+
+      - alert: OarlockWritesRefused
+        expr: max by (job) (oarlock_finding{kind="writes_refused"})
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "Too many disks are full, and writes are refused."
+          description: "Free space on the full disks, or enlarge them."
+
+      - alert: OarlockAllNodesDown
+        expr: max by (job) (up{job=~"oarlock.*"}) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Prometheus reaches no node of the cluster."
+          description: "Check that the nodes run, with --http-addr."
+
+      # A node that is cut off finds all others dead, so only ready nodes count.
+      - alert: OarlockNodeDead
+        expr: max by (job, node) (oarlock_finding{kind="dead_node"} and on (job, instance) oarlock_ready == 1)
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Node {{ $labels.node }} does not answer."
+          description: "Run `oarlock health`, which says what to do."
+
+      - alert: OarlockDataLost
+        expr: max by (job, node) (oarlock_finding{kind=~"lost_node|lost_group"})
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Node {{ $labels.node }} has lost its data, and does not vote."
+          description: "Run `oarlock health`, which says what to do."
+
+      - alert: OarlockDiskFull
+        expr: max by (job, node) (oarlock_finding{kind="full_disk"})
+        for: 30s
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of node {{ $labels.node }} is full."
+          description: "Free space on that disk, or enlarge it."
+
+      # Every other warning, also those of later versions.
+      - alert: OarlockFinding
+        expr: max by (job, kind, node) (oarlock_finding{severity="warning", kind!~"dead_node|lost_node|lost_group|full_disk"})
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The finding {{ $labels.kind }} has lasted for five minutes."
+          description: "Run `oarlock health`, which says what to do."
+
+      - alert: OarlockNodeNotReady
+        expr: oarlock_ready == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} should get no clients."
+          description: "Its /readyz says why."
+
+      - alert: OarlockDiskFillsUp
+        expr: oarlock_disk_free_bytes / oarlock_disk_size_bytes < 0.15
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has less than 15 % free."
+          description: "Free space on that disk, or enlarge it."
+
+      - alert: OarlockSlowLogSyncs
+        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(oarlock_log_sync_seconds_bucket[5m]))) > 0.5
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "At {{ $labels.instance }}, one log sync in a hundred takes more than 0.5 s."
+          description: "Check its disk, and the other programs that use that disk."
+
+      # Restarting each of three nodes once causes fewer changes.
+      - alert: OarlockFrequentElections
+        expr: max by (job, group) (increase(oarlock_leader_changes_total[15m])) > 6
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Group {{ $labels.group }} keeps changing its leader."
+          description: "Check the network, and the load of the machines."
+
+      - alert: OarlockTooManyClients
+        expr: oarlock_clients / oarlock_clients_max > 0.9
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is near its limit of clients."
+          description: "Spread the clients over the nodes, or look for leaked connections with CLIENT LIST."

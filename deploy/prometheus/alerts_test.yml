@@ -1,0 +1,210 @@
+# Each alert is silent at its first time, and fires at its second: promtool test rules alerts_test.yml
+rule_files:
+  - alerts.yml
+
+evaluation_interval: 30s
+
+tests:
+  - interval: 1m
+    input_series:
+      - series: 'oarlock_has_leader{job="oarlock",instance="a",group="2"}'
+        values: 1 1 0x20
+      - series: 'oarlock_has_leader{job="oarlock",instance="b",group="2"}'
+        values: 0x22
+    alert_rule_test:
+      - { alertname: OarlockNoLeader, eval_time: 2m }
+      - alertname: OarlockNoLeader
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { job: "oarlock", severity: "critical", group: "2" }
+            exp_annotations:
+              summary: "No node reaches a leader of group 2."
+              description: "Run `oarlock health`, which says what to do."
+
+  - interval: 1m
+    input_series:
+      - series: 'oarlock_finding{job="oarlock",instance="a",kind="writes_refused",severity="critical"}'
+        values: _ _ 1x20
+    alert_rule_test:
+      - { alertname: OarlockWritesRefused, eval_time: 2m }
+      - alertname: OarlockWritesRefused
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { job: "oarlock", severity: "critical" }
+            exp_annotations:
+              summary: "Too many disks are full, and writes are refused."
+              description: "Free space on the full disks, or enlarge them."
+
+  - interval: 1m
+    input_series:
+      - series: 'up{job="oarlock",instance="a"}'
+        values: 0x20
+      - series: 'up{job="oarlock",instance="b"}'
+        values: 1 1 0x20
+    alert_rule_test:
+      - { alertname: OarlockAllNodesDown, eval_time: 2m }
+      - alertname: OarlockAllNodesDown
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: { job: "oarlock", severity: "critical" }
+            exp_annotations:
+              summary: "Prometheus reaches no node of the cluster."
+              description: "Check that the nodes run, with --http-addr."
+
+  - interval: 1m
+    input_series:
+      - series: 'oarlock_finding{job="oarlock",instance="a",kind="dead_node",severity="warning",node="3"}'
+        values: 1x20
+      - series: 'oarlock_ready{job="oarlock",instance="a"}'
+        values: 1x20
+      - series: 'oarlock_finding{job="oarlock",instance="c",kind="dead_node",severity="warning",node="1"}'
+        values: 1x20
+      - series: 'oarlock_ready{job="oarlock",instance="c"}'
+        values: 0x20
+    alert_rule_test:
+      - { alertname: OarlockNodeDead, eval_time: 30s }
+      - alertname: OarlockNodeDead
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { job: "oarlock", severity: "warning", node: "3" }
+            exp_annotations:
+              summary: "Node 3 does not answer."
+              description: "Run `oarlock health`, which says what to do."
+
+  - interval: 1m
+    input_series:
+      - series: 'oarlock_finding{job="oarlock",instance="a",kind="lost_group",severity="warning",node="3"}'
+        values: 1x20
+      - series: 'oarlock_finding{job="oarlock",instance="b",kind="lost_group",severity="warning",node="3"}'
+        values: 1x20
+    alert_rule_test:
+      - { alertname: OarlockDataLost, eval_time: 30s }
+      - alertname: OarlockDataLost
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { job: "oarlock", severity: "warning", node: "3" }
+            exp_annotations:
+              summary: "Node 3 has lost its data, and does not vote."
+              description: "Run `oarlock health`, which says what to do."
+
+  - interval: 1m
+    input_series:
+      - series: 'oarlock_finding{job="oarlock",instance="a",kind="full_disk",severity="warning",node="3"}'
+        values: 1x20
+      - series: 'oarlock_finding{job="oarlock",instance="b",kind="full_disk",severity="warning",node="3"}'
+        values: 1x20
+    alert_rule_test:
+      - { alertname: OarlockDiskFull, eval_time: 0s }
+      - alertname: OarlockDiskFull
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { job: "oarlock", severity: "warning", node: "3" }
+            exp_annotations:
+              summary: "The disk of node 3 is full."
+              description: "Free space on that disk, or enlarge it."
+
+  - interval: 1m
+    input_series:
+      - series: 'oarlock_finding{job="oarlock",instance="a",kind="lagging_member",severity="warning",node="3"}'
+        values: 1x20
+      - series: 'oarlock_finding{job="oarlock",instance="b",kind="lagging_member",severity="warning",node="3"}'
+        values: 1x20
+      - series: 'oarlock_finding{job="oarlock",instance="a",kind="dead_node",severity="warning",node="3"}'
+        values: 1x20
+      - series: 'oarlock_finding{job="oarlock",instance="b",kind="dead_node",severity="warning",node="3"}'
+        values: 1x20
+    alert_rule_test:
+      - { alertname: OarlockFinding, eval_time: 4m }
+      - alertname: OarlockFinding
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: "oarlock", severity: "warning", kind: "lagging_member", node: "3" }
+            exp_annotations:
+              summary: "The finding lagging_member has lasted for five minutes."
+              description: "Run `oarlock health`, which says what to do."
+
+  - interval: 1m
+    input_series:
+      - series: 'oarlock_ready{job="oarlock",instance="a"}'
+        values: 0x20
+      - series: 'oarlock_ready{job="oarlock",instance="b"}'
+        values: 1x20
+    alert_rule_test:
+      - { alertname: OarlockNodeNotReady, eval_time: 1m }
+      - alertname: OarlockNodeNotReady
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { job: "oarlock", severity: "warning", instance: "a" }
+            exp_annotations:
+              summary: "a should get no clients."
+              description: "Its /readyz says why."
+
+  - interval: 1m
+    input_series:
+      - series: 'oarlock_disk_free_bytes{job="oarlock",instance="a"}'
+        values: 20 15 14x20
+      - series: 'oarlock_disk_size_bytes{job="oarlock",instance="a"}'
+        values: 100x22
+    alert_rule_test:
+      - { alertname: OarlockDiskFillsUp, eval_time: 6m }
+      - alertname: OarlockDiskFillsUp
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: { job: "oarlock", severity: "warning", instance: "a" }
+            exp_annotations:
+              summary: "The disk of a has less than 15 % free."
+              description: "Free space on that disk, or enlarge it."
+
+  - interval: 1m
+    input_series:
+      - series: 'oarlock_log_sync_seconds_bucket{job="oarlock",instance="a",group="1",le="0.5"}'
+        values: 0+90x20
+      - series: 'oarlock_log_sync_seconds_bucket{job="oarlock",instance="a",group="1",le="1.0"}'
+        values: 0+100x20
+      - series: 'oarlock_log_sync_seconds_bucket{job="oarlock",instance="a",group="1",le="+Inf"}'
+        values: 0+100x20
+      - series: 'oarlock_log_sync_seconds_bucket{job="oarlock",instance="b",group="1",le="0.5"}'
+        values: 0+100x20
+      - series: 'oarlock_log_sync_seconds_bucket{job="oarlock",instance="b",group="1",le="1.0"}'
+        values: 0+100x20
+      - series: 'oarlock_log_sync_seconds_bucket{job="oarlock",instance="b",group="1",le="+Inf"}'
+        values: 0+100x20
+    alert_rule_test:
+      - { alertname: OarlockSlowLogSyncs, eval_time: 9m }
+      - alertname: OarlockSlowLogSyncs
+        eval_time: 13m
+        exp_alerts:
+          - exp_labels: { job: "oarlock", severity: "warning", instance: "a" }
+            exp_annotations:
+              summary: "At a, one log sync in a hundred takes more than 0.5 s."
+              description: "Check its disk, and the other programs that use that disk."
+
+  - interval: 1m
+    input_series:
+      - series: 'oarlock_leader_changes_total{job="oarlock",instance="a",group="1"}'
+        values: 1+1x20
+    alert_rule_test:
+      - { alertname: OarlockFrequentElections, eval_time: 4m }
+      - alertname: OarlockFrequentElections
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { job: "oarlock", severity: "warning", group: "1" }
+            exp_annotations:
+              summary: "Group 1 keeps changing its leader."
+              description: "Check the network, and the load of the machines."
+
+  - interval: 1m
+    input_series:
+      - series: 'oarlock_clients{job="oarlock",instance="a"}'
+        values: 90 95x20
+      - series: 'oarlock_clients_max{job="oarlock",instance="a"}'
+        values: 100x21
+    alert_rule_test:
+      - { alertname: OarlockTooManyClients, eval_time: 5m }
+      - alertname: OarlockTooManyClients
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { job: "oarlock", severity: "warning", instance: "a" }
+            exp_annotations:
+              summary: "a is near its limit of clients."
+              description: "Spread the clients over the nodes, or look for leaked connections with CLIENT LIST."

@@ -1,0 +1,13 @@
+# Scrapes three nodes that run with `--http-addr 10.0.0.N:7201`. Give each cluster a job whose name
+# begins with `oarlock`: the alerts and the dashboard tell clusters apart by their jobs.
+global:
+  scrape_interval: 15s
+  evaluation_interval: 15s
+
+rule_files:
+  - alerts.yml
+
+scrape_configs:
+  - job_name: oarlock
+    static_configs:
+      - targets: ["10.0.0.1:7201", "10.0.0.2:7201", "10.0.0.3:7201"]
