@@ -15,6 +15,7 @@
 //! - `injected_errors`: failing system calls, at every n-th call of each kind.
 //! - `mistakes`: wrong flags, taken ports, foreign and damaged directories.
 //! - `directories`: what the tools say of a directory whose node is down.
+//! - `discovery`: nodes with `--members`, and settings from a file or the environment.
 //! - `cluster`: `oarlock cluster`, from its start to its shutdown.
 //! - `backups`: `oarlock backup`, of a store that is written to.
 //! - `bench`: `oarlock bench`, on a cluster, and on a store that forgets.
@@ -38,6 +39,7 @@ mod crashes;
 mod crowds;
 mod deliveries;
 mod directories;
+mod discovery;
 mod expiry;
 mod full_disks;
 mod garbage;

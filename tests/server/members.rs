@@ -189,7 +189,7 @@ fn one_node_of_a_lost_cluster_begins_another_with_all_that_it_had() {
     assert_eq!(after, "1");
 }
 
-/// `docs/oarlock.service` starts nodes this way, so that an unmounted disk does not lead to a new
+/// `docs/deployment.md` advises to start nodes this way, so that an unmounted disk does not lead to a new
 /// node with an old id.
 #[test]
 fn founders_that_are_started_by_join_later_go_on_but_not_without_their_directories() {

@@ -16,12 +16,14 @@
 //! direction or in both, and slow it down.
 //!
 //! [`Upgrade`] is a run of its own, without faults: a rolling upgrade from an earlier release.
+//! [`Lifecycle`] is another: nodes with one command line bootstrap, replace, grow and shrink.
 
 mod clients;
 mod cluster;
 mod disk;
 mod faults;
 mod groups;
+mod lifecycle;
 mod network;
 mod outage;
 mod queues;
@@ -34,6 +36,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 pub use faults::FaultKind;
+pub use lifecycle::Lifecycle;
 pub use network::{Network, NetworkChoice, Start, choose};
 pub use outage::recover_from_outage;
 pub use summary::Summary;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use clap::Parser as _;
-use oarlock_chaos::{Campaign, FaultKind, NetworkChoice, Start, Upgrade, choose};
+use oarlock_chaos::{Campaign, FaultKind, Lifecycle, NetworkChoice, Start, Upgrade, choose};
 
 /// Run clusters of real processes under faults, and check what their clients saw.
 ///
@@ -20,13 +20,14 @@ Examples:
   oarlock-chaos --minutes 60 --nodes 5       an hour of five nodes
   oarlock-chaos --seed 7 --minutes 0         the one round of seed 7 again
   oarlock-chaos --faults kill,one-way        these faults only
-  oarlock-chaos upgrade ./oarlock-0.1.0      a rolling upgrade from that program")]
+  oarlock-chaos upgrade ./oarlock-0.1.0      a rolling upgrade from that program
+  oarlock-chaos lifecycle --runs 20          nodes that look after themselves")]
 struct Args {
     /// How long to go on; at least one round is run.
     #[arg(long, default_value = "2", value_name = "M")]
     minutes: f64,
     /// The seed of the first round; the next rounds count on from it [default: a fresh one].
-    #[arg(long, value_name = "S")]
+    #[arg(long, global = true, value_name = "S")]
     seed: Option<u64>,
     /// How many nodes; by default each round's seed chooses three or five.
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=9))]
@@ -63,6 +64,16 @@ enum Command {
         #[arg(long, default_value_t = 7301, value_parser = clap::value_parser!(u16).range(1..65_000))]
         port: u16,
     },
+    /// Start three nodes with one command line, wipe one, grow to five and shrink to three, under
+    /// load. A run with an odd seed has two groups.
+    Lifecycle {
+        /// How many runs to make, with successive seeds.
+        #[arg(long, default_value_t = 1, value_name = "N")]
+        runs: u64,
+        /// The nodes' peer port, on 127.0.1.11 to 127.0.1.15. Their client port is 100 lower.
+        #[arg(long, default_value_t = 7501, value_parser = clap::value_parser!(u16).range(1124..))]
+        port: u16,
+    },
 }
 
 fn upgrade(old: &Path, new: &Path, dir: &Path, port: u16) -> anyhow::Result<()> {
@@ -96,6 +107,16 @@ fn main() -> anyhow::Result<ExitCode> {
         return upgrade(old, &binary, &args.dir, *port).map(|()| ExitCode::SUCCESS);
     }
 
+    let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1 << 32));
+    if let Some(Command::Lifecycle { runs, port }) = args.command {
+        for seed in (0..runs).map(|run| seed.wrapping_add(run)) {
+            let dir = args.dir.join(format!("lifecycle-{seed}"));
+            let groups = 1 + seed % 2;
+            println!("{}", Lifecycle { binary: binary.clone(), dir, seed, groups, port }.run()?);
+        }
+        return Ok(ExitCode::SUCCESS);
+    }
+
     let network = match choose(args.network)? {
         Start::Here(network) => network,
         Start::Again(mut command) => {
@@ -103,7 +124,6 @@ fn main() -> anyhow::Result<ExitCode> {
             return Err(error).context("cannot start again in namespaces");
         }
     };
-    let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1 << 32));
     let kinds = if args.faults.is_empty() { FaultKind::ALL.to_vec() } else { args.faults };
     let summary = Campaign {
         binary,

@@ -24,7 +24,7 @@ use crate::record::{CallResult, Observations, Record};
 
 /// The time limit for each thing that is demanded of a healed cluster.
 pub(crate) const RECOVERS_WITHIN: Duration = Duration::from_secs(30);
-const CHECK_BUDGET: Duration = Duration::from_secs(60);
+pub(crate) const CHECK_BUDGET: Duration = Duration::from_secs(60);
 const CLIENTS: usize = 6;
 /// How many nodes may join during a round.
 const SPARES: usize = 4;
@@ -257,7 +257,7 @@ pub(crate) fn member(status: &serde_json::Value, id: usize) -> &serde_json::Valu
 
 /// Reads back the keys that were written only once. Returns a message if an acknowledged one is
 /// missing.
-fn missing_writes(record: &Observations, address: SocketAddr) -> Option<String> {
+pub(crate) fn missing_writes(record: &Observations, address: SocketAddr) -> Option<String> {
     let mut missing = Vec::new();
     let mut connection = match clients::connect(address) {
         Ok(connection) => connection,

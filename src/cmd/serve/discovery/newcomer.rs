@@ -55,8 +55,10 @@ impl Newcomer<'_> {
                     return Ok(place);
                 }
                 Step::Wait(obstacle) => {
-                    let why = look_up_error.unwrap_or_else(|| self.explain(&obstacle, &own));
-                    notice.set(Some(format!("this node is empty, and waits: {why}")));
+                    if let Some((obstacle, error)) = notice.due(Some((obstacle, look_up_error))) {
+                        let why = error.clone().unwrap_or_else(|| self.explain(obstacle, &own));
+                        log::warn!("this node is empty, and waits: {why}");
+                    }
                     thread::sleep(if stepped_at.elapsed() < EAGER_FOR {
                         PAUSE_EAGER
                     } else {
@@ -130,7 +132,7 @@ impl Newcomer<'_> {
             Obstacle::NoLeader(cluster) => format!(
                 "cluster {cluster} exists, but no leader that runs with --members answers. {}Start a \
                  majority of its nodes with their directories. {recover}",
-                self.failures(self.survey.failures.keys())
+                self.failures(&self.survey.silent)
             ),
             Obstacle::Level(level) => format!(
                 "the cluster is at level {level}, and this node offers level {}. Upgrade it, or start \
@@ -145,10 +147,7 @@ impl Newcomer<'_> {
 
     /// A sentence for each of `addresses` on why it has not answered.
     fn failures<'a>(&self, addresses: impl IntoIterator<Item = &'a String>) -> String {
-        let sentence = |address| {
-            let why = self.survey.failures.get(address)?;
-            Some(format!("No answer from {address}: {why}. "))
-        };
-        addresses.into_iter().filter_map(sentence).collect()
+        let sentence = |at: &String| format!("No answer from {at}: {}. ", self.survey.diagnose(at));
+        addresses.into_iter().map(sentence).collect()
     }
 }

@@ -7,21 +7,32 @@ const DELAY: Duration = Duration::from_secs(1);
 const REPEAT_AFTER: Duration = Duration::from_secs(60);
 
 /// The present condition, and when to log it next.
-#[derive(Default)]
-pub(super) struct Notice(Option<(String, Instant)>);
+pub(super) struct Notice<T = String>(Option<(T, Instant)>);
+
+impl<T> Default for Notice<T> {
+    fn default() -> Self {
+        Self(None)
+    }
+}
+
+impl<T: PartialEq> Notice<T> {
+    /// Notes the condition of one round; `None` if all is well. Returns it if it is to be logged now.
+    pub(super) fn due(&mut self, condition: Option<T>) -> Option<&T> {
+        let now = Instant::now();
+        if self.0.as_ref().map(|(known, _)| known) != condition.as_ref() {
+            self.0 = condition.map(|condition| (condition, now + DELAY));
+        }
+        let (known, due) = self.0.as_mut().filter(|(_, due)| now >= *due)?;
+        *due = now + REPEAT_AFTER;
+        Some(known)
+    }
+}
 
 impl Notice {
-    /// Notes the condition of one round; `None` if all is well.
+    /// Like [`due`](Self::due), and logs the condition.
     pub(super) fn set(&mut self, condition: Option<String>) {
-        let now = Instant::now();
-        match (&mut self.0, condition) {
-            (Some((known, due)), Some(condition)) if *known == condition => {
-                if now >= *due {
-                    log::warn!("{condition}");
-                    *due = now + REPEAT_AFTER;
-                }
-            }
-            (_, condition) => self.0 = condition.map(|condition| (condition, now + DELAY)),
+        if let Some(condition) = self.due(condition) {
+            log::warn!("{condition}");
         }
     }
 }

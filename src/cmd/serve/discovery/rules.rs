@@ -40,7 +40,8 @@
 //! # Setting aside
 //!
 //! A directory that may hold writes is set aside in two cases, and in both no majority counts on it:
-//! its removal is committed and all groups have followed, or Raft has found that it was rolled back.
+//! its removal is committed and each group has a majority without it, or Raft has found that it was
+//! rolled back.
 
 use std::collections::{BTreeMap, BTreeSet};
 

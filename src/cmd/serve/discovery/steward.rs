@@ -183,13 +183,9 @@ impl Steward {
 
         let retired = configuration.retired();
         if retired.len() > self.memory.released.len() && self.runs_all_groups() {
-            let groups: Vec<_> = self.other_groups().map(|raft| raft.configuration()).collect();
-            // A group that has no voters here has not reached this node yet.
-            let has_left =
-                |group: &Configuration, node| !group.voters().is_empty() && !group.is_voter(node);
-            let released =
-                retired.iter().filter(|&&node| groups.iter().all(|it| has_left(it, node)));
-            self.memory.released.extend(released.map(|node| node.0));
+            let released = retired.iter().filter(|&&node| self.is_spared(node, &configuration));
+            let released: Vec<u64> = released.map(|node| node.0).collect();
+            self.memory.released.extend(released);
         }
 
         let rulings = Rulings {
@@ -198,6 +194,21 @@ impl Steward {
             level: self.groups.first().required_level().number(),
         };
         self.desk.update(|report| report.rulings = Some(rulings));
+    }
+
+    /// Whether each other group has removed the retired `node` too, or has a majority among the `first`
+    /// group's voters that answer. A group may be unable to remove it before the node has joined anew.
+    fn is_spared(&self, node: PeerId, first: &Configuration) -> bool {
+        let status = self.raft().status();
+        let is_present = |voter: PeerId| {
+            let mut peers = status.peers.iter();
+            let answers = peers.any(|peer| peer.id == voter && peer.last_contact < SILENT_AFTER);
+            first.is_voter(voter) && (voter == status.id || answers)
+        };
+        self.other_groups().all(|group| {
+            let members = group.configuration();
+            group.hears_leader() && (!members.is_voter(node) || members.has_majority(is_present))
+        })
     }
 
     fn other_groups(&self) -> impl Iterator<Item = Raft> {

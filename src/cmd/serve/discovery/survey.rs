@@ -5,11 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use oarlock_rpc::tcp::{EndOptions, Secret, TcpEnd, try_connect};
-use oarlock_rpc::{End as _, Method, ReplySlot, Service, UnknownMethod};
+use oarlock_rpc::{Call, End as _, Method, ReplySlot, Service, UnknownMethod};
 use parking_lot::Mutex;
 
 use super::list::Flags;
@@ -18,8 +17,10 @@ use super::report::{Answers, Report, peer_of};
 /// Takes the caller's [`Report`], and replies with the receiver's.
 const MEET: Method = Method::urgent("Discovery.Meet");
 
-/// How long connecting, the handshake and the call may take, each.
-const TIMEOUT: Duration = Duration::from_secs(1);
+/// A round ends after this time at the latest.
+const CALL_TIMEOUT: Duration = Duration::from_secs(1);
+/// The longest pause between two dials of a silent address.
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// For how long a node that has called is asked in return.
 const CALLER_KEPT: Duration = Duration::from_secs(3);
 /// Limits on what callers can make a node hold.
@@ -93,75 +94,60 @@ fn decode(bytes: &[u8]) -> Option<Report> {
     (bytes.len() <= REPORT_BYTES_MAX).then(|| serde_json::from_slice(bytes).ok())?
 }
 
-/// The asking side. It keeps a connection to each address that answered in the last round.
+/// The asking side. It keeps a connection to each address of the last round.
 pub(super) struct Survey {
     secret: Option<Secret>,
     ends: BTreeMap<String, TcpEnd>,
-    /// Why each other address of the last round did not answer.
-    pub(super) failures: BTreeMap<String, String>,
+    /// The addresses that did not answer in the last round.
+    pub(super) silent: BTreeSet<String>,
 }
 
 impl Survey {
     pub(super) fn new(secret: Option<Secret>) -> Self {
-        Self { secret, ends: BTreeMap::new(), failures: BTreeMap::new() }
+        Self { secret, ends: BTreeMap::new(), silent: BTreeSet::new() }
     }
 
     /// Tells `own` to all `addresses` at once, and returns the answers, with `own` among them.
     pub(super) fn round(&mut self, own: &Report, mut addresses: BTreeSet<String>) -> Answers {
         let own_address = peer_of(&own.address);
         addresses.remove(own_address);
-        let mut ends = std::mem::take(&mut self.ends);
-        let secret = &self.secret;
-
-        let outcomes: Vec<_> = thread::scope(|scope| {
-            let spawn = |address: &String| {
-                let end = ends.remove(address);
-                let mut options = EndOptions::client(address);
-                options.secret.clone_from(secret);
-                let builder = thread::Builder::new().name("discovery-call".to_owned());
-                builder.spawn_scoped(scope, move || meet(own, end, options))
-            };
-            let threads: Vec<_> = addresses.iter().map(spawn).collect();
-            let join = |thread: std::io::Result<thread::ScopedJoinHandle<'_, _>>| {
-                thread.map_err(|error| error.to_string())?.join().expect("a call does not panic")
-            };
-            threads.into_iter().map(join).collect()
-        });
-
-        self.failures.clear();
-        let mut answers = Answers::from([(own_address.to_owned(), own.clone())]);
-        for (address, outcome) in addresses.into_iter().zip(outcomes) {
-            match outcome {
-                Ok((end, report)) => {
-                    self.ends.insert(address.clone(), end);
-                    answers.insert(address, report);
-                }
-                Err(why) => _ = self.failures.insert(address, why),
+        self.ends.retain(|address, _| addresses.contains(address));
+        for address in &addresses {
+            // If no thread can be started, the address is silent in this round.
+            if !self.ends.contains_key(address)
+                && let Ok(end) = TcpEnd::connect(self.options(address))
+            {
+                self.ends.insert(address.clone(), end);
             }
         }
+
+        let question = serde_json::to_vec(own).expect("a report has plain fields");
+        let call = |(address, end): (&String, &TcpEnd)| {
+            (address.clone(), end.call(MEET, question.clone()))
+        };
+        let calls: Vec<_> = self.ends.iter().map(call).collect();
+        let answer = |(address, call): (String, Call)| Some((address, decode(&call.wait()?)?));
+        let mut answers: Answers = calls.into_iter().filter_map(answer).collect();
+
+        addresses.retain(|address| !answers.contains_key(address));
+        self.silent = addresses;
+        answers.insert(own_address.to_owned(), own.clone());
         answers
     }
-}
 
-/// Exchanges reports over `end`, or over a new connection.
-fn meet(
-    own: &Report,
-    end: Option<TcpEnd>,
-    mut options: EndOptions,
-) -> Result<(TcpEnd, Report), String> {
-    options.connect_timeout = TIMEOUT;
-    options.handshake_timeout = TIMEOUT;
-    options.call_timeout = TIMEOUT;
+    /// Why `address` does not answer. An end does not say that, so this dials once more.
+    pub(super) fn diagnose(&self, address: &str) -> String {
+        match try_connect(&self.options(address)) {
+            Ok(()) => "it is slow, or that is no node's peer address".to_owned(),
+            Err(error) => error.to_string(),
+        }
+    }
 
-    let end = if let Some(end) = end.filter(TcpEnd::is_connected) {
-        end
-    } else {
-        // An end does not say why it cannot connect.
-        try_connect(&options).map_err(|error| error.to_string())?;
-        TcpEnd::connect(options).map_err(|error| error.to_string())?
-    };
-
-    let question = serde_json::to_vec(own).map_err(|error| error.to_string())?;
-    let report = end.call(MEET, question).wait().and_then(|bytes| decode(&bytes));
-    Ok((end, report.ok_or("it has not answered; is this the peer address of a node?")?))
+    fn options(&self, address: &str) -> EndOptions {
+        let mut options = EndOptions::client(address);
+        options.secret.clone_from(&self.secret);
+        options.call_timeout = CALL_TIMEOUT;
+        options.backoff_max = BACKOFF_MAX;
+        options
+    }
 }

@@ -6,16 +6,18 @@ use std::time::Duration;
 
 use fastrand::Rng;
 
-use super::leader::{Decision, Seat, Situation};
-use super::report::{Answers, DirectoryId, Place, Report, Rulings, Standing};
-use super::rules::{Circumstances, Step, Verdict, step_of_empty, verdict_on};
+use crate::cmd::serve::discovery::leader::{Decision, Seat, Situation};
+use crate::cmd::serve::discovery::report::{Answers, DirectoryId, Report, Rulings, Standing};
+use crate::cmd::serve::discovery::rules::{
+    Circumstances, Step, Verdict, step_of_empty, verdict_on,
+};
 
 const SEEDS: u64 = 400;
 const EXPECT: usize = 3;
 const MACHINES: usize = 5;
 /// A step of the model is 100 ms.
 const STEP: Duration = Duration::from_millis(100);
-const REMOVE_AFTER: Duration = Duration::from_secs(5);
+pub(super) const REMOVE_AFTER: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 struct Machine {
@@ -47,7 +49,7 @@ struct World {
     owners: BTreeMap<(u64, u64), DirectoryId>,
 }
 
-fn address(machine: usize) -> String {
+pub(super) fn address(machine: usize) -> String {
     format!("m{machine}:1")
 }
 
@@ -292,7 +294,7 @@ impl World {
     }
 }
 
-fn seat(address: &str, is_voter: bool) -> Seat {
+pub(super) fn seat(address: &str, is_voter: bool) -> Seat {
     Seat { address: address.to_owned(), is_voter, silence: Duration::ZERO, match_index: 0 }
 }
 
@@ -352,39 +354,4 @@ fn members_follow_the_list_and_no_number_is_used_twice() {
             world.check_settles();
         }
     });
-}
-
-#[test]
-fn a_silent_voter_stays_while_it_is_listed_or_a_look_up_fails() {
-    let silent = Seat { silence: REMOVE_AFTER, ..seat(&address(3), true) };
-    let mut seats: BTreeMap<_, _> = (1..).zip((0..3).map(|at| seat(&address(at), true))).collect();
-    seats.insert(4, silent);
-
-    let decide = |follower_lists: Option<usize>, expect, have_all_groups_leaders| {
-        let report = |at: usize, size: Option<usize>| {
-            let place = Some(Place { cluster: 7, node: at as u64 + 1 });
-            let standing = Standing { place, ..Standing::default() };
-            let listed = size.map(|size| (0..size).map(address).collect());
-            (
-                address(at),
-                Report { standing, address: address(at), listed, expect, ..Report::default() },
-            )
-        };
-        let situation = Situation {
-            cluster: 7,
-            seats: &seats,
-            retired: &BTreeSet::new(),
-            numbers: &BTreeMap::new(),
-            answers: &Answers::from([report(0, Some(1)), report(1, follower_lists)]),
-            level: 0,
-            have_all_groups_leaders,
-            remove_after: REMOVE_AFTER,
-        };
-        situation.decide()
-    };
-    assert_eq!(decide(Some(3), 3, true), Some(Decision::Remove { voter: 4 }));
-    assert_eq!(decide(Some(4), 3, true), None, "one member lists it");
-    assert_eq!(decide(None, 3, true), None, "a look-up has failed");
-    assert_eq!(decide(Some(3), 4, true), None, "four are expected");
-    assert_eq!(decide(Some(3), 3, false), None, "another group may need it");
 }

@@ -1,0 +1,108 @@
+//! Tests of the rules: scenes that chance seldom brings about, and a seeded model.
+
+mod model;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use self::model::{REMOVE_AFTER, address, seat};
+use super::leader::{Decision, Seat, Situation};
+use super::report::{Answers, Place, Plan, Report, Standing};
+use super::rules::{Circumstances, Obstacle, Step, Verdict, step_of_empty, verdict_on};
+
+/// A plan of these machines, each with the directory of its number.
+fn plan(ballot: u64, machines: &[usize]) -> Plan {
+    Plan { ballot, founders: machines.iter().map(|&at| (address(at), at as u64)).collect() }
+}
+
+/// The report of a machine that lists the first three.
+fn report(at: usize, agreed: &[&Plan], founded: Option<&Plan>) -> Report {
+    let directory = at as u64;
+    let agreed = agreed.iter().copied().cloned().collect();
+    let place = founded.and_then(|plan| plan.place_of(directory));
+    let standing = Standing { directory, agreed, wants: None, place };
+    let listed = Some((0..3).map(address).collect());
+    Report { standing, address: address(at), listed, expect: 3, ..Report::default() }
+}
+
+fn answers(reports: &[Report]) -> Answers {
+    reports.iter().map(|report| (report.address.clone(), report.clone())).collect()
+}
+
+/// The step of the first of `reports`.
+fn step(reports: &[Report]) -> Step {
+    let circumstances = Circumstances { may_bootstrap: true, is_plan_overdue: true };
+    step_of_empty(&reports[0], &answers(reports), circumstances)
+}
+
+#[test]
+fn a_directory_never_goes_back_to_an_earlier_ballot() {
+    let [first, second] = [plan(1, &[0, 1, 2]), plan(2, &[0, 1, 3])];
+    let [one, two] = [1, 2].map(|at| report(at, &[&first], None));
+    assert_eq!(
+        step(&[report(0, &[&first, &second], None), one, two]),
+        Step::Agree(plan(3, &[0, 1, 2]))
+    );
+}
+
+#[test]
+fn an_earlier_plan_is_founded_only_behind_a_witness() {
+    let [first, with, without] = [plan(1, &[0, 1, 2]), plan(2, &[0, 1, 2, 3]), plan(2, &[0, 1, 3])];
+    let founder = report(2, &[&first], Some(&first));
+    let follower = report(2, &[&first, &with], Some(&first));
+
+    let place = first.place_of(0).unwrap();
+    assert_eq!(step(&[report(0, &[&first, &with], None), founder.clone()]), Step::Take(place));
+    assert_eq!(step(&[report(0, &[&first, &with], None), follower]), Step::Want(place.cluster));
+    assert_eq!(step(&[report(0, &[&first, &without], None), founder]), Step::Want(place.cluster));
+}
+
+#[test]
+fn only_the_founder_of_the_earlier_plan_gives_up() {
+    let [first, second] = [plan(1, &[0, 1, 2]), plan(2, &[0, 1, 3])];
+    let both = [report(2, &[&first], Some(&first)), report(0, &[&first, &second], Some(&second))];
+    assert_eq!(verdict_on(&both[0], &answers(&both)), Some(Verdict::Void));
+    assert_eq!(verdict_on(&both[1], &answers(&both)), None);
+}
+
+#[test]
+fn a_node_that_has_seen_a_cluster_ends_the_bootstrap() {
+    let mut reports = [0, 1, 2].map(|at| report(at, &[], None));
+    assert_eq!(step(&reports), Step::Agree(plan(1, &[0, 1, 2])));
+    reports[2].standing.wants = Some(7);
+    assert_eq!(step(&reports), Step::Wait(Obstacle::KnowsCluster(address(2))));
+}
+
+#[test]
+fn a_silent_voter_stays_while_it_is_listed_or_a_look_up_fails() {
+    let silent = Seat { silence: REMOVE_AFTER, ..seat(&address(3), true) };
+    let mut seats: BTreeMap<_, _> = (1..).zip((0..3).map(|at| seat(&address(at), true))).collect();
+    seats.insert(4, silent);
+
+    let decide = |follower_lists: Option<usize>, expect, have_all_groups_leaders| {
+        let report = |at: usize, size: Option<usize>| {
+            let place = Some(Place { cluster: 7, node: at as u64 + 1 });
+            let standing = Standing { place, ..Standing::default() };
+            let listed = size.map(|size| (0..size).map(address).collect());
+            (
+                address(at),
+                Report { standing, address: address(at), listed, expect, ..Report::default() },
+            )
+        };
+        let situation = Situation {
+            cluster: 7,
+            seats: &seats,
+            retired: &BTreeSet::new(),
+            numbers: &BTreeMap::new(),
+            answers: &Answers::from([report(0, Some(1)), report(1, follower_lists)]),
+            level: 0,
+            have_all_groups_leaders,
+            remove_after: REMOVE_AFTER,
+        };
+        situation.decide()
+    };
+    assert_eq!(decide(Some(3), 3, true), Some(Decision::Remove { voter: 4 }));
+    assert_eq!(decide(Some(4), 3, true), None, "one member lists it");
+    assert_eq!(decide(None, 3, true), None, "a look-up has failed");
+    assert_eq!(decide(Some(3), 4, true), None, "four are expected");
+    assert_eq!(decide(Some(3), 3, false), None, "another group may need it");
+}

@@ -1,0 +1,226 @@
+//! Nodes with `--members`: they bootstrap, replace themselves, move, and refuse strangers.
+
+mod settings;
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::{Child, Stdio};
+
+use serde_json::Value;
+
+use crate::processes::{Nodes, free_ports, oarlock, run, run_err, run_ok, wait_for};
+
+/// Three machines with the same list. Dropping this value kills their nodes.
+struct Machines {
+    dir: tempfile::TempDir,
+    /// The peer ports, and then the client ports.
+    ports: Vec<u16>,
+    children: [Option<Child>; 3],
+}
+
+impl Machines {
+    fn new() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("secret"), "5e".repeat(32)).unwrap();
+        Self { dir, ports: free_ports(6), children: [None, None, None] }
+    }
+
+    fn address(&self, port: usize) -> String {
+        format!("127.0.0.1:{}", self.ports[port])
+    }
+
+    fn data(&self, machine: usize) -> PathBuf {
+        self.dir.path().join(format!("data-{machine}"))
+    }
+
+    fn log(&self, machine: usize) -> String {
+        fs::read_to_string(self.data(machine).with_extension("log")).unwrap_or_default()
+    }
+
+    fn start(&mut self, machine: usize, flags: &[&str]) {
+        let members = [0, 1, 2].map(|other| self.address(other)).join(",");
+        let mut command = oarlock(["serve", "--stop-with-stdin"]);
+        command.args(["--segment-bytes", "65536", "--members", &members]).args(flags);
+        command.args(["--peer-addr", &self.address(machine)]);
+        command.args(["--client-addr", &self.address(machine + 3)]);
+        command.arg("--dir").arg(self.data(machine)).current_dir(self.dir.path());
+
+        let log = fs::File::create(self.data(machine).with_extension("log")).unwrap();
+        self.children[machine] = Some(command.stdin(Stdio::piped()).stderr(log).spawn().unwrap());
+    }
+
+    fn start_all(&mut self) {
+        (0..3).for_each(|machine| self.start(machine, &[]));
+    }
+
+    fn kill(&mut self, machine: usize) {
+        if let Some(mut child) = self.children[machine].take() {
+            child.kill().unwrap();
+            child.wait().unwrap();
+        }
+    }
+
+    fn wait_for_line(&self, machine: usize, words: &str) {
+        wait_for(words, || self.log(machine).contains(words).then_some(()));
+    }
+
+    /// Waits until every node sees three voters that answer at the listed addresses. Returns the
+    /// nodes' ids.
+    fn settled(&self) -> [u64; 3] {
+        [0, 1, 2].map(|machine| {
+            wait_for("three voters", || {
+                let output = run(&["status", "--json", "--addr", &self.address(machine + 3)]);
+                let status: Value = serde_json::from_slice(&output.stdout).ok()?;
+                let members = status["members"].as_array()?;
+                let is_well = |member: &Value| {
+                    let is_listed = (0..3).any(|other| member["peer_addr"] == self.address(other));
+                    is_listed && member["role"] == "Voter" && member["status"]["leader"].is_u64()
+                };
+                (members.len() == 3 && members.iter().all(is_well))
+                    .then(|| status["asked"].as_u64())?
+            })
+        })
+    }
+
+    fn tool(&self, machine: usize, args: &[&str]) -> String {
+        run_ok(&[args, &["--addr", &self.address(machine + 3)]].concat())
+    }
+}
+
+impl Drop for Machines {
+    fn drop(&mut self) {
+        for machine in 0..3 {
+            self.kill(machine);
+            if std::thread::panicking() {
+                eprintln!("--- machine {machine}\n{}", self.log(machine));
+            }
+        }
+    }
+}
+
+#[test]
+fn a_node_whose_disk_was_missing_is_replaced_in_all_groups_and_its_files_are_kept() {
+    let mut machines = Machines::new();
+    machines.start_all();
+    let [_, _, old] = machines.settled();
+    machines.tool(0, &["group", "add"]);
+    // With two groups, these keys are in different ones.
+    for key in ["a", "b"] {
+        machines.tool(0, &["put", key, "kept"]);
+    }
+
+    let unmounted = machines.dir.path().join("unmounted");
+    machines.kill(2);
+    fs::rename(machines.data(2), &unmounted).unwrap();
+    machines.start(2, &["--hold-level", "1"]);
+    machines.wait_for_line(2, "the cluster is at level 2, and this node offers level 1");
+    machines.kill(2);
+    machines.start(2, &[]);
+    assert_eq!(machines.settled()[2], 4);
+
+    machines.kill(2);
+    fs::remove_dir_all(machines.data(2)).unwrap();
+    fs::rename(&unmounted, machines.data(2)).unwrap();
+    machines.start(2, &[]);
+    assert_eq!(machines.settled()[2], 5);
+    let entries = fs::read_dir(machines.data(2)).unwrap().map(|entry| entry.unwrap().path());
+    let prefix = format!("set-aside-node-{old}-");
+    let aside: Vec<_> = entries.filter(|path| path.to_string_lossy().contains(&prefix)).collect();
+    run_ok(&["log", "verify", aside[0].to_str().unwrap()]);
+
+    // This changes nothing, and ends once all groups have followed. Each then needs the new node.
+    machines.tool(0, &["member", "remove", "4"]);
+    machines.kill(0);
+    for key in ["a", "b"] {
+        assert_eq!(machines.tool(2, &["get", key]), "kept\n");
+    }
+}
+
+#[test]
+fn two_wiped_nodes_wait_for_the_third_and_never_bootstrap_beside_it() {
+    let mut machines = Machines::new();
+    machines.start_all();
+    machines.settled();
+    (0..3).for_each(|machine| machines.kill(machine));
+    for machine in [0, 1] {
+        fs::remove_dir_all(machines.data(machine)).unwrap();
+        machines.start(machine, &[]);
+    }
+    machines.wait_for_line(0, &format!("No answer from {}", machines.address(2)));
+
+    machines.start(2, &[]);
+    machines.wait_for_line(0, "exists, but no leader");
+    assert!(machines.log(0).contains("log new-cluster"));
+    assert!(!machines.data(0).join("IDENTITY").exists());
+}
+
+#[test]
+fn directories_made_with_ids_start_at_new_addresses_all_at_once() {
+    let mut nodes = Nodes::start();
+    let addr = nodes.client_addr(nodes.leader());
+    run_ok(&["put", "key", "kept", "--addr", &addr]);
+
+    let mut machines = Machines::new();
+    for id in 1..=3 {
+        wait_for("the write", || {
+            run(&["get", "key", "--addr", &nodes.client_addr(id)]).status.success().then_some(())
+        });
+    }
+    for id in 1..=3 {
+        nodes.kill(id);
+        fs::rename(nodes.dir_of(id), machines.data(3 - id)).unwrap();
+    }
+    machines.start_all();
+    assert_eq!(machines.settled(), [3, 2, 1]);
+    assert_eq!(machines.tool(0, &["get", "key"]), "kept\n");
+}
+
+#[test]
+fn a_directory_of_another_cluster_is_refused_and_left_as_it_is() {
+    let [mut ours, mut theirs] = [Machines::new(), Machines::new()];
+    for machines in [&mut ours, &mut theirs] {
+        machines.start_all();
+    }
+    for machines in [&mut ours, &mut theirs] {
+        machines.settled();
+        machines.kill(2);
+    }
+    fs::remove_dir_all(ours.data(2)).unwrap();
+    fs::rename(theirs.data(2), ours.data(2)).unwrap();
+    drop(theirs);
+
+    ours.start(2, &[]);
+    let status = wait_for("its end", || ours.children[2].as_mut()?.try_wait().unwrap());
+    assert_eq!(status.code(), Some(3));
+    assert!(ours.log(2).contains("but most listed nodes"));
+    assert!(ours.data(2).join("IDENTITY").exists());
+}
+
+#[test]
+fn a_node_without_the_secret_takes_no_part() {
+    let mut machines = Machines::new();
+    machines.start(0, &["--secret-file", "secret"]);
+    machines.start(1, &[]);
+    let refused = format!("No answer from {}: refused by the remote", machines.address(0));
+    machines.wait_for_line(1, &refused);
+    assert!(machines.log(1).contains("expected a secret"));
+}
+
+#[test]
+fn a_list_that_cannot_work_is_refused_before_anything_is_written() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
+    for (flags, cure) in [
+        ("--members localhost", "--expect"),
+        ("--members 127.0.0.1,127.0.0.2 --expect 3", "list all nodes"),
+        ("--members 127.0.0.1,127.0.0.2", "--peer-addr"),
+        ("--members 1=127.0.0.1:7101", "only HOST or HOST:PORT"),
+        ("--members 127.0.0.1 --id 1", "cannot be used with"),
+    ] {
+        let mut args = vec!["serve", "--dir", data.to_str().unwrap()];
+        args.extend(flags.split(' '));
+        let error = run_err(&args);
+        assert!(error.contains(cure), "{flags}: {error}");
+    }
+    assert!(!data.exists());
+}

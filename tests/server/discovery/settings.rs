@@ -1,0 +1,43 @@
+//! Settings from a file and the environment reach a node; completions and manual pages name its flags.
+
+use std::fs;
+use std::process::Stdio;
+
+use crate::processes::{free_ports, oarlock, run, run_ok, wait_for};
+
+#[test]
+fn a_node_runs_from_a_file_and_the_environment() {
+    let dir = tempfile::tempdir().unwrap();
+    let ports = free_ports(2);
+    let [peers, clients] = [0, 1].map(|nth| format!("127.0.0.1:{}", ports[nth]));
+    let mut command = oarlock(["serve", "--stop-with-stdin"]);
+    command
+        .current_dir(dir.path())
+        .envs([("OARLOCK_CONFIG", "node.toml"), ("OARLOCK_DIR", "data")]);
+
+    fs::write(dir.path().join("node.toml"), "\nmember = 'a'").unwrap();
+    let refused = command.output().unwrap();
+    assert_eq!(refused.status.code(), Some(2));
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("node.toml:2: there is no setting"));
+
+    let file = format!("dir = 'hidden'\nmembers = ['{peers}']\nclient_addr = '{clients}'");
+    fs::write(dir.path().join("node.toml"), file).unwrap();
+    let mut node = command.stdin(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    wait_for("a write", || {
+        run(&["put", "a", "b", "--addr", &clients]).status.success().then_some(())
+    });
+    assert!(node.wait().unwrap().success());
+    assert!(dir.path().join("data/IDENTITY").exists() && !dir.path().join("hidden").exists());
+}
+
+#[test]
+fn completions_and_manual_pages_have_the_flags() {
+    for shell in ["bash", "zsh", "fish"] {
+        assert!(run_ok(&["completions", shell]).contains("remove-after"), "{shell}");
+    }
+    assert!(run_ok(&["man", "serve"]).contains(r"\-\-remove\-after"));
+
+    let dir = tempfile::tempdir().unwrap();
+    run_ok(&["man", "--dir", dir.path().to_str().unwrap()]);
+    assert!(dir.path().join("oarlock-member-add.1").exists());
+}
