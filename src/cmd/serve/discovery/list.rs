@@ -26,13 +26,13 @@ pub(crate) struct Flags {
     #[arg(long, value_name = "HOST[:PORT],…", value_delimiter = ',', value_parser = parse_entry,
           group = "list", conflicts_with_all = ["id", "peers", "join", "cluster_id"])]
     members: Vec<String>,
-    /// Like --members, from a file with one address a line. The node reads the file every second,
-    /// so the cluster grows and shrinks without a restart.
-    #[arg(long, value_name = "FILE", group = "list",
+    /// Like --members, from a file with one address a line, and with --expect. The node reads the file
+    /// every second, so the cluster grows and shrinks without a restart.
+    #[arg(long, value_name = "FILE", group = "list", requires = "expect",
           conflicts_with_all = ["id", "peers", "join", "cluster_id"])]
     members_file: Option<PathBuf>,
     /// How many nodes a new cluster waits for. The cluster may grow beyond this number, and never
-    /// shrinks below it by itself. Default: the number of listed addresses.
+    /// shrinks below it by itself. Default: the length of a fixed list.
     #[arg(long, value_name = "NODES", requires = "list",
           value_parser = clap::value_parser!(u8).range(1..=31))]
     expect: Option<u8>,
@@ -46,16 +46,7 @@ impl Flags {
     pub(crate) fn is_given(&self) -> bool {
         !self.members.is_empty() || self.members_file.is_some()
     }
-}
 
-/// The list as it is at one moment.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Listing {
-    pub(super) addresses: BTreeSet<String>,
-    pub(super) expect: usize,
-}
-
-impl Flags {
     /// Fails if the flags can never give a list.
     pub(super) fn check(&self) -> anyhow::Result<()> {
         let entries = self.entries()?;
@@ -78,18 +69,16 @@ impl Flags {
         self.members_file.is_some() || self.entries().is_ok_and(|it| lone_name(&it).is_some())
     }
 
-    /// The expected number before the first look-up. It lets no cluster bootstrap or shrink.
-    pub(super) fn expected_at_most(&self) -> usize {
-        self.expect.map_or(usize::MAX, usize::from)
+    /// How many nodes are expected. Only a fixed list may go without `--expect`: a name or a file may
+    /// be incomplete for a moment.
+    pub(super) fn expect(&self) -> usize {
+        self.expect.map_or_else(|| BTreeSet::from_iter(&self.members).len(), usize::from)
     }
 
     /// Reads the file and looks the name up, which may take seconds.
-    pub(super) fn look_up(&self) -> anyhow::Result<Listing> {
+    pub(super) fn look_up(&self) -> anyhow::Result<BTreeSet<String>> {
         let entries = self.entries()?;
-        let expect = self.expect.map(usize::from);
-        let Some(name) = lone_name(&entries) else {
-            return Ok(Listing { expect: expect.unwrap_or(entries.len()), addresses: entries });
-        };
+        let Some(name) = lone_name(&entries) else { return Ok(entries) };
 
         let found = name.to_socket_addrs().with_context(|| format!("cannot look up {name}"))?;
         let mut found: Vec<SocketAddr> = found.collect();
@@ -97,8 +86,7 @@ impl Flags {
         if found.iter().any(SocketAddr::is_ipv4) {
             found.retain(SocketAddr::is_ipv4);
         }
-        let expect = expect.with_context(|| format!("{name} is one name, and needs --expect"))?;
-        Ok(Listing { addresses: found.iter().map(ToString::to_string).collect(), expect })
+        Ok(found.iter().map(ToString::to_string).collect())
     }
 
     fn entries(&self) -> anyhow::Result<BTreeSet<String>> {

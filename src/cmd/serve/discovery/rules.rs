@@ -126,7 +126,10 @@ fn place_as_founder(me: &Standing, answers: &Answers) -> Option<Place> {
     let has_agreed = |&(_, id): &(String, DirectoryId)| {
         others().any(|other| other.directory == id && other.agreed.last() == Some(latest))
     };
-    if latest.founders.iter().all(has_agreed) || others().any(|it| it.founded() == Some(latest)) {
+    let is_planned = |cluster| me.agreed.iter().any(|plan| plan.cluster() == cluster);
+    let knows_no_other = others().filter_map(Standing::cluster).all(is_planned);
+    let is_first = knows_no_other && latest.founders.iter().all(has_agreed);
+    if is_first || others().any(|it| it.founded() == Some(latest)) {
         return latest.place_of(me.directory);
     }
 

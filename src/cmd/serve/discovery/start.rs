@@ -109,7 +109,7 @@ impl Discovery {
         let desk = Desk::new(Report {
             standing: record.standing().clone(),
             address: own.address(),
-            expect: flags.expected_at_most(),
+            expect: flags.expect(),
             level: given.hold_level.map_or(highest, |hold| hold.min(highest)),
             ..Report::default()
         });
@@ -223,13 +223,13 @@ fn find_own_address(flags: &Flags) -> anyhow::Result<String> {
     let mut notice = Notice::default();
     loop {
         let why = match flags.look_up() {
-            Ok(listing) => match own_among(&listing.addresses)? {
+            Ok(listed) => match own_among(&listed)? {
                 Some(address) => return Ok(address),
                 None => format!(
                     "this machine has none of the members' addresses ({}). List it; or, if the others \
                      reach it by an address that it does not have itself, give that as --peer-addr, \
                      with --listen-host 0.0.0.0",
-                    Vec::from_iter(listing.addresses).join(", ")
+                    Vec::from_iter(listed).join(", ")
                 ),
             },
             Err(error) => format!("{error:#}"),

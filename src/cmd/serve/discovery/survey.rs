@@ -49,11 +49,9 @@ impl Desk {
 
     /// Looks the list up for this node's report. Returns the error if that fails.
     pub(super) fn refresh_list(&self, flags: &Flags) -> Option<String> {
-        let listing = flags.look_up();
-        let mut report = self.report.lock();
-        report.listed = listing.as_ref().ok().map(|listing| listing.addresses.clone());
-        report.expect = listing.as_ref().map_or(report.expect, |listing| listing.expect);
-        listing.err().map(|error| format!("{error:#}"))
+        let listed = flags.look_up();
+        self.report.lock().listed = listed.as_ref().ok().cloned();
+        listed.err().map(|error| format!("{error:#}"))
     }
 
     pub(super) fn callers(&self) -> BTreeSet<String> {

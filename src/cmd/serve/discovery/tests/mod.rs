@@ -70,6 +70,12 @@ fn a_node_that_has_seen_a_cluster_ends_the_bootstrap() {
     assert_eq!(step(&reports), Step::Agree(plan(1, &[0, 1, 2])));
     reports[2].standing.wants = Some(7);
     assert_eq!(step(&reports), Step::Wait(Obstacle::KnowsCluster(address(2))));
+
+    let agreed = plan(1, &[0, 1, 2]);
+    let mut reports = [0, 1, 2].map(|at| report(at, &[&agreed], None));
+    assert_eq!(step(&reports), Step::Take(agreed.place_of(0).unwrap()));
+    reports[2].standing.wants = Some(7);
+    assert_eq!(step(&reports), Step::Wait(Obstacle::KnowsCluster(address(2))));
 }
 
 #[test]
