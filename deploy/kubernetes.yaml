@@ -84,11 +84,6 @@ spec:
             - {name: clients, containerPort: 7001}
             - {name: peers, containerPort: 7101}
             - {name: http, containerPort: 7201}
-          # A node may check its snapshots for minutes before it answers.
-          startupProbe:
-            httpGet: {path: /livez, port: http}
-            periodSeconds: 2
-            failureThreshold: 900
           livenessProbe:
             httpGet: {path: /livez, port: http}
             periodSeconds: 10
