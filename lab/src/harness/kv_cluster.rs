@@ -146,7 +146,8 @@ impl KvCluster {
     /// Checks that the history of the clerks' calls is linearizable.
     #[track_caller]
     pub fn check_linearizable(&self) {
-        let (seed, folder) = (self.platform.seed(), self.platform.picture_folder());
+        let seed = self.platform.seed();
+        let folder = self.platform.picture_folder();
         let undecided = linearizable::check(&self.history.lock(), self.name, seed, &folder);
         *self.undecided.lock() = undecided;
     }
@@ -219,7 +220,8 @@ impl KvClient<'_> {
 
     fn record(&self, key: &str, action: Action, called: Duration) {
         let returned = Some(self.cluster.began.elapsed());
-        let (client, key) = (self.client, key.to_owned());
+        let client = self.client;
+        let key = key.to_owned();
         let operation = Operation { client, key, action, called, returned };
         self.cluster.operations.fetch_add(1, Ordering::SeqCst);
         self.cluster.history.lock().push(operation);

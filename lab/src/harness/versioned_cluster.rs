@@ -80,7 +80,8 @@ impl VersionedCluster {
         if let Err(reason) = verdict {
             panic!("the history is not linearizable: {reason}");
         }
-        let (rpcs, ops) = (self.platform.traffic().0, self.operations.load(SeqCst));
+        let rpcs = self.platform.traffic().0;
+        let ops = self.operations.load(SeqCst);
         self.servers.end();
         self.report.kv_passed(Counters { rpcs, ops, ..Counters::default() });
     }

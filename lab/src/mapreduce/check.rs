@@ -54,7 +54,8 @@ impl Check {
         });
         let files = input::write_texts(&folder);
         println!("Test (1): {application} ...");
-        let (application, deadline) = (named(application), Instant::now() + limit);
+        let application = named(application);
+        let deadline = Instant::now() + limit;
         Self { programs, folder, files, application, deadline }
     }
 

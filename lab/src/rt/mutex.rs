@@ -73,7 +73,9 @@ impl<T> Mutex<T> {
 }
 
 fn fail_as_deadlocked(current: &Current, at: Line, holder: Holder, why: &str) {
-    let (task, at, taken_at) = (&current.task, short(at), short(holder.at));
+    let task = &current.task;
+    let at = short(at);
+    let taken_at = short(holder.at);
     current.fail(format!("a deadlock: at {at} {task} wants the lock taken at {taken_at}, {why}"));
     current.end_if_told();
 }
@@ -162,7 +164,8 @@ impl Condvar {
         guard: MutexGuard<'a, T>,
         deadline: Option<Duration>,
     ) -> MutexGuard<'a, T> {
-        let (mutex, me) = (guard.release.mutex, guard.release.current.task.id);
+        let mutex = guard.release.mutex;
+        let me = guard.release.current.task.id;
         self.waiting.peek(|waiting| waiting.push_back(me));
         drop(guard);
 

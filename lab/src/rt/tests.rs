@@ -116,7 +116,8 @@ fn a_panic_in_any_thread_fails_the_test_at_once() {
 fn a_deadlock_names_the_lines_that_hold_and_await_each_lock() {
     let [taken, wanted] = [below(4), below(6)];
     let failure = run(1, false, || {
-        let (a, b) = (Mutex::new(()), Mutex::new(()));
+        let a = Mutex::new(());
+        let b = Mutex::new(());
         let cross = |first: &Mutex<()>, second: &Mutex<()>| {
             let _first = first.lock();
             sleep(MILLISECOND);

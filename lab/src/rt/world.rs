@@ -295,7 +295,8 @@ impl World {
     fn pick_next(self: &Arc<Self>) -> Option<(MutexGuard<'_, State>, Arc<Task>)> {
         let mut state = self.state.lock();
         if self.has_turns() && state.agenda.all_wait() && !thread::panicking() {
-            let (inspector, symptom) = (state.inspector.clone(), state.symptom.take());
+            let inspector = state.inspector.clone();
+            let symptom = state.symptom.take();
             drop(state);
             IS_INSPECTING.set(true);
             // A panic has already failed the run, in the panic hook.

@@ -69,7 +69,8 @@ impl Logs {
     fn check_deletion(&self, change: &Change<'_>, index: Index) -> Result<(), Failure> {
         let Change { peer, old, new, .. } = *change;
         if new.snapshot_index < old.snapshot_index {
-            let (newer, older) = (old.snapshot_index, new.snapshot_index);
+            let newer = old.snapshot_index;
+            let older = new.snapshot_index;
             let what = format!(
                 "S{peer} replaces its snapshot up to index {newer} with an older one, up to {older}"
             );
@@ -151,7 +152,8 @@ impl Logs {
 
     fn check_commit(&mut self, change: &Change<'_>) -> Result<(), Failure> {
         let Change { peer, old, new, .. } = *change;
-        let (commit, last) = (new.commit_index, new.last_index());
+        let commit = new.commit_index;
+        let last = new.last_index();
         if commit > last {
             let mut what = format!("S{peer} commits index {commit}, but its log ends at {last}");
             if last == 0 {

@@ -67,7 +67,8 @@ impl Rules {
         if is_restart || new != *self.states[peer] {
             let new = Arc::new(new);
             let old = std::mem::replace(&mut self.states[peer], Arc::clone(&new));
-            let (states, has_gaps) = (&self.states[..], self.has_gaps);
+            let states = &self.states[..];
+            let has_gaps = self.has_gaps;
             let change = Change { peer, old: &old, new: &new, is_restart, states, has_gaps };
             change.check_form()?;
             self.elections.check(&change)?;

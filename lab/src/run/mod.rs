@@ -139,7 +139,8 @@ impl<S: 'static> Test<S> {
     }
 
     fn once(&self, subject: fn(u64) -> S, settings: Settings) -> Outcome {
-        let (body, seed) = (self.body, settings.seed);
+        let body = self.body;
+        let seed = settings.seed;
         supervise(settings, move || body(subject(seed)))
     }
 

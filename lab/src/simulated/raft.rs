@@ -42,7 +42,8 @@ fn start<R: LabRaft>(
         let (sender, receiver) = rt::sync_channel(0);
         let raft = R::make(peers, origin.me, persister, sender);
         raft.serve(handlers);
-        let (theirs, service) = (raft.clone(), Arc::clone(&service));
+        let theirs = raft.clone();
+        let service = Arc::clone(&service);
         rt::spawn(move || read(&receiver, &theirs, &service));
         raft
     });

@@ -10,7 +10,8 @@ use crate::versioned::{LabLock, LabVersionedClerk, LabVersionedServer, PutError}
 /// seed.
 pub fn versioned<S: LabVersionedServer, C: LabVersionedClerk, L: LabLock>(seed: u64) -> Versioned {
     let simulated = Simulated::new(seed);
-    let (for_clerks, for_locks) = (Arc::clone(&simulated), Arc::clone(&simulated));
+    let for_clerks = Arc::clone(&simulated);
+    let for_locks = Arc::clone(&simulated);
     Versioned {
         platform: Arc::clone(&simulated) as _,
         start: Box::new(move |origin| start::<S>(&simulated, origin)),

@@ -182,7 +182,8 @@ impl Scenario {
 /// off.
 pub fn check_sizes(cluster: &Servers<impl Peer + Clone>, maxraftstate: Option<u64>) {
     if let Some(maxraftstate) = maxraftstate {
-        let (bytes, bytes_max) = (cluster.log_size(), RAFT_STATE_FACTOR * maxraftstate);
+        let bytes = cluster.log_size();
+        let bytes_max = RAFT_STATE_FACTOR * maxraftstate;
         assert!(bytes <= bytes_max, "{bytes} bytes of Raft state, more than {bytes_max}");
     } else {
         let bytes = cluster.snapshot_size();

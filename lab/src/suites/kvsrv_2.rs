@@ -36,7 +36,9 @@ pub fn put_concurrent_reliable_2(versioned: Versioned) {
     // Returns how many of the client's puts took effect, and how many may have.
     let race = |number: usize| {
         let mut client = cluster.make_client();
-        let (mut version, mut certain, mut unknown) = (0, 0, 0);
+        let mut version = 0;
+        let mut certain = 0;
+        let mut unknown = 0;
         while Instant::now() < until {
             match client.put("k", &format!("client {number} at {version}"), version) {
                 Ok(()) => certain += 1,

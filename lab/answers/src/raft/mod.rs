@@ -53,7 +53,9 @@ impl LabRaft for Raft {
             sendable: Condvar::new(),
             appliable: Condvar::new(),
         }));
-        let (ticker, sender, applier) = (raft.clone(), raft.clone(), raft.clone());
+        let ticker = raft.clone();
+        let sender = raft.clone();
+        let applier = raft.clone();
         rt::spawn(move || ticker.run_ticker());
         rt::spawn(move || sender.run_sender());
         rt::spawn(move || applier.run_applier(&apply));

@@ -111,7 +111,8 @@ impl State {
 
     pub(super) fn append_entries(&mut self, args: AppendEntries) -> AppendEntriesReply {
         let is_current = self.accept_leader(args.term);
-        let (term, prev) = (self.current_term, args.prev_log_index);
+        let term = self.current_term;
+        let prev = args.prev_log_index;
         // The entries in the snapshot are committed, so they match those of any leader.
         let matches =
             prev < self.log.base_index || self.log.term_at(prev) == Some(args.prev_log_term);

@@ -131,7 +131,8 @@ impl State {
     /// The next message for the apply channel. There must be one.
     pub(super) fn take_next_to_apply(&mut self) -> ApplyMsg {
         if self.last_applied < self.log.base_index {
-            let (index, term) = (self.log.base_index, self.log.base_term);
+            let index = self.log.base_index;
+            let term = self.log.base_term;
             self.last_applied = index;
             return ApplyMsg::Snapshot { index, term, snapshot: self.persister.snapshot() };
         }

@@ -90,7 +90,8 @@ impl Store {
             return;
         }
         for (number, shard) in self.shards.iter_mut().enumerate() {
-            let (from, to) = (self.config.owners[number], next.owners[number]);
+            let from = self.config.owners[number];
+            let to = next.owners[number];
             match (from == self.group, to == self.group) {
                 // The first group begins with empty shards, and the last one takes its keys along.
                 (false, true) if from == 0 => shard.status = Status::Served,

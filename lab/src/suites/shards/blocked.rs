@@ -24,7 +24,8 @@ pub(super) fn served_without(
     let (on_checked, checked) = rt::channel();
     rt::scope(|scope| {
         for key in 0..keys {
-            let (check, on_checked) = (&check, &on_checked);
+            let check = &check;
+            let on_checked = &on_checked;
             scope.spawn(move || {
                 check(key);
                 on_checked.send(key).expect("the test holds the other end");

@@ -176,13 +176,17 @@ impl Client<'_> {
         } else {
             "a write was lost"
         };
-        let (call, found, expected) = (describe("Get", key), shown(&found), shown(expected));
+        let call = describe("Get", key);
+        let found = shown(&found);
+        let expected = shown(expected);
         self.lab.fail(&format!("{call} returned {found}, not {expected}: {cause}"));
     }
 
     fn record(&self, key: &str, action: Action, times: Range<Duration>) {
-        let (client, key) = (self.number, key.to_owned());
-        let (called, returned) = (times.start, Some(times.end));
+        let client = self.number;
+        let key = key.to_owned();
+        let called = times.start;
+        let returned = Some(times.end);
         self.lab.history.lock().push(Operation { client, key, action, called, returned });
     }
 }
@@ -248,7 +252,8 @@ impl<'a> Data<'a> {
     /// each append. Then checks all keys.
     #[track_caller]
     pub(super) fn append_during(&mut self, pause: Duration, meanwhile: impl FnOnce()) {
-        let (lab, len) = (self.client.lab, self.len);
+        let lab = self.client.lab;
+        let len = self.len;
         let done = &AtomicBool::new(false);
         rt::scope(|scope| {
             let _stop = StopOnDrop(done);

@@ -271,7 +271,8 @@ pub(super) struct Client<'a> {
 impl Client<'_> {
     /// Checks the value and the version of one of the fixture's keys.
     pub(super) fn check(&mut self, key: usize) {
-        let (name, version) = (name_of(key), self.lab.version.load(SeqCst));
+        let name = name_of(key);
+        let version = self.lab.version.load(SeqCst);
         let what = match self.get(&name) {
             None => "no key".to_owned(),
             Some((_, found)) if found != version => format!("version {found}"),

@@ -17,7 +17,8 @@ fn count_shards(config: &Config, group: GroupId) -> usize {
 fn check(admin: &mut Admin<'_>, groups: &[GroupId]) -> Config {
     let config = admin.query(None);
     let Config { num, owners, .. } = config;
-    let (found, expected) = (&config.groups, admin.lab.named(groups));
+    let found = &config.groups;
+    let expected = admin.lab.named(groups);
     assert!(*found == expected, "configuration {num} has the groups {found:?}, not {expected:?}");
 
     let is_valid = |owner: &GroupId| groups.contains(owner) || (groups.is_empty() && *owner == 0);
@@ -52,7 +53,8 @@ fn step<'a>(
     let kept_within_share: usize = counts().map(|count| count.min(share)).sum();
     let kept_beyond = counts().filter(|&count| count > share).count().min(SHARDS % groups.len());
     let needed = SHARDS - kept_within_share - kept_beyond;
-    let (old, new) = (before.owners, after.owners);
+    let old = before.owners;
+    let new = after.owners;
     let moved = (0..SHARDS).filter(|&shard| old[shard] != new[shard]).count();
     assert!(
         moved <= needed,

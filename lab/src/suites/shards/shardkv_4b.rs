@@ -74,7 +74,8 @@ pub fn rejection_4b(shards: Shards) {
     let (on_found, found) = rt::channel();
     for key in 0..10_usize {
         let (controllers, directory) = connect();
-        let (mut clerk, on_found) = ((lab.make_clerk)(controllers, directory), on_found.clone());
+        let mut clerk = (lab.make_clerk)(controllers, directory);
+        let on_found = on_found.clone();
         rt::spawn(move || on_found.send((key, clerk.get(&key.to_string()))));
     }
     let mut served = Vec::new();

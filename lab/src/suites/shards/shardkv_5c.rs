@@ -60,7 +60,8 @@ pub fn late_steps_5c(shards: StoredShards) {
 /// number, while a group that both need is down.
 pub fn rival_changes_5c(shards: StoredShards) {
     let lab = Lab::new(shards, "(5C, scene): two changes with one number", true);
-    let (one, other) = (lab.new_group(), lab.new_group());
+    let one = lab.new_group();
+    let other = lab.new_group();
     let first = Change::stuck_at(&lab, FIRST, one);
     let expected = first.next.clone();
     let second = Change::begin(&lab, other);
