@@ -322,11 +322,16 @@ mod tests {
         assert!(table.contains(&format!("- **{}**: {}. Tried: ", planted.name, planted.what)));
     }
 
-    #[cfg(feature = "mistakes")]
+    /// The enum exists only with the feature `mistakes`, so this reads its source.
     #[test]
     fn the_catalogue_has_every_mistake() {
-        let all = oarlock_raft::Mistake::ALL.iter().map(|mistake| format!("{mistake:?}"));
-        assert!(all.eq(CATALOGUE.iter().map(|planted| planted.name.to_owned())));
+        let source = include_str!("../../../../raft/src/mistake.rs");
+        let (_, variants) = source.split_once("    mistakes! {\n").unwrap();
+        let lines = variants.lines().map(str::trim).take_while(|line| *line != "}");
+        let names: Vec<_> = lines.filter(|line| !line.starts_with("///")).collect();
+        let expected: Vec<_> =
+            CATALOGUE.iter().map(|planted| format!("{},", planted.name)).collect();
+        assert_eq!(names, expected);
     }
 
     #[test]
