@@ -10,11 +10,12 @@ use anyhow::{Context as _, bail, ensure};
 use crossbeam_channel::Receiver;
 use oarlock_kvserver::NodeRole;
 use oarlock_raft::memory;
+use oarlock_rpc::Denial;
 use oarlock_rpc::tcp::{Identity, TcpEnd};
 
 use super::group;
 use super::member::change::{self, tell_addresses};
-use super::shared::access::Connector;
+use super::shared::access::{ClusterAccess, Connector};
 use super::shared::cluster_file::ClusterFile;
 use super::shared::lost_directories;
 use super::shared::member::Member;
@@ -60,6 +61,8 @@ pub(crate) struct Args {
     memory: Option<usize>,
     #[command(flatten)]
     log: process::logging::LogArgs,
+    #[command(flatten)]
+    access: ClusterAccess,
 }
 
 /// How long the nodes may take to elect their first leader.
@@ -72,6 +75,7 @@ const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let stop_requests = signals::stop_requests().context("cannot listen for signals")?;
     let node_memory_bytes = node_memory_bytes(args)?;
+    let connector = args.access.connector()?;
     let mut file = ClusterFile::open_or_create(&args.dir, args.nodes)?;
     let first_address = format!("127.0.0.1:{}/127.0.0.1:{}", args.peer_port, args.client_port);
     lost_directories::replace(&args.dir, &mut file, &first_address)?;
@@ -84,7 +88,11 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let node_flags =
         node_flags.into_iter().flatten().flatten().chain(args.log.to_flags()).collect();
     let http_addrs = http_addrs(args, &members)?;
-    let mut cluster = Cluster { node_flags, http_addrs, ..Cluster::default() };
+    let own_flags =
+        members.iter().zip(0..).map(|(it, nth)| Ok((it.id, args.access.node_flags(nth)?)));
+    let own_flags = own_flags.collect::<anyhow::Result<_>>()?;
+    let mut cluster =
+        Cluster { node_flags, own_flags, connector, http_addrs, ..Cluster::default() };
     for member in members.iter().filter(|member| !file.joins(member.id)) {
         cluster.start_node(&args.dir, member, &members, &file)?;
     }
@@ -98,7 +106,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
         cluster.carry_out_replacements(&args.dir, &members, &mut file)?;
         cluster.tell_addresses(&members);
         if cluster.grow(args.groups, &stop_requests)? {
-            say(cluster.introduction(args.client_port));
+            say(cluster.introduction(args.client_port, &args.access));
             cluster.monitor(&stop_requests)?;
         }
     }
@@ -176,6 +184,8 @@ struct Cluster {
     leader: Option<(u64, u64)>,
     /// Further arguments for every node.
     node_flags: Vec<String>,
+    /// Further arguments for each node, by its id.
+    own_flags: BTreeMap<u64, Vec<String>>,
     connector: Connector,
     http_addrs: BTreeMap<u64, String>,
 }
@@ -189,7 +199,7 @@ impl Cluster {
         members: &[Member],
         file: &ClusterFile,
     ) -> anyhow::Result<()> {
-        let mut flags = self.node_flags.clone();
+        let mut flags = [&self.node_flags[..], &self.own_flags[&member.id]].concat();
         if let Some(addr) = self.http_addrs.get(&member.id) {
             flags.extend(["--http-addr".to_owned(), addr.clone()]);
         }
@@ -278,7 +288,7 @@ impl Cluster {
             if stop_requests.recv_timeout(STARTUP_POLL_INTERVAL).is_ok() {
                 return Ok(true);
             }
-            self.leader = self.ask_for_leader();
+            self.leader = self.ask_for_leader().context("the nodes do not admit this command")?;
             ensure!(
                 Instant::now() < deadline,
                 "no node leads after {STARTUP_TIMEOUT:?}; see {}",
@@ -312,7 +322,7 @@ impl Cluster {
     }
 
     /// The text printed when the cluster is ready: its nodes, and commands to try.
-    fn introduction(&self, client_port: u16) -> String {
+    fn introduction(&self, client_port: u16, access: &ClusterAccess) -> String {
         let rows: Vec<_> = self
             .nodes
             .iter()
@@ -330,10 +340,11 @@ impl Cluster {
         let console = console.map(|addr| format!("The console is at http://{addr}/\n"));
         let console = console.unwrap_or_default();
         let oarlock = process::program();
+        let [for_redis, for_tools] = access.example_flags();
         format!(
-            "{table}\n{lead}  redis-cli -p {client_port} set greeting hello\n  \
-               {oarlock} get greeting --addr 127.0.0.1:{client_port}\n  \
-               {oarlock} status --addr 127.0.0.1:{client_port}\n\
+            "{table}\n{lead}  redis-cli{for_redis} -p {client_port} set greeting hello\n  \
+               {oarlock} get greeting --addr 127.0.0.1:{client_port}{for_tools}\n  \
+               {oarlock} status --addr 127.0.0.1:{client_port}{for_tools}\n\
              {console}Ctrl-C stops the cluster. Its data stays."
         )
     }
@@ -351,7 +362,8 @@ impl Cluster {
                 );
             }
 
-            let leader = self.ask_for_leader();
+            // If the password has changed meanwhile, the nodes go on and are merely not reported on.
+            let leader = self.ask_for_leader().unwrap_or(None);
             if leader.is_some() && leader != self.leader {
                 self.leader = leader;
                 if let Some((leader, term)) = leader {
@@ -374,13 +386,20 @@ impl Cluster {
     }
 
     /// The leader's id and term, according to the first node that knows a leader.
-    fn ask_for_leader(&self) -> Option<(u64, u64)> {
+    fn ask_for_leader(&self) -> Result<Option<(u64, u64)>, Denial> {
         let deadline = Instant::now() + POLL_INTERVAL;
         let running = self.nodes.iter().filter(|node| node.is_running());
-        let mut answers = running
-            .map(|node| node_messages::ask_status(&self.ends[&node.member.id], deadline))
-            .filter_map(|answer| leader_of(&answer.ok()??));
-        answers.next()
+        let mut denials = Vec::new();
+        for end in running.map(|node| &self.ends[&node.member.id]) {
+            match node_messages::ask_status(end, deadline).map(|answer| leader_of(&answer?)) {
+                Ok(Some(leader)) => return Ok(Some(leader)),
+                Ok(None) => {}
+                Err(denial) => denials.push(denial),
+            }
+        }
+
+        // A single denial may come from another program that holds the port of a node.
+        if denials.len() > self.nodes.len() / 2 { Err(denials.remove(0)) } else { Ok(None) }
     }
 }
 

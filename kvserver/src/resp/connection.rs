@@ -8,6 +8,7 @@ mod eviction;
 pub(super) mod permit;
 pub(super) mod replies;
 mod subscriber;
+pub(super) mod tls;
 pub(super) mod unconfirmed;
 
 use std::io::{self, ErrorKind, Read, Write};
@@ -22,9 +23,11 @@ use self::backlog::Backlog;
 use self::eviction::Eviction;
 use self::permit::Permit;
 use self::replies::{Replies, count_replies};
+use self::tls::Tls;
 use self::unconfirmed::Unconfirmed;
 use super::batch::closed_loop::ClosedLoopDetector;
 use super::conversation::{Conversation, Next};
+use super::event_queue::Entrance;
 use super::event_queue::poller::Interest;
 use super::pipeline::StoreRequest;
 use super::server_state::account::Counted;
@@ -53,8 +56,8 @@ const PIPELINE_GAP: Duration = Duration::from_millis(50);
 
 /// The phases of a connection, in their order.
 pub(super) enum Phase {
-    /// No byte has arrived, so the protocol is unknown. If the connection `is_over_limit` of
-    /// clients, it has a deadline for its first byte.
+    /// No byte of plaintext has arrived, so the protocol is unknown. If the connection
+    /// `is_over_limit` of clients, it has little time for its first byte.
     Detecting { is_over_limit: bool },
     /// The connection belongs to a Redis client.
     Active(Box<Conversation>),
@@ -96,12 +99,22 @@ pub(super) struct RequestState {
     pub(super) only_reads: bool,
 }
 
+/// Where and when a connection has arrived.
+pub(super) struct Arrival {
+    pub(super) entrance: Entrance,
+    pub(super) at: Instant,
+    /// Set from the beginning of a conversation that needs a password until it has got one.
+    pub(super) login_deadline: Option<Instant>,
+}
+
 /// One connection.
 pub(super) struct ClientSocket {
     /// Declared before `stream`, so that it is dropped first: the client leaves `CLIENT LIST`
     /// before it can see its connection close.
     pub(super) phase: Phase,
     pub(super) stream: TcpStream,
+    pub(super) tls: Option<Box<Tls>>,
+    pub(super) arrival: Arrival,
     /// The client's address, which a broken socket no longer tells.
     pub(super) addr: String,
     pub(super) registered: Registration,
@@ -115,8 +128,10 @@ pub(super) struct ClientSocket {
     pub(super) has_yielded: bool,
     pub(super) input: InputState,
     out: Replies,
-    /// How many bytes the socket has accepted in all.
+    /// How many bytes of replies the socket has accepted in all; with TLS, in whole records.
     pub(super) written_bytes: u64,
+    /// How many bytes the socket has accepted in all. With TLS they are the encrypted ones.
+    pub(super) wire_bytes: u64,
     pub(super) unconfirmed: Unconfirmed,
     eviction: Option<Box<Eviction>>,
 }
@@ -139,11 +154,12 @@ pub(super) struct InputState {
 }
 
 impl ClientSocket {
-    /// A new connection, which must send its first byte by `deadline` if it has one.
+    /// A new connection, which has arrived `now`.
     pub(super) fn new(
         stream: TcpStream,
         is_over_limit: bool,
-        deadline: Option<Instant>,
+        entrance: Entrance,
+        now: Instant,
     ) -> io::Result<Self> {
         stream.set_nonblocking(true)?;
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_IDLE);
@@ -154,8 +170,10 @@ impl ClientSocket {
             phase: Phase::Detecting { is_over_limit },
             addr: addr_of(&stream),
             stream,
+            tls: None,
+            arrival: Arrival { entrance, at: now, login_deadline: None },
             registered: Registration { interest, ..Registration::default() },
-            deadline,
+            deadline: None,
             write_deadline: None,
             request: RequestState::default(),
             permit: Permit::None,
@@ -163,6 +181,7 @@ impl ClientSocket {
             input: InputState::default(),
             out: Replies::default(),
             written_bytes: 0,
+            wire_bytes: 0,
             unconfirmed: Unconfirmed::default(),
             eviction: None,
         })
@@ -201,6 +220,7 @@ impl ClientSocket {
             conversation.forbid_sleep();
         }
         let next = conversation.advance(now, &mut self.out.open);
+        self.arrival.login_deadline.take_if(|_| conversation.is_authenticated());
         if matches!(next, Next::NeedsInput)
             && let Some(piece) = self.input.backlog.pop()
         {
@@ -248,7 +268,9 @@ impl ClientSocket {
         }
         let retry = conversation.answer(result, took, &mut self.out.open);
         if retry.is_none() {
-            self.unconfirmed.place(self.written_bytes + self.out.unsent_bytes() as u64);
+            let sealed = self.tls.as_ref().map_or(0, |tls| tls.sealed_bytes());
+            self.unconfirmed.place(self.written_bytes + (sealed + self.out.unsent_bytes()) as u64);
+            self.unconfirmed.locate(self.written_bytes, self.wire_bytes);
         }
 
         // After an error that clients retry, the rest of the pipeline is rejected too. If the
@@ -261,10 +283,18 @@ impl ClientSocket {
                 Some(since) if was_reading && now.duration_since(since) >= PIPELINE_GAP => since,
                 _ => now,
             };
-            let unfed = unread + self.input.backlog.len() as u64;
-            conversation.extend_rejection(unfed, last_arrival, now);
+            self.extend_rejection(unread, last_arrival, now);
         }
         retry
+    }
+
+    /// Extends a rejected pipeline over the backlog, and over the `unread` bytes in the socket.
+    fn extend_rejection(&mut self, mut unread: u64, last_arrival: Instant, now: Instant) {
+        let Phase::Active(conversation) = &mut self.phase else { return };
+        if let Some(tls) = &mut self.tls {
+            tls.reject_input(std::mem::take(&mut unread));
+        }
+        conversation.extend_rejection(unread + self.input.backlog.len() as u64, last_arrival, now);
     }
 
     /// Passes received bytes to the conversation, if the connection is active.
@@ -273,7 +303,8 @@ impl ClientSocket {
         let is_blocked = self.has_replies();
         let Phase::Active(conversation) = &mut self.phase else { return };
         self.input.silent_since = Some(now);
-        let is_rejecting = conversation.is_rejecting(now);
+        let was_rejected_unread = self.tls.as_mut().is_some_and(|tls| tls.feed());
+        let is_rejecting = was_rejected_unread || conversation.is_rejecting(now);
         let is_far_ahead = is_blocked && conversation.unread_bytes() >= READ_AHEAD_BYTES;
         match &mut self.eviction {
             _ if is_far_ahead || !self.input.backlog.is_empty() => self.input.backlog.push(bytes),
@@ -281,8 +312,7 @@ impl ClientSocket {
             None => conversation.feed(bytes),
         }
         if is_rejecting {
-            let unfed = unread_bytes(&self.stream) + self.input.backlog.len() as u64;
-            conversation.extend_rejection(unfed, now, now);
+            self.extend_rejection(unread_bytes(&self.stream), now, now);
         }
 
         // A client that keeps sending gets more time to read its replies: it may read them only
@@ -313,11 +343,12 @@ impl ClientSocket {
             + retry
             + self.conversation().map_or(0, Conversation::kept_bytes)
             + self.out.kept_bytes()
+            + self.tls.as_ref().map_or(0, |tls| tls.kept_bytes())
     }
 
     /// Whether replies are waiting to be written to the socket.
     pub(super) fn has_replies(&self) -> bool {
-        !self.out.is_empty()
+        !self.out.is_empty() || self.tls.as_ref().is_some_and(|tls| tls.has_unsent())
     }
 
     /// Whether a request is on its way to the store or back.
@@ -335,18 +366,29 @@ impl ClientSocket {
     /// The earliest time at which the connection needs attention.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let wakes_at = self.conversation().and_then(Conversation::wakes_at);
-        [self.deadline, self.write_deadline, wakes_at].into_iter().flatten().min()
+        [self.deadline, self.write_deadline, self.arrival.login_deadline, wakes_at]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Writes as much of the replies as the socket accepts, and starts the write time-out if some
     /// remain. An error means that the client is gone.
     pub(super) fn write(&mut self, front: &FrontEnd, now: Instant) -> io::Result<()> {
         while self.has_replies() {
-            match (&self.stream).write(self.out.unsent()) {
-                Ok(0) => return Err(ErrorKind::WriteZero.into()),
-                Ok(len) => {
+            let written = match &mut self.tls {
+                Some(tls) => tls.write(&self.stream, &mut self.out),
+                None => (&self.stream).write(self.out.unsent()).map(|len| {
                     self.out.consume(len);
+                    (len, len)
+                }),
+            };
+            match written {
+                Ok((0, _)) => return Err(ErrorKind::WriteZero.into()),
+                Ok((wire_len, len)) => {
+                    self.wire_bytes += wire_len as u64;
                     self.written_bytes += len as u64;
+                    self.unconfirmed.locate(self.written_bytes, self.wire_bytes);
                     self.write_deadline = None;
                     front.stats.bytes_out.fetch_add(len as u64, Ordering::Relaxed);
                 }

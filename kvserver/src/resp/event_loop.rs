@@ -17,7 +17,7 @@ use oarlock_sync::stages;
 use self::scheduling::with_default_scheduling;
 use super::connection::unconfirmed::HOLD_MAX;
 use super::connection::{ClientSocket, addr_of};
-use super::event_queue::{EventQueue, Events};
+use super::event_queue::{Entrance, EventQueue, Events};
 use super::server_state::drops::DropReason;
 use super::serving::deliveries::Deliveries;
 use super::serving::fan_out::{FanOut, Step};
@@ -26,9 +26,6 @@ use super::serving::{Disposition, Driver, PortState};
 /// This many connections beyond the limit on clients are kept until their first byte arrives. They
 /// may belong to the other protocol, for which that limit does not apply.
 pub(super) const DETECTING_MAX: usize = 64;
-
-/// How long a connection beyond the limit on clients may take to send its first byte.
-const DETECTING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// In one round, messages are passed on for about this long.
 const FAN_OUT_TIME_MAX: Duration = Duration::from_millis(2);
@@ -163,8 +160,8 @@ impl EventLoop {
         for token in events.woken {
             self.drive(token, |driver, socket| driver.on_woken(token, socket));
         }
-        for stream in events.streams {
-            self.accept(stream);
+        for (stream, entrance) in events.streams {
+            self.accept(stream, entrance);
         }
 
         for token in events.to_disconnect {
@@ -246,7 +243,7 @@ impl EventLoop {
     }
 
     /// Begins to serve a new connection, which the listener has already counted.
-    fn accept(&mut self, stream: TcpStream) {
+    fn accept(&mut self, stream: TcpStream, entrance: Entrance) {
         let options = &self.driver.port.front.options;
         let connections = self.driver.port.connections.load(Ordering::Relaxed);
         let is_over_limit = connections > options.clients_max;
@@ -254,22 +251,24 @@ impl EventLoop {
             // Silent connections must not lock out clients that know the password.
             let has_made_room =
                 self.driver.port.front.needs_password() && self.close_oldest_unauthenticated();
-            if !has_made_room {
+            if !has_made_room && !self.close_oldest_handshake() {
                 return self.driver.port.reject_connection(stream);
             }
         }
 
         let token = self.next_token;
         self.next_token += 1;
-        let deadline = is_over_limit.then(|| self.driver.now + DETECTING_TIMEOUT);
         let addr = addr_of(&stream);
-        let added = ClientSocket::new(stream, is_over_limit, deadline).and_then(|socket| {
-            self.events.poller.add(&socket.stream, token, socket.registered.interest)?;
-            Ok(socket)
-        });
+        let added = ClientSocket::new(stream, is_over_limit, entrance, self.driver.now).and_then(
+            |socket| {
+                self.events.poller.add(&socket.stream, token, socket.registered.interest)?;
+                Ok(socket)
+            },
+        );
 
         match added {
-            Ok(socket) if self.shutdown_deadline.is_none() => {
+            Ok(mut socket) if self.shutdown_deadline.is_none() => {
+                self.driver.set_opening_deadline(&mut socket);
                 self.sockets.insert(token, socket);
                 // This registers the connection's deadline.
                 self.drive(token, |_, _| Ok(Disposition::Keep));
@@ -285,8 +284,17 @@ impl EventLoop {
 
     /// Closes the oldest unauthenticated connection. Returns false if there is none.
     fn close_oldest_unauthenticated(&mut self) -> bool {
-        let unauthenticated = self.sockets.iter().filter(|(_, socket)| !socket.is_authenticated());
-        let Some(oldest) = unauthenticated.map(|(&token, _)| token).min() else { return false };
+        self.close_oldest(|socket| !socket.is_authenticated())
+    }
+
+    /// Closes the oldest connection that owes a handshake of TLS. Returns false if there is none.
+    fn close_oldest_handshake(&mut self) -> bool {
+        self.driver.port.tls.is_some() && self.close_oldest(ClientSocket::owes_handshake)
+    }
+
+    fn close_oldest(&mut self, is_chosen: impl Fn(&ClientSocket) -> bool) -> bool {
+        let chosen = self.sockets.iter().filter(|(_, socket)| is_chosen(socket));
+        let Some(oldest) = chosen.map(|(&token, _)| token).min() else { return false };
         if let Some(socket) = self.sockets.get(&oldest) {
             self.driver.port.front.record_displaced(&socket.addr);
         }
@@ -377,14 +385,13 @@ impl EventLoop {
             log::error!(target: "CLNT", "a connection cannot be removed from the poller: {error}");
         }
 
-        if disposition == Disposition::OtherProtocol
-            && let Some(other) = &self.driver.port.other
-        {
+        if disposition == Disposition::OtherProtocol {
             match socket.stream.set_nonblocking(false) {
-                Ok(()) => with_default_scheduling(|| (other.serve)(socket.stream)),
+                Ok(()) => with_default_scheduling(|| self.driver.port.serve_other(socket)),
                 Err(error) => self.driver.on_lost(&socket, &error),
             }
         } else {
+            socket.end_tls();
             self.deliveries.close(socket, self.driver.now);
         }
     }

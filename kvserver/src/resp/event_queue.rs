@@ -23,7 +23,7 @@ use crate::error::ExecuteError;
 #[derive(Default)]
 pub(super) struct Events {
     /// New connections.
-    pub(super) streams: Vec<TcpStream>,
+    pub(super) streams: Vec<(TcpStream, Entrance)>,
     /// [`EventQueue::take`] leaves these in the queue.
     pub(super) published: Published,
     pub(super) answered: Vec<AnsweredBatch>,
@@ -33,6 +33,17 @@ pub(super) struct Events {
     pub(super) to_disconnect: Vec<u64>,
     /// Set when the port is closing. Connections that remain at this time are dropped.
     pub(super) shutdown_deadline: Option<Instant>,
+}
+
+/// The kind of address at which a connection has arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Entrance {
+    /// The client address. It takes plaintext, and TLS too if the node has a certificate.
+    Open,
+    /// The client address, which takes only TLS.
+    OnlyTls,
+    /// A second address, which takes only TLS.
+    SecondForTls,
 }
 
 /// The messages for an event loop's subscribers.

@@ -1,7 +1,7 @@
 //! Accepts connections on a port, and distributes them over a few event loops.
 //!
 //! Another protocol may share the port. Its connections are recognised by their first byte, which
-//! no Redis client sends.
+//! no Redis client sends. TLS is recognised in the same way, and both protocols run inside it.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -10,16 +10,17 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use oarlock_rpc::tcp::{Accepting, Listener};
+use oarlock_rpc::tcp::{Accepting, Listener, Stream, TlsAcceptor};
 use parking_lot::{Condvar, Mutex};
 
+use super::connection::tls::SESSION_BYTES;
 use super::event_loop::scheduling::use_batch_scheduling;
 use super::event_loop::{DETECTING_MAX, EventLoop};
-use super::event_queue::EventQueue;
 use super::event_queue::poller::Poller;
+use super::event_queue::{Entrance, EventQueue};
 use super::server_state::FrontEnd;
 use super::serving::memory::LoopHandle;
-use super::serving::{OtherProtocol, PortState};
+use super::serving::{OtherProtocol, PortState, PortTls};
 
 /// How often the accept thread checks for room while the port has too many connections.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -28,17 +29,41 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// takes a file descriptor.
 const EXTRA_CONNECTIONS_MAX: usize = 2 * DETECTING_MAX;
 
+/// How a port speaks TLS.
+#[non_exhaustive]
+pub struct RespTls {
+    /// Begins each session: a `TlsServer`, which the feature `tls` brings.
+    pub acceptor: Arc<dyn TlsAcceptor>,
+    /// A second listener, which takes only TLS. The first then takes plaintext as well as TLS.
+    /// Default: none, and the first takes only TLS.
+    pub second_listener: Option<Listener>,
+    /// Like [`OtherProtocol::serve`], for the connections that use TLS. Default: they are closed.
+    pub serve_other: Option<Arc<dyn Fn(Stream) + Send + Sync>>,
+}
+
+impl RespTls {
+    /// The clients' memory that an idle connection takes for TLS, in bytes.
+    pub const SESSION_BYTES: usize = SESSION_BYTES;
+
+    /// TLS for all connections of a port.
+    pub fn new(acceptor: Arc<dyn TlsAcceptor>) -> Self {
+        Self { acceptor, second_listener: None, serve_other: None }
+    }
+}
+
 /// A port that Redis clients connect to. Dropping it calls [`RespListener::shutdown`].
 pub struct RespListener {
     dispatcher: Arc<Dispatcher>,
     local_addr: SocketAddr,
-    accept_thread: Mutex<Option<Accepting>>,
+    accept_threads: Mutex<Vec<Accepting>>,
     event_loops: Mutex<Vec<JoinHandle<()>>>,
 }
 
 /// Passes new connections to the event loops in turn.
 struct Dispatcher {
     port: Arc<PortState>,
+    /// The kind of the first listener.
+    entrance: Entrance,
     /// Counts connections. The count modulo the number of event loops selects the next one.
     turn: AtomicUsize,
     is_closing: Mutex<bool>,
@@ -54,6 +79,23 @@ impl RespListener {
         front: Arc<FrontEnd>,
         other: Option<OtherProtocol>,
     ) -> io::Result<Self> {
+        Self::start_with_tls(listener, front, other, None)
+    }
+
+    /// Like [`start`](Self::start). The connections with and without `tls` share the event loops, and
+    /// the limits of clients and of memory.
+    pub fn start_with_tls(
+        listener: impl Into<Listener>,
+        front: Arc<FrontEnd>,
+        other: Option<OtherProtocol>,
+        mut tls: Option<RespTls>,
+    ) -> io::Result<Self> {
+        let second = tls.as_mut().and_then(|tls| tls.second_listener.take());
+        let entrance =
+            if tls.is_some() && second.is_none() { Entrance::OnlyTls } else { Entrance::Open };
+        let tls =
+            tls.map(|RespTls { acceptor, serve_other, .. }| PortTls { acceptor, serve_other });
+
         let listener = listener.into();
         let local_addr = listener.local_addr()?;
         let threads = front.options.threads.max(1);
@@ -62,7 +104,8 @@ impl RespListener {
         let connections = AtomicUsize::new(0);
         let has_workers = AtomicBool::new(false);
         let dispatcher = Arc::new(Dispatcher {
-            port: Arc::new(PortState { front, other, connections, has_workers, loops }),
+            port: Arc::new(PortState { front, other, tls, connections, has_workers, loops }),
+            entrance,
             turn: AtomicUsize::new(0),
             is_closing: Mutex::new(false),
             closing: Condvar::new(),
@@ -72,7 +115,7 @@ impl RespListener {
         let this = Self {
             dispatcher: Arc::clone(&dispatcher),
             local_addr,
-            accept_thread: Mutex::new(None),
+            accept_threads: Mutex::default(),
             event_loops: Mutex::default(),
         };
         for number in 0..threads {
@@ -82,11 +125,15 @@ impl RespListener {
             this.event_loops.lock().push(thread);
         }
 
-        let accept_thread = listener.accept("resp-accept", move |stream| {
-            dispatcher.wait_for_room();
-            dispatcher.dispatch(stream);
-        })?;
-        *this.accept_thread.lock() = Some(accept_thread);
+        let second = second.map(|second| (second, Entrance::SecondForTls));
+        for (listener, entrance) in [(listener, entrance)].into_iter().chain(second) {
+            let dispatcher = Arc::clone(&dispatcher);
+            let accept_thread = listener.accept("resp-accept", move |stream| {
+                dispatcher.wait_for_room();
+                dispatcher.dispatch(stream, entrance);
+            })?;
+            this.accept_threads.lock().push(accept_thread);
+        }
         Ok(this)
     }
 
@@ -102,7 +149,7 @@ impl RespListener {
 
     /// Serves a connection that was accepted elsewhere.
     pub fn serve_stream(&self, stream: TcpStream) {
-        self.dispatcher.dispatch(stream);
+        self.dispatcher.dispatch(stream, self.dispatcher.entrance);
     }
 
     /// Closes the port: stops accepting, answers the commands that have already arrived, closes all
@@ -114,8 +161,8 @@ impl RespListener {
     pub fn shutdown(&self) {
         *self.dispatcher.is_closing.lock() = true;
         self.dispatcher.closing.notify_all();
-        let accept_thread = self.accept_thread.lock().take();
-        drop(accept_thread);
+        let accept_threads = std::mem::take(&mut *self.accept_threads.lock());
+        drop(accept_threads);
 
         let deadline = Instant::now() + self.dispatcher.port.front.options.shutdown_grace;
         for handle in &*self.dispatcher.port.loops {
@@ -140,12 +187,13 @@ impl Dispatcher {
     }
 
     /// Passes `stream` to the next event loop, or closes it if the port has too many connections.
-    fn dispatch(&self, stream: TcpStream) {
+    fn dispatch(&self, stream: TcpStream, entrance: Entrance) {
         let connections = self.port.connections.fetch_add(1, Ordering::Relaxed);
         let turn = self.turn.fetch_add(1, Ordering::Relaxed) % self.port.loops.len();
         let mut stream = Some(stream);
         if connections < self.connections_max() {
-            self.port.loops[turn].events.push(|events| events.streams.extend(stream.take()));
+            let events = &self.port.loops[turn].events;
+            events.push(|events| events.streams.extend(stream.take().zip(Some(entrance))));
         }
         if let Some(stream) = stream {
             self.port.reject_connection(stream);

@@ -24,7 +24,7 @@
 //! | `conversation` | one client's commands and replies, without a socket and without blocking |
 //! | `blocking` | a blocking conversation, for programs that bring their own sockets |
 //! | `batch` | combines the commands of many connections into one request to the store |
-//! | `connection` | one non-blocking socket and its buffers |
+//! | `connection` | one non-blocking socket, its buffers and its TLS |
 //! | `serving` | handles each event of one connection, and shares out the clients' memory |
 //! | `event_loop` | a thread that serves many connections |
 //! | `listener` | accepts connections and distributes them over the event loops |
@@ -53,7 +53,7 @@ mod visitor;
 pub use crate::deprecated::Line;
 pub use blocking::{Connection, Flow};
 pub(crate) use commands::table::front_end_command_of;
-pub use listener::RespListener;
+pub use listener::{RespListener, RespTls};
 pub use oarlock_keyspace::Protocol;
 pub use oarlock_keyspace::commands::Arguments as Words;
 pub use parse::{ParseLimits, Parser, ProtocolError};

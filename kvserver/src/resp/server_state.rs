@@ -10,6 +10,7 @@ pub(super) mod figures;
 pub(super) mod health;
 pub(super) mod slow_log;
 pub(super) mod subscriptions;
+mod tls_addrs;
 pub(super) mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +21,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::commands::{CommandError, CommandId};
-use oarlock_raft::memory;
+use oarlock_raft::{PeerId, memory};
 use parking_lot::Mutex;
 
 use self::account::{MemoryAccount, UNIT_BYTES};
@@ -31,11 +32,13 @@ use self::figures::{FrontEndFigures, RequestStats};
 use self::health::{HealthSource, HealthSummary};
 use self::slow_log::{SlowCommand, SlowLog, Word};
 use self::subscriptions::{Subscriber, Subscriptions};
+use self::tls_addrs::TlsAddrs;
 use self::users::KnownUsers;
 use super::Store;
 use super::event_queue::ClientHandle;
 use crate::error::ExecuteError;
 use crate::listeners::Listeners;
+use crate::status::NodeStatus;
 
 /// The clients' memory always allows this many clients.
 const CLIENTS_MIN: usize = 1000;
@@ -90,6 +93,7 @@ pub struct FrontEnd {
     pub(super) started: Instant,
     /// The hosts from which a client has asked this node, as a Sentinel, for its master.
     pub(super) sentinel_hosts: Mutex<BTreeSet<String>>,
+    tls_addrs: TlsAddrs,
     health: OnceLock<HealthSource>,
 }
 
@@ -111,6 +115,7 @@ impl FrontEnd {
             stats: Stats::default(),
             started: Instant::now(),
             sentinel_hosts: Mutex::default(),
+            tls_addrs: TlsAddrs::default(),
             health: OnceLock::new(),
         })
     }
@@ -130,6 +135,18 @@ impl FrontEnd {
         Some(client)
     }
 
+    /// Sets the address that `member` has for TLS alone: `host:port`, or `:port` for the host of its
+    /// client address. The clients of [the second listener](super::RespTls::second_listener) are told
+    /// these addresses.
+    pub fn set_tls_addr(&self, member: PeerId, addr: Option<String>) {
+        self.tls_addrs.set(member, addr);
+    }
+
+    /// The node's status, with the addresses at which `client` should reach the members.
+    pub(super) fn status_for(&self, client: &Client) -> NodeStatus {
+        self.tls_addrs.apply(self.store.status(), client)
+    }
+
     /// Makes `client` a subscriber, to nothing yet.
     pub(super) fn new_subscriber(&self, client: &Client) -> Result<Subscriber, CommandError> {
         let (listeners, handle) =
@@ -144,7 +161,7 @@ impl FrontEnd {
 
     /// Records that the unauthenticated client at `addr` loses its place to a new one.
     pub(super) fn record_displaced(&self, addr: &str) {
-        let why = "it has not given the password, and a new client needs its place";
+        let why = "it has not authenticated, and a new client needs its place";
         self.stats.drops.record(DropReason::Unauthenticated, addr, why);
     }
 

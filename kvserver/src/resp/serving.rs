@@ -4,6 +4,7 @@
 pub(super) mod deliveries;
 pub(super) mod fan_out;
 pub(super) mod memory;
+mod opening;
 pub(super) mod permits;
 mod scarcity;
 mod settlements;
@@ -17,14 +18,15 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use oarlock_keyspace::{Answer, Op, OpError};
+use oarlock_rpc::tcp::{Stream, TlsAcceptor};
 
 use self::memory::{ClientMemory, LoopHandle};
+use self::opening::{HandshakeTime, LOGIN_TIMEOUT};
 use self::permits::{LARGE_BYTES_MIN, Permits};
 use super::batch::Batches;
 use super::connection::permit::{Permit, Purpose};
-use super::connection::{ClientSocket, Phase, SILENCE_MAX, addr_of, is_transient, request_bytes};
-use super::conversation::{Conversation, Next};
-use super::event_queue::ClientHandle;
+use super::connection::{ClientSocket, Phase, SILENCE_MAX, addr_of, request_bytes};
+use super::conversation::Next;
 use super::event_queue::poller::Ready;
 use super::pipeline::{Sharing, StoreRequest};
 use super::server_state::FrontEnd;
@@ -56,10 +58,18 @@ pub struct OtherProtocol {
     pub serve: Arc<dyn Fn(TcpStream) + Send + Sync>,
 }
 
+/// What the event loops need for TLS.
+pub(super) struct PortTls {
+    pub(super) acceptor: Arc<dyn TlsAcceptor>,
+    /// Takes over a connection of the [`OtherProtocol`] that uses TLS.
+    pub(super) serve_other: Option<Arc<dyn Fn(Stream) + Send + Sync>>,
+}
+
 /// The state that all threads of a port share.
 pub(super) struct PortState {
     pub(super) front: Arc<FrontEnd>,
     pub(super) other: Option<OtherProtocol>,
+    pub(super) tls: Option<PortTls>,
     /// The number of connections, including those that are still queued for an event loop.
     pub(super) connections: AtomicUsize,
     /// Whether any client has got a delivery.
@@ -68,6 +78,16 @@ pub(super) struct PortState {
 }
 
 impl PortState {
+    /// Passes a connection, whose socket blocks again, to the other protocol.
+    pub(super) fn serve_other(&self, socket: ClientSocket) {
+        let serve_tls = self.tls.as_ref().and_then(|tls| tls.serve_other.as_ref());
+        match (socket.tls, &self.other, serve_tls) {
+            (None, Some(other), _) => (other.serve)(socket.stream),
+            (Some(tls), _, Some(serve)) => serve(tls.into_stream(socket.stream)),
+            _ => {}
+        }
+    }
+
     /// Closes a connection, which was already counted, for lack of room.
     pub(super) fn reject_connection(&self, mut stream: TcpStream) {
         self.connections.fetch_sub(1, Ordering::Relaxed);
@@ -99,6 +119,9 @@ pub(super) struct Driver {
     held_publishers: Option<BTreeSet<u64>>,
     /// The buffer that all connections read into.
     read_buffer: Vec<u8>,
+    /// The buffer that all connections with TLS decrypt into.
+    clear_buffer: Vec<u8>,
+    handshake_time: HandshakeTime,
 }
 
 impl Driver {
@@ -114,6 +137,8 @@ impl Driver {
             now,
             held_publishers: None,
             read_buffer: vec![0; READ_BYTES],
+            clear_buffer: Vec::new(),
+            handshake_time: HandshakeTime { round: now, spent: Duration::ZERO },
         }
     }
 
@@ -220,13 +245,18 @@ impl Driver {
             return Ok(Disposition::Close);
         }
 
-        match socket.phase {
-            // A connection that has sent nothing is taken for a Redis client.
-            Phase::Detecting { .. } => self.admit_client(token, socket)?,
-            Phase::Active(_) => {}
-            Phase::Lingering { .. } => return Ok(Disposition::Close),
+        let is_late = socket.arrival.login_deadline.take_if(|at| *at <= self.now).is_some();
+        if is_late && !socket.is_authenticated() {
+            let why = format_args!("it has not authenticated within {LOGIN_TIMEOUT:?}");
+            self.port.front.stats.drops.record(DropReason::Unauthenticated, &socket.addr, why);
+            return Ok(Disposition::Close);
         }
-        self.make_progress(token, socket)
+
+        match socket.phase {
+            Phase::Detecting { .. } => self.on_opening_deadline(token, socket),
+            Phase::Active(_) => self.make_progress(token, socket),
+            Phase::Lingering { .. } => Ok(Disposition::Close),
+        }
     }
 
     /// Begins to close a connection: the commands received by now are answered, and later ones are
@@ -243,59 +273,10 @@ impl Driver {
         socket.cut_off_input();
         match socket.phase {
             Phase::Detecting { .. } if socket.input.has_ended => Ok(Disposition::Close),
+            Phase::Detecting { .. } if socket.owes_handshake() => Ok(Disposition::Close),
             Phase::Detecting { .. } => self.detect_protocol(token, socket),
             _ => self.make_progress(token, socket),
         }
-    }
-
-    /// Peeks at the connection's first byte, and begins to serve it if it is a Redis client.
-    fn detect_protocol(
-        &mut self,
-        token: u64,
-        socket: &mut ClientSocket,
-    ) -> io::Result<Disposition> {
-        let Phase::Detecting { is_over_limit } = socket.phase else { return Ok(Disposition::Keep) };
-        let mut byte = [0];
-        let first_byte = match socket.stream.peek(&mut byte) {
-            Ok(len) => (len > 0).then_some(byte[0]),
-            Err(error) if is_transient(&error) => return Ok(Disposition::Keep),
-            Err(error) => return Err(error),
-        };
-
-        if self.port.other.as_ref().is_some_and(|other| first_byte == Some(other.first_byte)) {
-            return Ok(Disposition::OtherProtocol);
-        }
-        // The client has closed its side without a command. If it is over the limit, it is still
-        // told so.
-        if first_byte.is_none() && !is_over_limit {
-            return Ok(Disposition::Close);
-        }
-
-        self.admit_client(token, socket)?;
-        if matches!(socket.phase, Phase::Active(_)) {
-            self.read(token, socket)?;
-        }
-        self.make_progress(token, socket)
-    }
-
-    /// Begins a conversation. If there are too many clients, sends an error and lingers instead.
-    fn admit_client(&mut self, token: u64, socket: &mut ClientSocket) -> io::Result<()> {
-        let front = &self.port.front;
-        socket.stream.set_nodelay(true)?;
-        let addrs = (socket.stream.peer_addr()?, socket.stream.local_addr()?);
-        let handle = ClientHandle { events: Arc::clone(&self.batches.events), token };
-
-        let Some(client) = front.add_client(Some(addrs), Some(handle)) else {
-            front.record_rejected(&socket.addr);
-            socket.push_reply(TOO_MANY_CLIENTS);
-            socket.write(front, self.now)?;
-            return socket.linger(self.now, LINGER_MAX);
-        };
-
-        front.stats.connections.fetch_add(1, Ordering::Relaxed);
-        socket.deadline = None;
-        socket.phase = Phase::Active(Box::new(Conversation::new(Arc::clone(front), client)));
-        Ok(())
     }
 
     /// Reads from the socket once, and passes the bytes to its conversation. A long pipeline may
@@ -303,8 +284,10 @@ impl Driver {
     fn read(&mut self, token: u64, socket: &mut ClientSocket) -> io::Result<()> {
         if self.may_read(token, socket)
             && let Some(len @ 1..) = socket.read(&mut self.read_buffer)?
+            && let clear @ [_, ..] =
+                socket.decrypt(&self.read_buffer[..len], &mut self.clear_buffer)?
         {
-            socket.feed(&self.read_buffer[..len], &self.port.front, self.now);
+            socket.feed(clear, &self.port.front, self.now);
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::{discovery, settings};
+use super::{discovery, settings, tls};
 use crate::cmd::http::HttpArgs;
 use crate::cmd::shared::member::{Member, check_address, check_host};
 use crate::cmd::shared::process::logging::LogArgs;
@@ -108,4 +108,6 @@ pub(crate) struct Args {
     /// Stop when standard input closes, which happens when the parent process ends.
     #[arg(long, hide = true)]
     pub(super) stop_with_stdin: bool,
+    #[command(flatten)]
+    pub(super) tls: tls::TlsArgs,
 }

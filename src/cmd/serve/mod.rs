@@ -8,6 +8,7 @@ mod gate;
 mod identity;
 mod monitoring;
 pub(crate) mod settings;
+mod tls;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -28,6 +29,7 @@ use self::clients::{resp_options, rpc_on_client_address, warn_of_passwords};
 use self::discovery::Rejoin;
 use self::end::{linger_if_removed, stop_reason, wait_for_end};
 use self::monitoring::Monitoring;
+use self::tls::Tls;
 use super::backup;
 use super::member::hints::hints;
 use super::member::list::MemberList;
@@ -63,15 +65,17 @@ fn serve(mut args: Args) -> anyhow::Result<()> {
     let password = args.password_file.as_deref().map(read_password).transpose()?;
     let rescue_password = args.rescue_password_file.as_deref().map(read_password).transpose()?;
     let secret = args.secret_file.as_deref().map(read_secret).transpose()?;
+    let mut tls = Tls::load(&args.tls)?;
 
     let mut monitoring = Monitoring::open(&args.http, None)?;
     let mut discovery = identity::settle(&mut args, secret.as_ref())?;
     logging::name_node(args.id, !group_dirs(&args.dir).is_empty());
     let list = MemberList::new(own_member(&args), args.listen_host.clone(), &args.peers)?;
-    let site = site_options(&args, &list, secret.clone(), &own_connector(password.as_deref())?)?;
+    let site = site_options(&args, &list, secret.clone(), password.as_deref())?;
 
-    // Bind both addresses first: if one is in use, nothing on disk is touched.
+    // Bind all addresses first: if one is in use, nothing on disk is touched.
     let client_listener = oarlock::listen_on_all(&args.client_addr, args.listen_host.as_deref())?;
+    tls.bind(args.listen_host.as_deref())?;
     let (mut cluster, persister, peer_listener) = Site::prepare(&site)?.split();
     discovery.as_mut().map_or(Ok(()), |discovery| discovery.complete(&mut cluster))?;
     memory::log_limit();
@@ -96,6 +100,7 @@ fn serve(mut args: Args) -> anyhow::Result<()> {
         Arc::new(NodeService::new(site.id, Arc::clone(&groups), Prober { identity, secret }));
     let [to_clients, to_peers] =
         [groups.to_clients(), groups.to_peers()].map(|to| to.with("Node", Arc::clone(&node) as _));
+    let to_peers = tls.add_service(to_peers);
     let bound_for_clients = client_listener.local_addrs()?;
     let bound_for_peers = peer_listener.local_addrs()?;
     let (peer_server, dismissals) = match discovery {
@@ -104,13 +109,14 @@ fn serve(mut args: Args) -> anyhow::Result<()> {
     };
 
     let room = open_files::make_room_for_node(RespOptions::default().clients_max);
-    let front = FrontEnd::new(groups.store(), resp_options(room.clients, password));
+    let front = FrontEnd::new(groups.store(), tls.limit(resp_options(room.clients, password)));
     rescue_password.inspect(|password| front.set_rescue_password(password));
     warn_of_passwords(&args, &front);
     let (other, rpc_server) =
         rpc_on_client_address(identity, to_clients, room.rpc_connections, Arc::clone(&front));
     monitoring.start(&node.monitor, &front, &args.dir)?;
-    let resp = RespListener::start(client_listener, front, Some(other))?;
+    let resp_tls = tls.start(&front, &rpc_server, groups.first())?;
+    let resp = RespListener::start_with_tls(client_listener, front, Some(other), resp_tls)?;
     log::info!(
         "node {} of cluster {} serves clients on {} and other nodes on {}; its data is in {}",
         args.id,
@@ -157,18 +163,25 @@ fn own_member(args: &Args) -> Member {
 }
 
 /// How this node connects to the client addresses of other nodes.
-fn own_connector(password: Option<&str>) -> anyhow::Result<Connector> {
-    Connector::new(password.map(|it| Credentials::new(Credentials::DEFAULT_USER, it)), None)
+fn own_connector(args: &Args, password: Option<&str>) -> anyhow::Result<Connector> {
+    let credentials = password.map(|it| Credentials::new(Credentials::DEFAULT_USER, it));
+    Connector::new(credentials, args.tls.files_for_others())
 }
 
 fn site_options(
     args: &Args,
     list: &MemberList,
     secret: Option<Secret>,
-    connector: &Connector,
+    password: Option<&str>,
 ) -> anyhow::Result<SiteOptions> {
     let cluster_id = match &args.join {
-        Some(addr) => join::cluster_to_join(&args.dir, args.id, addr, args.cluster_id, connector)?,
+        Some(addr) => join::cluster_to_join(
+            &args.dir,
+            args.id,
+            addr,
+            args.cluster_id,
+            &own_connector(args, password)?,
+        )?,
         None => args.cluster_id,
     };
     Ok(SiteOptions {

@@ -4,23 +4,24 @@
 //! names. The tool then gives the node's password, and trusts the node's certificate.
 
 mod connector;
+mod credentials;
+mod local_cluster;
+mod node_tls;
 
-use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::builder::FalseyValueParser;
-use oarlock_rpc::tcp::{Credentials, TlsFiles};
+use oarlock_rpc::tcp::TlsFiles;
 
 pub(crate) use self::connector::Connector;
+use self::credentials::{USER_VARIABLE, credentials};
+pub(crate) use self::local_cluster::ClusterAccess;
+pub(crate) use self::node_tls::NodeTls;
 use super::member::check_address;
-use super::secret::read_password;
 
 /// The variable for every tool's `--addr`: one address, or several with commas between them.
 pub(crate) const ADDR_VARIABLE: &str = "OARLOCK_ADDR";
 
-/// The password has no flag, because every user of a machine can read a command line.
-const PASSWORD_VARIABLE: &str = "OARLOCK_PASSWORD";
 const PASSWORD_FILE_VARIABLE: &str = "OARLOCK_PASSWORD_FILE";
 
 const HEADING: &str = "Access";
@@ -29,7 +30,7 @@ const HEADING: &str = "Access";
 #[derive(Clone, Default, clap::Args)]
 pub(crate) struct Access {
     /// The user to act as [default: default].
-    #[arg(long, global = true, help_heading = HEADING, env = "OARLOCK_USER", value_name = "NAME")]
+    #[arg(long, global = true, help_heading = HEADING, env = USER_VARIABLE, value_name = "NAME")]
     user: Option<String>,
     #[arg(long, global = true, help_heading = HEADING, env = PASSWORD_FILE_VARIABLE, value_name = "FILE",
           help = "A file whose first line is the password. Or put the password itself into OARLOCK_PASSWORD")]
@@ -54,30 +55,14 @@ impl Access {
     pub(crate) fn connector(&self) -> anyhow::Result<Connector> {
         let files = TlsFiles::new(self.tls_cert.clone(), self.tls_key.clone(), self.tls_ca.clone());
         let uses_tls = self.tls || files != TlsFiles::default();
-        Connector::new(self.credentials()?, uses_tls.then_some(files))
-    }
 
-    fn credentials(&self) -> anyhow::Result<Option<Credentials>> {
-        let password = self.password()?;
-        if self.user.is_none() && password.is_none() {
-            return Ok(None);
-        }
-        let user = self.user.as_deref().unwrap_or(Credentials::DEFAULT_USER);
-        Ok(Some(Credentials::new(user, password.unwrap_or_default())))
-    }
-
-    /// The flag counts first, then the variable with the password, and last the one with the file,
-    /// which may be the node's.
-    fn password(&self) -> anyhow::Result<Option<Vec<u8>>> {
-        let given = std::env::var_os(PASSWORD_VARIABLE).filter(|password| !password.is_empty());
-        let is_inherited =
-            |file: &Path| std::env::var_os(PASSWORD_FILE_VARIABLE).is_some_and(|it| it == file);
-        match &self.password_file {
-            Some(file) if given.is_none() || !is_inherited(file) => {
-                Ok(Some(read_password(file)?.into_bytes()))
-            }
-            _ => Ok(given.map(OsString::into_vec)),
-        }
+        let file = self.password_file.as_deref();
+        let inherited = std::env::var_os(PASSWORD_FILE_VARIABLE);
+        let own_file = file.filter(|file| inherited.as_deref() != Some(file.as_os_str()));
+        Connector::new(
+            credentials(self.user.as_deref(), own_file, file)?,
+            uses_tls.then_some(files),
+        )
     }
 }
 

@@ -1,6 +1,11 @@
 //! Passwords and TLS, for Redis clients and for the program's own commands.
 
+mod certificates;
+mod denials;
+mod files;
 mod passwords;
+mod secured;
+mod tls;
 mod users;
 
 use std::process::Output;

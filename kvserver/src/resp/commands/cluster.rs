@@ -234,7 +234,7 @@ fn keyslot(_: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
 /// `CLUSTER INFO`
 fn info(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     check_enabled(context)?;
-    let status = context.front.store.status();
+    let status = context.front.status_for(&context.state.client);
     let health = context.front.health();
     let state = if has_leaders(&status, health.as_ref()) { "ok" } else { "fail" };
     let failed = health.as_ref().map_or(0, |health| health.slots_without_leader);
@@ -290,7 +290,7 @@ fn slots(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
         Reply::Array(vec![Reply::bulk(node.host), Reply::integer(node.port), name, metadata])
     };
 
-    let status = context.front.store.status();
+    let status = context.front.status_for(&context.state.client);
     let health = context.front.health().unwrap_or_default();
     let mut ranges = Vec::new();
     for mut shard in shards_of(context, &status) {
@@ -306,7 +306,7 @@ fn slots(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
 /// `CLUSTER SHARDS`
 fn shards(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
     check_enabled(context)?;
-    let status = context.front.store.status();
+    let status = context.front.status_for(&context.state.client);
     let health = context.front.health().unwrap_or_default();
     let describe_shard = |shard: &Shard<'_>| {
         let describe_node = |node: &Node<'_>| {
@@ -316,7 +316,9 @@ fn shards(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
                 Some(NodeHealth::Dead) => "fail",
                 Some(NodeHealth::Lost | NodeHealth::Lagging) => "loading",
             };
-            Reply::map([
+            let tls_port =
+                context.state.client.tls.get().map(|_| ("tls-port", Reply::integer(node.port)));
+            let fields = [
                 ("id", Reply::bulk(member_name(node.id))),
                 ("port", Reply::integer(node.port)),
                 ("ip", Reply::bulk(node.host)),
@@ -324,7 +326,8 @@ fn shards(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
                 ("role", Reply::bulk(role)),
                 ("replication-offset", Reply::integer(status.commit_index)),
                 ("health", Reply::bulk(health)),
-            ])
+            ];
+            Reply::map(fields.into_iter().chain(tls_port))
         };
         Reply::map([
             ("slots", Reply::Array(shard.slots.iter().flat_map(first_and_last).collect())),
@@ -343,7 +346,7 @@ fn nodes(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
         return Err(disabled());
     }
 
-    let status = context.front.store.status();
+    let status = context.front.status_for(&context.state.client);
     let health = context.front.health().unwrap_or_default();
     let mut text = String::new();
     for shard in shards_of(context, &status) {
@@ -361,7 +364,7 @@ fn replicas(context: &mut Context<'_>, mut args: Args<'_>) -> CommandResult {
     let name = String::from_utf8_lossy(args.take()?);
     let is_named = |node: &Node<'_>| member_name(node.id) == name;
 
-    let status = context.front.store.status();
+    let status = context.front.status_for(&context.state.client);
     let shards = shards_of(context, &status);
     let Some(shard) = shards.iter().find(|shard| is_named(&shard.master)) else {
         return Err(CommandError::new(if nodes_of(&status).iter().any(is_named) {

@@ -111,7 +111,7 @@ fn host_of(client: &Client) -> &str {
 
 /// `SENTINEL GET-MASTER-ADDR-BY-NAME name`
 fn master_address(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
-    let status = context.front.store.status();
+    let status = context.front.status_for(&context.state.client);
     let node = name_master(context, &status)?;
     let address = vec![Reply::bulk(node.host), Reply::bulk(node.port.to_string())];
     Ok(if status.leader.is_some() { Reply::Array(address) } else { Reply::NullArray })
@@ -134,14 +134,14 @@ fn replicas(_: &mut Context<'_>, _: Args<'_>) -> CommandResult {
 
 /// `SENTINEL SENTINELS name`
 fn sentinels(context: &mut Context<'_>, _: Args<'_>) -> CommandResult {
-    let status = context.front.store.status();
+    let status = context.front.status_for(&context.state.client);
     let others = nodes_of(&status).into_iter().filter(|node| node.id != status.id);
     let describe = |node| Reply::map(fields_of(&node, member_name(node.id).as_bytes(), "sentinel"));
     Ok(Reply::Array(others.map(describe).collect()))
 }
 
 fn describe_master(context: &Context<'_>, name: &[u8]) -> CommandResult {
-    let status = context.front.store.status();
+    let status = context.front.status_for(&context.state.client);
     let flags = if status.leader.is_some() { "master" } else { "s_down,o_down,master" };
     let numbers = [
         ("config-epoch", status.term),

@@ -34,6 +34,8 @@ impl ClientSocket {
         self.phase = Phase::Lingering { until: now + timeout };
         self.input.backlog = Backlog::default();
         self.eviction = None;
+        self.arrival.login_deadline = None;
+        self.end_tls();
         self.stream.shutdown(Shutdown::Write)?;
         self.input.cutoff = None;
         self.input.has_ended = false;

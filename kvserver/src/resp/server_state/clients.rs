@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::Wake;
 use std::time::Instant;
 
@@ -20,11 +20,22 @@ pub(in crate::resp) struct Client {
     pub(in crate::resp) connected: Instant,
     /// Reaches the client's connection; `None` if the embedding program owns the socket.
     pub(in crate::resp) handle: Option<ClientHandle>,
+    /// Set before the conversation begins, if the connection uses TLS.
+    pub(in crate::resp) tls: OnceLock<ClientTls>,
     details: Mutex<ClientDetails>,
     /// For a client without a handle: whether it has been woken since it last slept.
     is_woken: Mutex<bool>,
     /// Predicate: `is_woken` is true.
     woken: Condvar,
+}
+
+/// What the handshake of TLS has told of a client.
+pub(in crate::resp) struct ClientTls {
+    /// The common name in the client's verified certificate.
+    #[allow(dead_code, reason = "it names the client's user")]
+    pub(in crate::resp) certificate_name: Option<String>,
+    /// Whether the client has come to the address that the node has for TLS alone.
+    pub(in crate::resp) is_at_second_address: bool,
 }
 
 /// The changing part of a client's entry: its own description, and the state of its conversation.
@@ -230,6 +241,7 @@ impl Clients {
             local_addr,
             connected: now,
             handle,
+            tls: OnceLock::new(),
             details: Mutex::new(details),
             is_woken: Mutex::new(false),
             woken: Condvar::new(),

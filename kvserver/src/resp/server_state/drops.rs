@@ -28,7 +28,7 @@ pub(in crate::resp) enum DropReason {
     Killed,
     /// The node has as many clients as it allows.
     Maxclients,
-    /// The client had not given the password, and another one needed its place.
+    /// The client did not authenticate in time, or before another one needed its place.
     Unauthenticated,
     /// The node stopped before the client had all its replies.
     Shutdown,
@@ -38,11 +38,13 @@ pub(in crate::resp) enum DropReason {
     Gap,
     /// A system call of this node failed.
     Error,
+    /// The handshake of TLS failed, or only one side uses TLS.
+    Tls,
 }
 
 impl DropReason {
     /// All reasons, in the order of their declaration.
-    pub(in crate::resp) const ALL: [Self; 10] = [
+    pub(in crate::resp) const ALL: [Self; 11] = [
         Self::Memory,
         Self::Timeout,
         Self::Protocol,
@@ -53,6 +55,7 @@ impl DropReason {
         Self::Lost,
         Self::Gap,
         Self::Error,
+        Self::Tls,
     ];
 
     /// The field of `INFO` that counts this reason.

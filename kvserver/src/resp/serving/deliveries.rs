@@ -35,7 +35,7 @@ pub(in crate::resp) struct Deliveries {
 /// A connection that has left the event loop. Its socket stays open while replies are under way.
 struct ClosedConnection {
     stream: TcpStream,
-    written_bytes: u64,
+    wire_bytes: u64,
     unconfirmed: Unconfirmed,
 }
 
@@ -56,7 +56,7 @@ impl Deliveries {
             let unwritten = socket.unconfirmed.take_beyond(socket.written_bytes);
             self.settlements.add(unwritten, HandBack, now);
         }
-        let acknowledged = acknowledged_bytes(&socket.stream, socket.written_bytes);
+        let acknowledged = acknowledged_bytes(&socket.stream, socket.wire_bytes);
         self.settlements.add(socket.unconfirmed.take_arrived(acknowledged, now), Confirm, now);
 
         if !socket.unconfirmed.is_empty() {
@@ -82,12 +82,12 @@ impl Deliveries {
         if socket.unconfirmed.is_empty() {
             return;
         }
-        let ClientSocket { phase, stream, written_bytes, mut unconfirmed, .. } = socket;
+        let ClientSocket { phase, stream, written_bytes, wire_bytes, mut unconfirmed, .. } = socket;
         drop(phase);
         unconfirmed.end_hold();
         self.settlements.add(unconfirmed.take_beyond(written_bytes), HandBack, now);
 
-        let mut closed = ClosedConnection { stream, written_bytes, unconfirmed };
+        let mut closed = ClosedConnection { stream, wire_bytes, unconfirmed };
         if closed.settle(&mut self.settlements, now) {
             // This fails only for a broken connection, which the next look finds.
             let _ = closed.stream.shutdown(Shutdown::Write);
@@ -122,7 +122,7 @@ impl ClosedConnection {
     fn settle(&mut self, settlements: &mut Settlements, now: Instant) -> bool {
         // This comes first, because a connection that ends well has acknowledged all by then.
         let has_ended = self.stream.peer_addr().is_err();
-        let acknowledged = acknowledged_bytes(&self.stream, self.written_bytes);
+        let acknowledged = acknowledged_bytes(&self.stream, self.wire_bytes);
         settlements.add(self.unconfirmed.take_arrived(acknowledged, now), Confirm, now);
 
         if has_ended || self.unconfirmed.is_stalled(now) {

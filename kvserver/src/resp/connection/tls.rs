@@ -1,0 +1,216 @@
+//! The TLS of one connection, between its socket and its plaintext.
+//!
+//! Each read is decrypted in full, so no plaintext waits where the poller cannot see it. Replies are
+//! encrypted one record at a time, and only once the socket has taken the previous record. So all other
+//! replies can still be taken back, and the end of each is known in the bytes that TCP acknowledges.
+
+use std::io::{self, ErrorKind};
+use std::net::TcpStream;
+use std::sync::Arc;
+
+use oarlock_rpc::tcp::{Stream, TlsError, TlsSession};
+
+use super::replies::Replies;
+use super::{ClientSocket, Phase};
+use crate::resp::event_queue::Entrance;
+use crate::resp::server_state::account::MemoryAccount;
+
+/// The memory of an idle session: its state, its keys and its smallest buffer.
+pub(in crate::resp) const SESSION_BYTES: usize = 8 << 10;
+
+/// The most plaintext in one record.
+const RECORD_BYTES_MAX: usize = 16 << 10;
+
+/// A record begins with its type, the version, and the length of the rest in two bytes.
+const HEADER_BYTES: usize = 5;
+
+pub(in crate::resp) struct Tls {
+    session: Box<dyn TlsSession>,
+    records: RecordBounds,
+    /// How many bytes have been received in all.
+    received_bytes: u64,
+    /// `received_bytes` when the conversation last got plaintext.
+    fed_through: u64,
+    /// The received bytes before this offset belong to a rejected pipeline.
+    rejected_through: u64,
+    /// The plaintext of the record that the socket has not taken in full, in bytes.
+    sealed_bytes: usize,
+    /// The first plaintext of a connection that passes to the other protocol.
+    pub(in crate::resp) unread: Vec<u8>,
+    _charge: SessionCharge,
+}
+
+/// Counts [`SESSION_BYTES`] apart from the connection's own bytes, so that they never make an idle
+/// client the one to evict.
+struct SessionCharge(Arc<MemoryAccount>);
+
+impl Drop for SessionCharge {
+    fn drop(&mut self) {
+        self.0.connections.replace(SESSION_BYTES, 0);
+    }
+}
+
+/// Follows the lengths of the received records, which the session does not tell.
+#[derive(Default)]
+struct RecordBounds {
+    header: [u8; HEADER_BYTES],
+    header_len: usize,
+    /// The length of the last record that has begun.
+    len: usize,
+    missing: usize,
+}
+
+impl RecordBounds {
+    fn pass(&mut self, mut bytes: &[u8]) {
+        while let [first, rest @ ..] = bytes {
+            if self.missing > 0 {
+                let passed = self.missing.min(bytes.len());
+                self.missing -= passed;
+                bytes = &bytes[passed..];
+                continue;
+            }
+
+            self.header[self.header_len] = *first;
+            self.header_len = (self.header_len + 1) % HEADER_BYTES;
+            bytes = rest;
+            if self.header_len == 0 {
+                self.len = u16::from_be_bytes([self.header[3], self.header[4]]).into();
+                self.missing = self.len;
+            }
+        }
+    }
+
+    fn is_within_record(&self) -> bool {
+        self.header_len > 0 || self.missing > 0
+    }
+}
+
+impl Tls {
+    /// The connection for the other protocol.
+    pub(in crate::resp) fn into_stream(self, socket: TcpStream) -> Stream {
+        Stream::resume_tls(socket, self.session, self.unread)
+    }
+
+    fn is_handshaking(&self) -> bool {
+        self.session.is_handshaking()
+    }
+
+    pub(in crate::resp) fn received_bytes(&self) -> u64 {
+        self.received_bytes
+    }
+
+    pub(in crate::resp) fn certificate_name(&self) -> Option<String> {
+        self.session.certificate_name()
+    }
+
+    pub(super) fn has_unsent(&self) -> bool {
+        self.session.has_unsent()
+    }
+
+    pub(super) fn sealed_bytes(&self) -> usize {
+        self.sealed_bytes
+    }
+
+    /// The memory beyond [`SESSION_BYTES`]. The session keeps the room for a record until its next read.
+    pub(super) fn kept_bytes(&self) -> usize {
+        let input =
+            if self.is_handshaking() { self.received_bytes as usize } else { self.records.len };
+        input + self.sealed_bytes
+    }
+
+    /// Notes that a rejected pipeline goes on in the `unread` bytes of the socket, and in a record that
+    /// has begun. The length of their plaintext is not known yet.
+    pub(super) fn reject_input(&mut self, unread: u64) {
+        let pending = unread.max(self.records.is_within_record().into());
+        self.rejected_through = if pending > 0 { self.received_bytes + pending } else { 0 };
+    }
+
+    /// Notes that the conversation gets the plaintext so far. Returns whether that belongs to a
+    /// rejected pipeline.
+    pub(super) fn feed(&mut self) -> bool {
+        std::mem::replace(&mut self.fed_through, self.received_bytes) < self.rejected_through
+    }
+
+    /// Writes once. Returns how many bytes the socket has taken, and how many bytes of replies are in
+    /// the socket in full because of that.
+    pub(super) fn write(
+        &mut self,
+        mut stream: &TcpStream,
+        out: &mut Replies,
+    ) -> io::Result<(usize, usize)> {
+        if !self.has_unsent() {
+            let unsent = out.unsent();
+            self.sealed_bytes = unsent.len().min(RECORD_BYTES_MAX);
+            self.session.seal(&unsent[..self.sealed_bytes])?;
+            out.consume(self.sealed_bytes);
+        }
+
+        let sent = self.session.send(&mut stream)?;
+        let replies = if self.has_unsent() { 0 } else { std::mem::take(&mut self.sealed_bytes) };
+        Ok((sent, replies))
+    }
+}
+
+impl ClientSocket {
+    /// From now on the connection's bytes pass through `session`.
+    pub(in crate::resp) fn begin_tls(
+        &mut self,
+        session: Box<dyn TlsSession>,
+        account: Arc<MemoryAccount>,
+    ) -> io::Result<()> {
+        account.connections.replace(0, SESSION_BYTES);
+        self.unconfirmed.is_encrypted = true;
+        self.tls = Some(Box::new(Tls {
+            session,
+            records: RecordBounds::default(),
+            received_bytes: 0,
+            fed_through: 0,
+            rejected_through: 0,
+            sealed_bytes: 0,
+            unread: Vec::new(),
+            _charge: SessionCharge(account),
+        }));
+        self.stream.set_nodelay(true)
+    }
+
+    /// The plaintext that the `received` bytes yield: they themselves, or else what TLS has put into
+    /// `buffer`.
+    pub(in crate::resp) fn decrypt<'a>(
+        &mut self,
+        received: &'a [u8],
+        buffer: &'a mut Vec<u8>,
+    ) -> Result<&'a [u8], TlsError> {
+        let Some(tls) = &mut self.tls else { return Ok(received) };
+        tls.received_bytes += received.len() as u64;
+        tls.records.pass(received);
+
+        buffer.clear();
+        tls.session.open(received, buffer)?;
+        self.input.has_ended |= tls.session.has_ended();
+        Ok(buffer)
+    }
+
+    /// Ends TLS, and tells the client so if the socket takes that at once. Replies that are unsent
+    /// stay so, and the client then sees a connection that was cut off.
+    pub(in crate::resp) fn end_tls(&mut self) {
+        let is_whole = self.out.is_empty();
+        let Some(mut tls) = self.tls.take().filter(|tls| is_whole && tls.sealed_bytes == 0) else {
+            return;
+        };
+        tls.session.end();
+        while tls.has_unsent() {
+            match tls.session.send(&mut &self.stream) {
+                Ok(len @ 1..) => self.wire_bytes += len as u64,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                _ => break,
+            }
+        }
+    }
+
+    /// Whether the connection has begun a handshake or must make one, and has not completed it.
+    pub(in crate::resp) fn owes_handshake(&self) -> bool {
+        let is_required = self.arrival.entrance != Entrance::Open;
+        matches!(self.phase, Phase::Detecting { .. })
+            && self.tls.as_ref().map_or(is_required, |tls| tls.is_handshaking())
+    }
+}

@@ -1,0 +1,45 @@
+//! The addresses that the members have for TLS alone, beside their client addresses.
+//!
+//! A client that has come to this node's such address is told those of the other members. Every client
+//! address of a node with a certificate speaks TLS too, so it stands in for one that is not known.
+
+use std::collections::BTreeMap;
+
+use oarlock_raft::PeerId;
+use parking_lot::Mutex;
+
+use super::clients::Client;
+use crate::status::NodeStatus;
+
+/// Each address is `host:port`, or `:port` for the host of the member's client address.
+#[derive(Default)]
+pub(in crate::resp) struct TlsAddrs(Mutex<BTreeMap<PeerId, String>>);
+
+impl TlsAddrs {
+    pub(in crate::resp) fn set(&self, member: PeerId, addr: Option<String>) {
+        let mut addrs = self.0.lock();
+        match addr {
+            Some(addr) => addrs.insert(member, addr),
+            None => addrs.remove(&member),
+        };
+    }
+
+    /// `status`, with the addresses at which `client` should reach the members.
+    pub(in crate::resp) fn apply(&self, mut status: NodeStatus, client: &Client) -> NodeStatus {
+        if !client.tls.get().is_some_and(|tls| tls.is_at_second_address) {
+            return status;
+        }
+
+        let addrs = self.0.lock();
+        for member in &mut status.members {
+            let Some(addr) = addrs.get(&member.id) else { continue };
+            let plain = member.client_addr.as_ref().and_then(|plain| plain.rsplit_once(':'));
+            member.client_addr = if addr.starts_with(':') {
+                plain.map(|(host, _)| format!("{host}{addr}"))
+            } else {
+                Some(addr.clone())
+            };
+        }
+        status
+    }
+}

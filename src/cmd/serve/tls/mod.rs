@@ -1,0 +1,136 @@
+//! A node's TLS for clients: its flags, its second address, and the thread that keeps both the
+//! certificate and the other members' addresses current.
+
+mod addresses;
+mod renewal;
+
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, SystemTime};
+
+use anyhow::Context as _;
+use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
+use oarlock_kvserver::KvServer;
+use oarlock_kvserver::resp::{FrontEnd, RespOptions, RespTls};
+use oarlock_rpc::Router;
+use oarlock_rpc::tcp::{Listener, TcpServer, TlsFiles, TlsServer};
+
+use self::addresses::TlsAddress;
+use self::renewal::Renewal;
+use crate::cmd::shared::access::NodeTls;
+use crate::cmd::shared::member::check_address;
+
+/// How often the files are read, and the other members are asked for their addresses.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The clients' memory for each client of a node with TLS: twice what an idle connection takes.
+const BYTES_PER_CLIENT: usize = 2 * ((4 << 10) + RespTls::SESSION_BYTES);
+
+#[derive(clap::Args)]
+pub(crate) struct TlsArgs {
+    #[command(flatten)]
+    certificate: NodeTls,
+    /// A second address for clients, which takes only TLS. --client-addr then takes plaintext as
+    /// well as TLS.
+    #[arg(long, value_name = "HOST:PORT", value_parser = check_address, requires = "tls_cert",
+          help_heading = "TLS")]
+    tls_addr: Option<String>,
+}
+
+impl TlsArgs {
+    /// The files with which this node connects to the client addresses of others, if it takes those
+    /// to require TLS as its own does.
+    pub(super) fn files_for_others(&self) -> Option<TlsFiles> {
+        self.certificate.files().filter(|_| self.tls_addr.is_none())
+    }
+}
+
+/// The TLS of a node, which may have none. Dropping it ends its thread.
+pub(super) struct Tls {
+    server: Option<Arc<TlsServer>>,
+    addr: Option<String>,
+    listener: Option<Listener>,
+    /// The thread ends when the sender is dropped.
+    thread: Option<(Sender<()>, JoinHandle<()>)>,
+}
+
+impl Tls {
+    /// Reads and checks the files.
+    pub(super) fn load(args: &TlsArgs) -> anyhow::Result<Self> {
+        let server = args.certificate.load()?.map(Arc::new);
+        Ok(Self { server, addr: args.tls_addr.clone(), listener: None, thread: None })
+    }
+
+    /// The current settings and the certificate's end, if the node has a certificate.
+    pub(super) fn server(&self) -> Option<Arc<TlsServer>> {
+        self.server.clone()
+    }
+
+    /// Binds the second address, if there is one.
+    pub(super) fn bind(&mut self, listen_host: Option<&str>) -> anyhow::Result<()> {
+        let bind = |addr: &String| oarlock::listen_on_all(addr, listen_host);
+        self.listener = self.addr.as_ref().map(bind).transpose()?;
+        Ok(())
+    }
+
+    /// Adds the service that tells the other members this node's second address.
+    pub(super) fn add_service(&self, to_peers: Router) -> Router {
+        to_peers.with(addresses::SERVICE, Arc::new(TlsAddress::of(self.addr.as_deref())))
+    }
+
+    /// Lowers the number of clients to what the memory allows with TLS.
+    pub(super) fn limit(&self, mut options: RespOptions) -> RespOptions {
+        if self.server.is_some() {
+            options.clients_max =
+                options.clients_max.min(options.clients_bytes_max / BYTES_PER_CLIENT);
+        }
+        options
+    }
+
+    /// Starts the thread, and returns what the client port needs. `rpc` serves the tools.
+    pub(super) fn start(
+        &mut self,
+        front: &Arc<FrontEnd>,
+        rpc: &Arc<TcpServer>,
+        first_group: &KvServer,
+    ) -> anyhow::Result<Option<RespTls>> {
+        let Some(server) = self.server() else { return Ok(None) };
+        let mut renewal = Renewal::new(Arc::clone(&server));
+        if let Some(addr) = &self.addr {
+            log::info!("clients can use TLS on {addr}; {}", renewal.validity());
+            front.set_tls_addr(first_group.status().id, TlsAddress::of(Some(addr)).0);
+        } else {
+            log::info!("clients must use TLS; {}", renewal.validity());
+        }
+
+        let asking = self.addr.as_ref().map(|_| (first_group.clone(), Arc::clone(front)));
+        let (stop, stopped) = bounded(0);
+        let run = move || loop {
+            renewal.look(SystemTime::now());
+            if let Some((group, front)) = &asking {
+                addresses::ask_members(group, front);
+            }
+            if stopped.recv_timeout(LOOK_INTERVAL) != Err(RecvTimeoutError::Timeout) {
+                break;
+            }
+        };
+        let thread = thread::Builder::new().name("tls".to_owned()).spawn(run);
+        self.thread = Some((stop, thread.context("cannot start the thread for TLS")?));
+
+        let rpc = Arc::clone(rpc);
+        let mut tls = RespTls::new(server);
+        tls.second_listener = self.listener.take();
+        tls.serve_other = Some(Arc::new(move |stream| rpc.serve(stream)));
+        Ok(Some(tls))
+    }
+}
+
+impl Drop for Tls {
+    fn drop(&mut self) {
+        if let Some((stop, thread)) = self.thread.take() {
+            drop(stop);
+            // A panic of the thread has been logged.
+            let _ = thread.join();
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! The password and the certificate of `oarlock cluster`, which it gives to its nodes and uses itself.
+
+use std::path::PathBuf;
+
+use anyhow::{Context as _, ensure};
+
+use super::connector::Connector;
+use super::credentials::{USER_VARIABLE, credentials};
+use super::node_tls::NodeTls;
+
+#[derive(Clone, clap::Args)]
+pub(crate) struct ClusterAccess {
+    /// A file whose first line is the password that clients must give (`AUTH`).
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    #[command(flatten)]
+    tls: NodeTls,
+    /// A port for TLS of node 1, beside its client port, which then takes plaintext too. The further
+    /// nodes take the following ports.
+    #[arg(long, value_name = "PORT", requires = "tls_cert", help_heading = "TLS")]
+    tls_port: Option<u16>,
+}
+
+impl ClusterAccess {
+    /// Checks the files, and returns how `oarlock cluster` reaches its nodes.
+    pub(crate) fn connector(&self) -> anyhow::Result<Connector> {
+        let server = self.tls.load()?;
+        let files = self.tls.files().filter(|_| self.tls_port.is_none());
+        ensure!(
+            files.is_none()
+                || !self.tls.requires_certificates()
+                || server.is_some_and(|server| server.is_also_for_clients()),
+            "this command shows the nodes their own certificate, which is not for clients; sign it \
+             again with extendedKeyUsage=serverAuth,clientAuth, or give --tls-auth-clients optional"
+        );
+
+        let user = std::env::var(USER_VARIABLE).ok();
+        Connector::new(credentials(user.as_deref(), None, self.password_file.as_deref())?, files)
+    }
+
+    /// The flags for the node with the `nth` client port, from 0.
+    pub(crate) fn node_flags(&self, nth: usize) -> anyhow::Result<Vec<String>> {
+        let mut flags = self.tls.to_flags();
+        if let Some(file) = &self.password_file {
+            flags.extend(["--password-file".to_owned(), file.display().to_string()]);
+        }
+        if let Some(first) = self.tls_port {
+            let port = first.checked_add(nth as u16).context("choose a lower --tls-port")?;
+            flags.extend(["--tls-addr".to_owned(), format!("127.0.0.1:{port}")]);
+        }
+        Ok(flags)
+    }
+
+    /// The flags that `redis-cli` and the tools need for the client ports, each with a space before it.
+    pub(crate) fn example_flags(&self) -> [String; 2] {
+        let [mut redis_cli, mut tools] = [String::new(), String::new()];
+        if let Some(files) = self.tls.files().filter(|_| self.tls_port.is_none()) {
+            let own = [("cert", "cert", files.certificate), ("key", "key", files.key)];
+            let own = own.into_iter().filter(|_| self.tls.requires_certificates());
+            let given = [("cacert", "ca", files.authorities)].into_iter().chain(own);
+            redis_cli += " --tls";
+            tools += " --tls";
+            for (theirs, ours, path) in given.filter_map(|(a, b, path)| Some((a, b, path?))) {
+                redis_cli = format!("{redis_cli} --{theirs} {}", path.display());
+                tools = format!("{tools} --tls-{ours} {}", path.display());
+            }
+        }
+        if let Some(file) = &self.password_file {
+            redis_cli += " --askpass";
+            tools = format!("{tools} --password-file {}", file.display());
+        }
+        [redis_cli, tools]
+    }
+}

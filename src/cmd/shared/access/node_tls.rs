@@ -1,0 +1,72 @@
+//! The flags that give a node its certificate, for `oarlock serve` and `oarlock cluster`.
+
+use std::path::PathBuf;
+
+use clap::ValueEnum as _;
+use oarlock_rpc::tcp::{ClientCertificates, TlsFiles, TlsServer};
+
+#[derive(Clone, clap::Args)]
+pub(crate) struct NodeTls {
+    /// A certificate in PEM format, followed by those of any intermediate authorities. Clients must
+    /// then use TLS. Renewed files are taken within three seconds.
+    #[arg(long, value_name = "FILE", requires = "tls_key", help_heading = "TLS")]
+    tls_cert: Option<PathBuf>,
+    /// The private key of the certificate, without a pass phrase.
+    #[arg(long, value_name = "FILE", requires = "tls_cert", help_heading = "TLS")]
+    tls_key: Option<PathBuf>,
+    /// The certificates of the authorities that sign those of clients and nodes. Clients must then
+    /// show a certificate, unless --tls-auth-clients says otherwise.
+    #[arg(long, value_name = "FILE", requires = "tls_cert", help_heading = "TLS")]
+    tls_ca: Option<PathBuf>,
+    /// Whether clients must show a certificate [default: yes with --tls-ca].
+    #[arg(long, value_enum, value_name = "WHEN", help_heading = "TLS",
+          requires_ifs = [("yes", "tls_ca"), ("optional", "tls_ca")])]
+    tls_auth_clients: Option<AuthClients>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum AuthClients {
+    Yes,
+    Optional,
+    No,
+}
+
+impl NodeTls {
+    /// The files, if there is a certificate.
+    pub(crate) fn files(&self) -> Option<TlsFiles> {
+        let certificate = self.tls_cert.clone()?;
+        Some(TlsFiles::new(Some(certificate), self.tls_key.clone(), self.tls_ca.clone()))
+    }
+
+    /// Whether a client that uses TLS must show a certificate.
+    pub(crate) fn requires_certificates(&self) -> bool {
+        self.tls_ca.is_some() && self.tls_auth_clients.is_none_or(|it| it == AuthClients::Yes)
+    }
+
+    /// Reads and checks the files.
+    pub(crate) fn load(&self) -> anyhow::Result<Option<TlsServer>> {
+        let clients = match self.tls_auth_clients {
+            None | Some(AuthClients::Yes) => ClientCertificates::Required,
+            Some(AuthClients::Optional) => ClientCertificates::Optional,
+            Some(AuthClients::No) => ClientCertificates::Ignored,
+        };
+        Ok(self.files().map(|files| TlsServer::load(files, clients)).transpose()?)
+    }
+
+    /// The same flags, for a child process.
+    pub(crate) fn to_flags(&self) -> Vec<String> {
+        let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
+        let when = self.tls_auth_clients.and_then(|when| when.to_possible_value());
+        let flags = [
+            ("--tls-cert", path(&self.tls_cert)),
+            ("--tls-key", path(&self.tls_key)),
+            ("--tls-ca", path(&self.tls_ca)),
+            ("--tls-auth-clients", when.map(|when| when.get_name().to_owned())),
+        ];
+        flags
+            .into_iter()
+            .filter_map(|(flag, value)| Some([flag.to_owned(), value?]))
+            .flatten()
+            .collect()
+    }
+}

@@ -1,0 +1,75 @@
+//! Authorities and certificates in files (no tests).
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use oarlock::rpc::tcp::TlsFiles;
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+
+pub(super) struct Authority {
+    issuer: CertifiedIssuer<'static, KeyPair>,
+    dir: PathBuf,
+    pub(super) file: String,
+}
+
+/// The paths of a certificate and its key.
+pub(super) struct Pair {
+    pub(super) cert: String,
+    pub(super) key: String,
+}
+
+impl Pair {
+    pub(super) fn flags(&self) -> String {
+        format!("--tls-cert {} --tls-key {}", self.cert, self.key)
+    }
+}
+
+fn params(name: &str, hosts: &[&str]) -> CertificateParams {
+    let hosts: Vec<String> = hosts.iter().map(ToString::to_string).collect();
+    let mut params = CertificateParams::new(hosts).unwrap();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params
+}
+
+fn save(dir: &Path, name: &str, text: &str) -> String {
+    fs::create_dir_all(dir).unwrap();
+    fs::write(dir.join(name), text).unwrap();
+    dir.join(name).display().to_string()
+}
+
+impl Authority {
+    /// An authority whose files are in the new directory `name` in `dir`.
+    pub(super) fn new(dir: &Path, name: &str) -> Self {
+        let mut params = params(name, &[]);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
+        let dir = dir.join(name);
+        Self { file: save(&dir, "ca.crt", &issuer.pem()), issuer, dir }
+    }
+
+    /// A certificate for the host 127.0.0.1 with the common name `name`.
+    pub(super) fn sign(&self, name: &str) -> Pair {
+        self.sign_with(name, |_| {})
+    }
+
+    pub(super) fn sign_with(
+        &self,
+        name: &str,
+        change: impl FnOnce(&mut CertificateParams),
+    ) -> Pair {
+        let mut params = params(name, &["127.0.0.1"]);
+        change(&mut params);
+        let key = KeyPair::generate().unwrap();
+        let certificate = params.signed_by(&key, &self.issuer).unwrap();
+        Pair {
+            cert: save(&self.dir, &format!("{name}.crt"), &certificate.pem()),
+            key: save(&self.dir, &format!("{name}.key"), &key.serialize_pem()),
+        }
+    }
+
+    /// The files of a side that trusts this authority.
+    pub(super) fn files(&self, own: Option<&Pair>) -> TlsFiles {
+        let (cert, key) = own.map(|own| (own.cert.clone().into(), own.key.clone().into())).unzip();
+        TlsFiles::new(cert, key, Some(self.file.clone().into()))
+    }
+}
