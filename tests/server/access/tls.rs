@@ -89,6 +89,35 @@ fn a_tool_in_the_environment_of_a_node_reaches_that_node() {
 }
 
 #[test]
+fn a_certificate_names_the_user_of_a_redis_client_and_of_a_tool() {
+    let dir = tempfile::tempdir().unwrap();
+    let ca = Authority::new(dir.path(), "ca");
+    let flags = format!("{} --tls-ca {}", ca.sign("node").flags(), ca.file);
+    let node = Node::start(dir.path(), &flags);
+    let [shop, admin, nobody] = ["shop", "admin", "nobody"].map(|name| ca.sign(name));
+    let client = |own| connect(&node.addr, ca.files(Some(own))).unwrap();
+    let says = |stream: &mut Stream, line: &str| {
+        stream.write_all(format!("{line}\r\n").as_bytes()).unwrap();
+        format!("{:?}", redis::Parser::new().parse_value(stream))
+    };
+
+    let mut first = client(&nobody);
+    let make_admin = "ACL SETUSER admin on ~* &* +@all";
+    wait_for("level 2", || (says(&mut first, make_admin) == "Ok(ok)").then_some(()));
+    assert!(says(&mut first, "ACL WHOAMI").contains("default"));
+    for line in ["ACL SETUSER shop on ~shop:* +@all -@dangerous", "ACL SETUSER default off"] {
+        assert_eq!(says(&mut client(&admin), line), "Ok(ok)");
+    }
+
+    assert!(says(&mut client(&nobody), "GET shop:1").contains("NOAUTH"));
+    assert_eq!(says(&mut client(&shop), "SET shop:1 v"), "Ok(ok)");
+    assert!(says(&mut client(&shop), "SET other v").contains("No permissions to access a key"));
+    let as_shop = |line: &str| node.tool(&format!("{line} --tls-ca {} {}", ca.file, shop.flags()));
+    assert_done(&as_shop("get shop:1"));
+    assert_denied(&as_shop("member remove 1"), "add the right with ACL SETUSER");
+}
+
+#[test]
 fn a_job_is_confirmed_by_the_encrypted_bytes_that_have_arrived() {
     let dir = tempfile::tempdir().unwrap();
     let ca = Authority::new(dir.path(), "ca");

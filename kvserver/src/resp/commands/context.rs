@@ -124,7 +124,7 @@ impl ClientState {
             expects_data: false,
             is_closing: false,
         };
-        state.set_login(front.users.log_in_anonymously());
+        state.set_login(front.users.log_in_without_password(state.client.certificate_name()));
         state
     }
 

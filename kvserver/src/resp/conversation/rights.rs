@@ -20,7 +20,7 @@ use crate::resp::rejection::RejectedPipeline;
 use crate::resp::server_state::denials::Refusal;
 use crate::resp::server_state::drops::DropReason;
 use crate::resp::server_state::subscriptions::Topic;
-use crate::resp::server_state::users::{Proof, Review};
+use crate::resp::server_state::users::{Login, Proof, Review};
 
 /// About how much memory a read of the users takes.
 const READ_BYTES: usize = 64;
@@ -47,6 +47,7 @@ impl Conversation {
             && (self.reaches_store(command) || self.front.store.status().leader.is_some());
         let needs_read = is_doubtful
             || matches!(checked, Some(Err(_)))
+            || (checked.is_none() && self.state.client.certificate_name().is_some())
             || (checked.is_some() && acl::shows_users(command))
             || self.is_failing_login(command, arguments);
         let follows_change = self.admission.changes_users && !self.pipeline.is_empty();
@@ -178,8 +179,14 @@ impl Conversation {
     /// Takes up the changes of the client's user. As in Redis, the connection ends if the user is gone, or
     /// has lost the right to what the client waits for.
     pub(in crate::resp) fn review_login(&mut self) {
-        let Some(login) = &mut self.state.login else {
-            return self.state.set_login(self.front.users.log_in_anonymously());
+        // The user that a certificate names may have been unknown when the client connected.
+        let may_be_named = self.state.login.as_ref().is_some_and(Login::is_provisional)
+            && self.state.client.certificate_name().is_some()
+            && self.state.transaction.is_none()
+            && !self.is_subscriber();
+        let Some(login) = self.state.login.as_mut().filter(|_| !may_be_named) else {
+            let name = self.state.client.certificate_name();
+            return self.state.set_login(self.front.users.log_in_without_password(name));
         };
         let review = self.front.users.review(login);
         if review == Review::Unchanged {

@@ -32,7 +32,6 @@ pub(in crate::resp) struct Client {
 /// What the handshake of TLS has told of a client.
 pub(in crate::resp) struct ClientTls {
     /// The common name in the client's verified certificate.
-    #[allow(dead_code, reason = "it names the client's user")]
     pub(in crate::resp) certificate_name: Option<String>,
     /// Whether the client has come to the address that the node has for TLS alone.
     pub(in crate::resp) is_at_second_address: bool,
@@ -89,6 +88,11 @@ impl Wake for Client {
 }
 
 impl Client {
+    /// See [`ClientTls::certificate_name`].
+    pub(in crate::resp) fn certificate_name(&self) -> Option<&str> {
+        self.tls.get()?.certificate_name.as_deref()
+    }
+
     /// A copy of the client's current details.
     pub(in crate::resp) fn details(&self) -> ClientDetails {
         self.details.lock().clone()

@@ -71,6 +71,13 @@ pub(in crate::resp) struct Login {
     unconfirmed: Option<Proof>,
 }
 
+impl Login {
+    /// Whether it is anonymous, and was granted by users that may have been out of date.
+    pub(in crate::resp) fn is_provisional(&self) -> bool {
+        matches!(self.unconfirmed, Some(Proof::None))
+    }
+}
+
 /// What has become of a login.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::resp) enum Review {
@@ -144,6 +151,17 @@ impl KnownUsers {
     /// The login of a connection that has not named a user, if it gets one.
     pub(in crate::resp) fn log_in_anonymously(&self) -> Option<Login> {
         self.log_in(DEFAULT_USER.as_bytes(), Proof::None)
+    }
+
+    /// The login of a connection that has given no password: as the user that its certificate names,
+    /// or else anonymously.
+    pub(in crate::resp) fn log_in_without_password(
+        &self,
+        certificate_name: Option<&str>,
+    ) -> Option<Login> {
+        let named =
+            certificate_name.and_then(|name| self.log_in(name.as_bytes(), Proof::Certificate));
+        named.or_else(|| self.log_in_anonymously())
     }
 
     /// Brings `login` up to date. As in Redis, it outlasts the password that it was granted for.
