@@ -294,8 +294,8 @@ impl Clerk {
     /// Sends `call` to one server after another, until one gives a final reply or `deadline`
     /// passes.
     ///
-    /// A denial of the call is final. A denial of the connection is final after a round in which no
-    /// server has replied, since the others may have another password or certificate.
+    /// A denial of the call is final. A denial of the connection is final after a round in which each
+    /// server has denied it or was dead, since the others may have another password or certificate.
     fn try_servers(
         &mut self,
         call: &KvCall,
@@ -312,8 +312,9 @@ impl Clerk {
             }
 
             let until = earlier(now + self.try_timeout, deadline);
-            let reply = self.ends[self.leader].call(KV_REQUEST, args.clone()).reply_until(until);
-            round.has_reply |= matches!(reply, Ok(Some(_)));
+            let end = &self.ends[self.leader];
+            let reply = end.call(KV_REQUEST, args.clone()).reply_until(until);
+            round.may_be_admitted |= reply.as_ref().is_ok_and(|reply| reply.is_some() || Instant::now() >= until);
             match reply.map(|bytes| codec::decode(&bytes?).ok()) {
                 Ok(Some(KvReply::Answers(answers))) => return Ok(Response::Answers(answers)),
                 Ok(Some(KvReply::Refused(Refused::NoSession { renew_at })))
@@ -342,8 +343,8 @@ impl Clerk {
 
             self.leader = (self.leader + 1) % self.ends.len();
             if tries.is_multiple_of(self.ends.len() as u64) {
-                let Round { denial, has_reply } = std::mem::take(&mut round);
-                self.denial = denial.filter(|_| !has_reply);
+                let Round { denial, may_be_admitted } = std::mem::take(&mut round);
+                self.denial = denial.filter(|_| !may_be_admitted);
                 if self.denial.is_some() {
                     break;
                 }
@@ -359,7 +360,8 @@ impl Clerk {
 #[derive(Default)]
 struct Round {
     denial: Option<Denial>,
-    has_reply: bool,
+    /// Whether a server has replied, or is slow to. A dead one fails a call at once.
+    may_be_admitted: bool,
 }
 
 /// A final reply with which the clerk can continue.

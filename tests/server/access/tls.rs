@@ -102,7 +102,7 @@ fn a_certificate_names_the_user_of_a_redis_client_and_of_a_tool() {
     };
 
     let mut first = client(&nobody);
-    let make_admin = "ACL SETUSER admin on ~* &* +@all";
+    let make_admin = "ACL SETUSER admin on >unused ~* &* +@all";
     wait_for("level 2", || (says(&mut first, make_admin) == "Ok(ok)").then_some(()));
     assert!(says(&mut first, "ACL WHOAMI").contains("default"));
     for line in ["ACL SETUSER shop on ~shop:* +@all -@dangerous", "ACL SETUSER default off"] {
