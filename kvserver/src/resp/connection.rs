@@ -6,6 +6,7 @@ mod closing;
 pub(super) mod evicted;
 mod eviction;
 pub(super) mod permit;
+pub(super) mod plaintext;
 pub(super) mod replies;
 mod subscriber;
 pub(super) mod tls;
@@ -22,6 +23,7 @@ use socket2::{SockRef, TcpKeepalive};
 use self::backlog::Backlog;
 use self::eviction::Eviction;
 use self::permit::Permit;
+use self::plaintext::PlaintextRefusal;
 use self::replies::{Replies, count_replies};
 use self::tls::Tls;
 use self::unconfirmed::Unconfirmed;
@@ -59,6 +61,8 @@ pub(super) enum Phase {
     /// No byte of plaintext has arrived, so the protocol is unknown. If the connection
     /// `is_over_limit` of clients, it has little time for its first byte.
     Detecting { is_over_limit: bool },
+    /// The client sends plaintext where TLS is required. It is closed at its deadline.
+    Refusing(Box<PlaintextRefusal>),
     /// The connection belongs to a Redis client.
     Active(Box<Conversation>),
     /// The last reply has been sent. Further input is read and discarded, at most `until` this

@@ -155,6 +155,7 @@ impl Driver {
 
         match socket.phase {
             Phase::Detecting { .. } => self.detect_protocol(ready.token, socket),
+            Phase::Refusing(_) => self.refuse_plaintext(socket),
             Phase::Active(_) => {
                 socket.input.will_end |= ready.has_ended;
                 if (ready.is_readable || ready.is_gone) && may_read {
@@ -255,7 +256,7 @@ impl Driver {
         match socket.phase {
             Phase::Detecting { .. } => self.on_opening_deadline(token, socket),
             Phase::Active(_) => self.make_progress(token, socket),
-            Phase::Lingering { .. } => Ok(Disposition::Close),
+            Phase::Refusing(_) | Phase::Lingering { .. } => Ok(Disposition::Close),
         }
     }
 
@@ -266,7 +267,7 @@ impl Driver {
         token: u64,
         socket: &mut ClientSocket,
     ) -> io::Result<Disposition> {
-        if matches!(socket.phase, Phase::Lingering { .. }) {
+        if matches!(socket.phase, Phase::Refusing(_) | Phase::Lingering { .. }) {
             return Ok(Disposition::Keep);
         }
 

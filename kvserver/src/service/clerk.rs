@@ -314,7 +314,8 @@ impl Clerk {
             let until = earlier(now + self.try_timeout, deadline);
             let end = &self.ends[self.leader];
             let reply = end.call(KV_REQUEST, args.clone()).reply_until(until);
-            round.may_be_admitted |= reply.as_ref().is_ok_and(|reply| reply.is_some() || Instant::now() >= until);
+            round.may_be_admitted |=
+                reply.as_ref().is_ok_and(|reply| reply.is_some() || Instant::now() >= until);
             match reply.map(|bytes| codec::decode(&bytes?).ok()) {
                 Ok(Some(KvReply::Answers(answers))) => return Ok(Response::Answers(answers)),
                 Ok(Some(KvReply::Refused(Refused::NoSession { renew_at })))

@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 
-use oarlock::rpc::tcp::Stream;
+use oarlock::rpc::tcp::{Stream, TLS_REQUIRED};
 use rcgen::ExtendedKeyUsagePurpose::ServerAuth;
 use redis::Value;
 use socket2::{Domain, Socket, Type};
@@ -64,8 +64,8 @@ fn each_mistake_of_a_client_is_named_at_once() {
     assert_denied(&get(&format!("{trust} {}", impostor.flags())), "does not accept the client");
 
     let mut plain = Stream::from(TcpStream::connect(&node.addr).unwrap());
-    plain.write_all(b"PING\r\n").unwrap();
-    expect(&mut plain, b"-TLSREQUIRED this address takes only TLS");
+    plain.write_all(b"CLIENT SETINFO LIB-NAME a\r\nINFO\r\n").unwrap();
+    expect(&mut plain, TLS_REQUIRED.repeat(2).as_bytes());
 
     let without = Node::start(&dir.path().join("second"), "");
     assert_denied(&without.tool(&format!("status {trust}")), "does not speak TLS at this address");

@@ -7,9 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use oarlock_rpc::tcp::TLS_REQUIRED;
-
 use super::{Disposition, Driver, LINGER_MAX, TOO_MANY_CLIENTS};
+use crate::resp::connection::plaintext::PlaintextRefusal;
 use crate::resp::connection::{ClientSocket, Phase, SILENCE_MAX, is_transient};
 use crate::resp::conversation::Conversation;
 use crate::resp::event_queue::{ClientHandle, Entrance};
@@ -95,7 +94,11 @@ impl Driver {
             return self.begin_tls(token, socket);
         }
         if socket.owes_handshake() {
-            return self.turn_away(socket, TLS_REQUIRED, "it does not use TLS, which is required");
+            let why = "it does not use TLS, which is required";
+            self.port.front.stats.drops.record(DropReason::Tls, &socket.addr, why);
+            socket.phase = Phase::Refusing(Box::new(PlaintextRefusal::new()));
+            socket.deadline = Some(self.now + SILENCE_MAX);
+            return self.refuse_plaintext(socket);
         }
         if self.is_other_protocol(first) {
             return Ok(Disposition::OtherProtocol);
@@ -106,6 +109,27 @@ impl Driver {
             self.read(token, socket)?;
         }
         self.make_progress(token, socket)
+    }
+
+    /// Answers what a client has sent in plaintext to an address for TLS.
+    pub(super) fn refuse_plaintext(
+        &mut self,
+        socket: &mut ClientSocket,
+    ) -> io::Result<Disposition> {
+        let len = socket.read(&mut self.read_buffer)?.unwrap_or(0);
+        let Phase::Refusing(refusal) = &mut socket.phase else { return Ok(Disposition::Keep) };
+        let mut errors = Vec::new();
+        let goes_on = refusal.answer(&self.read_buffer[..len], &mut errors);
+
+        socket.push_reply(&errors);
+        socket.write(&self.port.front, self.now)?;
+        if socket.input.has_ended || socket.has_replies() {
+            return Ok(Disposition::Close);
+        }
+        if !goes_on {
+            socket.linger(self.now, SILENCE_MAX)?;
+        }
+        Ok(Disposition::Keep)
     }
 
     fn is_other_protocol(&self, first: &[u8]) -> bool {
