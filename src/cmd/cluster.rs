@@ -337,7 +337,8 @@ impl Cluster {
             format!("node {leader} leads term {term}. Every node takes every command:\n")
         });
         let console = self.http_addrs.values().next();
-        let console = console.map(|addr| format!("The console is at http://{addr}/\n"));
+        let scheme = if access.has_certificate() { "https" } else { "http" };
+        let console = console.map(|addr| format!("The console is at {scheme}://{addr}/\n"));
         let console = console.unwrap_or_default();
         let oarlock = process::program();
         let [for_redis, for_tools] = access.example_flags();

@@ -67,7 +67,7 @@ fn serve(mut args: Args) -> anyhow::Result<()> {
     let secret = args.secret_file.as_deref().map(read_secret).transpose()?;
     let mut tls = Tls::load(&args.tls)?;
 
-    let mut monitoring = Monitoring::open(&args.http, None)?;
+    let mut monitoring = Monitoring::open(&args.http, tls.server())?;
     let mut discovery = identity::settle(&mut args, secret.as_ref())?;
     logging::name_node(args.id, !group_dirs(&args.dir).is_empty());
     let list = MemberList::new(own_member(&args), args.listen_host.clone(), &args.peers)?;
@@ -86,11 +86,7 @@ fn serve(mut args: Args) -> anyhow::Result<()> {
     let identity = peer_listener.identity();
     let client_addrs = list.client_addrs(args.id, &args.client_addr);
     let options = kv_options(&args, client_addrs);
-    let disk = DiskOptions {
-        cluster_id: Some(identity.cluster_id),
-        segment_bytes: args.segment_bytes,
-        ..DiskOptions::new(args.id)
-    };
+    let disk = disk_options(&args, identity.cluster_id);
     let extras = kv_extras(&args);
     let groups =
         ShardedNode::open_with(cluster, Box::new(persister), options, &args.dir, disk, extras)?;
@@ -208,6 +204,14 @@ fn kv_options(args: &Args, client_addrs: BTreeMap<PeerId, String>) -> KvOptions 
         forward: true,
         snapshot_log_bytes: Some(args.snapshot_log_bytes),
         ..KvOptions::default()
+    }
+}
+
+fn disk_options(args: &Args, cluster_id: u64) -> DiskOptions {
+    DiskOptions {
+        cluster_id: Some(cluster_id),
+        segment_bytes: args.segment_bytes,
+        ..DiskOptions::new(args.id)
     }
 }
 

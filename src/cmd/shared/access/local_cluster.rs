@@ -38,6 +38,10 @@ impl ClusterAccess {
         Connector::new(credentials(user.as_deref(), None, self.password_file.as_deref())?, files)
     }
 
+    pub(crate) fn has_certificate(&self) -> bool {
+        self.tls.files().is_some()
+    }
+
     /// The flags for the node with the `nth` client port, from 0.
     pub(crate) fn node_flags(&self, nth: usize) -> anyhow::Result<Vec<String>> {
         let mut flags = self.tls.to_flags();
