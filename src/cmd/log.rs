@@ -3,26 +3,21 @@
 
 use std::io::{BufWriter, ErrorKind, Write, stdout};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use anyhow::{anyhow, bail};
-use oarlock::storage::inspect::{self, Record, Repaired, Salvage, Scratch};
-use oarlock::storage::{Identity, StorageError};
+use anyhow::bail;
+use oarlock::storage::inspect::{self, Record, Repaired, Salvage};
+use oarlock::storage::{DiskPersister, Identity};
 use oarlock_kvserver::{Level, Op, Request};
-use oarlock_raft::{EntryKind, PeerId, first_of_new_cluster, memory};
+use oarlock_raft::{EntryKind, PeerId, first_of_new_cluster};
 use oarlock_rpc::codec;
-use oarlock_shards::node::{FIRST, Replayed, group_dirs};
+use oarlock_shards::node::group_dirs;
 
 use super::backup;
+use super::backup::groups::{MissingGroups, merge_groups, of_backup, scratch_beside};
 use super::shared::member::Member;
 use super::shared::process::output::{self, remark, say};
 use super::shared::process::program;
-
-/// The merge of groups holds changes in this fraction of the process's memory, and in at most
-/// [`MERGE_BYTES_MAX`]. The rest is for the segments that are read, and for the largest command.
-const MEMORY_PER_MERGE_BYTE: u64 = 8;
-const MERGE_BYTES_MAX: u64 = 256 << 20;
 
 /// Inspect or repair the directory of a stopped node, or start a new cluster from it.
 #[derive(clap::Args)]
@@ -35,8 +30,11 @@ pub(crate) struct Args {
 enum Command {
     /// Read the whole directory, and list every defect with its file and offset. Changes nothing.
     Verify {
-        /// The node's directory.
+        /// The node's directory, or a backup.
         dir: PathBuf,
+        /// Do not replay a backup to see which groups it must have, which takes memory.
+        #[arg(long, hide = true)]
+        only_files: bool,
     },
     /// Print the whole directory, record by record. Changes nothing.
     Dump {
@@ -70,8 +68,9 @@ enum Command {
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     match &args.command {
-        Command::Verify { dir } => {
-            std::iter::once(dir).chain(group_dirs(dir).values()).try_for_each(|dir| verify(dir))
+        Command::Verify { dir, only_files } => {
+            std::iter::once(dir).chain(group_dirs(dir).values()).try_for_each(|dir| verify(dir))?;
+            if *only_files { Ok(()) } else { verify_groups(dir) }
         }
         Command::Dump { dir, json } => dump(dir, *json),
         Command::Repair { dir, as_node } => repair(dir, *as_node),
@@ -116,6 +115,25 @@ fn verify(dir: &Path) -> anyhow::Result<()> {
             let count = report.defects.len();
             bail!("{}: {count} defects; a node starts in spite of them", dir.display())
         }
+    }
+}
+
+/// Fails if `dir` is a backup that lacks a group.
+fn verify_groups(dir: &Path) -> anyhow::Result<()> {
+    if DiskPersister::read_identity(dir)?.is_none_or(|found| found.node_id != backup::NO_NODE) {
+        return Ok(());
+    }
+    // The backup's own disk may be read-only.
+    let scratch = scratch_beside(&std::env::temp_dir().join("oarlock"));
+    let salvage = Salvage::read(dir).map_err(anyhow::Error::from);
+    match salvage.and_then(|salvage| of_backup(&salvage, &scratch).map(drop)) {
+        Err(error) if !error.is::<MissingGroups>() => {
+            remark(format_args!(
+                "note: whether the backup has all its groups is not known: {error:#}"
+            ));
+            Ok(())
+        }
+        checked => checked,
     }
 }
 
@@ -184,7 +202,8 @@ fn new_cluster(dir: &Path, first: &Member) -> anyhow::Result<()> {
         bail!("give the node's client address as well: {first}/HOST:PORT");
     };
     let mut salvage = Salvage::read(dir)?;
-    let groups = merge_groups(&mut salvage)?;
+    let scratch = scratch_beside(salvage.dir());
+    let groups = merge_groups(&mut salvage, &scratch)?;
 
     // The last entry of the new log is a configuration with the new node as its only member.
     let former_id = PeerId(salvage.identity.node_id);
@@ -225,49 +244,6 @@ fn new_cluster(dir: &Path, first: &Member) -> anyhow::Result<()> {
             "No node of the old cluster must be started again."
         },
     ))?)
-}
-
-/// Merges the keys of all other groups in the directory into `first`. Returns the number of groups.
-fn merge_groups(first: &mut Salvage) -> anyhow::Result<usize> {
-    let dirs = group_dirs(first.dir());
-    if dirs.is_empty() {
-        return Ok(1);
-    }
-
-    let memory_bytes_max = (memory::limit().bytes / MEMORY_PER_MERGE_BYTE).min(MERGE_BYTES_MAX);
-    let scratch = Arc::new(Scratch::beside(first.dir(), memory_bytes_max));
-    let failed = |dir: &Path, why| anyhow!("{}: {why}; nothing was changed", dir.display());
-    let replay = |group, salvage: &Salvage| {
-        remark(format_args!("reading {group}"));
-        Replayed::on_disk(group, salvage.snapshot.as_ref(), &salvage.entries, &scratch)
-            .map_err(|why| failed(salvage.dir(), why))
-    };
-
-    let mut others = Vec::new();
-    for (&group, dir) in &dirs {
-        match Salvage::read(dir) {
-            Ok(salvage) => {
-                others.push(replay(group, &salvage)?);
-                first.given_up.extend(salvage.given_up.iter().map(|of| format!("{group}: {of}")));
-            }
-            // The node had received nothing for this group yet, or none of the group's data is
-            // readable.
-            Err(why @ StorageError::Foreign { .. }) => first.given_up.push(why.to_string()),
-            Err(error) => return Err(error.into()),
-        }
-    }
-
-    let replayed = replay(FIRST, first)?;
-    first.entries = Vec::new();
-    let merged =
-        replayed.merge_on_disk(others, &scratch).map_err(|why| failed(first.dir(), why))?;
-    first.given_up.extend(merged.incomplete.iter().map(|slots| {
-        let start = slots.start;
-        let last = slots.end - 1;
-        format!("keys of the slots {start}-{last}, which no group here has whole; another node may")
-    }));
-    first.snapshot = Some(merged.snapshot);
-    Ok(dirs.len() + 1)
 }
 
 /// An id for the new cluster. It depends on the time, so that two clusters started from copies of

@@ -3,9 +3,11 @@
 pub(crate) mod backup;
 pub(crate) mod bench;
 pub(crate) mod cluster;
+pub(crate) mod export;
 pub(crate) mod group;
 pub(crate) mod health;
 pub(crate) mod http;
+pub(crate) mod import;
 pub(crate) mod kv;
 pub(crate) mod lab;
 pub(crate) mod lock;

@@ -120,14 +120,14 @@ impl<M: StateMachine<Output: Wire>> Service for LeaderService<M> {
                     answer(reply, ReadIndex(index.ok()));
                 }),
                 Err(error) => {
-                    log::warn!(target: "CLNT", "ignored the call {method}, which cannot be read: {error}")
+                    log::warn!(target: "CLNT", "ignored the call {method}, which cannot be read: {error}");
                 }
             }
         } else if method == CHANGE_MEMBERS.name {
             match codec::decode(args) {
                 Ok(request) => self.change_members(request, reply),
                 Err(error) => {
-                    log::warn!(target: "CONF", "ignored the call {method}, which cannot be read: {error}")
+                    log::warn!(target: "CONF", "ignored the call {method}, which cannot be read: {error}");
                 }
             }
         } else {

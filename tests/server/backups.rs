@@ -1,11 +1,12 @@
-//! A backup is made while clients write, and is restored, as `docs/operations.md` describes.
+//! A backup is made while clients write, and is restored, as `docs/backups.md` describes.
 
 use std::fs;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use redis::Commands as _;
 
-use crate::processes::{Nodes, Start, run_err, run_ok, wait_for};
+use crate::processes::{Nodes, Start, oarlock, run_err, run_ok, wait_for};
 
 #[test]
 fn a_backup_has_every_write_that_was_answered_before_it_and_none_without_those_before() {
@@ -65,5 +66,78 @@ fn a_backup_has_every_write_that_was_answered_before_it_and_none_without_those_b
         for number in 0..keys - 1 {
             assert!(connection.exists::<_, bool>(number).unwrap(), "{number} of {keys}");
         }
+    }
+}
+
+#[test]
+fn a_backup_that_was_killed_or_is_late_blocks_nothing_and_one_without_a_group_is_refused() {
+    let nodes = Nodes::start();
+    let addr = nodes.client_addr(nodes.leader());
+    run_ok(&["group", "add", "--addr", &addr]);
+    let dir = nodes.path().join("backup");
+    let name = dir.display().to_string();
+    let command = ["backup", &name, "--addr", &addr];
+
+    let error = run_err(&[&command[..], &["--timeout", "0s"]].concat());
+    assert!(error.contains("time limit of 0s"), "{error}");
+
+    // This one has the node's state pinned when it is killed, unless it is very fast.
+    let mut killed = oarlock(command).spawn().unwrap();
+    let data = nodes.path().join("backup.incomplete/data");
+    while !data.exists() && killed.try_wait().unwrap().is_none() {
+        std::thread::yield_now();
+    }
+    killed.kill().unwrap();
+    killed.wait().unwrap();
+    _ = fs::remove_dir_all(&dir);
+    run_ok(&command);
+    assert!(!nodes.path().join("backup.incomplete").exists());
+
+    run_ok(&["log", "verify", &name]);
+    fs::remove_dir_all(dir.join("group-2")).unwrap();
+    let first = "9=127.0.0.1:1/127.0.0.1:2";
+    for command in [&["log", "verify", &name][..], &["log", "new-cluster", &name, first]] {
+        let error = run_err(command);
+        assert!(error.contains("group-2, with the slots 8192-16383"), "{error}");
+    }
+}
+
+/// The paths in the lines of node `id`'s log that tell of a scheduled backup.
+fn made_by(nodes: &Nodes, id: usize) -> Vec<String> {
+    let log = fs::read_to_string(nodes.log_of(id)).unwrap();
+    let path =
+        |line: &str| Some(line.split_once("made the backup ")?.1.split(' ').next()?.to_owned());
+    log.lines().filter_map(path).collect()
+}
+
+#[test]
+fn one_node_makes_each_scheduled_backup_and_only_old_scheduled_ones_are_removed() {
+    let dir = tempfile::tempdir().unwrap();
+    let shelf = dir.path().join("backups");
+    let args =
+        ["--backup-dir", shelf.to_str().unwrap(), "--backup-every", "1s", "--backup-keep", "2"];
+    let mut nodes =
+        Nodes::start_in(dir, Start { args: args.map(str::to_owned).into(), ..Start::default() });
+    wait_for("a complaint", || {
+        fs::read_to_string(nodes.log_of(1)).unwrap().contains("or mount its disk").then_some(())
+    });
+    wait_for("a write", || nodes.redis(1).set::<_, _, ()>("key", "1").ok());
+
+    let foreign = shelf.join("scheduled-2020-01-01T00-00-00Z");
+    fs::create_dir_all(&foreign).unwrap();
+    wait_for("backups of node 1", || (made_by(&nodes, 1).len() >= 2).then_some(()));
+    nodes.kill(1);
+    let before = made_by(&nodes, 2).len();
+    wait_for("backups of node 2", || (made_by(&nodes, 2).len() >= before + 2).then_some(()));
+    nodes.kill(2);
+
+    let mut made: Vec<_> = (1..=3).flat_map(|id| made_by(&nodes, id)).collect();
+    made.sort();
+    assert!(made.windows(2).all(|pair| pair[0] != pair[1]), "one for each second: {made:?}");
+    assert!(!Path::new(&made[0]).exists() && foreign.exists(), "{made:?}");
+    run_ok(&["log", "verify", made.last().unwrap()]);
+    for id in 1..=3 {
+        let log = fs::read_to_string(nodes.log_of(id)).unwrap();
+        assert!(!log.contains("is there already") && !log.contains("is in use"), "{log}");
     }
 }

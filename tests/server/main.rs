@@ -17,7 +17,8 @@
 //! - `directories`: what the tools say of a directory whose node is down.
 //! - `discovery`: nodes with `--members`, and settings from a file or the environment.
 //! - `cluster`: `oarlock cluster`, from its start to its shutdown.
-//! - `backups`: `oarlock backup`, of a store that is written to.
+//! - `backups`: `oarlock backup`, of a store that is written to; and backups on a schedule.
+//! - `migration`: `oarlock import` and `oarlock export`.
 //! - `bench`: `oarlock bench`, on a cluster, and on a store that forgets.
 //! - `garbage`: arbitrary bytes on a node's ports.
 //! - `groups`: several groups, and slots that move between them.
@@ -26,7 +27,7 @@
 //! - `listeners`: clients that wait for a list or subscribe, while leaders die and slots move.
 //! - `lost_directories`: nodes that restart without their data.
 //! - `locks`: `oarlock lock`, and locks that Redis clients make of scripts.
-//! - `logs`: a standard error that is not read.
+//! - `logs`: what a node logs, and a standard error that is not read.
 //! - `lab`: `oarlock lab`, on a script that acts like a test binary, and on a student's crate.
 
 mod access;
@@ -55,6 +56,7 @@ mod long_commands;
 mod lost_directories;
 mod members;
 mod memory;
+mod migration;
 mod mistakes;
 mod ports;
 mod processes;

@@ -29,14 +29,14 @@ impl Service for KvService {
                 Ok(call) => self.serve(call, reply),
                 // The sender is probably an incompatible build, and gets no reply.
                 Err(error) => {
-                    log::warn!(target: "CLNT", "ignored the call {method}, which cannot be read: {error}")
+                    log::warn!(target: "CLNT", "ignored the call {method}, which cannot be read: {error}");
                 }
             }
         } else if method == KV_WAIT.name {
             match codec::decode(args) {
                 Ok(call) => self.waits.serve(&self.node, call, reply),
                 Err(error) => {
-                    log::warn!(target: "CLNT", "ignored the call {method}, which cannot be read: {error}")
+                    log::warn!(target: "CLNT", "ignored the call {method}, which cannot be read: {error}");
                 }
             }
         } else if method == KV_ASK_TURN.name || method == KV_GIVE_TURN.name {
@@ -44,7 +44,7 @@ impl Service for KvService {
                 Ok(ticket) if method == KV_ASK_TURN.name => self.node.turns.on_asked(ticket, reply),
                 Ok(ticket) => self.node.turns.on_given(ticket, reply),
                 Err(error) => {
-                    log::warn!(target: "CLNT", "ignored the call {method}, which cannot be read: {error}")
+                    log::warn!(target: "CLNT", "ignored the call {method}, which cannot be read: {error}");
                 }
             }
         } else if method == KV_STATUS.name {

@@ -1,7 +1,8 @@
-//! The command's side of a backup: fetches one group's snapshot and log from a node, and writes
+//! The maker's side of a backup: fetches one group's snapshot and log from a node, and writes
 //! them into a directory.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -11,16 +12,20 @@ use oarlock::storage::{Identity, SnapshotMeta, StorageError};
 use oarlock_kvserver::MemberRole;
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::tcp::{self, TcpEnd};
-use oarlock_rpc::{Denial, End as _, Method};
+use oarlock_rpc::{Denial, End, Method};
 use oarlock_shards::GroupId;
+use oarlock_shards::node::{GROUPS_CALL, GroupsCall, GroupsReply, Report};
 
+use super::incomplete::Incomplete;
 use super::message::{
     BEGIN, BEGIN_GROUP, Begin, BeginGroup, BeginReply, Contents, PIECE, Piece, PieceRequest,
     Position, SnapshotHead,
 };
 use crate::cmd::shared::access::Connector;
 use crate::cmd::shared::node_messages;
-use crate::cmd::shared::node_messages::{AskGroup, ClusterStatus, GROUP, MemberReport};
+use crate::cmd::shared::node_messages::{
+    Ask, AskGroup, CLUSTER, ClusterStatus, GROUP, MemberReport,
+};
 use crate::cmd::shared::process::exit::NoAnswer;
 
 /// The node id of a backup. No running node has it.
@@ -35,23 +40,61 @@ const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause before a request is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// A connection to the node that is copied.
-pub(super) struct Source(TcpEnd);
+/// How long a backup may take, unless the operator says otherwise.
+pub(super) const TIME_LIMIT: Duration = Duration::from_secs(3600);
+/// How often the node is asked whether slots still move.
+const MOVES_INTERVAL: Duration = Duration::from_millis(200);
 
-impl Source {
-    pub(super) fn at(addr: &str, connector: &Connector) -> anyhow::Result<Self> {
-        let mut options = connector.end_options(addr);
-        options.call_timeout = PIECE_TIMEOUT;
-        // A load balancer may put several nodes behind one address: stay with the one that
-        // answered.
-        let first = TcpEnd::connect(options.clone())?;
-        let cluster = node_messages::ask_status(&first, Instant::now() + STATUS_TIMEOUT)?
-            .with_context(|| {
-                NoAnswer(format!("no answer; {}", node_messages::likely_cause(addr)))
-            })?;
-        drop(first);
-        let asked = tcp::Identity { cluster_id: cluster.cluster_id, node_id: cluster.asked };
-        Ok(Self(TcpEnd::connect(options.insist_on(asked))?))
+/// Connects to the node at the client address `addr`.
+pub(super) fn connect(addr: &str, connector: &Connector) -> anyhow::Result<Arc<dyn End>> {
+    let mut options = connector.end_options(addr);
+    options.call_timeout = PIECE_TIMEOUT;
+    // A load balancer may put several nodes behind one address: stay with the one that answered.
+    let first = TcpEnd::connect(options.clone())?;
+    let cluster = node_messages::ask_status(&first, Instant::now() + STATUS_TIMEOUT)?
+        .with_context(|| NoAnswer(format!("no answer; {}", node_messages::likely_cause(addr))))?;
+    drop(first);
+    let asked = tcp::Identity { cluster_id: cluster.cluster_id, node_id: cluster.asked };
+    Ok(Arc::new(TcpEnd::connect(options.insist_on(asked))?))
+}
+
+/// The node that is copied.
+pub(crate) struct Source<'a> {
+    end: Arc<dyn End>,
+    time_limit: Duration,
+    deadline: Instant,
+    /// It is told what the backup is doing, many times a second.
+    tell: &'a dyn Fn(&str),
+}
+
+impl<'a> Source<'a> {
+    pub(super) fn new(end: Arc<dyn End>, time_limit: Duration, tell: &'a dyn Fn(&str)) -> Self {
+        Self { end, time_limit, deadline: oarlock_sync::deadline_in(time_limit), tell }
+    }
+
+    /// Waits until no slots move, and returns the report of the groups.
+    pub(super) fn groups_at_rest(&self) -> anyhow::Result<Report> {
+        let mut answered_at = Instant::now();
+        loop {
+            if let Some(GroupsReply(Ok(report))) = self.ask(GROUPS_CALL, &GroupsCall(None))? {
+                let Some((arrived, total)) = report.moving else { return Ok(report) };
+                (self.tell)(&format!(
+                    "waiting for a move: {arrived} of {total} slots have arrived"
+                ));
+                answered_at = Instant::now();
+            }
+            let no_leader =
+                || NoAnswer("the node cannot reach a leader; see `oarlock status`".to_owned());
+            ensure!(answered_at.elapsed() < LAG_MAX, no_leader());
+            thread::sleep(MOVES_INTERVAL);
+        }
+    }
+
+    /// Lets the node release the state that it has pinned under `number`. If this request is lost, the
+    /// node does so after a minute.
+    pub(super) fn release(&self, number: u64) {
+        let request = PieceRequest { number, position: Position::End };
+        drop(self.ask_until::<_, Piece>(PIECE, &request, Instant::now() + STATUS_TIMEOUT));
     }
 
     /// Copies into `dir` every write that `group` has answered by now. Without a `group` it copies
@@ -60,15 +103,12 @@ impl Source {
         &self,
         group: Option<GroupId>,
         dir: &Path,
+        incomplete: &Incomplete,
     ) -> anyhow::Result<Option<Contents>> {
         let Some(contents) = self.begin(group)? else { return Ok(None) };
-        let copied = self.copy_pieces(&contents, dir);
-        // Let the node release its pinned state. If this request is lost, the node does so after a
-        // minute.
-        drop(self.ask::<_, Piece>(
-            PIECE,
-            &PieceRequest { number: contents.number, position: Position::End },
-        ));
+        let noted = incomplete.note_pinned(contents.number).map_err(anyhow::Error::from);
+        let copied = noted.and_then(|()| self.copy_pieces(&contents, group, dir));
+        self.release(contents.number);
 
         match copied.map_err(anyhow::Error::downcast::<StorageError>) {
             Ok(()) => Ok(Some(contents)),
@@ -87,6 +127,7 @@ impl Source {
             let cluster = self.status(group)?;
             let last_index = |member: &MemberReport| Some(member.status.as_ref()?.last_index);
             let members = cluster.members.iter().map(|member| (member.role, last_index(member)));
+            (self.tell)("waiting for the node to have all answered writes");
             let needed = answered_through(&members.collect::<Vec<_>>());
 
             // The required index may belong to an uncommitted entry that is discarded later, so
@@ -120,22 +161,46 @@ impl Source {
 
     fn status(&self, group: Option<GroupId>) -> anyhow::Result<ClusterStatus> {
         let Some(group) = group else {
-            let cluster = node_messages::ask_status(&self.0, Instant::now() + STATUS_TIMEOUT)?;
-            return cluster
+            return self
+                .ask(CLUSTER, &Ask)?
                 .with_context(|| NoAnswer("no answer; is a node running there?".to_owned()));
         };
         self.ask(GROUP, &AskGroup(group))?
             .with_context(|| format!("{group} does not run at that node; ask another, with --addr"))
     }
 
-    fn ask<Q: Wire, A: Wire>(&self, method: Method, question: &Q) -> Result<Option<A>, Denial> {
+    /// Makes one call; `None` if no answer comes. Fails once the backup's time is over.
+    fn ask<Q: Wire, A: Wire>(&self, method: Method, question: &Q) -> anyhow::Result<Option<A>> {
+        let deadline = self.deadline.min(Instant::now() + PIECE_TIMEOUT);
+        let answer = self.ask_until(method, question, deadline)?;
+        let limit = humantime::format_duration(self.time_limit);
+        // A state that the node has pinned must be returned, so that it is released.
+        let has_pinned = answer.is_some() && [BEGIN.name, BEGIN_GROUP.name].contains(&method.name);
+        ensure!(
+            has_pinned || Instant::now() < self.deadline,
+            "it has not ended within its time limit of {limit}"
+        );
+        Ok(answer)
+    }
+
+    fn ask_until<Q: Wire, A: Wire>(
+        &self,
+        method: Method,
+        question: &Q,
+        deadline: Instant,
+    ) -> Result<Option<A>, Denial> {
         let args = codec::encode(question).expect("a few numbers fit");
-        // The call has a time-out of its own.
-        let bytes = self.0.call(method, args).reply()?;
+        let bytes = self.end.call(method, args).reply_until(deadline)?;
         Ok(bytes.and_then(|bytes| codec::decode(&bytes).ok()))
     }
 
-    fn copy_pieces(&self, contents: &Contents, dir: &Path) -> anyhow::Result<()> {
+    fn copy_pieces(
+        &self,
+        contents: &Contents,
+        group: Option<GroupId>,
+        dir: &Path,
+    ) -> anyhow::Result<()> {
+        let of_group = group.map_or_else(String::new, |group| format!(" of {group}"));
         let identity = Identity { cluster_id: contents.cluster_id, node_id: NO_NODE };
         let mut copy = Copy::begin(dir, identity, contents.current_term)?;
         let mut last = 0;
@@ -145,6 +210,8 @@ impl Source {
             let meta = SnapshotMeta { last_included: *last_included, configuration };
             let mut writer = copy.snapshot(meta)?;
             while writer.len_bytes() < *bytes {
+                let [done, all] = [writer.len_bytes(), *bytes].map(|bytes| bytes.div_ceil(1 << 20));
+                (self.tell)(&format!("copying the snapshot{of_group}: {done} of {all} MiB"));
                 match self.piece(contents.number, Position::Snapshot(writer.len_bytes()))? {
                     Piece::Content(content) if !content.is_empty() => writer.write(&content)?,
                     other => bail!("expected more of the snapshot, got {other:?}"),
@@ -155,6 +222,10 @@ impl Source {
         }
 
         while last < contents.last_index {
+            (self.tell)(&format!(
+                "copying the log{of_group}: entry {last} of {}",
+                contents.last_index
+            ));
             match self.piece(contents.number, Position::Log(last + 1))? {
                 Piece::Entries(entries)
                     if entries.first().is_some_and(|first| first.id.index == last + 1) =>

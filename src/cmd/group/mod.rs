@@ -89,11 +89,6 @@ pub(crate) fn run(args: Args) -> anyhow::Result<()> {
     Ok(write(table(&report).as_bytes())?)
 }
 
-/// Waits until no slots move in the cluster at `addr`, and returns the report of its groups.
-pub(crate) fn at_rest(addr: &str, connector: &Connector) -> anyhow::Result<Report> {
-    GroupsClient::connect(addr, connector, &sleep)?.wait_for_moves(None)
-}
-
 /// Adds groups until the cluster at `addr` has `count` of them, and returns their table.
 ///
 /// `pause` waits for the given time, and returns `false` if the user has asked to stop.

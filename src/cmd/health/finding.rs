@@ -23,6 +23,7 @@ pub(crate) enum Kind {
     StuckMove,
     CertificateExpired,
     CertificateExpires,
+    BackupFailed,
     /// A finding of a later version.
     #[serde(other)]
     Other,

@@ -8,9 +8,10 @@
 //! | `picture` | what a node knows of all members of all groups |
 //! | `rules` | the pure function from a picture to the health |
 //! | `assessment`, `finding` | the health: findings, verdict, readiness, nodes and groups |
-//! | `certificate` | a source of findings that only the node itself can know |
+//! | `backups`, `certificate` | sources of findings that only the node itself can know |
 
 pub(crate) mod assessment;
+pub(crate) mod backups;
 pub(crate) mod calls;
 pub(crate) mod certificate;
 pub(crate) mod finding;

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use super::{discovery, settings, tls};
+use crate::cmd::backup::schedule::ScheduleArgs;
 use crate::cmd::http::HttpArgs;
 use crate::cmd::shared::member::{Member, check_address, check_host};
 use crate::cmd::shared::process::logging::LogArgs;
@@ -105,6 +106,8 @@ pub(crate) struct Args {
     pub(super) hold_level: Option<u32>,
     #[command(flatten)]
     pub(super) log: LogArgs,
+    #[command(flatten)]
+    pub(super) backups: ScheduleArgs,
     /// Stop when standard input closes, which happens when the parent process ends.
     #[arg(long, hide = true)]
     pub(super) stop_with_stdin: bool,

@@ -30,7 +30,7 @@ use self::discovery::Rejoin;
 use self::end::{linger_if_removed, stop_reason, wait_for_end};
 use self::monitoring::Monitoring;
 use self::tls::Tls;
-use super::backup;
+use super::backup::schedule::Schedule;
 use super::member::hints::hints;
 use super::member::list::MemberList;
 use super::member::reach::Prober;
@@ -40,6 +40,7 @@ use super::shared::member::Member;
 use super::shared::node_service::NodeService;
 use super::shared::process::{logging, memory, open_files, signals};
 use super::shared::secret::{read_password, read_secret};
+use super::{backup, health};
 
 /// Warns if a script within its limits could end this node. The check takes the memory for a
 /// moment, so it runs before other threads need theirs.
@@ -61,6 +62,7 @@ fn serve(mut args: Args) -> anyhow::Result<()> {
     memory::settle(args.memory)?;
     let _logging = logging::start(&args.log).context("cannot start the thread that logs")?;
     backup::refuse_to_serve(&args.dir)?;
+    args.backups.check(&args.dir)?;
     check_memory_for_scripts();
     let password = args.password_file.as_deref().map(read_password).transpose()?;
     let rescue_password = args.rescue_password_file.as_deref().map(read_password).transpose()?;
@@ -97,6 +99,7 @@ fn serve(mut args: Args) -> anyhow::Result<()> {
     let [to_clients, to_peers] =
         [groups.to_clients(), groups.to_peers()].map(|to| to.with("Node", Arc::clone(&node) as _));
     let to_peers = tls.add_service(to_peers);
+    let to_peers = to_peers.with("Backups", schedule_backups(&args, &groups, &node)?);
     let bound_for_clients = client_listener.local_addrs()?;
     let bound_for_peers = peer_listener.local_addrs()?;
     let (peer_server, dismissals) = match discovery {
@@ -151,6 +154,20 @@ fn warn_of_differences(args: &Args, list: &MemberList, groups: &ShardedNode) {
             log::warn!("{hint}");
         }
     }
+}
+
+/// Starts the schedule of backups, and lets the node's health show it.
+fn schedule_backups(
+    args: &Args,
+    groups: &Arc<ShardedNode>,
+    node: &Arc<NodeService>,
+) -> anyhow::Result<Arc<Schedule>> {
+    let services = groups.to_clients().with("Node", Arc::clone(node) as _);
+    let schedule =
+        Schedule::start(&args.backups, (groups, services), (node.cluster_id, &args.dir))?;
+    let (me, watched) = (args.id, Arc::clone(&schedule));
+    node.monitor.add_source(move |notes| health::backups::note(me, &watched, notes));
+    Ok(schedule)
 }
 
 fn own_member(args: &Args) -> Member {

@@ -58,7 +58,7 @@ impl Service for NodeService {
                 Ok(request) => self.change(request, reply),
                 // The sender is of another release, and gets no answer.
                 Err(error) => {
-                    log::warn!(target: "CONF", "ignored the call {method}, which cannot be read: {error}")
+                    log::warn!(target: "CONF", "ignored the call {method}, which cannot be read: {error}");
                 }
             }
         } else if method == REACH.name {

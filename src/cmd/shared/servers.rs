@@ -30,6 +30,10 @@ pub(crate) struct Servers {
 }
 
 impl Servers {
+    pub(crate) fn addrs(&self) -> &[String] {
+        &self.addr
+    }
+
     pub(crate) fn with_clerk<T>(
         &self,
         call: impl FnOnce(&mut Clerk, Instant) -> Result<T, ClerkError>,

@@ -2,13 +2,14 @@
 
 use std::cell::{Cell, RefCell};
 use std::io::{self, BufWriter, Read, Write};
+use std::ops::Range;
 
 use crc::{Digest, Table};
 
 use super::opcode;
 use crate::budget::Budget;
 use crate::database::Database;
-use crate::key::DATABASES;
+use crate::key::{DATABASES, slot_positions};
 use crate::keyspace::Keyspace;
 use crate::operation::OpError;
 use crate::rdb::encode;
@@ -140,19 +141,22 @@ pub struct Exported {
     pub lacks_deliveries: bool,
 }
 
-/// Writes all keys of `keyspace` to `out`. After each key, `on_key` is told how many there are by now.
+/// Writes the keys that `keyspace` has in `slots` to `file`, and adds them to `exported`. `on_key` is
+/// told the count after each key.
+///
+/// Each group's keyspace has a clock of its own, by which its deadlines become Unix times.
 pub fn export(
-    keyspace: &Keyspace,
-    out: impl Write,
+    (keyspace, slots): (&Keyspace, &[Range<u16>]),
+    file: &mut RdbWriter<impl Write>,
+    exported: &mut Exported,
     mut on_key: impl FnMut(u64),
-) -> io::Result<Exported> {
-    let mut file = RdbWriter::begin(out, false)?;
+) -> io::Result<()> {
     let mut data = Database::reading(keyspace, keyspace.clock);
     data.budget = Budget::unlimited();
 
-    let mut keys = 0;
-    let records = keyspace.tree.iter_from(0);
-    for record in records.take_while(|record| record.key.space() < DATABASES) {
+    let positions_in = |db| slots.iter().filter_map(move |slots| slot_positions(db, slots));
+    let positions = (0..DATABASES).flat_map(positions_in);
+    for record in positions.flat_map(|positions| keyspace.tree.iter_range(positions)) {
         let Some(key) = record.key.of_client() else { continue };
         let Some(value) = record.value.filter(|value| keyspace.is_alive(value)) else { continue };
         data.db = record.key.space();
@@ -164,10 +168,9 @@ pub fn export(
             value_type::STRING => writer.string(value.bytes),
             _ => encode::content(&data, key, value.kind, writer),
         })?;
-        keys += 1;
-        on_key(keys);
+        exported.keys += 1;
+        on_key(exported.keys);
     }
-
-    file.finish()?.flush()?;
-    Ok(Exported { keys, lacks_deliveries: keyspace.pending_deliveries().records > 0 })
+    exported.lacks_deliveries |= keyspace.pending_deliveries().records > 0;
+    Ok(())
 }

@@ -95,9 +95,9 @@ fn note_connection(link: &Link, stream: &TcpStream) {
     log::log!(target: "NETW", level_for(link, Level::Info), "connected to {listener}{found}");
 }
 
-/// Logs why there is no connection, unless the reason is the same as last time.
+/// Logs why there is no connection, unless the reason is the same as last time, or the end was closed.
 fn note_failure(link: &Link, last: &mut Option<String>, reason: String) {
-    if last.as_ref() != Some(&reason) {
+    if last.as_ref() != Some(&reason) && !link.is_closed() {
         let listener = link.options.listener_name();
         let level = level_for(link, Level::Warn);
         log::log!(target: "NETW", level, "no connection to {listener}: {reason}");

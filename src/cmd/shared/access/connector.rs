@@ -53,7 +53,6 @@ impl Connector {
     /// credentials. Each step may take `timeout`; the stream itself has no time-out.
     ///
     /// If the server does not answer, the error is a [`NoAnswer`].
-    #[allow(dead_code, reason = "for the tools that speak to Redis by name")]
     pub(crate) fn redis_stream(&self, addr: &str, timeout: Duration) -> anyhow::Result<Stream> {
         let socket = connect(addr, timeout).map_err(|error| explain(addr, &error))?;
         self.redis_stream_over(socket, addr, timeout)

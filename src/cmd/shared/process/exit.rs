@@ -28,6 +28,8 @@ pub(crate) const LOCK_TAKEN: u8 = 7;
 pub(crate) const NO_NODE_TO_SPARE: u8 = 8;
 /// `health`: some keys cannot be read, or cannot be written.
 pub(crate) const KEYS_NOT_SERVED: u8 = 9;
+/// `import`: all else is imported, but some keys or functions cannot be taken.
+pub(crate) const LEFT_OUT: u8 = 10;
 /// `lock`: the command cannot be executed. Shells use the same code.
 pub(crate) const NOT_EXECUTABLE: u8 = 126;
 /// `lock`: the command does not exist. Shells use the same code.

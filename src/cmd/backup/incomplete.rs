@@ -1,0 +1,121 @@
+//! The directory `NAME.incomplete`, in which a backup or an export is built before it gets its name.
+//!
+//! Its maker holds the lock of one file in it. So a directory whose maker was killed is told from one
+//! that is in use, and the next maker takes it over.
+
+use std::fs::{self, DirBuilder, File, TryLockError};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail, ensure};
+
+pub(super) const SUFFIX: &str = ".incomplete";
+
+/// The locked file. It holds the number under which the node has pinned its state.
+const LOCK: &str = "oarlock-backup.lock";
+
+/// Dropping this value removes the directory.
+pub(crate) struct Incomplete {
+    path: PathBuf,
+    destination: PathBuf,
+    lock: File,
+}
+
+impl Incomplete {
+    /// Makes or empties the directory for `destination`, which must not exist.
+    pub(crate) fn begin(destination: &Path) -> anyhow::Result<Self> {
+        let shown = destination.display();
+        ensure!(!destination.exists(), "{shown} is there already; give a new name");
+        let name = destination.file_name().with_context(|| format!("{shown} has no name"))?;
+        let path = destination.with_file_name(format!("{}{SUFFIX}", name.display()));
+
+        // Only the owner may read a backup: the data may be protected by a password.
+        match DirBuilder::new().mode(0o700).create(&path) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+                let is_ours = path.join(LOCK).exists() || fs::read_dir(&path)?.next().is_none();
+                ensure!(
+                    is_ours,
+                    "{} is in the way; if no backup is under way, remove it",
+                    path.display()
+                );
+            }
+            made => made.with_context(|| format!("cannot make {}", path.display()))?,
+        }
+
+        let Some(lock) =
+            lock(&path).with_context(|| format!("cannot write in {}", path.display()))?
+        else {
+            bail!("{} is in use: a backup or an export of that name is under way", path.display());
+        };
+        for entry in fs::read_dir(&path)? {
+            let entry = entry?;
+            if entry.file_type()?.is_dir() {
+                fs::remove_dir_all(entry.path())?;
+            } else if entry.file_name() != LOCK {
+                fs::remove_file(entry.path())?;
+            }
+        }
+        Ok(Self { path, destination: destination.to_owned(), lock })
+    }
+
+    /// The path for something that is built here.
+    pub(crate) fn join(&self, name: &str) -> PathBuf {
+        self.path.join(name)
+    }
+
+    /// The number of the state that a killed maker has left pinned at its node.
+    pub(super) fn pinned(&self) -> Option<u64> {
+        let mut bytes = [0; size_of::<u64>()];
+        self.lock.read_exact_at(&mut bytes, 0).ok().map(|()| u64::from_le_bytes(bytes))
+    }
+
+    pub(super) fn note_pinned(&self, number: u64) -> io::Result<()> {
+        self.lock.write_all_at(&number.to_le_bytes(), 0)
+    }
+
+    /// Renames `built`, which is durable, to the destination.
+    pub(crate) fn put_in_place(self, built: &Path) -> anyhow::Result<()> {
+        rename_durably(built, &self.destination)
+    }
+}
+
+impl Drop for Incomplete {
+    fn drop(&mut self) {
+        // The lock's file goes last, so that the next maker recognises what a kill leaves here.
+        for entry in fs::read_dir(&self.path).into_iter().flatten().flatten() {
+            if entry.file_name() != LOCK {
+                _ = fs::remove_dir_all(entry.path()).or_else(|_| fs::remove_file(entry.path()));
+            }
+        }
+        // On NFS an open file keeps its directory from being removed.
+        if let Ok(other) = File::open(&self.path) {
+            self.lock = other;
+        }
+        _ = fs::remove_dir_all(&self.path);
+    }
+}
+
+/// Takes the lock of the directory `dir`; `None` if another process has it.
+fn lock(dir: &Path) -> io::Result<Option<File>> {
+    let file =
+        File::options().read(true).write(true).create(true).truncate(false).open(dir.join(LOCK))?;
+    match file.try_lock() {
+        Ok(()) => Ok(Some(file)),
+        Err(TryLockError::WouldBlock) => Ok(None),
+        Err(TryLockError::Error(error)) => Err(error),
+    }
+}
+
+/// Removes the incomplete directory `dir`, unless it is in use.
+pub(super) fn remove_if_abandoned(dir: &Path) -> io::Result<()> {
+    if lock(dir)?.is_some() { fs::remove_dir_all(dir) } else { Ok(()) }
+}
+
+pub(super) fn rename_durably(from: &Path, to: &Path) -> anyhow::Result<()> {
+    let renamed = fs::rename(from, to).and_then(|()| {
+        let parent = to.parent().filter(|parent| !parent.as_os_str().is_empty());
+        File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
+    });
+    renamed.with_context(|| format!("cannot rename {} to {}", from.display(), to.display()))
+}

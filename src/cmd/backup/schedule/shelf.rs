@@ -1,0 +1,102 @@
+//! The directory of scheduled backups. It may hold other things, also backups of other clusters.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+
+use anyhow::{Context as _, ensure};
+use oarlock::storage::{DiskPersister, Identity};
+
+use crate::cmd::backup::incomplete::{self, SUFFIX};
+use crate::cmd::backup::source::NO_NODE;
+
+const PREFIX: &str = "scheduled-";
+
+pub(super) struct Shelf {
+    pub(super) dir: PathBuf,
+    pub(super) cluster_id: u64,
+}
+
+impl Shelf {
+    /// The path of a backup that began at this Unix time. Some file systems allow no colon in it.
+    pub(super) fn path_at(&self, seconds: u64) -> PathBuf {
+        let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(seconds));
+        self.dir.join(format!("{PREFIX}{time}").replace(':', "-"))
+    }
+
+    /// The times of this cluster's scheduled backups up to `latest`, the newest first.
+    pub(super) fn times(&self, latest: u64) -> impl Iterator<Item = u64> {
+        let mut times: Vec<_> = self.names().filter_map(|name| time_of(&name)).collect();
+        times.sort_unstable();
+        let ours = Some(Identity { cluster_id: self.cluster_id, node_id: NO_NODE });
+        times.into_iter().rev().filter(move |&time| {
+            time <= latest
+                && DiskPersister::read_identity(&self.path_at(time)).is_ok_and(|it| it == ours)
+        })
+    }
+
+    fn names(&self) -> impl Iterator<Item = String> {
+        let entries = fs::read_dir(&self.dir).into_iter().flatten().flatten();
+        entries.filter_map(|entry| entry.file_name().into_string().ok())
+    }
+
+    /// Removes what killed nodes have left, and checks that a backup cannot fill the disk of the node's
+    /// directory `data`.
+    pub(super) fn prepare(&self, data: &Path) -> anyhow::Result<()> {
+        let dir = self.dir.display();
+        // A directory that is made here could hide that its disk is not mounted.
+        let own = self
+            .dir
+            .metadata()
+            .with_context(|| format!("cannot use {dir}; create it, or mount its disk"))?;
+        for name in
+            self.names().filter(|name| name.strip_suffix(SUFFIX).and_then(time_of).is_some())
+        {
+            _ = incomplete::remove_if_abandoned(&self.dir.join(name));
+        }
+
+        if own.dev() == data.metadata()?.dev()
+            && let Ok(system) = rustix::fs::statvfs(data)
+        {
+            let free = system.f_bavail.saturating_mul(system.f_frsize);
+            let needed = 2 * bytes_in(data);
+            ensure!(
+                free >= needed || system.f_blocks == 0,
+                "{dir} is on the disk of the node's data, where {} MiB are free; a backup begins there only with {} MiB",
+                free >> 20,
+                needed >> 20
+            );
+        }
+        Ok(())
+    }
+
+    /// Removes the backups up to the one of the time `newest`, except for the last `keep`.
+    pub(super) fn remove_old(&self, newest: u64, keep: usize) -> anyhow::Result<()> {
+        for time in self.times(newest).skip(keep) {
+            // Half a backup must not have the name of a whole one.
+            let path = self.path_at(time);
+            let doomed = PathBuf::from(format!("{}{SUFFIX}", path.display()));
+            let removed = fs::rename(&path, &doomed).and_then(|()| fs::remove_dir_all(&doomed));
+            removed.with_context(|| format!("cannot remove the old backup {}", path.display()))?;
+            log::info!("removed the old backup {}", path.display());
+        }
+        Ok(())
+    }
+}
+
+/// The Unix time in the name of a scheduled backup.
+fn time_of(name: &str) -> Option<u64> {
+    let (day, time) = name.strip_prefix(PREFIX)?.split_once('T')?;
+    let time = humantime::parse_rfc3339(&format!("{day}T{}", time.replace('-', ":"))).ok()?;
+    Some(time.duration_since(UNIX_EPOCH).ok()?.as_secs())
+}
+
+/// The length of all files in `dir` and below it.
+fn bytes_in(dir: &Path) -> u64 {
+    let bytes_of = |entry: fs::DirEntry| match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => bytes_in(&entry.path()),
+        metadata => metadata.map_or(0, |metadata| metadata.len()),
+    };
+    fs::read_dir(dir).into_iter().flatten().flatten().map(bytes_of).sum()
+}

@@ -1,0 +1,66 @@
+//! Decides whether this node is to make a backup now, from what the nodes say of themselves.
+//!
+//! Time is cut into periods, from the beginning of 1970 in UTC, and each period gets one backup. The
+//! node with the lowest id that answers and is ready makes it. No record of this is replicated: a node
+//! knows the backups in its directory, and hears of the newest one from the others.
+
+use std::collections::BTreeMap;
+
+use oarlock_rpc::Method;
+use oarlock_rpc::codec::Wire;
+use serde::{Deserialize, Serialize};
+
+/// Asks a node for its [`Standing`]. A node without a schedule does not answer.
+pub(super) const STANDING: Method = Method::urgent("Backups.Standing");
+
+/// What a node tells the others of its schedule.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Standing {
+    /// The Unix time at which the newest whole backup began, at any node.
+    pub(crate) newest: Option<u64>,
+    /// Why this node's last attempt has failed, if that still matters.
+    pub(crate) error: Option<String>,
+    pub(super) activity: Activity,
+}
+
+impl Wire for Standing {}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Activity {
+    /// It would make a backup that is due.
+    #[default]
+    Ready,
+    /// It makes one, or is about to.
+    Working,
+    /// It leaves the next one to the others: it has failed lately, or is no voter with a leader.
+    Aside,
+}
+
+/// Whether the period of `every` seconds that contains `now` has no backup yet.
+pub(super) fn is_due(newest: Option<u64>, now: u64, every: u64) -> bool {
+    newest.is_none_or(|newest| newest < now - now % every)
+}
+
+/// Whether a backup that is due falls to node `me`.
+pub(super) fn falls_to(me: u64, others: &BTreeMap<u64, Activity>) -> bool {
+    others.iter().all(|(&id, activity)| match activity {
+        Activity::Ready => id > me,
+        Activity::Working => false,
+        Activity::Aside => true,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Activity::{Aside, Ready, Working};
+    use super::*;
+
+    #[test]
+    fn a_period_gets_one_backup_from_the_lowest_node_that_is_ready() {
+        assert!(is_due(None, 3700, 3600) && is_due(Some(3599), 3600, 3600));
+        assert!(!is_due(Some(3600), 7199, 3600) && !is_due(Some(7200), 7199, 3600));
+
+        assert!(falls_to(2, &[(3, Ready)].into()) && falls_to(2, &[(1, Aside)].into()));
+        assert!(!falls_to(2, &[(1, Ready)].into()) && !falls_to(1, &[(3, Working)].into()));
+    }
+}

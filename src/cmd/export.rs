@@ -1,0 +1,91 @@
+//! `oarlock export`: writes the keys to an RDB file, which Redis and Valkey load.
+//!
+//! The file is always made from a backup. So no client waits for an export, and no value is too large
+//! for it.
+
+use std::fs::File;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, ensure};
+use oarlock::storage::inspect::Salvage;
+use oarlock_keyspace::rdb_file::{self, Exported, RdbWriter};
+use oarlock_shards::node::{FIRST, Replayed, group_dir};
+
+use super::backup::{Incomplete, NO_NODE, NodeArgs, groups};
+use super::shared::process::output::{remark, say};
+use super::shared::progress::{ProgressReporter, Stream, clock};
+
+/// Write the keys of a running cluster, or of a backup, to an RDB file for Redis 7.2 or later, or for
+/// Valkey.
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// The file to create; it must not exist yet.
+    file: PathBuf,
+    /// Export this backup, and ask no cluster.
+    #[arg(long, value_name = "DIR")]
+    from: Option<PathBuf>,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
+    let incomplete = Incomplete::begin(&args.file)?;
+    let dir = match &args.from {
+        Some(dir) => dir.clone(),
+        None => args.node.back_up(&incomplete)?.dir,
+    };
+
+    let built = incomplete.join("export.rdb");
+    let (exported, groups) =
+        export(&dir, &built).with_context(|| format!("no {}", args.file.display()))?;
+    incomplete.put_in_place(&built)?;
+
+    if exported.lacks_deliveries {
+        remark(
+            "warning: elements that were just being popped are not in the file; if their workers \
+             may not finish them, stop the workers, and export again",
+        );
+    }
+    let moment = if groups == 1 { "of one moment" } else { "of one moment for each group" };
+    Ok(say(format_args!("{}: {} keys, {moment}", args.file.display(), exported.keys))?)
+}
+
+/// Writes the keys of the backup in `dir` to the new file `path`. Also returns the number of groups.
+fn export(dir: &Path, path: &Path) -> anyhow::Result<(Exported, usize)> {
+    let scratch = groups::scratch_beside(path);
+    let first = Salvage::read(dir)?;
+    // The groups of a node may be in the middle of a move.
+    let is_backup = first.identity.node_id == NO_NODE;
+    ensure!(
+        is_backup,
+        "{} is a node's directory; start the node, and export by --addr",
+        dir.display()
+    );
+    let groups = groups::of_backup(&first, &scratch)?;
+    drop(first);
+
+    let file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
+    let mut writer = RdbWriter::begin(&file, false)?;
+    let mut exported = Exported::default();
+    let progress = ProgressReporter::new(Stream::Stderr);
+    for (&group, slots) in &groups {
+        let folder = if group == FIRST { dir.to_owned() } else { group_dir(dir, group) };
+        let salvage = Salvage::read(&folder)?;
+        let lost = salvage.given_up.join("; ");
+        ensure!(lost.is_empty(), "{} is damaged, and has lost: {lost}", folder.display());
+        let replayed =
+            Replayed::on_disk(group, salvage.snapshot.as_ref(), &salvage.entries, &scratch);
+        let replayed = replayed.map_err(anyhow::Error::msg)?;
+        drop(salvage);
+
+        let written =
+            rdb_file::export((replayed.keyspace(), slots), &mut writer, &mut exported, |keys| {
+                progress.update(|| format!("{keys} keys written, {}", clock(progress.elapsed())));
+            });
+        progress.erase();
+        written?;
+    }
+    writer.finish()?.sync_all()?;
+    Ok((exported, groups.len()))
+}

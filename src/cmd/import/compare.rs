@@ -1,0 +1,231 @@
+//! Reads every imported key back, and compares it with the file.
+//!
+//! A small key is dumped, and both values are reduced to a digest that does not depend on their
+//! encodings. A large one is read in the same pieces in which it was written.
+
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+
+use oarlock_keyspace::key::Kind;
+use oarlock_keyspace::rdb_file::{FileError, KeyRecord, Part, RdbReader, Record};
+
+use super::batches::{self, Item};
+use super::files::{Files, Reader, is_small, unix_millis};
+use super::pieces::{self, Element, Piece, commands_for};
+use super::report::{Report, name_of};
+use super::resp::{Command, Reply};
+use super::target::{Session, Target};
+use crate::cmd::shared::progress::clock;
+
+/// The cluster's Unix time follows the wall clocks of its nodes, which may differ by this much.
+const CLOCK_ERROR_MILLIS: u64 = 2000;
+
+const VALUE_DIFFERS: &str = "it has another value";
+
+pub(super) fn run(files: &Files, target: &Target, report: &Report<'_>) -> anyhow::Result<()> {
+    let mut session = target.session();
+    let fill = |batches: &mut batches::Batches<'_, u64>| {
+        files.for_each(("comparing", report.progress), |reader, record, number| {
+            let Record::Key(record) = record else { return Ok(()) };
+            if report.is_refused(number) || report.obstacle(reader, &record)?.is_some() {
+                return Ok(());
+            }
+
+            if !is_small(&record) {
+                let is_same = is_large_same(&mut session, reader, &record, report)?;
+                let expiry = session.execute_one(record.db, &[b"PEXPIRETIME", &record.key])?;
+                judge(&record, is_same, &expiry, report);
+                return Ok(());
+            }
+            let mut digest = Digest::default();
+            reader.visit(&record, |part| {
+                digest.add(part);
+                Ok::<_, FileError>(())
+            })?;
+            batches.add(Item { number, load: digest.finish(record.kind()), record })
+        })
+    };
+    batches::run(target, fill, |session, db, batch| compare_small(session, db, &batch, report))
+}
+
+fn compare_small(
+    session: &mut Session<'_>,
+    db: u64,
+    batch: &[Item<u64>],
+    report: &Report<'_>,
+) -> anyhow::Result<()> {
+    let commands_for = |item: &Item<u64>| {
+        [&b"DUMP"[..], b"PEXPIRETIME"].map(|name| Command::new(&[name, &item.record.key]))
+    };
+    let commands: Vec<_> = batch.iter().flat_map(commands_for).collect();
+    for (item, replies) in batch.iter().zip(session.execute(db, &commands)?.chunks_exact(2)) {
+        let digest = replies[0].bytes().and_then(|payload| {
+            let mut digest = Digest::default();
+            let kind = RdbReader::visit_payload(payload, |part| digest.add(part)).ok()?;
+            Some(digest.finish(kind))
+        });
+        judge(&item.record, digest == Some(item.load), &replies[1], report);
+    }
+    Ok(())
+}
+
+/// Reports a key, given the reply to a `PEXPIRETIME` that was sent after its value was read.
+fn judge(record: &KeyRecord, is_value_same: bool, expiry: &Reply, report: &Report<'_>) {
+    const NO_KEY: Reply = Reply::Integer(-2);
+
+    let is_due = record.expiry_millis.is_some_and(|at| at <= unix_millis() + CLOCK_ERROR_MILLIS);
+    let is_expiry_same = match (record.expiry_millis, expiry.count()) {
+        (Some(ours), Some(theirs)) => ours.abs_diff(theirs) <= CLOCK_ERROR_MILLIS,
+        (ours, theirs) => ours == theirs,
+    };
+    match (is_value_same, is_expiry_same) {
+        (true, true) if *expiry != NO_KEY => report.compared(record, None),
+        _ if is_due => report.count_expired(),
+        _ if *expiry == NO_KEY => report.compared(record, Some("the cluster does not have it")),
+        (false, _) => report.compared(record, Some(VALUE_DIFFERS)),
+        (true, _) => report.compared(record, Some("it expires at another time")),
+    }
+}
+
+/// The digest of a value, from its parts.
+#[derive(Default)]
+struct Digest {
+    /// Of all parts in their order, which counts in a list.
+    in_order: DefaultHasher,
+    /// The sum of the parts' hashes.
+    sum: u64,
+    /// The hashes of the last group and consumer, to which the following parts belong.
+    group: u64,
+    consumer: u64,
+}
+
+impl Digest {
+    fn add(&mut self, part: Part<'_>) {
+        let mut hasher = DefaultHasher::new();
+        match part {
+            Part::Bytes(bytes) => bytes.hash(&mut hasher),
+            Part::Field(field, value) => (field, value).hash(&mut hasher),
+            // The sum makes 0 of -0.
+            Part::Scored(member, score) => (member, (score + 0.0).to_bits()).hash(&mut hasher),
+            Part::Entry(id, items) => (id.to_string(), items).hash(&mut hasher),
+            Part::History { last_id, max_deleted_id, entries_added } => {
+                format!("{last_id} {max_deleted_id} {entries_added}").hash(&mut hasher);
+            }
+            // Redis 6.2 does not count the entries that a group has read.
+            Part::Group { name, last_id, .. } => {
+                (name, last_id.to_string()).hash(&mut hasher);
+                self.group = hasher.finish();
+            }
+            Part::Consumer { name, seen_millis, active_millis } => {
+                (self.group, name, seen_millis, active_millis).hash(&mut hasher);
+                self.consumer = hasher.finish();
+            }
+            Part::Pending { id, delivered_millis, delivery_count } => {
+                (self.consumer, id.to_string(), delivered_millis, delivery_count).hash(&mut hasher);
+            }
+            _ => {}
+        }
+        self.sum = self.sum.wrapping_add(hasher.finish());
+        self.in_order.write_u64(hasher.finish());
+    }
+
+    fn finish(self, kind: Option<Kind>) -> u64 {
+        let of_parts = if kind == Some(Kind::List) { self.in_order.finish() } else { self.sum };
+        of_parts ^ kind.map_or(0, |kind| kind as u64)
+    }
+}
+
+/// A consumer group of a large stream, as far as it is compared.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Group {
+    name: Vec<u8>,
+    last_id: Vec<u8>,
+    consumers: u64,
+    pending: u64,
+}
+
+fn is_large_same(
+    session: &mut Session<'_>,
+    reader: &mut Reader,
+    record: &KeyRecord,
+    report: &Report<'_>,
+) -> anyhow::Result<bool> {
+    let mut is_same = true;
+    let mut groups = Vec::new();
+    let len = pieces::for_each(reader, record, |piece| {
+        match (piece, groups.last_mut()) {
+            (Piece::Elements { before, elements }, _) if is_same => {
+                let time = clock(report.progress.elapsed());
+                report
+                    .progress
+                    .update(|| format!("comparing {}: {before} elements, {time}", name_of(record)));
+                is_same = has_elements(session, record, before, elements)?;
+            }
+            (Piece::Other(Part::History { last_id, .. }), _) => {
+                let info = session.execute_one(record.db, &[b"XINFO", b"STREAM", &record.key])?;
+                is_same &= info.field("last-generated-id")
+                    == Some(&Reply::Bulk(last_id.to_string().into()));
+            }
+            (Piece::Other(Part::Group { name, last_id, .. }), _) => {
+                let last_id = last_id.to_string().into();
+                groups.push(Group { name: name.into(), last_id, consumers: 0, pending: 0 });
+            }
+            (Piece::Other(Part::Consumer { .. }), Some(group)) => group.consumers += 1,
+            (Piece::Other(Part::Pending { .. }), Some(group)) => group.pending += 1,
+            _ => {}
+        }
+        Ok(())
+    })?;
+
+    if record.kind() == Some(Kind::Stream) {
+        let infos = session.execute_one(record.db, &[b"XINFO", b"GROUPS", &record.key])?;
+        let mut found: Vec<_> = infos.items().iter().filter_map(group_of).collect();
+        found.sort();
+        groups.sort();
+        is_same &= found == groups;
+    }
+    let found_len = session.execute_one(record.db, &[commands_for(record).1, &record.key])?;
+    Ok(is_same && found_len.count() == Some(len))
+}
+
+fn group_of(info: &Reply) -> Option<Group> {
+    Some(Group {
+        name: info.field("name")?.bytes()?.into(),
+        last_id: info.field("last-delivered-id")?.bytes()?.into(),
+        consumers: info.field("consumers")?.count()?,
+        pending: info.field("pending")?.count()?,
+    })
+}
+
+/// Whether the collection has these elements; a list has them after `before` others.
+fn has_elements(
+    session: &mut Session<'_>,
+    record: &KeyRecord,
+    before: u64,
+    elements: &[Element],
+) -> anyhow::Result<bool> {
+    let kind = record.kind();
+    let ranks = [before, before + elements.len() as u64 - 1].map(|rank| rank.to_string());
+    let column = |nth: usize| elements.iter().map(move |element| element[nth].as_slice()).collect();
+    let (name, arguments): (&[u8], Vec<&[u8]>) = match kind {
+        Some(Kind::List) => (b"LRANGE", ranks.iter().map(String::as_bytes).collect()),
+        Some(Kind::Set) => (b"SMISMEMBER", column(0)),
+        Some(Kind::Hash) => (b"HMGET", column(0)),
+        Some(Kind::SortedSet) => (b"ZMSCORE", column(1)),
+        _ => (b"XRANGE", vec![&elements[0][0], &elements[elements.len() - 1][0]]),
+    };
+    let reply = session.execute_one(record.db, &[&[name, &record.key], &arguments[..]].concat())?;
+
+    let score = |text: &[u8]| str::from_utf8(text).ok()?.parse::<f64>().ok();
+    let is_same = |(element, found): (&Element, &Reply)| match kind {
+        Some(Kind::List) => found.bytes() == Some(&element[0]),
+        Some(Kind::Set) => found.count() == Some(1),
+        Some(Kind::Hash) => found.bytes() == Some(&element[1]),
+        Some(Kind::SortedSet) => found.bytes().and_then(score) == score(&element[0]),
+        _ => {
+            let [id, items] = found.items() else { return false };
+            let words = [id].into_iter().chain(items.items()).map(Reply::bytes);
+            words.eq(element.iter().map(|word| Some(word.as_slice())))
+        }
+    };
+    Ok(reply.items().len() == elements.len() && elements.iter().zip(reply.items()).all(is_same))
+}

@@ -1,0 +1,110 @@
+//! The RDB files of an import, as one sequence of records.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use anyhow::{Context as _, ensure};
+use oarlock_keyspace::key::Kind;
+use oarlock_keyspace::rdb_file::{FileError, KeyRecord, RdbReader, Record};
+
+use crate::cmd::shared::progress::{ProgressReporter, clock};
+
+pub(super) type Reader = RdbReader<File>;
+
+/// A larger collection goes in pieces, so that no command keeps the store busy for long.
+const RESTORE_BYTES_MAX: u64 = 1 << 20;
+
+/// Files that were read to their ends, and are whole.
+pub(super) struct Files {
+    paths: Vec<PathBuf>,
+    /// The only database that is to be taken.
+    only_db: Option<u64>,
+    pub(super) checksums: Vec<u64>,
+    /// How many keys each database has.
+    pub(super) key_counts: BTreeMap<u64, u64>,
+}
+
+impl Files {
+    /// Reads every value of the files, and their checksums.
+    pub(super) fn check(
+        paths: Vec<PathBuf>,
+        only_db: Option<u64>,
+        progress: &ProgressReporter,
+    ) -> anyhow::Result<Self> {
+        let mut files = Self { paths, only_db, checksums: Vec::new(), key_counts: BTreeMap::new() };
+        for path in files.paths.clone() {
+            let checked = files.check_file(&path, progress);
+            checked.with_context(|| format!("cannot import {}", path.display()))?;
+        }
+        Ok(files)
+    }
+
+    fn check_file(&mut self, path: &Path, progress: &ProgressReporter) -> anyhow::Result<()> {
+        let metadata = path.metadata()?;
+        ensure!(metadata.is_file(), "it must be a regular file, since it is read several times");
+
+        let mut reader = RdbReader::open(File::open(path)?)?;
+        while let Some(record) = reader.next_record()? {
+            if let Record::Key(record) = record
+                && self.wants(&record)
+            {
+                reader.visit(&record, |_| Ok::<_, FileError>(()))?;
+                *self.key_counts.entry(record.db).or_default() += 1;
+            }
+            progress.update(|| {
+                let percent = 100 * reader.position() / metadata.len();
+                format!("checking {}: {percent} %, {}", path.display(), clock(progress.elapsed()))
+            });
+        }
+        self.checksums.push(reader.verify_checksum()?);
+        Ok(())
+    }
+
+    fn wants(&self, record: &KeyRecord) -> bool {
+        self.only_db.is_none_or(|db| db == record.db)
+    }
+
+    pub(super) fn key_count(&self) -> u64 {
+        self.key_counts.values().sum()
+    }
+
+    /// Calls `take` with each record, and with the number of keys before it. The progress says that
+    /// the import is `doing` this.
+    pub(super) fn for_each(
+        &self,
+        (doing, progress): (&str, &ProgressReporter),
+        mut take: impl FnMut(&mut Reader, Record, u64) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let total = self.key_count();
+        let mut number = 0;
+        for path in &self.paths {
+            let changed = || format!("{} cannot be read again", path.display());
+            let mut reader =
+                RdbReader::open(File::open(path).with_context(changed)?).with_context(changed)?;
+            while let Some(record) = reader.next_record().with_context(changed)? {
+                let is_key = match &record {
+                    Record::Key(key) if !self.wants(key) => continue,
+                    other => matches!(other, Record::Key(_)),
+                };
+                take(&mut reader, record, number)?;
+                number += u64::from(is_key);
+                progress.update(|| {
+                    format!("{doing}: {number} of {total} keys, {}", clock(progress.elapsed()))
+                });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether the key goes in one `RESTORE`, and not in pieces.
+pub(super) fn is_small(record: &KeyRecord) -> bool {
+    record.kind() == Some(Kind::String)
+        || (record.fits_restore() && record.unpacked_bytes <= RESTORE_BYTES_MAX)
+}
+
+pub(super) fn unix_millis() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
+}

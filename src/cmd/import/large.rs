@@ -1,0 +1,210 @@
+//! Writes one large collection, piece by piece.
+//!
+//! `RPUSH` must not take effect twice, and a command whose reply was lost may still take effect later.
+//! So each piece is a transaction that watches the key, and is sent only if the collection has exactly
+//! the elements before the piece. Of all attempts at a piece, by this process or by one that was
+//! killed, the first that takes effect aborts the others.
+
+use anyhow::bail;
+use oarlock_keyspace::key::Kind;
+use oarlock_keyspace::rdb_file::{FileError, KeyRecord, Part, StreamHead};
+use oarlock_keyspace::{DUMP_OVERHEAD_BYTES, VALUE_BYTES_MAX};
+
+use super::files::Reader;
+use super::pieces::{self, Element, Piece, commands_for};
+use super::report::name_of;
+use super::resp::{Command, Reply};
+use super::target::{Session, passing_error};
+use crate::cmd::shared::progress::{ProgressReporter, clock};
+
+/// The limit of a command, less some room for its frame.
+const ELEMENT_BYTES_MAX: usize = (8 << 20) - 1024;
+
+/// So many pending entries are claimed at once.
+const CLAIMS_MAX: usize = 4096;
+
+/// The cluster does not take this key. Other keys are not affected.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct Refused(pub(super) String);
+
+pub(super) struct LargeKey<'a, 't> {
+    pub(super) session: &'a mut Session<'t>,
+    pub(super) record: &'a KeyRecord,
+}
+
+impl LargeKey<'_, '_> {
+    /// Replaces the key by the collection in the file. After a [`Refused`] some of it may be there.
+    pub(super) fn write(
+        &mut self,
+        reader: &mut Reader,
+        progress: &ProgressReporter,
+    ) -> anyhow::Result<()> {
+        let record = self.record;
+        if record.kind() == Some(Kind::Stream) {
+            self.begin_stream(reader)?;
+        } else {
+            self.delete()?;
+        }
+
+        let mut tail = StreamTail::default();
+        pieces::for_each(reader, record, |piece| match piece {
+            Piece::Elements { before, elements } => {
+                progress.update(|| {
+                    format!(
+                        "importing {}: {before} elements, {}",
+                        name_of(record),
+                        clock(progress.elapsed())
+                    )
+                });
+                self.append(before, elements)
+            }
+            Piece::Other(part) => {
+                tail.add(&record.key, part);
+                if tail.commands.len() < CLAIMS_MAX {
+                    return Ok(());
+                }
+                self.execute(&std::mem::take(&mut tail.commands))
+            }
+        })?;
+
+        let expire =
+            |millis: u64| Command::new(&[b"PEXPIREAT", &record.key, millis.to_string().as_bytes()]);
+        self.execute(&tail.commands)?;
+        self.execute(record.expiry_millis.map(expire).as_slice())
+    }
+
+    pub(super) fn delete(&mut self) -> anyhow::Result<()> {
+        self.transact(None, &[Command::new(&[b"DEL", &self.record.key])])
+    }
+
+    fn begin_stream(&mut self, reader: &mut Reader) -> anyhow::Result<()> {
+        let mut head = StreamHead::default();
+        reader.visit(self.record, |part| {
+            head.add(part);
+            Ok::<_, FileError>(())
+        })?;
+        let payload = head.payload();
+        if payload.len() > VALUE_BYTES_MAX + DUMP_OVERHEAD_BYTES {
+            bail!(Refused("its groups and consumers take more than 4 MiB".to_owned()));
+        }
+        self.transact(
+            None,
+            &[Command::new(&[b"RESTORE", &self.record.key, b"0", &payload, b"REPLACE"])],
+        )
+    }
+
+    fn append(&mut self, before: u64, elements: &[Element]) -> anyhow::Result<()> {
+        let key = self.record.key.as_slice();
+        // Only an element that is alone in its piece can be so long.
+        if key.len() + elements[0].iter().map(Vec::len).sum::<usize>() > ELEMENT_BYTES_MAX {
+            bail!(Refused("one of its elements is longer than a command may be, 8 MiB".to_owned()));
+        }
+
+        let (add, _) = commands_for(self.record);
+        let command_for = |elements: &[Element]| {
+            let words = elements.iter().flatten().map(Vec::as_slice);
+            Command::new(&[add, key].into_iter().chain(words).collect::<Vec<_>>())
+        };
+        let per_command = if self.record.kind() == Some(Kind::Stream) { 1 } else { elements.len() };
+        let commands: Vec<_> = elements.chunks(per_command).map(command_for).collect();
+        self.transact(Some((before, before + elements.len() as u64)), &commands)
+    }
+
+    /// Executes `commands` as one transaction. With `lengths`, they change the number of elements from
+    /// the first to the second, exactly once.
+    fn transact(
+        &mut self,
+        lengths: Option<(u64, u64)>,
+        commands: &[Command],
+    ) -> anyhow::Result<()> {
+        let KeyRecord { db, key, .. } = self.record;
+        let count = if lengths.is_some() { commands_for(self.record).1 } else { b"EXISTS" };
+        let look = [
+            Command::of_text("UNWATCH"),
+            Command::new(&[b"WATCH", key]),
+            Command::new(&[count, key]),
+        ];
+        let [multi, exec] = ["MULTI", "EXEC"].map(Command::of_text);
+        let transaction: Vec<_> = [&multi].into_iter().chain(commands).chain([&exec]).collect();
+
+        loop {
+            let Some(len) = self.attempt(*db, &look.each_ref())? else { continue };
+            match lengths {
+                Some((_, after)) if len.count() == Some(after) => break,
+                Some((before, _)) if len.count() != Some(before) => bail!(
+                    "another client has changed the {} during its import; stop that client",
+                    name_of(self.record)
+                ),
+                _ => {}
+            }
+            match self.attempt(*db, &transaction)? {
+                Some(Reply::Null) => self.session.pause("the key has changed")?,
+                Some(_) => break,
+                None => {}
+            }
+        }
+        self.session.note_progress();
+        Ok(())
+    }
+
+    /// Sends `commands` once, and returns the last reply. `None` if they may succeed another time.
+    fn attempt(&mut self, db: u64, commands: &[&Command]) -> anyhow::Result<Option<Reply>> {
+        let Some(mut replies) = self.session.attempt(db, commands)? else { return Ok(None) };
+        if let Some(why) = replies.iter().find_map(passing_error) {
+            return self.session.pause(why).map(|()| None);
+        }
+        refuse_on_error(&replies)?;
+        Ok(replies.pop())
+    }
+
+    /// Executes commands that may take effect more than once.
+    fn execute(&mut self, commands: &[Command]) -> anyhow::Result<()> {
+        refuse_on_error(&self.session.execute(self.record.db, commands)?)
+    }
+}
+
+fn refuse_on_error(replies: &[Reply]) -> anyhow::Result<()> {
+    replies
+        .iter()
+        .find_map(Reply::error)
+        .map_or(Ok(()), |error| Err(Refused(error.to_owned()).into()))
+}
+
+/// The commands for what follows a stream's entries, and is not in its [`StreamHead`].
+#[derive(Default)]
+struct StreamTail {
+    commands: Vec<Command>,
+    group: Vec<u8>,
+    consumer: Vec<u8>,
+    pending_count: usize,
+}
+
+impl StreamTail {
+    fn add(&mut self, key: &[u8], part: Part<'_>) {
+        let command = |first: &[&[u8]], rest: String| {
+            let rest = rest.split(' ').map(str::as_bytes);
+            Command::new(&first.iter().copied().chain(rest).collect::<Vec<_>>())
+        };
+        match part {
+            Part::History { last_id, max_deleted_id, entries_added } => {
+                let rest =
+                    format!("{last_id} ENTRIESADDED {entries_added} MAXDELETEDID {max_deleted_id}");
+                self.commands.push(command(&[b"XSETID", key], rest));
+            }
+            Part::Group { name, .. } => name.clone_into(&mut self.group),
+            Part::Consumer { name, .. } => name.clone_into(&mut self.consumer),
+            Part::Pending { id, delivered_millis, delivery_count } => {
+                self.pending_count += 1;
+                if self.pending_count > StreamHead::PENDING_MAX {
+                    let rest = format!(
+                        "0 {id} TIME {delivered_millis} RETRYCOUNT {delivery_count} FORCE JUSTID"
+                    );
+                    self.commands
+                        .push(command(&[b"XCLAIM", key, &self.group, &self.consumer], rest));
+                }
+            }
+            _ => {}
+        }
+    }
+}

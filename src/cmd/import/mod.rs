@@ -1,0 +1,199 @@
+//! `oarlock import`: copies the keys of Redis or Valkey into a cluster.
+//!
+//! 1. `source`, `url`, `server`: a running source is copied into RDB files.
+//! 2. `files`: the files are read to their ends, so a damaged one changes nothing.
+//! 3. `transfer` writes the keys: small ones in `batches`, and `large` ones in `pieces`. A bookmark in
+//!    `state` lets an interrupted import go on.
+//! 4. `compare` reads all keys back.
+//!
+//! `target` and `resp` talk to the cluster, and `report` to the user.
+
+mod batches;
+mod compare;
+mod files;
+mod large;
+mod pieces;
+mod report;
+mod resp;
+mod server;
+mod source;
+mod state;
+mod target;
+mod transfer;
+mod url;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Context as _, bail, ensure};
+
+use self::files::Files;
+use self::report::{Counts, Report};
+use self::resp::Reply;
+use self::source::{Source, SourceArgs, WriteCounts};
+use self::state::{Bookmark, StateDir};
+use self::target::Target;
+use super::shared::process::exit::{Failure, LEFT_OUT};
+use super::shared::process::output::{remark, say};
+use super::shared::progress::{ProgressReporter, Stream, clock};
+use super::shared::servers::Servers;
+
+/// Copy the keys of an RDB file, or of a running Redis or Valkey, into the cluster, and compare them.
+/// After an interruption, the same command goes on.
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// Import into databases that have keys, and overwrite those with the names of the source's.
+    #[arg(long)]
+    replace: bool,
+    /// Only read the source, and name what would be left out. Changes nothing.
+    #[arg(long)]
+    check: bool,
+    /// Where the import keeps its progress, and its copy of a running source, until it has ended.
+    #[arg(long, value_name = "DIR", default_value = "oarlock-import")]
+    state_dir: PathBuf,
+    /// Give up when the cluster has taken nothing for this long.
+    #[arg(long, value_name = "TIME", default_value = "2m", value_parser = humantime::parse_duration)]
+    timeout: Duration,
+    #[command(flatten)]
+    servers: Servers,
+    #[command(flatten)]
+    source: SourceArgs,
+}
+
+pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
+    let progress = ProgressReporter::new(Stream::Stderr);
+    let imported = import(args, &progress);
+    progress.erase();
+    imported
+}
+
+fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
+    let source = args.source.source()?;
+    let target =
+        Target::find(args.servers.access.connector()?, args.servers.addrs(), args.timeout)?;
+    let state = StateDir::open(&args.state_dir)?;
+    let earlier = state.bookmark()?;
+    let (files, write_counts) = read(&source, (&state, earlier.as_ref()), &target, progress)?;
+
+    let may_have_keys = args.replace || args.check || earlier.is_some();
+    let report = Report::new(progress, missing_databases(&files, &target, may_have_keys)?);
+    if args.check {
+        files.for_each(("checking", progress), |reader, record, _| {
+            transfer::takable(reader, record, &report).map(drop)
+        })?;
+        report.print(format_args!(
+            "{} is whole, and has {} keys",
+            source.name(),
+            files.key_count()
+        ));
+        return verdict(report.counts());
+    }
+
+    let bookmark = earlier.unwrap_or_else(|| Bookmark {
+        source: source.name(),
+        cluster_id: target.cluster_id,
+        began: humantime::format_rfc3339_seconds(SystemTime::now()).to_string(),
+        checksums: files.checksums.clone(),
+        keys_done: 0,
+    });
+    state.save(&bookmark)?;
+    transfer::run(&files, &target, (&state, bookmark.clone()), &report)
+        .and_then(|()| state.save(&Bookmark { keys_done: files.key_count(), ..bookmark }))
+        .and_then(|()| compare::run(&files, &target, &report))
+        .context("the import has not ended, and the same command goes on with it")?;
+    state.finish()?;
+
+    let counts = report.counts();
+    progress.erase();
+    say(summary(counts, progress.elapsed()))?;
+    if source.was_written(&write_counts) {
+        remark(
+            "warning: clients have written to the source since it was copied, and the cluster lacks \
+             those writes. Stop the clients, and import again",
+        );
+    }
+    verdict(counts)
+}
+
+/// The checked files of a new import, or of the `earlier` one that goes on.
+fn read(
+    source: &Source,
+    (state, earlier): (&StateDir, Option<&Bookmark>),
+    target: &Target,
+    progress: &ProgressReporter,
+) -> anyhow::Result<(Files, WriteCounts)> {
+    let Some(earlier) = earlier else {
+        let (paths, write_counts) = source.fetch(state, progress)?;
+        return Ok((Files::check(paths, source.only_db(), progress)?, write_counts));
+    };
+
+    let dir = state.path.display();
+    let Bookmark { began, keys_done, .. } = earlier;
+    let cure = format!("To begin anew, remove {dir} and give --replace");
+    ensure!(
+        earlier.source == source.name() && earlier.cluster_id == target.cluster_id,
+        "{dir} holds an interrupted import of {} into cluster {}. {cure}, or name another --state-dir",
+        earlier.source,
+        earlier.cluster_id
+    );
+    let files =
+        Files::check(source.paths(state, earlier.checksums.len()), source.only_db(), progress)?;
+    ensure!(
+        files.checksums == earlier.checksums,
+        "{} has changed since its import was interrupted. {cure}",
+        earlier.source
+    );
+    progress
+        .print(&format!("going on after {keys_done} keys, with the source as it was at {began}"));
+    Ok((files, WriteCounts::default()))
+}
+
+/// The databases of the files that the cluster does not have, with its reasons. Fails if another one
+/// has keys, unless it `may_have_keys`.
+fn missing_databases(
+    files: &Files,
+    target: &Target,
+    may_have_keys: bool,
+) -> anyhow::Result<BTreeMap<u64, String>> {
+    let mut session = target.session();
+    let mut missing = BTreeMap::new();
+    for &db in files.key_counts.keys() {
+        match session.execute_one(db, &[b"DBSIZE"])? {
+            Reply::Error(why) => _ = missing.insert(db, why.trim_start_matches("ERR ").to_owned()),
+            Reply::Integer(count @ 1..) if !may_have_keys => bail!(
+                "database {db} of the cluster has {count} keys, so nothing was imported. With --replace, \
+                 the source's keys overwrite those of the same names, and the others stay"
+            ),
+            _ => {}
+        }
+    }
+    Ok(missing)
+}
+
+fn summary(counts: Counts, time: Duration) -> String {
+    let Counts { same, different, expired, left_out_keys, .. } = counts;
+    let others = [(different, "different"), (expired, "expired"), (left_out_keys, "left out")];
+    let others = others.iter().filter(|(count, _)| *count > 0);
+    let others: Vec<_> = others.map(|(count, what)| format!("; {count} {what}")).collect();
+    format!(
+        "{same} keys are imported, and the same as in the source{} ({})",
+        others.concat(),
+        clock(time)
+    )
+}
+
+fn verdict(counts: Counts) -> anyhow::Result<()> {
+    let Counts { different, left_out_keys, left_out_libraries, .. } = counts;
+    ensure!(
+        different == 0,
+        "{different} keys differ from the source; if a client has changed them, stop it, and import again with --replace"
+    );
+    if left_out_keys + left_out_libraries > 0 {
+        bail!(Failure(
+            LEFT_OUT,
+            "not all can be taken; see the lines that begin with `left out`".to_owned()
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,109 @@
+//! Names what an import leaves out or finds different, and counts the keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+
+use oarlock_keyspace::key::Kind;
+use oarlock_keyspace::rdb_file::{FileError, KeyRecord};
+use parking_lot::Mutex;
+
+use super::files::Reader;
+use crate::cmd::shared::process::output::say;
+use crate::cmd::shared::progress::ProgressReporter;
+
+/// A longer key is shown by its beginning.
+const KEY_BYTES_SHOWN: usize = 200;
+
+/// Any thread may add to it.
+pub(super) struct Report<'a> {
+    pub(super) progress: &'a ProgressReporter,
+    /// The databases that the cluster does not have, with its reason.
+    missing_databases: BTreeMap<u64, String>,
+    counts: Mutex<Counts>,
+    /// The keys that the cluster has refused, by their numbers.
+    refused: Mutex<BTreeSet<u64>>,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct Counts {
+    pub(super) left_out_keys: u64,
+    pub(super) left_out_libraries: u64,
+    pub(super) expired: u64,
+    pub(super) same: u64,
+    pub(super) different: u64,
+}
+
+impl<'a> Report<'a> {
+    pub(super) fn new(
+        progress: &'a ProgressReporter,
+        missing_databases: BTreeMap<u64, String>,
+    ) -> Self {
+        Self { progress, missing_databases, counts: Mutex::default(), refused: Mutex::default() }
+    }
+
+    pub(super) fn counts(&self) -> Counts {
+        *self.counts.lock()
+    }
+
+    /// Why the cluster cannot hold a key, as far as the file tells.
+    pub(super) fn obstacle(
+        &self,
+        reader: &mut Reader,
+        record: &KeyRecord,
+    ) -> Result<Option<String>, FileError> {
+        if let Some(why) = self.missing_databases.get(&record.db) {
+            return Ok(Some(why.clone()));
+        }
+        if let Some(obstacle) = reader.obstacle(record)? {
+            return Ok(Some(obstacle.to_string()));
+        }
+        let is_bloated = record.kind() == Some(Kind::String) && !record.fits_restore();
+        Ok(is_bloated.then(|| "its encoding is too long for RESTORE".to_owned()))
+    }
+
+    pub(super) fn leave_out(&self, record: &KeyRecord, why: impl Display) {
+        self.counts.lock().left_out_keys += 1;
+        self.print(format_args!("left out: {}: {why}", name_of(record)));
+    }
+
+    pub(super) fn leave_out_library(&self, first_line: &str) {
+        self.counts.lock().left_out_libraries += 1;
+        self.print(format_args!(
+            "left out: the functions \"{first_line}\": Oarlock has EVAL, and no FCALL"
+        ));
+    }
+
+    /// Notes that the cluster has refused the key with this `number`.
+    pub(super) fn refuse(&self, number: u64, record: &KeyRecord, error: &str) {
+        self.refused.lock().insert(number);
+        self.leave_out(record, error);
+    }
+
+    pub(super) fn is_refused(&self, number: u64) -> bool {
+        self.refused.lock().contains(&number)
+    }
+
+    pub(super) fn count_expired(&self) {
+        self.counts.lock().expired += 1;
+    }
+
+    /// Notes how a key in the cluster differs from the one in the file, if it does.
+    pub(super) fn compared(&self, record: &KeyRecord, difference: Option<&str>) {
+        let Some(difference) = difference else { return self.counts.lock().same += 1 };
+        self.counts.lock().different += 1;
+        self.print(format_args!("differs: {}: {difference}", name_of(record)));
+    }
+
+    /// Prints a line on standard output. If that fails, the exit code still tells.
+    pub(super) fn print(&self, line: impl Display) {
+        self.progress.erase();
+        _ = say(line);
+    }
+}
+
+pub(super) fn name_of(record: &KeyRecord) -> String {
+    let key = &record.key;
+    let shown = key[..key.len().min(KEY_BYTES_SHOWN)].escape_ascii();
+    let rest = if key.len() > KEY_BYTES_SHOWN { "…" } else { "" };
+    format!("key \"{shown}{rest}\" of database {}", record.db)
+}

@@ -1,0 +1,270 @@
+//! Copies a running Redis or Valkey into RDB files, one for each master.
+//!
+//! The import then has one path for all sources, and can go on without asking the source again.
+//! `SYNC` gives a copy of one moment. A server that refuses it is read key by key.
+
+use std::fs::File;
+use std::io::{self, BufRead as _, BufWriter, Read as _, Write as _};
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use oarlock_keyspace::SLOTS;
+use oarlock_keyspace::rdb_file::RdbWriter;
+
+use super::files::unix_millis;
+use super::resp::{self, Command, Connection, Reply};
+use crate::cmd::shared::access::Connector;
+use crate::cmd::shared::progress::{ProgressReporter, clock};
+
+/// A server that prepares a snapshot sends a line break every second.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// The source holds the payloads of so many keys for this client at a time.
+const SCAN_COUNT: usize = 200;
+
+/// The length of the random mark that ends a snapshot whose size was not known in advance.
+const MARK_BYTES: usize = 40;
+
+/// A server that holds keys of the source.
+pub(super) struct Server<'a> {
+    connector: &'a Connector,
+    pub(super) addr: String,
+}
+
+/// The reply to `INFO`.
+struct Info(String);
+
+impl Info {
+    fn fields(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.lines().filter_map(|line| line.split_once(':'))
+    }
+
+    fn get(&self, name: &str) -> Option<&str> {
+        self.fields().find(|field| field.0 == name).map(|field| field.1)
+    }
+
+    fn databases(&self) -> Vec<u64> {
+        self.fields().filter_map(|(name, _)| name.strip_prefix("db")?.parse().ok()).collect()
+    }
+}
+
+impl<'a> Server<'a> {
+    /// The server at `addr`, or all masters of its Redis Cluster.
+    pub(super) fn masters(connector: &'a Connector, addr: &str) -> anyhow::Result<Vec<Self>> {
+        let asked = Self { connector, addr: addr.to_owned() };
+        let (mut connection, info) = asked.connect()?;
+        match info.get("redis_mode").or(info.get("server_mode")) {
+            Some("cluster") => {}
+            Some("sentinel") => bail!(
+                "{addr} is a Sentinel; name the server that `SENTINEL GET-MASTER-ADDR-BY-NAME` returns"
+            ),
+            _ => return Ok(vec![asked]),
+        }
+
+        let ranges = connection.ask("CLUSTER SLOTS")?;
+        if let Some(error) = ranges.error() {
+            bail!("{addr} is of a Redis Cluster, and does not name its masters: {error}");
+        }
+        let ranges: Vec<_> = ranges.items().iter().filter_map(|it| master_of(it, addr)).collect();
+        let served: u64 = ranges.iter().map(|(slots, _)| slots).sum();
+        ensure!(
+            served == u64::from(SLOTS),
+            "the Redis Cluster of {addr} serves only {served} of {SLOTS} slots; see `redis-cli --cluster check`"
+        );
+
+        let mut addrs: Vec<_> = ranges.into_iter().map(|(_, addr)| addr).collect();
+        addrs.sort();
+        addrs.dedup();
+        Ok(addrs.into_iter().map(|addr| Self { connector, addr }).collect())
+    }
+
+    fn connect(&self) -> anyhow::Result<(Connection, Info)> {
+        let addr = &self.addr;
+        let mut connection = Connection::open(self.connector, addr, SILENCE_MAX)?;
+        let reply = connection.ask("INFO");
+        match reply.with_context(|| format!("no answer from {addr}; does it need rediss://?"))? {
+            Reply::Bulk(text) => Ok((connection, Info(String::from_utf8_lossy(&text).into()))),
+            Reply::Error(error) if error.starts_with("NOAUTH") => {
+                bail!("{addr} needs a password; give it with --source-password-file")
+            }
+            other => bail!("{addr} refuses INFO: {}", other.error().unwrap_or("no text")),
+        }
+    }
+
+    /// How many writes the server has taken since it last saved, if it tells.
+    pub(super) fn unsaved_writes(&self) -> Option<u64> {
+        self.connect().ok()?.1.get("rdb_changes_since_last_save")?.parse().ok()
+    }
+
+    /// Writes the server's keys to `file`. It may leave out the databases other than `only_db`.
+    pub(super) fn copy(
+        &self,
+        file: &File,
+        (tries_sync, only_db): (bool, Option<u64>),
+        progress: &ProgressReporter,
+    ) -> anyhow::Result<()> {
+        let addr = &self.addr;
+        if tries_sync {
+            let (mut connection, info) = self.connect()?;
+            progress.print(&format!("asking {addr} for a snapshot"));
+            match begin_sync(&mut connection, &info) {
+                Ok(line) => return self.receive(&mut connection, &line, file, progress),
+                Err(why) => progress.print(&format!(
+                    "{addr} gives no snapshot ({why}); reading it key by key, which is no copy of one moment"
+                )),
+            }
+        }
+
+        let (mut connection, info) = self.connect()?;
+        let mut writer = RdbWriter::begin(file, info.get("valkey_version").is_some())?;
+        // A server without functions refuses this, and its reply has no items.
+        for library in connection.ask("FUNCTION LIST WITHCODE")?.items() {
+            writer
+                .functions(library.field("library_code").and_then(Reply::bytes).unwrap_or(b""))?;
+        }
+
+        let mut count = 0;
+        for db in info.databases().into_iter().filter(|db| only_db.is_none_or(|only| only == *db)) {
+            scan(&mut connection, db, &mut writer, &mut |more| {
+                count += more;
+                progress.update(|| {
+                    format!("{count} keys read from {addr}, {}", clock(progress.elapsed()))
+                });
+            })?;
+        }
+        Ok(writer.finish().map(drop)?)
+    }
+
+    /// Copies the snapshot that `line` announces: with its length, or with the mark at its end.
+    fn receive(
+        &self,
+        connection: &mut Connection,
+        line: &str,
+        file: &File,
+        progress: &ProgressReporter,
+    ) -> anyhow::Result<()> {
+        let mark = line.strip_prefix("EOF:").map(str::as_bytes);
+        let len = if mark.is_some() {
+            u64::MAX
+        } else {
+            line.parse().map_err(|_| resp::unexpected(line))?
+        };
+        let mut input = connection.0.by_ref().take(len);
+        let mut out = BufWriter::new(file);
+        let mut received = 0;
+        let mut tail = Vec::new();
+
+        // The server sends nothing after the mark, since this client acknowledges nothing.
+        while received < len && mark != Some(&tail) {
+            let bytes = input.fill_buf().map_err(resp::name_silence)?;
+            ensure!(!bytes.is_empty(), "{} after {received} bytes", resp::closed());
+            out.write_all(bytes)?;
+            tail.extend_from_slice(&bytes[bytes.len().saturating_sub(MARK_BYTES)..]);
+            tail.drain(..tail.len().saturating_sub(MARK_BYTES));
+
+            let count = bytes.len();
+            input.consume(count);
+            received += count as u64;
+            let time = clock(progress.elapsed());
+            progress
+                .update(|| format!("{} MiB received from {}, {time}", received >> 20, self.addr));
+        }
+        out.flush()?;
+        Ok(file.set_len(received - mark.map_or(0, <[u8]>::len) as u64)?)
+    }
+}
+
+/// The number of slots and the master's address, in one item of the reply to `CLUSTER SLOTS`.
+fn master_of(range: &Reply, asked: &str) -> Option<(u64, String)> {
+    let [first, last, master, ..] = range.items() else { return None };
+    let [host, port, ..] = master.items() else { return None };
+    let host = match str::from_utf8(host.bytes().unwrap_or_default()).ok()? {
+        "" => asked.rsplit_once(':')?.0.to_owned(),
+        host if host.contains(':') => format!("[{host}]"),
+        host => host.to_owned(),
+    };
+    Some(((last.count()? + 1).checked_sub(first.count()?)?, format!("{host}:{}", port.count()?)))
+}
+
+/// Asks for a snapshot, and returns the line that announces it, without its `$`.
+fn begin_sync(connection: &mut Connection, info: &Info) -> io::Result<String> {
+    // A server that knows these sends the snapshot without a file, and keeps no writes for this
+    // client. Valkey sends its own types only to a client that names a version which has them.
+    connection.ask("REPLCONF capa eof")?;
+    connection.ask("REPLCONF rdb-only 1")?;
+    if info.get("valkey_version").is_some() {
+        connection.ask("REPLCONF version 9.0.0")?;
+    }
+
+    connection.send([&Command::of_text("SYNC")])?;
+    loop {
+        let line = connection.line()?;
+        match line.split_at_checked(1) {
+            None if line.is_empty() => {}
+            Some(("$", announcement)) => return Ok(announcement.to_owned()),
+            Some(("-", error)) => return Err(io::Error::other(error.to_owned())),
+            _ => return Err(resp::unexpected(&line)),
+        }
+    }
+}
+
+/// Copies one database with `SCAN`, `PTTL` and `DUMP`. Tells `on_page` how many keys each page had.
+fn scan(
+    connection: &mut Connection,
+    db: u64,
+    writer: &mut RdbWriter<&File>,
+    on_page: &mut dyn FnMut(usize),
+) -> anyhow::Result<()> {
+    if db != 0
+        && let Some(error) = connection.ask(&format!("SELECT {db}"))?.error()
+    {
+        bail!("it refuses SELECT {db}: {error}");
+    }
+
+    let mut cursor = "0".to_owned();
+    loop {
+        let page = connection.ask(&format!("SCAN {cursor} COUNT {SCAN_COUNT}"))?;
+        let [Reply::Bulk(next), Reply::Array(keys)] = page.items() else {
+            bail!("it refuses SCAN: {}", page.error().unwrap_or("its reply is no page"));
+        };
+        let keys: Vec<_> = keys.iter().filter_map(Reply::bytes).collect();
+        let of_key = |key: &&[u8]| [Command::new(&[b"PTTL", key]), Command::new(&[b"DUMP", key])];
+        connection.send(&keys.iter().flat_map(of_key).collect::<Vec<_>>())?;
+        for key in &keys {
+            copy_key(connection, (db, key), writer)
+                .with_context(|| format!("at the key \"{}\"", key.escape_ascii()))?;
+        }
+
+        on_page(keys.len());
+        cursor = String::from_utf8_lossy(next).into_owned();
+        if cursor == "0" {
+            return Ok(());
+        }
+    }
+}
+
+/// Takes the replies to `PTTL` and `DUMP`. The payload goes to the file as it arrives.
+fn copy_key(
+    connection: &mut Connection,
+    key: (u64, &[u8]),
+    writer: &mut RdbWriter<&File>,
+) -> anyhow::Result<()> {
+    let time_left = connection.reply()?;
+    if let Some(error) = time_left.error() {
+        bail!("it refuses PTTL: {error}");
+    }
+    let expiry_millis = time_left.count().map(|left| unix_millis().saturating_add(left));
+
+    let line = connection.line()?;
+    let len = match line.split_at_checked(1) {
+        // The key is gone by now.
+        Some(("$", "-1")) => return Ok(()),
+        Some(("$", len)) => len.parse().map_err(|_| resp::unexpected(&line))?,
+        _ => bail!(
+            "it refuses DUMP: {}; import a file that it has saved",
+            line.trim_start_matches('-')
+        ),
+    };
+    writer.copy_payload(key, expiry_millis, &mut connection.0, len).map_err(resp::name_silence)?;
+    Ok(connection.line().map(drop)?)
+}

@@ -1,0 +1,155 @@
+//! What is imported: an RDB file or a running server, and the flags that reach that server.
+
+use std::fs::File;
+use std::os::unix::ffi::OsStringExt as _;
+use std::path::PathBuf;
+
+use anyhow::{Context as _, ensure};
+use oarlock_rpc::tcp::{Credentials, TlsFiles};
+
+use super::server::Server;
+use super::state::StateDir;
+use super::url::Url;
+use crate::cmd::shared::access::Connector;
+use crate::cmd::shared::progress::ProgressReporter;
+use crate::cmd::shared::secret::read_password;
+
+const HEADING: &str = "A running source";
+const PASSWORD_VARIABLE: &str = "OARLOCK_SOURCE_PASSWORD";
+
+#[derive(clap::Args)]
+pub(super) struct SourceArgs {
+    #[arg(
+        help = "An RDB file; or redis://[USER[:PASSWORD]@]HOST[:PORT][/DATABASE], with rediss:// for TLS"
+    )]
+    source: PathBuf,
+    #[arg(long, value_name = "FILE", help_heading = HEADING,
+          help = "A file whose first line is the source's password. Or put the password itself into OARLOCK_SOURCE_PASSWORD")]
+    source_password_file: Option<PathBuf>,
+    /// The authority that has signed the source's certificate [default: the system's].
+    #[arg(long, value_name = "FILE", help_heading = HEADING)]
+    source_tls_ca: Option<PathBuf>,
+    /// A client certificate, for a source that asks for one.
+    #[arg(long, value_name = "FILE", help_heading = HEADING, requires = "source_tls_key")]
+    source_tls_cert: Option<PathBuf>,
+    /// The private key of that certificate.
+    #[arg(long, value_name = "FILE", help_heading = HEADING, requires = "source_tls_cert")]
+    source_tls_key: Option<PathBuf>,
+    /// Read the source key by key, and do not ask it for a snapshot, for which it forks.
+    #[arg(long, help_heading = HEADING)]
+    scan: bool,
+}
+
+pub(super) enum Source {
+    File(PathBuf),
+    Running { url: Url, connector: Connector, tries_sync: bool },
+}
+
+/// For each master, its count of unsaved writes when it was copied.
+#[derive(Default)]
+pub(super) struct WriteCounts(Vec<Option<u64>>);
+
+impl SourceArgs {
+    pub(super) fn source(&self) -> anyhow::Result<Source> {
+        let Some(url) = self.source.to_str().map(Url::parse).transpose()?.flatten() else {
+            let path = self.source.canonicalize().with_context(|| {
+                format!(
+                    "cannot read {}; name an RDB file, or redis://HOST:PORT",
+                    self.source.display()
+                )
+            });
+            return path.map(Source::File);
+        };
+
+        let [cert, key, ca] = [&self.source_tls_cert, &self.source_tls_key, &self.source_tls_ca];
+        let files = TlsFiles::new(cert.clone(), key.clone(), ca.clone());
+        ensure!(
+            url.uses_tls || files == TlsFiles::default(),
+            "the flags --source-tls-… need rediss://"
+        );
+        let connector = Connector::new(self.credentials(&url)?, url.uses_tls.then_some(files))?;
+        Ok(Source::Running { url, connector, tries_sync: !self.scan })
+    }
+
+    fn credentials(&self, url: &Url) -> anyhow::Result<Option<Credentials>> {
+        let apart = match &self.source_password_file {
+            Some(file) => Some(read_password(file)?.into_bytes()),
+            None => std::env::var_os(PASSWORD_VARIABLE).map(std::ffi::OsString::into_vec),
+        };
+        let (user, password) = match (url.user.clone(), url.password.clone(), apart) {
+            // With the password given apart, the only word before the `@` is the user.
+            (None, Some(word), Some(apart)) if url.is_one_word => {
+                (Some(String::from_utf8_lossy(&word).into_owned()), Some(apart))
+            }
+            (user, password, apart) => (user, password.or(apart)),
+        };
+        if user.is_none() && password.is_none() {
+            return Ok(None);
+        }
+        let user = user.as_deref().unwrap_or(Credentials::DEFAULT_USER);
+        Ok(Some(Credentials::new(user, password.unwrap_or_default())))
+    }
+}
+
+impl Source {
+    /// The name by which a later run knows the same source. It has no password.
+    pub(super) fn name(&self) -> String {
+        match self {
+            Self::File(path) => path.display().to_string(),
+            Self::Running { url, .. } => url.name(),
+        }
+    }
+
+    /// The only database that is to be taken.
+    pub(super) fn only_db(&self) -> Option<u64> {
+        if let Self::Running { url, .. } = self { url.db } else { None }
+    }
+
+    /// The files, of which an earlier run has had `count`.
+    pub(super) fn paths(&self, state: &StateDir, count: usize) -> Vec<PathBuf> {
+        match self {
+            Self::File(path) => vec![path.clone()],
+            Self::Running { .. } => (0..count).map(|nth| state.copy_path(nth)).collect(),
+        }
+    }
+
+    /// Copies a running source into `state`, and returns the files to import.
+    pub(super) fn fetch(
+        &self,
+        state: &StateDir,
+        progress: &ProgressReporter,
+    ) -> anyhow::Result<(Vec<PathBuf>, WriteCounts)> {
+        let Self::Running { url, connector, tries_sync } = self else {
+            return Ok((self.paths(state, 1), WriteCounts::default()));
+        };
+
+        let masters = Server::masters(connector, &url.addr)?;
+        let counts = WriteCounts(masters.iter().map(Server::unsaved_writes).collect());
+        let paths = self.paths(state, masters.len());
+        for (master, path) in masters.iter().zip(&paths) {
+            let copy = || -> anyhow::Result<()> {
+                let file = File::create(path)?;
+                master.copy(&file, (*tries_sync, url.db), progress)?;
+                Ok(file.sync_all()?)
+            };
+            copy().with_context(|| format!("cannot copy {} to {}", master.addr, path.display()))?;
+        }
+        Ok((paths, counts))
+    }
+
+    /// Whether the source has surely taken writes since it had these counts. A count begins anew when
+    /// its server saves, so some writes go unnoticed.
+    pub(super) fn was_written(&self, before: &WriteCounts) -> bool {
+        let Self::Running { url, connector, .. } = self else { return false };
+        if before.0.is_empty() {
+            return false;
+        }
+        let masters = Server::masters(connector, &url.addr).unwrap_or_default();
+        masters.iter().zip(&before.0).any(|(master, before)| {
+            master
+                .unsaved_writes()
+                .zip(*before)
+                .is_some_and(|(now, before)| now != 0 && now != before)
+        })
+    }
+}

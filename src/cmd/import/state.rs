@@ -1,0 +1,92 @@
+//! The state directory, from which an interrupted import goes on: the copies of a running source, and
+//! a bookmark.
+//!
+//! The bookmark may lag, because importing a key twice does no harm.
+
+use std::fs::{self, DirBuilder, File, TryLockError};
+use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail};
+use serde::{Deserialize, Serialize};
+
+const BOOKMARK: &str = "bookmark.json";
+const NEW_BOOKMARK: &str = "bookmark.new";
+
+/// An import that has begun to write.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Bookmark {
+    /// The file's whole path, or the URL without its credentials.
+    pub(super) source: String,
+    pub(super) cluster_id: u64,
+    /// When the import began, for the user.
+    pub(super) began: String,
+    /// The checksum of each file.
+    pub(super) checksums: Vec<u64>,
+    /// So many keys from the beginning of the files need not be sent again.
+    pub(super) keys_done: u64,
+}
+
+/// The directory, which no other import uses meanwhile. Without a bookmark it goes with this value.
+pub(super) struct StateDir {
+    pub(super) path: PathBuf,
+    _lock: File,
+}
+
+impl StateDir {
+    pub(super) fn open(path: &Path) -> anyhow::Result<Self> {
+        let name = path.display();
+        // Only the owner may read the copies.
+        let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
+        let lock = made.and_then(|()| File::open(path));
+        let lock = lock.with_context(|| format!("cannot make {name}; name another --state-dir"))?;
+        match lock.try_lock() {
+            Err(TryLockError::WouldBlock) => bail!("another import runs, with {name}"),
+            // A file system without locks is no reason to refuse.
+            _ => Ok(Self { path: path.to_owned(), _lock: lock }),
+        }
+    }
+
+    /// Where the copy of the source's `nth` master is.
+    pub(super) fn copy_path(&self, nth: usize) -> PathBuf {
+        self.path.join(format!("oarlock-copy-{}.rdb", nth + 1))
+    }
+
+    pub(super) fn bookmark(&self) -> anyhow::Result<Option<Bookmark>> {
+        let path = self.path.join(BOOKMARK);
+        let read = match fs::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            read => read.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
+        };
+        read.with_context(|| format!("cannot read {}; remove it to begin anew", path.display()))
+    }
+
+    pub(super) fn save(&self, bookmark: &Bookmark) -> anyhow::Result<()> {
+        let new = self.path.join(NEW_BOOKMARK);
+        let save = || -> io::Result<()> {
+            let mut file = File::create(&new)?;
+            file.write_all(&serde_json::to_vec(bookmark)?)?;
+            file.sync_all()?;
+            fs::rename(&new, self.path.join(BOOKMARK))
+        };
+        save().with_context(|| format!("cannot write {}", new.display()))
+    }
+
+    /// Ends the import: the next one begins anew.
+    pub(super) fn finish(self) -> io::Result<()> {
+        fs::remove_file(self.path.join(BOOKMARK))
+    }
+}
+
+impl Drop for StateDir {
+    fn drop(&mut self) {
+        if self.path.join(BOOKMARK).exists() {
+            return;
+        }
+        // The directory may have been there before, with files of the user. Those stay, and it too.
+        (0..).take_while(|&nth| fs::remove_file(self.copy_path(nth)).is_ok()).for_each(drop);
+        _ = fs::remove_file(self.path.join(NEW_BOOKMARK));
+        _ = fs::remove_dir(&self.path);
+    }
+}

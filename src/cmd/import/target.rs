@@ -1,0 +1,199 @@
+//! The cluster that is imported into, and sessions with it that outlast the death of a node.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, bail, ensure};
+use oarlock_rpc::tcp::TcpEnd;
+
+use super::resp::{Command, Connection, Reply};
+use crate::cmd::shared::access::Connector;
+use crate::cmd::shared::node_messages::{self, ClusterStatus, MemberReport};
+use crate::cmd::shared::process::exit::{NoAnswer, UnknownResult};
+
+const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// A node replies within a few seconds even if it has no leader. After this time another is asked.
+const SILENCE_MAX: Duration = Duration::from_secs(15);
+
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// The errors after which the same command may succeed.
+const PASSING_ERRORS: [&str; 5] =
+    ["TRYAGAIN", "CLUSTERDOWN", "UNKNOWNRESULT", "OOM not executed", "ERR max number of clients"];
+
+/// The errors that are about the cluster or the user, and that further keys would get too.
+const FINAL_ERRORS: [&str; 4] = ["OOM", "MISCONF", "NOAUTH", "NOPERM"];
+
+pub(super) struct Target {
+    connector: Connector,
+    pub(super) cluster_id: u64,
+    /// The address that has answered, and then the other given ones and those of the members.
+    addrs: Vec<String>,
+    /// How long the cluster may fail to take any command.
+    patience: Duration,
+}
+
+impl Target {
+    /// Finds the cluster of the first node in `given` that answers.
+    pub(super) fn find(
+        connector: Connector,
+        given: &[String],
+        patience: Duration,
+    ) -> anyhow::Result<Self> {
+        for addr in given {
+            let Some(cluster) = status_at(&connector, addr)? else { continue };
+            let of_members = cluster.members.into_iter().filter_map(client_addr_of);
+            let mut addrs = vec![addr.clone()];
+            for other in given.iter().cloned().chain(of_members) {
+                if !addrs.contains(&other) {
+                    addrs.push(other);
+                }
+            }
+            // Wrong credentials must fail now, and not after the patience.
+            drop(Connection::open(&connector, addr, SILENCE_MAX)?);
+            return Ok(Self { connector, cluster_id: cluster.cluster_id, addrs, patience });
+        }
+        bail!(NoAnswer(format!("no node of Oarlock answers at {}; see --addr", given.join(", "))))
+    }
+
+    pub(super) fn session(&self) -> Session<'_> {
+        Session { target: self, connection: None, addr: 0, db: 0, failing_since: None }
+    }
+
+    fn connect(&self, addr: &str) -> anyhow::Result<Connection> {
+        // Behind a tunnel, a member's own address may be that of another cluster here.
+        let cluster = status_at(&self.connector, addr)?;
+        let cluster = cluster.with_context(|| format!("no answer from {addr}"))?;
+        ensure!(cluster.cluster_id == self.cluster_id, "{addr} is a node of another cluster");
+        Connection::open(&self.connector, addr, SILENCE_MAX)
+    }
+}
+
+/// A node knows its own client address, even if the other nodes were not given it.
+fn client_addr_of(member: MemberReport) -> Option<String> {
+    let listed = member.status.into_iter().flat_map(|status| status.members);
+    let mut own = listed.filter(|listed| listed.id.0 == member.id);
+    let addr = own.find_map(|own| own.client_addr).or(member.client_addr)?;
+    if !addr.starts_with(':') {
+        return Some(addr);
+    }
+    // A node that listens on all addresses tells only its port.
+    Some(format!("{}{addr}", member.peer_addr?.rsplit_once(':')?.0))
+}
+
+fn status_at(connector: &Connector, addr: &str) -> anyhow::Result<Option<ClusterStatus>> {
+    let end = TcpEnd::connect(connector.end_options(addr))?;
+    Ok(node_messages::ask_status(&end, Instant::now() + STATUS_TIMEOUT)?)
+}
+
+/// A connection to one node at a time.
+pub(super) struct Session<'t> {
+    target: &'t Target,
+    connection: Option<Connection>,
+    /// The index of the node's address.
+    addr: usize,
+    /// The database that the connection has selected.
+    db: u64,
+    /// Since when no command has succeeded, if the last one has failed.
+    failing_since: Option<Instant>,
+}
+
+impl Session<'_> {
+    /// Executes commands that may take effect any number of times, in any order, and returns their
+    /// replies. An error among those is about that command alone.
+    pub(super) fn execute(&mut self, db: u64, commands: &[Command]) -> anyhow::Result<Vec<Reply>> {
+        let mut replies = vec![Reply::Null; commands.len()];
+        let mut open: Vec<usize> = (0..commands.len()).collect();
+        while !open.is_empty() {
+            let sent: Vec<_> = open.iter().map(|&index| &commands[index]).collect();
+            let Some(received) = self.attempt(db, &sent)? else { continue };
+            for (&index, reply) in open.iter().zip(received) {
+                replies[index] = reply;
+            }
+
+            open.retain(|&index| passing_error(&replies[index]).is_some());
+            if open.len() < sent.len() {
+                self.note_progress();
+            }
+            if let Some(why) = open.first().and_then(|&index| passing_error(&replies[index])) {
+                self.pause(why)?;
+            }
+        }
+        Ok(replies)
+    }
+
+    pub(super) fn execute_one(&mut self, db: u64, words: &[&[u8]]) -> anyhow::Result<Reply> {
+        Ok(self.execute(db, &[Command::new(words)])?.swap_remove(0))
+    }
+
+    /// Sends `commands` once, and returns their replies. `None` if the connection has failed, so that
+    /// any of them may have taken effect.
+    pub(super) fn attempt(
+        &mut self,
+        db: u64,
+        commands: &[&Command],
+    ) -> anyhow::Result<Option<Vec<Reply>>> {
+        match self.exchange(db, commands) {
+            Ok(replies) => {
+                let is_final = |error: &&str| FINAL_ERRORS.iter().any(|it| error.starts_with(it));
+                let lasting = replies.iter().filter(|reply| passing_error(reply).is_none());
+                if let Some(error) = lasting.filter_map(Reply::error).find(is_final) {
+                    bail!("the cluster has replied: {error}");
+                }
+                Ok(Some(replies))
+            }
+            Err(error) => {
+                let why = format!("{}: {error:#}", self.target.addrs[self.addr]);
+                self.leave_node();
+                self.pause(&why).map(|()| None)
+            }
+        }
+    }
+
+    fn exchange(&mut self, db: u64, commands: &[&Command]) -> anyhow::Result<Vec<Reply>> {
+        let connection = match &mut self.connection {
+            Some(connection) => connection,
+            none => none.insert(self.target.connect(&self.target.addrs[self.addr])?),
+        };
+        if self.db != db {
+            if let Reply::Error(error) = connection.ask(&format!("SELECT {db}"))? {
+                return Ok(vec![Reply::Error(error); commands.len()]);
+            }
+            self.db = db;
+        }
+
+        connection.send(commands.iter().copied())?;
+        Ok(commands.iter().map(|_| connection.reply()).collect::<Result<_, _>>()?)
+    }
+
+    fn leave_node(&mut self) {
+        self.connection = None;
+        self.db = 0;
+        self.addr = (self.addr + 1) % self.target.addrs.len();
+    }
+
+    pub(super) fn note_progress(&mut self) {
+        self.failing_since = None;
+    }
+
+    /// Waits before the next attempt. Fails once the attempts have failed for too long.
+    pub(super) fn pause(&mut self, why: &str) -> anyhow::Result<()> {
+        let patience = self.target.patience;
+        if self.failing_since.get_or_insert_with(Instant::now).elapsed() > patience {
+            let time = humantime::format_duration(patience);
+            bail!(UnknownResult(format!("the cluster has taken nothing for {time}: {why}")));
+        }
+        // This node may be cut off from the others.
+        if why.starts_with("CLUSTERDOWN") {
+            self.leave_node();
+        }
+        thread::sleep(RETRY_PAUSE);
+        Ok(())
+    }
+}
+
+/// The error in `reply`, if the same command may succeed later.
+pub(super) fn passing_error(reply: &Reply) -> Option<&str> {
+    reply.error().filter(|error| PASSING_ERRORS.iter().any(|passing| error.starts_with(passing)))
+}

@@ -1,0 +1,124 @@
+//! Writes the keys of the files to the cluster, and keeps the bookmark.
+//!
+//! A small key is one `RESTORE … REPLACE` with an absolute time, which may be repeated after any
+//! failure. The large keys go one after the other.
+
+use std::time::{Duration, Instant};
+
+use oarlock_keyspace::rdb_file::{KeyRecord, Record};
+
+use super::batches::{self, Item};
+use super::files::{Files, Reader, is_small, unix_millis};
+use super::large::{LargeKey, Refused};
+use super::report::Report;
+use super::resp::Command;
+use super::state::{Bookmark, StateDir};
+use super::target::{Session, Target};
+
+const SAVE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Writes the keys from the bookmark on. Names all that is left out, also before the bookmark.
+pub(super) fn run(
+    files: &Files,
+    target: &Target,
+    (state, mut bookmark): (&StateDir, Bookmark),
+    report: &Report<'_>,
+) -> anyhow::Result<()> {
+    let first = bookmark.keys_done;
+    let mut session = target.session();
+    let mut saved_at = Instant::now();
+
+    let fill = |batches: &mut batches::Batches<'_, Command>| {
+        files.for_each(("importing", report.progress), |reader, record, number| {
+            let Some(record) = takable(reader, record, report)? else { return Ok(()) };
+            if number < first {
+                return Ok(());
+            }
+            if saved_at.elapsed() >= SAVE_INTERVAL {
+                bookmark.keys_done = batches.first_open().unwrap_or(number);
+                state.save(&bookmark)?;
+                saved_at = Instant::now();
+            }
+
+            if !is_small(&record) {
+                // The bookmark cannot pass a batch that is being filled.
+                batches.flush()?;
+                return write_large(&mut session, reader, (number, &record), report);
+            }
+            if has_expired(&record) {
+                return Ok(());
+            }
+            let expiry = record.expiry_millis.unwrap_or(0).to_string();
+            let payload = reader.payload(&record)?;
+            let words: [&[u8]; 6] =
+                [b"RESTORE", &record.key, expiry.as_bytes(), &payload, b"REPLACE", b"ABSTTL"];
+            let load = Command::new(&words);
+            batches.add(Item { number, record, load })
+        })
+    };
+    batches::run(target, fill, |session, db, batch| restore(session, db, batch, report))
+}
+
+/// The key in `record`, if the cluster can hold it. Otherwise names what is left out.
+pub(super) fn takable(
+    reader: &mut Reader,
+    record: Record,
+    report: &Report<'_>,
+) -> anyhow::Result<Option<KeyRecord>> {
+    match record {
+        Record::Key(record) => match report.obstacle(reader, &record)? {
+            Some(why) if !has_expired(&record) => report.leave_out(&record, why),
+            Some(_) => report.count_expired(),
+            None => return Ok(Some(record)),
+        },
+        Record::Functions(first_line) => report.leave_out_library(&first_line),
+        // Modules save such data even if they were never used.
+        Record::ModuleData(name) => {
+            report.print(format_args!(
+                "note: what the module {name} keeps beside keys is not imported"
+            ));
+        }
+        _ => {}
+    }
+    Ok(None)
+}
+
+fn has_expired(record: &KeyRecord) -> bool {
+    record.expiry_millis.is_some_and(|millis| millis <= unix_millis())
+}
+
+fn restore(
+    session: &mut Session<'_>,
+    db: u64,
+    batch: Vec<Item<Command>>,
+    report: &Report<'_>,
+) -> anyhow::Result<()> {
+    let (keys, commands): (Vec<_>, Vec<_>) =
+        batch.into_iter().map(|item| ((item.number, item.record), item.load)).unzip();
+    for ((number, record), reply) in keys.iter().zip(session.execute(db, &commands)?) {
+        if let Some(error) = reply.error() {
+            report.refuse(*number, record, error);
+        }
+    }
+    Ok(())
+}
+
+fn write_large(
+    session: &mut Session<'_>,
+    reader: &mut Reader,
+    (number, record): (u64, &KeyRecord),
+    report: &Report<'_>,
+) -> anyhow::Result<()> {
+    let mut key = LargeKey { session, record };
+    // An interrupted import may have left a part of the key, which has no expiry yet.
+    let written =
+        if has_expired(record) { key.delete() } else { key.write(reader, report.progress) };
+    match written.map_err(anyhow::Error::downcast) {
+        Ok(()) => Ok(()),
+        Err(Ok(Refused(error))) => {
+            report.refuse(number, record, &error);
+            key.delete()
+        }
+        Err(Err(error)) => Err(error),
+    }
+}

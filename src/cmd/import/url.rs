@@ -1,0 +1,94 @@
+//! The address of a running source: `redis://user:password@host:port/database`, or `rediss://` for TLS.
+
+use anyhow::{Context as _, bail, ensure};
+
+use crate::cmd::shared::member::check_address;
+
+const DEFAULT_PORT: u16 = 6379;
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Url {
+    pub(super) uses_tls: bool,
+    pub(super) user: Option<String>,
+    pub(super) password: Option<Vec<u8>>,
+    /// Whether the credentials have no colon.
+    pub(super) is_one_word: bool,
+    pub(super) addr: String,
+    /// The only database that is to be taken.
+    pub(super) db: Option<u64>,
+}
+
+impl Url {
+    /// `None` if `text` is no URL, and so names a file. No error repeats the password.
+    pub(super) fn parse(text: &str) -> anyhow::Result<Option<Self>> {
+        let Some((scheme, rest)) = text.split_once("://") else { return Ok(None) };
+        let uses_tls = match scheme.to_ascii_lowercase().as_str() {
+            "redis" | "valkey" => false,
+            "rediss" | "valkeys" => true,
+            _ => bail!("the source is an RDB file, redis://… or rediss://…, and not {scheme}://…"),
+        };
+
+        let (credentials, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
+        // As in `redis-cli -u`, a word without a colon is the password.
+        let (user, password) = credentials.split_once(':').unwrap_or(("", credentials));
+        let user = String::from_utf8(unescape(user)?).context("the source's user is no text")?;
+        let password = unescape(password)?;
+
+        ensure!(!rest.contains('?'), "the source's URL takes no options after a `?`; see --help");
+        let (host, db) = rest.split_once('/').unwrap_or((rest, ""));
+        let has_port = host.rsplit_once(':').is_some_and(|(_, port)| !port.ends_with(']'));
+        let addr = if has_port { host.to_owned() } else { format!("{host}:{DEFAULT_PORT}") };
+        let addr = check_address(&addr).ok().context("the source's URL has no valid HOST:PORT")?;
+        let db = Some(db).filter(|db| !db.is_empty()).map(str::parse).transpose();
+
+        Ok(Some(Self {
+            uses_tls,
+            user: Some(user).filter(|user| !user.is_empty()),
+            password: Some(password).filter(|password| !password.is_empty()),
+            is_one_word: !credentials.contains(':'),
+            addr,
+            db: db.context("only the number of a database may follow the source's address")?,
+        }))
+    }
+
+    /// The URL without its credentials.
+    pub(super) fn name(&self) -> String {
+        let scheme = if self.uses_tls { "rediss" } else { "redis" };
+        let db = self.db.map_or_else(String::new, |db| format!("/{db}"));
+        format!("{scheme}://{}{db}", self.addr)
+    }
+}
+
+/// Replaces each `%` and its two hexadecimal digits by their byte.
+fn unescape(text: &str) -> anyhow::Result<Vec<u8>> {
+    let mut pieces = text.split('%');
+    let mut bytes = pieces.next().unwrap_or_default().as_bytes().to_vec();
+    for piece in pieces {
+        let byte = piece.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok());
+        bytes.push(byte.context("write a % in the source's user or password as %25")?);
+        bytes.extend_from_slice(&piece.as_bytes()[2..]);
+    }
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_is_taken_apart_and_its_name_has_no_password() {
+        let parse = |text| Url::parse(text).unwrap().unwrap();
+        let url = parse("rediss://ann:p%40s/s@w@cache.example:6380/3");
+        assert_eq!(url.name(), "rediss://cache.example:6380/3");
+        assert_eq!((url.user.unwrap(), url.password.unwrap()), ("ann".into(), b"p@s/s@w".into()));
+
+        let url = parse("redis://secret@[::1]/");
+        assert_eq!((url.name(), url.user, url.db), ("redis://[::1]:6379".into(), None, None));
+        assert_eq!(url.password.unwrap(), b"secret");
+
+        assert_eq!(Url::parse("dump.rdb").unwrap(), None);
+        for wrong in ["http://a", "redis://:secret%@a", "redis://:secret@a/b", "redis://:secret"] {
+            assert!(!format!("{:#}", Url::parse(wrong).unwrap_err()).contains("secret"), "{wrong}");
+        }
+    }
+}

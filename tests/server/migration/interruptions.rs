@@ -1,0 +1,62 @@
+//! An import of collections that go in pieces, while the tool and a node are killed.
+
+use std::fs;
+use std::process::Stdio;
+
+use redis::Commands as _;
+
+use super::{import_at, outcome, query};
+use crate::processes::{Nodes, wait_for};
+
+/// The list is long enough for six pieces.
+const ELEMENTS: u32 = 600;
+const ELEMENT_BYTES: usize = 10_000;
+
+fn element(number: u32) -> String {
+    format!("{number:04}").repeat(ELEMENT_BYTES / 4)
+}
+
+/// An RDB file without a checksum: a string, a long list, and a string that is over the limit.
+fn file() -> Vec<u8> {
+    let length = |len: usize| [&[0x80][..], &u32::try_from(len).unwrap().to_be_bytes()].concat();
+    let string = |bytes: &[u8]| [&length(bytes.len()), bytes].concat();
+    let mut file = [&b"REDIS0009\0"[..], &string(b"first"), &string(b"1")].concat();
+    file.extend([&[1][..], &string(b"list"), &length(ELEMENTS as usize)].concat());
+    (0..ELEMENTS).for_each(|number| file.extend(string(element(number).as_bytes())));
+    file.extend([&[0][..], &string(b"long"), &string(&vec![0; (4 << 20) + 1])].concat());
+    file.extend([0xff, 0, 0, 0, 0, 0, 0, 0, 0]);
+    file
+}
+
+#[test]
+fn an_import_goes_on_after_kills_and_doubles_no_element() {
+    let mut nodes = Nodes::start();
+    let leader = nodes.leader();
+    let mut redis = nodes.redis(leader % 3 + 1);
+    fs::write(nodes.path().join("large.rdb"), file()).unwrap();
+    let mut wait_for_len = |is_right: &dyn Fn(u32) -> bool| {
+        wait_for("the list", || redis.llen("list").ok().filter(|len| is_right(*len)))
+    };
+
+    let mut first = import_at(&nodes, leader, "large.rdb").stdout(Stdio::null()).spawn().unwrap();
+    wait_for_len(&|len| len > 0);
+    first.kill().unwrap();
+    first.wait().unwrap();
+    let len_at_kill = wait_for_len(&|_| true);
+
+    let mut second = import_at(&nodes, leader, "large.rdb");
+    let (code, said) = std::thread::scope(|scope| {
+        let second = scope.spawn(|| outcome(&mut second));
+        wait_for_len(&|len| len > len_at_kill + ELEMENTS / 6 || len == ELEMENTS);
+        nodes.kill(leader);
+        second.join().unwrap()
+    });
+    assert!(code == super::LEFT_OUT && said.contains("going on after"), "{said}");
+    assert!(
+        said.contains("\"long\" of database 0: its value, or an element of it, is longer"),
+        "{said}"
+    );
+    assert!(said.contains("2 keys are imported"), "{said}");
+    let list: Vec<String> = query(&mut redis, "LRANGE list 0 -1");
+    assert!(list.into_iter().eq((0..ELEMENTS).map(element)));
+}

@@ -1,0 +1,127 @@
+//! `oarlock import` and `oarlock export`, as `docs/migrating.md` describes them.
+//!
+//! The servers after which the RDB files in `files` are named have written them, by `files/make`.
+
+mod interruptions;
+mod running;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+
+use redis::Commands as _;
+
+use crate::processes::{Nodes, oarlock, run_ok};
+
+const LEFT_OUT: i32 = 10;
+
+fn file_of(server: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/server/migration/files/{server}.rdb"))
+}
+
+/// The command that imports `source` through node `id`.
+fn import_at(nodes: &Nodes, id: usize, source: impl AsRef<std::ffi::OsStr>) -> Command {
+    let mut command = oarlock(["import", "--addr", &nodes.client_addr(id)]);
+    command.arg(source).current_dir(nodes.path());
+    command
+}
+
+/// The exit code, and all that the program has printed.
+fn outcome(command: &mut Command) -> (i32, String) {
+    let Output { status, stdout, stderr } = command.output().expect("the program starts");
+    (status.code().expect("no signal"), String::from_utf8([stdout, stderr].concat()).expect("text"))
+}
+
+fn query<T: redis::FromRedisValue>(redis: &mut redis::Connection, words: &str) -> T {
+    let words: Vec<_> = words.split(' ').collect();
+    redis::cmd(words[0]).arg(&words[1..]).query(redis).expect(words[0])
+}
+
+/// Checks the keys that `files/make` writes to database 0 of every server.
+fn check_common_keys(redis: &mut redis::Connection) {
+    let long = "oar".repeat(40);
+    assert_eq!(query::<i64>(redis, "GET number"), 12345);
+    assert_eq!(query::<String>(redis, "GET compressed"), long);
+    assert_eq!(redis.get::<_, String>(b"binary\0\xff").unwrap(), "\r\n");
+    assert!(query::<i64>(redis, "PEXPIRETIME expiring").abs_diff(4_102_444_800_000) < 2000);
+    assert_eq!(query::<Vec<String>>(redis, "LRANGE list 0 -1"), ["a", "7", &long, "-70000"]);
+    assert_eq!(query::<Vec<bool>>(redis, "SMISMEMBER integers -2 300000 2"), [true, true, false]);
+    assert_eq!(query::<Vec<String>>(redis, "HMGET hash a b"), ["1", "two"]);
+    assert_eq!(query::<String>(redis, "HGET persisted a"), "1");
+    assert_eq!(query::<Vec<String>>(redis, "ZRANGE scores 0 -1"), ["b", "a", "c"]);
+    assert_eq!(query::<u64>(redis, "PFCOUNT visitors"), 3);
+    assert_eq!(query::<u64>(redis, "XLEN stream"), 3);
+
+    let pending: Vec<(String, String, u64, u64)> = query(redis, "XPENDING stream workers - + 9");
+    let pending: Vec<_> = pending.iter().map(|(id, owner, ..)| format!("{id} {owner}")).collect();
+    assert_eq!(pending, ["1-1 ann", "2-1 ann", "3-1 bob"]);
+}
+
+#[test]
+fn files_of_all_servers_are_imported_and_what_cannot_be_taken_is_named() {
+    let nodes = Nodes::start();
+    let mut redis = nodes.redis(nodes.leader());
+    let functions = "functions \"#!lua name=library\"";
+    let fields = "\"fields-expire\" of database 0: fields of this hash expire";
+    let long_fields = "\"long-fields-expire\" of database 0: fields of this hash expire";
+    let of_redis_8 = ["\"vectors\" of database 0: it has the type vectorset", "\"array\"", "XNACK"];
+    for (server, left_out) in [
+        ("redis-6.2", vec![]),
+        ("redis-7.2", vec![functions]),
+        ("redis-8.8", [[functions, fields, long_fields], of_redis_8].concat()),
+        ("valkey-9.1", vec![functions, fields, long_fields]),
+    ] {
+        query::<()>(&mut redis, "FLUSHALL");
+        let (code, said) = outcome(&mut import_at(&nodes, 1, file_of(server)));
+        assert_eq!(code, if left_out.is_empty() { 0 } else { LEFT_OUT }, "{server}: {said}");
+        assert_eq!(said.matches("left out: ").count(), left_out.len(), "{server}: {said}");
+        assert!(left_out.iter().all(|words| said.contains(words)), "{server}: {said}");
+        check_common_keys(&mut redis);
+        assert!(!nodes.path().join("oarlock-import").exists());
+    }
+
+    let export = nodes.path().join("export.rdb").display().to_string();
+    run_ok(&["export", &export, "--addr", &nodes.client_addr(1)]);
+    query::<()>(&mut redis, "FLUSHALL");
+    assert_eq!(outcome(&mut import_at(&nodes, 1, &export)).0, 0);
+    query::<()>(&mut redis, "SELECT 3");
+    assert_eq!(query::<String>(&mut redis, "GET other"), "database");
+
+    query::<()>(&mut redis, "MSET other changed own 1");
+    let (code, said) = outcome(&mut import_at(&nodes, 1, file_of("redis-6.2")));
+    assert!(code == 1 && said.contains("With --replace"), "{said}");
+    assert_eq!(query::<String>(&mut redis, "GET other"), "changed");
+    assert_eq!(outcome(import_at(&nodes, 1, file_of("redis-6.2")).arg("--replace")).0, 0);
+    assert_eq!(query::<Vec<String>>(&mut redis, "MGET other own"), ["database", "1"]);
+}
+
+#[test]
+fn a_damaged_file_changes_nothing_and_several_groups_are_imported_into_and_exported() {
+    let nodes = Nodes::start();
+    let mut redis = nodes.redis(nodes.leader());
+    let whole = fs::read(file_of("redis-6.2")).unwrap();
+    let mut flipped = whole.clone();
+    flipped[whole.windows(8).position(|bytes| bytes == b"database").unwrap()] ^= 1;
+    for (bytes, expected) in [
+        (&whole[..whole.len() - 12], format!("it ends at offset {}", whole.len() - 12)),
+        (&flipped, format!("the checksum at offset {}", whole.len() - 8)),
+        (b"*1\r\n$4\r\nPING\r\n", "it is no RDB file".to_owned()),
+    ] {
+        fs::write(nodes.path().join("damaged.rdb"), bytes).unwrap();
+        let (code, said) = outcome(&mut import_at(&nodes, 1, "damaged.rdb"));
+        assert!(code == 1 && said.contains(&expected) && said.contains("damaged.rdb"), "{said}");
+        assert_eq!(query::<u64>(&mut redis, "DBSIZE"), 0);
+    }
+
+    run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
+    let (code, said) = outcome(&mut import_at(&nodes, 1, file_of("redis-6.2")));
+    assert!(code == LEFT_OUT && said.contains("\"other\" of database 3: a cluster of"), "{said}");
+    let key_count: u64 = query(&mut redis, "DBSIZE");
+
+    let export = nodes.path().join("export.rdb").display().to_string();
+    let said = run_ok(&["export", &export, "--addr", &nodes.client_addr(2)]);
+    assert!(said.contains(&format!("{key_count} keys, of one moment for each group")), "{said}");
+    query::<()>(&mut redis, "FLUSHALL");
+    assert_eq!(outcome(&mut import_at(&nodes, 3, &export)).0, 0);
+    check_common_keys(&mut redis);
+}

@@ -1,0 +1,58 @@
+//! From a running Redis of version 7.0 or later.
+
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use super::{LEFT_OUT, check_common_keys, file_of, import_at, outcome, query};
+use crate::processes::{Nodes, free_ports, wait_for};
+
+/// A Redis that has loaded a file. Dropping this value kills it.
+struct Redis {
+    process: Child,
+    port: u16,
+}
+
+impl Redis {
+    fn load(dir: &Path, file: &str) -> (Self, redis::Connection) {
+        let port = free_ports(1)[0];
+        let mut command = Command::new("redis-server");
+        command.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--dbfilename", file]);
+        command.args(["--save", "", "--repl-diskless-sync-delay", "0"]).current_dir(dir);
+        let server = Self { process: command.stdout(Stdio::null()).spawn().unwrap(), port };
+
+        let client = redis::Client::open(format!("redis://127.0.0.1:{port}")).unwrap();
+        let connection = wait_for("Redis", || {
+            let mut connection = client.get_connection().ok()?;
+            redis::cmd("DBSIZE").exec(&mut connection).ok().map(|()| connection)
+        });
+        (server, connection)
+    }
+}
+
+impl Drop for Redis {
+    fn drop(&mut self) {
+        _ = self.process.kill();
+        _ = self.process.wait();
+    }
+}
+
+#[test]
+#[ignore = "needs redis-server"]
+fn a_running_redis_is_imported_with_or_without_sync() {
+    let nodes = Nodes::start();
+    let mut ours = nodes.redis(nodes.leader());
+    std::fs::copy(file_of("redis-6.2"), nodes.path().join("source.rdb")).unwrap();
+    let (source, mut theirs) = Redis::load(nodes.path(), "source.rdb");
+    let library = "#!lua name=library\nredis.register_function('one', function() return 1 end)";
+    redis::cmd("FUNCTION").arg("LOAD").arg(library).exec(&mut theirs).unwrap();
+    query::<()>(&mut theirs, "ACL SETUSER reader on >p@ss ~* +@all -sync -psync");
+
+    for (credentials, is_scanned) in [("", false), ("reader:p%40ss@", true)] {
+        query::<()>(&mut ours, "FLUSHALL");
+        let url = format!("redis://{credentials}127.0.0.1:{}", source.port);
+        let (code, said) = outcome(&mut import_at(&nodes, 1, url));
+        assert!(code == LEFT_OUT && said.contains("name=library"), "{said}");
+        assert_eq!(said.contains("key by key"), is_scanned, "{said}");
+        check_common_keys(&mut ours);
+    }
+}
