@@ -14,7 +14,7 @@ use anyhow::Context as _;
 use fastrand::Rng;
 use oarlock_kvserver::{Clerk, ClerkError};
 use oarlock_linearizability::Action;
-use oarlock_rpc::tcp::{EndOptions, TcpEnd};
+use oarlock_rpc::tcp::{Credentials, EndOptions, TcpEnd, TlsConnector};
 
 use crate::record::{CallResult, Record};
 
@@ -36,17 +36,49 @@ pub(crate) trait Client: Send {
     fn append(&mut self, key: &str, value: &str) -> CallResult<()>;
 }
 
+/// How a client gets in. Only clerks speak TLS.
+#[derive(Clone, Default)]
+pub(crate) struct Login {
+    pub(crate) password: Option<String>,
+    pub(crate) tls: Option<Arc<dyn TlsConnector>>,
+}
+
+impl Login {
+    /// Connects a Redis client to `node`, and gives the password.
+    pub(crate) fn connect(&self, node: SocketAddr) -> redis::RedisResult<redis::Connection> {
+        let mut connection = connect(node)?;
+        if let Some(password) = &self.password {
+            redis::cmd("AUTH").arg(password).exec(&mut connection)?;
+        }
+        Ok(connection)
+    }
+}
+
 /// Creates a RESP client if `number` is even, and a clerk otherwise.
 pub(crate) fn client(
     number: usize,
     nodes: &[SocketAddr],
     rng: Rng,
 ) -> anyhow::Result<Box<dyn Client>> {
+    client_as(&Login::default(), number, nodes, rng)
+}
+
+/// Like [`client`], with a `login`.
+pub(crate) fn client_as(
+    login: &Login,
+    number: usize,
+    nodes: &[SocketAddr],
+    rng: Rng,
+) -> anyhow::Result<Box<dyn Client>> {
     if number.is_multiple_of(2) {
-        return Ok(Box::new(RespClient { nodes: nodes.to_vec(), connection: None, rng }));
+        let login = login.clone();
+        return Ok(Box::new(RespClient { nodes: nodes.to_vec(), login, connection: None, rng }));
     }
     let ends = nodes.iter().map(|address| {
-        let options = EndOptions::client(address.to_string());
+        let mut options = EndOptions::client(address.to_string());
+        let password = login.password.as_deref();
+        options.credentials = password.map(|it| Credentials::new(Credentials::DEFAULT_USER, it));
+        options.tls.clone_from(&login.tls);
         Ok(Arc::new(TcpEnd::connect(options)?) as Arc<dyn oarlock_rpc::End>)
     });
     let ends = ends.collect::<std::io::Result<_>>().context("no thread for a clerk")?;
@@ -110,6 +142,7 @@ pub(crate) fn join(threads: Vec<thread::JoinHandle<()>>, failures: &mut Vec<Stri
 /// A Redis client. After an error it connects to a random node.
 struct RespClient {
     nodes: Vec<SocketAddr>,
+    login: Login,
     connection: Option<redis::Connection>,
     rng: Rng,
 }
@@ -118,7 +151,11 @@ impl RespClient {
     fn call<T: redis::FromRedisValue>(&mut self, command: &redis::Cmd) -> CallResult<T> {
         if self.connection.is_none() {
             let node = self.nodes[self.rng.usize(..self.nodes.len())];
-            self.connection = connect(node).ok();
+            match self.login.connect(node) {
+                Ok(connection) => self.connection = Some(connection),
+                Err(error) if error.code() == Some("WRONGPASS") => return result_of_error(&error),
+                Err(_) => {}
+            }
         }
         let Some(connection) = &mut self.connection else { return CallResult::Refused };
         match command.query(connection) {

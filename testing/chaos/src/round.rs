@@ -15,7 +15,7 @@ use fastrand::Rng;
 use oarlock_linearizability::{Action, Verdict, check, picture};
 
 use crate::Campaign;
-use crate::clients::{self, join};
+use crate::clients::{self, Login, join};
 use crate::cluster::{Cluster, SECRET_FILE};
 use crate::faults::{FaultKind, Faults};
 use crate::groups;
@@ -136,7 +136,7 @@ fn check_and_stop(
 
     let observations = record.take();
     if let Some(id) = cluster.ids().next() {
-        failures.extend(missing_writes(&observations, cluster.client_addr(id)));
+        failures.extend(missing_writes(&observations, cluster.client_addr(id), &Login::default()));
     }
 
     failures.extend(cluster.stop(RECOVERS_WITHIN)?);
@@ -257,9 +257,13 @@ pub(crate) fn member(status: &serde_json::Value, id: usize) -> &serde_json::Valu
 
 /// Reads back the keys that were written only once. Returns a message if an acknowledged one is
 /// missing.
-pub(crate) fn missing_writes(record: &Observations, address: SocketAddr) -> Option<String> {
+pub(crate) fn missing_writes(
+    record: &Observations,
+    address: SocketAddr,
+    login: &Login,
+) -> Option<String> {
     let mut missing = Vec::new();
-    let mut connection = match clients::connect(address) {
+    let mut connection = match login.connect(address) {
         Ok(connection) => connection,
         Err(error) => return Some(format!("cannot read back the acknowledged writes: {error}")),
     };

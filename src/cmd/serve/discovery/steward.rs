@@ -289,7 +289,7 @@ impl Steward {
                 return Ok(());
             }
             Decision::Move { node, ref address } => {
-                change = change.relocating(PeerId(node), address)
+                change = change.relocating(PeerId(node), address);
             }
             Decision::Promote { node, replaces } => {
                 change = change.adding(PeerId(node), &seats[&node].address);

@@ -12,10 +12,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail, ensure};
 use serde_json::Value;
 
+use super::logins::OLD_PASSWORD;
+
 pub(super) const MACHINES: usize = 5;
 
 const COMMAND_LINE: &str = "serve --dir data --members-file ../members --expect 3 --remove-after 3s \
                             --secret-file ../secret --segment-bytes 1048576 \
+                            --password-file ../password --tls-cert ../node.crt --tls-key ../node.key \
                             --snapshot-log-bytes 65536 --stop-with-stdin";
 
 /// The client port that a node derives from its peer port is so much lower.
@@ -31,13 +34,16 @@ pub(super) struct Machines {
     dir: PathBuf,
     port: u16,
     running: BTreeMap<usize, Child>,
+    /// The password that the tools give.
+    pub(super) password: &'static str,
 }
 
 impl Machines {
     pub(super) fn new(binary: PathBuf, dir: PathBuf, port: u16) -> anyhow::Result<Self> {
         let secret = format!("{:032x}{:032x}", fastrand::u128(..), fastrand::u128(..));
         fs::write(dir.join("secret"), secret)?;
-        Ok(Self { binary, dir, port, running: BTreeMap::new() })
+        fs::write(dir.join("password"), OLD_PASSWORD)?;
+        Ok(Self { binary, dir, port, running: BTreeMap::new(), password: OLD_PASSWORD })
     }
 
     fn peer_addr(&self, machine: usize) -> SocketAddr {
@@ -59,9 +65,28 @@ impl Machines {
     /// Makes the list of members name `machines`, as a name server would.
     pub(super) fn list(&self, machines: &[usize]) -> anyhow::Result<()> {
         let lines: Vec<_> = machines.iter().map(|&it| self.peer_addr(it).to_string()).collect();
-        let temporary = self.dir.join("members.new");
-        fs::write(&temporary, lines.join("\n"))?;
-        Ok(fs::rename(temporary, self.dir.join("members"))?)
+        self.replace("members", &lines.join("\n"))
+    }
+
+    /// Replaces a file that all machines share.
+    pub(super) fn replace(&self, name: &str, text: &str) -> anyhow::Result<()> {
+        let temporary = self.dir.join("new");
+        fs::write(&temporary, text)?;
+        Ok(fs::rename(temporary, self.dir.join(name))?)
+    }
+
+    /// Waits until every running node shows a certificate of this `authority`.
+    pub(super) fn wait_for_certificates(&self, authority: &str) -> anyhow::Result<()> {
+        self.replace("authority.crt", authority)?;
+        let file = self.dir.join("authority.crt").display().to_string();
+        let deadline = Instant::now() + PATIENCE;
+        for machine in self.running() {
+            while let Err(why) = self.ask(machine, &["status", "--tls-ca", &file]) {
+                ensure!(Instant::now() < deadline, "not within {PATIENCE:?}: {why:#}");
+                thread::sleep(POLL_INTERVAL);
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn start(&mut self, machine: usize) -> anyhow::Result<()> {
@@ -73,6 +98,9 @@ impl Machines {
         command.args(COMMAND_LINE.split_whitespace()).current_dir(home);
         // This machine has all the addresses, so a node cannot tell which is its own.
         command.env("OARLOCK_PEER_ADDR", self.peer_addr(machine).to_string());
+        // With a second address for TLS, the client address takes both plaintext and TLS.
+        let tls_addr = SocketAddr::new(self.peer_addr(machine).ip(), self.port - 1);
+        command.env("OARLOCK_TLS_ADDR", tls_addr.to_string());
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log);
         self.running.insert(machine, command.spawn().context("cannot start a node")?);
         Ok(())
@@ -100,7 +128,7 @@ impl Machines {
     pub(super) fn ask(&self, machine: usize, args: &[&str]) -> anyhow::Result<Vec<u8>> {
         let mut command = Command::new(&self.binary);
         command.args(args).args(["--addr", &self.client_addr(machine).to_string()]);
-        let output = command.output()?;
+        let output = command.env("OARLOCK_PASSWORD", self.password).output()?;
         let error = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "`{}` at machine {machine}: {error}", args.join(" "));
         Ok(output.stdout)

@@ -1,10 +1,12 @@
 //! The life of a cluster whose nodes look after themselves, under load.
 //!
-//! Three nodes start in random order, one is wiped, they grow to five, and shrink to any three. Nodes
+//! Three nodes start in random order, one is wiped, they grow to five, and shrink to any three. The
+//! password and the certificates change after one of these steps. Nodes
 //! are also killed in the middle of these steps. No command changes the members. A run fails if a step
 //! does not end, if an answered write is missing, if the history is not linearizable, or if there were
 //! two clusters.
 
+mod logins;
 mod machines;
 
 use std::fs;
@@ -17,9 +19,10 @@ use anyhow::{Context as _, bail, ensure};
 use fastrand::Rng;
 use oarlock_linearizability::{Verdict, check};
 
-use crate::clients;
+use crate::clients::{self, Login};
 use crate::record::Record;
 use crate::round::{CHECK_BUDGET, missing_writes};
+use logins::{Logins, NEW_PASSWORD, OLD_PASSWORD, Writer};
 use machines::{MACHINES, Machines};
 
 const WRITERS: usize = 16;
@@ -61,14 +64,22 @@ impl Lifecycle {
         let record = Record::new();
         let stop = AtomicBool::new(false);
 
-        let connect = |number| Ok((clients::client(number, &addrs, rng.fork())?, rng.fork()));
-        let writers = (0..WRITERS).map(connect).collect::<anyhow::Result<Vec<_>>>()?;
+        let logins = Logins::new(&self.dir);
+        let [authority, certificate, key] = logins::issue("old", &addrs)?;
+        machines.replace("node.crt", &certificate)?;
+        machines.replace("node.key", &key)?;
+        logins.change(OLD_PASSWORD, &authority)?;
+
         let voters = thread::scope(|scope| {
-            let (record, stop) = (&record, &stop);
-            for (number, (mut client, rng)) in writers.into_iter().enumerate() {
-                scope.spawn(move || clients::work(number, &mut *client, rng, record, stop));
+            let (record, stop, logins) = (&record, &stop, &logins);
+            for number in 0..WRITERS {
+                let mut writer =
+                    Writer { number, nodes: &addrs, logins, rng: rng.fork(), client: None };
+                let rng = rng.fork();
+                scope.spawn(move || clients::work(number, &mut writer, rng, record, stop));
             }
-            let outcome = Steps { machines: &mut machines, rng, groups: self.groups }.run();
+            let machines = &mut machines;
+            let outcome = Steps { machines, logins, authority, rng, groups: self.groups }.run();
             stop.store(true, Ordering::Relaxed);
             outcome
         })?;
@@ -76,8 +87,10 @@ impl Lifecycle {
         let seen = record.take();
         machines.check_logs()?;
         ensure!(!seen.acknowledged.is_empty(), "no write was answered");
-        let mut missing =
-            machines.running().into_iter().filter_map(|it| missing_writes(&seen, addrs[it]));
+        let mut missing = machines
+            .running()
+            .into_iter()
+            .filter_map(|it| missing_writes(&seen, addrs[it], &logins.get()));
         if let Some(failure) = seen.unexpected.first().cloned().or_else(|| missing.next()) {
             bail!(failure);
         }
@@ -101,6 +114,9 @@ impl Lifecycle {
 /// What happens to the machines, while the writers work.
 struct Steps<'a> {
     machines: &'a mut Machines,
+    logins: &'a Logins,
+    /// The certificate of the first authority.
+    authority: String,
     rng: Rng,
     groups: u64,
 }
@@ -117,7 +133,14 @@ impl Steps<'_> {
         }
         let wiped = order[self.rng.usize(..3)];
         let replaced = self.wipe(wiped).context("the replacement")?;
+        let renews_early = self.rng.bool();
+        if renews_early {
+            self.renew().context("the new password and certificates")?;
+        }
         let grown = self.start(&order, 3).context("growing")?;
+        if !renews_early {
+            self.renew().context("the new password and certificates")?;
+        }
 
         self.rng.shuffle(&mut order);
         let shrunk = self.shrink(&order[..3], &order[3..]).context("shrinking")?;
@@ -147,6 +170,30 @@ impl Steps<'_> {
             self.machines.start(machine)?;
         }
         self.machines.wait_until_settled()
+    }
+
+    /// Changes the password and the authority. Old and new both work while the writers go over.
+    fn renew(&mut self) -> anyhow::Result<()> {
+        let nodes: Vec<_> = (0..MACHINES).map(|it| self.machines.client_addr(it)).collect();
+        let [authority, certificate, key] = logins::issue("new", &nodes)?;
+        let asked = nodes[self.machines.running()[0]];
+        let set_user = |rule: String| {
+            let mut redis = self.logins.get().connect(asked)?;
+            redis::cmd("ACL").arg(&["SETUSER", "default", &rule]).exec(&mut redis)
+        };
+
+        set_user(format!(">{NEW_PASSWORD}"))?;
+        self.logins.change(NEW_PASSWORD, &format!("{}{authority}", self.authority))?;
+        self.machines.password = NEW_PASSWORD;
+        self.machines.replace("node.crt", &certificate)?;
+        self.machines.replace("node.key", &key)?;
+        self.machines.wait_for_certificates(&authority)?;
+
+        set_user(format!("<{OLD_PASSWORD}"))?;
+        self.logins.change(NEW_PASSWORD, &authority)?;
+        let old = Login { password: Some(OLD_PASSWORD.to_owned()), tls: None };
+        ensure!(old.connect(asked).is_err(), "the old password still works");
+        Ok(())
     }
 
     fn shrink(&mut self, kept: &[usize], gone: &[usize]) -> anyhow::Result<Vec<u64>> {
