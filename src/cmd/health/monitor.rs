@@ -66,6 +66,7 @@ pub(crate) struct Monitor {
     /// What the sources said in the last round.
     notes: Mutex<Notes>,
     is_stopping: AtomicBool,
+    has_member_list: AtomicBool,
     /// The calls of `oarlock health` that wait for the next round.
     askers: (Sender<ReplySlot>, Receiver<ReplySlot>),
 }
@@ -87,6 +88,7 @@ impl Monitor {
             sources: Mutex::default(),
             notes: Mutex::default(),
             is_stopping: AtomicBool::new(false),
+            has_member_list: AtomicBool::new(false),
             askers: bounded(ASKERS_MAX),
         })
     }
@@ -126,6 +128,11 @@ impl Monitor {
     /// Calls `source` in each round, so that it can add findings and gauges. It must not wait.
     pub(crate) fn add_source(&self, source: impl Fn(&mut Notes) + Send + 'static) {
         self.sources.lock().push(Box::new(source));
+    }
+
+    /// Says whether the node runs with `--members`, which changes the cures of some findings.
+    pub(crate) fn set_has_member_list(&self, has_member_list: bool) {
+        self.has_member_list.store(has_member_list, Ordering::Relaxed);
     }
 
     /// From now on this node is not ready, and no verdict counts on it.
@@ -185,7 +192,8 @@ impl Monitor {
         let mut nodes = self.peers.contacts(now);
         nodes.insert(self.me, Contact::Answers(Arc::new(self.own_report())));
         let unused_id = self.groups.first().replicated().raft().configuration().unused_id().0;
-        Picture { me: self.me, unused_id, nodes, ..Picture::default() }
+        let has_member_list = self.has_member_list.load(Ordering::Relaxed);
+        Picture { me: self.me, unused_id, has_member_list, nodes, ..Picture::default() }
     }
 
     fn run(&self, stopped: &Receiver<()>) {

@@ -72,6 +72,8 @@ pub(crate) struct Picture {
     pub(crate) me: u64,
     /// An id that no node has or had.
     pub(crate) unused_id: u64,
+    /// Whether this node runs with `--members`, so that empty nodes join without a command.
+    pub(crate) has_member_list: bool,
     /// This node, and all nodes that it has asked.
     pub(crate) nodes: BTreeMap<u64, Contact>,
     pub(crate) trends: BTreeMap<u64, Trend>,

@@ -113,7 +113,7 @@ fn serve(mut args: Args) -> anyhow::Result<()> {
     warn_of_passwords(&args, &front);
     let (other, rpc_server) =
         rpc_on_client_address(identity, to_clients, room.rpc_connections, Arc::clone(&front));
-    monitoring.start(&node.monitor, &front, &args.dir)?;
+    monitoring.start(&node.monitor, &front, &args)?;
     let resp_tls = tls.start(&front, &rpc_server, groups.first())?;
     let resp = RespListener::start_with_tls(client_listener, front, Some(other), resp_tls)?;
     log::info!(

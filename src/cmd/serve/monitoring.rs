@@ -1,6 +1,5 @@
 //! Starts the parts that let an operator watch a node: its monitor of health, and its HTTP address.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -8,6 +7,7 @@ use anyhow::Context as _;
 use oarlock_kvserver::resp::FrontEnd;
 use oarlock_rpc::tcp::TlsServer;
 
+use super::args::Args;
 use crate::cmd::health::certificate;
 use crate::cmd::health::monitor::{Monitor, Watching};
 use crate::cmd::http::{HttpArgs, HttpServer};
@@ -26,12 +26,12 @@ impl Monitoring {
         Ok(Self { http: args.open(tls.clone())?, tls, watching: None })
     }
 
-    /// Begins to watch the cluster, and to show its health. `dir` is the node's directory.
+    /// Begins to watch the cluster, and to show its health.
     pub(super) fn start(
         &mut self,
         monitor: &Arc<Monitor>,
         front: &Arc<FrontEnd>,
-        dir: &Path,
+        args: &Args,
     ) -> anyhow::Result<()> {
         if let Some(tls) = self.tls.clone() {
             let me = monitor.node();
@@ -40,7 +40,8 @@ impl Monitoring {
             });
         }
 
-        let watching = monitor.watch(front, dir.to_owned());
+        monitor.set_has_member_list(args.discovery.is_given());
+        let watching = monitor.watch(front, args.dir.clone());
         self.watching = Some(watching.context("cannot start the thread that watches the health")?);
         self.http.as_mut().map_or(Ok(()), |http| http.show(monitor, front))
     }

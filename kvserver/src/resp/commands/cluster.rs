@@ -187,7 +187,7 @@ impl<'a> Shard<'a> {
         let myself = if *id == status.id { "myself," } else { "" };
         let (role, master) =
             if is_master { ("master", "-".into()) } else { ("slave", member_name(self.master.id)) };
-        let (flag, link) = match health.of(*id) {
+        let (flag, connection) = match health.of(*id) {
             Some(NodeHealth::Dead) => (",fail", "disconnected"),
             Some(NodeHealth::Lost) => (",nofailover", "connected"),
             _ => ("", "connected"),
@@ -195,8 +195,9 @@ impl<'a> Shard<'a> {
 
         let name = member_name(*id);
         let term = status.term;
-        let mut line =
-            format!("{name} {host}:{port}@{port} {myself}{role}{flag} {master} 0 0 {term} {link}");
+        let mut line = format!(
+            "{name} {host}:{port}@{port} {myself}{role}{flag} {master} 0 0 {term} {connection}"
+        );
         for slots in self.slots.iter().filter(|_| is_master) {
             // Writing to a string cannot fail.
             _ = write!(line, " {}-{}", slots.start, slots.end - 1);

@@ -23,7 +23,7 @@ enum Miss {
     /// The reply has a null for each missing key.
     NullItem,
     /// The reply is the number of keys that exist.
-    Uncounted,
+    Count,
 }
 
 /// Indexed by [`CommandId`].
@@ -36,7 +36,7 @@ fn miss_of(command: &Command) -> Miss {
         && command.group != Group::Scripting;
     match command.name {
         "mget" => Miss::NullItem,
-        "exists" | "touch" => Miss::Uncounted,
+        "exists" | "touch" => Miss::Count,
         "type" => Miss::Reply(b"+none\r\n"),
         "ttl" | "pttl" | "expiretime" | "pexpiretime" => Miss::Reply(b":-2\r\n"),
         "strlen" | "llen" | "hlen" | "scard" | "zcard" | "xlen" => Miss::Reply(b":0\r\n"),
@@ -55,21 +55,27 @@ pub(super) fn hits_and_misses<'a>(
     const HIT: (u64, u64) = (1, 0);
     const MISS: (u64, u64) = (0, 1);
 
-    match (MISSES[usize::from(command)], answer) {
-        (Miss::NotCounted, _) => (0, 0),
-        (_, Answer::Bytes(_)) => HIT,
-        (_, Answer::Nil) => MISS,
-        (_, Answer::Reply(reply)) if reply.starts_with(b"-") => (0, 0),
-        (Miss::Nothing, Answer::Reply(reply)) if is_nothing(reply) => MISS,
-        (Miss::Reply(missing), Answer::Reply(reply)) if **reply == *missing => MISS,
-        (Miss::NullItem, Answer::Reply(reply)) => count_items(reply),
-        (Miss::Uncounted, Answer::Reply(reply)) => {
+    let miss = MISSES[usize::from(command)];
+    if matches!(miss, Miss::NotCounted) {
+        return (0, 0);
+    }
+    let reply: &[u8] = match answer {
+        Answer::Bytes(_) => return HIT,
+        Answer::Nil => return MISS,
+        Answer::Reply(reply) if !reply.starts_with(b"-") => reply,
+        _ => return (0, 0),
+    };
+
+    match miss {
+        Miss::Nothing if is_nothing(reply) => MISS,
+        Miss::Reply(missing) if reply == missing => MISS,
+        Miss::NullItem => count_items(reply),
+        Miss::Count => {
             let Some(Op::Command { words, .. }) = op() else { return (0, 0) };
             let hits = split_header(reply).and_then(|(number, _)| number).unwrap_or(0);
             (hits, (words.len() as u64 - 1).saturating_sub(hits))
         }
-        (_, Answer::Reply(_)) => HIT,
-        _ => (0, 0),
+        _ => HIT,
     }
 }
 

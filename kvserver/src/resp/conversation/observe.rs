@@ -80,7 +80,7 @@ impl Observer {
         front.stats.requests.count_lookups(tally.hits, tally.misses);
         if tally.commands > 0 && front.is_slow(took) {
             self.log_slow(sent, answers, &|words| {
-                front.log_slow(words.iter().copied(), took, client)
+                front.log_slow(words.iter().copied(), took, client);
             });
         }
     }

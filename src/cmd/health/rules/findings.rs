@@ -40,7 +40,7 @@ pub(super) fn all(picture: &Picture, groups: &[Group]) -> Vec<Finding> {
 
     findings.extend(stuck_move(picture));
     if groups.iter().all(|group| group.member(picture.me).is_none()) {
-        findings.push(not_a_member(picture.me));
+        findings.push(not_a_member(picture));
     }
     for (node, report) in picture.reports() {
         findings
@@ -52,8 +52,9 @@ pub(super) fn all(picture: &Picture, groups: &[Group]) -> Vec<Finding> {
 
 fn faults_of_group(picture: &Picture, group: &Group) -> impl Iterator<Item = Kind> {
     let may_vote = |it: &Member| !matches!(it.state, State::Dead | State::Lost | State::Missing);
-    let may_write = |it: &Member| may_vote(it) && it.state != State::Full;
-    let has_full_disk = group.members.iter().any(|member| member.state == State::Full);
+    let lacks_room = |it: &Member| picture.status(it.node, group.id).is_some_and(|it| !it.has_room);
+    let may_write = |it: &Member| may_vote(it) && !lacks_room(it);
+    let has_full_disk = group.members.iter().any(lacks_room);
     let outage = match group.leader {
         None if group.members.is_empty() || group.has_majority(may_vote) => Some(Kind::NoLeader),
         None => Some(Kind::LostMajority),
@@ -112,7 +113,8 @@ impl Fault<'_> {
                 kind,
                 format!("{subject} {has} lost the majority, for lack of {absent}: {keys} served."),
                 "Start the nodes that are down, with their directories. Only if those are gone for \
-                 good, stop all nodes and begin anew from the directory with the latest log:",
+                 good, stop all nodes and begin anew from the directory with the latest log, which \
+                 may lack answered writes:",
             )
             .typing("oarlock log new-cluster DIRECTORY ID=HOST:PORT/HOST:PORT"),
             Kind::WritesRefused => Finding::new(
@@ -173,8 +175,9 @@ impl Fault<'_> {
                 "A group starts within seconds. If this lasts, the node's log says why it cannot.",
             ),
             Kind::FullDisk => finding(
-                "has a full disk, and takes no new entries".to_owned(),
-                "Free space on that disk, or enlarge it. The node then goes on by itself.",
+                "has a full disk".to_owned(),
+                "Free space on that disk, or enlarge it. Until then the node cannot be relied on to take \
+                 new entries.",
             ),
             Kind::CutOff => finding(
                 format!("does not hear the leader{in_groups}"),
@@ -199,6 +202,9 @@ impl Fault<'_> {
         let mut unled = statuses.filter(|status| status.leader.is_none());
         match unled.find_map(|status| status.trouble.as_deref()) {
             Some(advice) if !self.has_leaders() => Finding { cure: capitalized(advice), ..finding },
+            _ if self.picture.has_member_list => {
+                self.with_replacement(finding, node, "If this lasts, stop it, and start")
+            }
             _ => self.with_replacement(finding, node, "Start"),
         }
     }
@@ -208,6 +214,13 @@ impl Fault<'_> {
         if !self.has_leaders() && !finding.cure.is_empty() {
             return finding;
         }
+        if self.picture.has_member_list {
+            let rest =
+                " a node with an empty directory at its address, which then takes its place.";
+            finding.cure.extend([verb, rest]);
+            return finding;
+        }
+
         let new = self.picture.unused_id;
         let rest = format!(" a node {new} with an empty directory and --join, and then:");
         finding.cure.extend([verb, &rest]);
@@ -262,9 +275,16 @@ fn stuck_move(picture: &Picture) -> Option<Finding> {
         .then(|| Finding::new(Kind::StuckMove, sentence, cure).typing("oarlock group list"))
 }
 
-fn not_a_member(me: u64) -> Finding {
+fn not_a_member(picture: &Picture) -> Finding {
+    let me = picture.me;
     let sentence = format!("Node {me} is no member of a cluster.");
-    let finding = Finding::new(Kind::NotAMember, sentence, "If it is new, add it at any member:");
-    let command = format!("oarlock member add {me}=HOST:PORT/HOST:PORT");
-    Finding { node: Some(me), ..finding.typing(command) }
+    let finding = if picture.has_member_list {
+        let cure =
+            "The leader adds it if --members names it. The node's log says what it waits for.";
+        Finding::new(Kind::NotAMember, sentence, cure)
+    } else {
+        Finding::new(Kind::NotAMember, sentence, "If it is new, add it at any member:")
+            .typing(format!("oarlock member add {me}=HOST:PORT/HOST:PORT"))
+    };
+    Finding { node: Some(me), ..finding }
 }

@@ -15,13 +15,15 @@ use oarlock_kvserver::{MemberRole, MemberStatus, NodeStatus};
 
 use super::assessment::{Group, Health, Member, Node, Readiness, State, Verdict};
 use super::finding::{Finding, Severity, listed};
-use super::picture::{FIRST, Picture};
+use super::picture::{FIRST, Picture, Resources};
 
 /// A node that has not answered for this long is dead. It has then missed two questions.
 const DEAD_AFTER: Duration = Duration::from_millis(2500);
 
 /// A member that has not known the leader for this long is cut off. An election takes less.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(2);
+
+const DISK_FREE_BYTES_MIN: u64 = 1 << 20;
 
 /// The health of the cluster in `picture`.
 pub(crate) fn assess(picture: &Picture) -> Health {
@@ -92,7 +94,7 @@ fn state(picture: &Picture, group: u64, node: u64, has_leader: bool) -> State {
     let lacks_leader = has_leader && status.leader.is_none();
     if status.trouble.is_some() {
         State::Lost
-    } else if !status.has_room {
+    } else if !status.has_room || report.resources.is_some_and(is_disk_full) {
         State::Full
     } else if lacks_leader && leaderless_for.is_some_and(|time| *time >= CUT_OFF_AFTER) {
         State::CutOff
@@ -105,6 +107,11 @@ fn state(picture: &Picture, group: u64, node: u64, has_leader: bool) -> State {
     } else {
         State::Sound
     }
+}
+
+/// A log has prepared segments, and goes on for a while on a file system without free space.
+fn is_disk_full(resources: Resources) -> bool {
+    resources.disk_bytes > 0 && resources.disk_free_bytes < DISK_FREE_BYTES_MIN
 }
 
 fn lags(picture: &Picture, group: u64, status: &NodeStatus) -> bool {
@@ -134,13 +141,20 @@ fn nodes(picture: &Picture, groups: &[Group]) -> Vec<Node> {
     states.into_iter().map(node).collect()
 }
 
+fn unsound_among(nodes: &[Node]) -> Vec<u64> {
+    nodes.iter().filter(|node| node.state != State::Sound).map(|node| node.id).collect()
+}
+
 fn summary(findings: &[Finding], nodes: &[Node], groups: &[Group]) -> String {
     let counted = |count: usize, noun: &str| match count {
         1 => format!("1 {noun}"),
         _ => format!("{count} {noun}s"),
     };
+    let unsound = unsound_among(nodes);
     if findings.iter().any(|finding| finding.severity == Severity::Critical) {
         "Not all keys are served.".to_owned()
+    } else if findings.is_empty() && !unsound.is_empty() {
+        format!("All keys are served, but the state of {} is unclear.", listed("node", &unsound))
     } else if findings.is_empty() {
         let nodes = counted(nodes.len(), "node");
         format!("All is well: {nodes}, {}.", counted(groups.len(), "group"))
@@ -163,8 +177,7 @@ fn verdict(nodes: &[Node], groups: &[Group]) -> Verdict {
     };
 
     let may_stop_one_more = needed.is_empty() && !nodes.is_empty();
-    let unsound: Vec<u64> =
-        nodes.iter().filter(|node| node.state != State::Sound).map(|node| node.id).collect();
+    let unsound = unsound_among(nodes);
     let why = if groups.iter().any(|group| group.leader.is_none()) {
         "a group has no leader".to_owned()
     } else if unsound.is_empty() {

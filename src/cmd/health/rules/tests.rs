@@ -91,6 +91,10 @@ fn one_missed_question_forbids_a_stop_but_is_no_finding_yet() {
     let mut picture = cluster(&[&[1, 2, 3], &[1, 2, 3]]);
     picture.nodes.insert(3, Contact::Silent(Duration::from_secs(1)));
     assert_eq!((kinds(&picture), assess(&picture).verdict.may_stop), (vec![], vec![3]));
+    assert_eq!(
+        assess(&picture).summary,
+        "All keys are served, but the state of node 3 is unclear."
+    );
 
     picture.nodes.insert(3, Contact::Silent(DEAD_AFTER));
     let health = assess(&picture);
@@ -124,6 +128,9 @@ fn a_lost_member_gets_clients_but_counts_for_nothing() {
     assert_eq!(kinds(&picture), [(Kind::LostNode, Some(3))]);
     let command = assess(&picture).findings[0].command.clone().unwrap();
     assert!(command.starts_with("oarlock member replace 3 9="), "{command}");
+
+    picture.has_member_list = true;
+    assert_eq!(assess(&picture).findings[0].command, None);
 }
 
 #[test]
@@ -173,6 +180,11 @@ fn full_disks_are_critical_once_they_leave_no_majority() {
     member(&mut picture, 2, 1).has_room = false;
     assert_eq!(kinds(&picture), [(Kind::FullDisk, Some(2))]);
     assert!(assess(&picture).serves_all_keys());
+
+    // This log still has its prepared segments.
+    report(&mut picture, 3).resources =
+        Some(Resources { disk_bytes: 1 << 30, ..Resources::default() });
+    assert_eq!(kinds(&picture), [(Kind::FullDisk, Some(2)), (Kind::FullDisk, Some(3))]);
 
     member(&mut picture, 3, 1).has_room = false;
     assert_eq!(kinds(&picture)[0], (Kind::WritesRefused, None));

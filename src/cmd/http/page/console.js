@@ -73,7 +73,6 @@ function count(number) {
 }
 
 function duration(seconds) {
-  if (seconds === 0) return "0";
   return seconds >= 1 ? `${digits(seconds)} s` : `${digits(seconds * 1000)} ms`;
 }
 
@@ -203,26 +202,40 @@ function showQueues({ queues, coverage }) {
 
 /** Each curve is its field in a sample, its name, and its colour. */
 const CHARTS = [
-  { id: "rate", title: "Commands", note: "per second, at this node", format: count, least: 10,
+  { id: "rate", title: "Commands", note: "per second, at this node", format: count, scaleOf: linearScale,
     curves: [["commands", "all", "first"], ["errors", "errors", "critical"]] },
-  { id: "latency", title: "Latency", note: "of commands on data", format: duration, least: 0.001,
+  { id: "latency", title: "Latency", note: "of commands on data", format: duration, scaleOf: logarithmicScale,
     curves: [["latency_p50", "median", "first"], ["latency_p99", "p99", "second"]] },
-  { id: "syncs", title: "Log syncs", note: (sample) => `${count(sample?.syncs ?? 0)} per second`, format: duration, least: 0.001,
+  { id: "syncs", title: "Log syncs", note: (sample) => `${count(sample?.syncs ?? 0)} per second`, format: duration, scaleOf: logarithmicScale,
     curves: [["sync_p50", "median", "first"], ["sync_p99", "p99", "second"]] },
 ];
 
 /** The room for the curves, in pixels from the edges of a chart. */
-const PLOT = { left: 48, top: 6, bottom: 104 };
+const PLOT = { left: 52, top: 6, bottom: 104 };
 
 /** The minutes that the charts span: as few as hold all samples. */
 function spanSeconds(history) {
   return Math.min(300, 60 * Math.max(1, Math.ceil((history[0]?.age ?? 0) / 60)));
 }
 
-/** The least of 1, 2, 4, 6 or 10 times a power of ten that is not below `value`. */
-function roundUp(value) {
-  const power = 10 ** Math.floor(Math.log10(value));
-  return power * [1, 2, 4, 6, 10].find((factor) => factor * power >= value * 0.999);
+/** A scale has three marks, and tells the height of a value from 0 to 1. This one ends at a round number. */
+function linearScale(values) {
+  const highest = Math.max(10, ...values);
+  const power = 10 ** Math.floor(Math.log10(highest));
+  const top = power * [1, 2, 4, 6, 10].find((factor) => factor * power >= highest);
+  return { marks: [0, top / 2, top], heightOf: (value) => value / top };
+}
+
+/** Durations differ by powers of ten, and one slow second must not flatten all others. */
+function logarithmicScale(values) {
+  const exponents = values.length > 0 ? values.map(Math.log10) : [-3];
+  const high = Math.ceil(Math.max(-2, ...exponents));
+  const step = Math.max(1, Math.ceil((high - Math.max(-4, Math.min(...exponents))) / 2));
+  const low = high - 2 * step;
+  return {
+    marks: [low, low + step, high].map((exponent) => 10 ** exponent),
+    heightOf: (value) => Math.max(0, (Math.log10(value) - low) / (high - low)),
+  };
 }
 
 function chartWidth(id) {
@@ -240,15 +253,16 @@ function runsOf(samples, field) {
   return runs.filter((run) => run.length > 0);
 }
 
-function showChart({ id, title, note, format, least, curves }, history) {
+function showChart({ id, title, note, format, scaleOf, curves }, history) {
   const span = spanSeconds(history);
   const samples = history.filter((sample) => sample.age <= span);
-  const top = roundUp(Math.max(least, ...curves.flatMap(([field]) => samples.map((sample) => sample[field] ?? 0))));
+  const values = curves.flatMap(([field]) => samples.map((sample) => sample[field]));
+  const { marks, heightOf } = scaleOf(values.filter((value) => value > 0));
   const width = chartWidth(id);
   const x = (age) => (width - ((width - PLOT.left) * age) / span).toFixed(1);
-  const y = (value) => (PLOT.bottom - ((PLOT.bottom - PLOT.top) * value) / top).toFixed(1);
+  const y = (value) => (PLOT.bottom - (PLOT.bottom - PLOT.top) * heightOf(value)).toFixed(1);
 
-  const grid = [0, top / 2, top].flatMap((value) => [
+  const grid = marks.flatMap((value) => [
     element("line", { class: "grid", x1: PLOT.left, x2: width, y1: y(value), y2: y(value) }),
     element("text", { x: PLOT.left - 7, y: y(value), dy: 4, "text-anchor": "end" }, format(value)),
   ]);
