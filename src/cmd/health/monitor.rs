@@ -113,6 +113,9 @@ impl Monitor {
             }
         });
 
+        // A scrape before the first round must find all gauges.
+        self.collect_notes();
+
         let monitor = Arc::clone(self);
         let (stop, stopped) = bounded(0);
         let thread = thread::Builder::new().name("health".to_owned());

@@ -4,6 +4,8 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
+use oarlock::rpc::tcp::{Stream, TlsClient, TlsConnector as _, TlsFiles};
+
 use super::watched::{LoneNode, ask, get, send};
 use crate::processes::{PATIENCE, free_ports, oarlock};
 
@@ -75,6 +77,33 @@ fn only_the_console_needs_the_password_and_only_it_shows_keys() {
     assert_eq!(with_login("/api/state", "d2F0Y2hlcjpwdw==").code, 401);
     ask::<()>(&mut client, "ACL SETUSER watcher +oarlock|console");
     assert_eq!(with_login("/api/state", "d2F0Y2hlcjpwdw==").code, 200);
+}
+
+#[test]
+fn with_a_certificate_the_console_needs_https_and_the_probes_do_not() {
+    let dir = tempfile::tempdir().unwrap();
+    let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    std::fs::write(dir.path().join("crt"), own.cert.pem()).unwrap();
+    std::fs::write(dir.path().join("key"), own.signing_key.serialize_pem()).unwrap();
+    let node = LoneNode::start_in(dir, "secret", &["--tls-cert=crt", "--tls-key=key"]);
+
+    // A browser must not be asked for the password in plaintext.
+    let plain = get(node.http_port, "/");
+    assert!(plain.code == 403 && plain.body.contains("https://"), "{}", plain.head);
+    let metrics = get(node.http_port, "/metrics").body;
+    assert!(metrics.contains("\noarlock_certificate_expiry_timestamp_seconds "), "{metrics}");
+
+    let address = format!("127.0.0.1:{}", node.http_port);
+    let client = TlsClient::load(TlsFiles::new(None, None, Some(node.path().join("crt")))).unwrap();
+    let socket = TcpStream::connect(&address).unwrap();
+    let session = client.begin(&address).unwrap();
+    let mut stream = Stream::connect_tls(socket, session, Instant::now() + PATIENCE).unwrap();
+    let request = b"GET /console.js HTTP/1.1\r\nAuthorization: Basic OnNlY3JldA==\r\n\r\n";
+    stream.write_all(request).unwrap();
+
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    assert!(response.starts_with("HTTP/1.1 200") && response.ends_with("repeat(refreshQueues);\n"));
 }
 
 #[test]

@@ -62,14 +62,18 @@ pub(super) struct LoneNode {
 impl LoneNode {
     /// Starts the node, with a password unless that is empty.
     pub(super) fn start(password: &'static str) -> Self {
-        let dir = tempfile::tempdir().unwrap();
+        Self::start_in(tempfile::tempdir().unwrap(), password, &[])
+    }
+
+    /// Starts the node in `dir`, with further `flags`.
+    pub(super) fn start_in(dir: tempfile::TempDir, password: &'static str, flags: &[&str]) -> Self {
         let ports = free_ports(3);
         let [client_addr, peer_addr, http_addr] =
             [0, 1, 2].map(|it| format!("127.0.0.1:{}", ports[it]));
 
         let mut command = oarlock(["serve", "--id=1", "--dir=node", "--segment-bytes=1048576"]);
         command.args(["--client-addr", &client_addr, "--peer-addr", &peer_addr]);
-        command.args(["--http-addr", &http_addr, "--stop-with-stdin"]);
+        command.args(["--http-addr", &http_addr, "--stop-with-stdin"]).args(flags);
         if !password.is_empty() {
             std::fs::write(dir.path().join("password"), password).unwrap();
             command.arg("--password-file=password");
