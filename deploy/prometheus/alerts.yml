@@ -100,3 +100,11 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is near its limit of clients."
           description: "Spread the clients over the nodes, or look for leaked connections with CLIENT LIST."
+
+      - alert: OarlockBackupOverdue
+        expr: time() - max by (job) (oarlock_backup_last_success_timestamp_seconds) > 2 * max by (job) (oarlock_backup_period_seconds)
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "The newest backup is older than two periods."
+          description: "The nodes' logs say why their backups fail."

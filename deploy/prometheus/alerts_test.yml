@@ -208,3 +208,19 @@ tests:
             exp_annotations:
               summary: "a is near its limit of clients."
               description: "Spread the clients over the nodes, or look for leaked connections with CLIENT LIST."
+
+  - interval: 1m
+    input_series:
+      - series: 'oarlock_backup_last_success_timestamp_seconds{job="oarlock",instance="a"}'
+        values: 600x70
+      - series: 'oarlock_backup_period_seconds{job="oarlock",instance="a"}'
+        values: 600x70
+    alert_rule_test:
+      - { alertname: OarlockBackupOverdue, eval_time: 55m }
+      - alertname: OarlockBackupOverdue
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { job: "oarlock", severity: "warning" }
+            exp_annotations:
+              summary: "The newest backup is older than two periods."
+              description: "The nodes' logs say why their backups fail."

@@ -175,10 +175,7 @@ impl Monitor {
     }
 
     fn own_report(&self) -> NodeReport {
-        let member = |(group, server): (u64, KvServer)| {
-            let writing_for = server.replicated().raft().counters().writing_for;
-            (group, MemberReport { status: server.status(), writing_for })
-        };
+        let member = |(group, server): (u64, KvServer)| (group, report_of(&server));
         let Notes { findings, resources, .. } = self.notes();
         NodeReport {
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
@@ -239,6 +236,18 @@ impl Monitor {
         }
         *self.notes.lock() = notes;
     }
+}
+
+/// A lost member and a learner never campaign, and so go on naming a leader that is long gone. Their
+/// reports name a leader only while they hear it.
+fn report_of(server: &KvServer) -> MemberReport {
+    let raft = server.replicated().raft();
+    let mut status = server.status();
+    let campaigns = status.trouble.is_none() && raft.configuration().is_voter(status.id);
+    if !campaigns && !raft.hears_leader() {
+        status.leader = None;
+    }
+    MemberReport { status, writing_for: raft.counters().writing_for }
 }
 
 impl Drop for Watching {

@@ -104,8 +104,10 @@ impl Peer {
     }
 
     fn take_status(&mut self, group: u64, reply: Option<Vec<u8>>) {
-        match reply.and_then(|bytes| codec::decode(&bytes).ok()) {
-            Some(status) if self.report.is_none() => {
+        match reply.and_then(|bytes| codec::decode::<NodeStatus>(&bytes).ok()) {
+            Some(mut status) if self.report.is_none() => {
+                // A lost member goes on naming a leader that is long gone.
+                status.leader = status.leader.filter(|_| status.trouble.is_none());
                 self.statuses.insert(group, status);
                 self.note_answer();
             }

@@ -53,10 +53,15 @@ fn faults_show_in_the_verdict_the_metrics_the_probes_and_info() {
 
     nodes.kill(2);
     shows(ports[1], "lost_majority", r#"severity="critical""#);
+    wait_for("both groups", || {
+        get(ports[1], "/api/state").body.contains("Every group has lost").then_some(())
+    });
     let (code, json) = health(&nodes, &["--json"]);
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();
     assert_eq!((code, &json["findings"][0]["kind"]), (9, &"lost_majority".into()));
     assert_eq!((get(ports[1], "/readyz").code, get(ports[1], "/livez").code), (503, 200));
+    assert_eq!(json["findings"][0]["groups"], serde_json::json!([1, 2]));
+    assert_eq!(get(ports[3], "/readyz").code, 503, "the lost node still names a leader");
     let info: String = ask(&mut client, "CLUSTER INFO");
     assert!(info.contains("cluster_state:fail") && info.contains("slots_fail:16384"), "{info}");
 

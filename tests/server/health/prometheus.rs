@@ -8,7 +8,12 @@ use std::process::Command;
 use super::watched::{LoneNode, get};
 
 /// A node has these only with the flags for their features.
-const OPTIONAL: [&str; 1] = ["oarlock_certificate_expiry_timestamp_seconds"];
+const OPTIONAL: [&str; 4] = [
+    "oarlock_backup_failed",
+    "oarlock_backup_last_success_timestamp_seconds",
+    "oarlock_backup_period_seconds",
+    "oarlock_certificate_expiry_timestamp_seconds",
+];
 
 fn read(path: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap()
