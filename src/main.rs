@@ -21,7 +21,7 @@ struct Cli {
 #[derive(Subcommand)]
 enum Command {
     Cluster(cmd::cluster::Args),
-    Serve(cmd::serve::Args),
+    Serve(Box<cmd::serve::Args>),
     Status(cmd::status::Args),
     Health(cmd::health::Args),
     Member(cmd::member::change::Args),
@@ -50,7 +50,7 @@ fn main() -> ExitCode {
     };
     let result = match Cli::parse_from(arguments).command {
         Command::Cluster(args) => cmd::cluster::run(&args),
-        Command::Serve(args) => cmd::serve::run(args),
+        Command::Serve(args) => cmd::serve::run(*args),
         Command::Status(args) => cmd::status::run(&args),
         Command::Health(args) => match cmd::health::run(&args) {
             Ok(code) => return code.into(),

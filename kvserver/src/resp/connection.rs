@@ -3,6 +3,7 @@
 
 mod backlog;
 mod closing;
+mod encrypted;
 pub(super) mod evicted;
 mod eviction;
 pub(super) mod permit;

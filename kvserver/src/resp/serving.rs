@@ -21,7 +21,6 @@ use oarlock_keyspace::{Answer, Op, OpError};
 use oarlock_rpc::tcp::{Stream, TlsAcceptor};
 
 use self::memory::{ClientMemory, LoopHandle};
-use self::opening::{HandshakeTime, LOGIN_TIMEOUT};
 use self::permits::{LARGE_BYTES_MIN, Permits};
 use super::batch::Batches;
 use super::connection::permit::{Permit, Purpose};
@@ -38,6 +37,9 @@ const READ_BYTES: usize = 64 << 10;
 
 /// How long a connection lingers at most while its client keeps sending.
 const LINGER_MAX: Duration = Duration::from_secs(60);
+
+/// How long a client may take to authenticate, if it has to.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A store that takes this long to try a command is busy with the long commands of others.
 const BUSY_STORE_DELAY: Duration = Duration::from_millis(200);
@@ -104,6 +106,12 @@ pub(super) enum Disposition {
     /// Pass the connection to the [`OtherProtocol`].
     OtherProtocol,
     Close,
+}
+
+/// The time that the round which began at `round` has spent on handshakes.
+struct HandshakeTime {
+    round: Instant,
+    spent: Duration,
 }
 
 /// Drives the connections of one event loop. An error from any method means that the client is

@@ -116,14 +116,7 @@ fn serve(mut args: Args) -> anyhow::Result<()> {
     monitoring.start(&node.monitor, &front, &args)?;
     let resp_tls = tls.start(&front, &rpc_server, groups.first())?;
     let resp = RespListener::start_with_tls(client_listener, front, Some(other), resp_tls)?;
-    log::info!(
-        "node {} of cluster {} serves clients on {} and other nodes on {}; its data is in {}",
-        args.id,
-        identity.cluster_id,
-        joined(&bound_for_clients),
-        joined(&bound_for_peers),
-        args.dir.display()
-    );
+    log_start(&args, identity.cluster_id, &bound_for_clients, &bound_for_peers);
     warn_of_differences(&args, &list, &groups);
 
     let ended = wait_for_end(&groups, &args, &stop_requests, &dismissals);
@@ -145,6 +138,16 @@ fn serve(mut args: Args) -> anyhow::Result<()> {
     ended?;
     log::info!("stopped in {:.1?}", began.elapsed());
     Ok(())
+}
+
+fn log_start(args: &Args, cluster_id: u64, for_clients: &[SocketAddr], for_peers: &[SocketAddr]) {
+    log::info!(
+        "node {} of cluster {cluster_id} serves clients on {} and other nodes on {}; its data is in {}",
+        args.id,
+        joined(for_clients),
+        joined(for_peers),
+        args.dir.display()
+    );
 }
 
 /// Warns where the command line disagrees with the cluster. With `--members` the leader resolves that.

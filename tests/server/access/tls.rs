@@ -22,7 +22,7 @@ fn long_pipelines_and_values_pass_through_tls_in_both_directions() {
     let mut client = connect(&node.addr, ca.files(None)).unwrap();
 
     // All is sent before anything is read, so that the node's socket fills up.
-    let value: String = (0..1 << 20).map(|at| char::from(b'a' + (at % 23) as u8)).collect();
+    let value: String = (0..1_u32 << 20).map(|at| char::from(b'a' + (at % 23) as u8)).collect();
     let gets = encode(&["GET", "k"]).repeat(12);
     let pipeline = [encode(&["SET", "k", &value]), gets, b"PING\r\n".repeat(5000)].concat();
     client.write_all(&[&pipeline[..], b"QUIT\r\n"].concat()).unwrap();
@@ -163,7 +163,7 @@ fn a_handshake_that_is_too_long_ends_its_connection() {
     let node = Node::start(dir.path(), &ca.sign("node").flags());
 
     // A hello that claims 60,000 bytes, in records of one byte each.
-    let hello = [1, 0, 0xEA, 0x60].into_iter().chain([0; 20_000]);
+    let hello = [1, 0, 0xEA, 0x60].into_iter().chain(std::iter::repeat_n(0, 20_000));
     let records: Vec<u8> = hello.flat_map(|byte| [0x16, 3, 1, 0, 1, byte]).collect();
     let mut socket = TcpStream::connect(&node.addr).unwrap();
     socket.write_all(&records).unwrap();

@@ -11,8 +11,6 @@ use std::sync::Arc;
 use oarlock_rpc::tcp::{Stream, TlsError, TlsSession};
 
 use super::replies::Replies;
-use super::{ClientSocket, Phase};
-use crate::resp::event_queue::Entrance;
 use crate::resp::server_state::account::MemoryAccount;
 
 /// The memory of an idle session: its state, its keys and its smallest buffer.
@@ -86,12 +84,48 @@ impl RecordBounds {
 }
 
 impl Tls {
+    pub(super) fn new(session: Box<dyn TlsSession>, account: Arc<MemoryAccount>) -> Self {
+        account.connections.replace(0, SESSION_BYTES);
+        Self {
+            session,
+            records: RecordBounds::default(),
+            received_bytes: 0,
+            fed_through: 0,
+            rejected_through: 0,
+            sealed_bytes: 0,
+            unread: Vec::new(),
+            _charge: SessionCharge(account),
+        }
+    }
+
+    /// Appends the plaintext of `received` to `clear`. Returns whether the client sends no more.
+    pub(super) fn open(&mut self, received: &[u8], clear: &mut Vec<u8>) -> Result<bool, TlsError> {
+        self.received_bytes += received.len() as u64;
+        self.records.pass(received);
+        self.session.open(received, clear)?;
+        Ok(self.session.has_ended())
+    }
+
+    /// Announces the end, as far as `stream` takes that at once. Returns the number of bytes.
+    pub(super) fn end(mut self, mut stream: &TcpStream) -> u64 {
+        self.session.end();
+        let mut sent = 0;
+        while self.has_unsent() {
+            match self.session.send(&mut stream) {
+                Ok(len @ 1..) => sent += len as u64,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                _ => break,
+            }
+        }
+        sent
+    }
+
     /// The connection for the other protocol.
     pub(in crate::resp) fn into_stream(self, socket: TcpStream) -> Stream {
         Stream::resume_tls(socket, self.session, self.unread)
     }
 
-    fn is_handshaking(&self) -> bool {
+    pub(super) fn is_handshaking(&self) -> bool {
         self.session.is_handshaking()
     }
 
@@ -148,69 +182,5 @@ impl Tls {
         let sent = self.session.send(&mut stream)?;
         let replies = if self.has_unsent() { 0 } else { std::mem::take(&mut self.sealed_bytes) };
         Ok((sent, replies))
-    }
-}
-
-impl ClientSocket {
-    /// From now on the connection's bytes pass through `session`.
-    pub(in crate::resp) fn begin_tls(
-        &mut self,
-        session: Box<dyn TlsSession>,
-        account: Arc<MemoryAccount>,
-    ) -> io::Result<()> {
-        account.connections.replace(0, SESSION_BYTES);
-        self.unconfirmed.is_encrypted = true;
-        self.tls = Some(Box::new(Tls {
-            session,
-            records: RecordBounds::default(),
-            received_bytes: 0,
-            fed_through: 0,
-            rejected_through: 0,
-            sealed_bytes: 0,
-            unread: Vec::new(),
-            _charge: SessionCharge(account),
-        }));
-        self.stream.set_nodelay(true)
-    }
-
-    /// The plaintext that the `received` bytes yield: they themselves, or else what TLS has put into
-    /// `buffer`.
-    pub(in crate::resp) fn decrypt<'a>(
-        &mut self,
-        received: &'a [u8],
-        buffer: &'a mut Vec<u8>,
-    ) -> Result<&'a [u8], TlsError> {
-        let Some(tls) = &mut self.tls else { return Ok(received) };
-        tls.received_bytes += received.len() as u64;
-        tls.records.pass(received);
-
-        buffer.clear();
-        tls.session.open(received, buffer)?;
-        self.input.has_ended |= tls.session.has_ended();
-        Ok(buffer)
-    }
-
-    /// Ends TLS, and tells the client so if the socket takes that at once. Replies that are unsent
-    /// stay so, and the client then sees a connection that was cut off.
-    pub(in crate::resp) fn end_tls(&mut self) {
-        let is_whole = self.out.is_empty();
-        let Some(mut tls) = self.tls.take().filter(|tls| is_whole && tls.sealed_bytes == 0) else {
-            return;
-        };
-        tls.session.end();
-        while tls.has_unsent() {
-            match tls.session.send(&mut &self.stream) {
-                Ok(len @ 1..) => self.wire_bytes += len as u64,
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                _ => break,
-            }
-        }
-    }
-
-    /// Whether the connection has begun a handshake or must make one, and has not completed it.
-    pub(in crate::resp) fn owes_handshake(&self) -> bool {
-        let is_required = self.arrival.entrance != Entrance::Open;
-        matches!(self.phase, Phase::Detecting { .. })
-            && self.tls.as_ref().map_or(is_required, |tls| tls.is_handshaking())
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use super::{Disposition, Driver, LINGER_MAX, TOO_MANY_CLIENTS};
+use super::{Disposition, Driver, HandshakeTime, LINGER_MAX, LOGIN_TIMEOUT, TOO_MANY_CLIENTS};
 use crate::resp::connection::plaintext::PlaintextRefusal;
 use crate::resp::connection::{ClientSocket, Phase, SILENCE_MAX, is_transient};
 use crate::resp::conversation::Conversation;
@@ -17,9 +17,6 @@ use crate::resp::server_state::drops::DropReason;
 
 /// How long a connection beyond the limit on clients may take to send its first byte.
 const DETECTING_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// How long a client may take to authenticate, if it has to.
-pub(super) const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long the handshake of TLS may take, and how many bytes the client may send in it.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -34,12 +31,6 @@ const TLS_BEGINNING: [u8; 2] = [0x16, 3];
 
 /// A TLS library takes this for a "wrong version number", its usual words for a plain server.
 const NO_TLS: &str = "-ERR this address does not speak TLS\r\n";
-
-/// The time that the round which began at `round` has spent on handshakes.
-pub(super) struct HandshakeTime {
-    pub(super) round: Instant,
-    pub(super) spent: Duration,
-}
 
 impl Driver {
     /// Sets the time by which a connection that has not told its protocol yet must get further.

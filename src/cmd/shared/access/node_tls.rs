@@ -6,6 +6,7 @@ use clap::ValueEnum as _;
 use oarlock_rpc::tcp::{ClientCertificates, TlsFiles, TlsServer};
 
 #[derive(Clone, clap::Args)]
+#[expect(clippy::struct_field_names, reason = "the fields name the flags")]
 pub(crate) struct NodeTls {
     /// A certificate in PEM format, followed by those of any intermediate authorities. Clients must
     /// then use TLS. Renewed files are taken within three seconds.
