@@ -254,7 +254,7 @@ impl LevelKeeper {
             let deadline = Instant::now() + WAIT_MAX;
             match replicated.submit_until(&Request::raise_level(level), deadline) {
                 Ok(_) => {
-                    log::info!(target: "CONF", "raised the level of the data and its commands to {level}")
+                    log::info!(target: "CONF", "raised the level of the data and its commands to {level}");
                 }
                 Err(error) => log::debug!(target: "CLNT", "S{me} raises to level {level}: {error}"),
             }

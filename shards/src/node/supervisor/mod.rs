@@ -206,7 +206,7 @@ impl Supervisor {
 
             match remove_group_dir(&self.dir, &dir) {
                 Ok(()) => {
-                    log::info!(target: "MOVE", "{group} has left the cluster; its folder is removed")
+                    log::info!(target: "MOVE", "{group} has left the cluster; its folder is removed");
                 }
                 Err(error) => {
                     log::warn!(target: "MOVE", "cannot remove {}: {error}", dir.display());
