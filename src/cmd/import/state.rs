@@ -85,7 +85,10 @@ impl Drop for StateDir {
             return;
         }
         // The directory may have been there before, with files of the user. Those stay, and it too.
-        (0..).take_while(|&nth| fs::remove_file(self.copy_path(nth)).is_ok()).for_each(drop);
+        let mut nth = 0;
+        while fs::remove_file(self.copy_path(nth)).is_ok() {
+            nth += 1;
+        }
         _ = fs::remove_file(self.path.join(NEW_BOOKMARK));
         _ = fs::remove_dir(&self.path);
     }

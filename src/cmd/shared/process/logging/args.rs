@@ -11,7 +11,7 @@ pub(crate) struct LogArgs {
     /// How a node writes its log to standard error [default: text].
     #[arg(long, value_name = "FORMAT")]
     pub(super) log_format: Option<Format>,
-    /// How much a node logs. Without this flag, RUST_LOG decides [default: info].
+    /// How much a node logs. Without this flag, `RUST_LOG` decides [default: info].
     #[arg(long, value_name = "LEVEL")]
     log_level: Option<LogLevel>,
 }
