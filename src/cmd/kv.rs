@@ -89,6 +89,9 @@ pub(crate) fn append(args: &AppendArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The flags of 0.1.0. Any other word is a key or a value if one would otherwise be missing, as it was there.
+const RELEASED_FLAGS: [&str; 3] = ["--addr", "--stdin", "--no-newline"];
+
 /// Reorders the command line of `get`, `put` and `append` so that key and value follow a `--`.
 /// Otherwise clap would take the values in `put k -h` and `put k -5` for flags.
 ///
@@ -101,20 +104,40 @@ pub(crate) fn escape_values(cli: &clap::Command, arguments: Vec<OsString>) -> Ve
         return arguments;
     };
 
+    let is_released =
+        |word: &OsStr| RELEASED_FLAGS.iter().any(|it| word.as_bytes().starts_with(it.as_bytes()));
     let positional_count = command.get_positionals().count();
-    let mut flags = arguments[..2].to_vec();
+    let as_released = split(command, &arguments[2..], is_released);
+    let fitting = as_released.filter(|(_, values)| values.len() == positional_count);
+    let Some((flags, values)) = fitting.or_else(|| split(command, &arguments[2..], |_| true))
+    else {
+        return vec![arguments[0].clone(), arguments[1].clone(), "--help".into()];
+    };
+    [&arguments[..2], &flags, &["--".into()], &values].concat()
+}
+
+/// Splits `arguments` into the flags that `may_be_flag`, and the values. `None` if they ask for help.
+fn split(
+    command: &clap::Command,
+    arguments: &[OsString],
+    may_be_flag: impl Fn(&OsStr) -> bool,
+) -> Option<(Vec<OsString>, Vec<OsString>)> {
+    let positional_count = command.get_positionals().count();
+    let mut flags = Vec::new();
     let mut values = Vec::new();
-    let mut rest = arguments[2..].iter();
+    let mut rest = arguments.iter();
     while let Some(argument) = rest.next() {
         if argument == "--" {
             values.extend(rest.by_ref().cloned());
-        } else if let Some(takes_value) = flag_takes_next(command, argument) {
+        } else if let Some(takes_value) =
+            flag_takes_next(command, argument).filter(|_| may_be_flag(argument))
+        {
             flags.push(argument.clone());
             flags.extend(takes_value.then(|| rest.next().cloned()).flatten());
         } else if (argument == "-h" || argument == "--help")
             && (values.is_empty() || values.len() >= positional_count)
         {
-            return vec![arguments[0].clone(), arguments[1].clone(), "--help".into()];
+            return None;
         } else {
             values.push(argument.clone());
         }
@@ -124,9 +147,7 @@ pub(crate) fn escape_values(cli: &clap::Command, arguments: Vec<OsString>) -> Ve
     if flags.iter().any(|flag| flag == "--stdin") && values.len() + 1 == positional_count {
         values.push(OsString::new());
     }
-    flags.push("--".into());
-    flags.extend(values);
-    flags
+    Some((flags, values))
 }
 
 /// If `argument` is a flag of `command`, returns whether the next argument is the flag's value.
@@ -164,6 +185,9 @@ mod tests {
             ("put --addr=a:1 k --x", "put --addr=a:1 -- k --x"),
             ("put k -- --addr", "put -- k --addr"),
             ("put k --stdin", "put --stdin -- k "),
+            ("put k --user --addr a:1", "put --addr a:1 -- k --user"),
+            ("put k --tls", "put -- k --tls"),
+            ("put k v --tls", "put --tls -- k v"),
             ("get -5", "get -- -5"),
             ("put -h", "put --help"),
             ("put k v --help", "put --help"),
