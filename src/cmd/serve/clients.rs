@@ -39,15 +39,17 @@ pub(super) fn resp_options(clients_max: usize, password: Option<String>) -> Resp
     RespOptions { clients_max, clients_bytes_max, password, threads, ..defaults }
 }
 
-/// Says what the node's own passwords leave open. The users may not be applied yet at this time.
-pub(super) fn warn_of_passwords(args: &Args, front: &FrontEnd) {
+/// Lets the rescuer in, and warns of what the node's own passwords leave open. The users may not be
+/// applied yet at this time.
+pub(super) fn allow_own_passwords(args: &Args, front: &FrontEnd, rescue_password: Option<&str>) {
     if args.password_file.is_some() && !front.has_users() {
         log::warn!(
             "as long as the cluster has no users, programs on this machine need no password to read and \
              change keys and members; make a user with ACL SETUSER to end that"
         );
     }
-    if args.rescue_password_file.is_some() {
+    if let Some(password) = rescue_password {
+        front.set_rescue_password(password);
         log::warn!(
             "the user oarlock-rescue has all rights at this node; restart it without \
              --rescue-password-file once you have set a new password"

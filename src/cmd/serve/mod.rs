@@ -19,13 +19,13 @@ use anyhow::Context as _;
 use oarlock::{Site, SiteOptions};
 use oarlock_kvserver::resp::{FrontEnd, RespListener, RespOptions};
 use oarlock_kvserver::{KvExtras, KvOptions, Level};
-use oarlock_raft::{Options, PeerId};
+use oarlock_raft::{Cluster, Options, PeerId};
 use oarlock_rpc::tcp::{Credentials, Secret};
 use oarlock_shards::node::{ShardedNode, group_dirs};
-use oarlock_storage::DiskOptions;
+use oarlock_storage::{DiskOptions, DiskPersister};
 
 pub(crate) use self::args::Args;
-use self::clients::{resp_options, rpc_on_client_address, warn_of_passwords};
+use self::clients::{allow_own_passwords, resp_options, rpc_on_client_address};
 use self::discovery::Rejoin;
 use self::end::{linger_if_removed, stop_reason, wait_for_end};
 use self::monitoring::Monitoring;
@@ -86,19 +86,11 @@ fn serve(mut args: Args) -> anyhow::Result<()> {
     let stop_requests = signals::stop_requests().context("cannot listen for signals")?;
 
     let identity = peer_listener.identity();
-    let client_addrs = list.client_addrs(args.id, &args.client_addr);
-    let options = kv_options(&args, client_addrs);
-    let disk = disk_options(&args, identity.cluster_id);
-    let extras = kv_extras(&args);
-    let groups =
-        ShardedNode::open_with(cluster, Box::new(persister), options, &args.dir, disk, extras)?;
-    let groups = Arc::new(groups);
-
+    let groups = open_groups(&args, &list, cluster, persister, identity.cluster_id)?;
     let node =
         Arc::new(NodeService::new(site.id, Arc::clone(&groups), Prober { identity, secret }));
-    let [to_clients, to_peers] =
-        [groups.to_clients(), groups.to_peers()].map(|to| to.with("Node", Arc::clone(&node) as _));
-    let to_peers = tls.add_service(to_peers);
+    let to_clients = groups.to_clients().with("Node", Arc::clone(&node) as _);
+    let to_peers = tls.add_service(groups.to_peers().with("Node", Arc::clone(&node) as _));
     let to_peers = to_peers.with("Backups", schedule_backups(&args, &groups, &node)?);
     let bound_for_clients = client_listener.local_addrs()?;
     let bound_for_peers = peer_listener.local_addrs()?;
@@ -109,8 +101,7 @@ fn serve(mut args: Args) -> anyhow::Result<()> {
 
     let room = open_files::make_room_for_node(RespOptions::default().clients_max);
     let front = FrontEnd::new(groups.store(), tls.limit(resp_options(room.clients, password)));
-    rescue_password.inspect(|password| front.set_rescue_password(password));
-    warn_of_passwords(&args, &front);
+    allow_own_passwords(&args, &front, rescue_password.as_deref());
     let (other, rpc_server) =
         rpc_on_client_address(identity, to_clients, room.rpc_connections, Arc::clone(&front));
     monitoring.start(&node.monitor, &front, &args)?;
@@ -138,6 +129,27 @@ fn serve(mut args: Args) -> anyhow::Result<()> {
     ended?;
     log::info!("stopped in {:.1?}", began.elapsed());
     Ok(())
+}
+
+/// Starts this node's members of all groups.
+fn open_groups(
+    args: &Args,
+    list: &MemberList,
+    cluster: Cluster,
+    persister: DiskPersister,
+    cluster_id: u64,
+) -> anyhow::Result<Arc<ShardedNode>> {
+    let options = kv_options(args, list.client_addrs(args.id, &args.client_addr));
+    let disk = disk_options(args, cluster_id);
+    let persister = Box::new(persister);
+    Ok(Arc::new(ShardedNode::open_with(
+        cluster,
+        persister,
+        options,
+        &args.dir,
+        disk,
+        kv_extras(args),
+    )?))
 }
 
 fn log_start(args: &Args, cluster_id: u64, for_clients: &[SocketAddr], for_peers: &[SocketAddr]) {
