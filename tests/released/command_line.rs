@@ -14,7 +14,7 @@ fn listed(subcommand: &str) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     let mut section = "";
     for line in help.lines() {
-        if !line.starts_with(' ') {
+        if !line.starts_with(' ') && !line.is_empty() {
             section = line;
             continue;
         }
