@@ -11,6 +11,7 @@ use oarlock_shards::node::ShardedNode;
 use oarlock_storage::DiskPersister;
 
 use super::args::Args;
+use super::saved_users::SavedUsers;
 
 /// How long a stopping leader tries to transfer its leadership. A transfer that can succeed takes
 /// far less.
@@ -38,16 +39,19 @@ pub(super) fn wait_for_end(
     let stdin_ended = parent_end(args)?;
     let mut failed = kv.replicated().raft().stop_signal();
     let directory_check = tick(DIRECTORY_CHECK_INTERVAL);
+    let mut saved_users = SavedUsers::default();
     loop {
         select! {
             recv(stop_requests) -> _ => {
                 log::info!("told to stop");
                 transfer_leadership(kv);
                 groups.hand_over();
+                saved_users.update(kv);
                 return Ok(());
             }
             recv(stdin_ended) -> _ => {
                 log::info!("the program that started this node has ended: stopping");
+                saved_users.update(kv);
                 return Ok(());
             }
             recv(failed) -> _ => {
@@ -62,6 +66,7 @@ pub(super) fn wait_for_end(
                 if matches!(DiskPersister::read_identity(&args.dir), Ok(None)) {
                     bail!("{dir} was removed, moved away or unmounted while the node ran: it has stopped");
                 }
+                saved_users.update(kv);
             }
         }
     }

@@ -7,6 +7,7 @@ mod end;
 mod gate;
 mod identity;
 mod monitoring;
+mod saved_users;
 pub(crate) mod settings;
 mod tls;
 

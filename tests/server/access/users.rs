@@ -6,7 +6,7 @@ use std::process::Output;
 use redis::{Commands as _, Connection};
 
 use super::{assert_denied, assert_done};
-use crate::processes::{Nodes, Start, oarlock};
+use crate::processes::{Nodes, Start, oarlock, wait_for};
 
 fn connect(nodes: &Nodes, id: usize, user_and_password: &str) -> redis::RedisResult<Connection> {
     redis::Client::open(format!("redis://{user_and_password}{}", nodes.client_addr(id)))?
@@ -75,9 +75,15 @@ fn tools_need_their_rights_from_this_machine_too_and_no_password_is_stored() {
         assert_done(&tool(&nodes, user, line));
     }
 
-    // No snapshot has the users, so each node begins without them.
-    (1..=3).for_each(|id| nodes.kill(id));
-    (1..=3).for_each(|id| nodes.start_node(id));
+    // A node that starts alone applies no entry, and must know its users all the same.
+    nodes.stop(1);
+    (2..=3).for_each(|id| nodes.kill(id));
+    nodes.start_node(1);
+    let mut app = wait_for("the node to listen", || connect(&nodes, 1, "app:app-pw@").ok());
+    assert_eq!(run(&mut app, "PING"), Ok(redis::Value::SimpleString("PONG".to_owned())));
+    assert!(connect(&nodes, 1, ":oarlock-rescue-pw@").is_err());
+
+    (2..=3).for_each(|id| nodes.start_node(id));
     nodes.leader();
     for id in 1..=3 {
         assert!(

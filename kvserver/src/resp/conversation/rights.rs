@@ -105,6 +105,10 @@ impl Conversation {
             return (!is_rejected).then_some(error);
         }
 
+        if acl::shows_users(command) {
+            return Some(error);
+        }
+
         // Clients give up after a wrong password, and this one may be right.
         let (name, _) = credentials_in(command, arguments)?;
         let users = &self.front.users;

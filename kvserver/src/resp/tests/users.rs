@@ -150,6 +150,7 @@ fn a_node_that_has_not_applied_the_users_lets_no_one_in() {
     admin.requests();
     for line in [
         "AUTH admin a",
+        "ACL LIST",
         "DEL k",
         "MULTI\nDEL k\nEXEC",
         "CLIENT REPLY OFF\nDEL k\nCLIENT REPLY ON\nDEL k",

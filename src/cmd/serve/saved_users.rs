@@ -1,0 +1,29 @@
+//! Keeps the users in this node's snapshot.
+//!
+//! A node that starts without a majority applies no entry. Without this it would not know the latest users,
+//! and would answer commands about itself for clients that have no password.
+
+use std::time::Duration;
+
+use oarlock_keyspace::users::Users;
+use oarlock_kvserver::KvServer;
+
+/// A snapshot that takes longer is finished in the background.
+const SNAPSHOT_WAIT: Duration = Duration::from_millis(250);
+
+/// The users for which a snapshot was last asked for.
+#[derive(Default)]
+pub(super) struct SavedUsers(Users);
+
+impl SavedUsers {
+    /// Takes a snapshot of the `first` group if its users have changed.
+    pub(super) fn update(&mut self, first: &KvServer) {
+        let settings = first.client().settings();
+        if *settings.users() == self.0 {
+            return;
+        }
+        self.0 = settings.users().clone();
+        // The users are safe in the log, and Raft logs why a snapshot has failed.
+        let _ = first.replicated().take_snapshot(SNAPSHOT_WAIT);
+    }
+}
