@@ -5,7 +5,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use oarlock_keyspace::key::Kind;
 use oarlock_keyspace::rdb_file::{FileError, KeyRecord, RdbReader, Record};
 
@@ -45,7 +45,13 @@ impl Files {
         let metadata = path.metadata()?;
         ensure!(metadata.is_file(), "it must be a regular file, since it is read several times");
 
-        let mut reader = RdbReader::open(File::open(path)?)?;
+        let mut reader = match RdbReader::open(File::open(path)?) {
+            Err(error @ FileError::NoRdbFile) => bail!(
+                "{error}. Unpack a compressed file first. For an append-only file, let Redis load it, \
+                 and import from that Redis"
+            ),
+            opened => opened?,
+        };
         while let Some(record) = reader.next_record()? {
             if let Record::Key(record) = record
                 && self.wants(&record)

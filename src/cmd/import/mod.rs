@@ -72,9 +72,17 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
     let source = args.source.source()?;
     let target =
         Target::find(args.servers.access.connector()?, args.servers.addrs(), args.timeout)?;
+    target.check_rights()?;
     let state = StateDir::open(&args.state_dir)?;
     let earlier = state.bookmark()?;
     let (files, write_counts) = read(&source, (&state, earlier.as_ref()), &target, progress)?;
+
+    if let Some(db) = source.only_db() {
+        ensure!(
+            files.key_count() > 0,
+            "database {db} of the source has no keys; check the number in the URL"
+        );
+    }
 
     let may_have_keys = args.replace || args.check || earlier.is_some();
     let report = Report::new(progress, missing_databases(&files, &target, may_have_keys)?);

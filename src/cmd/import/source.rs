@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::os::unix::ffi::OsStringExt as _;
+use std::os::unix::fs::FileTypeExt as _;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
@@ -52,6 +53,11 @@ pub(super) struct WriteCounts(Vec<Option<u64>>);
 impl SourceArgs {
     pub(super) fn source(&self) -> anyhow::Result<Source> {
         let Some(url) = self.source.to_str().map(Url::parse).transpose()?.flatten() else {
+            ensure!(
+                !self.source.metadata().is_ok_and(|it| it.file_type().is_fifo()),
+                "{} is a pipe; write it to a file first, since an import reads its source several times",
+                self.source.display()
+            );
             let path = self.source.canonicalize().with_context(|| {
                 format!(
                     "cannot read {}; name an RDB file, or redis://HOST:PORT",
@@ -123,7 +129,7 @@ impl Source {
             return Ok((self.paths(state, 1), WriteCounts::default()));
         };
 
-        let masters = Server::masters(connector, &url.addr)?;
+        let masters = Server::masters(connector, &url.addr).map_err(name_source_flags)?;
         let counts = WriteCounts(masters.iter().map(Server::unsaved_writes).collect());
         let paths = self.paths(state, masters.len());
         for (master, path) in masters.iter().zip(&paths) {
@@ -151,5 +157,15 @@ impl Source {
                 .zip(*before)
                 .is_some_and(|(now, before)| now != 0 && now != before)
         })
+    }
+}
+
+/// The errors of TLS name the flags for Oarlock's nodes. The source has flags of its own.
+fn name_source_flags(error: anyhow::Error) -> anyhow::Error {
+    let text = format!("{error:#}");
+    if text.contains(" --tls-") {
+        anyhow::anyhow!(text.replace(" --tls-", " --source-tls-"))
+    } else {
+        error
     }
 }

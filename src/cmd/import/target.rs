@@ -61,6 +61,21 @@ impl Target {
         Session { target: self, connection: None, addr: 0, db: 0, failing_since: None }
     }
 
+    /// Fails if the user lacks a right that every import needs. No command here changes anything: the
+    /// payload is no dump.
+    pub(super) fn check_rights(&self) -> anyhow::Result<()> {
+        let lines = [
+            "RESTORE oarlock-import 0 none",
+            "DUMP oarlock-import",
+            "SELECT 0",
+            "MULTI",
+            "DISCARD",
+        ];
+        let commands = lines.map(Command::of_text);
+        let checked = self.session().execute(0, &commands);
+        checked.map(drop).context("nothing was imported")
+    }
+
     fn connect(&self, addr: &str) -> anyhow::Result<Connection> {
         // Behind a tunnel, a member's own address may be that of another cluster here.
         let cluster = status_at(&self.connector, addr)?;
@@ -139,7 +154,7 @@ impl Session<'_> {
                 let is_final = |error: &&str| FINAL_ERRORS.iter().any(|it| error.starts_with(it));
                 let lasting = replies.iter().filter(|reply| passing_error(reply).is_none());
                 if let Some(error) = lasting.filter_map(Reply::error).find(is_final) {
-                    bail!("the cluster has replied: {error}");
+                    bail!("the cluster has replied: {error}{}", cure_of(error));
                 }
                 Ok(Some(replies))
             }
@@ -190,6 +205,18 @@ impl Session<'_> {
         }
         thread::sleep(RETRY_PAUSE);
         Ok(())
+    }
+}
+
+/// What to do about one of the [`FINAL_ERRORS`], unless the error says it.
+fn cure_of(error: &str) -> &'static str {
+    match error.split(' ').next() {
+        Some("NOAUTH") => " Give --user and --password-file",
+        Some("NOPERM") => {
+            "; name another --user, or give this one ~* +@read +@write +@transaction +select"
+        }
+        Some("OOM") => " Raise it with CONFIG SET maxmemory",
+        _ => "",
     }
 }
 

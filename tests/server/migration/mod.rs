@@ -113,6 +113,15 @@ fn a_damaged_file_changes_nothing_and_several_groups_are_imported_into_and_expor
         assert_eq!(query::<u64>(&mut redis, "DBSIZE"), 0);
     }
 
+    for (rules, lacking) in [("~* +@all -@dangerous", "'restore' command"), ("~s* +@all", "a key")]
+    {
+        query::<()>(&mut redis, &format!("ACL SETUSER shop reset on >a {rules}"));
+        let mut check = import_at(&nodes, 1, file_of("redis-6.2"));
+        let (code, said) =
+            outcome(check.args(["--check", "--user", "shop"]).env("OARLOCK_PASSWORD", "a"));
+        assert!(code == 1 && said.contains(lacking) && said.contains("+select"), "{said}");
+    }
+
     run_ok(&["group", "add", "--addr", &nodes.client_addr(1)]);
     let (code, said) = outcome(&mut import_at(&nodes, 1, file_of("redis-6.2")));
     assert!(code == LEFT_OUT && said.contains("\"other\" of database 3: a cluster of"), "{said}");

@@ -55,4 +55,8 @@ fn a_running_redis_is_imported_with_or_without_sync() {
         assert_eq!(said.contains("key by key"), is_scanned, "{said}");
         check_common_keys(&mut ours);
     }
+
+    let (code, said) =
+        outcome(&mut import_at(&nodes, 1, format!("redis://127.0.0.1:{}/99", source.port)));
+    assert!(code == 1 && said.contains("database 99 of the source has no keys"), "{said}");
 }
