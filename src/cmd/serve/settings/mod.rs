@@ -21,6 +21,16 @@ use crate::cmd::shared::process::output::remark;
 
 const PREFIX: &str = "OARLOCK_";
 
+/// The usual lines of a `redis.conf`, with what takes their place.
+const REDIS_SETTINGS: [(&str, &str); 6] = [
+    ("requirepass", "put the password into a file, and name that as password-file"),
+    ("port", "give host and port as client-addr"),
+    ("bind", "give host and port as client-addr"),
+    ("maxmemory", "set it for the whole cluster with CONFIG SET maxmemory"),
+    ("appendonly", "remove it, since every write is durable"),
+    ("save", "remove it, since every write is durable; for backups, give backup-dir"),
+];
+
 // The flags that say where further settings come from.
 #[derive(clap::Args)]
 #[group(skip)]
@@ -220,6 +230,9 @@ fn from_file<'a>(serve: &'a Command, path: &Path) -> Result<Vec<Setting<'a>>, St
 
     let setting_of = |file::Entry { line, name, values }| {
         let origin = at(line);
+        if let Some((_, cure)) = REDIS_SETTINGS.iter().find(|(known, _)| *known == name) {
+            return Err(format!("{origin}: {name} is a setting of Redis; {cure}"));
+        }
         match nearest(serve, &name) {
             _ if name == "config" => {
                 Err(format!("{origin}: a file cannot name another; remove this"))

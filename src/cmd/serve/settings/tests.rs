@@ -63,6 +63,7 @@ fn a_file_is_read_as_editors_save_it() {
 fn a_wrong_setting_is_named_with_its_line_and_its_cure() {
     for (file, expected) in [
         ("\nmembrs = 'a'", "node.toml:2: there is no setting membrs; the nearest is members"),
+        ("requirepass = 'a'", "node.toml:1: requirepass is a setting of Redis; put the password"),
         ("data_dir = 'a'", "the nearest is dir"),
         ("\n\ndir = /var/lib", "node.toml:3: "),
         ("dir = /var/lib", "with text in quotes"),
