@@ -383,7 +383,8 @@ pub enum NewClusterError {
 /// Makes the entry that turns the log of node `former` into the log of a new cluster.
 ///
 /// The entry follows `snapshot` and `entries`, in term `current_term + 1`. Its configuration has
-/// `first` at `address` as the only member, and retires all former members.
+/// `first` at `address` as the only member, and retires all former members. Call
+/// [`adopt_history`] next.
 pub fn first_of_new_cluster(
     (former, current_term): (PeerId, Term),
     snapshot: Option<&SnapshotMeta>,
@@ -410,6 +411,29 @@ pub fn first_of_new_cluster(
     let last = entries.last().map_or(base, |entry| entry.id);
     let id = EntryId::new(last.index + 1, current_term + 1);
     Ok(Entry { id, tag: EntryKind::Configuration.tag(), data: new.encode().into() })
+}
+
+/// Makes the configurations in `snapshot` and `entries` those of the cluster that `first` begins.
+/// `first` is from [`first_of_new_cluster`].
+///
+/// A peer that joins gets this history before it gets `first`. Without this step it would take itself
+/// for a peer of the old cluster meanwhile, and ignore its leader from then on.
+pub fn adopt_history(
+    first: &Entry,
+    snapshot: Option<&mut SnapshotMeta>,
+    entries: &mut [Entry],
+) -> Result<(), NewClusterError> {
+    let bootstrap = Configuration::decode(&first.data)?.bootstrap;
+    let adopted =
+        |old: &[u8]| Configuration::decode(old).map(|it| it.with_bootstrap(bootstrap).encode());
+
+    if let Some(meta) = snapshot {
+        meta.configuration = adopted(&meta.configuration)?.into();
+    }
+    for entry in entries.iter_mut().filter(|entry| entry.tag == first.tag) {
+        entry.data = adopted(&entry.data)?.into();
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -46,7 +46,7 @@ mod types;
 
 pub use change::{CatchingUp, Change, ChangeError, ChangeState};
 pub use cluster::{Cluster, Connect, Peers};
-pub use configuration::{Configuration, NewClusterError, first_of_new_cluster};
+pub use configuration::{Configuration, NewClusterError, adopt_history, first_of_new_cluster};
 pub use error::{OpenError, ReadError, RestoreError, SnapshotError, Stopped, SubmitError};
 pub use oarlock_storage::Spill;
 pub use options::{LeaseReads, Options};

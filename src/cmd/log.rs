@@ -9,7 +9,7 @@ use anyhow::bail;
 use oarlock::storage::inspect::{self, Record, Repaired, Salvage};
 use oarlock::storage::{DiskPersister, Identity};
 use oarlock_kvserver::{Level, Op, Request};
-use oarlock_raft::{EntryKind, PeerId, first_of_new_cluster};
+use oarlock_raft::{EntryKind, PeerId, adopt_history, first_of_new_cluster};
 use oarlock_rpc::codec;
 use oarlock_shards::node::group_dirs;
 
@@ -211,6 +211,8 @@ fn new_cluster(dir: &Path, first: &Member) -> anyhow::Result<()> {
     let snapshot = salvage.snapshot.as_ref().map(|snapshot| &snapshot.meta);
     let new = (PeerId(first.id), first.address());
     let entry = first_of_new_cluster(former, snapshot, &salvage.entries, new)?;
+    let snapshot = salvage.snapshot.as_mut().map(|snapshot| &mut snapshot.meta);
+    adopt_history(&entry, snapshot, &mut salvage.entries)?;
     salvage.current_term = entry.id.term;
     salvage.entries.push(entry);
 
@@ -230,7 +232,9 @@ fn new_cluster(dir: &Path, first: &Member) -> anyhow::Result<()> {
     }
     Ok(say(format_args!(
         "{} is node {}'s now, the only one of cluster {}. Start it:\n\n  {} serve --id {} --dir {} --client-addr \
-         {client_addr} --peer-addr {} --join {client_addr}\n\nThen let new nodes join it. {}",
+         {client_addr} --peer-addr {} --join {client_addr}\n\nAdd the flags for TLS and the secret, if the nodes \
+         had them. A node with --members starts with its usual command line instead. Then let new nodes join \
+         it. {}",
         dir.display(),
         first.id,
         identity.cluster_id,

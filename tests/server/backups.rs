@@ -50,6 +50,7 @@ fn a_backup_has_every_write_that_was_answered_before_it_and_none_without_those_b
     assert!(error.contains("a backup") && error.contains("log new-cluster"), "{error}");
 
     let backups = [1, 2, 3].map(place);
+    let mut restored = 0;
     for (backup, before) in backups.iter().zip(answered_before) {
         let new = nodes.new_place();
         fs::rename(backup, nodes.dir_of(new)).unwrap();
@@ -66,7 +67,16 @@ fn a_backup_has_every_write_that_was_answered_before_it_and_none_without_those_b
         for number in 0..keys - 1 {
             assert!(connection.exists::<_, bool>(number).unwrap(), "{number} of {keys}");
         }
+        restored = new;
     }
+
+    // A node that joins gets the old cluster's snapshot first.
+    nodes.join_by(restored);
+    let joining = nodes.start_joining();
+    let addr = nodes.client_addr(restored);
+    run_ok(&["member", "add", &nodes.member(joining), "--addr", &addr, "--timeout", "15"]);
+    let mut connection = nodes.redis(joining);
+    assert_eq!(wait_for("a read at the new node", || connection.get::<_, u32>("after").ok()), 1);
 }
 
 #[test]
