@@ -84,8 +84,16 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
         );
     }
 
-    let may_have_keys = args.replace || args.check || earlier.is_some();
-    let report = Report::new(progress, missing_databases(&files, &target, may_have_keys)?);
+    let Databases { missing, with_keys } = look_at_databases(&files, &target)?;
+    let report = Report::new(progress, missing);
+    if let Some((db, count)) = with_keys.filter(|_| !args.replace && earlier.is_none()) {
+        let cure = "With --replace, the source's keys overwrite those of the same names, and the others stay";
+        ensure!(
+            args.check,
+            "database {db} of the cluster has {count} keys, so nothing was imported. {cure}"
+        );
+        report.print(format_args!("note: database {db} of the cluster has {count} keys. {cure}"));
+    }
     if args.check {
         files.for_each(("checking", progress), |reader, record, _| {
             transfer::takable(reader, record, &report).map(drop)
@@ -98,13 +106,18 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
         return verdict(report.counts());
     }
 
-    let bookmark = earlier.unwrap_or_else(|| Bookmark {
+    let old_copy_at = earlier.as_ref().filter(|_| source.is_running()).map(|it| it.began.clone());
+    let mut bookmark = earlier.unwrap_or_else(|| Bookmark {
         source: source.name(),
         cluster_id: target.cluster_id,
         began: humantime::format_rfc3339_seconds(SystemTime::now()).to_string(),
         checksums: files.checksums.clone(),
         keys_done: 0,
     });
+    if with_keys.is_none() {
+        // The cluster may have been flushed since the interruption.
+        bookmark.keys_done = 0;
+    }
     state.save(&bookmark)?;
     transfer::run(&files, &target, (&state, bookmark.clone()), &report)
         .and_then(|()| state.save(&Bookmark { keys_done: files.key_count(), ..bookmark }))
@@ -120,6 +133,12 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
             "warning: clients have written to the source since it was copied, and the cluster lacks \
              those writes. Stop the clients, and import again",
         );
+    }
+    if let Some(time) = old_copy_at {
+        remark(format_args!(
+            "warning: the source was copied at {time}, before the interruption. If clients have \
+             written to it since, import again with --replace"
+        ));
     }
     verdict(counts)
 }
@@ -157,26 +176,28 @@ fn read(
     Ok((files, WriteCounts::default()))
 }
 
-/// The databases of the files that the cluster does not have, with its reasons. Fails if another one
-/// has keys, unless it `may_have_keys`.
-fn missing_databases(
-    files: &Files,
-    target: &Target,
-    may_have_keys: bool,
-) -> anyhow::Result<BTreeMap<u64, String>> {
+/// The databases of the files, as the cluster has them.
+#[derive(Default)]
+struct Databases {
+    /// Those that the cluster does not have, with its reasons.
+    missing: BTreeMap<u64, String>,
+    /// The first that has keys, and their number.
+    with_keys: Option<(u64, i64)>,
+}
+
+fn look_at_databases(files: &Files, target: &Target) -> anyhow::Result<Databases> {
     let mut session = target.session();
-    let mut missing = BTreeMap::new();
+    let mut found = Databases::default();
     for &db in files.key_counts.keys() {
         match session.execute_one(db, &[b"DBSIZE"])? {
-            Reply::Error(why) => _ = missing.insert(db, why.trim_start_matches("ERR ").to_owned()),
-            Reply::Integer(count @ 1..) if !may_have_keys => bail!(
-                "database {db} of the cluster has {count} keys, so nothing was imported. With --replace, \
-                 the source's keys overwrite those of the same names, and the others stay"
-            ),
+            Reply::Error(why) => {
+                _ = found.missing.insert(db, why.trim_start_matches("ERR ").to_owned())
+            }
+            Reply::Integer(count @ 1..) => _ = found.with_keys.get_or_insert((db, count)),
             _ => {}
         }
     }
-    Ok(missing)
+    Ok(found)
 }
 
 fn summary(counts: Counts, time: Duration) -> String {

@@ -106,6 +106,10 @@ impl Source {
         }
     }
 
+    pub(super) fn is_running(&self) -> bool {
+        matches!(self, Self::Running { .. })
+    }
+
     /// The only database that is to be taken.
     pub(super) fn only_db(&self) -> Option<u64> {
         if let Self::Running { url, .. } = self { url.db } else { None }

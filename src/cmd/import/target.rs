@@ -25,6 +25,9 @@ const PASSING_ERRORS: [&str; 5] =
 /// The errors that are about the cluster or the user, and that further keys would get too.
 const FINAL_ERRORS: [&str; 4] = ["OOM", "MISCONF", "NOAUTH", "NOPERM"];
 
+/// What `EXEC` puts in front of the error that has refused its transaction.
+const DISCARDED: &str = "EXECABORT Transaction discarded because of: ";
+
 pub(super) struct Target {
     connector: Connector,
     pub(super) cluster_id: u64,
@@ -153,7 +156,9 @@ impl Session<'_> {
             Ok(replies) => {
                 let is_final = |error: &&str| FINAL_ERRORS.iter().any(|it| error.starts_with(it));
                 let lasting = replies.iter().filter(|reply| passing_error(reply).is_none());
-                if let Some(error) = lasting.filter_map(Reply::error).find(is_final) {
+                let mut causes =
+                    lasting.filter_map(Reply::error).map(|it| it.trim_start_matches(DISCARDED));
+                if let Some(error) = causes.find(is_final) {
                     bail!("the cluster has replied: {error}{}", cure_of(error));
                 }
                 Ok(Some(replies))
@@ -215,7 +220,9 @@ fn cure_of(error: &str) -> &'static str {
         Some("NOPERM") => {
             "; name another --user, or give this one ~* +@read +@write +@transaction +select"
         }
-        Some("OOM") => " Raise it with CONFIG SET maxmemory",
+        Some("OOM") => {
+            " Raise it with CONFIG SET maxmemory; with several groups each has a share of it"
+        }
         _ => "",
     }
 }

@@ -60,3 +60,25 @@ fn an_import_goes_on_after_kills_and_doubles_no_element() {
     let list: Vec<String> = query(&mut redis, "LRANGE list 0 -1");
     assert!(list.into_iter().eq((0..ELEMENTS).map(element)));
 }
+
+#[test]
+fn an_import_stops_at_maxmemory_and_goes_on_once_that_is_raised() {
+    let nodes = Nodes::start();
+    let leader = nodes.leader();
+    let mut redis = nodes.redis(leader);
+    fs::write(nodes.path().join("large.rdb"), file()).unwrap();
+
+    query::<()>(&mut redis, "CONFIG SET maxmemory 1mb");
+    let (code, said) = outcome(&mut import_at(&nodes, leader, "large.rdb"));
+    assert!(
+        code == 1 && said.contains("CONFIG SET maxmemory") && !said.contains("left out"),
+        "{said}"
+    );
+
+    // The cluster loses the key before the bookmark, too.
+    query::<()>(&mut redis, "FLUSHALL");
+    query::<()>(&mut redis, "CONFIG SET maxmemory 0");
+    let (code, said) = outcome(&mut import_at(&nodes, leader, "large.rdb"));
+    assert!(code == super::LEFT_OUT && said.contains("2 keys are imported"), "{said}");
+    assert_eq!(query::<u32>(&mut redis, "LLEN list"), ELEMENTS);
+}
