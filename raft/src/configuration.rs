@@ -428,7 +428,7 @@ pub fn adopt_history(
         |old: &[u8]| Configuration::decode(old).map(|it| it.with_bootstrap(bootstrap).encode());
 
     if let Some(meta) = snapshot {
-        meta.configuration = adopted(&meta.configuration)?.into();
+        meta.configuration = adopted(&meta.configuration)?;
     }
     for entry in entries.iter_mut().filter(|entry| entry.tag == first.tag) {
         entry.data = adopted(&entry.data)?.into();

@@ -191,7 +191,7 @@ fn look_at_databases(files: &Files, target: &Target) -> anyhow::Result<Databases
     for &db in files.key_counts.keys() {
         match session.execute_one(db, &[b"DBSIZE"])? {
             Reply::Error(why) => {
-                _ = found.missing.insert(db, why.trim_start_matches("ERR ").to_owned())
+                _ = found.missing.insert(db, why.trim_start_matches("ERR ").to_owned());
             }
             Reply::Integer(count @ 1..) => _ = found.with_keys.get_or_insert((db, count)),
             _ => {}
