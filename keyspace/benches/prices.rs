@@ -354,6 +354,7 @@ const CASES: &[&str] = &[
     "call('restore', 'out', '0', call('dump', 'long-hash'), 'replace')",
     "call('restore', 'out', '0', call('dump', 'some-zset'), 'replace')",
     "call('restore', 'out', '0', call('dump', 'wide'), 'replace')",
+    "call('restore-asking', 'out', '0', call('dump', 'wide'), 'replace')",
     "call('restore', 'out', '0', call('dump', 'groups'), 'replace')",
 ];
 
@@ -361,7 +362,7 @@ fn main() {
     let callable = DATA_COMMANDS.rows().iter().filter(|row| {
         row.group != Group::Scripting
             && !row.is_subcommand()
-            && !matches!(row.name, "acl" | "config")
+            && !matches!(row.name, "acl" | "cluster" | "config")
     });
     for command in callable {
         let call = format!("call('{}'", command.name);
