@@ -114,7 +114,7 @@ fn a_panic_in_any_thread_fails_the_test_at_once() {
 
 #[test]
 fn a_deadlock_names_the_lines_that_hold_and_await_each_lock() {
-    let [taken, wanted] = [below(4), below(6)];
+    let [taken, wanted] = [below(5), below(7)];
     let failure = run(1, false, || {
         let a = Mutex::new(());
         let b = Mutex::new(());
