@@ -35,8 +35,10 @@ fn right_clock(_: &mut fastrand::Rng) -> Vec<String> {
 /// Preloads libfaketime through `env`. The program `faketime` would start the node as a child, which
 /// a kill would not reach.
 fn wrong_clock(random: &mut fastrand::Rng) -> Vec<String> {
-    let library = Command::new("faketime").args(["-m", "now", "printenv", "LD_PRELOAD"]).output();
-    let library = library.expect("faketime is installed");
+    // A killed node leaves these files behind, and `faketime` fails if it gets that node's process id.
+    let script = "rm -f /dev/shm/sem.faketime_sem_$$ /dev/shm/faketime_shm_$$ && \
+                  exec faketime -m now printenv LD_PRELOAD";
+    let library = Command::new("sh").args(["-c", script]).output().expect("a shell");
     assert!(library.status.success(), "{library:?}");
 
     // Often a majority agrees on a wrong time.
