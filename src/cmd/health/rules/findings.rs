@@ -30,9 +30,12 @@ pub(super) fn all(picture: &Picture, groups: &[Group]) -> Vec<Finding> {
     }
 
     let mut findings = Vec::new();
+    let mut unused_id = picture.unused_id;
     for ((kind, node), affected) in faults {
-        let fault = Fault { picture, all_groups: groups, affected };
+        let fault = Fault { picture, all_groups: groups, affected, unused_id };
         let mut finding = node.map_or_else(|| fault.of_groups(kind), |it| fault.of_node(kind, it));
+        // The only command for a fault of one node is its replacement.
+        unused_id += u64::from(node.is_some() && finding.command.is_some());
         finding.node = node;
         finding.groups = fault.group_ids();
         findings.push(finding);
@@ -98,6 +101,8 @@ struct Fault<'a> {
     picture: &'a Picture,
     all_groups: &'a [Group],
     affected: Vec<&'a Group>,
+    /// An id that no node has had, and that no earlier finding proposes.
+    unused_id: u64,
 }
 
 impl Fault<'_> {
@@ -160,7 +165,11 @@ impl Fault<'_> {
                 let me = self.picture.me;
                 let cure = "Start it, or mend the network to it.";
                 let dead = finding(format!("has not answered node {me} for {seconds} s"), cure);
-                self.with_replacement(dead, node, " If it is gone for good, start")
+                let verb = format!(
+                    " If it is gone for good, shrink the cluster with `oarlock member remove {node}`; \
+                     or start"
+                );
+                self.with_replacement(dead, node, &verb)
             }
             Kind::LostNode => {
                 let predicate = "has lost its data, and neither votes nor counts".to_owned();
@@ -221,7 +230,7 @@ impl Fault<'_> {
             return finding;
         }
 
-        let new = self.picture.unused_id;
+        let new = self.unused_id;
         let rest = format!(" a node {new} with an empty directory and --join, and then:");
         finding.cure.extend([verb, &rest]);
         finding.typing(format!("oarlock member replace {node} {new}=HOST:PORT/HOST:PORT"))

@@ -6,7 +6,7 @@ use oarlock_kvserver::NodeRole;
 use oarlock_raft::PeerId;
 
 use super::*;
-use crate::cmd::health::finding::Kind;
+use crate::cmd::health::finding::{Finding, Kind};
 use crate::cmd::health::picture::{Contact, MemberReport, NodeReport};
 
 const LONG: Duration = Duration::from_secs(100);
@@ -214,4 +214,20 @@ fn a_missing_group_a_slow_disk_and_a_stuck_move_are_found() {
         [(Kind::MissingGroup, Some(2)), (Kind::SlowDisk, Some(3)), (Kind::StuckMove, None)];
     assert_eq!(kinds(&picture), expected);
     assert_eq!(ready_nodes(&picture), [1, 3]);
+}
+
+#[test]
+fn each_dead_node_gets_a_successor_of_its_own_or_may_be_removed() {
+    let mut picture = cluster(&[&[1, 2, 3, 4, 5]]);
+    picture.nodes.extend([4, 5].map(|node| (node, Contact::Silent(LONG))));
+
+    let findings = assess(&picture).findings;
+    for (finding, (node, new)) in findings.iter().zip([(4, 9), (5, 10)]) {
+        let Finding { cure, command, .. } = finding;
+        let expected = format!("oarlock member replace {node} {new}=HOST:PORT/HOST:PORT");
+        assert_eq!(*command, Some(expected));
+        assert!(cure.contains(&format!("a node {new} ")), "{cure}");
+        assert!(cure.contains(&format!("`oarlock member remove {node}`")), "{cure}");
+    }
+    assert_eq!(findings.len(), 2);
 }
