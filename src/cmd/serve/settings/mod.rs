@@ -14,6 +14,8 @@ use std::error::Error as _;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use clap::builder::ValueParser;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, Command};
 
 use crate::cmd::shared::process::exit::{Failure, WRONG_USAGE};
@@ -72,15 +74,69 @@ fn complete_from(
     let flags = serve.get_arguments().filter(|flag| flag.get_long().is_some());
     let mut given: Vec<&Arg> =
         flags.filter(|it| value_in(&arguments, name_of(it)).is_some()).collect();
+    let mut added = Vec::new();
     if value_in(&arguments, "ignore-environment").is_none() {
-        let before = given.len();
-        add(serve, from_environment(serve, environment), &mut given, &mut arguments)?;
-        given[before..].iter().for_each(|flag| note_if_tools_read(cli, flag));
+        added = add(serve, from_environment(serve, environment), &mut given, &mut arguments)?;
+        for setting in &added {
+            note_if_tools_read(cli, setting.flag);
+        }
     }
     if let Some(file) = value_in(&arguments, "config").filter(|file| !file.is_empty()) {
-        add(serve, from_file(serve, Path::new(&file))?, &mut given, &mut arguments)?;
+        added.extend(add(serve, from_file(serve, Path::new(&file))?, &mut given, &mut arguments)?);
     }
+    check_needs(serve, &added, &arguments[2..])?;
     Ok(arguments)
+}
+
+/// Fails if one of the `added` settings needs a flag that is not among all `arguments`. clap would name
+/// the missing flag, but not the setting that needs it.
+fn check_needs(
+    serve: &Command,
+    added: &[Setting<'_>],
+    arguments: &[OsString],
+) -> Result<(), String> {
+    let always = missing(serve, &[]);
+    let mut lacking = missing(serve, arguments);
+    lacking.retain(|flags| !always.contains(flags));
+    if lacking.is_empty() {
+        return Ok(());
+    }
+
+    for setting in added {
+        let needed = missing(serve, &arguments_of(setting)?);
+        if let Some(flags) = lacking.iter().find(|flags| needed.contains(flags)) {
+            let Setting { flag, origin, .. } = setting;
+            let name = name_of(flag);
+            return Err(format!("{origin}: {name} needs {flags}; add that, or remove {name}"));
+        }
+    }
+    Ok(())
+}
+
+/// What clap requires beside `arguments`: each is the name of a flag, or several with `or` between them.
+fn missing(serve: &Command, arguments: &[OsString]) -> Vec<String> {
+    // The values are not parsed here, since some parsers print warnings.
+    let unparsed = |flag: Arg| {
+        if flag.get_action().takes_values() {
+            flag.value_parser(ValueParser::os_string())
+        } else {
+            flag
+        }
+    };
+    let parser = serve.clone().no_binary_name(true).mut_args(unparsed);
+    let error = parser.try_get_matches_from(arguments).err();
+    let error = error.filter(|error| error.kind() == ErrorKind::MissingRequiredArgument);
+    let Some(ContextValue::Strings(usages)) =
+        error.as_ref().and_then(|error| error.get(ContextKind::InvalidArg))
+    else {
+        return Vec::new();
+    };
+
+    let names_in = |usage: &String| {
+        let names = usage.split(['<', '|', ' ']).filter_map(|word| word.strip_prefix("--"));
+        names.collect::<Vec<_>>().join(" or ")
+    };
+    usages.iter().map(names_in).collect()
 }
 
 /// A variable that the tools read too may have been set for them, so the node says that it takes it.
@@ -118,13 +174,14 @@ fn value_in(arguments: &[OsString], name: &str) -> Option<OsString> {
     })
 }
 
-/// Appends the `settings` of one source, except those that the flags `given` so far hide.
+/// Appends the `settings` of one source, except those that the flags `given` so far hide. Returns
+/// those that it has appended.
 fn add<'a>(
     serve: &Command,
     settings: Vec<Setting<'a>>,
     given: &mut Vec<&'a Arg>,
     arguments: &mut Vec<OsString>,
-) -> Result<(), String> {
+) -> Result<Vec<Setting<'a>>, String> {
     let excludes = |one: &Arg, other: &Arg| serve.get_arg_conflicts_with(one).contains(&other);
     let clash =
         |one: &Arg, other: &Arg| one == other || excludes(one, other) || excludes(other, one);
@@ -144,7 +201,7 @@ fn add<'a>(
         added.push(setting);
     }
     given.extend(added.iter().map(|setting| setting.flag));
-    Ok(())
+    Ok(added)
 }
 
 /// Checks the values of `setting`, and writes them as arguments.

@@ -25,8 +25,8 @@ fn added(flags: &str, variables: &[(&str, &str)], file: &[u8]) -> Result<String,
 fn flags_come_before_variables_and_variables_before_the_file() {
     let variables =
         [("OARLOCK_DIR", "b"), ("OARLOCK_MEMORY", "1G"), ("OARLOCK_NO_BOOTSTRAP", "no")];
-    let file = b"dir = 'c'\nmemory = '2G'\nexpect = 3\nno-bootstrap = true";
-    assert_eq!(added("--dir=a", &variables, file).unwrap(), "--memory=1G --expect=3");
+    let file = b"dir = 'c'\nmemory = '2G'\ncluster-id = 3\nno-bootstrap = true";
+    assert_eq!(added("--dir=a", &variables, file).unwrap(), "--memory=1G --cluster-id=3");
     assert_eq!(added("--id 1", &[("OARLOCK_MEMBERS", "a,b")], b"").unwrap(), "");
     assert_eq!(added("--ignore-environment", &variables, b"").unwrap(), "");
 }
@@ -71,6 +71,14 @@ fn a_wrong_setting_is_named_with_its_line_and_its_cure() {
         ("\npeer-addr = 'a'", "node.toml:2: peer-addr cannot be \"a\": \"a\" is no address"),
         ("no-bootstrap = 'perhaps'", "true or false"),
         ("id = 1\nmembers = 'a,b'", "node.toml:2: members does not go with id"),
+        ("\ntls-cert = 'a'", "node.toml:2: tls-cert needs tls-key; add"),
+        ("dir = 'a'\n[tls]\nkey = 'a'", "node.toml:3: tls-key needs tls-cert; add"),
+        (
+            "tls-cert = 'a'\ntls-key = 'a'\ntls-auth-clients = 'yes'",
+            ":3: tls-auth-clients needs tls-ca",
+        ),
+        ("backup-keep = 3", "node.toml:1: backup-keep needs backup-dir"),
+        ("expect = 3", "node.toml:1: expect needs members or members-file"),
         ("segment-bytes = 65536\nsegment_bytes = 65536", "node.toml:2: "),
     ] {
         let error = added("", &[], file.as_bytes()).unwrap_err();
@@ -78,4 +86,9 @@ fn a_wrong_setting_is_named_with_its_line_and_its_cure() {
     }
     let error = added("", &[("OARLOCK_EXPECT", "x")], b"").unwrap_err();
     assert!(error.starts_with("OARLOCK_EXPECT: expect cannot be \"x\""), "{error}");
+
+    let certificate = [("OARLOCK_TLS_CERT", "a")];
+    let error = added("", &certificate, b"").unwrap_err();
+    assert!(error.starts_with("OARLOCK_TLS_CERT: tls-cert needs tls-key"), "{error}");
+    added("", &certificate, b"tls-key = 'a'").unwrap();
 }
