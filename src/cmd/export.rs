@@ -12,7 +12,7 @@ use oarlock::storage::inspect::Salvage;
 use oarlock_keyspace::rdb_file::{self, Exported, RdbWriter};
 use oarlock_shards::node::{FIRST, Replayed, group_dir};
 
-use super::backup::{Incomplete, NO_NODE, NodeArgs, groups};
+use super::backup::{Attempt, NO_NODE, NodeArgs, groups};
 use super::shared::process::output::{remark, say};
 use super::shared::progress::{ProgressReporter, Stream, clock};
 
@@ -30,16 +30,16 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
-    let incomplete = Incomplete::begin(&args.file)?;
-    let dir = match &args.from {
-        Some(dir) => dir.clone(),
-        None => args.node.back_up(&incomplete)?.dir,
-    };
+    let (exported, groups) = Attempt::run(&args.file, |attempt| {
+        let dir = match &args.from {
+            Some(dir) => dir.clone(),
+            None => args.node.back_up(attempt)?.dir,
+        };
 
-    let built = incomplete.join("export.rdb");
-    let (exported, groups) =
-        export(&dir, &built).with_context(|| format!("no {}", args.file.display()))?;
-    incomplete.put_in_place(&built)?;
+        let built = attempt.incomplete.join("export.rdb");
+        let result = export(&dir, &built).with_context(|| format!("no {}", args.file.display()))?;
+        Ok((built, result))
+    })?;
 
     if exported.lacks_deliveries {
         remark(

@@ -14,6 +14,7 @@ use oarlock_rpc::codec;
 use oarlock_shards::node::group_dirs;
 
 use super::backup;
+use super::backup::disk_error::for_tool;
 use super::backup::groups::{MissingGroups, merge_groups, of_backup, scratch_beside};
 use super::shared::member::Member;
 use super::shared::process::output::{self, remark, say};
@@ -73,8 +74,8 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
             if *only_files { Ok(()) } else { verify_groups(dir) }
         }
         Command::Dump { dir, json } => dump(dir, *json),
-        Command::Repair { dir, as_node } => repair(dir, *as_node),
-        Command::NewCluster { dir, first } => new_cluster(dir, first),
+        Command::Repair { dir, as_node } => repair(dir, *as_node).map_err(for_tool),
+        Command::NewCluster { dir, first } => new_cluster(dir, first).map_err(for_tool),
     }
 }
 

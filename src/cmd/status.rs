@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use oarlock_rpc::tcp::TcpEnd;
 
 use self::levels::Levels;
-use super::shared::access::{ADDR_VARIABLE, Access, one_address};
+use super::shared::access::{ADDR_VARIABLE, Access, AnyNode};
 use super::shared::node_messages::{ClusterStatus, MemberReport, ask_status, no_answer};
 use super::shared::process::output::{json, say, write};
 use super::shared::process::table::aligned;
@@ -17,9 +17,9 @@ use super::shared::process::table::aligned;
 /// level.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// The client address of any node.
-    #[arg(long, env = ADDR_VARIABLE, default_value = "127.0.0.1:7001", value_parser = one_address)]
-    addr: String,
+    /// The client address of any node. Of several, the first that answers is asked.
+    #[arg(long, env = ADDR_VARIABLE, default_value = "127.0.0.1:7001")]
+    addr: AnyNode,
     /// Print JSON instead of a table.
     #[arg(long)]
     json: bool,
@@ -31,13 +31,14 @@ pub(crate) struct Args {
 const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
-    let connector = args.access.connector()?;
-    let mut options = connector.end_options(&args.addr);
+    let connector = args.access.anonymous_connector()?;
+    let addr = args.addr.choose(&connector);
+    let mut options = connector.end_options(addr);
     options.call_timeout = STATUS_TIMEOUT;
     let end = TcpEnd::connect(options)?;
     let asked_for_levels = levels::ask(&end);
-    let cluster = ask_status(&end, Instant::now() + STATUS_TIMEOUT)?
-        .with_context(|| no_answer(&args.addr))?;
+    let cluster =
+        ask_status(&end, Instant::now() + STATUS_TIMEOUT)?.with_context(|| no_answer(addr))?;
     let levels = Levels::collect(&cluster, asked_for_levels, &connector);
 
     if args.json {

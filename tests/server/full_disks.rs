@@ -256,6 +256,39 @@ fn small_disks_fill_up_and_are_freed_again() {
     eprintln!("{} acknowledged writes, none lost", seen.acknowledged());
 }
 
+#[test]
+#[ignore = "needs mount namespaces"]
+fn a_full_disk_for_backups_is_no_reason_to_restart_a_node() {
+    let shelves = tempfile::tempdir().expect("a temporary directory");
+    let disks = SmallDisks::mount(shelves.path()).expect("this machine allows mount namespaces");
+    let shelf = shelves.path().join("node-1");
+    // A backup's first segment does not fit beside this file.
+    let filler = vec![1; (DISK_MIB as usize - 1) << 20];
+    fs::write(disks.path(&shelf.join("filler")), filler).expect("it fits");
+
+    let shelf = shelf.display().to_string();
+    let through = [(); 3].map(|()| disks.enter.clone());
+    let args = ["--backup-dir", &shelf, "--backup-every", "1s"].map(str::to_owned).into();
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let nodes = Nodes::start_in(dir, Start { through, args });
+
+    let mut errors = vec![wait_for("a failed backup", || {
+        let log = fs::read_to_string(nodes.log_of(1)).ok()?;
+        log.lines().find(|line| line.contains("backup has failed")).map(str::to_owned)
+    })];
+    for tool in ["backup", "export"] {
+        let output = disks.run(&[tool, &format!("{shelf}/copy"), "--addr", &nodes.client_addr(2)]);
+        errors.push(String::from_utf8_lossy(&output.stderr).into_owned());
+    }
+    for error in errors {
+        assert_eq!(error.matches("No space left").count(), 1, "{error}");
+        assert!(
+            error.contains("make room on that disk") && !error.contains("start the node"),
+            "{error}"
+        );
+    }
+}
+
 struct StopAtEnd<'a>(&'a AtomicBool);
 
 impl Drop for StopAtEnd<'_> {

@@ -78,16 +78,32 @@ impl Incomplete {
     pub(crate) fn put_in_place(self, built: &Path) -> anyhow::Result<()> {
         rename_durably(built, &self.destination)
     }
-}
 
-impl Drop for Incomplete {
-    fn drop(&mut self) {
-        // The lock's file goes last, so that the next maker recognises what a kill leaves here.
+    /// Removes the directory while another thread may still add files to it.
+    pub(super) fn remove_in_use(&self) {
+        const ATTEMPTS_MAX: usize = 10;
+
+        for _ in 0..ATTEMPTS_MAX {
+            self.empty();
+            if fs::remove_dir_all(&self.path).is_ok() {
+                break;
+            }
+        }
+    }
+
+    /// Removes all but the lock's file, by which the next maker recognises what a kill leaves here.
+    fn empty(&self) {
         for entry in fs::read_dir(&self.path).into_iter().flatten().flatten() {
             if entry.file_name() != LOCK {
                 _ = fs::remove_dir_all(entry.path()).or_else(|_| fs::remove_file(entry.path()));
             }
         }
+    }
+}
+
+impl Drop for Incomplete {
+    fn drop(&mut self) {
+        self.empty();
         // On NFS an open file keeps its directory from being removed.
         if let Ok(other) = File::open(&self.path) {
             self.lock = other;

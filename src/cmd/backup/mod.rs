@@ -4,7 +4,9 @@
 //! by mistake as a member that has forgotten its later writes. `oarlock log new-cluster` restores
 //! it.
 
+mod attempt;
 mod copy;
+pub(crate) mod disk_error;
 pub(crate) mod groups;
 mod incomplete;
 mod message;
@@ -12,12 +14,13 @@ pub(crate) mod schedule;
 mod serving;
 mod source;
 
-pub(crate) use incomplete::Incomplete;
+pub(crate) use attempt::Attempt;
 pub(crate) use message::{BEGIN, BEGIN_GROUP, Begin, BeginGroup, PIECE};
 pub(crate) use serving::Backups;
 pub(crate) use source::NO_NODE;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -26,7 +29,7 @@ use oarlock::storage::DiskPersister;
 
 use self::copy::Copied;
 use self::source::{Source, TIME_LIMIT};
-use super::shared::access::{ADDR_VARIABLE, Access, one_address};
+use super::shared::access::{ADDR_VARIABLE, Access, AnyNode};
 use super::shared::process::exit::UselessToRestart;
 use super::shared::process::output::say;
 use super::shared::process::program;
@@ -45,9 +48,10 @@ pub(crate) struct Args {
 // The node that is copied.
 #[derive(clap::Args)]
 pub(crate) struct NodeArgs {
-    /// The client address of the node to copy, preferably a follower. It keeps serving clients.
-    #[arg(long, env = ADDR_VARIABLE, default_value = "127.0.0.1:7001", value_parser = one_address)]
-    addr: String,
+    /// The client address of the node to copy, preferably a follower. It keeps serving clients. Of
+    /// several, the first that answers is copied.
+    #[arg(long, env = ADDR_VARIABLE, default_value = "127.0.0.1:7001")]
+    addr: AnyNode,
     /// Give up if the copy takes longer than this [default: 1h].
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     timeout: Option<Duration>,
@@ -56,32 +60,34 @@ pub(crate) struct NodeArgs {
 }
 
 impl NodeArgs {
-    /// Makes a backup within `incomplete`, and reads it again.
-    pub(crate) fn back_up(&self, incomplete: &Incomplete) -> anyhow::Result<Copied> {
+    /// Makes a backup within the directory of `attempt`, and reads it again.
+    pub(crate) fn back_up(&self, attempt: &Attempt) -> anyhow::Result<Copied> {
         let connector = self.access.connector()?;
+        let addr = self.addr.choose(&connector);
         let progress = ProgressReporter::new(Stream::Stderr);
         let tell =
             |what: &str| progress.update(|| format!("{what}, {}", clock(progress.elapsed())));
         let back_up = || -> anyhow::Result<Copied> {
-            let end = source::connect(&self.addr, &connector)?;
+            let end = source::connect(addr, &connector)?;
+            let end = Arc::clone(attempt.node.get_or_init(|| end));
             let source = Source::new(end, self.timeout.unwrap_or(TIME_LIMIT), &tell);
-            let copied = copy::copy(&source, incomplete)?;
+            let copied = copy::copy(&source, &attempt.incomplete)?;
             tell("reading the copy again");
             copy::verify(&copied.dir).map(|()| copied)
         };
         let copied = back_up();
         progress.erase();
-        copied.with_context(|| format!("no backup from {}", self.addr))
+        copied.with_context(|| format!("no backup from {addr}"))
     }
 }
 
 pub(crate) fn run(args: &Args) -> anyhow::Result<()> {
     let dir = &args.dir;
-    let incomplete = Incomplete::begin(dir)?;
-    let copied = args.node.back_up(&incomplete)?;
-    incomplete.put_in_place(&copied.dir)?;
+    let description = Attempt::run(dir, |attempt| {
+        args.node.back_up(attempt).map(|copied| (copied.dir, copied.description))
+    })?;
 
-    say(format_args!("{}: {}, read again and whole", dir.display(), copied.description))?;
+    say(format_args!("{}: {description}, read again and whole", dir.display()))?;
     Ok(say(format_args!(
         "To make a store of it, or of a copy, on any machine: {}",
         restore_command(dir)

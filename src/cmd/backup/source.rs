@@ -1,6 +1,7 @@
 //! The maker's side of a backup: fetches one group's snapshot and log from a node, and writes
 //! them into a directory.
 
+use std::cell::RefCell;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread;
@@ -8,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use oarlock::storage::inspect::Copy;
-use oarlock::storage::{Identity, SnapshotMeta, StorageError};
+use oarlock::storage::{Identity, SnapshotMeta};
 use oarlock_kvserver::MemberRole;
 use oarlock_rpc::codec::{self, Wire};
 use oarlock_rpc::tcp::{self, TcpEnd};
@@ -58,6 +59,24 @@ pub(super) fn connect(addr: &str, connector: &Connector) -> anyhow::Result<Arc<d
     Ok(Arc::new(TcpEnd::connect(options.insist_on(asked))?))
 }
 
+/// Lets the node at `end` release the state that it has pinned under `number`. If this request is lost,
+/// the node does so after a minute.
+pub(super) fn release(end: &dyn End, number: u64) {
+    let request = PieceRequest { number, position: Position::End };
+    drop(ask_until::<_, Piece>(end, PIECE, &request, Instant::now() + STATUS_TIMEOUT));
+}
+
+fn ask_until<Q: Wire, A: Wire>(
+    end: &dyn End,
+    method: Method,
+    question: &Q,
+    deadline: Instant,
+) -> Result<Option<A>, Denial> {
+    let args = codec::encode(question).expect("a few numbers fit");
+    let bytes = end.call(method, args).reply_until(deadline)?;
+    Ok(bytes.and_then(|bytes| codec::decode(&bytes).ok()))
+}
+
 /// The node that is copied.
 pub(crate) struct Source<'a> {
     end: Arc<dyn End>,
@@ -65,11 +84,14 @@ pub(crate) struct Source<'a> {
     deadline: Instant,
     /// It is told what the backup is doing, many times a second.
     tell: &'a dyn Fn(&str),
+    /// What it was told last.
+    doing: RefCell<String>,
 }
 
 impl<'a> Source<'a> {
     pub(super) fn new(end: Arc<dyn End>, time_limit: Duration, tell: &'a dyn Fn(&str)) -> Self {
-        Self { end, time_limit, deadline: oarlock_sync::deadline_in(time_limit), tell }
+        let doing = RefCell::new("waiting for the node's answer".to_owned());
+        Self { end, time_limit, deadline: oarlock_sync::deadline_in(time_limit), tell, doing }
     }
 
     /// Waits until no slots move, and returns the report of the groups.
@@ -78,10 +100,10 @@ impl<'a> Source<'a> {
         loop {
             if let Some(GroupsReply(Ok(report))) = self.ask(GROUPS_CALL, &GroupsCall(None))? {
                 let Some((arrived, total)) = report.moving else { return Ok(report) };
-                (self.tell)(&format!(
-                    "waiting for a move: {arrived} of {total} slots have arrived"
-                ));
+                self.report(format!("waiting for a move: {arrived} of {total} slots have arrived"));
                 answered_at = Instant::now();
+            } else {
+                self.report("waiting for the node to reach a leader");
             }
             let no_leader =
                 || NoAnswer("the node cannot reach a leader; see `oarlock status`".to_owned());
@@ -90,11 +112,9 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// Lets the node release the state that it has pinned under `number`. If this request is lost, the
-    /// node does so after a minute.
+    /// See [`release`].
     pub(super) fn release(&self, number: u64) {
-        let request = PieceRequest { number, position: Position::End };
-        drop(self.ask_until::<_, Piece>(PIECE, &request, Instant::now() + STATUS_TIMEOUT));
+        release(&*self.end, number);
     }
 
     /// Copies into `dir` every write that `group` has answered by now. Without a `group` it copies
@@ -109,15 +129,7 @@ impl<'a> Source<'a> {
         let noted = incomplete.note_pinned(contents.number).map_err(anyhow::Error::from);
         let copied = noted.and_then(|()| self.copy_pieces(&contents, group, dir));
         self.release(contents.number);
-
-        match copied.map_err(anyhow::Error::downcast::<StorageError>) {
-            Ok(()) => Ok(Some(contents)),
-            Err(Ok(StorageError::NoSpace { source, .. })) => {
-                bail!("no room for it beside {}: {source}", dir.display())
-            }
-            Err(Ok(error)) => Err(error.into()),
-            Err(Err(error)) => Err(error),
-        }
+        copied.map(|()| Some(contents))
     }
 
     /// Begins the backup at the node, as soon as the node has committed every answered write.
@@ -127,8 +139,16 @@ impl<'a> Source<'a> {
             let cluster = self.status(group)?;
             let last_index = |member: &MemberReport| Some(member.status.as_ref()?.last_index);
             let members = cluster.members.iter().map(|member| (member.role, last_index(member)));
-            (self.tell)("waiting for the node to have all answered writes");
             let needed = answered_through(&members.collect::<Vec<_>>());
+            let own = cluster.members.iter().find(|member| member.id == cluster.asked);
+            let has_leader = own.and_then(|own| own.status.as_ref()?.leader).is_some();
+            match &needed {
+                Err(obstacle) => self.report(format!("waiting, because {}", obstacle.cause)),
+                Ok(_) if has_leader => {
+                    self.report("waiting for the node to have all answered writes")
+                }
+                Ok(_) => self.report("waiting for the node to reach a leader"),
+            }
 
             // The required index may belong to an uncommitted entry that is discarded later, so
             // compute it anew from time to time.
@@ -147,12 +167,15 @@ impl<'a> Source<'a> {
                     Some(BeginReply::Busy) => bail!(
                         "a backup of that node is under way, or was broken off less than a minute ago; ask another"
                     ),
+                    // Without a leader the node cannot tell who may make a backup.
+                    None if !has_leader => break,
                     None => bail!("no answer; has the node stopped?"),
                 }
             }
 
             if Instant::now() >= deadline {
                 needed?;
+                ensure!(has_leader, "the node cannot reach a leader; see `oarlock health`");
                 bail!("the node is behind the others; ask another, with --addr");
             }
             thread::sleep(RETRY_PAUSE);
@@ -172,26 +195,22 @@ impl<'a> Source<'a> {
     /// Makes one call; `None` if no answer comes. Fails once the backup's time is over.
     fn ask<Q: Wire, A: Wire>(&self, method: Method, question: &Q) -> anyhow::Result<Option<A>> {
         let deadline = self.deadline.min(Instant::now() + PIECE_TIMEOUT);
-        let answer = self.ask_until(method, question, deadline)?;
+        let answer = ask_until(&*self.end, method, question, deadline)?;
         let limit = humantime::format_duration(self.time_limit);
         // A state that the node has pinned must be returned, so that it is released.
         let has_pinned = answer.is_some() && [BEGIN.name, BEGIN_GROUP.name].contains(&method.name);
         ensure!(
             has_pinned || Instant::now() < self.deadline,
-            "it has not ended within its time limit of {limit}"
+            "it has not ended within its time limit of {limit}, and was {}",
+            self.doing.borrow()
         );
         Ok(answer)
     }
 
-    fn ask_until<Q: Wire, A: Wire>(
-        &self,
-        method: Method,
-        question: &Q,
-        deadline: Instant,
-    ) -> Result<Option<A>, Denial> {
-        let args = codec::encode(question).expect("a few numbers fit");
-        let bytes = self.end.call(method, args).reply_until(deadline)?;
-        Ok(bytes.and_then(|bytes| codec::decode(&bytes).ok()))
+    fn report(&self, doing: impl Into<String>) {
+        let doing = doing.into();
+        (self.tell)(&doing);
+        self.doing.replace(doing);
     }
 
     fn copy_pieces(
@@ -211,7 +230,7 @@ impl<'a> Source<'a> {
             let mut writer = copy.snapshot(meta)?;
             while writer.len_bytes() < *bytes {
                 let [done, all] = [writer.len_bytes(), *bytes].map(|bytes| bytes.div_ceil(1 << 20));
-                (self.tell)(&format!("copying the snapshot{of_group}: {done} of {all} MiB"));
+                self.report(format!("copying the snapshot{of_group}: {done} of {all} MiB"));
                 match self.piece(contents.number, Position::Snapshot(writer.len_bytes()))? {
                     Piece::Content(content) if !content.is_empty() => writer.write(&content)?,
                     other => bail!("expected more of the snapshot, got {other:?}"),
@@ -222,7 +241,7 @@ impl<'a> Source<'a> {
         }
 
         while last < contents.last_index {
-            (self.tell)(&format!(
+            self.report(format!(
                 "copying the log{of_group}: entry {last} of {}",
                 contents.last_index
             ));
@@ -267,23 +286,31 @@ fn check_room(dir: &Path, needed: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Why it is not known which writes were answered.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("{cause}; {cure}")]
+struct Obstacle {
+    cause: &'static str,
+    cure: &'static str,
+}
+
 /// An index that covers every write answered so far, given each member's role and last index
 /// (`None` if it did not answer).
 ///
 /// An answered write is on a majority of the voters, and any two majorities share a node. So the
 /// highest last index among a majority covers it.
-fn answered_through(members: &[(MemberRole, Option<u64>)]) -> anyhow::Result<u64> {
+fn answered_through(members: &[(MemberRole, Option<u64>)]) -> Result<u64, Obstacle> {
     let voters = || members.iter().filter(|(role, _)| *role != MemberRole::Learner);
-    ensure!(
-        voters().all(|(role, _)| *role == MemberRole::Voter),
-        "the members are being changed; try again when that is done"
-    );
+    if voters().any(|(role, _)| *role != MemberRole::Voter) {
+        let cure = "try again when that is done";
+        return Err(Obstacle { cause: "the members are being changed", cure });
+    }
 
     let last_indexes = || voters().filter_map(|(_, last_index)| *last_index);
-    ensure!(
-        2 * last_indexes().count() > voters().count(),
-        "no majority of the nodes answers; you can copy a stopped node's directory instead"
-    );
+    if 2 * last_indexes().count() <= voters().count() {
+        let cure = "you can copy a stopped node's directory instead";
+        return Err(Obstacle { cause: "no majority of the nodes answers", cure });
+    }
     Ok(last_indexes().max().unwrap_or(0))
 }
 

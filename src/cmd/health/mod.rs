@@ -57,7 +57,7 @@ pub(crate) struct Args {
 
 /// Prints the health, and returns the exit code.
 pub(crate) fn run(args: &Args) -> anyhow::Result<u8> {
-    let connector = args.access.connector()?;
+    let connector = args.access.anonymous_connector()?;
     let mut result = ask(&args.addr[0], &connector);
     for addr in &args.addr[1..] {
         result = result.or_else(|_| ask(addr, &connector));

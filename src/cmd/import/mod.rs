@@ -6,7 +6,7 @@
 //!    `state` lets an interrupted import go on.
 //! 4. `compare` reads all keys back.
 //!
-//! `target` and `resp` talk to the cluster, and `report` to the user.
+//! `target` and `resp` talk to the cluster, and `report` to the user. `room` serves `--check`.
 
 mod batches;
 mod compare;
@@ -15,6 +15,7 @@ mod large;
 mod pieces;
 mod report;
 mod resp;
+mod room;
 mod server;
 mod source;
 mod state;
@@ -31,6 +32,7 @@ use anyhow::{Context as _, bail, ensure};
 use self::files::Files;
 use self::report::{Counts, Report};
 use self::resp::Reply;
+use self::room::Demand;
 use self::source::{Source, SourceArgs, WriteCounts};
 use self::state::{Bookmark, StateDir};
 use self::target::Target;
@@ -46,7 +48,7 @@ pub(crate) struct Args {
     /// Import into databases that have keys, and overwrite those with the names of the source's.
     #[arg(long)]
     replace: bool,
-    /// Only read the source, and name what would be left out. Changes nothing.
+    /// Only read the source, name what would be left out, and see whether the keys fit into maxmemory. Changes nothing.
     #[arg(long)]
     check: bool,
     /// Where the import keeps its progress, and its copy of a running source, until it has ended.
@@ -95,14 +97,8 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
         report.print(format_args!("note: database {db} of the cluster has {count} keys. {cure}"));
     }
     if args.check {
-        files.for_each(("checking", progress), |reader, record, _| {
-            transfer::takable(reader, record, &report).map(drop)
-        })?;
-        report.print(format_args!(
-            "{} is whole, and has {} keys",
-            source.name(),
-            files.key_count()
-        ));
+        let demand = check(&source, &files, &report)?;
+        demand.check(&target, with_keys.is_some(), &report)?;
         return verdict(report.counts());
     }
 
@@ -141,6 +137,19 @@ fn import(args: &Args, progress: &ProgressReporter) -> anyhow::Result<()> {
         ));
     }
     verdict(counts)
+}
+
+/// Names what would be left out, and returns the room that the other keys need.
+fn check(source: &Source, files: &Files, report: &Report<'_>) -> anyhow::Result<Demand> {
+    let mut demand = Demand::new();
+    files.for_each(("checking", report.progress), |reader, record, _| match transfer::takable(
+        reader, record, report,
+    )? {
+        Some(record) if !transfer::has_expired(&record) => Ok(demand.add(reader, &record)?),
+        _ => Ok(()),
+    })?;
+    report.print(format_args!("{} is whole, and has {} keys", source.name(), files.key_count()));
+    Ok(demand)
 }
 
 /// The checked files of a new import, or of the `earlier` one that goes on.

@@ -43,7 +43,13 @@ pub(super) struct SourceArgs {
 
 pub(super) enum Source {
     File(PathBuf),
-    Running { url: Url, connector: Connector, tries_sync: bool },
+    Running {
+        url: Url,
+        connector: Connector,
+        tries_sync: bool,
+        /// What may be missing from the credentials, for the case that the source refuses them.
+        hint: Option<&'static str>,
+    },
 }
 
 /// For each master, its count of unsaved writes when it was copied.
@@ -73,28 +79,51 @@ impl SourceArgs {
             url.uses_tls || files == TlsFiles::default(),
             "the flags --source-tls-… need rediss://"
         );
-        let connector = Connector::new(self.credentials(&url)?, url.uses_tls.then_some(files))?;
-        Ok(Source::Running { url, connector, tries_sync: !self.scan })
+        let apart = self.password()?;
+        let hint = hint_for(&url).filter(|_| apart.is_none());
+        let connector = Connector::new(credentials(&url, apart), url.uses_tls.then_some(files))?;
+        Ok(Source::Running { url, connector, tries_sync: !self.scan, hint })
     }
 
-    fn credentials(&self, url: &Url) -> anyhow::Result<Option<Credentials>> {
-        let apart = match &self.source_password_file {
-            Some(file) => Some(read_password(file)?.into_bytes()),
-            None => std::env::var_os(PASSWORD_VARIABLE).map(std::ffi::OsString::into_vec),
-        };
-        let (user, password) = match (url.user.clone(), url.password.clone(), apart) {
-            // With the password given apart, the only word before the `@` is the user.
-            (None, Some(word), Some(apart)) if url.is_one_word => {
-                (Some(String::from_utf8_lossy(&word).into_owned()), Some(apart))
-            }
-            (user, password, apart) => (user, password.or(apart)),
-        };
-        if user.is_none() && password.is_none() {
-            return Ok(None);
+    /// The password that is given apart from the URL. An empty variable is unset.
+    fn password(&self) -> anyhow::Result<Option<Vec<u8>>> {
+        if let Some(file) = &self.source_password_file {
+            return Ok(Some(read_password(file)?.into_bytes()));
         }
-        let user = user.as_deref().unwrap_or(Credentials::DEFAULT_USER);
-        Ok(Some(Credentials::new(user, password.unwrap_or_default())))
+        let given = std::env::var_os(PASSWORD_VARIABLE).filter(|password| !password.is_empty());
+        Ok(given.map(std::ffi::OsString::into_vec))
     }
+}
+
+/// What to say if the source refuses the credentials of `url` alone. The word may be a password, so
+/// the hint does not repeat it.
+fn hint_for(url: &Url) -> Option<&'static str> {
+    match url.password {
+        Some(_) if url.is_one_word => Some(
+            "the word before the @ was taken as the password of the default user; if it names a user, \
+             give that user's password with --source-password-file or in OARLOCK_SOURCE_PASSWORD",
+        ),
+        Some(_) => None,
+        None => Some(
+            "the source's user needs a password; give it with --source-password-file or in \
+             OARLOCK_SOURCE_PASSWORD",
+        ),
+    }
+}
+
+fn credentials(url: &Url, apart: Option<Vec<u8>>) -> Option<Credentials> {
+    let (user, password) = match (url.user.clone(), url.password.clone(), apart) {
+        // With the password given apart, the only word before the `@` is the user.
+        (None, Some(word), Some(apart)) if url.is_one_word => {
+            (Some(String::from_utf8_lossy(&word).into_owned()), Some(apart))
+        }
+        (user, password, apart) => (user, password.or(apart)),
+    };
+    if user.is_none() && password.is_none() {
+        return None;
+    }
+    let user = user.as_deref().unwrap_or(Credentials::DEFAULT_USER);
+    Some(Credentials::new(user, password.unwrap_or_default()))
 }
 
 impl Source {
@@ -129,11 +158,12 @@ impl Source {
         state: &StateDir,
         progress: &ProgressReporter,
     ) -> anyhow::Result<(Vec<PathBuf>, WriteCounts)> {
-        let Self::Running { url, connector, tries_sync } = self else {
+        let Self::Running { url, connector, tries_sync, hint } = self else {
             return Ok((self.paths(state, 1), WriteCounts::default()));
         };
 
-        let masters = Server::masters(connector, &url.addr).map_err(name_source_flags)?;
+        let masters =
+            Server::masters(connector, &url.addr).map_err(|error| explain(error, *hint))?;
         let counts = WriteCounts(masters.iter().map(Server::unsaved_writes).collect());
         let paths = self.paths(state, masters.len());
         for (master, path) in masters.iter().zip(&paths) {
@@ -164,10 +194,13 @@ impl Source {
     }
 }
 
-/// The errors of TLS name the flags for Oarlock's nodes. The source has flags of its own.
-fn name_source_flags(error: anyhow::Error) -> anyhow::Error {
+/// Puts the `hint` in the place of a refusal of the credentials, and the source's flags in the place of
+/// those for Oarlock's nodes, which the errors of TLS name.
+fn explain(error: anyhow::Error, hint: Option<&str>) -> anyhow::Error {
     let text = format!("{error:#}");
-    if text.contains(" --tls-") {
+    if let Some(hint) = hint.filter(|_| text.contains("WRONGPASS")) {
+        anyhow::anyhow!("the source refuses the login: {hint}")
+    } else if text.contains(" --tls-") {
         anyhow::anyhow!(text.replace(" --tls-", " --source-tls-"))
     } else {
         error

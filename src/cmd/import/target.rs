@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use oarlock_rpc::tcp::TcpEnd;
+use oarlock_rpc::{End as _, codec};
+use oarlock_shards::node::{GROUPS_CALL, GroupsCall, GroupsReply, Report};
 
 use super::resp::{Command, Connection, Reply};
 use crate::cmd::shared::access::Connector;
@@ -77,6 +79,26 @@ impl Target {
         let commands = lines.map(Command::of_text);
         let checked = self.session().execute(0, &commands);
         checked.map(drop).context("nothing was imported")
+    }
+
+    /// The reply to `INFO memory`; `None` if the user lacks the right, which an import does not need.
+    pub(super) fn memory_info(&self) -> anyhow::Result<Option<String>> {
+        let reply = self.connect(&self.addrs[0])?.ask("INFO memory")?;
+        match reply.error() {
+            Some(error) if error.starts_with("NOPERM") => Ok(None),
+            Some(error) => bail!("the cluster has replied: {error}"),
+            None => Ok(reply.bytes().map(|text| String::from_utf8_lossy(text).into_owned())),
+        }
+    }
+
+    /// The groups and their slots.
+    pub(super) fn groups(&self) -> anyhow::Result<Report> {
+        let addr = &self.addrs[0];
+        let end = TcpEnd::connect(self.connector.end_options(addr))?;
+        let call = end.call(GROUPS_CALL, codec::encode(&GroupsCall(None))?);
+        let reply = call.reply_until(Instant::now() + SILENCE_MAX)?;
+        let reply = reply.and_then(|bytes| codec::decode::<GroupsReply>(&bytes).ok());
+        Ok(reply.with_context(|| node_messages::no_answer(addr))?.0?)
     }
 
     fn connect(&self, addr: &str) -> anyhow::Result<Connection> {

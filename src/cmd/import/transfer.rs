@@ -83,7 +83,7 @@ pub(super) fn takable(
     Ok(None)
 }
 
-fn has_expired(record: &KeyRecord) -> bool {
+pub(super) fn has_expired(record: &KeyRecord) -> bool {
     record.expiry_millis.is_some_and(|millis| millis <= unix_millis())
 }
 

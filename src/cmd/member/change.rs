@@ -4,7 +4,6 @@
 //! the change is done, so it survives a change of leader and the loss of the node that it asks.
 
 use std::collections::BTreeSet;
-use std::iter;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -18,7 +17,7 @@ use super::admission;
 use super::reach::{REACH, ReachReply, ReachRequest, Unreachable};
 use crate::cmd::health::calls::ask_health;
 use crate::cmd::health::finding::{Finding, Kind};
-use crate::cmd::shared::access::{ADDR_VARIABLE, Access, Connector, one_address};
+use crate::cmd::shared::access::{ADDR_VARIABLE, Access, AnyNode, Connector};
 use crate::cmd::shared::member::Member;
 use crate::cmd::shared::node_messages;
 use crate::cmd::shared::node_messages::{
@@ -80,9 +79,9 @@ enum Action {
 // The flags that all subcommands share.
 #[derive(clap::Args)]
 struct Target {
-    /// The client address of any node.
-    #[arg(long, env = ADDR_VARIABLE, default_value = "127.0.0.1:7001", value_parser = one_address)]
-    addr: String,
+    /// The client address of any node. Of several, the first that answers is asked.
+    #[arg(long, env = ADDR_VARIABLE, default_value = "127.0.0.1:7001")]
+    addr: AnyNode,
     /// Give up after this many seconds. A new node that has not caught up by then is removed again.
     #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(..=1_000_000))]
     timeout: u64,
@@ -98,7 +97,10 @@ const REPLACE_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) fn run(args: Args) -> anyhow::Result<()> {
-    let connector = &args.access.connector()?;
+    let connector = &match args.action {
+        Action::List(_) => args.access.anonymous_connector()?,
+        _ => args.access.connector()?,
+    };
     match args.action {
         Action::List(target) => {
             let (_, cluster) = connect(&target, connector)?;
@@ -148,7 +150,7 @@ pub(crate) fn replace(
     old: u64,
     new: &Member,
 ) -> anyhow::Result<()> {
-    let target = Target { addr: addr.to_owned(), timeout: REPLACE_TIMEOUT.as_secs() };
+    let target = Target { addr: AnyNode::only(addr), timeout: REPLACE_TIMEOUT.as_secs() };
     replace_at(&target, connector, old, new)
 }
 
@@ -159,9 +161,10 @@ fn end_to(addr: &str, connector: &Connector) -> anyhow::Result<TcpEnd> {
 }
 
 fn connect(target: &Target, connector: &Connector) -> anyhow::Result<(TcpEnd, ClusterStatus)> {
-    let end = end_to(&target.addr, connector)?;
+    let addr = target.addr.choose(connector);
+    let end = end_to(addr, connector)?;
     let cluster = node_messages::ask_status(&end, Instant::now() + ANSWER_TIMEOUT)?
-        .with_context(|| node_messages::no_answer(&target.addr))?;
+        .with_context(|| node_messages::no_answer(addr))?;
     ensure!(
         !cluster.members.is_empty(),
         "node {} is in no cluster yet; ask a member, with --addr",
@@ -257,7 +260,7 @@ pub(crate) fn tell_addresses(
     connector: &Connector,
     members: &[Member],
 ) -> anyhow::Result<()> {
-    let target = Target { addr: addr.to_owned(), timeout: ANSWER_TIMEOUT.as_secs() };
+    let target = Target { addr: AnyNode::only(addr), timeout: ANSWER_TIMEOUT.as_secs() };
     let (end, cluster) = connect(&target, connector)?;
     let is_member = |member: &&Member| cluster.members.iter().any(|known| known.id == member.id);
     let relocate = members.iter().filter(is_member).map(|m| (PeerId(m.id), m.address())).collect();
@@ -290,7 +293,7 @@ fn pursue(
     let members = cluster.members.iter();
     let known = members.clone().filter_map(|member| member.client_addr.as_deref());
     // Begin with the address that the user gave: it may be the only one reachable from here.
-    let mut addrs = iter::once(&*target.addr).chain(known).cycle();
+    let mut addrs = target.addr.addrs().chain(known).cycle();
 
     let is_voter = |id: &PeerId| {
         members.clone().any(|member| member.id == id.0 && member.role != MemberRole::Learner)

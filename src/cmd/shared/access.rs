@@ -3,6 +3,7 @@
 //! A tool often runs in a node's own environment, and `oarlock serve` reads variables of the same
 //! names. The tool then gives the node's password, and trusts the node's certificate.
 
+mod any_node;
 mod connector;
 mod credentials;
 mod local_cluster;
@@ -13,6 +14,7 @@ use std::path::PathBuf;
 use clap::builder::FalseyValueParser;
 use oarlock_rpc::tcp::TlsFiles;
 
+pub(crate) use self::any_node::AnyNode;
 pub(crate) use self::connector::Connector;
 use self::credentials::{USER_VARIABLE, credentials};
 pub(crate) use self::local_cluster::ClusterAccess;
@@ -53,16 +55,21 @@ pub(crate) struct Access {
 impl Access {
     /// Reads the files that the flags name. Call it once, since a file may be a pipe.
     pub(crate) fn connector(&self) -> anyhow::Result<Connector> {
-        let files = TlsFiles::new(self.tls_cert.clone(), self.tls_key.clone(), self.tls_ca.clone());
-        let uses_tls = self.tls || files != TlsFiles::default();
-
         let file = self.password_file.as_deref();
         let inherited = std::env::var_os(PASSWORD_FILE_VARIABLE);
         let own_file = file.filter(|file| inherited.as_deref() != Some(file.as_os_str()));
-        Connector::new(
-            credentials(self.user.as_deref(), own_file, file)?,
-            uses_tls.then_some(files),
-        )
+        Connector::new(credentials(self.user.as_deref(), own_file, file)?, self.tls_files())
+    }
+
+    /// Like [`connector`](Self::connector), for a tool that needs no user. It ignores the password, so
+    /// that a wrong one cannot hide how the cluster is.
+    pub(crate) fn anonymous_connector(&self) -> anyhow::Result<Connector> {
+        Connector::new(None, self.tls_files())
+    }
+
+    fn tls_files(&self) -> Option<TlsFiles> {
+        let files = TlsFiles::new(self.tls_cert.clone(), self.tls_key.clone(), self.tls_ca.clone());
+        (self.tls || files != TlsFiles::default()).then_some(files)
     }
 }
 

@@ -25,8 +25,6 @@ fn every_tool_gives_the_password_and_ends_at_once_if_it_is_wrong() {
         "put k v",
         "get k",
         "append k w",
-        "status",
-        "member list",
         "group list",
         "lock name -- true",
         "backup copy",
@@ -37,10 +35,29 @@ fn every_tool_gives_the_password_and_ends_at_once_if_it_is_wrong() {
         assert_done(&tool(line).output().unwrap());
     }
 
+    for line in ["health", "status", "member list"] {
+        let mut wrong = tool(line);
+        let mut missing = tool(line);
+        for command in
+            [wrong.env("OARLOCK_PASSWORD", "barley"), missing.args(["--password-file", "none"])]
+        {
+            let output = command.output().unwrap();
+            assert!(!output.stdout.is_empty() && output.stderr.is_empty(), "{line}: {output:?}");
+        }
+    }
+
+    // A node stands in for a Redis that needs a password.
+    for credentials in ["barley", "bob:"] {
+        let line = format!("import redis://{credentials}@{}", nodes.client_addr(1));
+        let refused = tool(&line).output().unwrap();
+        assert_denied(&refused, "with --source-password-file");
+        assert!(!String::from_utf8_lossy(&refused.stderr).contains("barley"));
+    }
+
     let mut flag_first = tool(&format!("get k --password-file {file}"));
     flag_first.env_remove("OARLOCK_PASSWORD_FILE").env("OARLOCK_PASSWORD", "barley");
     assert_eq!(flag_first.output().unwrap().stdout, b"vw\n");
-    assert_denied(&tool("member --user bob list").output().unwrap(), "is wrong");
+    assert_denied(&tool("member --user bob remove 9").output().unwrap(), "is wrong");
     let long = tool("get k").env("OARLOCK_PASSWORD", "x".repeat(513)).output().unwrap();
     assert_denied(&long, "use one of at most 512");
 }

@@ -3,6 +3,7 @@
 //! The servers after which the RDB files in `files` are named have written them, by `files/make`.
 
 mod interruptions;
+mod obstacles;
 mod running;
 
 use std::fs;

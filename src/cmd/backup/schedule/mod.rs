@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use self::shelf::Shelf;
 use self::turn::{Activity, STANDING, Standing};
 use super::copy::copy;
+use super::disk_error::for_tool;
 use super::incomplete::Incomplete;
 use super::source::{Source, TIME_LIMIT};
 
@@ -180,7 +181,8 @@ impl Maker {
         let me = raft.status().id;
         let stopped = raft.stop_signal();
         let interval = CHECK_INTERVAL.min(self.every / 4);
-        let (dir, every) = (self.shelf.dir.display(), humantime::format_duration(self.every));
+        let dir = self.shelf.dir.display();
+        let every = humantime::format_duration(self.every);
         log::info!("a backup is due every {every}; if this node makes it, it goes to {dir}");
 
         // Nodes that start together must not take each other for down.
@@ -204,7 +206,7 @@ impl Maker {
         let time_max = self.every.max(TIME_LIMIT);
         self.schedule.announce(Activity::Working, time_max);
         if self.is_own_turn(me) {
-            let error = self.make(time_max).err().map(|error| format!("{error:#}"));
+            let error = self.make(time_max).err().map(|error| format!("{:#}", for_tool(error)));
             if let Some(error) = &error {
                 log::error!("the scheduled backup has failed: {error}");
             }

@@ -1,0 +1,69 @@
+//! One run of `oarlock backup` or `oarlock export`. A request to stop leaves nothing of it behind,
+//! neither on the disk nor at the node.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::thread;
+
+use anyhow::Context as _;
+use oarlock_rpc::End;
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::iterator::{Handle, Signals};
+
+use super::disk_error::for_tool;
+use super::incomplete::Incomplete;
+use super::source::release;
+use crate::cmd::shared::process::signals;
+
+pub(crate) struct Attempt {
+    pub(crate) incomplete: Incomplete,
+    /// The node that is copied, once it has answered.
+    pub(super) node: OnceLock<Arc<dyn End>>,
+}
+
+impl Attempt {
+    /// Lets `build` make a file or a directory, which `build` returns beside its result, and renames that
+    /// to `destination`.
+    pub(crate) fn run<T>(
+        destination: &Path,
+        build: impl FnOnce(&Self) -> anyhow::Result<(PathBuf, T)>,
+    ) -> anyhow::Result<T> {
+        let heeded = [SIGINT, SIGTERM, SIGHUP].into_iter().filter(|&it| !signals::ignores(it));
+        let mut requests = Signals::new(heeded).context("cannot listen for signals")?;
+        let incomplete = Incomplete::begin(destination).map_err(for_tool)?;
+        let attempt = Self { incomplete, node: OnceLock::new() };
+
+        // After a request the scope does not end, so the error that `build` then gets is never shown.
+        let built = thread::scope(|scope| {
+            let _listening = Listening(requests.handle());
+            let listen = || requests.forever().for_each(|signal| attempt.abandon(signal));
+            let listener = thread::Builder::new().name("signals".to_owned());
+            listener.spawn_scoped(scope, listen).context("cannot listen for signals")?;
+            build(&attempt)
+        });
+
+        let (path, result) = built.map_err(for_tool)?;
+        attempt.incomplete.put_in_place(&path).map_err(for_tool)?;
+        Ok(result)
+    }
+
+    /// Cleans up while the other thread still works, and lets `signal` end the process.
+    fn abandon(&self, signal: i32) {
+        // The node would refuse other backups for a minute.
+        if let Some((node, number)) = self.node.get().zip(self.incomplete.pinned()) {
+            release(&**node, number);
+        }
+        self.incomplete.remove_in_use();
+        // This fails only for a signal that does not exist.
+        _ = signal_hook::low_level::emulate_default_handler(signal);
+    }
+}
+
+/// Dropping this value ends the thread that waits for a request, also after a panic.
+struct Listening(Handle);
+
+impl Drop for Listening {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}

@@ -1,0 +1,74 @@
+//! Rewords the errors of the storage engine for work on files that no node runs on.
+//!
+//! The engine advises the operator of a node. Some layers pass its errors on as text, so the advice is
+//! found by its words.
+
+/// What the engine puts behind the cause.
+const ADVICE_FOR_NODES: [&str; 3] = [
+    "; fix the cause and start the node again",
+    "; free some space, and it goes on by itself",
+    "; start the node again",
+];
+
+/// `error` without advice for a node, and with the cure if a disk is full.
+pub(crate) fn for_tool(error: anyhow::Error) -> anyhow::Error {
+    let mut links = Vec::new();
+    let mut has_advice = false;
+    // The engine's message includes its cause, which the rest of the chain would repeat.
+    for link in error.chain().map(ToString::to_string) {
+        has_advice = ADVICE_FOR_NODES.iter().any(|advice| link.contains(advice));
+        links.push(ADVICE_FOR_NODES.iter().fold(link, |link, advice| link.replace(advice, "")));
+        if has_advice {
+            break;
+        }
+    }
+
+    let text = links.join(": ");
+    let tells_of = |code: &i32| text.contains(&format!("(os error {code})"));
+    if [libc::ENOSPC, libc::EDQUOT].iter().any(tells_of) {
+        anyhow::anyhow!("{text}; make room on that disk, or choose another")
+    } else if has_advice {
+        anyhow::anyhow!(text)
+    } else {
+        error
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use oarlock::storage::StorageError;
+
+    use super::*;
+
+    #[test]
+    fn no_error_of_the_engine_keeps_its_advice_for_nodes() {
+        let cause = io::Error::from_raw_os_error;
+        let failed =
+            |code| StorageError::Io { operation: "write", path: "a".into(), source: cause(code) };
+        let full = StorageError::NoSpace {
+            operation: "write",
+            path: "a".into(),
+            source: cause(libc::EDQUOT),
+        };
+        let errors: [(anyhow::Error, &str); 5] = [
+            (
+                failed(libc::ENOSPC).into(),
+                "(os error 28); make room on that disk, or choose another",
+            ),
+            (full.into(), "); make room on that disk, or choose another"),
+            (failed(libc::EIO).into(), "(os error 5)"),
+            (
+                anyhow::anyhow!("{}; nothing was changed", failed(libc::EIO)),
+                "5); nothing was changed",
+            ),
+            (StorageError::Latched(failed(libc::EIO).to_string()).into(), "(os error 5)"),
+        ];
+        for (error, end) in errors {
+            let text = format!("{:#}", for_tool(error.context("no backup")));
+            assert!(text.starts_with("no backup: ") && text.ends_with(end), "{text}");
+            assert_eq!(text.matches("os error").count(), 1, "{text}");
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! The `--addr` of a tool that asks one node, and may be given several to choose from.
+
+use std::fmt;
+use std::str::FromStr;
+
+use oarlock_rpc::tcp::{DialError, try_connect};
+
+use super::connector::Connector;
+use crate::cmd::shared::member::check_address;
+
+/// One client address or more.
+#[derive(Clone)]
+pub(crate) struct AnyNode(Vec<String>);
+
+impl AnyNode {
+    pub(crate) fn only(addr: &str) -> Self {
+        Self(vec![addr.to_owned()])
+    }
+
+    pub(crate) fn addrs(&self) -> impl Iterator<Item = &str> + Clone {
+        self.0.iter().map(String::as_str)
+    }
+
+    /// The first address at which a node answers, even with a denial; or else the last.
+    pub(crate) fn choose(&self, connector: &Connector) -> &str {
+        let answers = |addr: &&String| {
+            let dialled = try_connect(&connector.anonymous().end_options(addr));
+            matches!(dialled, Ok(()) | Err(DialError::Denied(_)))
+        };
+        let (last, others) = self.0.split_last().expect("there is an address");
+        others.iter().find(answers).unwrap_or(last)
+    }
+}
+
+impl FromStr for AnyNode {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        text.split(',').map(check_address).collect::<Result<_, _>>().map(Self)
+    }
+}
+
+impl fmt::Display for AnyNode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.join(", "))
+    }
+}

@@ -1,0 +1,68 @@
+//! An import for which the cluster has no room, and an export while nodes are down.
+
+use std::process::Stdio;
+
+use redis::Commands as _;
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::{import_at, outcome, query};
+use crate::processes::{Nodes, oarlock, run_err, run_ok, wait_for};
+
+#[test]
+fn a_check_foresees_maxmemory_and_the_share_of_each_group() {
+    let nodes = Nodes::start();
+    let addr = nodes.client_addr(nodes.leader());
+    let mut redis = nodes.redis(1);
+    for number in 0..10 {
+        let key = format!("{{tag}}{number}");
+        wait_for("a write", || redis.set::<_, _, ()>(&key, "x".repeat(10_000)).ok());
+    }
+    run_ok(&["export", nodes.path().join("keys.rdb").to_str().unwrap(), "--addr", &addr]);
+    query::<()>(&mut redis, "FLUSHALL");
+
+    let mut check_with = |maxmemory: &str| {
+        query::<()>(&mut redis, &format!("CONFIG SET maxmemory {maxmemory}"));
+        outcome(import_at(&nodes, 1, "keys.rdb").arg("--check"))
+    };
+    let (code, said) = check_with("90k");
+    assert!(code == 1 && said.contains("CONFIG SET maxmemory"), "{said}");
+    assert_eq!(check_with("110k").0, 0);
+
+    run_ok(&["group", "add", "--addr", &addr]);
+    let (code, said) = check_with("190k");
+    assert!(code == 1 && said.contains("share"), "{said}");
+    assert_eq!(check_with("210k").0, 0);
+    assert_eq!(outcome(&mut import_at(&nodes, 1, "keys.rdb")).0, 0);
+
+    // The same keys fit again only by replacing themselves.
+    let (code, said) = check_with("210k");
+    assert!(code == 0 && said.contains("They may not fit"), "{said}");
+}
+
+#[test]
+fn an_export_passes_over_a_dead_node_says_why_it_waits_and_leaves_nothing_when_it_is_stopped() {
+    let mut nodes = Nodes::start();
+    let addrs = [1, 2].map(|id| nodes.client_addr(id)).join(",");
+    let dir = nodes.path().to_owned();
+    let path = |name: &str| dir.join(name).display().to_string();
+    run_ok(&["put", "k", "v", "--addr", &addrs]);
+    nodes.kill(1);
+    assert!(run_ok(&["export", &path("one.rdb"), "--addr", &addrs]).contains("1 keys"));
+    run_ok(&["status", "--addr", &addrs]);
+    run_ok(&["member", "list", "--addr", &addrs]);
+
+    nodes.kill(3);
+    let mut stopped = ["export", "backup"].map(|tool| {
+        let child = oarlock([tool, &path(tool), "--addr", &addrs]).stderr(Stdio::null()).spawn();
+        (child.unwrap(), dir.join(format!("{tool}.incomplete")))
+    });
+    let error = run_err(&["export", &path("two.rdb"), "--addr", &addrs, "--timeout", "3s"]);
+    assert!(error.contains("no majority of the nodes answers"), "{error}");
+
+    for (child, incomplete) in &mut stopped {
+        wait_for("its directory", || incomplete.exists().then_some(()));
+        kill_process(Pid::from_child(child), Signal::TERM).unwrap();
+        assert_eq!(child.wait().unwrap().code(), None, "the signal ends it");
+        assert!(!incomplete.exists());
+    }
+}
