@@ -1,4 +1,4 @@
-//! The gauge and the finding for the end of a node's certificate.
+//! The gauge and the findings for a node's certificate.
 
 use std::time::{Duration, SystemTime};
 
@@ -25,6 +25,16 @@ pub(crate) fn note(me: u64, expires_at: SystemTime, now: SystemTime, notes: &mut
     let cure =
         "Replace the files of --tls-cert and --tls-key. The node takes them without a restart.";
     notes.findings.push(Finding::new(kind, sentence, cure));
+}
+
+/// The finding that the certificate of node `me` does not name the `host` that its clients are told.
+pub(crate) fn lacks_host(me: u64, host: &str) -> Finding {
+    let sentence = format!(
+        "The certificate of node {me} does not name {host}, by which clients are told to reach it."
+    );
+    let cure = "Sign one with that host in its subjectAltName, and replace the files of --tls-cert and \
+                --tls-key. The node takes them without a restart.";
+    Finding::new(Kind::CertificateLacksHost, sentence, cure)
 }
 
 #[cfg(test)]

@@ -23,6 +23,7 @@ pub(crate) enum Kind {
     StuckMove,
     CertificateExpired,
     CertificateExpires,
+    CertificateLacksHost,
     BackupFailed,
     /// A finding of a later version.
     #[serde(other)]

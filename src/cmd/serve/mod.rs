@@ -4,6 +4,7 @@ mod args;
 mod clients;
 mod discovery;
 mod end;
+mod exposure;
 mod gate;
 mod identity;
 mod monitoring;
@@ -106,9 +107,12 @@ fn serve(mut args: Args) -> anyhow::Result<()> {
     let (other, rpc_server) =
         rpc_on_client_address(identity, to_clients, room.rpc_connections, Arc::clone(&front));
     monitoring.start(&node.monitor, &front, &args)?;
+    tls.watch_host(&list.client_addrs(args.id, &args.client_addr)[&site.id], &node.monitor);
+    let unguarded = tls.without_client_certificates(&bound_for_clients)?;
     let resp_tls = tls.start(&front, &rpc_server, groups.first())?;
-    let resp = RespListener::start_with_tls(client_listener, front, Some(other), resp_tls)?;
+    let resp = RespListener::start_with_tls(client_listener, front.clone(), Some(other), resp_tls)?;
     log_start(&args, identity.cluster_id, &bound_for_clients, &bound_for_peers);
+    exposure::warn_if_open(&unguarded, &front, groups.first())?;
     warn_of_differences(&args, &list, &groups);
 
     let ended = wait_for_end(&groups, &args, &stop_requests, &dismissals);
@@ -161,6 +165,9 @@ fn log_start(args: &Args, cluster_id: u64, for_clients: &[SocketAddr], for_peers
         joined(for_peers),
         args.dir.display()
     );
+    if args.secret_file.is_none() {
+        exposure::warn_of_missing_secret(for_peers);
+    }
 }
 
 /// Warns where the command line disagrees with the cluster. With `--members` the leader resolves that.
@@ -181,7 +188,8 @@ fn schedule_backups(
     let services = groups.to_clients().with("Node", Arc::clone(node) as _);
     let schedule =
         Schedule::start(&args.backups, (groups, services), (node.cluster_id, &args.dir))?;
-    let (me, watched) = (args.id, Arc::clone(&schedule));
+    let me = args.id;
+    let watched = Arc::clone(&schedule);
     node.monitor.add_source(move |notes| health::backups::note(me, &watched, notes));
     Ok(schedule)
 }
@@ -210,7 +218,8 @@ fn site_options(
             addr,
             args.cluster_id,
             &own_connector(args, password)?,
-        )?,
+        )
+        .map_err(|error| args.tls.explain_for_joining(error))?,
         None => args.cluster_id,
     };
     Ok(SiteOptions {

@@ -2,7 +2,7 @@
 //! change.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read as _, Write as _};
+use std::io::{Read as _, Write as _};
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::time::{Duration, Instant};
 
@@ -31,7 +31,7 @@ pub(crate) const CLUSTER_LEVELS: Method = Method::urgent("Node.ClusterLevels");
 /// Advances a membership change by one step at the leader.
 pub(crate) const CHANGE: Method = Method::urgent("Node.Change");
 
-/// How long [`likely_cause`] waits for a connection, and then for a reply.
+/// How long [`ping`] waits for a connection, and then for a reply.
 const PING_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// One member of the cluster, as the node asked sees it.
@@ -112,25 +112,30 @@ pub(crate) fn no_answer(addr: &str) -> NoAnswer {
 /// A sentence on why a call to `addr` has got no answer. It asks the address once more, as a Redis
 /// client, because a node that is full says so in that protocol.
 pub(crate) fn likely_cause(addr: &str) -> &'static str {
-    let mut addresses = addr.to_socket_addrs().into_iter().flatten();
-    let stream = addresses.find_map(|it| TcpStream::connect_timeout(&it, PING_TIMEOUT).ok());
-    if stream.is_some_and(|stream| is_full(stream).unwrap_or(false)) {
+    if ping(addr).is_some_and(|reply| reply.starts_with(b"-ERR max number of clients")) {
         "the node runs, but has as many clients as it takes (maxclients), and refuses further ones."
     } else {
         "is a node running there?"
     }
 }
 
-/// Whether the node at the other end of `stream` refuses it for the number of its clients.
-fn is_full(mut stream: TcpStream) -> io::Result<bool> {
-    const REFUSAL: &[u8] = b"-ERR max number of clients";
+/// Whether `addr` answers a Redis client, if only with an error.
+pub(crate) fn serves_clients(addr: &str) -> bool {
+    ping(addr).is_some_and(|reply| matches!(reply.first(), Some(b'+' | b'-')))
+}
 
-    stream.set_read_timeout(Some(PING_TIMEOUT))?;
+/// The beginning of the reply that a Redis client gets to `PING` at `addr`.
+fn ping(addr: &str) -> Option<Vec<u8>> {
+    const REPLY_BYTES_MAX: usize = 64;
+
+    let mut addresses = addr.to_socket_addrs().ok()?;
+    let mut stream = addresses.find_map(|it| TcpStream::connect_timeout(&it, PING_TIMEOUT).ok())?;
+    stream.set_read_timeout(Some(PING_TIMEOUT)).ok()?;
     // A full node may have sent its error and closed the connection already.
     let _ = stream.write_all(b"PING\r\n");
-    let mut reply = [0; REFUSAL.len()];
-    let len = stream.read(&mut reply)?;
-    Ok(reply[..len] == *REFUSAL)
+    let mut reply = [0; REPLY_BYTES_MAX];
+    let len = stream.read(&mut reply).ok()?;
+    Some(reply[..len].to_vec())
 }
 
 /// Asks the node at `end` for the cluster's status. `None` if no valid answer comes in time.

@@ -180,7 +180,8 @@ impl NodeService {
 
     /// Like [`gather`](Self::gather), for the nodes' levels.
     fn gather_levels(&self, reply: ReplySlot) {
-        let (me, own) = (self.me.0, self.levels());
+        let me = self.me.0;
+        let own = self.levels();
         ask_all(&self.raft().ends(), LEVELS, move |mut levels| {
             levels.insert(me, own);
             reply.complete(codec::encode(&ClusterLevels(levels)).ok());

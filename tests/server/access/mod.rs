@@ -7,6 +7,7 @@ mod passwords;
 mod secured;
 mod tls;
 mod users;
+mod warnings;
 
 use std::process::Output;
 

@@ -224,3 +224,25 @@ fn a_list_that_cannot_work_is_refused_before_anything_is_written() {
     }
     assert!(!data.exists());
 }
+
+#[test]
+fn a_client_port_among_the_members_is_named() {
+    let mut machines = Machines::new();
+    machines.start_all();
+    machines.settled();
+    let named = format!("{} is the client address of node", machines.address(3));
+    let wrong = format!("--members={}", machines.address(3));
+    machines.kill(1);
+    machines.start(1, &[&wrong]);
+
+    let ports = free_ports(2);
+    let [peer, client] = [0, 1].map(|nth| format!("127.0.0.1:{}", ports[nth]));
+    let mut empty = oarlock(["serve", "--stop-with-stdin", &wrong, "--members", &peer]);
+    empty.args(["--peer-addr", &peer, "--client-addr", &client, "--dir"]).arg(machines.data(3));
+    let log = fs::File::create(machines.data(3).with_extension("log")).unwrap();
+    let mut empty = empty.stdin(Stdio::piped()).stderr(log).spawn().unwrap();
+
+    machines.wait_for_line(1, &named);
+    machines.wait_for_line(3, "it is an address for clients");
+    empty.wait().unwrap();
+}

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::net::{Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -15,6 +16,8 @@ use crate::cmd::shared::member::address_for_others;
 const PEER_PORT: u16 = 7101;
 /// A node's client port is so much lower than its peer port, unless `--client-addr` is given.
 const CLIENT_PORT_OFFSET: u16 = 100;
+/// The usual ports for clients: Oarlock's, with several nodes on one machine, and that of Redis.
+const CLIENT_PORTS: [RangeInclusive<u16>; 2] = [7001..=7009, 6379..=6379];
 
 // The flags of a node that finds its number and its cluster by itself.
 #[derive(Clone, Debug, clap::Args)]
@@ -174,9 +177,18 @@ fn allows_foreign_binds(target: SocketAddr) -> bool {
     setting.is_ok_and(|setting| setting.trim() != "0")
 }
 
-/// The client address of a node that has no `--client-addr`.
+/// The client address of a node that has no `--client-addr`. Fails if `peer_addr` looks like a client
+/// address itself: the node would start, and no client would find it.
 pub(super) fn client_addr_beside(peer_addr: &str) -> anyhow::Result<String> {
-    let port = peer_addr.parse::<Address>()?.port().saturating_sub(CLIENT_PORT_OFFSET);
+    let peer_port = peer_addr.parse::<Address>()?.port();
+    ensure!(
+        !CLIENT_PORTS.iter().any(|ports| ports.contains(&peer_port)),
+        "the member {peer_addr} has a port for clients, but members are listed by their peer addresses: \
+         leave the port out, which means {PEER_PORT}. If {peer_port} is meant for the other nodes, give \
+         --client-addr too"
+    );
+
+    let port = peer_port.saturating_sub(CLIENT_PORT_OFFSET);
     ensure!(port > 0, "a node with the peer address {peer_addr} needs a --client-addr");
     let (host, _) = peer_addr.rsplit_once(':').expect("an address has a port");
     Ok(format!("{host}:{port}"))
@@ -200,6 +212,14 @@ mod tests {
             assert!(parse_entry(wrong).is_err(), "{wrong}");
         }
         assert_eq!(client_addr_beside("[::1]:7102").unwrap(), "[::1]:7002");
+    }
+
+    #[test]
+    fn a_usual_port_for_clients_is_not_taken_for_a_peer_port() {
+        for listed in ["a:7001", "a:7003", "[::1]:6379"] {
+            let error = client_addr_beside(listed).unwrap_err().to_string();
+            assert!(error.contains(&format!("{listed} has a port for clients")), "{error}");
+        }
     }
 
     #[test]

@@ -56,6 +56,7 @@ pub(super) struct Memory {
     /// The leaders that members named in the last round.
     leaders: BTreeSet<String>,
     of_list: Notice,
+    of_client_addrs: Notice,
     of_strangers: Notice,
     of_change: Notice,
 }
@@ -95,6 +96,7 @@ impl Steward {
         self.publish_rulings();
 
         let own = self.desk.report();
+        self.memory.of_client_addrs.set(listed_client_addr(&own, &status.configuration));
         let addresses = self.addresses_to_ask(&own, &status, is_led);
         let answers = self.survey.round(&own, addresses);
         match verdict_on(&own, &answers) {
@@ -320,4 +322,17 @@ fn describe(decision: &Decision) -> String {
         }
         Decision::Remove { voter } => format!("node {voter} is gone and silent, and is removed"),
     }
+}
+
+/// A warning if the list has a member's client address. That member would count as no longer listed.
+fn listed_client_addr(own: &Report, configuration: &Configuration) -> Option<String> {
+    let listed = own.listed.as_ref()?;
+    configuration.members().into_iter().find_map(|member| {
+        let (peer, client) = configuration.address(member)?.split_once('/')?;
+        listed.contains(client).then(|| {
+            format!(
+                "the listed {client} is the client address of node {member}; list {peer} instead"
+            )
+        })
+    })
 }

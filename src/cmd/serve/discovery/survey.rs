@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use oarlock_rpc::tcp::{EndOptions, Secret, TcpEnd, try_connect};
+use oarlock_rpc::tcp::{DialError, EndOptions, Secret, TcpEnd, try_connect};
 use oarlock_rpc::{Call, End as _, Method, ReplySlot, Service, UnknownMethod};
 use parking_lot::Mutex;
 
 use super::list::Flags;
 use super::report::{Answers, Report, peer_of};
+use crate::cmd::shared::node_messages::serves_clients;
 
 /// Takes the caller's [`Report`], and replies with the receiver's.
 const MEET: Method = Method::urgent("Discovery.Meet");
@@ -136,6 +137,10 @@ impl Survey {
     /// Why `address` does not answer. An end does not say that, so this dials once more.
     pub(super) fn diagnose(&self, address: &str) -> String {
         match try_connect(&self.options(address)) {
+            Err(error @ (DialError::LookUp(_) | DialError::Connect(_))) => error.to_string(),
+            _ if serves_clients(address) => {
+                "it is an address for clients; list that node's peer address instead".to_owned()
+            }
             Ok(()) => "it is slow, or that is no node's peer address".to_owned(),
             Err(error) => error.to_string(),
         }

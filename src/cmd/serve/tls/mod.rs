@@ -2,8 +2,11 @@
 //! certificate and the other members' addresses current.
 
 mod addresses;
+mod host;
 mod renewal;
 
+use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, SystemTime};
@@ -16,7 +19,10 @@ use oarlock_rpc::Router;
 use oarlock_rpc::tcp::{Listener, TcpServer, TlsFiles, TlsServer};
 
 use self::addresses::TlsAddress;
+use self::host::Host;
 use self::renewal::Renewal;
+use crate::cmd::health::certificate;
+use crate::cmd::health::monitor::Monitor;
 use crate::cmd::shared::access::NodeTls;
 use crate::cmd::shared::member::check_address;
 
@@ -43,6 +49,16 @@ impl TlsArgs {
     pub(super) fn files_for_others(&self) -> Option<TlsFiles> {
         self.certificate.files().filter(|_| self.tls_addr.is_none())
     }
+
+    /// Completes an `error` of `--join` that advises `--tls-ca`. Alone, that flag would shut out the
+    /// clients that have no certificate.
+    pub(super) fn explain_for_joining(&self, error: anyhow::Error) -> anyhow::Error {
+        let text = format!("{error:#}");
+        if self.certificate.has_authorities() || !text.contains("--tls-ca") {
+            return error;
+        }
+        anyhow::anyhow!("{text}. Add --tls-auth-clients no too, unless clients have certificates")
+    }
 }
 
 /// The TLS of a node, which may have none. Dropping it ends its thread.
@@ -50,6 +66,9 @@ pub(super) struct Tls {
     server: Option<Arc<TlsServer>>,
     addr: Option<String>,
     listener: Option<Listener>,
+    requires_certificates: bool,
+    /// The host that the certificate must name.
+    host: Option<Arc<Host>>,
     /// The thread ends when the sender is dropped.
     thread: Option<(Sender<()>, JoinHandle<()>)>,
 }
@@ -58,7 +77,14 @@ impl Tls {
     /// Reads and checks the files.
     pub(super) fn load(args: &TlsArgs) -> anyhow::Result<Self> {
         let server = args.certificate.load()?.map(Arc::new);
-        Ok(Self { server, addr: args.tls_addr.clone(), listener: None, thread: None })
+        Ok(Self {
+            server,
+            addr: args.tls_addr.clone(),
+            listener: None,
+            requires_certificates: args.certificate.requires_certificates(),
+            host: None,
+            thread: None,
+        })
     }
 
     /// The current settings and the certificate's end, if the node has a certificate.
@@ -71,6 +97,30 @@ impl Tls {
         let bind = |addr: &String| oarlock::listen_on_all(addr, listen_host);
         self.listener = self.addr.as_ref().map(bind).transpose()?;
         Ok(())
+    }
+
+    /// The bound addresses at which a client needs no certificate, given those of `--client-addr`.
+    pub(super) fn without_client_certificates(
+        &self,
+        for_clients: &[SocketAddr],
+    ) -> io::Result<Vec<SocketAddr>> {
+        Ok(match (&self.listener, self.requires_certificates) {
+            (None, true) => Vec::new(),
+            (None, false) | (Some(_), true) => for_clients.to_vec(),
+            (Some(second), false) => [for_clients, &second.local_addrs()?].concat(),
+        })
+    }
+
+    /// Lets the log and `monitor` tell if the certificate lacks the host that clients with TLS are told.
+    /// `client_addr` is what the other clients are told. Call this before [`start`](Self::start).
+    pub(super) fn watch_host(&mut self, client_addr: &str, monitor: &Monitor) {
+        let told = self.addr.as_deref().unwrap_or(client_addr);
+        let Some(host) = Host::of(told).filter(|_| self.server.is_some()) else { return };
+        let host = Arc::clone(self.host.insert(Arc::new(host)));
+        let me = monitor.node();
+        monitor.add_source(move |notes| {
+            notes.findings.extend(host.missing().map(|host| certificate::lacks_host(me, &host)));
+        });
     }
 
     /// Adds the service that tells the other members this node's second address.
@@ -95,7 +145,7 @@ impl Tls {
         first_group: &KvServer,
     ) -> anyhow::Result<Option<RespTls>> {
         let Some(server) = self.server() else { return Ok(None) };
-        let mut renewal = Renewal::new(Arc::clone(&server));
+        let mut renewal = Renewal::new(Arc::clone(&server), self.host.clone());
         if let Some(addr) = &self.addr {
             log::info!("clients can use TLS on {addr}; {}", renewal.validity());
             front.set_tls_addr(first_group.status().id, TlsAddress::of(Some(addr)).0);

@@ -6,6 +6,8 @@ use std::time::{Duration, SystemTime};
 use humantime::format_rfc3339_seconds;
 use oarlock_rpc::tcp::{TlsError, TlsServer};
 
+use super::host::Host;
+
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// From this long before its end, the log warns of a certificate once a day.
@@ -13,6 +15,7 @@ const WARNING_PERIOD: Duration = DAY.saturating_mul(14);
 
 pub(super) struct Renewal {
     server: Arc<TlsServer>,
+    host: Option<Arc<Host>>,
     /// The last error that was logged, if the files have not changed since.
     logged: Option<TlsError>,
     /// No warning of the certificate's end is due before this time.
@@ -20,8 +23,12 @@ pub(super) struct Renewal {
 }
 
 impl Renewal {
-    pub(super) fn new(server: Arc<TlsServer>) -> Self {
-        Self { warns_at: server.expires_at() - WARNING_PERIOD, server, logged: None }
+    /// Begins with the current certificate of `server`, and checks that it names `host`.
+    pub(super) fn new(server: Arc<TlsServer>, host: Option<Arc<Host>>) -> Self {
+        if let Some(host) = &host {
+            host.check(&server);
+        }
+        Self { warns_at: server.expires_at() - WARNING_PERIOD, server, host, logged: None }
     }
 
     /// A clause for the log.
@@ -37,7 +44,7 @@ impl Renewal {
     pub(super) fn look(&mut self, now: SystemTime) {
         match self.server.renew() {
             Ok(true) => {
-                *self = Self::new(Arc::clone(&self.server));
+                *self = Self::new(Arc::clone(&self.server), self.host.take());
                 log::info!("took the renewed files for TLS; {}", self.validity());
             }
             Err(error) if self.logged.as_ref() != Some(&error) => {

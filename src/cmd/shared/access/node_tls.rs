@@ -39,6 +39,11 @@ impl NodeTls {
         Some(TlsFiles::new(Some(certificate), self.tls_key.clone(), self.tls_ca.clone()))
     }
 
+    /// Whether `--tls-ca` is given.
+    pub(crate) fn has_authorities(&self) -> bool {
+        self.tls_ca.is_some()
+    }
+
     /// Whether a client that uses TLS must show a certificate.
     pub(crate) fn requires_certificates(&self) -> bool {
         self.tls_ca.is_some() && self.tls_auth_clients.is_none_or(|it| it == AuthClients::Yes)

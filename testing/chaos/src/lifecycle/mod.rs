@@ -71,7 +71,9 @@ impl Lifecycle {
         logins.change(OLD_PASSWORD, &authority)?;
 
         let voters = thread::scope(|scope| {
-            let (record, stop, logins) = (&record, &stop, &logins);
+            let record = &record;
+            let stop = &stop;
+            let logins = &logins;
             for number in 0..WRITERS {
                 let mut writer =
                     Writer { number, nodes: &addrs, logins, rng: rng.fork(), client: None };

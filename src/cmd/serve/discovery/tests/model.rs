@@ -201,7 +201,9 @@ impl World {
             let founded = numbers.filter(|&node| self.owners.contains_key(&(id, node)));
             if 2 * founded.count() > plan.founders.len() {
                 let seats = (1..).zip(&plan.founders).map(|(node, (at, _))| (node, seat(at, true)));
-                let (seats, retired, numbers) = (seats.collect(), BTreeSet::new(), BTreeMap::new());
+                let seats = seats.collect();
+                let retired = BTreeSet::new();
+                let numbers = BTreeMap::new();
                 let cluster = self.cluster.get_or_insert(Cluster {
                     id,
                     seats,
@@ -328,7 +330,8 @@ fn two_directories_that_come_and_go_make_no_second_cluster() {
     for_each_seed(1, |seed| {
         let mut world = World::new(seed, EXPECT);
         for _ in 0..10 {
-            let (at, steps) = (world.random.usize(..2), world.random.usize(..30));
+            let at = world.random.usize(..2);
+            let steps = world.random.usize(..30);
             let is_wipe = world.random.u8(..4) == 0;
             world.run(steps);
             world.swap_disk(at, is_wipe);
@@ -347,7 +350,8 @@ fn members_follow_the_list_and_no_number_is_used_twice() {
             // One machine loses its directory several times, also while it joins.
             let at = world.random.usize(..size);
             for _ in 0..if size == world.cluster.as_ref().unwrap().seats.len() { 4 } else { 0 } {
-                let (is_wipe, steps) = (world.random.bool(), world.random.usize(..40));
+                let is_wipe = world.random.bool();
+                let steps = world.random.usize(..40);
                 world.swap_disk(at, is_wipe);
                 world.run(steps);
             }

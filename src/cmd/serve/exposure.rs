@@ -1,0 +1,63 @@
+//! Warns at a node's start if programs on other machines could use it without a password or a secret.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use oarlock_keyspace::users::DEFAULT_USER;
+use oarlock_kvserver::KvServer;
+use oarlock_kvserver::resp::{Claim, FrontEnd, NotAllowed, Visitor};
+
+/// The pause between two attempts to learn the users from a leader.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// The first of the `bound` addresses that other machines may reach.
+fn exposed(bound: &[SocketAddr]) -> Option<SocketAddr> {
+    bound.iter().copied().find(|addr| !addr.ip().to_canonical().is_loopback())
+}
+
+/// Warns if a node without a secret is `bound` to a peer address that other machines may reach.
+pub(super) fn warn_of_missing_secret(bound: &[SocketAddr]) {
+    if let Some(addr) = exposed(bound) {
+        log::warn!(
+            "every program that reaches {addr} is trusted as a node; to end that, write a secret with \
+             `openssl rand -hex 32 > FILE`, and restart all nodes together with --secret-file FILE"
+        );
+    }
+}
+
+/// Warns if a client without a password has all rights, and other machines may reach one of the `bound`
+/// addresses. A thread waits for a leader first, since this node may not have applied the users yet.
+pub(super) fn warn_if_open(
+    bound: &[SocketAddr],
+    front: &Arc<FrontEnd>,
+    first_group: &KvServer,
+) -> anyhow::Result<()> {
+    let Some(addr) = exposed(bound) else { return Ok(()) };
+    let stranger = Visitor::new(Arc::clone(front), Claim::None, addr.to_string());
+    let group = first_group.clone();
+    let stopped = group.replicated().raft().stop_signal();
+
+    let check = move || {
+        let mut login = stranger.check_login();
+        while login == Err(NotAllowed::UsersUnknown)
+            && stopped.recv_timeout(RETRY_PAUSE).is_err_and(|error| error.is_timeout())
+        {
+            login = stranger.check_login();
+        }
+
+        let settings = group.client().settings();
+        let default_user = settings.users().get(DEFAULT_USER.as_bytes());
+        if login.is_ok() && default_user.is_none_or(|user| user.is_unrestricted()) {
+            log::warn!(
+                "every program that reaches {addr} may do everything without a password; to end that, \
+                 type in redis-cli `ACL SETUSER admin on >PASSWORD ~* &* +@all` and then `ACL SETUSER \
+                 default off`, or restart each node with --password-file FILE"
+            );
+        }
+    };
+    let thread = thread::Builder::new().name("exposure".to_owned()).spawn(check);
+    thread.map(drop).context("cannot start the thread that checks for a password")
+}

@@ -1,0 +1,68 @@
+//! Checks that a node's certificate names the host by which clients are told to reach the node.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use oarlock_rpc::tcp::{Address, TlsServer};
+use rustls::client::verify_server_name;
+use rustls::pki_types::ServerName;
+use rustls::server::{Acceptor, ParsedCertificate};
+use rustls::sign::CertifiedKey;
+use rustls::{ClientConfig, ClientConnection, RootCertStore};
+
+/// The host that cluster-aware and Sentinel clients are told.
+pub(super) struct Host {
+    name: ServerName<'static>,
+    /// Whether the certificate lacked the name at the last check.
+    is_missing: AtomicBool,
+}
+
+impl Host {
+    /// The host of `addr`. `None` if it has none, so that clients keep the host that they have dialled.
+    pub(super) fn of(addr: &str) -> Option<Self> {
+        let addr = addr.parse::<Address>().ok().filter(|addr| !addr.is_unspecified())?;
+        let without_zone = addr.host().trim_matches(['[', ']']).split('%').next()?;
+        let name = ServerName::try_from(without_zone.to_owned()).ok()?;
+        Some(Self { name, is_missing: AtomicBool::new(false) })
+    }
+
+    /// The host, if the certificate lacks it.
+    pub(super) fn missing(&self) -> Option<String> {
+        self.is_missing.load(Ordering::Relaxed).then(|| self.name.to_str().into_owned())
+    }
+
+    /// Checks the current certificate of `server`, and warns if it lacks the host.
+    pub(super) fn check(&self, server: &TlsServer) {
+        let is_missing = self.shown_by(server).is_some_and(|shown| {
+            let parsed = shown.end_entity_cert().and_then(ParsedCertificate::try_from);
+            parsed.is_ok_and(|parsed| verify_server_name(&parsed, &self.name).is_err())
+        });
+        self.is_missing.store(is_missing, Ordering::Relaxed);
+
+        if let Some(host) = self.missing() {
+            let kind = if matches!(self.name, ServerName::IpAddress(_)) { "IP" } else { "DNS" };
+            log::warn!(
+                "the certificate for TLS does not name {host}, by which clients are told to reach this \
+                 node, so they will refuse it; sign it again with {kind}:{host} in its subjectAltName, \
+                 and replace its files"
+            );
+        }
+    }
+
+    /// The certificate that `server` shows to a client of this host. Its settings give that out only for
+    /// a client's hello, and its files may have changed since it has read them.
+    fn shown_by(&self, server: &TlsServer) -> Option<Arc<CertifiedKey>> {
+        let config = server.config();
+        let client = ClientConfig::builder_with_provider(Arc::clone(config.crypto_provider()))
+            .with_safe_default_protocol_versions()
+            .ok()?
+            .with_root_certificates(RootCertStore::empty())
+            .with_no_client_auth();
+        let mut hello = Vec::new();
+        ClientConnection::new(client.into(), self.name.clone()).ok()?.write_tls(&mut hello).ok()?;
+
+        let mut acceptor = Acceptor::default();
+        acceptor.read_tls(&mut hello.as_slice()).ok()?;
+        config.cert_resolver.resolve(acceptor.accept().ok()??.client_hello())
+    }
+}
