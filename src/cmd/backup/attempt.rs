@@ -34,7 +34,7 @@ impl Attempt {
         let attempt = Self { incomplete, node: OnceLock::new() };
 
         // After a request the scope does not end, so the error that `build` then gets is never shown.
-        let built = thread::scope(|scope| {
+        let outcome = thread::scope(|scope| {
             let _listening = Listening(requests.handle());
             let listen = || requests.forever().for_each(|signal| attempt.abandon(signal));
             let listener = thread::Builder::new().name("signals".to_owned());
@@ -42,7 +42,7 @@ impl Attempt {
             build(&attempt)
         });
 
-        let (path, result) = built.map_err(for_tool)?;
+        let (path, result) = outcome.map_err(for_tool)?;
         attempt.incomplete.put_in_place(&path).map_err(for_tool)?;
         Ok(result)
     }

@@ -68,9 +68,10 @@ impl NodeArgs {
         let tell =
             |what: &str| progress.update(|| format!("{what}, {}", clock(progress.elapsed())));
         let back_up = || -> anyhow::Result<Copied> {
-            let end = source::connect(addr, &connector)?;
+            let (end, cluster) = source::connect(addr, &connector)?;
             let end = Arc::clone(attempt.node.get_or_init(|| end));
             let source = Source::new(end, self.timeout.unwrap_or(TIME_LIMIT), &tell);
+            source.report_wait(&cluster);
             let copied = copy::copy(&source, &attempt.incomplete)?;
             tell("reading the copy again");
             copy::verify(&copied.dir).map(|()| copied)

@@ -46,8 +46,11 @@ pub(super) const TIME_LIMIT: Duration = Duration::from_secs(3600);
 /// How often the node is asked whether slots still move.
 const MOVES_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Connects to the node at the client address `addr`.
-pub(super) fn connect(addr: &str, connector: &Connector) -> anyhow::Result<Arc<dyn End>> {
+/// Connects to the node at the client address `addr`. Also returns what the node says of its cluster.
+pub(super) fn connect(
+    addr: &str,
+    connector: &Connector,
+) -> anyhow::Result<(Arc<dyn End>, ClusterStatus)> {
     let mut options = connector.end_options(addr);
     options.call_timeout = PIECE_TIMEOUT;
     // A load balancer may put several nodes behind one address: stay with the one that answered.
@@ -56,7 +59,7 @@ pub(super) fn connect(addr: &str, connector: &Connector) -> anyhow::Result<Arc<d
         .with_context(|| NoAnswer(format!("no answer; {}", node_messages::likely_cause(addr))))?;
     drop(first);
     let asked = tcp::Identity { cluster_id: cluster.cluster_id, node_id: cluster.asked };
-    Ok(Arc::new(TcpEnd::connect(options.insist_on(asked))?))
+    Ok((Arc::new(TcpEnd::connect(options.insist_on(asked))?), cluster))
 }
 
 /// Lets the node at `end` release the state that it has pinned under `number`. If this request is lost,
@@ -137,18 +140,9 @@ impl<'a> Source<'a> {
         let deadline = Instant::now() + LAG_MAX;
         loop {
             let cluster = self.status(group)?;
-            let last_index = |member: &MemberReport| Some(member.status.as_ref()?.last_index);
-            let members = cluster.members.iter().map(|member| (member.role, last_index(member)));
-            let needed = answered_through(&members.collect::<Vec<_>>());
-            let own = cluster.members.iter().find(|member| member.id == cluster.asked);
-            let has_leader = own.and_then(|own| own.status.as_ref()?.leader).is_some();
-            match &needed {
-                Err(obstacle) => self.report(format!("waiting, because {}", obstacle.cause)),
-                Ok(_) if has_leader => {
-                    self.report("waiting for the node to have all answered writes")
-                }
-                Ok(_) => self.report("waiting for the node to reach a leader"),
-            }
+            self.report_wait(&cluster);
+            let needed = needed_index(&cluster);
+            let has_leader = has_leader(&cluster);
 
             // The required index may belong to an uncommitted entry that is discarded later, so
             // compute it anew from time to time.
@@ -180,6 +174,17 @@ impl<'a> Source<'a> {
             }
             thread::sleep(RETRY_PAUSE);
         }
+    }
+
+    /// Tells what a backup waits for while the node reports `cluster`.
+    pub(super) fn report_wait(&self, cluster: &ClusterStatus) {
+        self.report(match needed_index(cluster) {
+            Err(obstacle) => format!("waiting, because {}", obstacle.cause),
+            Ok(_) if has_leader(cluster) => {
+                "waiting for the node to have all answered writes".into()
+            }
+            Ok(_) => "waiting for the node to reach a leader".into(),
+        });
     }
 
     fn status(&self, group: Option<GroupId>) -> anyhow::Result<ClusterStatus> {
@@ -284,6 +289,18 @@ fn check_room(dir: &Path, needed: u64) -> anyhow::Result<()> {
         dir.display()
     );
     Ok(())
+}
+
+fn has_leader(cluster: &ClusterStatus) -> bool {
+    let own = cluster.members.iter().find(|member| member.id == cluster.asked);
+    own.and_then(|own| own.status.as_ref()?.leader).is_some()
+}
+
+/// The index that a backup must reach.
+fn needed_index(cluster: &ClusterStatus) -> Result<u64, Obstacle> {
+    let last_index = |member: &MemberReport| Some(member.status.as_ref()?.last_index);
+    let members = cluster.members.iter().map(|member| (member.role, last_index(member)));
+    answered_through(&members.collect::<Vec<_>>())
 }
 
 /// Why it is not known which writes were answered.

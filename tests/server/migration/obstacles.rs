@@ -47,16 +47,20 @@ fn an_export_passes_over_a_dead_node_says_why_it_waits_and_leaves_nothing_when_i
     let path = |name: &str| dir.join(name).display().to_string();
     run_ok(&["put", "k", "v", "--addr", &addrs]);
     nodes.kill(1);
+    nodes.leader();
     assert!(run_ok(&["export", &path("one.rdb"), "--addr", &addrs]).contains("1 keys"));
     run_ok(&["status", "--addr", &addrs]);
     run_ok(&["member", "list", "--addr", &addrs]);
 
     nodes.kill(3);
+    wait_for("the loss of the leader", || {
+        nodes.status(2)?["members"][1]["status"]["leader"].is_null().then_some(())
+    });
     let mut stopped = ["export", "backup"].map(|tool| {
         let child = oarlock([tool, &path(tool), "--addr", &addrs]).stderr(Stdio::null()).spawn();
         (child.unwrap(), dir.join(format!("{tool}.incomplete")))
     });
-    let error = run_err(&["export", &path("two.rdb"), "--addr", &addrs, "--timeout", "3s"]);
+    let error = run_err(&["export", &path("two.rdb"), "--addr", &addrs, "--timeout", "1s"]);
     assert!(error.contains("no majority of the nodes answers"), "{error}");
 
     for (child, incomplete) in &mut stopped {
